@@ -3,7 +3,7 @@
 const LOCAL_POLICY_PREFIX = 'its externalTrafficPolicy is Local, and';
 const MAX_NAMED = 3;
 
-/** Also applies to Cilium's Gateway and Ingress Services while lbd finds no node on which Cilium replaces kube-proxy. */
+/** The message for endpoints without a nodeName. Cilium's Gateway and Ingress Services get it too unless Cilium replaces kube-proxy. */
 export const WITHOUT_NODE_NAME = `${LOCAL_POLICY_PREFIX} its ready endpoints have no nodeName, so kube-proxy drops its traffic on every node; set nodeName in the EndpointSlice, or use externalTrafficPolicy: Cluster`;
 
 /** Why this host is ineligible for a VIP whose endpoints are only on `nodes`. */
@@ -12,7 +12,7 @@ export function noLocalEndpointText(nodes: ReadonlySet<string>): string {
   return `${LOCAL_POLICY_PREFIX} it has endpoints only on other nodes: ${summarizeNames(nodes)}`;
 }
 
-/** Why a VIP is unplaced: its endpoints are on `nodes`, and no host there is eligible. */
+/** The message for a `Local` VIP that no host can serve: its endpoints are on `nodes`, and no host there is eligible. */
 export function noEligibleHostText(nodes: ReadonlySet<string>): string {
   if (nodes.size === 0) return noLocalEndpointText(nodes);
   return `${LOCAL_POLICY_PREFIX} its endpoints are on ${summarizeNames(nodes)}, where no host is eligible`;

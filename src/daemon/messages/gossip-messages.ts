@@ -1,9 +1,9 @@
 import type { KeyMismatch } from '../../election/types.ts';
 import { FAILURE_TEXTS } from '../../election/wire/failure.ts';
 
-/** The member rejects this host's gossip key. */
+/** The code for a member that seems down because it rejects this host's gossip key. */
 export const REFUSES_KEY = 'refuses-key' satisfies KeyMismatch;
-/** This host rejects the member's packets, for one of the reasons in `REJECTION_TEXTS`. */
+/** The code for a member that seems down because this host rejects its gossip, for one of the reasons in `REJECTION_TEXTS`. */
 export const REFUSED = 'refused' satisfies KeyMismatch;
 
 const TEXT_BY_CODE: Readonly<Record<string, string>> = FAILURE_TEXTS;
@@ -16,7 +16,7 @@ export function silenceText(silence: string | undefined): string | undefined {
 export const COMPARE_KEYS = 'compare "lbctl keys list" on both hosts';
 const OTHER_VERSION = 'uses a different gossip protocol version';
 
-/** Why this host rejects a sender. Has only reasons that an operator can fix; duplicates, attacks and corruption are just counted. */
+/** Messages for why this host rejects another host's gossip. Duplicates, attacks and corruption have none: they are only counted. */
 export const REJECTION_TEXTS: Readonly<Record<string, string>> = {
   version: OTHER_VERSION,
   'malformed-version': OTHER_VERSION,

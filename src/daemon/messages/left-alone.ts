@@ -6,9 +6,9 @@ import type { Advice } from '../types.ts';
 
 /** Messages on why lbd does not manage a Service, with the command that moves it to lbd. For status, `explain`, Events and `lbd check`. */
 
-/** Further ingress entries of a Service's status are only counted. */
+/** The most entries of a Service's `status.loadBalancer.ingress` that a message names. It gives a count of the rest. */
 const MAX_ENTRIES_NAMED = 2;
-/** The command that changes the class must repeat the source ranges, and lbd keeps only the start of a longer list. */
+/** The most loadBalancerSourceRanges in a suggested `kubectl patch` command. With more, lbd suggests recreating the Service. */
 export const MAX_RANGES_IN_COMMAND = 64;
 
 /** Whether the Service explicitly requests another load balancer. Otherwise it is probably left over from a previous one. */
@@ -65,14 +65,15 @@ export function finalizerMessage(
   };
 }
 
-/** Formats the message as one line, with the command last so that it is easy to copy. */
+/** Joins the reason, the advice and its shell command into one line, with the command last so that it is easy to copy. */
 export function inOneLine({ reason, advice, command }: Advice): string {
   return `${reason}. ${advice}${command === undefined ? '' : `: ${command}`}`;
 }
 
 /**
- * The message for a Service of another class. spec.loadBalancerClass can change only together with the type, so the command switches
- * the type briefly, which also clears the status, and then restores the fields that only a LoadBalancer may have.
+ * The message for a Service with another loadBalancerClass, and the command that moves it to lbd. spec.loadBalancerClass can change
+ * only together with the type, so the command switches the type briefly, which also clears the status, and then restores the fields
+ * that only a LoadBalancer may have.
  */
 function classMessage(service: Service, served: ServedClasses): Advice {
   const ownClasses = servedClasses(served).map(className).join(' or ');
@@ -80,7 +81,7 @@ function classMessage(service: Service, served: ServedClasses): Advice {
   const ranges = service.sourceRanges?.map(formatPrefix);
   if (ranges !== undefined && (ranges.length === 0 || ranges.length > MAX_RANGES_IN_COMMAND))
     return { reason, advice: `To move it to lbd, recreate it with ${className(served.loadBalancerClass)}` };
-  // The type NodePort would give node ports to a Service that has opted out of them.
+  // The command switches the type to NodePort only if the Service has node ports. Otherwise it would get some, so use ClusterIP.
   const hasNodePorts = service.ports.every(({ nodePort }) => nodePort !== undefined);
   const interimSpec = {
     type: hasNodePorts ? 'NodePort' : 'ClusterIP',
@@ -112,7 +113,7 @@ function unannotateCommands(service: Service, served: ServedClasses): readonly s
   return name === undefined ? [] : [`kubectl annotate ${kubectlTargetOf(service)} ${name}-`];
 }
 
-/** The command that clears the Service's status. Not needed for an address in lbd's pools or written by lbd, which lbd adopts. */
+/** The command that clears the Service's status, if needed. lbd adopts an address that is in its pools or that it wrote itself. */
 function clearForeignCommands({ service, hasPoolAddress }: LeftAlone): readonly string[] {
   return service.ingress.length === 0 || hasPoolAddress || service.isIngressOwn
     ? []

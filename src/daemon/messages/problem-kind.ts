@@ -1,4 +1,4 @@
-/** A kind of problem. `problem-codes.ts` lists them all. */
+/** The description of one problem code in `lbctl status`. `problem-codes.ts` lists them all. */
 export type ProblemKind = {
   readonly severity: 'error' | 'warning';
   readonly topic: Topic;

@@ -10,7 +10,7 @@ type SubjectsArgument<Code extends ProblemCode> = [RemedyPlaceholders<Code>] ext
   ? readonly [Subjects?]
   : readonly [Subjects & Readonly<Record<RemedyPlaceholders<Code>, string>>];
 
-/** Builds a problem. The subjects, main subject first, also fill the placeholders in the remedy. Empty names are dropped. */
+/** Builds a problem for the status. `names` are the VIP, host or NIC that it is about, the main one first; they fill in the remedy. */
 export function problem<Code extends ProblemCode>(
   code: Code,
   text: string,
@@ -23,7 +23,7 @@ export function problem<Code extends ProblemCode>(
   return { severity, text, code, remedy: command, ...(entries.length > 0 && { subjects }) };
 }
 
-/** Quotes a value as one shell word. Values can come from other machines, so one that looks like an option becomes a placeholder. */
+/** Quotes a value for a suggested shell command. It may come from another machine, so one like `-x` is replaced by a placeholder. */
 function shellWord(name: string, value = ''): string {
   if (value === '' || value.startsWith('-')) return name.toUpperCase();
   return /^[\w./:@%+-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
@@ -37,7 +37,7 @@ export function truncateTexts(texts: readonly string[]): readonly string[] {
   return [...texts.slice(0, MAX_LISTED), moreText(texts.length - MAX_LISTED)];
 }
 
-/** Builds problems for the first items, plus an entry that counts the rest. There may be tens of thousands of items. */
+/** Builds a problem for each of the first `MAX_LISTED` items, and one that counts the rest. There may be tens of thousands. */
 export function problemList<Item>(
   items: readonly Item[],
   problemOf: (item: Item) => Problem,

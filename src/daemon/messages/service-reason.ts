@@ -4,7 +4,7 @@ import type { Explanation, ServiceStatus } from '../types.ts';
 
 /** Derives the state and the reason of each VIP from the status of its Service. */
 
-/** The reason to show in the row for one VIP of a Service. */
+/** The status text for one VIP of a Service: the VIP's own reason if the VIPs differ, else the Service's. */
 export function reasonOf({ reason, reasons }: ServiceStatus, ip: Ip | undefined): string | undefined {
   return reasons === undefined || ip === undefined ? reason : reasons[ip];
 }
@@ -27,11 +27,11 @@ export function stateOf(
 ): ServiceStatus['state'] | AddressStatus['state'] {
   if (state !== 'partial' || ip === undefined) return state;
   if (reasons?.[ip] === undefined) return 'announced';
-  // A host may have the VIP although it is not advertised, or serves only other Services.
+  // The VIP does not serve this Service. Show `allocated` even if a host has it: it may be unadvertised or serve only other Services.
   return local === undefined || local === 'held' || local === 'elsewhere' ? 'allocated' : local;
 }
 
-/** Maps each VIP to its text. Empty if all texts are equal, because the Service's `reason` is then enough. */
+/** Builds `reasons`, which maps each VIP to its status text. Omitted if all texts are equal: the Service's `reason` is enough. */
 export function reasonsOf(
   ips: readonly Ip[],
   texts: readonly (string | undefined)[],
@@ -49,7 +49,7 @@ export function joinReasons(texts: readonly (string | undefined)[]): string | un
   return nonEmpty.length < 2 ? nonEmpty[0] : [...new Set(nonEmpty)].join(REASON_SEPARATOR);
 }
 
-/** Hosts other than the allocator report a Service that still waits for its VIP as `allocated`, without addresses. */
+/** Whether the Service still waits for a VIP. Hosts that do not allocate report that as `allocated` without addresses. */
 export function isPending(service: Pick<Explanation['services'][number], 'state' | 'addresses'>): boolean {
   return service.state === 'allocated' && service.addresses.length === 0;
 }

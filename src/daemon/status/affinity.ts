@@ -10,7 +10,7 @@ type VipLookups = {
 
 /**
  * Warns if several nodes serve a routed VIP of a Service with `sessionAffinity: ClientIP`, because each node remembers only its own
- * clients. Without gossip no members are known, and any node may serve the VIP.
+ * clients. Also warns without gossip, since any number of nodes may then serve the VIP.
  */
 export function affinityWarning(
   { isSticky }: Pick<Service, 'isSticky'>,

@@ -1,3 +1,5 @@
+/** Builds the sessions and routes that `lbctl bgp` shows, and the BGP problems in `lbctl status`. Pure. */
+
 import type { PeerView, RouteExport } from '../../bgp/io/speaker-status.ts';
 import type { ExcludedPeer, PeerProblem } from '../../bgp/peers.ts';
 import type { AdvertisableRoute } from '../../bgp/routes.ts';
@@ -9,8 +11,6 @@ import { formatPrefix } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { problem, truncateProblems } from '../messages/problem.ts';
 import type { BgpExportStatus, BgpPeerStatus, BgpRouteStatus, Problem } from '../types.ts';
-
-/** The sessions and routes that `lbctl bgp` shows, and the BGP problems in status. Pure. */
 
 const BANDWIDTH_PER_ENDPOINT = 1_000_000;
 
@@ -35,7 +35,7 @@ export function peerStatus(view: PeerView, now: Instant, locationOf?: SettingLoc
   };
 }
 
-/** Why the last session ended. If a setting caused that, its file and line follow the cause. */
+/** Why the peer's last BGP session ended. If a configuration setting caused that, the text names its file and line. */
 function sessionEndText(
   { state: { lastEnd }, configIndex }: PeerView,
   locationOf?: SettingLocator,
@@ -107,7 +107,7 @@ function whyNotExported(decision: ExportDecision, locationOf: (rule: number) => 
   }
 }
 
-/** For `lbctl explain`: the configured peers that do not apply to this node, unless a peer with the same name does. */
+/** For `lbctl explain`: an entry for each configured BGP peer that this node does not use, unless it uses another of that name. */
 export function excludedExports(
   excluded: readonly ExcludedPeer[],
   applicable: readonly BgpExportStatus[],
@@ -128,7 +128,7 @@ function attributeTexts(attributes: RouteAttributes): readonly string[] {
   ];
 }
 
-/** A peer without a session counts as an error once lbd has run for this long. */
+/** How long after startup a BGP peer without a session is reported as an error. */
 const SESSION_TIMEOUT_MS = 10_000;
 /** A healthy lbd has its BGP sessions and its Services within this time after startup, so the status does not warn earlier. */
 export const STARTUP_GRACE_MS = 2_000;
@@ -162,7 +162,7 @@ export function locationOfRule({ values }: ConfigListing, rule: number): string 
   return origin === undefined ? `rule ${rule + 1}` : `${origin.file}:${origin.line}`;
 }
 
-/** The file and line of a `[[bgp.peer]]` key. For a peer without `local_asn`, those of `asn` in [bgp]. */
+/** The file and line that set a `[[bgp.peer]]` key. If the peer has no `local_asn`, returns where `asn` is set in `[bgp]`. */
 export function locationOfSetting(
   { values }: ConfigListing,
   peer: number,

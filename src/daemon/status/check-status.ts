@@ -3,7 +3,7 @@ import type { CheckStatus } from '../types.ts';
 
 /** Describes the health check of an [[address]], for `lbctl status`, `explain` and `doctor`. Pure. */
 
-/** `tcp://:53 passes on edge-1, edge-2; does not pass on edge-3`. Gossip does not say whether another host fails the check or lacks it. */
+/** Builds a text such as "tcp://:53 passes on edge-1; does not pass on edge-3". Gossip does not say if edge-3 fails the check or lacks it. */
 export function checkSummary({ text, passingOn, failingOn }: CheckStatus): string {
   const results = [
     ...(passingOn.length === 0 ? [] : [`passes on ${summarizeNames(new Set(passingOn))}`]),
@@ -12,7 +12,7 @@ export function checkSummary({ text, passingOn, failingOn }: CheckStatus): strin
   return `${text} ${results.join('; ') || 'does not run on any host that this one knows'}`;
 }
 
-/** On which hosts the check fails, with the error if it fails on this `host`. Undefined if it passes everywhere. */
+/** A message that lists the hosts on which the health check fails, with this host's error. Undefined if it passes everywhere. */
 export function checkFailure({ text, failingOn, failure }: CheckStatus, host: string): string | undefined {
   if (failingOn.length === 0) return undefined;
   const otherHosts = summarizeNames(new Set(failingOn.filter((name) => name !== host)));

@@ -37,7 +37,7 @@ export function conditionsOfWrite(
   const { service, addresses, isRestored } = write;
   if (addresses.length === 0) return NO_CONDITIONS;
   const conditions = { [ALLOCATED]: allocatedCondition(write, originOf(service, addresses)) };
-  // A VIP that is only restored to the status was announced all along, so keep Announced.
+  // If lbd only writes a VIP back to a cleared status, the VIP was announced all along, so keep the Announced condition.
   return isRestored ? conditions : { ...conditions, [ANNOUNCED]: null };
 }
 
@@ -60,7 +60,7 @@ export function wantedConditions(
   if (addresses.length === 0) return NO_CONDITIONS;
   const locations = addresses.map((ip) => {
     const where = whereOf(ip, service);
-    // Without gossip, the allocator never learns whether other hosts serve the VIP. Assume so, or scripts would wait forever.
+    // Without gossip, this host cannot learn whether other hosts serve the VIP. Assume so, or `kubectl wait` would never return.
     return { ip, where: 'isLeftToOthers' in where ? { location: BY_ROUTING } : where };
   });
   const adoptedOrigin = isTakenOver(service, allocation) ? TAKEN_OVER : undefined;
@@ -80,15 +80,15 @@ function announcedCondition(locations: VipLocations, current: Condition | undefi
     const message = locations.map(({ ip, where }) => `${ip} ${where.location}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', message) };
   }
-  // A missing nodeName is permanent, unlike a pod that is starting, so write False even before the first True.
+  // Endpoints without a nodeName are a lasting fault, unlike a starting pod, so set Announced to False even if it was never True.
   const { ip, where } = unplaced.find((each) => 'lacksNodeName' in each.where) ?? {};
   if (where !== undefined && where.location === undefined)
     return { [ANNOUNCED]: condition('False', 'NoNodeName', `${ip} is not served: ${where.reason}`) };
   const unserved = unplaced.filter(({ where }) => !('isUnknown' in where));
   const unadvertised = unplaced.filter(({ where }) => 'isUnsent' in where);
-  // Another host may serve each of these VIPs, so leave the condition unchanged.
+  // This host does not know whether other hosts serve these VIPs, so leave the Announced condition unchanged.
   if (unserved.length + unadvertised.length === 0) return {};
-  // Skip False before the first True: a client that waits for this condition does not need the extra write.
+  // A new Service gets no Announced condition until it is True. Writing False first would be a needless API request.
   if (current === undefined) return { [ANNOUNCED]: null };
   if (unserved.length === 0) {
     const text = `The allocator cannot advertise ${unadvertised.map(({ ip }) => ip).join(', ')}, and does not know whether another host does`;
@@ -107,11 +107,11 @@ function unservedText(unserved: VipLocations): string {
   return parts.join('; ');
 }
 
-/** Caches the desired conditions of each Service, and returns the same object while they are unchanged. Few of thousands change. */
+/** Caches each Service's desired status conditions, and returns the same object while they are unchanged, as most are. */
 export class WantedConditions {
   readonly #cache = new WeakMap<Service, CachedConditions>();
 
-  /** A cached `wantedConditions()`. */
+  /** The status conditions that `service` should have: `wantedConditions()` with a cache. */
   of(
     service: Service,
     allocation: Allocation | undefined,
@@ -134,17 +134,17 @@ export class WantedConditions {
   }
 }
 
-/** The desired conditions of a Service, and their inputs other than the Service itself. */
+/** A cache entry: the desired status conditions of a Service, and the inputs that they were computed from. */
 type CachedConditions = {
   readonly allocation: Allocation | undefined;
-  /** The location of each VIP, or the flags of an unserved VIP, followed by the message of `lbd.io/Egress`. */
+  /** A cache key: where each VIP is served (or the flags of an unserved one), then the message of the `lbd.io/Egress` condition. */
   readonly places: readonly string[];
   readonly wanted: ConditionChanges | undefined;
 };
 
 /**
- * Whether lbd adopted VIPs that another controller wrote and that are, or once were, in lbd's pools. The condition's reason marks
- * them as lbd's even after the pools are removed (`provenance.ts`).
+ * Whether the Service's VIPs were written by another controller and adopted by lbd, because they are or were in lbd's pools. The
+ * reason `TakenOver` on the Allocated condition then marks them as lbd's even after the pools are removed (`provenance.ts`).
  */
 function isTakenOver(
   { isIngressOwn, ingressManager, conditions }: Service,
@@ -156,7 +156,7 @@ function isTakenOver(
 
 type GrantedAllocation = Pick<StatusWrite, 'addresses' | 'grant'> & { readonly unmet?: Refusal | undefined };
 
-/** Builds the Allocated condition. The grant comes from the allocation, because the Service may have changed since. */
+/** Builds the Allocated condition. Its message records the ports that were granted, even if the Service has changed since. */
 function allocatedCondition({ addresses, unmet, grant }: GrantedAllocation, origin?: VipOrigin): Condition {
   const message = allocatedMessage(addresses, grant);
   if (unmet === undefined) return condition('True', origin ?? 'Allocated', message);

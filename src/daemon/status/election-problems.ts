@@ -1,3 +1,5 @@
+/** Finds the problems with gossip and its members that `lbctl status` lists. Pure. */
+
 import { MAX_SEGMENTS } from '../../election/wire/message.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import {
@@ -17,17 +19,15 @@ import type {
   UnusedSubnet,
 } from '../types.ts';
 
-/** Finds the gossip problems for the status. Pure. */
-
 export type ElectionProblemSources = {
-  /** Undefined on a host without gossip. */
+  /** The state of gossip and of the VIP election; undefined on a host without gossip. */
   readonly election: ElectionStatus | undefined;
   readonly hostName: string;
   readonly allocator: { readonly holder: string | undefined; readonly self: boolean };
   readonly addresses: readonly AddressStatus[];
 };
 
-/** From this health score on (of at most 8), a host waits about five times as long before it declares a neighbour dead. */
+/** The gossip health score (0 to 8) from which this host is reported as slow. It then takes five times as long to declare others dead. */
 const UNHEALTHY_SCORE = 4;
 
 export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
@@ -36,7 +36,7 @@ export function electionProblems(sources: ElectionProblemSources): readonly Prob
   return withPauseAsCause(gossipProblems(sources, election), election);
 }
 
-/** Problems that blame the network or the configuration for missing replies. A pause of this host has the same symptoms. */
+/** Problems that blame the network or the configuration for missing replies, although a stall of this process causes them too. */
 const MISSING_REPLY_CODES: ReadonlySet<Problem['code']> = new Set([
   'isolated',
   'subnet-unheard',
@@ -45,7 +45,7 @@ const MISSING_REPLY_CODES: ReadonlySet<Problem['code']> = new Set([
   'allocator-unknown',
 ]);
 
-/** Replaces problems that a recent pause explains with `host-paused`. Those with another cause reappear after the pause has aged. */
+/** If this process stalled recently, replaces the problems about missing replies with `host-paused`. Real ones reappear later. */
 function withPauseAsCause(
   problems: readonly Problem[],
   { name, pausedMs, segments }: ElectionStatus,
@@ -63,7 +63,7 @@ function withPauseAsCause(
 
 function gossipProblems(sources: ElectionProblemSources, election: ElectionStatus): readonly Problem[] {
   const { segments, conflictingName } = election;
-  // Skip a name that two hosts use: its member record alternates between them and is unreliable.
+  // Skip a member whose name two hosts use: its gossip record alternates between them and is unreliable.
   const members = election.members.filter(({ name }) => name !== conflictingName);
   const isolated = segments.filter((each) => each.isolated);
   const withoutContact = segments.filter((each) => !each.isolated && each.neverHeard);
@@ -71,7 +71,7 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
   const driftingMembers = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
   return [
     ...nameConflict(election),
-    // Hosts that reject each other cause most of the problems below.
+    // List rejected gossip keys early, because they cause most of the problems below.
     ...problemList(election.refusedBy ?? [], keyRejectedProblem),
     ...truncateProblems((election.refusedLately ?? []).flatMap(rejectedSenderProblem)),
     ...problemIfAny(election.keyProblem, (text) =>
@@ -111,9 +111,9 @@ export function memberOfMac(text: string, election: ElectionStatus | undefined):
   return election?.members.find(({ isSelf, macs }) => !isSelf && macs.includes(mac))?.name;
 }
 
-/** Warns if another host holds the Lease while this host has no gossip: both would announce every layer 2 VIP. */
+/** Warns if this host has no gossip while another lbd holds the allocator Lease: both would announce every layer 2 VIP. */
 function noGossipProblems({ hostName, allocator, addresses }: ElectionProblemSources): readonly Problem[] {
-  // Routed VIPs belong on every host and need no gossip.
+  // No warning if all VIPs are routed: every host may have those, so they need no gossip.
   if (addresses.length > 0 && addresses.every(({ kind }) => kind === 'virtual')) return [];
   const { holder, self } = allocator;
   if (self || holder === undefined || holder === hostName) return [];
@@ -127,7 +127,7 @@ function unknownAllocatorProblems(
 ): readonly Problem[] {
   const { holder, self } = allocator;
   if (self || holder === undefined || holder === hostName) return [];
-  // A dead host remains the holder until the Lease expires.
+  // No warning if the Lease holder is or recently was a gossip member: a dead host remains the holder until the Lease expires.
   if (members.some(({ name }) => name === holder) || removed.includes(holder)) return [];
   const text = `the allocator ${holder} is not a gossip member: until it joins, it announces the same VIPs as these hosts; compare its [gossip] table with this host's`;
   return [problem('allocator-unknown', text, { host: holder })];
@@ -172,7 +172,7 @@ function unservedSubnetProblem({ subnet, ip, why }: UnusedSubnet): Problem {
 function memberProblem(member: MemberStatus): readonly Problem[] {
   const { name, state, isSelf, udpLost, endpoint } = member;
   if (isSelf || state === 'left') return [];
-  // The member may be alive. `rejectedSenderProblem()` and `keyRejectedProblem()` report the real cause.
+  // Do not report a member as down if its gossip is only being rejected, or ours is. Other problems report that cause.
   if (member.silence === REFUSED || member.silence === REFUSES_KEY) return [];
   const silence = silenceText(member.silence);
   const reason = silence === undefined ? '' : `: ${silence}`;

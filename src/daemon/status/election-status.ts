@@ -47,7 +47,7 @@ export type ElectionInputs = {
   readonly now: Instant;
 };
 
-/** The election's members and segments, for the status document. Pure. */
+/** Builds the gossip section of the status: the members, and this host's state in each subnet that it shares with them. Pure. */
 export function electionOverview(election: Election, inputs: ElectionInputs): ElectionOverview {
   const neighbours = Map.groupBy(election.detector.peers(), ({ name }) => name);
   const refusals = refusalsOf(election, inputs);
@@ -99,7 +99,7 @@ export function liveMembers({ swim }: Election): IteratorObject<Member> {
 /** The subnets in which this host may not own VIPs now, because it is isolated there or its NIC is down. */
 export function unusableSubnets(election: Election): readonly string[] {
   const ownSubnets = election.segments().map(({ subnet }) => segmentKey(subnet));
-  // Include dead members: with its NIC down, this host may consider all others dead.
+  // The subnets of all members, including dead ones: with its NIC down, this host may consider all others dead.
   const memberSubnets = election.swim
     .members()
     .values()
@@ -109,10 +109,10 @@ export function unusableSubnets(election: Election): readonly string[] {
   return [...ownSubnets.filter((key) => !election.mayRenew(key)), ...lostSubnets];
 }
 
-/** How many candidates one status examines in total to find standbys. Each takes 50 ns, and neighbours would notice a longer pause. */
+/** The most pairs of VIP and host that one status evaluates to find standby hosts. At 50 ns each, more would delay heartbeats. */
 const STANDBY_BUDGET = 200_000;
 
-/** The owner of each layer 2 VIP. With thousands of VIPs and hundreds of hosts, the last entries lack their standby. */
+/** The owner and standby host of each layer 2 VIP. With thousands of VIPs and hundreds of hosts, later entries omit the standby. */
 export function ownerStatuses(
   election: Election,
   now: Instant,
@@ -129,7 +129,7 @@ export function ownerStatuses(
   });
 }
 
-/** Looks up the owner of a VIP without computing its standby, which is fast enough for all VIPs. */
+/** Returns a lookup of each VIP's owner. It omits the standby host, so that it is fast enough to call for all VIPs. */
 export function ownerLookup(election: Election, now: Instant) {
   const state = election.ownership.inspect();
   const get = (ip: Ip): OwnerStatus | undefined => {
@@ -192,7 +192,7 @@ export function ownerStatus(election: Election, ip: Ip, now: Instant): OwnerStat
   return view && toOwnerStatus(state, view, now, unplacedReasons(state));
 }
 
-/** The move by which the current owner acquired the VIP, if this host saw it. */
+/** How the VIP last moved: between which hosts, why and when. Empty if this host did not see the move. */
 export function lastMoveOf(election: Election, ip: Ip, now: Instant): Pick<AddressExplanation, 'lastMove'> {
   const move = election.ownership.lastMove(ip);
   if (move === undefined || move === 'pending') return {};
@@ -200,14 +200,14 @@ export function lastMoveOf(election: Election, ip: Ip, now: Instant): Pick<Addre
   return { lastMove: { from, to, why, agoMs: Math.round(now - at) } };
 }
 
-/** Each member's role for a VIP, the owner first. */
+/** Each gossip member's role in a VIP's election, such as owner, standby or ineligible. The owner comes first. */
 export function membersOf(election: Election, ip: Ip): readonly MemberView[] {
   return explainAddress(election.ownership.inspect(), ip);
 }
 
 /**
- * Returns a lookup of why a VIP has no eligible host. Reasons are cached by subnets and selectors, because thousands of VIPs can
- * share one. The reason for a VIP that follows its endpoints is not cached.
+ * Returns a function that explains why no host is eligible for a VIP. Caches by subnets and node selectors, which thousands of VIPs
+ * may share. `Local` VIPs are not cached, because they depend on their own endpoints.
  */
 function unplacedReasons(state: OwnershipState): (ip: Ip) => string | undefined {
   const cache = new Map<string, string | undefined>();
@@ -249,7 +249,7 @@ function isRestarting({ ownerHealth }: OwnershipState, name: MemberName | undefi
   return health?.member?.state === 'suspect' && health.failure?.why === 'restarting';
 }
 
-/** Adds what probes and gossip show: the VIP does not answer, or its owner reports a conflict with another machine. */
+/** Adds a VIP's faults to its owner status: it does not answer ARP or NDP probes, or another machine also claims it. */
 function withObservedFaults(state: OwnershipState, status: OwnerStatus): OwnerStatus {
   const { ip, owner } = status;
   const silentVip = state.silentVips.get(ip);
@@ -310,7 +310,7 @@ function memberStatus(
 
 type Refusals = Pick<ElectionOverview, 'refusedLately' | 'refusedBy'>;
 
-/** The senders that this host rejects, and the hosts that reject its key, with their member names if known. */
+/** The hosts whose gossip this host rejects, and the hosts that reject this host's gossip key, with their names if known. */
 function refusalsOf(
   election: Election,
   { refusedLately = [], keyRejectedBy = new Set() }: ElectionInputs,
@@ -322,7 +322,7 @@ function refusalsOf(
   for (const member of election.swim.members().values()) {
     for (const ip of addressesOf(member)) {
       names.set(ip, member.name);
-      // Skip a host that has left: its exit closes a new connection just as a key rejection does, and no later connection corrects that.
+      // Do not report a member that has left as rejecting our key. Its exit closes a new connection just as a rejection does.
       if (member.state === 'left') rejectingIps.delete(ip);
     }
   }
@@ -343,7 +343,7 @@ export function refusalOf(
     : undefined;
 }
 
-/** Adds member names, and keeps one entry per host and reason, however many addresses the host has. */
+/** Adds the member name to each rejected gossip sender. Keeps one entry per host and reason, however many IPs the host has. */
 function withNames(
   refused: readonly RejectedSender[],
   names: ReadonlyMap<string, string>,

@@ -1,3 +1,5 @@
+/** Builds the response to `lbctl explain`: why a Service has its VIP, and why each host does or does not serve it. */
+
 import type { PoolConfig } from '../../config/types.ts';
 import type { MemberView } from '../../election/explain.ts';
 import type { EbpfProxy } from '../../election/types.ts';
@@ -24,8 +26,6 @@ import type {
 import { STATUS_VERSION } from '../types.ts';
 import { affinityWarning } from './affinity.ts';
 
-/** Builds the response to `lbctl explain`: why a Service has its VIP, and why each host does or does not serve it. */
-
 type ExplainedPool = Pick<PoolConfig, 'name' | 'ranges' | 'rules'> & Partial<Pick<PoolConfig, 'autoAssign'>>;
 
 export type ExplainSources = {
@@ -37,10 +37,10 @@ export type ExplainSources = {
   readonly allocations: readonly Allocation[];
   readonly leftAlone?: readonly LeftAlone[];
   readonly pools: readonly ExplainedPool[];
-  /** True until lbd has listed the Services, so any address may be in use. */
+  /** True until lbd has listed the Services. Until then, it cannot say that an address is free. */
   readonly awaitsList?: boolean;
   readonly statusOf: (service: Service, allocation: Allocation) => ServiceStatus | undefined;
-  /** The entries for the VIPs of [[address]]. */
+  /** Returns the explanations of the VIPs configured in `[[address]]`, in the same form as those of Services. */
   readonly statics?: () => Explanation['services'];
   /** Whether lbd has chosen VIPs for the Service but not written them to its status yet. */
   readonly isUnwritten: (service: ServiceKey) => boolean;
@@ -58,9 +58,9 @@ export type ExplainSources = {
   readonly hostOf?: ((ip: Ip, service: ServiceKey) => AddressExplanation['ofHost']) | undefined;
   /** The BGP route for the VIP, with its peers; undefined without `[bgp]` or without such a route. */
   readonly routeOf: (ip: Ip) => BgpRouteStatus | undefined;
-  /** Undefined on a host without gossip. */
+  /** Returns the elected owner of a layer 2 VIP; undefined on a host without gossip. */
   readonly ownerOf: ((ip: Ip) => OwnerStatus | undefined) | undefined;
-  /** Each host's role for the VIP, as far as this host knows. */
+  /** Each host's role for the VIP, such as owner, standby or ineligible, as far as this host knows. */
   readonly membersOf: (ip: Ip) => readonly MemberView[];
   readonly addressDetails?: (ip: Ip) => AddressDetails;
 };
@@ -72,7 +72,7 @@ export type AddressDetails = Pick<
   'lastMove' | 'dampers' | 'formerHost' | 'sharing' | 'client'
 >;
 
-/** The client given to `lbctl explain --from`. */
+/** The client IP and port given to `lbctl explain --from`, which asks which host serves that client. */
 export type Client = { readonly ip: Ip; readonly port: number | undefined };
 
 /** Limit on the unmanaged Services listed for one address: another load balancer may give the same address to all its Services. */
@@ -80,7 +80,7 @@ const MAX_UNMANAGED_PER_ADDRESS = 20;
 
 export const SINGLE_OWNER_REASON = 'the owner serves all connections';
 
-/** Which host serves a client of a VIP that is not active-active. */
+/** Answers `lbctl explain --from` for a VIP that is not active-active: its owner serves the client, or routers choose the host. */
 export function singleOwnerClientStatus(
   kind: AddressStatus['kind'] | undefined,
   owner: string | undefined,
@@ -116,7 +116,7 @@ export function explain(subject: string, sources: ExplainSources): Explanation {
   };
 }
 
-/** Finds a Service by key or by a name that is unique across namespaces, also as `service/web`. Throws `ControlRefusal`. */
+/** Finds a Service by `namespace/name`, or by a unique `name` or `service/name`. Throws `ControlRefusal` unless exactly one matches. */
 export function findService(subject: string, services: ReadonlyMap<ServiceKey, Service>): Service {
   const exact = services.get(subject as ServiceKey);
   if (exact !== undefined) return exact;
@@ -185,7 +185,7 @@ function explainUnmanaged(
   const unmanaged = leftAlone?.find((one) => one.service.uid === service.uid);
   if (unmanaged === undefined) return { ...common, allocation: 'lbd has not processed it yet' };
   const message = unmanagedMessage(unmanaged, served);
-  // Do not flag the finalizer of a load balancer that the Service explicitly requests.
+  // Do not warn about another load balancer's finalizer if the Service requests that load balancer, or is already being deleted.
   const finalizer =
     requestsOtherLb(unmanaged) || unmanaged.cause === 'deleting' ? undefined : finalizerMessage(service);
   return {
@@ -215,7 +215,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     ...(users.length > 0 ? { obstacle: sources.whyUnavailable(ip) } : availabilityOf(ip, pool, sources)),
     ...(release === undefined ? {} : { released: toReleased(release, pool?.rules?.keepReleasedMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
-    // An eBPF proxy intercepts packets before lbd's rules can forward them to the previous owner.
+    // Omit the previous owner if an eBPF proxy runs: it intercepts packets before lbd can forward existing connections there.
     ...(formerHost === undefined || sources.proxy !== undefined ? {} : { formerHost }),
     ...details,
   };
@@ -227,7 +227,7 @@ function availabilityOf(
   pool: ExplainedPool | undefined,
   sources: ExplainSources,
 ): Pick<AddressExplanation, 'obstacle' | 'restriction'> {
-  // Other pools skip host addresses, but this pool consists of them.
+  // In a pool with `addresses = ["host"]`, being a host's own address does not block allocation, as it does in other pools.
   if (pool?.rules?.isOfHost === true)
     return {
       obstacle: undefined,

@@ -1,4 +1,4 @@
-/** The Prometheus text format, version 0.0.4. There is no registry: all values are read at scrape time, so they match the status. */
+/** Formats metrics in the Prometheus text format 0.0.4. There is no registry: values are read at scrape time, so they match the status. */
 
 export type Metric = {
   readonly name: string;

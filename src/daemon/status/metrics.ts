@@ -1,3 +1,5 @@
+/** Builds all Prometheus metrics from snapshots of the daemon's state. Pure. docs/reference/metrics.md is generated from them. */
+
 import type { TransportCounters } from '../../election/io/transport/transport.ts';
 import type { FrameCounters } from '../../iface/io/frame-sockets.ts';
 import type { RtnetlinkCounters } from '../../iface/io/netlink/rtnetlink.ts';
@@ -16,8 +18,6 @@ import type {
 } from '../types.ts';
 import { blockedCount } from './blocked-count.ts';
 import { labelledMetric, type Metric, metric } from './metrics-text.ts';
-
-/** All metrics for Prometheus, from snapshots. Pure. docs/reference/metrics.md is generated from them. */
 
 const gauge = metric.bind(undefined, 'gauge');
 const counter = metric.bind(undefined, 'counter');
@@ -40,12 +40,12 @@ export type MetricSources = {
   /** Counts of this host's VIP events since startup, by kind. */
   readonly addressEvents: ReadonlyMap<string, number>;
   readonly announcements: number;
-  /** How often lbd has repaired routed VIPs, their link or their routes. */
+  /** How often lbd has restored routed VIPs, their link or their routes after another program changed them. */
   readonly routedRepairs: number;
   readonly sourceRoutingRepairs: number;
   /** The number of Services by the last result of their kube-proxy health check; undefined if these checks are off. */
   readonly kubeProxy: Readonly<Record<string, number>> | undefined;
-  /** Whether the check of each [[address]] passes on this host. */
+  /** Whether the health check of each [[address]] passes on this host, by name. */
   readonly checks: ReadonlyMap<string, boolean>;
   /** How often another program has changed a sysctl that lbd had set. */
   readonly sysctlDrifts: number;
@@ -68,7 +68,7 @@ export type GossipSources = {
   readonly claims: number;
   readonly owned: number;
   readonly unplaced: number;
-  /** The number of VIPs whose live owner does not answer probes. */
+  /** The number of VIPs whose owner is alive but does not answer ARP or NDP probes for them. */
   readonly silentVips: number;
 };
 
@@ -309,7 +309,7 @@ function addressMetrics(sources: MetricSources): readonly Metric[] {
 const MAX_ADDRESS_SERIES = 1_000;
 
 function heldAddressMetrics(addresses: readonly AddressStatus[]): readonly Metric[] {
-  // Includes VIPs that this host holds while another machine also claims them.
+  // The VIPs that this host has, including those in an address conflict with another machine.
   const held = addresses.filter(({ heldSinceMs }) => heldSinceMs !== undefined);
   return [
     {

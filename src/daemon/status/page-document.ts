@@ -11,14 +11,14 @@ import type { BgpPeerStatus, OwnerStatus, Problem, ServiceStatus, StatusDocument
 
 export const PAGE_VERSION = 1;
 
-/** A response lists at most this many rows of each kind, and counts the rest. */
+/** The most VIPs that the status page lists; it shows only a count of the rest. The other sections have similar limits. */
 export const MAX_ADDRESS_ROWS = 500;
 export const MAX_HOST_ROWS = 100;
 export const MAX_PROBLEM_ROWS = 100;
 export const MAX_HISTORY_ROWS = 50;
 /** Limit on the Services listed for one VIP. */
 export const MAX_SERVICES_PER_ROW = 5;
-/** Longer texts are truncated. `lbctl` shows them in full. */
+/** The status page truncates texts to this length. `lbctl` shows them in full. */
 export const MAX_TEXT_LENGTH = 400;
 
 /** The rows of one section of the page, and the number of further rows that match the filter. */
@@ -27,13 +27,13 @@ type TruncatedList<Row> = { readonly rows: readonly Row[]; readonly more: number
 /** The page's data. Times are durations in milliseconds, so the browser does not depend on this host's clock. */
 export type PageDocument = {
   readonly version: typeof PAGE_VERSION;
-  /** The responding host. The whole document reflects its view. */
+  /** The name of the host that serves the page. All data is that host's view of the cluster. */
   readonly host: string;
   readonly lbd: string;
   readonly uptimeMs: number;
-  /** Sorted with the most urgent problem first. */
+  /** The problems of `lbctl status`, most urgent first. */
   readonly problems: TruncatedList<PageProblem>;
-  /** The number of Services that are not announced, and of those that only have a remark, such as "no endpoint is ready". */
+  /** How many Services are not announced, and how many are healthy but have a note, such as "no endpoint is ready". */
   readonly services: { readonly unannounced: number; readonly remarked: number };
   readonly hosts: TruncatedList<PageHost>;
   /** The search terms that `addresses` was filtered by, if any. */
@@ -60,9 +60,9 @@ const HISTORY_EVENTS: ReadonlySet<EventName> = new Set([
 ]);
 
 export type PageProblem = Omit<Problem, 'subjects'> & {
-  /** A grouping key, equal for problems that differ only in their subject. The page shows each group as one entry. */
+  /** Equal for problems that differ only in the VIP, Service or pool that they name. The page shows these as one entry. */
   readonly cause: string;
-  /** The VIP, Service or pool that distinguishes this problem within its group, if any. */
+  /** The VIP, Service or pool that distinguishes this problem from others with the same `cause`, if any. */
   readonly subject?: string;
 };
 
@@ -78,13 +78,13 @@ export type PageHost = {
 };
 
 export type PageAddress = {
-  /** Absent for a Service without a VIP. */
+  /** The VIP; absent in the row of a Service that has none. */
   readonly ip?: Ip;
   readonly services: readonly string[];
-  /** The number of further Services that share the VIP. */
+  /** How many more Services share the VIP than are listed in `services`. */
   readonly moreServices?: number;
   readonly state: ServiceStatus['state'] | AddressStatus['state'];
-  /** Absent while the VIP has no owner, and for a routed VIP, which several hosts serve. */
+  /** The host that announces the VIP. Absent while there is none, and for a routed VIP, which several hosts serve. */
   readonly owner?: string;
   /** The number of other hosts that also serve this active-active VIP. */
   readonly otherSharers?: number;
@@ -94,7 +94,7 @@ export type PageAddress = {
   readonly reason?: string;
   /** The route is withdrawn because no endpoint is ready, which is normal. */
   readonly isIdle?: true;
-  /** The VIP is routed, and none of its Services is announced, idle or left to other hosts. */
+  /** Set for a routed VIP that serves none of its Services, for a reason other than having no ready endpoint. */
   readonly isUnserved?: true;
   readonly isLeftToOthers?: true;
 };
@@ -127,7 +127,7 @@ export class PageContent {
     this.#entries = entries.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
   }
 
-  /** Builds the document. A VIP is listed if its row contains all of the lower-case search `terms`. */
+  /** Builds the status page's data. A VIP is listed if its row contains all of the lower-case search `terms`. */
   document(terms: readonly string[]): PageDocument {
     const { host, lbd, problems, services, bgp } = this.#status;
     const healthy = services.filter(isHealthy);
@@ -251,18 +251,18 @@ function entriesOf(services: readonly ServiceStatus[]): readonly VipEntry[] {
   return [...entries.values()];
 }
 
-/** Whether the Service is announced, lacks only a ready endpoint, or is left to other hosts. */
+/** Whether the Service needs no attention: it is announced, lacks only a ready endpoint, or is expected to be served by other hosts. */
 function isHealthy({ state, isIdle, isLeftToOthers }: ServiceStatus): boolean {
   return state === 'announced' || isIdle === true || isLeftToOthers === true;
 }
 
-/** Sort key: unannounced VIPs come first, then VIPs with a remark. */
+/** Sort key, highest first: 2 for a VIP that is not announced, 1 for a VIP with a note, otherwise 0. */
 function urgencyOf({ services }: VipEntry): number {
   if (!services.every(isHealthy)) return 2;
   return services.some(({ reason }) => reason !== undefined) ? 1 : 0;
 }
 
-/** Adds each problem's grouping key: its text with the subject masked that its remedy inspects (`lbctl explain {address}`). */
+/** Gives each problem a `cause`: its text without the VIP, Service or pool that it is about, so that the page can group them. */
 function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
   const rows: PageProblem[] = [];
   for (const each of problems) {
@@ -274,7 +274,7 @@ function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
       omitted !== undefined && last !== undefined && last.code === code
         ? { cause: last.cause, subject: `${omitted} more` }
         : { cause, ...(names.length > 0 && { subject: names.join(' ') }) };
-    // The page needs no login, and a subject may be the API server's whole URL.
+    // Omit `subjects`: the page needs no login, and they may include the API server's whole URL.
     const { subjects: _subjects, ...fields } = each;
     rows.push({ ...fields, text: truncate(text), ...grouping });
   }
@@ -284,7 +284,7 @@ function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
 function groupedSubjects({ code, text, subjects = {} }: Problem): readonly string[] {
   const remedy = PROBLEM_KINDS[code as ProblemCode]?.remedy ?? '';
   const inspected = Object.entries(subjects).find(([kind]) => remedy.endsWith(`{${kind}}`))?.[1];
-  // A refusal may come from the allocator's condition on the Service, which is plain text. Mask any address in it.
+  // The reason why a Service has no VIP may be plain text from its condition, so search the text for an IP to group by.
   const refusedIp = code === 'service-refused' ? text.split(/:? /).find((word) => parseIp(word)) : undefined;
   const address = code === 'pool-skips' ? subjects.address : refusedIp;
   return [inspected, address].filter((name) => name !== undefined);

@@ -1,3 +1,5 @@
+/** Computes each pool's usage by IP family, and lists its addresses that are not free. Pure. */
+
 import type { FormerVips, Release } from '../../ipam/former-addresses.ts';
 import type { ReadonlyLedger } from '../../ipam/ledger.ts';
 import { describeAudience } from '../../ipam/pool-access.ts';
@@ -19,11 +21,9 @@ import type { OtherNetwork } from '../state/cluster-hosts.ts';
 import type { FamilyCounts, PoolAddressStatus, PoolStatus, PoolsDocument, Problem } from '../types.ts';
 import { STATUS_VERSION } from '../types.ts';
 
-/** Computes each pool's usage by IP family, and lists its addresses that are not free. Pure. */
-
 export type PoolSources = {
   readonly ledger: ReadonlyLedger;
-  /** Each pool's blocked addresses: those of hosts and of other machines. */
+  /** Each pool's addresses that cannot be allocated because a host or another machine uses them. */
   readonly usage: readonly Pick<PoolUsage, 'blocked'>[];
   /** The addresses that an external IPAM has assigned to other users. */
   readonly ipamAddresses: PoolUsage['blocked'];
@@ -38,7 +38,7 @@ export type PoolSources = {
 type UnavailableAddress = {
   readonly position: PoolVip;
   readonly state: PoolAddressStatus['state'];
-  /** The address's status, or for a blocked address, the entry that says who uses it. */
+  /** What `lbctl pools` shows for the address or, if another machine uses it, the entry that names that machine. */
   readonly details: AddressDetails | PoolUsage['blocked'][number];
   readonly count?: number | undefined;
 };
@@ -51,7 +51,7 @@ export function poolFigures(sources: PoolSources): PoolFigures {
   return figuresWith(listUnavailable(sources), sources);
 }
 
-/** Reports the hosts in another IPv6 network, whose VIPs are not renumbered to this host's prefix. */
+/** Reports hosts that are in an IPv6 network that this host is not in. This host leaves the VIPs in those networks unchanged. */
 export function prefixProblems(otherNetworks: readonly OtherNetwork[]): readonly Problem[] {
   return problemList(otherNetworks, ({ host, network }) => {
     const text = `${host} is in the IPv6 network ${formatPrefix(network)}, and this host is not: it leaves the VIPs in that network as they are`;
@@ -99,7 +99,7 @@ export function poolsDocument(
   };
 }
 
-/** The addresses that no Service uses but that are not free: blocked, reserved, or kept after a release. */
+/** The pool addresses that no Service uses but that are not free: used elsewhere, reserved by name, or held after a release. */
 function listUnavailable(sources: PoolSources): readonly UnavailableAddress[] {
   const { ledger, allocations, releaseOf } = sources;
   const { pools } = ledger;
@@ -197,7 +197,7 @@ function figuresOf(
     states[state] += count;
     if (!position.isWithheld) free -= BigInt(count);
   }
-  // A host pool never fills up, because all its Services share the host's address.
+  // A pool with `addresses = ["host"]` never fills up, because all its Services share the host's address.
   if (isHostPool(pool)) free = pool.sizes[family];
   const { maxLeases } = pool.rules ?? {};
   // `max_leases` caps the free addresses, because the DHCP server has other clients too.

@@ -12,7 +12,7 @@ import type { Problem } from '../types.ts';
 
 /** The problems that this host's ARP and NDP probes have found. Pure. */
 
-/** What an unreachable host means for each feature that probes it. These apply even if the host has left gossip on purpose. */
+/** For each feature that probes other hosts, the consequence of a host not answering. Reported even if that host has left gossip. */
 const EFFECT_BY_FEATURE: Readonly<Record<string, string>> = {
   'dead nodes': 'new connections avoid its pods if its other addresses do not answer either',
   'nodes without lbd': 'it gets no connections to active-active VIPs',
@@ -50,7 +50,7 @@ function hostProbeProblems({ swim }: Election, { silent, nics }: ReachabilitySta
   );
 }
 
-/** VIPs that do not answer this host's probes, without a second witness. Confirmed ones are reported as `address-silent`. */
+/** Reports VIPs that fail this host's ARP or NDP probes while nothing else confirms that. Confirmed ones are `address-silent`. */
 function unconfirmedVipProblems({ ownership }: Election, { reports }: ReachabilityState): readonly Problem[] {
   return reports.flatMap(({ owner, segment, isAll, ips }) => {
     const owned = ownership.claims().ownedBy(owner).values();

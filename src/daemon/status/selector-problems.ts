@@ -1,3 +1,5 @@
+/** Messages about node selectors, for `lbctl status` and `lbd check`. Pure. */
+
 import type { Config } from '../../config/types.ts';
 import { matches } from '../../election/ownership/node-choice.ts';
 import type { NodeSelector } from '../../election/types.ts';
@@ -7,8 +9,6 @@ import type { Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
 import { hasNodeSelectors, nodeChoice, nodeSelector } from '../plan/node-choices.ts';
-
-/** Messages about node selectors, for `lbctl status` and `lbd check`. Pure. */
 
 type SelectorUse = { readonly selector: NodeSelector; readonly effect: string };
 
@@ -55,7 +55,7 @@ function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly Selecto
   ];
 }
 
-/** A message for each of the Services sharing a VIP whose node selection is overruled by an older Service. */
+/** Warns about each Service whose node selectors are ignored because an older Service in another namespace shares its VIP. */
 export function overruledServices(ip: Ip, services: readonly Service[]): readonly string[] {
   const [first] = decidingServices(services);
   return services

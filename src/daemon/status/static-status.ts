@@ -85,7 +85,7 @@ export function checkProblems(
     const locations = ips.map((ip) => whereIs(ip, name as ServiceKey, where));
     if (locations.every((location) => location.location === undefined && location.problem !== undefined))
       return [];
-    // Without gossip, the check may pass on a host that this host does not know.
+    // Report a failure on all hosts only if that is certain. Without gossip, the check may pass on a host that this one cannot see.
     if (check.passingOn.length > 0 || areLeftToOthers(locations))
       return [problem('check-fails', `${name}: ${text}`, { name })];
     return [problem('check-fails-everywhere', `${name} has no healthy server: ${text}`, { name })];
@@ -118,7 +118,7 @@ export function explainStatics(
   });
 }
 
-/** Explains one [[address]]. `members` has the hosts' roles for its first VIP. */
+/** Builds the explanation of one `[[address]]` entry. `members` has each host's role, such as owner or standby, for its first VIP. */
 function explainStatic(
   { check, hosts }: StaticAddressConfig,
   { name, state, addresses, reason, reasons, isLeftToOthers }: ServiceStatus,

@@ -1,3 +1,5 @@
+/** Builds the Services and the problems that `lbctl status` lists, from snapshots of the daemon's state. Pure. */
+
 import type { RoutedLinkStatus } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, SysctlState } from '../../iface/types.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
@@ -21,8 +23,6 @@ import {
   whereIs,
   withoutEndpoints,
 } from './vip-location.ts';
-
-/** Builds the Service statuses and the problems of the status document from the daemon's snapshots. Pure. */
 
 type Kubernetes = StatusDocument['kubernetes'];
 type AllocatorInfo = Pick<Kubernetes['allocator'], 'self' | 'holder'>;
@@ -48,7 +48,7 @@ export type ServiceStatusSources = LocationSources & {
   readonly endpoints?: EndpointsOf | undefined;
 };
 
-/** The allocations, with the allocator's refusals overriding what this host would decide. */
+/** Marks as refused the Services that the allocating host has refused, according to their conditions, whatever this host computed. */
 export function withAllocatorRefusals(
   allocations: readonly Allocation[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -61,7 +61,7 @@ export function withAllocatorRefusals(
   });
 }
 
-/** Counts Services without a VIP in the API server's copy: a VIP that is chosen but never written leaves the Service pending. */
+/** Counts the Services whose status has no VIP. A VIP that lbd has chosen but not written still leaves the Service pending. */
 export function countPending(
   allocations: readonly Pick<Allocation, 'kind' | 'service'>[],
   services: ReadonlyMap<ServiceKey, Pick<Service, 'ingress'>>,
@@ -78,14 +78,14 @@ function serviceStatus(
   allocator: AllocatorInfo,
 ): ServiceStatus {
   const name = service.key;
-  // Prefer the allocator's reason, because it knows more about addresses in use than this host.
+  // If the allocating host has refused the Service, show its reason: it knows more about addresses in use than this host.
   if (!allocator.self && isRefused(service))
     return refused(service, service.conditions?.[ALLOCATED]?.message);
   if (allocation.kind === 'refused') return refused(service, allocation.reason);
   const isRestored = allocation.kind === 'assign' && allocation.isRestored === true;
   const isSettled = allocation.kind === 'settled' || isRestored;
   if (!isSettled && !allocator.self) {
-    // Show only the VIPs in the status, because the allocator may choose other addresses than this host would.
+    // Another host allocates, and may choose other addresses than this host would. So show only the VIPs in the Service's status.
     return { name, addresses: allocation.current, state: 'allocated', reason: allocatorWaitText(allocator) };
   }
   const vips = allocation.addresses;
@@ -116,7 +116,7 @@ function serviceStatus(
     const reason = joinReasons([remark, unserved.text]);
     return { name, addresses: vips, state: 'announced', reason, ...reasonsOf(vips, remarks) };
   }
-  // The allocation treats a write in flight as done, but the API server may still reject it.
+  // Check the Service's actual status: the allocation assumes that a write in flight succeeds, but the API server may reject it.
   const addresses = statusAddresses(service);
   const isWritten = allocation.kind === 'settled' && vips.every((ip) => addresses.includes(ip));
   const error = where.unwritten?.get(service.key);
@@ -156,7 +156,7 @@ export type ProblemSources = {
   /** Problems of NICs. They come first, because they may cause other problems. */
   readonly nics?: readonly Problem[];
   readonly kubernetes: Kubernetes;
-  /** True if a cluster is configured and the first list of Services is overdue. */
+  /** True if a cluster is configured, but the API server has not listed the Services within `STARTUP_GRACE_MS` of startup. */
   readonly awaitsList?: boolean;
   readonly unwritten: readonly UnwrittenStatus[];
   /** Services whose status another controller has changed recently. */
@@ -176,7 +176,7 @@ export type ProblemSources = {
   readonly election: ElectionStatus | undefined;
   readonly hostAddresses?: readonly Problem[];
   readonly routers?: readonly Problem[];
-  /** Whether an operator has drained this host. Used only without gossip; otherwise `election` reports the drain. */
+  /** Whether an operator has drained this host. Used only without gossip; with gossip, `election.drained` says so. */
   readonly isDrained?: boolean;
   /** Configuration warnings and the controllers' problems. */
   readonly others?: readonly Problem[];
@@ -335,7 +335,7 @@ function certificateProblem({ expiresInMs }: CertificateStatus): Problem {
   return problem('certificate-expiring', `the client certificate of the kubeconfig ${when}`);
 }
 
-/** A token that cannot be renewed is a warning, and becomes an error near its expiry. */
+/** Reports a ServiceAccount token that has expired or cannot be renewed. The latter is a warning until the expiry is near. */
 function tokenProblems({ account, expiresInMs, isLate, error }: TokenStatus): readonly Problem[] {
   const tokenName = `the token of the ServiceAccount ${account}`;
   const subjects = { name: account };

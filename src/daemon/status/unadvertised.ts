@@ -4,7 +4,7 @@ import { problem } from '../messages/problem.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
-/** The warning about routed VIPs that nothing advertises, for status, doctor and Events. The usual cause is a typo in a pool. Pure. */
+/** The routed VIPs whose route no host advertises, for status, doctor and Events. The usual cause is a typo in a pool. */
 
 export function unadvertisedIn(plan: VipPlan | undefined): VipPlan['addresses'] {
   return plan?.addresses.filter(({ isUnadvertised }) => isUnadvertised) ?? [];
@@ -18,7 +18,7 @@ export function unadvertisedText(ips: readonly Ip[]): string {
   );
 }
 
-/** One problem for all VIPs, because they usually have one cause. */
+/** Reports all unadvertised routed VIPs as one problem, because they usually have one cause. */
 export function unadvertisedProblems(plan: VipPlan | undefined): readonly Problem[] {
   const ips = unadvertisedIn(plan).map(({ ip }) => ip);
   return ips.length === 0 ? [] : [problem('not-advertised', `not advertised: ${unadvertisedText(ips)}`)];

@@ -1,9 +1,9 @@
+/** Finds the endpoints that Kubernetes reports as ready although gossip cannot reach their node. Pure. */
+
 import type { Election } from '../../election/election.ts';
 import { livenessOf } from '../../election/member-segments.ts';
 import type { EndpointSlice, ServiceKey } from '../../kube/types.ts';
 import type { ServiceTraffic } from '../types.ts';
-
-/** Finds the endpoints that Kubernetes reports as ready although gossip cannot reach their node. Pure. */
 
 type Members = Pick<Election['swim'], 'members' | 'failure'>;
 
@@ -23,7 +23,7 @@ export function unreachableEndpoints(
   return { unreachable: [...counts.keys()].sort().map((node) => ({ node, ready: counts.get(node) ?? 0 })) };
 }
 
-/** The nodes whose members are all silent. A node is not down if only lbd has stopped, and after a rename it has two members. */
+/** The Nodes that gossip cannot reach. Excludes those where only lbd has stopped, or where a renamed lbd is running. */
 function unreachableNodes(swim: Members): ReadonlySet<string> {
   const [silent, alive] = [new Set<string>(), new Set<string>()];
   for (const member of swim.members().values()) {

@@ -10,7 +10,7 @@ import type { OwnerStatus } from '../types.ts';
 
 /**
  * Where a Service's VIP is served (`on edge-1`, `by routing`), or why no host serves it. The status, conditions, `explain` and
- * `doctor` all use this. Events and the metric count the same VIPs, using `unplacedVips()` and the election's state `nobody`.
+ * `doctor` all use this. Kubernetes Events and metrics must agree with it on which VIPs are unserved (`unplacedVips()`).
  */
 export type VipLocation =
   | { readonly location: string }
@@ -21,15 +21,17 @@ export type VipLocation =
       readonly isUnknown?: true;
       /** This host leaves the VIP to other hosts and cannot see whether they serve it. Without gossip, this is normal and permanent. */
       readonly isLeftToOthers?: true;
-      /** No BGP peer gets the route from this host, although the rules allow it. With `isUnknown`, this invalidates an earlier `True`. */
+      /**
+       * No BGP peer gets the route from this host, although the rules allow it. With `isUnknown`, the Announced condition becomes Unknown.
+       */
       readonly isUnsent?: true;
-      /** The VIP is served, but only for other Services that share it. */
+      /** The VIP is served, but only for other Services that share it, not for this Service. */
       readonly isForOthers?: true;
       /** The Service is `Local`, and its ready endpoints have no nodeName. */
       readonly lacksNodeName?: true;
       /** Hosts have the VIP, but do not advertise it because no endpoint is ready. This is normal for a Service scaled to zero. */
       readonly isIdle?: true;
-      /** The problem to report; undefined if the state is normal or another problem covers it. */
+      /** The problem code for `lbctl status`; undefined if the state is normal or is already reported as another problem. */
       readonly problem?: UnservedCode | undefined;
     };
 
@@ -53,7 +55,7 @@ type IpLookup<T> = { readonly get: (ip: Ip) => T | undefined };
 
 export type LocationSources = {
   readonly host: string;
-  /** The VIPs of the last plan; undefined until the first reconciliation. */
+  /** The desired state of each VIP from the last reconciliation; undefined until the first one. */
   readonly planned: IpLookup<PlannedVip> | undefined;
   /** The state of each VIP on this host. */
   readonly addresses: IpLookup<
@@ -64,9 +66,9 @@ export type LocationSources = {
     | IpLookup<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict' | 'isSilent'>>
     | undefined;
   readonly unserved: readonly UnservedService[];
-  /** Locates a VIP that is a host's own address, from a pool with `addresses = ["host"]`. */
+  /** Returns which host serves a VIP from a pool with `addresses = ["host"]`, where the VIP is a host's own address. */
   readonly ofHost?: ((ip: Ip, service: ServiceKey) => VipLocation | undefined) | undefined;
-  /** Undefined without `[bgp]`. Other programs then advertise routed VIPs, whether or not they have endpoints. */
+  /** The endpoints that decide whether lbd advertises a VIP. Undefined without `[bgp]`: other programs advertise regardless of them. */
   readonly bgp?: EndpointState | undefined;
   /** Why no BGP peer gets the VIP's route from this host. Undefined if other programs may advertise it. */
   readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
@@ -74,7 +76,7 @@ export type LocationSources = {
   readonly mayHaveHiddenOwner?: ((ip: Ip) => boolean) | undefined;
 };
 
-/** Why BGP does not advertise a routed VIP for lack of endpoints; undefined if it has endpoints, and without `[bgp]`. */
+/** A message if lbd does not advertise the routed VIP because it has no endpoints; undefined if it has some, or without `[bgp]`. */
 export function whyIdle(
   address: Pick<PlannedVip, 'ip' | 'services'>,
   { bgp }: Pick<LocationSources, 'bgp'>,
@@ -100,7 +102,7 @@ export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): 
 
 export type UnservedVip = { readonly ip: Ip; readonly reason: string; readonly problem: UnservedCode };
 
-/** The VIPs among `ips` that no host answers for and that count as a problem. */
+/** The VIPs among `ips` that no host serves, each with its problem code. Omits normal cases, such as a Service scaled to zero. */
 export function unservedVips(ips: readonly Ip[], sources: LocationSources): readonly UnservedVip[] {
   return ips.flatMap((ip) => {
     const result = whereIsAddress(ip, sources);
@@ -120,7 +122,7 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
   if (owner?.state === 'theirs') return { location: `on ${owner.owner}` };
-  // This host also answers for a VIP that it defends against another machine.
+  // The VIP is on this host. That includes a VIP that another machine also claims, because this host keeps answering for it.
   if (localStatus?.state === 'held' || localStatus?.heldSinceMs !== undefined)
     return { location: `on ${sources.host}` };
   if (localStatus !== undefined)
@@ -143,7 +145,7 @@ function whereIsRouted(
   const reason = localStatus?.reason ?? planned.reason ?? `${ip} is ${localStatus?.state ?? 'adding'}`;
   if (!isHere) {
     if (others === 'none') return { reason, problem };
-    // Whatever keeps the VIP off this host, such as another program's link, may affect the other hosts as well.
+    // Do not assume that other hosts serve the VIP. If it should be here but is not, the same fault may affect them too.
     const isUnknown = others === undefined || placement === 'here';
     if (isUnknown && outage === undefined) return { reason, isUnknown, problem };
   }
@@ -151,16 +153,16 @@ function whereIsRouted(
   if (idleReason !== undefined) return { reason: idleReason, isIdle: true };
   if (outage !== undefined) return { reason: outage, problem };
   const unsent = isHere ? sources.whyUnsent?.(ip) : undefined;
-  // Gossip reports which IP families other hosts can advertise (`outage`), but not their prefix limits.
+  // No BGP peer gets the route from this host. Report that unless gossip covers it (`outage`), which it does not for prefix limits.
   if (unsent !== undefined && (unsent.isOverLimit || sources.owners === undefined))
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
   if (isHere || others === 'serve') return { location: BY_ROUTING };
-  // With gossip, this is temporary: this host has not seen the other hosts yet.
+  // With gossip, no other host is known to serve the VIP yet. That is temporary, until this host has seen the other members.
   if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_KNOWN}`, isUnknown: true };
   return { reason: `${reason}; ${LEFT_TO_NODES}`, isUnknown: true, isLeftToOthers: true };
 }
 
-/** Whether the only reason that these VIPs do not count as announced is that this host cannot see what other hosts do. */
+/** Whether these VIPs are not reported as announced only because, without gossip, this host cannot see that other hosts serve them. */
 export function areLeftToOthers(locations: readonly VipLocation[]): boolean {
   const unserved = locations.filter((result) => result.location === undefined);
   return unserved.length > 0 && unserved.every((result) => result.isLeftToOthers === true);
@@ -168,7 +170,7 @@ export function areLeftToOthers(locations: readonly VipLocation[]): boolean {
 
 export const NO_SUBNET = 'no host has a NIC that is up in its subnet';
 
-/** The problem code for an unserved VIP. `addressProblems()` reports this host's conflicts and the VIPs that the kernel rejects. */
+/** The problem code for a VIP that no host serves. Undefined for conflicts and kernel errors, which `addressProblems()` reports. */
 function problemOf(
   planned: PlannedVip | undefined,
   localStatus: Pick<AddressStatus, 'state'> | undefined,
@@ -189,14 +191,14 @@ function isUnplaced({ placement, others }: PlannedVip): boolean {
   return others === 'none' && placement !== 'here';
 }
 
-/** The VIPs that no host can serve now, except those in the election. Used for Events and the metric. */
+/** The VIPs that no host can serve now, for Events and metrics. Omits elected layer 2 VIPs: see `unplacedLayer2Vips()`. */
 export function unplacedVips(
   plan: VipPlan | undefined,
   virtual: { readonly present: () => ReadonlySet<Ip> },
   bgp: LocationSources['bgp'],
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
-  // This host goes on serving a `kept` VIP that it already has. Such VIPs are rare.
+  // A VIP with the placement `kept` is not added anywhere, but is still served if this host already has it.
   const stays = ({ ip, placement }: PlannedVip) => placement === 'kept' && virtual.present().has(ip);
   const isInOutage = (address: PlannedVip) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
@@ -208,17 +210,17 @@ export function unplacedVips(
 
 const HAS_ENDPOINTS = { families: new Set<Family>(), text: undefined };
 
-/** The IP families in which an announced Service has no endpoints, with a remark. This is normal for a Service scaled to zero. */
+/** The IP families in which an announced Service has no endpoints, and a note for the status. Normal if it is scaled to zero. */
 export function withoutEndpoints(
   service: ServiceKey,
   addresses: readonly Ip[],
   endpoints: EndpointsOf | undefined,
 ): { readonly families: ReadonlySet<Family>; readonly text: string | undefined } {
   if (endpoints === undefined) return HAS_ENDPOINTS;
-  // Fast path for the usual case, since there may be thousands of Services.
+  // Fast path: every VIP has endpoints. This runs for thousands of Services.
   if (addresses.every((ip) => (endpoints(service, familyOf(ip))?.anywhere ?? 0) > 0)) return HAS_ENDPOINTS;
   const families = [...new Set(addresses.map(familyOf))];
-  // Do not claim that connections fail: a program on the hosts may serve a Service without an EndpointSlice.
+  // The Service has no EndpointSlice. Do not say that connections fail, because a program on the hosts may serve it.
   if (families.every((family) => endpoints(service, family) === undefined))
     return { families: new Set(families), text: NO_SLICE };
   const unserved = families.filter((family) => endpoints(service, family)?.anywhere === 0);

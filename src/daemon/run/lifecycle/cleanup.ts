@@ -108,7 +108,7 @@ async function removeLinks(
   return { found: links.length, failures, removedLinks };
 }
 
-/** Removes lbd's helper link for layer 2 VIPs. Prints a line about it only if no VIP was found (`vips` is 0). */
+/** Removes the link `lbd-source`, which sets the source IP for connections to this host's VIPs. Prints a line only if `vips` is 0. */
 async function removeSourceLink(
   rtnetlink: Rtnetlink,
   observed: Observed,
