@@ -22,7 +22,7 @@ import { fitHeight, omittedText, renderStatusTable, type StatusTable } from './s
 import { type Cell, dispensable, type Paint, renderColumns, type Style } from './table.ts';
 import { formatAge, formatShare, plural, printable } from './text.ts';
 
-/** The most addresses listed per pool that are taken by other machines, followed by "and N more". `--json` has them all. */
+/** The most addresses listed per pool that hosts or other machines use, followed by "and N more". `--json` has them all. */
 const MAX_BLOCKED_SHOWN = 5;
 
 /** The terminal's size in characters. Without `rows`, the height is unlimited. */
