@@ -36,9 +36,10 @@ import type {
 
 /**
  * Assigns VIPs to Services. Pure: each run starts from the Services and their statuses, so a restart, another allocator or a second
- * run gives the same result. `former` matters only if a status has no VIP to keep, or cannot decide a conflict.
+ * run gives the same result. The saved VIP history (`former`) is used only if a status has no VIP to keep, or to break a tie in a
+ * conflict.
  *
- * 1. Each Service becomes a `Claimant` (claimant.ts), whose `Demand` says which VIPs it keeps and which it lacks (service-request.ts).
+ * 1. Each Service is parsed (claimant.ts) into a `Demand`: which VIPs it keeps and which it lacks (service-request.ts).
  * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).
  * 3. A Service whose status another controller emptied gets its former VIPs back (`restoreFormerVips()`).
  * 4. Services that lack a VIP get one, ordered by `byPrecedence()` (decide.ts, choose.ts): the requested address, else a former
@@ -96,7 +97,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
   let cachedOutlook: PoolOutlook | undefined;
   const outlook = (): PoolOutlook =>
     (cachedOutlook ??= {
-      // Compute this first: its search finds the blocked and restricted addresses that `usage` and `validForMs` count.
+      // Compute this first: its search for free addresses also finds the skipped ones that `usage` and `validForMs` report.
       probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
       usage: usageOf(pools, ledger, freeAddresses),
       validForMs: restricted.nextExpiryInMs,
@@ -116,7 +117,7 @@ function* claimStatusVips(
   const ignored: LeftAlone[] = [];
   const { loadBalancerClass, compat, namespaces } = input;
   const config = { pools: ledger.pools, served: { loadBalancerClass, compat }, namespaces };
-  // Copy the list: the next call of `claimantsOf()` overwrites it, possibly between two steps.
+  // Copy the list, because `claimantsOf()` reuses its array and may be called again while this generator is paused.
   for (const [index, original] of [...claimantsOf(input.services, config)].entries()) {
     if (index % CLAIMANTS_PER_STEP === CLAIMANTS_PER_STEP - 1) yield;
     const filtered = applyProvenance(original, input);
@@ -135,7 +136,7 @@ function* claimStatusVips(
   return { managed, unmanaged, ignored };
 }
 
-/** Adjusts the Service's demand: it keeps a VIP that was moved to another pool, and replaces those that `lbctl reassign` names. */
+/** Lets the Service keep a VIP that a configuration change moved to another pool, and replaces VIPs named by `lbctl reassign`. */
 function withPoolChanges(claimant: Claimant, input: AllocationInput): Claimant {
   const { service, decided, wantedPools } = claimant;
   const keepsVips =
@@ -145,7 +146,7 @@ function withPoolChanges(claimant: Claimant, input: AllocationInput): Claimant {
   return renumbering === undefined ? adjusted : renumbered(adjusted, renumbering);
 }
 
-/** Collects the sources of new VIPs and the limits on them. Call this once the ledger has all existing VIPs. */
+/** Collects what choosing a new VIP needs: free addresses, quotas and restrictions. Call once all existing VIPs are in the ledger. */
 function buildSupply(
   input: AllocationInput,
   ledger: Ledger,
@@ -180,7 +181,7 @@ function buildSupply(
   };
 }
 
-/** Fills the cache of claimants, so that `allocate()` does not block after a start or reload. Call it until it returns true. */
+/** Parses and caches the Services ahead of `allocate()`, so that it does not block after a start or reload. Call until it returns true. */
 export function prepareAllocation(input: ServicesInput, isTimeUp: () => boolean): boolean {
   const { loadBalancerClass, compat, namespaces } = input;
   const config = { pools: compilePools(input.pools), served: { loadBalancerClass, compat }, namespaces };
@@ -210,7 +211,7 @@ function uidFinder(managed: readonly Claimant[]): (uid: string) => boolean {
   };
 }
 
-/** Lists each Service's VIPs for the quotas. Unmanaged Services count too, because a tenant can make one with an annotation. */
+/** Lists each Service's VIPs for the quotas, even if lbd does not manage it: a tenant could opt out by annotation to evade them. */
 function* vipsInUseOf(
   claimants: readonly Claimant[],
   pending: readonly PendingService[],
@@ -226,18 +227,18 @@ const NO_FORMER_VIPS: FormerLookup = { of: () => undefined };
 /** The Services, and the configuration that is needed to interpret their requests. */
 type ServicesInput = ServedClasses & {
   readonly pools: readonly PoolConfig[];
-  /** In any order, without duplicates. */
+  /** The Services to allocate VIPs for, in any order and without duplicates. */
   readonly services: Iterable<Service>;
   /** The labels of all namespaces. Undefined until they are known, or if no pool has a `namespace_selector`. */
   readonly namespaces?: NamespaceLabels | undefined;
 };
 
 export type AllocationInput = ServicesInput & {
-  /** Returns the probe result for an address that no Service has. It must be stable within one step. */
+  /** Returns the ARP or NDP probe result for an unassigned address. It may change only while `allocateInSteps()` is paused. */
   readonly availabilityOf: (ip: Ip) => AddressAvailability;
   /** The last known VIPs of each Service, used if its status was emptied or overwritten. */
   readonly former?: FormerLookup;
-  /** False if the Service requests the same pools as when it got its VIPs, which it then keeps in any pool. Default: true. */
+  /** Whether the Service's pool annotation changed since it got its VIPs. If not, it keeps them in any pool. Default: true. */
   readonly wantsOtherPool?: (service: Service) => boolean;
   /** Returns the former pool of a VIP that is now outside all pools. That pool's quota and sharing rules still apply. */
   readonly formerPoolOf?: (ip: Ip) => string | undefined;
@@ -245,19 +246,19 @@ export type AllocationInput = ServicesInput & {
   readonly releaseOf?: (ip: Ip, exists: (uid: string) => boolean) => Release | undefined;
   /** The Services whose VIPs an operator is replacing. */
   readonly renumberings?: Renumberings | undefined;
-  /** The records of external IPAM and the DHCP leases. `availabilityOf` must return `unknown` until an address is recorded. */
+  /** The external IPAM records and DHCP leases. In such a pool, `availabilityOf` must return `unknown` until an address is recorded. */
   readonly externalIpam?: ExternalIpamLookup | undefined;
   /** Finds protected addresses, such as the API server's. Called only for free addresses: a Service keeps a VIP that it has. */
   readonly protectionOf?: ProtectionLookup;
-  /** Describes the host that owns an IP, if any. No Service may keep a host's IP, and `availabilityOf` must block it too. */
+  /** If the IP is a host's own address, returns a message that says so. No Service may keep it, and `availabilityOf` must block it. */
   readonly hostOf?: (ip: Ip) => string | undefined;
-  /** Host IPs that a pool with `addresses = ["host"]` assigns to Services. They are exempt from `hostOf`. */
+  /** Checks the hosts' own IPs that a pool with `addresses = ["host"]` assigns to Services, which may keep them despite `hostOf`. */
   readonly hostVips?: HostAddressLookup | undefined;
-  /** Whether another controller wrote this IP, which is outside all pools, to the status; without `ip`, the whole status. Default: no. */
+  /** Whether another load balancer wrote this out-of-pool IP to the Service's status (without `ip`: the whole status). Default: no. */
   readonly isForeign?: ((service: Service, ip?: Ip) => boolean) | undefined;
   /** Returns why a just-assigned VIP must be replaced: another machine replied to a probe for it before any host served it. */
   readonly lateConflictOf?: (service: Service, ip: Ip) => string | undefined;
-  /** Limits the Services that get a new VIP in one run. For hosts that are not the allocator, which choose only to probe ahead. */
+  /** The most Services that get a new VIP in one run. Set on hosts that are not the allocator, which only need to know what to probe. */
   readonly maxChoices?: number;
   /** How many free addresses to probe in advance, per pool and family. */
   readonly probeAheadCount: number;
@@ -266,30 +267,30 @@ export type AllocationInput = ServicesInput & {
 export type AllocationResult = Omit<AllocationRun, 'outlook'> & PoolOutlook;
 
 export type AllocationRun = {
-  /** First the unchanged Services in input order, then the others in the order in which they were decided. */
+  /** The decision for each Service: first the unchanged Services in input order, then the others in the order of their decisions. */
   readonly allocations: readonly Allocation[];
-  /** The LoadBalancer Services that have no entry in `allocations`. */
+  /** The LoadBalancer Services that lbd ignores, such as those of another load balancer class. */
   readonly leftAlone: readonly LeftAlone[];
   /** Which Service has which VIP after this run. */
   readonly ledger: ReadonlyLedger;
-  /** Computed lazily, so that it does not delay the status writes of new Services. */
+  /** Returns the pools' usage and the addresses to probe next. Lazy, so that it does not delay the status writes of new Services. */
   readonly outlook: () => PoolOutlook;
 };
 
 /** The usage of the pools, and the free addresses to probe next. */
 export type PoolOutlook = {
-  /** One entry per pool, in configuration order. */
+  /** The usage of each pool, in configuration order. */
   readonly usage: readonly PoolUsage[];
   /** Addresses to probe, most urgent first: chosen but unprobed ones, the next free ones, then blocked ones that may be free by now. */
   readonly probeAhead: readonly Candidate[];
-  /** Time until the next `keep_released` period expires, which can change the result. Infinity if there is none. */
+  /** How long this allocation stays valid: until `keep_released` next frees an address. Infinity if it withholds none. */
   readonly validForMs: number;
 };
 
 const CLAIMANTS_PER_STEP = 256;
 const DECISIONS_PER_STEP = 64;
 
-/** Beyond this limit, the least urgent addresses are probed only when a Service needs them. */
+/** The most free addresses that are probed in advance by ARP or NDP. Others are probed only when a Service needs them. */
 export const MAX_PROBE_AHEAD = 4_096;
 
 function addressesToProbe(

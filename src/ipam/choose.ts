@@ -38,7 +38,7 @@ export type PossibleDemand = Extract<Demand, { kind: 'possible' }>;
 export type VipPick = { readonly vip: PoolVip; readonly isUnprobed: boolean; readonly why: string };
 
 export type Choice =
-  /** `unmet` says why a Service with `multi` gets fewer VIPs than its pool has entries. */
+  /** The new VIPs. With `multi` (one VIP from each entry of the pool's `addresses`), `unmet` says why an entry supplied none. */
   | { readonly kind: 'chosen'; readonly picks: readonly VipPick[]; readonly unmet: Refusal | undefined }
   /** The Service must wait for a DHCP server to choose its address. */
   | { readonly kind: 'leasing'; readonly pool: Pool; readonly lease: LeaseRequest }
@@ -46,7 +46,7 @@ export type Choice =
 
 type LeaseChoice = Extract<Choice, { kind: 'leasing' }>;
 
-/** The sources of new VIPs and the limits on them, shared by all Services in one allocation run. */
+/** What choosing a new VIP needs: free addresses, quotas and restrictions. Shared by all Services in one allocation run. */
 export type VipSupply = {
   readonly ledger: Ledger;
   readonly freeAddresses: FreeAddresses;
@@ -56,7 +56,7 @@ export type VipSupply = {
   /** VIPs that an operator is replacing. No Service may get or share them. */
   readonly replacedVips: ReadonlySet<Ip>;
   readonly protectionOf: ProtectionLookup;
-  /** The Services that wait for a DHCP lease, by pool. At most `max_leases` each. */
+  /** The Services that wait for a DHCP lease, by pool. Each list has at most the pool's `max_leases` entries. */
   readonly leaseWaiters: Map<Pool, readonly Claimant[]>;
   readonly hostVips: HostAddressLookup | undefined;
 };
@@ -71,10 +71,10 @@ type ChoiceContext = VipSupply & {
   readonly picks: readonly VipPick[];
 };
 
-/** The VIPs chosen so far, and for `multi` the pool entries that had no free address. */
+/** The VIPs chosen so far. If the Service wants a VIP from each range of the pool (`multi`), `missing` has the full ranges. */
 type PickResult = { readonly picks: readonly VipPick[]; readonly missing: readonly Section[] };
 
-/** Chooses the VIPs that `demand` lacks and records them in the ledger: all required ones or none. */
+/** Chooses the VIPs that the Service lacks and marks them as used. If a required VIP is unavailable, it gets no new VIP at all. */
 export function choose(
   claimant: Claimant,
   current: readonly LocatedVip[],
@@ -101,7 +101,7 @@ export function choose(
   return { kind: 'chosen', picks, unmet: first && sectionRefusal(first, { ...context, picks }) };
 }
 
-/** Returns why the Service cannot have the address: it is in use, or a pool rule forbids it. Reserved addresses bypass the rules. */
+/** Returns why the Service cannot have the address: it is in use, or a pool rule forbids it and it is not reserved for the Service. */
 function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const { claimant, ledger, restricted, quotas, replacedVips, released, picks } = context;
   const { pool } = vip.range;
@@ -127,7 +127,7 @@ function hostAvailability({ ip }: PoolVip, { claimant, hostVips }: ChoiceContext
   return hostVips?.availabilityOf(claimant.service, ip) ?? { kind: 'unknown' };
 }
 
-/** Refuses a host's IP if the host itself needs that IP or one of the Service's ports. */
+/** Refuses a host's own IP as a VIP if the host needs that IP for itself, or already uses one of the Service's ports. */
 function hostRefusal(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const availability = hostAvailability(vip, context);
   return availability.kind === 'blocked' ? { code: 'address-taken', reason: availability.reason } : undefined;
@@ -139,7 +139,7 @@ function ipamRefusal(vip: PoolVip, { claimant, ledger, restricted }: ChoiceConte
   return reason === undefined ? undefined : { code: 'address-taken', reason };
 }
 
-/** Refuses a free address that the cluster or a host depends on, unless this Service is that dependency. */
+/** Refuses a free address that the cluster depends on, such as the API server's, unless this Service is the one meant to serve it. */
 function protectionRefusal(
   vip: PoolVip,
   { claimant, ledger, former, protectionOf }: ChoiceContext,
@@ -156,7 +156,7 @@ function protectionRefusal(
   return protection && { code: 'address-taken', reason: describeProtected(ip, protection) };
 }
 
-/** Refuses a leased address that exceeds `max_leases`. The server may have granted it before another Service used the last lease. */
+/** Refuses a DHCP-leased address if the pool has reached `max_leases`, which can happen while the DHCP request is pending. */
 function excessLeaseRefusal(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const { pool } = vip.range;
   if (!isDhcp(pool) || context.ledger.has(vip)) return undefined;
@@ -202,7 +202,7 @@ function pickHostIp(vip: PoolVip, why: string, context: ChoiceContext): VipPick 
 
 type Blocked = Extract<AddressAvailability, { kind: 'blocked' }>;
 
-/** Uses the first pool that can supply each missing family that it offers. PreferDualStack falls back to any pool with a free address. */
+/** Picks a VIP for each missing IP family, from the first pool that has none of them exhausted. PreferDualStack accepts just one. */
 function pickMissingFamilies(context: ChoiceContext): PickResult | LeaseChoice | undefined {
   const { demand, claimant, picks } = context;
   const noNewPicks: PickResult = { picks, missing: [] };
@@ -232,7 +232,7 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | LeaseChoice |
   return best ?? (demand.keep.length + picks.length > 0 ? noNewPicks : undefined);
 }
 
-/** Whether to wait for the DHCP lease of `other` and share it. Never across namespaces: a tenant could stall it (safety rule 14). */
+/** Whether the Service can share `other`'s pending DHCP lease. Only within a namespace, or another tenant could delay its VIP. */
 function willShare({ service, sharingKey, ports }: Claimant, other: Claimant): boolean {
   return (
     sharingKey !== undefined &&
@@ -242,7 +242,7 @@ function willShare({ service, sharingKey, ports }: Claimant, other: Claimant): b
   );
 }
 
-/** Picks one VIP from each section: a former VIP, else a shared VIP, else the lowest free address. */
+/** Picks one VIP from each list of ranges: the Service's former VIP, else a VIP that it can share, else the lowest free address. */
 function pickEach(
   sections: readonly Section[],
   former: readonly VipPick[],
@@ -263,7 +263,7 @@ function pickEach(
   return { picks, missing };
 }
 
-/** Orders the candidate pools: first those of the Service's former VIPs, then those with a VIP that it can share, then the rest. */
+/** Orders the pools that the Service may use: first those of its former VIPs, then those with a VIP it can share, then the rest. */
 function orderPools(former: readonly VipPick[], context: ChoiceContext): readonly Pool[] {
   const { demand, claimant } = context;
   if (demand.candidatePools.length < 2) return demand.candidatePools;
@@ -278,7 +278,7 @@ function orderPools(former: readonly VipPick[], context: ChoiceContext): readonl
   return [...new Set([...formerPools, ...demand.candidatePools.filter(canJoin), ...demand.candidatePools])];
 }
 
-/** Returns the Service's addresses from external IPAM or DHCP, then its former VIPs, if they are free and in a candidate pool. */
+/** Returns the Service's addresses from external IPAM or DHCP, then its former VIPs, if they are free and in a pool that it may use. */
 function formerPicks(context: ChoiceContext): readonly VipPick[] {
   const { claimant, demand, former, restricted } = context;
   const { key } = claimant.service;
@@ -359,7 +359,7 @@ function pickLowestFree(section: Section, context: ChoiceContext): VipPick | und
   return { ...candidate, why: `lowest free address of ${describeSection(section)}` };
 }
 
-/** Explains why a Service with `multi` gets no VIP from this section. */
+/** Explains why a Service that wants a VIP from each range of its pool (`multi`) gets none from this range. */
 function sectionRefusal(section: Section, context: ChoiceContext): Refusal {
   const free = context.freeAddresses.lowest(section);
   const objection = free && refusalFor(free.vip, context);

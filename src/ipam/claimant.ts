@@ -30,10 +30,10 @@ import {
 import { type Demand, demandOf, effectiveRequests, unknownPoolWarning } from './service-request.ts';
 import type { Allocation, Grant, Refusal } from './types.ts';
 
-/** A Service as the allocator sees it. Cached per Service object, so that a run over 10,000 unchanged Services only finds conflicts. */
+/** A Service with its parsed VIP requests and current VIPs. Cached per Service object, so that unchanged Services cost little. */
 export type Claimant = ServiceRequests & {
   readonly service: Service;
-  /** `managed`: lbd serves the Service. `unmanaged`: lbd does not, but its status has a VIP from lbd's pools. `irrelevant`: neither. */
+  /** `managed`: lbd serves the Service. `unmanaged`: lbd does not, but its status has an IP from lbd's pools. `irrelevant`: all others. */
   readonly role: 'managed' | 'unmanaged' | 'irrelevant';
   /** The valid VIPs in the Service's status, including any that conflict with another Service. */
   readonly current: readonly LocatedVip[];
@@ -43,7 +43,7 @@ export type Claimant = ServiceRequests & {
   /** True if the status has an IP outside all pools, or only host names. */
   readonly isOutsidePools: boolean;
   readonly families: FamilyRequest;
-  /** The value of `lbd.io/multi`. Undefined: the pool's setting applies. */
+  /** `lbd.io/multi`: whether the Service gets a VIP from each entry of the pool's `addresses`. Undefined: the pool's setting applies. */
   readonly multi: boolean | undefined;
   /** The Service keeps its VIPs even if they are now in pools that it does not request. */
   readonly keepsAnyPool?: true;
@@ -51,15 +51,15 @@ export type Claimant = ServiceRequests & {
   readonly sharingKey: string | undefined;
   /** The Service's ports, such as `TCP/80`. */
   readonly ports: readonly string[];
-  /** VIPs that the Service shares without a sharing key, because it requests them in the way of kube-vip or OpenELB. */
+  /** VIPs that the Service may share without a sharing key: as in kube-vip and OpenELB, requesting the same IP is enough. */
   readonly sharedWithoutKey: readonly Ip[];
-  /** The Service's ports or sharing key changed, and its `Allocated` condition does not record that yet (grant.ts). */
+  /** The Service's ports or sharing key differ from those that lbd last recorded in its `Allocated` condition (grant.ts). */
   readonly hasOutdatedGrant: boolean;
   /** A warning about ignored annotations. It does not block the allocation. */
   readonly warning: Refusal | undefined;
-  /** Which VIPs to keep and to add, unless another Service has a better claim. */
+  /** Which VIPs the Service keeps and which it needs, unless it loses one in a conflict with another Service. */
   readonly demand: Demand;
-  /** Set if the Service needs no new VIP. Only a conflict with another Service can overrule this allocation. */
+  /** The ready-made allocation of a Service that needs no new VIP. It applies unless the Service has a conflict with another. */
   readonly decided: Allocation | undefined;
   readonly pools: Pools;
   readonly served: ServedClasses;
@@ -71,15 +71,15 @@ export type Claimant = ServiceRequests & {
 export type Renumbering = {
   /** The VIPs to replace. */
   readonly old: ReadonlySet<Ip>;
-  /** The old VIPs stay in the status, after the new ones. */
+  /** Whether the replaced VIPs stay in the Service's status, after the new ones. */
   readonly keepsOld: boolean;
   /** The new VIP, if known, which must come first in the status. It may already be there, after the old ones. */
   readonly first?: Ip;
-  /** The reason for messages. Default: `lbctl reassign`. */
+  /** Why the VIPs are replaced, for messages. Default: an operator ran `lbctl reassign`. */
   readonly why?: string;
 };
 
-/** The inputs of a claimant other than its Service. Claimants are cached while these are the same objects. */
+/** The configuration with which Services are parsed. Parsed Services stay cached while these fields are the same objects. */
 export type ClaimantConfig = {
   readonly pools: Pools;
   readonly served: ServedClasses;
@@ -91,14 +91,14 @@ const claimants = new WeakMap<Service, Claimant>();
 const lastLists = new WeakMap<Pools, { readonly claimants: Claimant[]; config: ClaimantConfig }>();
 
 /**
- * Converts Services to claimants. The result is valid until the next call. Each Service is first compared with the entry at the same
- * index of the previous list: the order rarely changes, and 10,000 WeakMap lookups cost more than the rest of the run.
+ * Parses the Services' VIP requests. The next call overwrites the result. A Service is first looked up at its index in the previous
+ * result, because the order rarely changes, and 10,000 WeakMap lookups cost more than the rest of the run.
  */
 export function claimantsOf(services: Iterable<Service>, config: ClaimantConfig): readonly Claimant[] {
   return readClaimants(services, config, () => false).claimants;
 }
 
-/** Fills the cache for `claimantsOf()`; 10,000 new Services take 0.3 s. Returns false if time ran out. The next call resumes. */
+/** Parses Services into the cache of `claimantsOf()` (0.3 s per 10,000). Returns false if time ran out; the next call resumes. */
 export function preloadClaimants(
   services: Iterable<Service>,
   config: ClaimantConfig,
@@ -127,7 +127,7 @@ function readClaimants(
     }
     length += 1;
   }
-  // Drop the remaining entries, which may have been computed with an older configuration.
+  // Drop the rest of the previous list, whose Services may have been parsed with an older configuration.
   list.length = length;
   last.config = config;
   lastLists.set(config.pools, last);
@@ -138,7 +138,7 @@ function isSameServed(left: ServedClasses, right: ServedClasses): boolean {
   return left.loadBalancerClass === right.loadBalancerClass && left.compat === right.compat;
 }
 
-/** Cached per Service object, until the pools, the served classes or the namespace's labels change. */
+/** Parses a Service's VIP requests. The result is cached until the pools, load balancer classes or namespace labels change. */
 function claimantOf(service: Service, config: ClaimantConfig): Claimant {
   const { pools, served, namespaces } = config;
   const namespaceLabels = namespaces?.get(service.namespace);
@@ -165,7 +165,7 @@ function readClaimant(
     service,
     namespaceLabels,
     families: requestedFamilies(service),
-    // Skip the requests of unmanaged Services: they do not matter, and the spelling check is slow.
+    // Do not parse the requests of Services that lbd does not manage: they are unused, and checking annotations for typos is slow.
     ...(isManaged ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
   };
   const current = isManaged ? status.current : status.current.filter(isInPool);
@@ -216,8 +216,8 @@ function requestsOf(
 }
 
 /**
- * Expands a requested IPv6 host part, such as `::1:7`, with the current network prefix. A VIP with a former prefix stays requested
- * while it is in the status. Like `PrefixPool`, this adds no ULA next to a global address.
+ * Completes a requested IPv6 interface identifier, such as `::1:7`, with the network's current prefix. A VIP with a former prefix
+ * stays requested while it is in the status. Like `PrefixPool`, this adds no ULA next to a global address.
  */
 function expandHostParts(
   request: AddressRequest,
@@ -250,11 +250,11 @@ const NO_REQUESTS: ReturnType<typeof requestsOf> = {
 
 const poolKeepingCache = new WeakMap<Claimant, Claimant>();
 
-/** Returns a cached variant of the claimant that keeps its VIPs although a configuration change moved them to other pools. */
+/** Returns a cached copy of the parsed Service that keeps its VIPs although a configuration change moved them to other pools. */
 export function keepingCurrentPools(claimant: Claimant): Claimant {
   const cached = poolKeepingCache.get(claimant);
   if (cached !== undefined) return cached;
-  // Without VIPs to keep, the demand does not change.
+  // A Service without VIPs has nothing to keep, so its `demand` need not be recomputed.
   if (claimant.current.length === 0) {
     const waiting = { ...claimant, keepsAnyPool: true } as const;
     poolKeepingCache.set(claimant, waiting);
@@ -277,7 +277,7 @@ export function hasOnlyHostNames({
   return hostnames.length > 0 && current.length + invalidEntries.length === 0;
 }
 
-/** Restricts the claimant to the VIPs in `current`. The other IPs in its status are treated like foreign host names. */
+/** Returns a copy of the parsed Service whose only VIPs are `current`. The other IPs in its status are treated as another controller's. */
 export function withOnlyVips(claimant: Claimant, current: readonly LocatedVip[]): Claimant {
   const foreignIps = claimant.current.filter((vip) => !current.includes(vip)).map(({ ip }) => ip);
   const { decided: _, ...rest } = claimant;
@@ -286,7 +286,7 @@ export function withOnlyVips(claimant: Claimant, current: readonly LocatedVip[])
   return { ...draft, decided: current.length === 0 ? undefined : allocationIfUnchanged(draft) };
 }
 
-/** Whether the Service requests pools, but has a VIP from another pool that it does not request explicitly. */
+/** Whether a VIP of the Service is in none of the pools that it requests, and is not requested by address either. */
 function isInOtherPool(requests: ServiceRequests, current: readonly LocatedVip[]): boolean {
   const { wantedPools, request } = effectiveRequests(current, requests);
   if (wantedPools === undefined) return false;
@@ -376,7 +376,7 @@ export function settledAllocation(
   };
 }
 
-/** Returns the `grant` field of an allocation: the ports and sharing key to record if other Services may share `vips`. */
+/** Returns the Service's ports and sharing key as text to record in its status. Empty if no other Service can share `vips`. */
 export function grantFor(
   claimant: Pick<Claimant, 'service' | 'sharingKey' | 'sharedWithoutKey'>,
   vips: readonly LocatedVip[],

@@ -5,13 +5,14 @@ import type { FormerLookup } from './former-addresses.ts';
 import { grantedPorts, recordedGrant, sharingTermsFor, sharingTermsIn } from './grant.ts';
 
 /**
- * Ranks Services whose statuses have the same VIP and that cannot all share it, best claim first. The Service that changed ranks
- * last, so that no edit takes a VIP from another Service (safety rule 14). The criteria against a Service, in order:
+ * Ranks Services whose statuses have the same VIP and that cannot all share it, the winner first. The Service that was edited ranks
+ * last, so that no edit takes a VIP from another Service (safety rule 14). To detect edits, lbd records each Service's ports and
+ * sharing key in its status (grant.ts). What counts against a Service, most important first:
  *
- * 1. It has a port that was granted to another Service and not to itself (grant.ts).
- * 2. Its sharing key differs from the granted one, or no condition says that lbd assigned it a VIP.
- * 3. It differs from this host's own history, which a status writer cannot forge: see `historyRank()`.
- * 4. Its grant is outdated. This decides if the port lists are too long for criterion 1.
+ * 1. It has a port that is recorded for another Service and not for itself.
+ * 2. Its sharing key differs from the recorded one, or no condition says that lbd assigned it a VIP.
+ * 3. It differs from what this host last saw of it, which a status writer cannot forge: see `historyRank()`.
+ * 4. It differs from its record in any way. This decides if the recorded port lists were truncated.
  * 5. It is newer.
  */
 export function rankClaims(
@@ -37,7 +38,7 @@ export function rankClaims(
   return ranked.map(({ claimant }) => claimant);
 }
 
-/** Returns the Services that use a port to which another Service has a stronger grant. */
+/** Returns the Services that have added a port of another Service on the VIP, judging by the ports recorded in their statuses. */
 function findPortTakers(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
   const usersByPort = new Map<string, number>();
   for (const { ports } of claimants)
@@ -60,10 +61,13 @@ function findPortTakers(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
   return new Set(claimants.filter((claimant) => grantRanks.get(claimant)?.entries().some(isOutranked)));
 }
 
-/** The results of `grantedPorts()`, weakest first: not granted, unknown, granted. */
+/** Ranks a Service's right to a port, weakest first: not among the ports recorded in its status, unknown, recorded. */
 const GRANT_STRENGTHS = [false, undefined, true];
 
-/** Whether `joining` must wait for `holder`'s outdated grant to be rewritten, or the holder could revert and both look unchanged. */
+/**
+ * Whether `joining` must wait to share a VIP until the status of `holder` records its edited ports or sharing key. Otherwise `holder`
+ * could undo the edit, and the two Services would conflict although both look unchanged.
+ */
 export function blocksJoining(holder: Claimant, joining: Claimant, isHostVip: boolean): boolean {
   const isGranted = grantedPorts(recordedGrant(holder.service));
   return joining.service.ports.some((port) => isGranted(port)) || (!isHostVip && hasChangedSharing(holder));
@@ -76,7 +80,7 @@ function hasChangedSharing(claimant: Claimant): boolean {
   return sharingTermsIn(recordedGrant(service)) !== sharingTermsFor(claimant, addresses);
 }
 
-/** How this host last saw the Service. 0: with this VIP, unchanged. 1: never. 2: with other ports or another key. 3: another VIP. */
+/** Ranks a Service by this host's last sight of it. 0: same VIP, ports and key. 1: never seen. 2: other ports or key. 3: another VIP. */
 function historyRank(ip: Ip, claimant: Claimant, former: FormerLookup): number {
   const formerVips = former.of(claimant.service.key);
   if (formerVips?.uid !== claimant.service.uid) return 1;

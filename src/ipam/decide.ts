@@ -19,13 +19,13 @@ export type PendingService = {
   readonly current: readonly LocatedVip[];
   readonly lost: ReadonlyMap<Ip, Refusal>;
   readonly demand: Demand;
-  /** Unmanaged Services whose status has one of this Service's VIPs. */
+  /** By VIP: a Service that lbd does not manage, and whose status also has this Service's VIP. */
   readonly unmanaged: ReadonlyMap<Ip, Claimant>;
-  /** Another controller overwrote the status, and `current` has the VIPs from before that. */
+  /** Another controller overwrote the Service's status, and `current` has the VIPs that the Service had before. */
   readonly isRestored?: true;
 };
 
-/** Removes the VIPs that the Service lost in `dispute`, and recomputes its demand. */
+/** Removes the VIPs that the Service lost in a conflict, and recomputes which VIPs it needs. */
 export function pendingOf(claimant: Claimant, dispute: Dispute | undefined, pools: Pools): PendingService {
   const { lost, unmanaged } = dispute ?? UNDISPUTED;
   if (lost.size === 0) {
@@ -38,8 +38,8 @@ export function pendingOf(claimant: Claimant, dispute: Dispute | undefined, pool
 const UNDISPUTED: Dispute = { lost: new Map(), unmanaged: new Map() };
 
 /**
- * Gives Services back the VIPs that another controller removed from their status. Call this after all statuses are claimed, so that a
- * VIP in any status takes precedence, and before new VIPs are chosen, so that no other Service gets them.
+ * Gives Services back the VIPs that another controller removed from their status. Call this once the ledger has the VIPs of all
+ * statuses, so that a VIP in any status takes precedence, and before new VIPs are chosen, so that no other Service gets them.
  */
 export function restoreFormerVips(
   pending: readonly PendingService[],
@@ -50,11 +50,11 @@ export function restoreFormerVips(
   return pending.map((each) => {
     const { claimant } = each;
     const { key, uid, deleting } = claimant.service;
-    // If lbd refused the Service, lbd itself emptied the status, so do not restore the VIPs.
+    // Do not restore the VIPs of a Service that is being deleted, or whose status lbd itself emptied when it refused the Service.
     const isWithdrawn = deleting || isRefused(claimant.service);
     const formerVips = each.current.length > 0 || isWithdrawn ? undefined : former.of(key);
     if (formerVips === undefined || formerVips.uid !== uid) return each;
-    // Check the VIPs as if the status still had them: since then, the Service may have added a port that the host uses.
+    // Recheck the former VIPs as if they were still in the status: on a host's own IP, the Service may have added a port that the host uses.
     const ingress = formerVips.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: undefined }));
     const restored = { ...claimant, service: { ...claimant.service, ingress } };
     const current = formerVips.addresses
@@ -67,8 +67,8 @@ export function restoreFormerVips(
 }
 
 /**
- * The order in which Services choose VIPs. First are those that follow the host to a new IP, so that they keep their ports. Next are
- * requests for specific addresses, so that no other Service takes these, then renumbered Services, then the rest by age.
+ * The order in which Services choose VIPs. First are those that share a host's IP and must move to its new one, so that they keep
+ * their ports. Next are requests for specific addresses, then Services whose VIPs are being replaced, then the rest by age.
  */
 export function byPrecedence(left: PendingService, right: PendingService): number {
   return (
@@ -103,7 +103,7 @@ export function decide(
 ): Allocation | undefined {
   const { claimant, current, demand } = pending;
   if (claimant.service.deleting) {
-    // Resolve conflicts even now: a finalizer can keep the Service forever, and kube-proxy serves the IPs in its status.
+    // Resolve conflicts even for a Service that is being deleted: a finalizer can keep it forever, and kube-proxy still serves its IPs.
     const taken = pending.lost.values().find(({ code }) => code === 'address-taken');
     if (taken !== undefined) return refuse(pending, taken);
     const unmet = warningFor(pending, current);
@@ -114,7 +114,7 @@ export function decide(
   if (demand.kind === 'impossible') return refuse(pending, demand.refusal);
   const choice = choose(claimant, current, demand, supply);
   if (choice.kind === 'refused') return refuse(pending, choice.refusal);
-  // Restore the status first. A new VIP may take long, for example while external IPAM is unreachable.
+  // If an overwritten status must be restored, do that first: an additional VIP may take long, as when external IPAM is unreachable.
   const isWaiting = choice.kind === 'leasing' || choice.picks.some(({ isUnprobed }) => isUnprobed);
   if (isWaiting && pending.isRestored) return keepVips(pending, current, undefined);
   if (choice.kind === 'leasing') return awaitLease(pending, demand.keep, choice);
@@ -136,7 +136,7 @@ function shareVips(
   return awaitGrant(pending, picks, ledger) ?? assignVips(pending, [], { picks, unmet: undefined }, ledger);
 }
 
-/** Delays joining a shared VIP until its holder's grant is current. Only Services without a VIP wait, which prevents deadlock. */
+/** Delays sharing a VIP until its holder's edited ports or key are in its status. Only Services without a VIP wait, to avoid deadlock. */
 function awaitGrant(pending: PendingService, picks: readonly Pick[], ledger: Ledger): Allocation | undefined {
   if (!hasEmptyStatus(pending)) return undefined;
   const [other] = picks.flatMap(({ vip }) => ledger.blockingHolder(vip.ip, pending.claimant) ?? []);
@@ -157,7 +157,7 @@ export function postpone({ claimant }: PendingService, explain: string): Allocat
   return { kind: 'probing', service: claimant.service.key, ...noVips, explain };
 }
 
-/** Returns a warning if an unmanaged Service also has one of the kept VIPs, or else the annotation warning. */
+/** Returns the Service's warning: that a Service not managed by lbd also has one of its VIPs, or else that annotations are ignored. */
 function warningFor(pending: PendingService, kept: readonly LocatedVip[]): Refusal | undefined {
   for (const { ip } of kept) {
     const unmanaged = pending.unmanaged.get(ip);
@@ -171,7 +171,7 @@ function warningFor(pending: PendingService, kept: readonly LocatedVip[]): Refus
 function refuse(pending: PendingService, refusal: Refusal): Allocation {
   const { claimant, current } = pending;
   if (current.length > 0) return keepVips(pending, current, refusal);
-  // Leave a host's IP in the status until lbd has a VIP to replace it: another controller may serve the Service through it.
+  // Leave a host's IP in the status until lbd has a VIP to replace it, because another load balancer may serve the Service on that IP.
   const lost = claimant.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
   const stale = [...lost.map((each) => each.ip), ...claimant.invalidEntries];
   return { kind: 'refused', service: claimant.service.key, ...refusal, stale, ...hostIpReasonsOf(pending) };
@@ -205,20 +205,20 @@ function keepVips(
     pool: kept.find(isInPool)?.range.pool.name,
     unmet,
     ...grantFor(claimant, kept),
-    // If another controller overwrote the status with host IPs, a separate Event reports that.
+    // Omit the messages about host IPs when restoring an overwritten status, because a separate Event reports the overwrite.
     ...(pending.isRestored ? { isRestored: true } : hostIpReasonsOf(pending)),
     explain: [explainKept(pending, kept), ...removals].join('; '),
   };
 }
 
-/** Whether the new VIP of a renumbering is already in the status, but after an old VIP of the same family. */
+/** Whether the status must be reordered, because a replacement VIP is listed after an old VIP of the same family. */
 function movesToFront({ renumbering, current }: Claimant, kept: readonly LocatedVip[]): boolean {
   const first = renumbering?.first;
   if (first === undefined) return false;
   return ofFamily(kept, familyOf(first))[0] === first && ofFamily(current, familyOf(first))[0] !== first;
 }
 
-/** Builds the allocation for newly chosen VIPs: `probing` while any is unprobed, then `assign`. */
+/** Builds the allocation for newly chosen VIPs: `probing` while any awaits its ARP or NDP probe, then `assign`. */
 function assignVips(
   pending: PendingService,
   kept: readonly LocatedVip[],
@@ -263,7 +263,7 @@ function joinsOtherNamespace(
 ): boolean {
   if (kept.includes(vip)) return hasJoined(claimant.service);
   const others = ledger.holders(vip).filter((holder) => holder !== claimant);
-  // Prefer holders whose status has the VIP. Those that get it in this run have no recorded grant yet.
+  // Prefer the Services whose status already has the VIP. For those that get it in this run, no status says yet which was first.
   const earlier = others.filter(({ current }) => current.some(({ ip }) => ip === vip.ip));
   const [first] = decidingServices((earlier.length > 0 ? earlier : others).map(({ service }) => service));
   return first !== undefined && first.namespace !== claimant.service.namespace;

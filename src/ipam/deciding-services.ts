@@ -3,8 +3,8 @@ import { hasJoined } from './grant.ts';
 
 /**
  * Of the Services that share a VIP, returns those whose labels and annotations decide where it is served and advertised, oldest
- * first. They are in the namespace that had the VIP first, so that a tenant that joins cannot move, hide or expose it (safety rule
- * 14). Without a record of which was first, the oldest Service's namespace decides.
+ * first. These are the Services of the namespace that had the VIP first, so that another tenant cannot move, hide or expose the VIP
+ * by sharing it (safety rule 14). If no status says which was first, the oldest Service's namespace decides.
  */
 export function decidingServices(services: readonly Service[]): readonly Service[] {
   if (services.length <= 1) return services;

@@ -1,3 +1,12 @@
+/**
+ * Remembers the last VIPs of each Service. `allocate()` needs them for `keep_released`, and when a status has no VIP:
+ *
+ * - Another controller emptied or overwrote the status. The Service has the same UID, so it still owns the VIPs.
+ * - The Service was recreated or restored from a backup. It gets its VIPs back if they are free.
+ *
+ * Each VIP is recorded only for the last Service that had it, or for all Services that share it.
+ */
+
 import type { PoolConfig } from '../config/types.ts';
 import { isReleased, type Service, type ServiceKey } from '../kube/types.ts';
 import { namespaceOf } from '../lib/fair-share.ts';
@@ -8,16 +17,7 @@ import { compilePools, isDhcp, isInPool, locate, type Pools, type PoolVip, withh
 import { requestedPools } from './requests.ts';
 import type { Allocation, ExternalIpamLookup, Grant } from './types.ts';
 
-/**
- * Remembers the last VIPs of each Service. `allocate()` needs them for `keep_released`, and when a status has no VIP:
- *
- * - Another controller emptied or overwrote the status. The Service has the same UID, so it still owns the VIPs.
- * - The Service was recreated or restored from a backup. It gets its VIPs back if they are free.
- *
- * Each VIP is recorded only for the last Service that had it, or for all Services that share it.
- */
-
-/** Beyond this limit, the namespace with the most entries loses the entry whose VIPs changed longest ago. */
+/** The most Services whose last VIPs are remembered. Beyond that, the namespace with the most entries loses its oldest. */
 export const MAX_FORMER_ENTRIES = 10_000;
 const ALLOCATIONS_PER_STEP = 1_000;
 
@@ -30,7 +30,7 @@ export type FormerVips = {
   readonly pools?: string | undefined;
   /** When the Service released the VIPs. Undefined while it owns them, or if unknown. */
   readonly releasedAt?: Instant | undefined;
-  /** The Service's granted ports and sharing key when this process last saw it with the VIPs. Not saved to disk. */
+  /** The Service's ports and sharing key when this process last saw it with the VIPs, to detect later edits. Not saved to disk. */
   readonly grant?: Grant | undefined;
 };
 
@@ -40,12 +40,12 @@ export type Release = { readonly services: readonly ServiceKey[]; readonly agoMs
 export type FormerLookup = Pick<FormerAddresses, 'of'> & Partial<Pick<FormerAddresses, 'addressesIn'>>;
 
 type Entry = FormerVips & {
-  /** The allocation from which this entry was learned. It stays the same object while the Service is unchanged. */
+  /** The allocation that produced this entry. It stays the same object while the Service is unchanged, so the entry can be skipped. */
   readonly allocation: Allocation | undefined;
 };
 
 export class FormerAddresses {
-  /** Oldest first. */
+  /** The last VIPs of each Service, ordered by when they changed, oldest first. */
   readonly #entries = new Map<ServiceKey, Entry>();
   /** The keys of `#entries` by namespace, oldest first. */
   readonly #byNamespace = new Map<string, Set<ServiceKey>>();
@@ -54,16 +54,16 @@ export class FormerAddresses {
   #lastAllocations: readonly Allocation[] = [];
   #generation = 0;
   #now = instant(0);
-  /** True until `learn()` is called. */
+  /** True until the first `learn()`, which looks for Services that were deleted while lbd was stopped. */
   #isFirst = true;
 
-  /** `saved` is the result of `all()` before the last restart. */
+  /** `saved` has the Services' last VIPs from before a restart, as `all()` returned them. */
   constructor(saved: readonly FormerVips[] = []) {
     for (const former of saved.slice(-MAX_FORMER_ENTRIES)) this.#put({ ...former, allocation: undefined });
     this.#generation = 0;
   }
 
-  /** Changes whenever the result of `all()` changes. */
+  /** A counter that changes whenever the remembered VIPs change. */
   get generation(): number {
     return this.#generation;
   }
@@ -97,7 +97,7 @@ export class FormerAddresses {
     );
   }
 
-  /** Undefined if the VIP was not released at a known time. A Service deleted since the last `learn()` counts as releasing it now. */
+  /** Returns which Services released the VIP and how long ago, if known. One deleted since the last `learn()` releases it `now`. */
   releaseOf(ip: Ip, now: Instant, exists: (uid: string) => boolean): Release | undefined {
     const entries = (this.#holders.get(ip) ?? []).flatMap((key) => this.#entries.get(key) ?? []);
     const times = entries.flatMap(({ uid, releasedAt }) => {
@@ -124,7 +124,7 @@ export class FormerAddresses {
     runAllSteps(this.learnInSteps(allocations, services, now));
   }
 
-  /** `learn()` as a generator. If it is abandoned, the next call learns the rest. */
+  /** `learn()` as a generator that yields between steps. If the caller stops early, the next call records the remaining Services. */
   *learnInSteps(
     allocations: readonly Allocation[],
     services: ReadonlyMap<ServiceKey, Service>,
@@ -193,7 +193,7 @@ export class FormerAddresses {
     this.#put({ service: key, uid, addresses, allocation, pools, grant });
   }
 
-  /** Handles an allocation that has disappeared. Unless a newer one replaced it, the Service releases its VIPs. */
+  /** Marks a Service's VIPs as released because its allocation `old` is gone, unless a newer allocation replaced that. */
   #endAllocation(old: Allocation | undefined): void {
     const entry = old === undefined ? undefined : this.#entries.get(old.service);
     if (entry === undefined || entry.allocation !== old) return;
@@ -275,12 +275,12 @@ export function poolRefusalReason(
 
 type ReleaseHistory = { readonly pools: Pools; readonly former: FormerLookup | undefined };
 
-/** Free addresses that only certain Services may get: those within `keep_released`, and those recorded in external IPAM. */
+/** Free addresses that only certain Services may get: recently released ones (`keep_released`), and those recorded in external IPAM. */
 export class RestrictedAddresses {
   readonly #releaseOf: (ip: Ip) => Release | undefined;
   readonly #externalIpam: ExternalIpamLookup | undefined;
   readonly #history: ReleaseHistory;
-  /** Caches `#keptFor()` by pool, family and namespace. */
+  /** The released addresses that `keep_released` holds within the quota, cached by pool, family and namespace. */
   readonly #withinQuota = new Map<string, ReadonlySet<Ip>>();
   #nextExpiryInMs = Number.POSITIVE_INFINITY;
 
@@ -309,7 +309,7 @@ export class RestrictedAddresses {
     return this.#externalIpam?.recordedFor(service) ?? [];
   }
 
-  /** Time until `keep_released` expires for the first address that a search skipped. Infinity if none was skipped. */
+  /** Time until `keep_released` first frees one of the addresses that it withheld in this run. Infinity if it withheld none. */
   get nextExpiryInMs(): number {
     return this.#nextExpiryInMs;
   }
@@ -329,8 +329,8 @@ export class RestrictedAddresses {
   }
 
   /**
-   * Returns the namespace's most recently released addresses in the pool and family of `vip`, at most `max_per_namespace`, so that it
-   * cannot exhaust the pool by creating and deleting Services. Undefined if there is no limit.
+   * Returns the addresses that `keep_released` holds for the namespace in the pool and family of `vip`: the last `max_per_namespace`
+   * released, so that a tenant cannot exhaust the pool by creating and deleting Services. Undefined if there is no limit.
    */
   #keptFor(namespace: string, { range: { pool, family } }: PoolVip): ReadonlySet<Ip> | undefined {
     const { pools, former } = this.#history;
@@ -357,7 +357,7 @@ function ownedVipsOf(allocation: Exclude<Allocation, { kind: 'release' }>): read
   return allocation.kind === 'settled' ? allocation.addresses : allocation.current;
 }
 
-/** Reads only `lbd.io/pool`, because other projects' annotations never replace a VIP. */
+/** Returns the pools in `lbd.io/pool` as text. Other projects' pool annotations are ignored, as changing them never replaces a VIP. */
 function requestedPoolsText(service: Service): string {
   return requestedPools(service)?.names.join() ?? '';
 }

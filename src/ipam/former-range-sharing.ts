@@ -13,7 +13,7 @@ import { MAX_SHAREABLE_VIPS, sharingRuleRefusal } from './sharing.ts';
 export class FormerRangeSharing {
   readonly #managed: readonly Claimant[];
   readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
-  /** The Services with VIPs outside all pools, by `groupsOf()`, oldest first. Built lazily. */
+  /** The Services with VIPs outside all pools, oldest first, grouped by sharing key or requested VIP (`groupsOf()`). Built lazily. */
   #groups: Map<string, Claimant[]> | undefined;
 
   constructor(managed: readonly Claimant[], formerPoolOf: (ip: Ip) => Pool | undefined) {
@@ -96,7 +96,7 @@ export class FormerRangeSharing {
   }
 }
 
-/** Returns the keys of the groups within which Services may share. The namespace's group is first: other tenants cannot fill it. */
+/** Returns the lookup keys of Services that this one may share with. Its namespace is first, so other tenants cannot crowd it out. */
 function groupsOf({ sharingKey, sharedWithoutKey, service }: Claimant): readonly string[] {
   const keyed = sharingKey === undefined ? [] : [`${service.namespace}/${sharingKey}`, `/${sharingKey}`];
   return [...keyed, ...sharedWithoutKey];

@@ -1,3 +1,12 @@
+/**
+ * Tracks ranges that were removed from a pool but still contain VIPs. Those VIPs keep the pool's settings, but no new VIP is assigned
+ * there. A range that another pool now covers belongs to that pool. A deleted pool's range has no effect until the name returns.
+ *
+ * A host learns former ranges from its earlier configurations, and from the range that the allocator records in each Service's status
+ * (`source-record.ts`). Any status writer could forge a range to get an IP advertised, but the allocator removes unknown ranges at
+ * once. So a host trusts only recorded ranges that existed when it started, or that the allocator has left in place for a while.
+ */
+
 import type { NamedRange, PoolConfig } from '../config/types.ts';
 import type { Service } from '../kube/types.ts';
 import { type Ip, overlapFinder, rangeContains } from '../lib/ip.ts';
@@ -5,18 +14,9 @@ import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import { PoolSpans } from './pool-spans.ts';
 import { recordedSource } from './source-record.ts';
 
-/**
- * Tracks ranges that were removed from a pool but still contain VIPs. Those VIPs keep the pool's settings, but no new VIP is assigned
- * there. A range that another pool now covers belongs to that pool. A deleted pool's range has no effect until the name returns.
- *
- * A host learns former ranges from its earlier configurations, and from the allocator's record in each status (`source-record.ts`).
- * Any status writer could forge that record to get an IP routed and advertised, but the allocator removes unknown records at once. So
- * a host trusts only records that existed when it started, or that the allocator has left in place for a while.
- */
-
-/** Beyond this limit, the VIPs in the highest ranges lose their pool's settings. */
+/** The most removed pool ranges that lbd remembers. Beyond that, the VIPs in the highest ranges lose their former pool's settings. */
 export const MAX_FORMER_RANGES = 1_024;
-/** How long a record must stay in a status before hosts trust it. Far longer than the allocator needs to remove a forged one. */
+/** How long a pool range must stay in a Service's status before hosts trust it. The allocator removes a forged one much sooner. */
 export const TRUST_AFTER_MS = 10_000;
 
 /** A VIP that lbd serves although it is outside all pools. */
@@ -24,9 +24,9 @@ export type OutOfPoolVip = { readonly ip: Ip; readonly service: Service };
 
 export type Observation = {
   readonly outOfPool: readonly OutOfPoolVip[];
-  /** The Services come from the API server, not from the cache file, which may lack some. */
+  /** The Services were listed from the API server. False while they come from the cache file, which may lack some. */
   readonly isListed: boolean;
-  /** Another host is the allocator, and this host would see it remove a forged record. */
+  /** Another host is the allocator, and this host would see it remove a forged pool range from a Service's status. */
   readonly seesAllocator: boolean;
   readonly now: Instant;
 };
@@ -35,12 +35,12 @@ export class FormerRanges {
   #pools: readonly PoolConfig[] = [];
   #current = PoolSpans.of([]);
   #former = PoolSpans.of([]);
-  /** When each Service version was first seen with a range record that is not trusted yet. Bounded by the Services. */
+  /** For each Service whose status names a pool range that is not trusted yet: when this host first saw that version of the Service. */
   #untrustedSince: ReadonlyMap<Service, Instant> = new Map();
   #wasListed = false;
   #renamedPools: ReadonlyMap<string, string> = new Map();
 
-  /** `saved` is the result of `saved()` before the last restart. */
+  /** `saved` has the current and the removed pool ranges from before a restart, as `saved()` returned them. */
   constructor(
     pools: readonly PoolConfig[],
     saved: { readonly current: readonly NamedRange[]; readonly former: readonly NamedRange[] } | undefined,
@@ -50,7 +50,7 @@ export class FormerRanges {
     this.setPools(pools);
   }
 
-  /** The former ranges. The array keeps its identity while they are unchanged. */
+  /** The ranges that were removed from a pool but still contain VIPs. The same array is returned while they are unchanged. */
   get list(): readonly NamedRange[] {
     return this.#former.list;
   }
@@ -69,7 +69,7 @@ export class FormerRanges {
     return this.#renamedPools.get(from) === to;
   }
 
-  /** Applies a new configuration. All removed ranges count as former until `observe()` finds them unused. */
+  /** Applies a new configuration. Every range that it removes is remembered until `observe()` finds no VIP in it. */
   setPools(pools: readonly PoolConfig[]): void {
     const current = PoolSpans.ofPools(pools);
     const renamedPools = findRenamedPools(this.#current.list, pools);
@@ -94,7 +94,7 @@ export class FormerRanges {
       const recorded = recordedSpanOf(service, ip);
       if (recorded === undefined || recorded.pool === formerSpan?.pool) continue;
       const since = this.#untrustedSince.get(service) ?? now;
-      // At the first list, the record overrides saved ranges: this host may have missed configurations while it was down.
+      // At startup, prefer the range in the Service's status to the saved one: this host may have missed changes while it was down.
       if (isFirstList && names.has(recorded.pool)) newer.push(recorded);
       else if (!this.#wasListed || (seesAllocator && now >= after(since, TRUST_AFTER_MS)))
         missing.push(recorded);
@@ -110,7 +110,7 @@ export class FormerRanges {
     this.#setFormer(isListed ? PoolSpans.of(all.list.filter((span) => used.has(span))) : all);
   }
 
-  /** Returns when the next record becomes trusted, so that `observe()` must run again. */
+  /** Returns when to call `observe()` again, because a pool range in a Service's status will have stayed long enough to be trusted. */
   deadline(): Instant {
     return this.#untrustedSince
       .values()
@@ -128,7 +128,7 @@ export function recordedSpanOf(service: Service, ip: Ip): NamedRange | undefined
   return recordedSource(service).spans.find((span) => rangeContains(span, ip));
 }
 
-/** Removes duplicates first, because thousands of Services record the same range. */
+/** Builds a set of pool ranges. Removes duplicates first, because the statuses of thousands of Services name the same range. */
 function spansOf(recorded: readonly NamedRange[]): PoolSpans {
   return PoolSpans.of([...new Map(recorded.map((span) => [JSON.stringify(span), span])).values()]);
 }

@@ -18,14 +18,15 @@ export type Candidate = { readonly vip: PoolVip; readonly isUnprobed: boolean };
 
 /** A search in one pool and family gives up after skipping this many addresses that are in use on the network. */
 export const MAX_BLOCKED_SKIPS = 4_096;
-/** Per pool. Further blocked addresses are skipped, but not shown in the status. */
+/** The most addresses per pool that lbd's status lists as in use by other machines or protected. Further ones are only skipped. */
 export const MAX_LISTED_BLOCKED = 64;
 
 type Blocked = { readonly ip: Ip; readonly reason: string };
 
 /**
- * Finds the lowest free address in a pool section. A run never frees addresses, so each search resumes where the last one stopped.
- * The cost depends on the used and blocked addresses below the result, not on the size of the pool.
+ * Finds the lowest free address in a pool, or in one entry of its `addresses`. An allocation run never frees addresses, so each
+ * search resumes where the last one stopped. The cost depends on the used and blocked addresses below the result, not on the size of
+ * the pool.
  */
 export class FreeAddresses {
   readonly #ledger: Ledger;
@@ -49,11 +50,11 @@ export class FreeAddresses {
     this.#protectionOf = protectionOf;
   }
 
-  /** Returns the address that the next Service gets from the section. Undefined if the section is full or uses DHCP. */
+  /** Returns the lowest free address in these ranges, for the next Service. Undefined if they are full or their pool uses DHCP. */
   lowest(section: Section): Candidate | undefined {
     const [first] = section;
     if (first === undefined || isDhcp(first.pool)) return undefined;
-    // All Services of a host pool share the host's IP, so it is never used up.
+    // In a pool with `addresses = ["host"]`, all Services share the host's own IP, so that IP is always available.
     if (isHostPool(first.pool)) return { vip: addressAt(first, 0), isUnprobed: false };
     const search = this.#searchFor(isBalanced(section) ? this.#leastUsed(section) : section);
     return search.next(search.cursor);
@@ -86,7 +87,7 @@ export class FreeAddresses {
     return found;
   }
 
-  /** Returns the pool entry with the lowest utilisation that still has a free address. */
+  /** Returns the least used entry of the pool's `addresses` that still has a free address. */
   #leastUsed(section: Section): Section {
     let least: { readonly entry: Section; readonly utilization: number } | undefined;
     for (const entry of entriesOf(section)) {
@@ -115,17 +116,17 @@ export class FreeAddresses {
     return true;
   }
 
-  /** How many addresses the searches skipped because external IPAM has a record of them. */
+  /** How many addresses of the pool were skipped in this run because external IPAM has a record of them. */
   recordedCount(pool: Pool): number {
     return this.#skippedAsRecorded.get(pool)?.size ?? 0;
   }
 
-  /** How many addresses the searches skipped for `keep_released`. The count is complete only if the pool is exhausted. */
+  /** How many recently released addresses (`keep_released`) of the pool were skipped in this run. Complete only for a full pool. */
   keptCount(pool: Pool): number {
     return this.#skippedAsKept.get(pool)?.size ?? 0;
   }
 
-  /** If the address is protected, returns the last offset of the protected prefix, so that a search can skip all of it. */
+  /** If the address is in a prefix that the cluster depends on, returns that prefix's last offset in the range, to skip all of it. */
   protectedUpTo({ ip, range }: PoolVip): number | undefined {
     const protection = this.#protectionOf(ip);
     if (protection === undefined) return undefined;
@@ -133,7 +134,7 @@ export class FreeAddresses {
     return lastOffsetIn(range, protection.prefix);
   }
 
-  /** Checks that the address is valid and unused on the network, and lists it as blocked otherwise. */
+  /** Checks that the address is valid and unused on the network. If not, adds it to the blocked addresses that lbd's status shows. */
   check({ ip, range, unusable }: PoolAddress): AddressAvailability {
     const availability: AddressAvailability =
       unusable === undefined ? this.#availabilityOf(ip) : { kind: 'blocked', reason: unusable };
@@ -141,7 +142,7 @@ export class FreeAddresses {
     return availability;
   }
 
-  /** Returns the blocked addresses, in the order in which the searches skipped them. */
+  /** Returns the pool's addresses that were skipped as in use on the network, invalid or protected, in the order found. */
   blocked(pool: Pool): readonly Blocked[] {
     return [...(this.#blocked.get(pool) ?? [])].map(([ip, reason]) => ({ ip, reason }));
   }
@@ -152,7 +153,7 @@ export class FreeAddresses {
     return first === undefined || first.done ? undefined : { ip: first.value[0], reason: first.value[1] };
   }
 
-  /** Whether a search in the pool stopped at `MAX_BLOCKED_SKIPS`. */
+  /** Whether the search for a free address in the pool gave up, after `MAX_BLOCKED_SKIPS` addresses that are in use on the network. */
   gaveUp(pool: Pool): boolean {
     return this.#searches
       .entries()
@@ -180,7 +181,7 @@ export function describeProtected(ip: Ip, { prefix, why }: ProtectedAddress): st
   return isSingleIp ? `${ip} is ${why}` : `${ip} is in ${formatPrefix(prefix)}, ${why}`;
 }
 
-/** Whether the section is a whole pool with `order = "balanced"`. */
+/** Whether these ranges are a whole pool with `order = "balanced"`, which takes each VIP from its least used entry. */
 function isBalanced(section: Section): boolean {
   const [first] = section;
   return first?.pool.rules?.order === 'balanced' && section === first.pool.ranges[first.family];

@@ -1,21 +1,21 @@
+/**
+ * The sharing record: the ports and sharing key that a Service had when lbd let it use a shareable VIP. The allocator writes it into
+ * the message of `lbd.io/Allocated`, so that in a conflict every host can tell which Service was edited (`conflicts.ts`, ADR 2):
+ *
+ *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
+ *
+ * `(joined)` after the ports means that another namespace had the VIP first (`deciding-services.ts`). The record is not a separate
+ * condition, because an older lbd would leave that stale, whereas it overwrites this message.
+ */
+
 import { ALLOCATED, type Condition, type Service, type ServicePort } from '../kube/types.ts';
 import { shortDigest } from '../lib/digest.ts';
 import type { Ip } from '../lib/ip.ts';
 import type { Grant } from './types.ts';
 
-/**
- * A grant is the ports and sharing key that a Service had when lbd let it use a shareable VIP. The allocator records it in the
- * message of `lbd.io/Allocated`, so that in a later conflict every host can tell which Service changed (`conflicts.ts`, ADR 2):
- *
- *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
- *
- * `(joined)` after the ports means that another namespace had the VIP first (`deciding-services.ts`). The grant is not a separate
- * condition, because an older lbd would leave that stale, whereas it overwrites this message.
- */
-
-/** A longer port list is truncated, and ends with a hash of all ports, which reveals a change but not which port changed. */
+/** The longest port list in a Service's status. A longer one is truncated and gets a hash, which shows a change but not its port. */
 export const MAX_PORT_LIST_LENGTH = 512;
-/** The encoded sharing key is truncated to this length, so a change beyond it goes unnoticed. */
+/** The sharing key in a Service's status is truncated to this length, so an edit beyond it goes unnoticed. */
 const MAX_KEY_LENGTH = 128;
 const TRUNCATED_MARKER = '...';
 const JOINED_MARKER = ' (joined)';
@@ -26,7 +26,7 @@ type SharingService = {
   readonly sharedWithoutKey: readonly Ip[];
 };
 
-/** Returns the grant for a Service with these VIPs, or undefined if no other Service can share them. */
+/** Formats the Service's ports and sharing key for its `Allocated` condition. Undefined if no other Service can share its VIPs. */
 export function grantOf(
   sharer: SharingService,
   addresses: readonly Ip[],
@@ -38,7 +38,7 @@ export function grantOf(
   return `ports ${portList(sharer.service.ports)}${isJoined && !isHostVip ? JOINED_MARKER : ''}${terms}` as Grant;
 }
 
-/** Returns the part of a grant after the ports: the sharing key and the VIPs shared without one. Empty if the Service does not share. */
+/** Formats the Service's sharing key, and the VIPs that it shares without a key, for its status. Empty if it does not share. */
 export function sharingTermsFor(
   { sharingKey, sharedWithoutKey }: SharingService,
   addresses: readonly Ip[],
@@ -49,7 +49,7 @@ export function sharingTermsFor(
   return `${key ? `; sharing key ${key}` : ''}${keylessVips.length > 0 ? `; shares ${keylessVips.join(' ')}` : ''}`;
 }
 
-/** Extracts the sharing terms, which follow the ports, from a recorded grant. */
+/** Returns the text after the ports in a Service's sharing record: its sharing key, and the VIPs that it shares without a key. */
 export function sharingTermsIn(grant: Grant | undefined): string {
   return /;.*/.exec(grant ?? '')?.[0] ?? '';
 }
@@ -72,7 +72,7 @@ export function hasJoined(service: Pick<Service, 'conditions'>): boolean {
   return recordedGrant(service)?.includes(`${JOINED_MARKER};`) === true;
 }
 
-/** Returns a test for whether the grant includes a port. The test returns undefined if the grant is missing or truncated. */
+/** Returns a predicate: whether a port is among those recorded in a Service's status. It gives undefined if the record cannot tell. */
 export function grantedPorts(grant: Grant | undefined): (port: ServicePort) => boolean | undefined {
   if (grant === undefined) return () => undefined;
   const [list = ''] = grant.split(';');

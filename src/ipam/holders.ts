@@ -7,7 +7,7 @@ import { isInPool, type LocatedVip, type Pools, type PoolVip, type Range } from 
  * an array, and the rest are in a map. An array grows only while it is dense, so memory follows usage, not pool size.
  */
 export class Holders {
-  /** A slot holds an index into this list plus 1, or 0 if the address is free. */
+  /** The Services that have a VIP. Each address's entry in `#slots` is an index into this list plus 1, or 0 if the address is free. */
   readonly #claimants: Claimant[] = [];
   readonly #slots: Int32Array[];
   readonly #used: number[];
@@ -29,7 +29,7 @@ export class Holders {
     return [...this.#claimants, ...this.#overflow.values()];
   }
 
-  /** Assigns the address to `claimant`, replacing any previous holder. */
+  /** Records that the Service has the address, replacing any previous holder. */
   set(vip: LocatedVip, claimant: Claimant): void {
     const slots = isInPool(vip) ? this.#slotsCovering(vip) : undefined;
     if (!isInPool(vip) || slots === undefined) {
@@ -41,7 +41,7 @@ export class Holders {
     if (this.#overflow.size > 0) this.#overflow.delete(vip.ip);
   }
 
-  /** Returns the first offset at or after `from` whose slot is free. The overflow map may still have that address. */
+  /** Returns the first offset in the range, from `from` on, that is free in `#slots`. The address may still be taken in `#overflow`. */
   nextFree(range: Range, from: number): number {
     const slots = this.#slots[range.index] ?? NO_SLOTS;
     let offset = from;

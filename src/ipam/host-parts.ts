@@ -13,7 +13,7 @@ export function hasHostParts({ ranges }: Pick<PoolConfig, 'ranges'>): boolean {
   return ranges.some(({ last }) => isHostPart(last));
 }
 
-/** Completes the pools' host parts with the prefix `network`. Without a prefix, those ranges are dropped. */
+/** Prepends the IPv6 prefix `network` to the pools' ranges of interface identifiers (`::1:7`). Without a prefix, drops those ranges. */
 export function withNetwork(
   pools: readonly PoolConfig[],
   network: Prefix | undefined,
@@ -36,14 +36,14 @@ export function withNetwork(
 }
 
 /**
- * Reserves the host parts of Services whose VIPs still have a former prefix, and returns them for the quotas. Otherwise a new Service
- * could get the same host part, and one of the two would lose its VIP at the next prefix change (safety rule 6).
+ * For each IPv6 VIP that still has a former network prefix, sets aside the same interface identifier under the current prefix, and
+ * returns these for the quotas. Otherwise a new Service could get it, and one of the two would lose its VIP at the next change.
  */
 export function reserveHostParts(managed: readonly Claimant[], ledger: Ledger): readonly ServiceVips[] {
   if (ledger.pools.list.every(({ network }) => network === undefined)) return [];
   return managed.flatMap((claimant) => {
     const { service, isOutsidePools } = claimant;
-    // Until the first status write completes, no condition says whether the VIP is a host part, so assume that it is.
+    // Assume that the VIP follows the network's IPv6 prefix, unless the Service's `Allocated` condition exists and says otherwise.
     const hasFixedPrefix = service.conditions?.[ALLOCATED]?.status === 'True' && !hasHostPart(service);
     if (!isOutsidePools || hasFixedPrefix) return [];
     const vips = claimant.current

@@ -20,32 +20,32 @@ import { ShareableAddresses, SharedAddress } from './sharing.ts';
 import type { HostAddressLookup, Refusal } from './types.ts';
 
 /**
- * Records which Service has which VIP during one run of `allocate()`. First each Service claims the VIPs in its status, then
- * `resolve()` decides conflicts, then new VIPs are assigned. A run frees no address: a VIP that is removed from a status becomes free
- * in a later run, after the API server has confirmed the removal.
+ * Records which Service has which VIP during one run of `allocate()`. First the VIPs in all statuses are entered, then `resolve()`
+ * decides conflicts, then new VIPs are assigned. A run frees no address: a VIP that is removed from a status becomes free in a later
+ * run, after the API server has confirmed the removal.
  */
 export class Ledger {
   readonly pools: Pools;
-  /** The first or only Service on each VIP. An unmanaged Service appears only if no managed Service has the VIP. */
+  /** The first or only Service on each VIP. A Service that lbd does not manage appears only if no managed Service has the VIP. */
   readonly #holders: Holders;
-  /** All claimants of each VIP that has several. After `resolve()`, only the Services that share it. */
+  /** For each VIP that several Services have: all of them. After `resolve()`, only those that may share it. */
   readonly #contested = new Map<Ip, Claimant[]>();
   readonly #unmanaged = new Map<Ip, Claimant>();
-  /** Ports that unmanaged Services use on a host's IP, keyed by `portKey()`. The IP's other ports stay free. */
+  /** The ports on a host's own IP that Services not managed by lbd use, keyed by `portKey()`. The IP's other ports stay free. */
   readonly #unmanagedPorts = new Map<string, Claimant>();
-  /** The Services with `hasOutdatedGrant`, by VIP. */
+  /** By VIP: the Services whose ports or sharing key differ from those recorded in their status. */
   readonly #outdatedGrants = new Map<Ip, Claimant[]>();
   readonly #shared = new Map<Ip, SharedAddress>();
-  /** VIPs with a sharing key, by `groupOf()`. They wait in `unindexed` until a Service needs the `shareable` index, which is rare. */
+  /** The VIPs that can be shared, by sharing key (`groupOf()`). They are indexed by port only when a Service wants to share. */
   readonly #bySharingKey = new Map<
     string,
     { readonly unindexed: PoolVip[]; shareable?: ShareableAddresses }
   >();
   /** Addresses that were chosen in this run and have not been probed yet. */
   readonly #unprobed = new Set<Ip>();
-  /** Addresses that `promise()` set aside, with the Services that will get them. */
+  /** IPv6 addresses that are set aside for Services whose VIPs will move to the network's new prefix, with those Services. */
   readonly #promised = new Map<Ip, Set<Claimant>>();
-  /** For each pool and family, the number of VIPs in use, and how many of them the pool's rules would otherwise withhold. */
+  /** By pool index and family: how many VIPs are in use, and how many of these are excluded, reserved or otherwise not assignable. */
   readonly #used: Readonly<Record<Family, { all: number; withheld: number }>>[];
   /** The number of VIPs in use, by `Range.index`. */
   readonly #usedByRange: number[];
@@ -54,7 +54,7 @@ export class Ledger {
   readonly #lateConflictOf: LateConflictLookup;
   readonly #isHostVip: HostAddressLookup['isHostVip'];
 
-  /** `hostOf` and `lateConflictOf` are those of `AllocationInput`. `isHostVip` says whether a Service may use a host's IP. */
+  /** `hostOf` and `lateConflictOf` say why a host or another machine has an IP. `isHostVip`: whether a Service may use a host's IP. */
   constructor(
     pools: Pools,
     hostOf: (ip: Ip) => string | undefined,
@@ -70,7 +70,7 @@ export class Ledger {
     this.#usedByRange = pools.ranges.map(() => 0);
   }
 
-  /** Claims the VIPs in the status of a managed Service. */
+  /** Enters the VIPs in the status of a Service that lbd manages. */
   claim(claimant: Claimant): void {
     if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
     for (const vip of claimant.current) {
@@ -90,7 +90,7 @@ export class Ledger {
     }
   }
 
-  /** Returns the holder whose outdated grant must be rewritten before `joining` can share the VIP, if any. */
+  /** Returns a Service on the VIP whose edited ports or key must be recorded in its status before `joining` may share the VIP. */
   blockingHolder(ip: Ip, joining: Claimant): Claimant | undefined {
     return this.#outdatedGrants
       .get(ip)
@@ -105,7 +105,7 @@ export class Ledger {
     return reason === undefined ? undefined : { code: 'address-taken', reason };
   }
 
-  /** Claims the IPs in the status of an unmanaged Service, so that no other Service gets them. */
+  /** Enters the IPs in the status of a Service that lbd does not manage, so that no other Service gets them. */
   claimUnmanaged(claimant: Claimant): void {
     if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
     for (const { ip } of claimant.current) {
@@ -118,7 +118,7 @@ export class Ledger {
     }
   }
 
-  /** Decides conflicts: the Service that changed loses the VIP. Unmanaged Services never win, but are reported (safety rule 6). */
+  /** Decides conflicts over VIPs: the Service that was edited loses. One that lbd does not manage never wins, but causes a warning. */
   resolve(former: FormerLookup): Disputes {
     const disputes = this.#disputes;
     for (const [ip, claimants] of this.#contested) {
@@ -187,7 +187,7 @@ export class Ledger {
       for (const vip of current) if (isInPool(vip) && vip.range.pool === pool && this.has(vip)) yield vip;
   }
 
-  /** Returns why `claimant` cannot have the address: a host has it, or a Service with which it cannot share. */
+  /** Returns why the Service cannot have the address: it belongs to a host, or to another Service that it cannot share with. */
   refusalFor(vip: LocatedVip, claimant: Claimant): Refusal | undefined {
     const { ip } = vip;
     const other = this.#otherMachineRefusal(ip, claimant);
@@ -222,7 +222,7 @@ export class Ledger {
     return { code: 'address-conflict', reason };
   }
 
-  /** Assigns the address to `claimant`. The caller must have checked `refusalFor()`. */
+  /** Assigns the address to the Service. The caller must have checked `refusalFor()`. */
   assign(vip: LocatedVip, claimant: Claimant, isUnprobed: boolean): void {
     const { ip } = vip;
     const first = this.#holders.get(vip);
@@ -242,7 +242,7 @@ export class Ledger {
     return this.#unprobed.has(ip);
   }
 
-  /** Returns the VIPs with the claimant's sharing key on which all its ports are free, lowest first. */
+  /** Returns the VIPs that the Service could share, lowest first: they have its sharing key, and all its ports are free on them. */
   shareable(claimant: Claimant): readonly PoolVip[] {
     const { sharingKey, service } = claimant;
     if (sharingKey === undefined) return [];
@@ -259,7 +259,7 @@ export class Ledger {
     return existing.shareable.freeFor(claimant);
   }
 
-  /** Returns the first offset at or after `from` that may be free. Confirm it with `has()`. */
+  /** Returns the offset of the first address in the range, from `from` on, that may be free. Confirm that with `has()`. */
   nextFree(range: Range, from: number): number {
     return this.#holders.nextFree(range, from);
   }
@@ -269,7 +269,7 @@ export class Ledger {
     return { used, withheld: pool.withheld[family] - BigInt(withheld) };
   }
 
-  /** Returns the fraction of the section that is in use, from 0 to 1. */
+  /** Returns the fraction of these ranges' addresses that is in use, from 0 to 1. */
   utilization(section: Section): number {
     const used = section.reduce((sum, { index }) => sum + (this.#usedByRange[index] ?? 0), 0);
     return used / section.reduce((sum, { count }) => sum + count, 0);
@@ -280,7 +280,7 @@ export class Ledger {
     return this.count(pool, 'v4').used + this.count(pool, 'v6').used;
   }
 
-  /** How many free addresses the pool's rules withhold. */
+  /** How many free addresses of the pool are excluded, reserved, or skipped by `avoid_buggy_ips`. */
   withheld(pool: Pool): bigint {
     return this.count(pool, 'v4').withheld + this.count(pool, 'v6').withheld;
   }
@@ -315,7 +315,7 @@ export class Ledger {
     else others.push(claimant);
   }
 
-  /** Returns the first claimant, and each later one that can share the VIP with those already accepted. */
+  /** Returns the Services that keep a contested VIP: the first, and each later one that can share it with those already accepted. */
   #compatibleClaimants(ip: Ip, claimants: readonly Claimant[]): ReadonlySet<Claimant> {
     const first = assertedFirst(claimants);
     const winners = new Set([first]);
@@ -348,7 +348,7 @@ type LateConflictLookup = (service: Service, ip: Ip) => string | undefined;
 
 export type ReadonlyLedger = Pick<Ledger, 'pools' | 'has' | 'holders' | 'count' | 'currentIn'>;
 
-/** For one pool and family: the VIPs in use, and the free addresses that the pool's rules withhold. */
+/** For one pool and family: how many VIPs are in use, and how many free addresses are excluded, reserved or otherwise unassignable. */
 export type AddressCount = { readonly used: number; readonly withheld: bigint };
 
 /** The outcome of VIP conflicts for each affected Service. */
@@ -357,7 +357,7 @@ export type Disputes = Map<Claimant, Dispute>;
 export type Dispute = {
   /** IPs in the Service's status that belong to a host, another machine or another Service. */
   readonly lost: Map<Ip, Refusal>;
-  /** VIPs of this Service that are also in the status of an unmanaged Service. */
+  /** VIPs of this Service that are also in the status of a Service that lbd does not manage. */
   readonly unmanaged: Map<Ip, Claimant>;
 };
 
@@ -366,8 +366,8 @@ function portKey(ip: Ip, port: string): string {
 }
 
 /**
- * Returns the key of the group of Services that may join `holder`'s VIP. It includes the namespace if the pool restricts sharing,
- * because a Service tries only the lowest VIPs of a group, and VIPs that it may not join must not fill that list.
+ * Returns the key under which `holder`'s VIP is offered for sharing: its sharing key, plus its namespace if the pool restricts
+ * sharing. A Service tries only the lowest VIPs under a key, so VIPs that it may not share must not be among them.
  */
 function groupOf({ range }: LocatedVip, holder: Claimant | undefined): string | undefined {
   const share = range?.pool.rules?.share;
@@ -379,7 +379,7 @@ function groupName(namespace: string, sharingKey: string): string {
   return `${namespace}/${sharingKey}`;
 }
 
-/** Reveals the holder's sharing key only within its namespace, because the key is enough to join the VIP. */
+/** Explains a sharing key mismatch. Names the holder's key only within its namespace, because the key is enough to share the VIP. */
 function keyHint(holder: Claimant, { sharingKey, service }: Claimant): string {
   if (sharingKey === undefined) return '';
   return holder.service.namespace === service.namespace

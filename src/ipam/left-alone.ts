@@ -1,3 +1,5 @@
+/** Decides which LoadBalancer Services lbd leaves to other load balancers, and why. */
+
 import type { Service } from '../kube/types.ts';
 import { isServed, isServedClass } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
@@ -5,13 +7,11 @@ import { type Claimant, hasOnlyHostNames, withOnlyVips } from './claimant.ts';
 import { isInPool } from './pools.ts';
 import type { LeftAlone } from './types.ts';
 
-/** Decides which LoadBalancer Services lbd leaves to other load balancers, and why. */
-
-/** The name of k3s ServiceLB in metadata.managedFields. It writes only node IPs, though their Nodes may have been deleted since. */
+/** The name of k3s ServiceLB in metadata.managedFields. Every IP that it wrote is a node IP, even if that Node no longer exists. */
 const SERVICE_LB_MANAGER = 'k3s';
 
 export type VipProvenance = {
-  /** Whether another controller wrote this IP to the status; without `ip`, the whole status. */
+  /** Whether another load balancer wrote this IP to the Service's status. Without `ip`: whether it wrote the whole status. */
   readonly isForeign: (service: Service, ip?: Ip) => boolean;
   readonly isHostIp: (ip: Ip) => boolean;
   /** The VIPs that lbd assigned to this Service, regardless of its current status. */
@@ -19,8 +19,8 @@ export type VipProvenance = {
 };
 
 /**
- * Removes the IPs that another controller assigned from the claimant. Returns undefined, so that lbd ignores the Service, if it has
- * no other VIP and never had one from lbd. A status with only node IPs is replaced instead.
+ * Returns the Service without the IPs that another controller assigned. Returns undefined, so that lbd ignores the Service, if it has
+ * no other VIP and never had one from lbd. The exception is a status with only node IPs, which lbd replaces.
  */
 export function withoutForeignIps(
   claimant: Claimant,
@@ -33,7 +33,7 @@ export function withoutForeignIps(
   const own = claimant.current.filter((vip) => !foreign.includes(vip));
   const wasOverwritten = former.some((ip) => !foreign.some((vip) => vip.ip === ip));
   if (own.length > 0 || wasOverwritten) return withOnlyVips(claimant, own);
-  // Keep host IPs in the claimant, so that the ledger rejects them with a message that names the host.
+  // Keep the hosts' own IPs among the Service's VIPs, so that they are later rejected with a message that names the host.
   const hostIps = foreign.filter(({ ip }) => isHostIp(ip));
   const hasOnlyNodeIps = hostIps.length === foreign.length && claimant.hostnames.length === 0;
   return hasOnlyNodeIps || service.ingressManager === SERVICE_LB_MANAGER

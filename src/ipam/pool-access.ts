@@ -1,3 +1,5 @@
+/** Decides which Services may use a pool. */
+
 import type { PoolRules } from '../config/types.ts';
 import type { Service } from '../kube/types.ts';
 import {
@@ -10,18 +12,16 @@ import {
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import type { Refusal } from './types.ts';
 
-/** Decides which Services may use a pool. */
-
 /** The namespaces and Services to which a pool is restricted. An undefined field means no restriction. */
 export type Audience = {
-  /** Undefined if the pool has neither `namespaces` nor `namespace_selector`. */
+  /** The namespaces that may use the pool. Undefined if the pool has neither `namespaces` nor `namespace_selector`. */
   readonly namespaces:
     | { readonly isNamed: (namespace: string) => boolean; readonly selectors: readonly LabelSelector[] }
     | undefined;
   readonly serviceSelectors: readonly LabelSelector[] | undefined;
 };
 
-/** Returns undefined for an unrestricted pool. */
+/** Compiles a pool's restrictions to namespaces and Services. Undefined if it has none. */
 export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
   const { namespaces, namespaceSelector, serviceSelector } = rules ?? {};
   if (namespaces === undefined && namespaceSelector === undefined && serviceSelector === undefined)
@@ -81,7 +81,7 @@ export function audienceRefusal(
 
 const NO_LABELS: Labels = {};
 
-/** Returns `all` if the pool has no namespace restriction, and `unknown` while the namespace's labels are missing. */
+/** Whether the Service's namespace may use the pool. `all`: every namespace may. `unknown`: its labels are not known yet. */
 function matchNamespace(
   { audience }: RestrictedPool,
   { service, namespaceLabels }: Applicant,

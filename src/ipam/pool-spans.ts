@@ -3,14 +3,14 @@ import { isHostPart } from '../lib/host-part.ts';
 import { familyOf, type Ip, ipFromNumber, ipToNumber } from '../lib/ip.ts';
 import { findRange, type NumberRange } from '../lib/number-ranges.ts';
 
-/** Maps both families onto one number line. The gap keeps the last IPv4 address from being adjacent to the first IPv6 address. */
+/** Added to IPv6 addresses, so that both families sort on one number line. It leaves a gap, so that their ranges never merge. */
 const V6_OFFSET = 1n << 33n;
 
 type NumericSpan = NumberRange & { readonly pool: string };
 
 /** An immutable set of IP ranges, each labelled with a pool name. Adjacent ranges of one pool are merged. */
 export class PoolSpans {
-  /** Ascending and disjoint. */
+  /** The ranges as numbers, ascending and disjoint. */
   readonly #numeric: readonly (NumericSpan & { readonly span: NamedRange })[];
   readonly list: readonly NamedRange[];
 
@@ -19,7 +19,7 @@ export class PoolSpans {
     this.list = this.#numeric.map(({ span }) => span);
   }
 
-  /** Where spans overlap, the one that starts lower wins. */
+  /** Builds a set of ranges. An overlap goes to the range that starts lower. */
   static of(spans: readonly NamedRange[]): PoolSpans {
     const sorted = spans
       .map(({ pool, first, last }) => ({ pool, first: numberOf(first), last: numberOf(last) }))
@@ -35,7 +35,7 @@ export class PoolSpans {
     return new PoolSpans(merged);
   }
 
-  /** Omits IPv6 host parts, whose addresses change with the network's prefix. */
+  /** Returns the pools' ranges, except those of IPv6 interface identifiers (`::1:7`), whose addresses change with the network's prefix. */
   static ofPools(pools: readonly PoolConfig[]): PoolSpans {
     return PoolSpans.of(
       pools.flatMap(({ name, ranges }) =>
@@ -44,7 +44,7 @@ export class PoolSpans {
     );
   }
 
-  /** Returns the span that contains the address. */
+  /** Returns the range that contains the address, with its pool name. */
   at(ip: Ip): NamedRange | undefined {
     if (this.list.length === 0) return undefined;
     return findRange(this.#numeric, numberOf(ip))?.span;
@@ -56,7 +56,7 @@ export class PoolSpans {
     let holeIndex = 0;
     for (const span of this.#numeric) {
       let { first } = span;
-      // Step back by one, because the previous hole may extend into this span.
+      // Step back by one, because the previous range to subtract may extend into this range too.
       for (holeIndex = Math.max(0, holeIndex - 1); holeIndex < holes.length; holeIndex++) {
         const hole = holes[holeIndex];
         if (hole === undefined || hole.first > span.last) break;

@@ -17,7 +17,7 @@ import { type Audience, audienceOf } from './pool-access.ts';
 
 /** The configured pools, compiled for allocation: ranges are sorted and sizes counted, but addresses are not enumerated. */
 export type Pools = {
-  /** In configuration order. */
+  /** All pools, in configuration order. */
   readonly list: readonly Pool[];
   readonly byName: ReadonlyMap<string, Pool>;
   /** The pools for Services that request none: first those restricted to some namespaces or Services, then the unrestricted ones. */
@@ -41,16 +41,16 @@ export type Pool = {
   readonly ranges: Readonly<Record<Family, Section>>;
   /** The assignable ranges, grouped by entry of `addresses`, in configuration order. */
   readonly entries: Readonly<Record<Family, readonly Section[]>>;
-  /** The number of addresses, including excluded and reserved ones. */
+  /** The number of addresses in the pool per family, including excluded and reserved ones. */
   readonly sizes: Readonly<Record<Family, bigint>>;
-  /** The addresses in `reserve`, ascending. */
+  /** The addresses that the pool's `reserve` setting holds for specific Services, ascending. */
   readonly reserved: readonly PoolVip[];
   /** The keys of the Services for which each address is reserved. */
   readonly reservedFor: ReadonlyMap<Ip, readonly string[]>;
   /** How many addresses are excluded, reserved, or skipped by `avoid_buggy_ips`. */
   readonly withheld: Readonly<Record<Family, bigint>>;
   readonly rules: PoolRules | undefined;
-  /** The IPv6 prefix that completes the pool's host parts. Undefined without host parts, or while the host has no such prefix. */
+  /** The IPv6 prefix that is prepended to the pool's ranges such as `::1:0/112`. Undefined without these, or while the host has none. */
   readonly network: Prefix | undefined;
   /** Which Services may use the pool. Undefined: all. */
   readonly audience: Audience | undefined;
@@ -63,7 +63,7 @@ export type Section = readonly Range[];
 export type Range = {
   readonly index: number;
   readonly pool: Pool;
-  /** The index into the pool's `addresses`. */
+  /** Which entry of the pool's `addresses` the range comes from, as an index. */
   readonly entry: number;
   readonly isExcluded: boolean;
   readonly family: Family;
@@ -88,15 +88,15 @@ export type LocatedVip = {
 
 export type PoolVip = LocatedVip & { readonly range: Range };
 
-/** A pool address. `unusable` says why it cannot be a VIP on any network, if so. */
+/** An address in a pool. `unusable` is set to the reason if it can never be a VIP, such as a multicast address. */
 export type PoolAddress = PoolVip & { readonly unusable: string | undefined };
 
-/** Per range. Each run visits all addresses that external IPAM has recorded for others. A full cache is cleared. */
+/** The size of each range's address cache, which is cleared when full. Each run visits every address that external IPAM has taken. */
 const MAX_CACHED_ADDRESSES = 16_384;
 
 const compiledPools = new WeakMap<readonly PoolConfig[], Pools>();
 
-/** Cached per array, so that each configuration is compiled once. */
+/** Compiles the pools' configuration for allocation. Cached per array, so that each configuration is compiled once. */
 export function compilePools(config: readonly PoolConfig[]): Pools {
   const cached = compiledPools.get(config);
   if (cached !== undefined) return cached;
@@ -187,7 +187,7 @@ function poolWithoutRanges(config: PoolConfig, index: number): MutablePool {
 
 type RangeDraft = Omit<Range, 'index' | 'addressCache'>;
 
-/** Splits a pool's ranges at exclusions. `hostPoolRanges`, the IPs of a pool with `addresses = ["host"]`, belong to no other pool. */
+/** Splits a pool's ranges at `exclude`. Also cuts out `hostPoolRanges`, the host IPs that belong to a pool with `addresses = ["host"]`. */
 function draftRanges(
   config: PoolConfig,
   pool: Pool | undefined,
@@ -207,7 +207,7 @@ function draftRanges(
   });
 }
 
-/** `ranges` must be in ascending order. */
+/** Converts ascending ranges to numbers, grouped by IP family. */
 function byFamily(ranges: readonly IpRange[]): Readonly<Record<Family, readonly Span[]>> {
   const of = (family: Family) => ranges.filter((each) => familyOf(each.first) === family).map(toSpan);
   return { v4: of('v4'), v6: of('v6') };
@@ -271,7 +271,7 @@ export function locateWithCurrentPrefix(pools: Pick<Pools, 'byFamily' | 'list'>,
   return translated?.range?.pool.network === undefined ? vip : translated;
 }
 
-/** Returns the IPv6 prefix that currently completes the pools' host parts. */
+/** Returns the network's current IPv6 prefix, which is prepended to pool ranges such as `::1:0/112`. */
 export function networkOfPools({ list }: Pick<Pools, 'list'>): Prefix | undefined {
   return list.find(({ network }) => network !== undefined)?.network;
 }
@@ -302,7 +302,7 @@ function isWithheld(range: Range, ip: Ip): boolean {
   return range.pool.rules !== undefined && withheldReason({ ip, range }, undefined) !== undefined;
 }
 
-/** Returns why the pool does not assign this address to `service`, if so. Without `service`: to a Service with no reservation. */
+/** Returns why the pool does not assign the address: it is excluded, reserved for a Service other than `service`, or ends in .0 or .255. */
 export function withheldReason(
   { ip, range }: Pick<PoolVip, 'ip' | 'range'>,
   service: string | undefined,

@@ -22,7 +22,7 @@ export class Quotas {
     this.#vipsInUse = vipsInUse;
   }
 
-  /** Refuses a VIP that would exceed the quota. The Service releases `leaving` in exchange, and also gets `picks`. */
+  /** Refuses a VIP that would exceed the namespace's quota, counting the VIPs that the Service releases (`leaving`) and gets (`picks`). */
   refusalFor(
     { ip, range: { pool, family } }: { readonly ip: Ip; readonly range: Pick<Range, 'pool' | 'family'> },
     claimant: Claimant,

@@ -4,7 +4,7 @@ import type { Claimant, Renumbering } from './claimant.ts';
 import { isInPool, type LocatedVip } from './pools.ts';
 import { type Demand, demandOf, isMulti } from './service-request.ts';
 
-/** Replaces the VIPs of Services at an operator's request (`lbctl reassign`). lbd never does that on its own. */
+/** The Services whose VIPs are being replaced, as at an operator's request (`lbctl reassign`). */
 
 export type Renumberings = ReadonlyMap<ServiceKey, Renumbering>;
 
@@ -20,7 +20,10 @@ export type ReplaceableVips = {
   readonly kept: readonly { readonly ip: Ip; readonly reason: string }[];
 };
 
-/** Requested or reserved VIPs are kept, as they would return. `isFinishing` selects only old VIPs that `--keep-old` left behind. */
+/**
+ * Returns the VIPs that `lbctl reassign` can replace: not requested or reserved ones, which the Service would get again.
+ * `isFinishing` selects only the old VIPs that `--keep-old` left behind.
+ */
 export function replaceableVips(
   claimant: Claimant,
   filter: VipFilter,
@@ -48,7 +51,7 @@ function reasonToKeep({ ip, range }: LocatedVip, { request, service }: Claimant)
   return isReserved ? `pool "${range.pool.name}" reserves it for this Service` : undefined;
 }
 
-/** New VIPs come first in a status, so the newest is the first of its family, or with `multi` the first of its pool entry. */
+/** Whether no newer VIP replaced this one. New VIPs are listed first, so it is the first of its family (with `multi`: of its range). */
 function isNewestVip(vip: LocatedVip, claimant: Claimant): boolean {
   const family = claimant.current.filter(({ ip }) => familyOf(ip) === familyOf(vip.ip));
   const [first] = family;
@@ -59,7 +62,7 @@ function isNewestVip(vip: LocatedVip, claimant: Claimant): boolean {
   return vip === family.find((each) => each.range?.pool === range.pool && each.range.entry === range.entry);
 }
 
-/** Returns the claimant with a demand that replaces its old VIPs. The result is stable until the status has the new ones. */
+/** Returns a copy of the parsed Service that needs new VIPs in place of the old ones. It stays the same until the status has them. */
 export function renumbered(claimant: Claimant, renumbering: Renumbering): Claimant {
   const { decided: _, ...draft } = claimant;
   const staying = claimant.current.filter(({ ip }) => !renumbering.old.has(ip));

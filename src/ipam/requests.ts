@@ -28,14 +28,14 @@ export type AddressRequest =
 /** The pools that a Service requests. `source` is the annotation that has them. */
 export type PoolRequest = {
   readonly source: string;
-  /** In order of preference. */
+  /** The pool names, in order of preference. */
   readonly names: readonly string[];
   readonly isInitial?: true;
 };
 
 const NO_ADDRESS_REQUEST: AddressRequest = { kind: 'none' };
 
-/** A request marked `isInitial` applies only while the Service has no VIP, so it never replaces one. */
+/** The addresses and pools that a Service requests. A request marked `isInitial` applies only while the Service has no VIP. */
 export type ServiceRequests = {
   readonly request: AddressRequest;
   readonly wantedPools: PoolRequest | undefined;
@@ -59,8 +59,8 @@ export type FamilyRequest = {
 const ADDRESS_FIELD = 'spec.loadBalancerIP';
 
 /**
- * Reads the first of: `lbd.io/addresses`, an alias from `compat`, `spec.loadBalancerIP`, and pool addresses in `spec.externalIPs`. A
- * misspelt annotation makes the request invalid, because a VIP assigned now might have to change once it is corrected.
+ * Returns the requested addresses from the first of: `lbd.io/addresses`, another project's annotation (`compat`),
+ * `spec.loadBalancerIP`, `spec.externalIPs`. A misspelt annotation makes the request invalid, or correcting it could change the VIP.
  */
 export function requestedAddresses(
   service: Service,
@@ -73,7 +73,7 @@ export function requestedAddresses(
   const requested = requestedAddressText(service, compat);
   if (requested === undefined) return externalIpRequest(service, isAssignable);
   const { source, text, isAlias } = requested;
-  // `dhcpRequest()` turns this into a request for the DHCP pools.
+  // In kube-vip, 0.0.0.0 is not an address but a request for DHCP, which `dhcpRequest()` handles.
   if (isForDhcp(requested, compat)) return NO_ADDRESS_REQUEST;
   const parsed = ANNOTATIONS.addresses.parse(text);
   const initial = isAlias && { isInitial: isAlias };
@@ -106,7 +106,7 @@ export function dhcpRequest(
   return { source: `${requested.source}: ${requested.text}`, names: dhcpPools(), isInitial: true };
 }
 
-/** Gateway controllers put a Gateway's requested addresses in `spec.externalIPs`. IPs outside the pools may be node IPs: skip them. */
+/** Treats pool addresses in `spec.externalIPs` as requested: Gateway controllers put them there. Other IPs may be node IPs. */
 function externalIpRequest(service: Service, isAssignable: (ip: Ip) => boolean): AddressRequest {
   if (service.externalIps === undefined) return NO_ADDRESS_REQUEST;
   const { families } = requestedFamilies(service);
@@ -154,7 +154,7 @@ export function ignoredAnnotationsWarning(
   return warnings.length === 0 ? undefined : { code: 'annotation-ignored', reason: warnings.join('; ') };
 }
 
-/** Warns if the annotation of a project that is not in `compat` requests VIPs that the Service does not have. */
+/** Warns if another load balancer's annotation, which `compat` does not enable, requests VIPs that the Service does not have. */
 function ignoredAddressAlias(service: Service, compat: Compat): string | undefined {
   if (service.loadBalancerIp || findAnnotation(service, ANNOTATIONS.addresses, compat)) return undefined;
   for (const project of COMPAT_PROJECTS) {

@@ -27,9 +27,9 @@ export type Demand =
       readonly keep: readonly LocatedVip[];
       /** Specific addresses to assign: requested by the Service, or reserved for it. */
       readonly exact: readonly ExactAddress[];
-      /** Families for which any address from `candidatePools` will do. */
+      /** The IP families in which the Service needs a VIP, and accepts any address from `candidatePools`. */
       readonly missingFamilies: readonly Family[];
-      /** For `multi`: the entries of the Service's pool from which it has no VIP yet. */
+      /** If the Service wants a VIP from each entry of its pool's `addresses` (`multi`): the entries from which it has none yet. */
       readonly extraSections: readonly Section[];
       /** The pools to try, in order. */
       readonly candidatePools: readonly Pool[];
@@ -59,9 +59,9 @@ export function effectiveRequests(
 }
 
 /**
- * Compares a Service's requests with its `current` VIPs. Enforces safety rule 6: a Service loses a VIP only by requesting another
- * address, pool or family. A VIP outside all pools stays even if the Service requests a pool, because the configuration changed, not
- * the Service. With `keepsAnyPool`, so does a VIP that is now in another pool.
+ * Compares a Service's requests with its `current` VIPs. A Service loses a VIP only by requesting another address, pool or family
+ * (safety rule 6). A VIP outside all pools stays even if the Service requests a pool, because the configuration changed, not the
+ * Service. With `keepsAnyPool`, so does a VIP that is now in another pool.
  */
 export function demandOf(requester: RequestingService, current: readonly LocatedVip[], pools: Pools): Demand {
   const { request, wantedPools } = effectiveRequests(current, requester);
@@ -117,7 +117,7 @@ function reservedAddresses(
   return vips.filter(({ range }) => range.pool === pool);
 }
 
-/** For `multi`: returns the entries of the Service's pool from which it has no VIP. None if the pool reserves VIPs for it. */
+/** If the Service wants a VIP from each entry of its pool (`multi`), returns the entries that it lacks. None if it has reserved VIPs. */
 function missingEntries(
   kept: readonly LocatedVip[],
   family: Family,
@@ -188,7 +188,7 @@ function checkRequestedVip(
 
 type DemandDraft = Omit<Extract<Demand, { kind: 'possible' }>, 'kind' | 'candidatePools'>;
 
-/** Adds the pools that may supply the missing families. A Service with a VIP is limited to that VIP's pool. */
+/** Completes a `Demand` with the pools that may supply the missing IP families. A Service with a VIP is limited to that VIP's pool. */
 function withCandidatePools(
   draft: DemandDraft,
   namedPools: readonly Pool[] | undefined,

@@ -52,7 +52,7 @@ export class SharedAddress {
     return this.#holders.keys();
   }
 
-  /** Returns the first port of `claimant` that another Service already uses on this VIP. */
+  /** Returns the first port of the Service that another Service already uses on this VIP. */
   portConflict(claimant: Claimant): { readonly port: string; readonly holder: Claimant } | undefined {
     for (const port of claimant.ports) {
       const holder = this.#holders.get(port);
@@ -62,20 +62,20 @@ export class SharedAddress {
   }
 }
 
-/** A Service tries to join only the lowest VIPs with its sharing key. If none fits, it gets a VIP of its own. */
+/** How many of the lowest VIPs with its sharing key a Service tries to share. If none has its ports free, it gets its own VIP. */
 export const MAX_SHAREABLE_VIPS = 64;
 
 type Shareable = { readonly vip: PoolVip; readonly shared: SharedAddress; readonly bit: bigint };
 
-/** Indexes a sharing key's lowest VIPs with a bit mask per port, to find a VIP with many ports free without checking each VIP. */
+/** Finds, among the lowest VIPs of one sharing key, those on which given ports are free. Each port has a mask with one bit per VIP. */
 export class ShareableAddresses {
-  /** Sorted by address. */
+  /** The indexed VIPs, sorted by address. */
   readonly #list: Shareable[] = [];
   readonly #maskByPort = new Map<string, bigint>();
-  /** The bit mask of all listed VIPs. */
+  /** A mask with the bit of every indexed VIP set. */
   #allMask = 0n;
 
-  /** Adds a VIP to the index if it is among the lowest. Only then is `sharedAt` called. */
+  /** Indexes a VIP if it is among the `MAX_SHAREABLE_VIPS` lowest. Only then does it call `sharedAt` for the VIP's used ports. */
   add(vip: PoolVip, sharedAt: (vip: PoolVip) => SharedAddress): void {
     const previousIndex = this.#list.findLastIndex((each) => compareVips(each.vip, vip) < 0);
     if (previousIndex === MAX_SHAREABLE_VIPS - 1) return;

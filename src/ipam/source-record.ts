@@ -3,7 +3,7 @@ import { ALLOCATED, type Condition, type ConditionChanges, type Service } from '
 import { formatRange, type Ip, parseIp, parseRange } from '../lib/ip.ts';
 
 /**
- * The origin of a Service's VIPs. For hosts that did not see the allocation, the allocator records it in the message of
+ * The pool ranges and DHCP lease of a Service's VIPs. For other hosts, the allocator records them in the message of
  * `lbd.io/Allocated`, not in an annotation, which a tenant could write (safety rule 14):
  *
  *   The Service has 192.0.2.1; source: pool lan 192.0.2.1-192.0.2.9, lease of 192.0.2.1 by 192.0.2.254 for 3600 s.
@@ -17,18 +17,18 @@ export type SourceRecord = {
 /** A DHCP lease with its duration (possibly infinite) instead of its expiry, so that a renewal needs no status write. */
 export type RecordedLease = { readonly ip: Ip; readonly server: Ip; readonly leaseMs: number };
 
-/** Leaves room for the rest of the message. Ranges that do not fit are omitted. */
+/** Limits the text about a VIP's pool and DHCP lease, to leave room in the `Allocated` message. Ranges that do not fit are omitted. */
 const MAX_RECORD_LENGTH = 400;
 
-/** Captures the VIPs with their grant, then the source record. Tenants can influence only the text after these. */
+/** Matches the start of the `Allocated` message: the VIPs with their ports, then `source: …`. Tenants can influence only the rest. */
 const MESSAGE_PATTERN = /^(The Service has [^;[]+(?:\[[^\]]*\])?)(?:; source: ([^;]*)\.(?=;|$))?/;
 
-/** Extracts the unparsed source record from an `Allocated` condition. */
+/** Returns the text after `source:` in an `Allocated` condition, which names the VIPs' pool ranges and DHCP lease. */
 export function sourceIn(allocated: Condition | undefined): string | undefined {
   return allocated?.status === 'True' ? MESSAGE_PATTERN.exec(allocated.message)?.[2] : undefined;
 }
 
-/** Parses the source record in a Service's status. Skips malformed entries. */
+/** Parses the VIPs' pool ranges and DHCP lease from a Service's `Allocated` condition. Skips malformed entries. */
 export function recordedSource(service: Pick<Service, 'conditions'> | undefined): SourceRecord {
   const entries = sourceIn(service?.conditions?.[ALLOCATED])?.split(', ') ?? [];
   return { spans: entries.flatMap(parseSpan), lease: entries.flatMap(parseLease)[0] };
@@ -61,7 +61,7 @@ function leaseText({ ip, server, leaseMs }: RecordedLease): string {
   return `lease of ${ip} by ${server}${duration}`;
 }
 
-/** Inserts the result of `sourceText()` into the `Allocated` condition, if that is `True`. */
+/** Inserts `text`, the VIPs' pool ranges and DHCP lease, into the message of the `Allocated` condition, if that is `True`. */
 export function withSource(conditions: ConditionChanges, text: string, maxLength: number): ConditionChanges {
   const allocated = conditions[ALLOCATED];
   if (text === '' || allocated?.status !== 'True') return conditions;

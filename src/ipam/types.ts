@@ -24,7 +24,7 @@ export type Allocation =
       readonly service: ServiceKey;
       readonly addresses: readonly Ip[];
       readonly current: readonly Ip[];
-      /** Undefined if the VIPs are outside all pools, and the write only removes other entries. */
+      /** The pool of the VIPs. Undefined if they are outside all pools, and the write only removes other status entries. */
       readonly pool: string | undefined;
       readonly unmet: Refusal | undefined;
       /** The write restores VIPs that another controller removed from the status. */
@@ -34,8 +34,8 @@ export type Allocation =
       readonly explain: string;
     }
   /**
-   * The Service waits, despite the name not only for probes: for an ARP or NDP probe and an external IPAM record of the chosen
-   * addresses in `unprobed`, for a DHCP `lease`, or for what `explain` says. Meanwhile its VIPs are `current`.
+   * The Service must wait: for the ARP or NDP probe and external IPAM record of the chosen addresses in `unprobed`, for a DHCP
+   * `lease`, or for what `explain` says. Meanwhile its VIPs are `current`.
    */
   | {
       readonly kind: 'probing';
@@ -56,7 +56,7 @@ export type Allocation =
       readonly addresses: readonly Ip[];
       readonly explain: string;
     }
-  /** The Service gets no VIP. If `stale` lists status entries (unusable, or other Services' VIPs), empty the status. */
+  /** The Service gets no VIP. `stale` lists status entries to remove: unusable addresses, or other Services' VIPs. */
   | {
       readonly kind: 'refused';
       readonly service: ServiceKey;
@@ -83,7 +83,7 @@ export type LeftAlone = {
   readonly hasPoolAddress: boolean;
 };
 
-/** The ports and sharing key that a Service had when lbd let it use a shareable VIP, in the text format of `grant.ts`. */
+/** The ports and sharing key that a Service had when lbd let it use a shareable VIP, as text in its status (`grant.ts`). */
 export type Grant = string & { readonly __brand: 'Grant' };
 
 export type LeaseRequest = {
@@ -91,11 +91,11 @@ export type LeaseRequest = {
   readonly ip: Ip | undefined;
   /** The Service accepts no address other than `ip`. */
   readonly isExact: boolean;
-  /** The Service needs no lease itself, because it will share the VIP that this other Service waits for. */
+  /** The Service whose pending DHCP lease this Service will share, so that it needs no lease of its own. */
   readonly sharedWith?: ServiceKey;
 };
 
-/** One message for each IP in the status that belongs to a host. */
+/** One message for each IP in a Service's status that is a host's own address, and so cannot be a VIP. */
 export type HostIpReasons = readonly string[];
 
 export type Refusal = { readonly code: RefusalCode; readonly reason: string };
@@ -116,7 +116,7 @@ export type RefusalCode =
   | 'namespace-unknown'
   /** The Service's namespace has reached the pool's `max_per_namespace`. */
   | 'quota-reached'
-  /** The address is not a unicast address that neighbours can reach. */
+  /** The address cannot be a VIP, because it is not a unicast address that other machines can reach. */
   | 'address-unusable'
   /** The IP in the status belongs to a host. */
   | 'address-of-host'
@@ -126,7 +126,7 @@ export type RefusalCode =
   | 'annotation-misspelt'
   /** An annotation is unknown, unsupported or invalid. The Service still gets its VIP. */
   | 'annotation-ignored'
-  /** Two Services have or request the same VIP, and their ports overlap or their controllers differ. */
+  /** Two Services have or request the same VIP, but their ports overlap, or lbd does not manage one of them. */
   | 'address-conflict'
   | 'family-unavailable';
 
@@ -139,11 +139,11 @@ export type AddressAvailability =
   /** Another machine or this host uses the address. */
   | { readonly kind: 'blocked'; readonly reason: string };
 
-/** Looks up addresses that no Service has in a pool's external IPAM or DHCP leases. */
+/** Looks up unassigned addresses in a pool's external IPAM records or DHCP leases. */
 export type ExternalIpamLookup = {
   /** Returns why external IPAM forbids the address for `service`, if it does. Without `service`: for any new Service. */
   readonly refusalFor: (ip: Ip, service: ServiceKey | undefined) => string | undefined;
-  /** Whether `refusalFor(ip, undefined)` returns a reason, without the cost of formatting it for thousands of addresses. */
+  /** Whether the external IPAM forbids the address for a new Service. Faster than `refusalFor()`, which formats a reason. */
   readonly isTaken: (ip: Ip) => boolean;
   /** Returns the addresses that are recorded for the Service in external IPAM, or leased to it by DHCP. */
   readonly recordedFor: (service: ServiceKey) => readonly Ip[];
@@ -151,9 +151,9 @@ export type ExternalIpamLookup = {
 
 /** Checks host IPs that Services share through a pool with `addresses = ["host"]`. */
 export type HostAddressLookup = {
-  /** Whether the host's IP is a legitimate VIP of this Service. */
+  /** Whether the IP is a host's own address that this Service may use as its VIP. */
   readonly isHostVip: (service: Service, ip: Ip) => boolean;
-  /** Whether the Service may get the host's IP as its VIP. `unknown` while the check is running. */
+  /** Whether the Service may get the host's IP as its VIP. `unknown` while lbd checks whether the host uses the Service's ports. */
   readonly availabilityOf: (service: Service, ip: Ip) => AddressAvailability;
 };
 
@@ -162,7 +162,7 @@ export type ProtectedAddress = {
   readonly prefix: Prefix;
   /** A description for messages, such as `the API server of this host's kubeconfig`. */
   readonly why: string;
-  /** The protected server may itself run behind a Service. A Service may get the address if it had it before, or it is reserved for it. */
+  /** The server at this address may itself run behind a Service, so a Service that had the address or has it reserved may get it. */
   readonly mayBeService?: true;
   /** Only these Services may get the address, because they publish it in `spec.externalIPs`. */
   readonly askedBy?: readonly ServiceKey[];
@@ -170,7 +170,7 @@ export type ProtectedAddress = {
   readonly isForwarded?: true;
 };
 
-/** Returns the protection that covers an IP, if any. Entries for which `isExempt` returns true are skipped. */
+/** Returns the protected prefix that contains an IP, such as the clusterIP range. Skips those for which `isExempt` returns true. */
 export type ProtectionLookup = (
   ip: Ip,
   isExempt?: (protection: ProtectedAddress) => boolean,
@@ -183,7 +183,7 @@ export type PoolUsage = {
   /** The number of addresses as decimal text, because an IPv6 pool's size exceeds the exact range of a float. */
   readonly size: string;
   readonly allocated: number;
-  /** The number of free addresses that the pool's rules withhold, as decimal text. Absent if zero. */
+  /** How many free addresses are excluded, reserved or otherwise not assignable, as decimal text. Absent if zero. */
   readonly withheld?: string;
   /** Addresses that were skipped as in use on the network or protected. With `count`, an entry is a range that starts at `ip`. */
   readonly blocked: readonly { readonly ip: Ip; readonly reason: string; readonly count?: number }[];

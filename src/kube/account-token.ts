@@ -13,7 +13,7 @@ export type AccountToken = {
   readonly namespace: string;
   /** The name of the ServiceAccount. */
   readonly name: string;
-  /** Milliseconds since the epoch, by the API server's clock. */
+  /** When the token was issued, in milliseconds since the epoch by the API server's clock. */
   readonly issuedAtMs: number;
   readonly expiresAtMs: number;
   /** The object whose deletion revokes the token, if any. */
@@ -58,7 +58,7 @@ export function parseAccountToken(token: string): AccountToken | undefined {
   };
 }
 
-/** A Pod's token also names its Node, but is bound only to the Pod, so check Pod first (Kubernetes pkg/serviceaccount/claims.go). */
+/** Returns the object that the token is bound to. Checks Pod first, as a Pod's token also names its Node (pkg/serviceaccount/claims.go). */
 function boundObject(claims: Readonly<Record<string, unknown>>): BoundObject | undefined {
   for (const kind of ['Pod', 'Secret', 'Node'] as const) {
     const reference = recordOf(claims[kind.toLowerCase()]);
@@ -77,7 +77,7 @@ function decodePart(part: string): unknown {
   }
 }
 
-/** Whether `renewed` replaces the kubeconfig's token: same account, and not older. So a new token from an operator wins. */
+/** Whether to use the `renewed` token instead of the kubeconfig's: it is for the same account and not older than that token. */
 export function supersedes(renewed: string, configured: string): boolean {
   const [renewedClaims, configuredClaims] = [parseAccountToken(renewed), parseAccountToken(configured)];
   if (renewedClaims === undefined || configuredClaims === undefined) return false;
@@ -93,7 +93,7 @@ export function renewalTimeMs(token: AccountToken): number {
   return token.issuedAtMs + (token.expiresAtMs - token.issuedAtMs) / 2;
 }
 
-/** Also true if this host's clock is before the token's issue time: the clock is then wrong, and an early renewal is harmless. */
+/** Whether half of the token's lifetime has passed. Also true before its issue time: the clock is then wrong, and renewing is harmless. */
 export function isRenewalDue(token: AccountToken, nowMs: number): boolean {
   return nowMs >= renewalTimeMs(token) || nowMs < token.issuedAtMs - CLOCK_SKEW_MS;
 }
@@ -103,7 +103,7 @@ export function isRenewalLate(token: AccountToken, nowMs: number): boolean {
   return nowMs >= token.issuedAtMs + (token.expiresAtMs - token.issuedAtMs) * 0.8;
 }
 
-/** The server may grant a shorter lifetime. A renewed token keeps `boundTo`, so that deleting that object revokes both tokens. */
+/** Builds a TokenRequest. A renewal passes the old token's `boundTo`, so that deleting that object revokes both tokens. */
 export function tokenRequestBody(
   lifetimeMs: number,
   boundTo?: BoundObject,

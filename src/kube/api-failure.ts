@@ -29,10 +29,10 @@ export function loopbackHint(server: string): string | undefined {
   return `${hostname} is this host; if the API server is on another host, put its address in the kubeconfig`;
 }
 
-/** Redacts only text that looks like a secret, because it knows none of lbd's actual secrets. */
+/** The default filter for error responses. It is given none of lbd's credentials, so it redacts only text that looks like a secret. */
 const GENERIC_SECRET_FILTER = new SecretFilter([]);
 
-/** `body` is usually a metav1.Status. `filter` redacts lbd's credentials, because a proxy's response may echo the request. */
+/** Describes an HTTP error response. `filter` redacts lbd's credentials from `body`, because a proxy may echo the request. */
 export function httpFailure(
   status: number,
   body: unknown,

@@ -13,7 +13,7 @@ import {
 } from '../lib/ip.ts';
 import { fullListOf, listOf, recordOf, shortTextOf } from './raw.ts';
 
-/** The shortest prefix length of a clusterIP range that API servers without ServiceCIDR objects accept, or shorter. */
+/** The prefix length of the largest clusterIP range that lbd infers. API servers without ServiceCIDR objects accept no larger one. */
 const MIN_PREFIX_LENGTH: Readonly<Record<Family, number>> = { v4: 12, v6: 64 };
 const MAX_RANGES = 64;
 const MAX_ADDRESS_LENGTH = 64;
@@ -23,12 +23,12 @@ const MAX_ADDRESS_LENGTH = 64;
  * lbd infers them: the smallest prefix that covers the observed clusterIPs must lie within the real range.
  */
 export class ClusterIps {
-  /** The smallest prefix that covers the observed clusterIPs, for each block of the maximum range size. */
+  /** The inferred clusterIP ranges: for each /12 or /64 in which clusterIPs were seen, the smallest prefix that covers them. */
   readonly #inferred = new Map<string, Prefix>();
   #serviceCidrs: readonly Prefix[] = [];
   #ranges: readonly Prefix[] = [];
 
-  /** The known ranges. The array keeps its identity while they are unchanged. */
+  /** The known clusterIP ranges. The same array is returned while they are unchanged. */
   get ranges(): readonly Prefix[] {
     return this.#ranges;
   }
@@ -37,7 +37,7 @@ export class ClusterIps {
   observeService(service: unknown): void {
     const texts = fullListOf(recordOf(recordOf(service)['spec'])['clusterIPs']);
     for (const text of texts.slice(0, 2)) {
-      // A headless Service has "None" here.
+      // Skip values that are not IPs: a headless Service has the clusterIP "None".
       const ip = parseIp(shortTextOf(text, MAX_ADDRESS_LENGTH) ?? '');
       if (ip !== undefined && !this.#ranges.some((range) => prefixContains(range, ip))) this.#add(ip);
     }

@@ -18,9 +18,9 @@ const SERIES_UPDATE_MS = 60_000;
 const REWRITE_MS = 10_000;
 const MAX_BURST = 25;
 const EVENTS_PER_S = 5;
-/** A backlog is written in batches of this size, which wakes the process less often at the same rate. */
+/** Once Events are rate-limited, they are written in batches of this size, which wakes the process less often at the same rate. */
 const BATCH_SIZE = 20;
-/** events.k8s.io/v1 allows 1,024 bytes. */
+/** The longest message of an Event. events.k8s.io/v1 allows 1,024 bytes. */
 export const MAX_NOTE_LENGTH = 1_000;
 
 export type AnyNote = EventNote | NodeEventNote | ConfigMapEventNote;
@@ -36,11 +36,11 @@ export type Subject = {
 export function subjectOf(note: AnyNote): Subject {
   if ('service' in note) return { kind: 'Service', ...note.service };
   if ('configMap' in note) return { kind: 'ConfigMap', ...note.configMap };
-  // Use the name as the UID, as kubelet does, because "kubectl describe node" searches for that.
+  // Use the Node's name as its UID, as kubelet does, because "kubectl describe node" finds Events by that.
   return { kind: 'Node', name: note.node, uid: note.node };
 }
 
-/** Events about cluster-scoped objects go into `default` (k8s.io/kubernetes/pkg/apis/core/validation/events.go). */
+/** Returns the Event's namespace: `default` for cluster-scoped objects (k8s.io/kubernetes/pkg/apis/core/validation/events.go). */
 export function eventNamespace({ namespace = 'default' }: Subject): string {
   return namespace;
 }
@@ -59,7 +59,7 @@ export type EventWrite =
 type RecentEvent = {
   readonly firstAt: Instant;
   readonly namespace: string;
-  /** Undefined until the Event is written. */
+  /** The name of the Event object. Undefined until the API server has created it. */
   eventName: string | undefined;
   count: number;
   countedAt: Instant;
@@ -67,14 +67,14 @@ type RecentEvent = {
 
 type LatestEvent = { readonly digest: string; readonly note: AnyNote; readonly dueAt: Instant };
 
-/** Mutable, but only by the functions in this file. */
+/** The Events that wait to be written, with the state for deduplication and rate limiting. Only this file's functions modify it. */
 export type EventQueue = {
   readonly waiting: FairQueue<EventWrite>;
-  /** Recent Events by digest, oldest first. */
+  /** Recent Events, oldest first, keyed by their object, reason and message, to detect repeats. */
   readonly recent: Map<string, RecentEvent>;
-  /** The last Event of each object, by UID. Its `dueAt` is when to write it again, or NEVER. At most MAX_RECENT_EVENTS. */
+  /** The last Event of each object, by UID, to write again at its `dueAt` if it was deduplicated. At most MAX_RECENT_EVENTS. */
   readonly latest: Map<string, LatestEvent>;
-  /** A lower bound of all `dueAt` times in `latest`. */
+  /** No Event in `latest` needs to be written again before this time. */
   dueAt: Instant;
   tokens: number;
   refilledAt: Instant;
@@ -121,7 +121,7 @@ export function offerEvent(queue: EventQueue, offered: AnyNote, now: Instant): v
 
 function create(queue: EventQueue, digest: string, note: AnyNote, now: Instant): void {
   const namespace = eventNamespace(subjectOf(note));
-  // Delete the key first, so that it becomes the newest entry.
+  // Delete the entry before setting it, so that it moves to the end of the map, which is ordered by age.
   queue.recent.delete(digest);
   queue.recent.set(digest, { firstAt: now, namespace, eventName: undefined, count: 1, countedAt: now });
   enqueue(queue, { kind: 'create', digest, note });
@@ -135,7 +135,7 @@ function remember(queue: EventQueue, uid: string, latest: LatestEvent): void {
   if (queue.latest.size > MAX_RECENT_EVENTS && oldest !== undefined) queue.latest.delete(oldest);
 }
 
-/** Queues the last Event of each flapping Service again, once REWRITE_MS has passed. */
+/** Queues again each object's last Event that was suppressed as a repeat, once REWRITE_MS has passed, so that it shows as the newest. */
 function writeDue(queue: EventQueue, now: Instant): void {
   if (now < queue.dueAt) return;
   queue.dueAt = NEVER;

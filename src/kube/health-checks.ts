@@ -1,8 +1,3 @@
-import { fairOrder, namespaceOf } from '../lib/fair-share.ts';
-import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
-import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
-import type { ServiceKey } from './types.ts';
-
 /**
  * Tracks whether this host's kube-proxy is ready for each Service with `externalTrafficPolicy: Local`, by its healthCheckNodePort
  * (kubernetes.io/docs, Preserving the client source IP; kube-proxy healthcheck/service_health.go). Pure: the caller sends the
@@ -14,23 +9,28 @@ import type { ServiceKey } from './types.ts';
  * Only consecutive results count, so a busy kube-proxy moves no VIP. After each flap, a Service needs more passes.
  */
 
-/** The check interval of a Service whose results match its state. CHECKS_PER_SECOND may lengthen it. */
+import { fairOrder, namespaceOf } from '../lib/fair-share.ts';
+import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
+import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
+import type { ServiceKey } from './types.ts';
+
+/** How often to check the healthCheckNodePort of a Service that is ready and passing. CHECKS_PER_SECOND may lengthen the interval. */
 export const CHECK_EVERY_MS = 2_000;
-/** The check interval after a result that contradicts the state, and while the Service is unready. */
+/** How often to check the healthCheckNodePort of a Service that is unready, or has just failed a check. */
 export const RECHECK_MS = 250;
 /** Consecutive failures that make a ready Service unready. */
 export const FALL_COUNT = 3;
 /** Consecutive passes that make a Service ready again after its first flap. Each further flap doubles the number. */
 export const RISE_COUNT = 2;
 export const MAX_RISE_COUNT = 32;
-/** A Service's flaps expire after it has been ready for this long. */
+/** After a Service has been ready for this long, its earlier flaps no longer raise the number of checks that it must pass. */
 export const FLAP_EXPIRY_MS = 60_000;
 const DAMPING = { firstDelay: RISE_COUNT, factor: 2, maxDelay: MAX_RISE_COUNT, expiryMs: FLAP_EXPIRY_MS };
 /** The rate limit for all Services together. With 1,000 Services, each healthy one is checked every 10 s. */
 export const CHECKS_PER_SECOND = 100;
-/** Concurrent checks. Overflow: further checks wait. */
+/** The most health check requests in flight. Further checks wait. */
 export const MAX_IN_FLIGHT = 16;
-/** How many Services are checked, shared fairly between namespaces. Overflow: the others count as ready. */
+/** The most Services whose healthCheckNodePort is checked, divided fairly among namespaces. The others are assumed to be ready. */
 export const MAX_CHECKED_SERVICES = 4_096;
 
 export type CheckTarget = {
@@ -40,7 +40,7 @@ export type CheckTarget = {
   readonly isServed: boolean;
 };
 
-/** `reason`: why the check failed; undefined for HTTP 200. */
+/** The result of one request to a healthCheckNodePort. `reason` says why it failed, and is undefined for HTTP 200. */
 export type HealthResult = {
   readonly reason: string | undefined;
   /** Why there was no HTTP response. `closed`: the connection was refused. */
@@ -50,9 +50,9 @@ export type HealthResult = {
 type Check = {
   readonly port: number;
   state: 'unknown' | 'ready' | 'unready';
-  /** Consecutive results that contradict the state. */
+  /** Consecutive results that contradict `state`: failures while ready, or passes while unready. */
   contraryCount: number;
-  /** Its delay is a number of passed checks. */
+  /** Raises, with each flap, the number of checks that the Service must pass to be ready again. */
   readonly damper: FlapDamper;
   checkAt: Instant;
   isInFlight: boolean;
@@ -95,7 +95,7 @@ export class HealthChecks {
   takeDue(now: Instant): readonly { readonly service: ServiceKey; readonly port: number }[] {
     if (now < this.#nextSendAt || this.#inFlight >= MAX_IN_FLIGHT) return [];
     const due = [...this.#checks].filter(([, { checkAt, isInFlight }]) => !isInFlight && checkAt <= now);
-    // Check Services whose state may be about to change first, so that lbd notices a stopped kube-proxy without checking all Services.
+    // Start with Services whose last result contradicted their state, so that lbd notices a stopped kube-proxy without checking them all.
     due.sort(
       ([, left], [, right]) =>
         Number(isStable(left)) - Number(isStable(right)) || left.checkAt - right.checkAt,
@@ -110,7 +110,7 @@ export class HealthChecks {
     return batch.map(([service, { port }]) => ({ service, port }));
   }
 
-  /** Returns whether the Service changed between ready and not ready. */
+  /** Records the result of a health check. Returns whether the Service changed between ready and not ready. */
   recordResult(service: ServiceKey, port: number, { reason }: HealthResult, now: Instant): boolean {
     const check = this.#checks.get(service);
     if (check?.port !== port || !check.isInFlight) return false;
@@ -147,7 +147,7 @@ export class HealthChecks {
     return new Map(found.map(([service, { reason }]) => [service, reason]));
   }
 
-  /** Undefined unless the Service has failed after being ready, and must still pass checks. */
+  /** Returns how many more checks a Service that has flapped must pass. Undefined unless it is unready after having been ready. */
   damperStatus(service: ServiceKey): DamperStatus | undefined {
     const check = this.#checks.get(service);
     if (check?.state !== 'unready' || check.damper.flaps === 0) return undefined;
@@ -190,7 +190,7 @@ function isStable({ contraryCount }: Check): boolean {
   return contraryCount === 0;
 }
 
-/** How many consecutive contrary results change the state. */
+/** How many consecutive failures make a ready Service unready, or how many passes make an unready one ready. */
 function thresholdOf({ state, damper }: Check): number {
   if (state === 'unknown') return 1;
   if (state === 'ready') return FALL_COUNT;

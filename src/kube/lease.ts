@@ -35,36 +35,36 @@ import { integerOf, recordOf, shortTextOf, textOf } from './raw.ts';
 export const LEASE_NAME = 'lbd-allocator';
 export const LEASE_DURATION_MS = 15_000;
 const RENEW_DEADLINE_MS = 10_000;
-/** client-go renews every 2 s. A longer interval reduces the load on an idle host and on etcd. */
+/** How often the holder renews the Lease. Longer than client-go's 2 s, to reduce the load on an idle host and on etcd. */
 const RENEW_INTERVAL_MS = 4_000;
-/** A candidate's retry delay after a failure. The holder retries sooner, because its renew deadline is near. */
+/** The retry delay after a failed Lease request, for hosts that do not hold it. The holder retries sooner, as its deadline is near. */
 const RETRY_MS = 2_000;
 const HOLDER_RETRY_MS = 1_000;
-/** The minimum interval between a candidate's reads. RETRY_MS applies instead while the holder is unreachable. */
+/** The minimum interval at which other hosts read the Lease. RETRY_MS applies instead while gossip cannot reach the holder. */
 const CANDIDATE_POLL_MS = 4_000;
-/** As in client-go, a delay is extended by a random share of up to this factor, so that candidates do not all read at once. */
+/** As in client-go, each delay grows by a random 0 to 1.2 times its length, so that hosts do not all read the Lease at once. */
 const JITTER = 1.2;
-/** Spreads the candidates' reads when the Lease expires. */
+/** The longest random delay before reading an expired Lease, so that hosts do not all read it at once. */
 const EXPIRY_JITTER_MS = 400;
 const RECHECK_JITTER_MS = 1_000;
-/** How long a host that may lack the Services' former VIPs leaves a free Lease to others. Long enough for any candidate to notice. */
+/** How long a host that may not know the Services' former VIPs waits before it acquires a free Lease, so that another host gets it. */
 export const DEFER_MS = 10_000;
 const DEFER_POLL_MS = 1_000;
-/** How long a host leaves a free Lease to others if more hosts share a different configuration. */
+/** How long a host waits before it acquires a free Lease, if a larger group of hosts has a different configuration. */
 export const OUTVOTED_DEFER_MS = 15_000;
-/** If no host of the majority acquires the Lease, an outvoted host keeps it this long: they may be unable to reach the API server. */
+/** How long a host with a minority configuration keeps a Lease that no other host took. Those may be unable to reach the server. */
 export const OUTVOTED_KEEP_MS = 600_000;
-/** The retry delay after many access errors, which need an operator. A starting API server briefly denies even valid users. */
+/** The retry delay after MAX_FAST_DENIALS denied Lease requests. The first retries are faster: a starting API server denies everyone. */
 const DENIED_RETRY_MS = 15_000;
 const MAX_FAST_DENIALS = 10;
 const MAX_CONFLICTS = 3;
-/** Caps the duration that lbd reads from a Lease. */
+/** The longest `leaseDurationSeconds` that lbd honours in a Lease. */
 const MAX_DURATION_S = 300;
 
 /** The fields of a Lease that lbd reads. */
 export type LeaseRecord = {
   readonly resourceVersion: string;
-  /** Empty if the Lease is released. */
+  /** The name of the host that holds the Lease. Empty if the Lease is released. */
   readonly holder: string;
   readonly durationMs: number;
   readonly acquireTime: string | undefined;
@@ -76,7 +76,7 @@ export type LeaseRecord = {
 export type LeaseWrite = {
   readonly holder: string;
   readonly durationSeconds: number;
-  /** Undefined: use the time of the write. */
+  /** The Lease's `acquireTime`. Undefined: use the time of the write. */
   readonly acquireTime: string | undefined;
   readonly transitions: number;
 };
@@ -97,7 +97,7 @@ export type LeaseState = {
   readonly holdsUntil: Instant | undefined;
   /** Since when this host has held the Lease without interruption. */
   readonly heldSince: Instant | undefined;
-  /** A write got no response, so it may or may not have been applied. */
+  /** A write to the Lease got no response, so it may or may not have been applied. */
   readonly isWriteUncertain: boolean;
   /** Consecutive 409 responses. */
   readonly conflicts: number;
@@ -107,12 +107,12 @@ export type LeaseState = {
   readonly isHolderLost: boolean;
   /** Another lbd renews the Lease under this host's name, so acquire it only after it has expired. */
   readonly hasNameConflict: boolean;
-  /** Until when an outvoted host keeps the Lease, because no other host acquired it. */
+  /** Until when this host keeps the Lease despite its minority configuration, because no other host acquired it. */
   readonly keepsUntil: Instant | undefined;
   readonly error: string | undefined;
 };
 
-/** Whether more hosts share a different configuration than share this host's. Evaluated lazily. */
+/** Whether a larger group of hosts has a different configuration than this host, so that one of them should hold the Lease. */
 type Outvoted = { readonly isOutvoted?: () => boolean };
 
 export type LeaseEvent =
@@ -134,13 +134,13 @@ export type LeaseEvent =
   /** A reflector noticed that the API server responds again. */
   | { readonly kind: 'server-recovered' }
   | (Outvoted & { readonly kind: 'deadline-passed' })
-  /** Host `name` became unreachable by gossip, or all other hosts if undefined. The holder may have released the Lease. */
+  /** Gossip cannot reach host `name` (undefined: any other host). If it was the holder, it may have released the Lease. */
   | { readonly kind: 'missed'; readonly name: string | undefined }
   | { readonly kind: 'stopped' };
 
 export type LeaseEffect =
   | { readonly kind: 'read'; readonly attempt: number }
-  /** Creates the Lease if `resourceVersion` is undefined. */
+  /** Write the Lease, or create it if `resourceVersion` is undefined. */
   | {
       readonly kind: 'write';
       readonly attempt: number;
@@ -158,7 +158,7 @@ export type LeaseEffect =
 
 export type LeaseStep = { readonly state: LeaseState; readonly effects: readonly LeaseEffect[] };
 
-/** `identity` is this host's name in the Lease, and must be unique. */
+/** Returns the leader election's initial state. `identity` is this host's name in the Lease, and must be unique. */
 export function initialLease(identity: string): LeaseState {
   return {
     identity,
@@ -204,7 +204,7 @@ export function leaseDeadline(state: LeaseState): Instant {
   return state.phase.kind === 'stopped' ? NEVER : earliest(wakeAt, state.holdsUntil ?? NEVER);
 }
 
-/** `random` provides the jitter for the candidates' requests. */
+/** Applies one event to the leader election, and returns the new state and the effects to run. `random` provides jitter. */
 export function stepLease(state: LeaseState, event: LeaseEvent, now: Instant, random: Random): LeaseStep {
   if (state.phase.kind === 'stopped') return { state, effects: [] };
   if ('attempt' in event && event.attempt !== state.attempt) return { state, effects: [] };
@@ -290,7 +290,7 @@ function onNameConflict(state: LeaseState, now: Instant, random: Random): LeaseS
   return { state: { ...waiting.state, error, hasNameConflict: true }, effects: lost.effects };
 }
 
-/** Stores the record. Keeps `since` while the content is unchanged, because only a change shows that the holder is alive. */
+/** Stores the Lease as just seen. `since`, from which its expiry is counted, is reset only if the Lease changed. */
 function observe(state: LeaseState, record: LeaseRecord, now: Instant): LeaseState {
   const previous = state.observed;
   const isUnchanged =
@@ -312,7 +312,7 @@ function onWritten(state: LeaseState, record: LeaseRecord, now: Instant): LeaseS
   const wasHolder = state.holdsUntil !== undefined;
   const next: LeaseState = {
     ...observe(state, record, now),
-    // Count from when the write was sent, which is before the server stored it.
+    // Count the renew deadline from when the write was sent, which is before any other host can have seen the renewal.
     holdsUntil: after(sentAt, RENEW_DEADLINE_MS),
     heldSince: state.heldSince ?? now,
     phase: { kind: 'waiting', until: after(sentAt, RENEW_INTERVAL_MS) },
@@ -342,7 +342,7 @@ function onFailed(
     return read({ ...state, conflicts: state.conflicts + 1 });
   }
   const isWriteUncertain = state.isWriteUncertain || (verb !== 'get' && failure.status === undefined);
-  // The Lease was deleted, so the next write creates it.
+  // The Lease was deleted. Read it again, and create it if it is still absent.
   if (failure.status === 404 && verb === 'patch') return read({ ...state, observed: undefined });
   const isDenied = failure.status === 401 || failure.status === 403 || failure.status === 404;
   const denials = isDenied ? state.denials + 1 : 0;
@@ -406,7 +406,7 @@ function release(attempt: number, record: LeaseRecord): LeaseEffect {
   return { kind: 'write', attempt, resourceVersion, lease };
 }
 
-/** This host has released the Lease, and continues as a candidate. */
+/** Handles the response after this host released the Lease: it waits, and may acquire the Lease again like any other host. */
 function onReleased(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
   const phase = { kind: 'waiting', until: after(now, DEFER_POLL_MS) } as const;
   return {
@@ -442,7 +442,7 @@ function acquireFree(
   const acquireAt = after(freeAt, deferMs);
   if (now >= acquireAt)
     return write({ ...state, keepsUntil: outvoted ? after(now, OUTVOTED_KEEP_MS) : undefined }, now);
-  // Poll again soon, because the reason to defer may end earlier.
+  // This host is leaving the free Lease to others. Read it again soon, because the reason for that may end before `acquireAt`.
   const until = earliest(acquireAt, after(now, DEFER_POLL_MS));
   return { state: { ...state, phase: { kind: 'waiting', until } }, effects: [] };
 }
@@ -452,7 +452,7 @@ function onHostLost(state: LeaseState, name: string | undefined, now: Instant, r
   const isHolder = name === undefined || name === observed?.record.holder;
   if (holdsUntil !== undefined || !isHolder) return { state, effects: [] };
   const missed = { ...state, isHolderLost: true };
-  // Do not shorten the backoff after a failure, because the server may be overloaded.
+  // Read the Lease early only if lbd is idle, not while it backs off after a failure: the API server may be overloaded.
   if (phase.kind !== 'waiting' || error !== undefined) return { state: missed, effects: [] };
   const until = earliest(phase.until, after(now, RECHECK_JITTER_MS * random()));
   return { state: { ...missed, phase: { kind: 'waiting', until } }, effects: [] };

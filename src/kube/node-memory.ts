@@ -1,9 +1,3 @@
-import type { Labels, LabelsByName } from '../lib/label-selector.ts';
-import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
-import { labelsByName } from './label-copy.ts';
-import { EXCLUDE_LABEL } from './objects.ts';
-import type { Node, RememberedNode } from './types.ts';
-
 /**
  * Remembers the labels and network condition of each Node, even after its deletion. Without labels, its host would escape every rule
  * that withholds a route, and lose every VIP that selects it (safety rule 15). Pure.
@@ -14,9 +8,15 @@ import type { Node, RememberedNode } from './types.ts';
  *        or RELABEL_MS has passed
  */
 
-/** kubelet recreates a Node with only its own labels. An operator or controller has this long to restore the others. */
+import type { Labels, LabelsByName } from '../lib/label-selector.ts';
+import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
+import { labelsByName } from './label-copy.ts';
+import { EXCLUDE_LABEL } from './objects.ts';
+import type { Node, RememberedNode } from './types.ts';
+
+/** How long lbd still applies a recreated Node's former labels. kubelet sets only its own, so an operator must restore the others. */
 export const RELABEL_MS = 30_000;
-/** Beyond this limit, deleted Nodes lose their labels. */
+/** The most deleted Nodes whose labels lbd remembers. */
 export const MAX_DELETED_NODES = 4_096;
 
 export type SavedNodes = {
@@ -42,12 +42,12 @@ export class NodeMemory {
     this.#deleted = new Set(deleted);
   }
 
-  /** The labels by Node name, with stable identity while unchanged. Undefined if Nodes were never listed, even in an earlier run. */
+  /** The labels by Node name, as the same object while unchanged. Undefined if Nodes were never listed, even before a restart. */
   get labels(): LabelsByName | undefined {
     return this.#labels;
   }
 
-  /** `nodes` has all Nodes of the cluster. `isCurrent` is false while that list may be stale, which extends the wait for labels. */
+  /** Takes in all Nodes of the cluster. While they may be stale (`isCurrent` is false), recreated Nodes keep their former labels. */
   update(nodes: ReadonlyMap<string, Node>, isCurrent: boolean, now: Instant): void {
     const recreated = new Map<string, Recreated>();
     const listed = Array.from(nodes.values(), ({ name, labels = {} }) => {
@@ -70,7 +70,7 @@ export class NodeMemory {
       ...this.#networkUnavailable.intersection(this.#deleted),
       ...nodes.values().flatMap(({ name, networkUnavailable }) => (networkUnavailable ? [name] : [])),
     ]);
-    // List deleted Nodes first, so that the oldest stay within the limit.
+    // Put deleted Nodes first, so that those deleted longest ago are the ones that stay within MAX_DELETED_NODES.
     this.#labels = labelsByName([...deleted, ...listed], this.#labels);
     this.#recreated = recreated;
     this.#isListed = true;
@@ -97,7 +97,7 @@ export class NodeMemory {
     }));
   }
 
-  /** Saves a recreated Node as deleted, so that the wait for its labels continues after a restart. */
+  /** Returns the state to save. A recreated Node is saved as deleted, so that it still gets its former labels after a restart. */
   saved(): SavedNodes {
     const deleted = [...this.#deleted, ...this.#recreated.keys()].sort();
     return { labels: this.#labels, networkUnavailable: [...this.#networkUnavailable].sort(), deleted };

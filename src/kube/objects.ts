@@ -47,20 +47,20 @@ import {
   type ServicePort,
 } from './types.ts';
 
-/** A parsed object for a reflector. `value` is undefined if lbd does not need the object, which then does not count as missing. */
+/** A parsed API object for a reflector's cache. `value` is undefined if the object exists but lbd does not need to store it. */
 export type Item<Value> = {
   readonly key: string;
   readonly resourceVersion: string;
   readonly value: Value | undefined;
 };
 
-/** Kubernetes' limits on names (RFC 1123), then lbd's limits for lists that Kubernetes does not bound. */
+/** Kubernetes' limit on an object's name (RFC 1123). The limits below also bound values and lists that Kubernetes does not. */
 const MAX_NAME_LENGTH = 253;
 const MAX_KEY_LENGTH = 317;
 const MAX_IP_LENGTH = 64;
 const MAX_ANNOTATION_LENGTH = 1_024;
 const MAX_LABEL_LENGTH = 63;
-/** All ports of three protocols. None may be dropped, because it could conflict with another Service on a shared VIP. */
+/** The most ports of a Service: every port of three protocols, because a dropped port could hide a conflict on a shared VIP. */
 const MAX_PORTS = 3 * 65_535;
 const MAX_INGRESS = 64;
 const MAX_EXTERNAL_IPS = 64;
@@ -195,7 +195,7 @@ function portsOf(raw: unknown): readonly ServicePort[] {
   return ports;
 }
 
-/** Parses all source ranges or none: from a partial list, lbd could conclude that the other family is open to all clients. */
+/** Parses loadBalancerSourceRanges, all or none: from a partial list, lbd could conclude that one IP family is open to all clients. */
 function sourceRangesOf(raw: unknown): Pick<Service, 'sourceRanges'> {
   const { length } = fullListOf(raw);
   if (length === 0) return {};
@@ -203,7 +203,7 @@ function sourceRangesOf(raw: unknown): Pick<Service, 'sourceRanges'> {
   return { sourceRanges: ranges.length === length ? ranges : [] };
 }
 
-/** Parses as leniently as kube-proxy: allows spaces, host bits, leading zeros and IPv4-mapped IPv6 prefixes. */
+/** Parses one source range as leniently as kube-proxy: allows spaces, host bits, leading zeros and IPv4-mapped IPv6 prefixes. */
 function sourceRangeOf(entry: unknown): Prefix | undefined {
   const [, address = '', bits] =
     /^\s*(\S+)\/(\d{1,3})\s*$/.exec(shortTextOf(entry, MAX_IP_LENGTH) ?? '') ?? [];
@@ -241,7 +241,7 @@ function annotationsOf(raw: unknown): Readonly<Record<string, string>> {
   return kept.length === 0 ? NO_ANNOTATIONS : Object.fromEntries(kept);
 }
 
-/** Keeps all labels without a limit, because a selector may require any of them or its absence. */
+/** Parses an object's labels. Their number is not limited, because a selector may require any label or its absence. */
 export function labelsOf(raw: unknown): Labels | undefined {
   const labels = Object.entries(recordOf(raw)).filter(
     ([name, value]) => name.length <= MAX_KEY_LENGTH && isLabelValue(value),
@@ -253,7 +253,7 @@ function isLabelValue(value: unknown): boolean {
   return typeof value === 'string' && value.length <= MAX_LABEL_LENGTH;
 }
 
-/** Ignores case, because Kubernetes accepts capital letters in an annotation's prefix. */
+/** Whether the annotation starts with `lbd.io/`. Ignores case, because Kubernetes accepts capital letters in the prefix. */
 function isOwnAnnotation(name: string): boolean {
   return (
     name.length <= MAX_KEY_LENGTH &&
@@ -305,10 +305,10 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
   if (identity === undefined) return undefined;
   const labels = recordOf(recordOf(object['metadata'])['labels']);
   const isPlaceholder = isCiliumPlaceholder(object);
-  // Some Cilium versions omit the label, and name the slice after its Service.
+  // For its placeholder slice, some Cilium versions omit the service-name label, and name the slice after its Service.
   const service = shortTextOf(labels[SERVICE_NAME_LABEL] ?? (isPlaceholder ? identity.name : undefined), 63);
   const isApiServerSlice = identity.key === CLUSTER_SERVICE;
-  // The EndpointSlice controller reverts edits to its slices, except in a deleted slice that a finalizer keeps.
+  // Trust pod IPs only in slices whose edits the EndpointSlice controller reverts. It skips deleted slices that a finalizer keeps.
   const isDeleting = typeof recordOf(object['metadata'])['deletionTimestamp'] === 'string';
   const isMaintained = labels[MANAGED_BY_LABEL] === SLICE_CONTROLLER && !isDeleting;
   const pods = isMaintained ? podsOn(node, object['endpoints']) : [];
@@ -376,7 +376,7 @@ function endpointsOf(raw: unknown): readonly Endpoint[] {
   return [...distinct.values()];
 }
 
-/** Applies the defaults of discovery/v1: `ready` and `serving` are true if absent, and `terminating` is false. */
+/** Parses an endpoint with the defaults of discovery/v1: `ready` and `serving` are true if absent, and `terminating` is false. */
 function endpointOf(record: RawRecord): Endpoint {
   const conditions = recordOf(record['conditions']);
   return {
@@ -422,7 +422,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
   };
 }
 
-/** The API server accepts at most one pod CIDR per family. */
+/** Parses a Node's spec.podCIDRs. The API server accepts at most one per IP family. */
 function podNetworksOf(spec: RawRecord): readonly Prefix[] {
   return listOf(spec['podCIDRs'], 2).flatMap((text) => {
     const prefix = parsePrefix(shortTextOf(text, MAX_IP_LENGTH) ?? '');

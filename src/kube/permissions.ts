@@ -6,10 +6,10 @@ import type { Kind } from './resource-paths.ts';
 export type Permission = {
   /** The API group. Empty for the core group. */
   readonly group: string;
-  /** Includes the subresource, as in `services/status`. */
+  /** The RBAC resource, including any subresource, as in `services/status`. */
   readonly resource: string;
   readonly verb: 'get' | 'list' | 'watch' | 'create' | 'patch';
-  /** `lease`: only the Lease's namespace. `self`: only the ServiceAccount's namespace. `config-map`: only lbd's ConfigMap. */
+  /** Where the permission applies: the cluster, the namespace of the Lease or of lbd's ServiceAccount (`self`), or lbd's ConfigMap. */
   readonly scope: 'cluster' | 'lease' | 'self' | 'config-map';
   /** Restricts the permission to one object. Undefined if there are several, or RBAC cannot name one (`create`, `list`). */
   readonly name: string | undefined;
@@ -78,7 +78,7 @@ export const PERMISSIONS: readonly Permission[] = [
   onConfigMap('watch', 'notice when it changes'),
 ];
 
-/** Needed only with `[egress]`. They have a separate role, so that reapplying the main role does not revoke them. */
+/** The permissions for egress IPs. They have a separate role, so that reapplying the main role does not revoke them. */
 export const EGRESS_PERMISSIONS: readonly Permission[] = [
   clusterWide(
     '',

@@ -1,4 +1,4 @@
-/** Maps this node's pod IPs to namespaces. EndpointSlices cannot prove that, because a tenant can put any IP in them. */
+/** Maps this node's pod IPs to namespaces, from Pods. EndpointSlices are no proof, because a tenant can put any IP in them. */
 
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { type Item, resourceVersionOf } from './objects.ts';

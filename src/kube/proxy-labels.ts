@@ -1,7 +1,7 @@
 const PROXY_NAME_LABEL = 'service.kubernetes.io/service-proxy-name';
 const HEADLESS_LABEL = 'service.kubernetes.io/headless';
 
-/** Whether kube-proxy ignores a Service or EndpointSlice with these labels. Any writer of the object can set them. */
+/** Whether kube-proxy ignores a Service or EndpointSlice with these labels. Note that tenants can set them. */
 export function isIgnoredByKubeProxy(labels: Readonly<Record<string, unknown>> = {}): boolean {
   return Object.hasOwn(labels, PROXY_NAME_LABEL) || Object.hasOwn(labels, HEADLESS_LABEL);
 }

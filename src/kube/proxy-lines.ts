@@ -3,9 +3,9 @@
 const ANY_METRIC_PREFIX = '\nkubeproxy_';
 const SYNC_METRIC_PREFIX = '\nkubeproxy_sync_proxy_rules_last_';
 const NEWLINE = 0x0a;
-/** Longer lines are skipped. */
+/** Metric lines longer than this are skipped. */
 export const MAX_LINE_BYTES = 512;
-/** kube-proxy has four matching lines. Lines beyond this limit are skipped. */
+/** The most metric lines that are kept. kube-proxy has four that lbd needs. */
 export const MAX_LINES = 64;
 
 export class ProxyLines {
@@ -36,7 +36,7 @@ export class ProxyLines {
     return this.#lines.join('');
   }
 
-  /** `lines` starts and ends with a newline. Searching the bytes is much faster than decoding and splitting them. */
+  /** Keeps the needed metrics from `lines`, which starts and ends with a newline. Searches the bytes, as decoding is much slower. */
   #scan(lines: Buffer): void {
     for (let from = 0; this.#lines.length < MAX_LINES; ) {
       const start = lines.indexOf(this.#lines.length === 0 ? ANY_METRIC_PREFIX : SYNC_METRIC_PREFIX, from);

@@ -12,13 +12,13 @@ import {
 } from './types.ts';
 
 export type StatusChange = {
-  /** The VIPs in order. Empty removes the ingress list, and undefined leaves it unchanged. */
+  /** The VIPs for status.loadBalancer.ingress, in order. An empty list removes that field, and undefined leaves it unchanged. */
   readonly ips?: readonly Ip[];
-  /** The API server merges conditions by type, so those of other controllers stay. */
+  /** The conditions to set or remove. The API server merges them by type, so those of other controllers stay. */
   readonly conditions?: ConditionChanges;
 };
 
-/** The patch fails with 409 if the Service's UID or resourceVersion has changed. `at` is the current time in RFC 3339. */
+/** Builds a status patch that fails with 409 if the Service has changed meanwhile. `at` is the current time in RFC 3339. */
 export function statusPatch(
   service: Service,
   change: StatusChange,
@@ -40,15 +40,15 @@ function conditionEntries(service: Service, changes: ConditionChanges, at: strin
   return Object.entries(changes).flatMap(([type, condition]): readonly unknown[] => {
     const existing = service.conditions?.[type as ConditionType];
     if (condition === null) return existing === undefined ? [] : [{ $patch: 'delete', type }];
-    // Without `lastTransitionTime` in the patch, the API server keeps the existing value.
+    // Set `lastTransitionTime` only if the condition's status changes. Otherwise the API server keeps the existing value.
     const isTransition = existing?.status !== condition.status;
     return [{ type, ...condition, ...(isTransition && { lastTransitionTime: at }) }];
   });
 }
 
 /**
- * Whether only lbd's conditions changed, in a way that needs no reconciliation. A refusal does need one, because hosts then stop
- * keeping the Service's former VIPs. So does a new grant, for which other Services may be waiting.
+ * Whether only lbd's conditions changed, in a way that needs no reconciliation. Two changes do need one: a refusal, after which hosts
+ * stop keeping the Service's former VIPs, and newly recorded ports, for which Services that want to share its VIP may be waiting.
  */
 export function isConditionsOnly({ before, after }: ServiceChange): boolean {
   if (before === undefined || after === undefined) return false;
@@ -57,7 +57,7 @@ export function isConditionsOnly({ before, after }: ServiceChange): boolean {
   return isRefused(before) === isRefused(after) && withoutConditions(before) === withoutConditions(after);
 }
 
-/** The grant is the bracketed part of the `Allocated` message (`ipam/grant.ts`). */
+/** Whether the ports and sharing key that lbd records in the `Allocated` message may have changed (`ipam/grant.ts`). */
 function mayChangeGrant(before: Service, after: Service): boolean {
   const [oldMessage, newMessage] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
   return (
@@ -69,7 +69,7 @@ function withoutConditions(service: Service): string {
   return JSON.stringify({ ...service, resourceVersion: '', conditions: undefined });
 }
 
-/** `retry-without-mode`: the server rejects `ipMode`, which it does not know before Kubernetes 1.29. Most just ignore it. */
+/** Classifies a failed status patch. `retry-without-mode`: the server rejects `ipMode`, which is unknown before Kubernetes 1.29. */
 export function classifyPatchFailure(
   failure: ApiFailure,
 ): 'stale' | 'gone' | 'retry-without-mode' | 'failed' {

@@ -8,7 +8,7 @@ export type NodeName = string & { readonly __brand: 'NodeName' };
 
 export type IpFamily = 'IPv4' | 'IPv6';
 
-/** How many unknown `lbd.io/` annotations of a Service are stored, for the warning and the spelling check. */
+/** How many unknown `lbd.io/` annotations of a Service are stored, to warn about them and suggest the right spelling. */
 export const MAX_UNKNOWN_ANNOTATIONS = 8;
 
 /** The fields of a core/v1 Service that lbd uses. All others are dropped on arrival. */
@@ -18,7 +18,7 @@ export type Service = {
   readonly name: string;
   readonly uid: string;
   readonly resourceVersion: string;
-  /** Milliseconds since the epoch, by the API server's clock. Use it only to order Services, never for timing. */
+  /** The creation time in milliseconds since the epoch, by the API server's clock. Use it only to order Services, never for timing. */
   readonly createdAt: number;
   readonly deleting: boolean;
   /** Finalizers of other load balancers, if any. lbd sets none. */
@@ -38,7 +38,7 @@ export type Service = {
   readonly hasSelector?: true;
   readonly ipFamilies: readonly IpFamily[];
   readonly ipFamilyPolicy: 'SingleStack' | 'PreferDualStack' | 'RequireDualStack';
-  /** All ports, because Services can share a VIP only if their ports do not overlap. */
+  /** The Service's ports. Never truncated, because Services can share a VIP only if their ports do not overlap. */
   readonly ports: readonly ServicePort[];
   readonly labels?: Labels;
   /** Only `lbd.io/` annotations and those in `lib/annotations.ts`. Values are truncated to 1,024 characters. */
@@ -56,7 +56,7 @@ export type Service = {
 /** The types of the conditions that lbd writes to a Service's status. */
 export const ALLOCATED = 'lbd.io/Allocated';
 export const ANNOUNCED = 'lbd.io/Announced';
-/** The condition for whether all pods use the VIP as their egress IP. Present only with `lbd.io/egress`. */
+/** The condition that says whether all of a Service's pods use its VIP as their egress IP. Present only with `lbd.io/egress`. */
 export const EGRESS = 'lbd.io/Egress';
 export type ConditionType = typeof ALLOCATED | typeof ANNOUNCED | typeof EGRESS;
 
@@ -81,7 +81,7 @@ export const HOST_ADDRESS = 'HostAddress';
 /** The `Allocated` reason for an IPv6 VIP whose prefix follows that of the hosts' network. */
 export const HOST_PART = 'HostPart';
 
-/** Whether the Service's IPv6 VIP is a fixed host part that follows the network's prefix. */
+/** Whether the Service's IPv6 VIP is a fixed interface identifier, such as `::1:7`, under the network's changing prefix. */
 export function hasHostPart({ conditions }: Pick<Service, 'conditions'>): boolean {
   return conditions?.[ALLOCATED]?.reason === HOST_PART;
 }
@@ -109,11 +109,11 @@ export type ServiceChange = {
   readonly isConditionsOnly?: boolean;
 };
 
-/** `endpoints`: only a Service's endpoints changed, so the last allocation is still valid. Undefined: anything may have changed. */
+/** What changed in the cluster: one Service, only `endpoints` (which needs no new allocation), or anything (undefined). */
 export type ClusterChange = ServiceChange | 'endpoints' | undefined;
 
 export type ServicePort = {
-  /** Matches the port to an EndpointSlice port. Absent if unnamed. */
+  /** The port's name, by which it is matched to an EndpointSlice port. Absent if unnamed. */
   readonly name?: string;
   readonly protocol: string;
   readonly port: number;
@@ -133,7 +133,7 @@ export type ConfigMap = {
   readonly uid: string;
   /** The value of the key `lbd.toml`, if present. */
   readonly text: string | undefined;
-  /** The first few other keys, which lbd ignores. Absent if there are none. */
+  /** The first few ConfigMap keys other than `lbd.toml`, which lbd ignores. Absent if there are none. */
   readonly ignored?: readonly string[];
 };
 
@@ -144,7 +144,7 @@ export type NamespaceLabels = LabelsByName;
 /** The namespace of each pod IP on this node. */
 export type PodOwners = ReadonlyMap<Ip, string>;
 
-/** `unknown`: the API server has not listed the Pods yet. `forbidden`: lbd lacks the permission. */
+/** The namespace of each pod IP on this node. `unknown`: the Pods are not listed yet. `forbidden`: lbd may not list them. */
 export type NodePods = PodOwners | 'unknown' | 'forbidden';
 
 export type EndpointSlice = {
@@ -159,7 +159,7 @@ export type EndpointSlice = {
   readonly addresses?: readonly Ip[];
   /** The pod IPs on this node, ready or not. Absent if there are none, or the EndpointSlice controller does not manage the slice. */
   readonly pods?: readonly Ip[];
-  /** The ready endpoints. Both `ready` and `ports` are absent if either would be empty. */
+  /** The ready endpoints that kube-proxy uses. Absent, like `ports`, if the slice has no ready endpoint or no port. */
   readonly ready?: readonly { readonly ip: Ip; readonly node: NodeName | undefined }[];
   readonly ports?: readonly ServicePort[];
 };
@@ -210,7 +210,7 @@ export type ReflectorStatus = {
   readonly relists: number;
   /** The last failure, kept until the next success. */
   readonly error: string | undefined;
-  /** Set while lbd keeps objects that the last list lacked, until another list confirms their deletion (safety rule 7). */
+  /** Set while `missing` of the `known` cached objects were absent from the last list, and a second list must confirm their deletion. */
   readonly doubt: { readonly missing: number; readonly known: number } | undefined;
 };
 

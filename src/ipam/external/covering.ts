@@ -9,7 +9,7 @@ import {
   prefixRange,
 } from '../../lib/ip.ts';
 
-/** Covers the range with one or two prefixes, at most four times its size. One alone needs a /8 for 10.127.255.255-10.128.0.0. */
+/** Covers the range with one or two prefixes, at most 4 times its size. A single prefix can be huge: 10.127.255.255-10.128.0.0 needs a /8. */
 export function coveringPrefixes({ first, last }: IpRange): readonly Prefix[] {
   const family = familyOf(first);
   const common = commonPrefix(first, last);

@@ -15,7 +15,7 @@ export type IpamViewOptions = {
 /** The last snapshot of an external IPAM's records, indexed for allocation. */
 export class IpamView implements ExternalIpamLookup {
   readonly #options: IpamViewOptions;
-  /** The winning record of each address: the one with the lowest id. */
+  /** The external IPAM record of each address. Of several records, the one with the lowest id is used. */
   readonly #byIp = new Map<Ip, IpamRecord>();
   readonly #byService = new Map<ServiceKey, Ip[]>();
   readonly #foreignAddresses: ForeignAddress[] = [];
@@ -24,7 +24,7 @@ export class IpamView implements ExternalIpamLookup {
     this.#options = options;
   }
 
-  /** Builds the view in steps, because there may be 200,000 records. */
+  /** Indexes the records in steps, so that 200,000 of them do not block the event loop. */
   static *of(options: IpamViewOptions): Generator<undefined, IpamView> {
     const view = new IpamView(options);
     for (const record of options.content.records) {
@@ -69,12 +69,12 @@ export class IpamView implements ExternalIpamLookup {
     return this.#byService.get(service) ?? [];
   }
 
-  /** The addresses whose records lbd does not own. */
+  /** The addresses that other users or clusters have recorded in the external IPAM. */
   get foreignAddresses(): PoolUsage['blocked'] {
     return this.#foreignAddresses;
   }
 
-  /** Whether lbd has yet to record the address for `service`. False if the address has a record that lbd does not own. */
+  /** Whether lbd must still record the address for `service` in the external IPAM. False if another user has recorded it. */
   needsRecord(ip: Ip, service: ServiceKey): boolean {
     const record = this.#byIp.get(ip);
     return record === undefined || (record.service !== undefined && record.service !== service);
@@ -87,7 +87,7 @@ export class IpamView implements ExternalIpamLookup {
   }
 }
 
-/** An address whose record lbd does not own. Formats `reason` lazily, because there may be thousands. */
+/** An address that another user has recorded in the external IPAM. Formats `reason` lazily, because there may be thousands. */
 class ForeignAddress {
   readonly ip: Ip;
   readonly #view: IpamView;

@@ -1,9 +1,9 @@
 import type { ServiceKey } from '../../kube/types.ts';
 
-/** The ownership tag that distinguishes this cluster's records from all others in external IPAM. */
+/** What lbd writes into each of its external IPAM records, to distinguish them from those of other users and clusters. */
 export type OwnerTag = {
   readonly owner: string;
-  /** The first eight characters of the allocator Lease's UID. They differ in a second cluster with a copied configuration. */
+  /** The first 8 characters of the UID of lbd's Kubernetes Lease, which distinguish two clusters with the same configuration. */
   readonly cluster: string;
 };
 
@@ -11,12 +11,12 @@ export function ownerTagOf(owner: string, leaseUid: string): OwnerTag {
   return { owner, cluster: leaseUid.slice(0, 8) };
 }
 
-/** Formats the tag, such as `lbd edge-1 3f2a91c0 shop/web`. Without `service`, returns the cluster's common prefix. */
+/** Formats the text that marks an IPAM record as lbd's: `lbd edge-1 3f2a91c0 shop/web`. Without `service`, only the common start. */
 export function formatTag({ owner, cluster }: OwnerTag, service: ServiceKey | '' = ''): string {
   return `lbd ${owner} ${cluster} ${service}`;
 }
 
-/** Parses the Service key from a tag. Undefined if the text is not this cluster's tag. */
+/** Returns the Service that an IPAM record's description names. Undefined if this cluster's lbd did not write the description. */
 export function taggedService(tag: OwnerTag, text: string): ServiceKey | undefined {
   const start = formatTag(tag);
   const service = text.startsWith(start) ? text.slice(start.length) : '';

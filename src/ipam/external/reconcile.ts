@@ -1,15 +1,15 @@
+/**
+ * Computes which external IPAM records to create, update and delete. It compares all records, so it also repairs work that a crash
+ * interrupted. It changes only records that this cluster's lbd wrote. It yields often, because there may be 200,000 records.
+ */
+
 import type { ServiceKey } from '../../kube/types.ts';
 import { namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { IpamContent, IpamRecord, WantedRecord } from './types.ts';
 
-/**
- * Computes which external IPAM records to create, update and delete. It compares all records, so it also repairs work that a crash
- * interrupted. It never changes records without this cluster's tag. It yields often, because there may be 200,000 records.
- */
-
-/** How long lbd keeps a record that it no longer needs. The pool's `keep_released` overrides this. */
+/** How long lbd keeps an external IPAM record that no Service needs any more. The pool's `keep_released` overrides this. */
 export const KEEP_UNUSED_MS = 10 * 60_000;
 
 export type ReconcileInput = {
@@ -18,13 +18,13 @@ export type ReconcileInput = {
   /** When each record became unused: `unusedSince` from the previous result. */
   readonly unusedSince: ReadonlyMap<string, Instant>;
   readonly now: Instant;
-  /** False while the list of Services may be incomplete. */
+  /** Whether unused records may be deleted. False while the list of Services may be incomplete. */
   readonly mayRemove: boolean;
   /** Whether the external IPAM recently refused to write this record. */
   readonly isRefused: (wanted: WantedRecord) => boolean;
   /** Whether the external IPAM recently refused to delete this record. */
   readonly isDeletionRefused: (record: IpamRecord) => boolean;
-  /** Returns `keep_released` of the address's pool. */
+  /** Returns how long to keep an unused record of the address: its pool's `keep_released`, if set. */
   readonly keepMs: (ip: Ip) => number | undefined;
   /** Returns `max_per_namespace` of the address's pool, with a name that identifies the pool and family. */
   readonly quotaOf?: ((ip: Ip) => { readonly name: string; readonly limit: number } | undefined) | undefined;
@@ -75,7 +75,7 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
         if (isExpired) remove.push(record);
         else if (input.exists(record.service)) unused.push({ record, service: record.service, since });
       } else if (record !== first) {
-        // A duplicate record: another client was faster, or lbd retried after a lost response. The lowest id wins.
+        // Delete lbd's duplicate record of the address (another client was faster, or lbd retried a request). The lowest id stays.
         if (mayRemove && !input.isDeletionRefused(record)) remove.push(record);
       } else if (isWritable(request) && differs(record, request) && !isReturning(record, request))
         update.push({ record, wanted: request });
@@ -87,8 +87,8 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
 type UnusedRecord = { readonly record: IpamRecord; readonly service: ServiceKey; readonly since: Instant };
 
 /**
- * Returns the unused records that exceed their namespace's quota, keeping the newest. An existing Service's unused record blocks its
- * address, so the Service could otherwise exhaust the pool by requesting one address after another.
+ * Returns the unused records that exceed their namespace's quota, keeping the newest. Such a record blocks its address while its
+ * Service exists, so a Service could otherwise exhaust the pool by requesting one address after another.
  */
 function* recordsOverQuota(
   unused: UnusedRecord[],
@@ -108,7 +108,7 @@ function* recordsOverQuota(
   return excess;
 }
 
-/** Finds waiting Services whose recorded address the outdated `wanted` gives to another. The next allocation follows the record. */
+/** Finds Services that await a VIP and already have a record, whose address `wanted` gives to another. The next run gives it back. */
 function* returningServices({
   wanted,
   records,
@@ -126,7 +126,7 @@ function* returningServices({
   return returning;
 }
 
-/** Omits the records that are being updated or deleted. Allocation must not rely on them, even if their Service returns. */
+/** Returns the records without those being updated or deleted. Allocation must not use these, even if their Service is recreated. */
 export function withoutChanged(content: IpamContent, { update, remove }: IpamChanges): IpamContent {
   const changing = new Set([...update.map(({ record }) => record), ...remove]);
   return { ...content, records: content.records.filter((record) => !changing.has(record)) };

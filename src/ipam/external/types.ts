@@ -6,7 +6,7 @@ export type IpamRecord = {
   readonly ip: Ip;
   /** If an address has several records, the one with the lowest id wins. */
   readonly id: number;
-  /** The Service in lbd's ownership tag. Undefined if lbd does not own the record, and so never changes it. */
+  /** The Service for which lbd wrote the record. Undefined for a record of another user or cluster, which lbd never changes. */
   readonly service: ServiceKey | undefined;
   /** The record's description, for messages. */
   readonly text: string;
@@ -26,11 +26,11 @@ export const NO_CONTENT: IpamContent = { records: [], populated: [] };
 export type WantedRecord = {
   readonly ip: Ip;
   readonly service: ServiceKey;
-  /** Undefined if the Service has no host name annotation. lbd then leaves the record's name unchanged. */
+  /** The DNS name to record. Undefined if the Service has no host name annotation: lbd then leaves the record's name unchanged. */
   readonly hostName: string | undefined;
-  /** Undefined if the address is in no pool of this external IPAM. lbd then keeps an existing record, but creates none. */
+  /** The address's pool. Undefined if that pool does not use this external IPAM: lbd then keeps an existing record, but creates none. */
   readonly pool: string | undefined;
-  /** The address is in a Service's status. A record that lbd does not own is then accepted as that Service's. */
+  /** The address is already in a Service's status. If another user has recorded it, lbd accepts that record for the Service. */
   readonly isInUse: boolean;
   /** The Service is certain to get the address, so the record may be written. */
   readonly isReady: boolean;
@@ -41,7 +41,7 @@ export type RefusedRecord = {
   readonly ip: Ip;
   readonly service: ServiceKey;
   readonly reason: string;
-  /** True if only this address is the problem. False if the Service's record would be refused for any address. */
+  /** True if the external IPAM objects only to this address. False if it would refuse the Service's record for any address. */
   readonly isAboutAddress: boolean;
 };
 
@@ -55,7 +55,7 @@ export interface IpamClient {
   create(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]>;
   /** Updates the Service and host name in one of lbd's records. Returns the reason if that is refused. */
   update(record: IpamRecord, wanted: WantedRecord): Promise<string | undefined>;
-  /** Deletes a record if it still has lbd's ownership tag. Returns the reason if that is refused. */
+  /** Deletes a record, unless it is no longer marked as lbd's. Returns the reason if the external IPAM refuses. */
   remove(record: IpamRecord): Promise<string | undefined>;
   /** Whether the token may create records. Undefined if the API cannot report that in advance. */
   mayWrite(): Promise<boolean | undefined>;

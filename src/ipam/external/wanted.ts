@@ -45,7 +45,7 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
     for (const ip of allocation.unprobed)
       if (!wanted.has(ip)) addRecord(ip, allocation.service, { isInUse: false, isReady: input.isFree(ip) });
   }
-  // If several Services have the same reserved address, record it for one that still lacks a VIP.
+  // If an address is reserved for several Services, record it for one that lbd refused a VIP.
   const refusedServices = new Set(
     allocations.filter(({ kind }) => kind === 'refused').map(({ service }) => service),
   );

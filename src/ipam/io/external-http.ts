@@ -1,3 +1,5 @@
+/** Sends JSON requests to an external IPAM. Error messages never contain the token, even if the response does. */
+
 import { readFileSync } from 'node:fs';
 import { Agent as HttpAgent } from 'node:http';
 import { Agent as HttpsAgent } from 'node:https';
@@ -16,11 +18,9 @@ import {
 } from '../../sys/http-request.ts';
 import { runInSlices } from '../../sys/time-slices.ts';
 
-/** Sends JSON requests to an external IPAM. Error messages never contain the token, even if the response does. */
-
-/** 1,000 NetBox records are about 1 MB. */
+/** The size limit and timeout of one response. A page of 1,000 NetBox records is about 1 MB. */
 const LIMITS = { maxBytes: 16 * 1_024 * 1_024, timeoutMs: 10_000 };
-/** Records 1,000 addresses within seconds, even if each request takes 50 ms. */
+/** Enough parallel requests to record 1,000 addresses within seconds, even if each request takes 50 ms. */
 export const MAX_CONCURRENT_REQUESTS = 16;
 /** Short enough that lbd closes an idle connection before the web server does. */
 const IDLE_TIMEOUT_MS = 4_000;

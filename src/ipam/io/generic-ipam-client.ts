@@ -1,3 +1,5 @@
+/** A client for any external IPAM that implements the small HTTP API in docs/reference/ipam-api.md. */
+
 import type { ExternalIpamConfig } from '../../config/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { LbdError } from '../../lib/errors.ts';
@@ -13,8 +15,6 @@ import type {
   WantedRecord,
 } from '../external/types.ts';
 import { IpamHttp, inParallel } from './external-http.ts';
-
-/** A client for any external IPAM that implements the small HTTP API in docs/reference/ipam-api.md. */
 
 const MAX_RECORDS = 200_000;
 /** The reason to report for a 409 response without a body. */
@@ -53,7 +53,7 @@ export class GenericIpamClient implements IpamClient {
     return refused?.reason;
   }
 
-  /** Sends lbd's owner name, so that the server can refuse if the address has another owner by now. */
+  /** Deletes a record. The request names lbd as the owner, so that the server can refuse if the address has another owner by now. */
   async remove({ ip }: IpamRecord): Promise<string | undefined> {
     const path = `/addresses/${encodeURIComponent(ip)}?owner=${encodeURIComponent(this.#owner)}`;
     const { status, detail } = await this.#http.request('DELETE', path, undefined, [404, 409]);
@@ -70,7 +70,7 @@ export class GenericIpamClient implements IpamClient {
 
   *#recordsOf(entries: readonly unknown[]): Generator<undefined, readonly IpamRecord[]> {
     // A server that ignores `pool` lists each address once per pool. Keep one record, or lbd would delete the others as duplicates.
-    // Prefer a record that lbd does not own.
+    // Prefer another user's record.
     const records = new Map<Ip, IpamRecord>();
     for (const entry of entries) {
       const record = this.#parseRecord(entry);
@@ -89,7 +89,7 @@ export class GenericIpamClient implements IpamClient {
       'PUT',
       `/addresses/${encodeURIComponent(ip)}`,
       body,
-      // A tenant chooses the host name, so an invalid one must not fail the records of other Services (safety rule 14).
+      // Accept 400 and 422 as a refusal of this record alone: a tenant's invalid host name must not fail other Services' records.
       hostName === undefined ? [409] : [400, 409, 422],
     );
     if (status < 400) return [];
@@ -98,7 +98,7 @@ export class GenericIpamClient implements IpamClient {
     return [{ ip, service, reason, isAboutAddress }];
   }
 
-  /** Throws on an invalid address, because skipping the record would make the address look free. */
+  /** Parses one IPAM record. Throws on an invalid address, because skipping the record would make the address look free. */
   #parseRecord(raw: unknown): IpamRecord {
     const fields = typeof raw === 'object' && raw !== null ? (raw as Readonly<Record<string, unknown>>) : {};
     const textOf = (key: string) => (typeof fields[key] === 'string' ? fields[key] : '');
@@ -115,7 +115,7 @@ export class GenericIpamClient implements IpamClient {
       ip,
       id: 0,
       service: isOurs ? (service as ServiceKey) : undefined,
-      // Computed lazily, because there may be 200,000 records.
+      // The record's description for messages. Formatted lazily, because there may be 200,000 records.
       get text() {
         return quote() || 'somebody';
       },

@@ -1,3 +1,5 @@
+/** A client for the REST API of NetBox 3.4 to 4.7. */
+
 import type { ExternalIpamConfig } from '../../config/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import {
@@ -27,8 +29,6 @@ import type {
   WantedRecord,
 } from '../external/types.ts';
 import { IpamHttp, inParallel } from './external-http.ts';
-
-/** A client for the REST API of NetBox 3.4 to 4.7. */
 
 const ADDRESSES_PATH = '/api/ipam/ip-addresses/';
 /** NetBox's default maximum page size. A server may return fewer records. */
@@ -110,7 +110,7 @@ export class NetBox implements IpamClient {
     return (await this.#isOurs(record)) ? this.#change('DELETE', record) : undefined;
   }
 
-  /** NetBox lists the POST method only for tokens that may use it (netbox/api/metadata.py). */
+  /** Whether the token may create records. NetBox's OPTIONS response lists POST only for such tokens (netbox/api/metadata.py). */
   async mayWrite(): Promise<boolean | undefined> {
     const { body } = await this.#http.request('OPTIONS', ADDRESSES_PATH);
     const { renders, actions } = fieldsOf(body);
@@ -121,7 +121,7 @@ export class NetBox implements IpamClient {
     this.#http.close();
   }
 
-  /** Returns the reason for a refusal, which may concern other users' fields or newer rules: NetBox validates the whole record. */
+  /** Patches or deletes a record. Returns NetBox's reason if it refuses, which may concern any field: it validates the whole record. */
   async #change(
     method: 'PATCH' | 'DELETE',
     { id }: IpamRecord,
@@ -132,7 +132,7 @@ export class NetBox implements IpamClient {
     return status < 400 || status === 404 ? undefined : this.#http.quote(errorsText(body));
   }
 
-  /** NetBox creates all records of a batch or none. After a refusal, this sends the valid ones again. */
+  /** Creates a batch of records. NetBox accepts all or none, so after a refusal this sends the valid ones again. */
   async #post(
     records: readonly WantedRecord[],
     prefixes: ReadonlySet<string>,
@@ -184,7 +184,7 @@ export class NetBox implements IpamClient {
     return [...refused, ...(await this.#post(others, prefixes))];
   }
 
-  /** Bisects a batch whose refusal names no record. Throws if both halves and a single record are refused for the same reason. */
+  /** Sends a refused batch again in halves to find the bad records. Throws if both halves and one record alone fail for the same reason. */
   async #postHalves(
     reason: string,
     records: readonly WantedRecord[],
@@ -224,7 +224,7 @@ export class NetBox implements IpamClient {
     };
   }
 
-  /** Reads the record again, because another user may have changed it. */
+  /** Whether the record is still marked as lbd's. Fetches it again, because another user may have changed it. */
   async #isOurs({ id }: IpamRecord): Promise<boolean> {
     const { status, body } = await this.#http.request('GET', `${ADDRESSES_PATH}${id}/`, undefined, [404]);
     return status !== 404 && taggedService(this.#tag, textOf(fieldsOf(body), 'description')) !== undefined;
@@ -242,7 +242,7 @@ export class NetBox implements IpamClient {
     return new Set(prefixes);
   }
 
-  /** Fetches all pages by offset. The `next` URL may name a host that only the server can resolve. */
+  /** Fetches all pages of a list by offset, not by NetBox's `next` URL, whose host name may resolve only on the server. */
   async #list(path: string, query: Readonly<Record<string, string>>): Promise<readonly Fields[]> {
     const { vrf } = this.#config;
     const records: Fields[] = [];
@@ -266,7 +266,7 @@ export class NetBox implements IpamClient {
     throw this.#error(`${path} has more than ${MAX_RECORDS} records or ${MAX_PAGES} pages`);
   }
 
-  /** Removes duplicates, because several queries may return the same record. */
+  /** Parses NetBox's records and removes duplicates, because several queries may return the same record. */
   *#recordsOf(rawRecords: readonly Fields[]): Generator<undefined, readonly IpamRecord[]> {
     const records = new Map<number, IpamRecord>();
     for (const fields of rawRecords) {
@@ -288,7 +288,7 @@ export class NetBox implements IpamClient {
       ip,
       id,
       service: taggedService(this.#tag, description),
-      // Computed lazily, because there may be 200,000 records.
+      // The record's description for messages. Formatted lazily, because there may be 200,000 records.
       get text() {
         return quote() || `record ${id}`;
       },
@@ -338,7 +338,7 @@ function errorsText(errors: unknown): string {
   return texts.join(' ');
 }
 
-/** Returns the range if it has `mark_populated`. Before NetBox 4.3, any range counts as used unless it encloses a whole pool. */
+/** Returns a NetBox IP range if it is marked as fully used. Before 4.3, which has no mark, that is any range not enclosing a pool. */
 function populatedRange(fields: Fields, pools: readonly IpamPool[]): readonly IpRange[] {
   const [first, last] = ['start_address', 'end_address'].map((key): Ip | undefined =>
     parseIp(textOf(fields, key).replace(/\/.*/, '')),

@@ -15,10 +15,10 @@ import { KEEPALIVE_MS } from './credentials/agents.ts';
 import type { Connection, Credentials } from './credentials/credentials.ts';
 
 export const MAX_BODY_BYTES = 32 * 1_024 * 1_024;
-/** etcd stores objects of up to 1.5 MiB, and JSON escapes can make them six times as large. */
+/** The longest line of a watch, which has one object. etcd stores up to 1.5 MiB, and JSON escapes can make that six times as large. */
 export const MAX_LINE_BYTES = 10 * 1_024 * 1_024;
 const DEFAULT_TIMEOUT_MS = 10_000;
-/** Parsing a larger body takes a millisecond or more. */
+/** A response above this size takes a millisecond or more to parse, so it is parsed in its own event loop turn. */
 const LARGE_BODY_BYTES = 32 * 1_024;
 
 /** A failed API request, with the code `kube.request-failed`. */
@@ -51,7 +51,7 @@ export type ApiRequest = {
   /** The timeout for the whole response, or for the headers of a watch. */
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
-  /** Checked right before sending, because the process may have stalled while connecting. False fails the request as `withdrawn`. */
+  /** Returns false to cancel the request. Called again right before sending, because the process may have stalled while connecting. */
   readonly maySend?: () => boolean;
   /** Called with the response's headers and socket, before the body is read. */
   readonly onResponse?: (response: IncomingMessage) => void;
@@ -148,7 +148,7 @@ export class ApiClient {
     }
   }
 
-  /** Retries if the server had closed the idle connection, except for a watch, whose caller must learn of a possible restart. */
+  /** Sends the request, retrying if the server had closed the idle connection. A watch fails instead: the server may have restarted. */
   async #exchange(request: ApiRequest, connection: Connection): Promise<IncomingMessage> {
     for (let attempt = 0; ; attempt++) {
       const outcome = await exchange(request, connection);
@@ -172,7 +172,7 @@ export class ApiClient {
     if (request.signal?.aborted !== true && (failure.kind === 'network' || failure.kind === 'timeout')) {
       this.#setReachability({ ...this.#reachability, reachable: false, error: failure.message });
     }
-    // The other idle connections are probably dead too. Close them, so that the next attempts do not time out on each.
+    // After a timeout, the idle connections are probably dead too. Close them, so that the next attempts do not time out on each.
     if (failure.kind === 'timeout') this.#credentials.closeIdle();
     return new ApiError(failure, request.verb, request.resource);
   }
@@ -237,7 +237,7 @@ type Outcome =
   | { readonly kind: 'failed'; readonly failure: ApiFailure; readonly isStaleSocket: boolean };
 
 function exchange(request: ApiRequest, connection: Connection): Promise<Outcome> {
-  // Check before connecting, to avoid a needless TLS handshake.
+  // If the request is already cancelled, fail before connecting, to avoid a needless TLS handshake.
   if (request.maySend?.() === false)
     return Promise.resolve({
       kind: 'failed',
@@ -293,7 +293,7 @@ function exchange(request: ApiRequest, connection: Connection): Promise<Outcome>
   });
 }
 
-/** Calls `ready` once writes go to the peer instead of a queue: after the connect, or after the TLS handshake. */
+/** Calls `ready` once the socket has connected and finished any TLS handshake, so that a write is sent at once, not queued. */
 function whenConnected(socket: Socket, ready: () => void): void {
   const isTls = socket instanceof TLSSocket;
   const isHandshaking = isTls && 'secureConnecting' in socket && socket.secureConnecting === true;
@@ -301,7 +301,7 @@ function whenConnected(socket: Socket, ready: () => void): void {
   else socket.once(isTls ? 'secureConnect' : 'connect', ready);
 }
 
-/** Starts the request. Node throws synchronously for an invalid header or PEM text, both of which come from the kubeconfig. */
+/** Starts the request. Returns a failure if Node.js rejects a header or PEM text, both of which come from the kubeconfig. */
 function tryStartRequest(request: ApiRequest, connection: Connection): ClientRequest | ApiFailure {
   try {
     return startRequest(request, connection);
@@ -328,18 +328,18 @@ function startRequest(request: ApiRequest, { server, headers, agent }: Connectio
   });
 }
 
-/** Describes a network error. If all IPs of a host name refuse the connection, Node throws an AggregateError without a message. */
+/** Describes a network error. Unwraps the AggregateError without a message that Node.js throws if all IPs of a host name refuse. */
 function networkText(error: Error, server?: URL): string {
   const first: unknown = error instanceof AggregateError ? (error.errors[0] ?? error) : error;
   const code = first instanceof Error && 'code' in first ? first.code : undefined;
-  // Remove Node's advice about its own command line options.
+  // Remove the advice of Node.js about its own command line options, which lbd does not have.
   const text = errorText(first).replace(/; if the root CA is installed locally.*$/, '');
   const hint = code === 'ECONNREFUSED' && server !== undefined ? loopbackHint(server.href) : undefined;
   if (hint !== undefined) return `${text}: ${hint}`;
   if (typeof code === 'string' && UNKNOWN_CA_CODES.includes(code)) {
     return `${text}: the server's certificate is not signed by the CA of the kubeconfig (or, if that names none, by a CA of this system)`;
   }
-  // A host without a battery-backed clock boots with an old time.
+  // Suggest checking the clock, because a host without a battery-backed clock boots with an old time.
   if (code === 'CERT_NOT_YET_VALID' || code === 'CERT_HAS_EXPIRED')
     return `${text}, according to this host's clock: check it with "timedatectl"`;
   return text;

@@ -44,22 +44,22 @@ import { ServiceCidrs } from './service-cidrs.ts';
 import { type StatusOutcome, StatusWriter } from './status-writer.ts';
 
 /**
- * Each tick verifies one watch in rotation, so each of the three is verified every 24 s (8 s more per optional watch). A silently
- * dead connection is detected within that time plus 2 s of grace, and a hung server within 16 s.
+ * How often lbd checks one watch, in rotation, for a silently dead connection. Each of the three is checked every 24 s (8 s more per
+ * optional watch), so a dead connection is detected within that time plus 2 s, and a hung API server within 16 s.
  */
 const VERIFY_INTERVAL_MS = 8_000;
 const VERIFY_TIMEOUT_MS = 8_000;
 const KUBECONFIG_POLL_S = 1;
-/** Short, so that a connection that died when the control plane VIP moved is replaced soon. */
+/** The timeout of a ping to the API server. Short, so that a connection that died when the control plane VIP moved is replaced soon. */
 const PING_TIMEOUT_MS = 3_000;
 
-/** A Node can have 20 KB, mostly its list of images. */
+/** A small page size for listing Nodes, because one Node can have 20 KB, mostly its list of images. */
 const NODES_PER_PAGE = 40;
 
-/** Services can have large annotations, and a page is parsed in one event loop turn. */
+/** A small page size for listing Services, because they can have large annotations and parsing a page blocks the event loop. */
 const SERVICES_PER_PAGE = 50;
 
-/** A missing Service's deletion counts as confirmed once another Service has its VIP. */
+/** How Services are cached. One that vanishes from a list may be kept for a while, but is dropped once another Service has its VIP. */
 export const SERVICES_REFLECTOR: ReflectorConfig<Service> = {
   resource: 'services',
   suspect: 'most',
@@ -70,7 +70,7 @@ export const SERVICES_REFLECTOR: ReflectorConfig<Service> = {
 export type KubeClusterOptions = {
   readonly config: KubernetesConfig;
   readonly stateDirectory: string;
-  /** This host's name in the Lease and in Events. */
+  /** This host's name in the allocator's Kubernetes Lease and in Events. */
   readonly hostName: string;
   /** The name of this host's Node. Without it, no pod IPs are stored from EndpointSlices. */
   readonly node?: string;
@@ -83,14 +83,14 @@ export type KubeClusterOptions = {
   readonly onReachability?: () => void;
   /** Called when the result of `configMap()` may have changed, before `onChange`. */
   readonly onConfigMap?: () => void;
-  /** Whether this host lets other hosts acquire a free Lease first. Default: no. */
+  /** Whether to let other hosts acquire a free allocator Lease first, as this host may not know Services' former VIPs. Default: no. */
   readonly shouldDefer?: () => boolean;
-  /** Whether more hosts share a different configuration than share this host's, so that one of them should have the Lease. */
+  /** Whether a larger group of hosts has a different configuration than this host, so that one of them should hold the allocator Lease. */
   readonly isOutvoted?: () => boolean;
   /** Whether lbd may start without a kubeconfig, and load one when it appears. Default: no. */
   readonly mayLackKubeconfig?: boolean;
   readonly random: Random;
-  /** CLOCK_BOOTTIME, because a Lease expires even while the host is suspended. */
+  /** Returns the time from CLOCK_BOOTTIME, because a Kubernetes Lease expires even while the host is suspended. */
   readonly now: () => Instant;
   /** Overrides for tests. */
   readonly verifyIntervalMs?: number;
@@ -178,7 +178,7 @@ export class KubeCluster {
     this.#isCacheWithNodes = cached.isWithNodes;
     this.#cachedUid = cached.cluster.uid;
     const notify = () => this.#notify();
-    // Defer to the next event loop turn, because the reflector that recovered is still handling its event.
+    // End all backoffs when one watch recovers, but in the next event loop turn, because that reflector is still handling its event.
     const recovered = () => setImmediate(() => this.#endBackoffs());
     const common = { client, logger, random, now, recovered };
     this.#services = new ReflectorDriver({
@@ -197,7 +197,7 @@ export class KubeCluster {
         const onlyConditions = change !== undefined && isConditionsOnly(change);
         if (this.#services.synced) {
           this.#syncedAt ??= now();
-          // Do not rewrite the cache file for conditions alone. The next list supplies them.
+          // Do not rewrite the Service cache file if only conditions changed. After a restart, listing the Services supplies them.
           if (!onlyConditions) this.#cache.changed();
         }
         this.#notify(change && { ...change, isConditionsOnly: onlyConditions });
@@ -212,7 +212,7 @@ export class KubeCluster {
       convert: (raw) => endpointSliceItem(raw, options.node),
       cached: [],
       notify: (change) => {
-        // Only the API servers' slice has `addresses`. They are protected from allocation, so a change needs a new allocation.
+        // A change to the API servers' slice, the only one with `addresses`, needs a new allocation: those IPs must not become VIPs.
         if (change === undefined || (change.after ?? change.before)?.addresses !== undefined) notify();
         else if (concernsService(change, this.services())) this.#notify('endpoints');
       },
@@ -260,7 +260,7 @@ export class KubeCluster {
       isOutvoted: options.isOutvoted ?? (() => false),
       drained: () => this.#statusWriter.drained(),
       notify: () => {
-        // List again on acquiring the Lease, because the watch may still lack the previous allocator's last writes.
+        // After acquiring the Lease, list the Services again, because the watch may not have delivered the previous allocator's last writes.
         if (this.#lease.heldSince() !== undefined) this.#services.relist();
         notify();
       },
@@ -319,7 +319,7 @@ export class KubeCluster {
     this.#verifyTimer = setInterval(() => void this.#verify(), intervalMs);
   }
 
-  /** Releases the Lease, writes the cache and closes all connections. Never rejects. Takes at most 7 s, usually a few ms. */
+  /** Releases the allocator Lease, writes the Service cache and closes all connections. Never rejects. Takes at most 7 s. */
   async stop(): Promise<void> {
     if (this.#stopped) return;
     this.#stopped = true;
@@ -337,7 +337,7 @@ export class KubeCluster {
     this.#credentials.close();
   }
 
-  /** Returns a live map of the LoadBalancer Services of all classes, and other Services that `serviceItem()` keeps. */
+  /** Returns a live map of all LoadBalancer Services, and of other Services with externalIPs or with leftovers in their status. */
   services(): ReadonlyMap<ServiceKey, Service> {
     return this.#services.objects as ReadonlyMap<ServiceKey, Service>;
   }
@@ -352,24 +352,24 @@ export class KubeCluster {
     return this.#nodes.objects as ReadonlyMap<NodeName, Node>;
   }
 
-  /** Returns the labels of all Nodes, including deleted ones; saved ones until Nodes are listed. Identity is stable while unchanged. */
+  /** Returns the labels of all Nodes, including deleted ones. Until Nodes are listed, they come from disk. Same object while unchanged. */
   nodeLabels(): LabelsByName | undefined {
     return this.#nodeLabels.labels;
   }
 
-  /** Returns the Nodes known only from memory. If `hosts` lists all hosts' Node names, other deleted Nodes are forgotten first. */
+  /** Returns the Nodes for which lbd uses remembered labels. First forgets the deleted Nodes that are not in `hosts`, if given. */
   rememberedNodes(hosts: ReadonlySet<string> | undefined): readonly RememberedNode[] {
     if (hosts !== undefined) this.#nodeLabels.keepDeleted(hosts);
     return this.#nodeLabels.remembered();
   }
 
-  /** Returns the labels of all namespaces once listed, with stable identity. The watch runs only while `isNeeded` is true. */
+  /** Starts or stops the Namespace watch as `isNeeded` says, and returns all namespaces' labels once listed. Same object while unchanged. */
   namespaceLabels(isNeeded: boolean): NamespaceLabels | undefined {
     this.#namespaces.setNeeded(isNeeded);
     return this.#namespaces.labels();
   }
 
-  /** Returns this node's Pods. Their watch needs `isNeeded` and listed Services: a starting API server briefly denies all requests. */
+  /** Returns this node's Pods, watched only while `isNeeded`. Waits for the Service list, as a starting API server denies everything. */
   pods(isNeeded: boolean): NodePods {
     this.#pods.setNeeded(isNeeded && this.synced() && !this.#stopped);
     return this.#pods.pods();
@@ -385,12 +385,12 @@ export class KubeCluster {
     return this.#services.synced;
   }
 
-  /** Whether `services()` comes from the cache of an old lbd version that saved no Nodes, so that VIPs need not wait for Nodes. */
+  /** Whether the Services come from the cache file of an old lbd that saved no Nodes. Their VIPs are then served before Nodes are listed. */
   isServedWithoutNodes(): boolean {
     return !this.#isCacheWithNodes && !this.synced();
   }
 
-  /** Whether EndpointSlices and Nodes have been listed since startup. Until then, a missing object may still exist. */
+  /** Whether both the EndpointSlices and the Nodes have been listed since startup. Until then, lbd cannot tell where Services can run. */
   endpointsSynced(): boolean {
     return this.#endpointSlices.synced && this.#nodes.synced;
   }
@@ -400,13 +400,13 @@ export class KubeCluster {
     return this.#nodes.synced;
   }
 
-  /** Whether the Nodes are listed or access is denied. A denial counts only after Services are listed, as a starting server denies all. */
+  /** Whether the Nodes were listed, or lbd may not list them. Ignores denials before the Service list: a starting server denies all. */
   areNodesListedOrDenied(): boolean {
     if (this.#nodes.synced) return true;
     return this.#syncedAt !== undefined && this.#nodes.isDeniedSince(this.#syncedAt);
   }
 
-  /** Whether this host holds the Lease and has listed the Services since. Otherwise the last allocator's VIPs could look free. */
+  /** Whether this host holds the allocator Lease and has listed the Services since. Before that, just-assigned VIPs could look free. */
   isAllocator(): boolean {
     const heldSince = this.#lease.heldSince();
     return !this.#stopped && heldSince !== undefined && this.#services.isListedSince(heldSince);
@@ -417,7 +417,7 @@ export class KubeCluster {
     return this.#configMap?.found();
   }
 
-  /** Also requires the Nodes, so that no Service gets a node IP, and the ConfigMap's pools, unless access to either is denied. */
+  /** Whether this host is the allocator and knows the Nodes' IPs and the ConfigMap's pools. It does not wait for those it may not read. */
   mayAllocate(): boolean {
     return (
       this.synced() &&
@@ -433,17 +433,17 @@ export class KubeCluster {
     return this.#syncedAt !== undefined && reflector.isDeniedSince(this.#syncedAt);
   }
 
-  /** Returns the UID of the allocator's Lease, while this host may allocate. */
+  /** Returns the UID of the Kubernetes Lease that elects the allocator. Undefined unless this host may allocate. */
   allocatorUid(): string | undefined {
     return this.mayAllocate() ? this.#lease.uid : undefined;
   }
 
-  /** Whether lbd still keeps Services that the last list lacked, pending confirmation of their deletion. */
+  /** Whether Services that vanished from the last list are still cached, until a second list confirms that they were deleted. */
   hasUnconfirmedDeletions(): boolean {
     return this.#services.status().doubt !== undefined;
   }
 
-  /** Reports that host `name`, or every other host if undefined, is unreachable by gossip. Its Lease may be free soon. */
+  /** Reports that gossip cannot reach host `name` (undefined: any other host). If it is the allocator, its Lease may be free soon. */
   hostLost(name: string | undefined): void {
     this.#lease.hostLost(name);
   }
@@ -458,12 +458,12 @@ export class KubeCluster {
     this.#events.offer(note);
   }
 
-  /** Returns the known clusterIP ranges. The array keeps its identity while they are unchanged. */
+  /** Returns the known clusterIP ranges. The same array is returned while they are unchanged. */
   clusterIpRanges(): readonly Prefix[] {
     return this.#clusterIps.ranges;
   }
 
-  /** Whether the request for ServiceCIDRs has succeeded or finally failed. */
+  /** Whether lbd has read the clusterIP ranges from the ServiceCIDR objects, or has stopped waiting for them. */
   areClusterIpsKnown(): boolean {
     return this.#serviceCidrs.hasResponded;
   }
@@ -503,7 +503,7 @@ export class KubeCluster {
 
   status(): KubeStatus {
     const { reachable, error } = this.#client.reachability;
-    // Omit forbidden Pods: egress works without that permission, and has its own warning.
+    // Omit the Pod watch if lbd lacks the permission for it: egress IPs work without it, and have their own warning.
     const reflectors = this.#reflectors()
       .map((reflector) => reflector.status())
       .filter(({ resource }) => resource !== 'pods' || this.#pods.pods() !== 'forbidden');
@@ -523,7 +523,7 @@ export class KubeCluster {
     };
   }
 
-  /** Finishes all status writes before releasing the Lease, so that none follows the release. */
+  /** Releases the allocator Lease once all status writes have finished, so that none arrives after another host has acquired it. */
   async #releaseLease(): Promise<void> {
     await this.#statusWriter.drained();
     await this.#lease.stop();

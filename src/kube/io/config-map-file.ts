@@ -27,15 +27,15 @@ export type SavedConfigMap = { readonly name: string; readonly text: string };
 /** Rollback state for a ConfigMap change that affects the VIP through which this host reaches the API server. */
 export type SavedLockout = {
   readonly vip?: Ip | undefined;
-  /** The text to roll back to while the new one is being tested. Without `text`, only the host's own files apply. */
+  /** The ConfigMap text to roll back to if the new one makes the API server unreachable. No `text`: only the host's own files apply. */
   readonly fallback?: { readonly text?: string | undefined } | undefined;
-  /** The revision that was rolled back. */
+  /** The ConfigMap revision that was rolled back, so that it is not applied again. */
   readonly skipped?: string | undefined;
 };
 
 export type SavedState = SavedLockout & { readonly text?: string | undefined };
 
-/** `getState` and `cluster` are called right before each write. */
+/** Creates the writer of `config-map.json`. It calls `getState` and `cluster` right before each write. */
 export function configMapWriter(
   directory: string,
   getState: () => SavedState & { readonly name: string },

@@ -25,7 +25,7 @@ export class ConfigMapWatch {
       ...common,
       config: { resource: 'configmaps', suspect: 'most' },
       path: collection,
-      // A role that is limited to one object allows list and watch only with this selector.
+      // Select the ConfigMap by name: an RBAC role that is limited to one object allows list and watch only with this selector.
       query: `fieldSelector=${encodeURIComponent(`metadata.name=${objectName}`)}`,
       convert: configMapItem,
       cached: [],

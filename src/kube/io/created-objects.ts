@@ -21,7 +21,7 @@ export type ObjectName = {
 };
 
 export type CreatedObjects = {
-  /** In deletion order: the ServiceAccount first, to revoke its tokens, and bindings last, because a rerun finds the rest by them. */
+  /** lbd's objects in deletion order: the ServiceAccount first, to revoke its tokens. Bindings are last: a rerun finds the rest by them. */
   readonly objects: readonly ObjectName[];
   readonly leases: readonly { readonly namespace: string; readonly record: LeaseRecord }[];
   /** The Services whose status lbd wrote. */
@@ -54,11 +54,11 @@ export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
 /** Whether lbd wrote the VIPs in the status. VIPs that it adopted from another load balancer do not count. */
 export function hasOwnVips({ ingress, isIngressOwn, ingressManager, conditions }: Service): boolean {
   if (ingress.length === 0 || ingressManager !== undefined) return false;
-  // Also check the condition, because a restore from a backup drops managedFields.
+  // Also accept lbd's `Allocated` condition as proof, because a restore from a backup drops managedFields.
   return isIngressOwn === true || conditions?.[ALLOCATED]?.status === 'True';
 }
 
-/** Succeeds if the object is already gone. */
+/** Deletes an object. Succeeds if it is already gone. */
 export async function deleteObject(client: ApiClient, { kind, ...object }: ObjectName): Promise<void> {
   await ignoreNotFound(client.request({ verb: 'delete', method: 'DELETE', ...resourcePath(kind, object) }));
 }

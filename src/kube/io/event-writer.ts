@@ -19,7 +19,7 @@ import { microTime } from './lease-driver.ts';
 
 export const REPORTING_CONTROLLER = 'lbd.io/lbd';
 const MAX_CONCURRENT_WRITES = 4;
-/** Most Events arise while a client waits for a VIP. The delay lets this host and the API server handle that first. */
+/** Events are delayed this long, because most arise while a new VIP is being set up, which should get the host and API server first. */
 const SEND_DELAY_MS = 100;
 /** events.k8s.io/v1 limits reportingInstance to 128 bytes. */
 const MAX_INSTANCE_LENGTH = 128;
@@ -47,7 +47,7 @@ export class EventWriter {
     this.#queue = emptyEventQueue(options.now());
   }
 
-  /** The error while the API server forbids writing Events. Other failures affect a single Event and are not reported here. */
+  /** The last error, if the API server forbids lbd to write Events. Other failures affect a single Event and are not reported here. */
   get problem(): string | undefined {
     return this.#forbiddenError;
   }
@@ -67,7 +67,7 @@ export class EventWriter {
     }, SEND_DELAY_MS);
   }
 
-  /** Sends queued Events as far as the limits allow, without waiting for responses. */
+  /** Stops, after sending as many queued Events as the rate limit allows. Does not wait for responses. */
   stop(): void {
     this.#sendQueued();
     this.#stopped = true;

@@ -10,15 +10,15 @@ export const KUBE_PROXY_METRICS: readonly ProxyEndpoint[] = [
   { ip: '::1' as Ip, port: 10_249 },
 ];
 
-/** On k3s, this port also serves over 10 MiB of API server metrics, which takes seconds. So prefer `/proxyMode` where it suffices. */
+/** The request for kube-proxy's metrics. Avoid it where `/proxyMode` suffices: on k3s it returns over 10 MiB and takes seconds. */
 const METRICS_REQUEST = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30 };
 const MODE_REQUEST = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
 /** A large response costs the server CPU time, so lbd delays the next scrape by this much per MiB. */
 export const DELAY_PER_MIB_MS = 200;
-/** How long `changedAtMs()` waits for a response, because its caller has nftables rules to write. */
+/** How long `changedAtMs()` waits for kube-proxy's metrics. Short, because its caller is waiting to write nftables rules. */
 const CHANGE_WAIT_MS = 1_000;
 
-/** When kube-proxy last synced its rules (0: never). Newer versions report each IP family separately, after its first sync. */
+/** Matches the metric of when kube-proxy last synced its rules (0: never). Newer versions have one per IP family, once it has synced. */
 const SYNCED_PATTERN = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
 const QUEUED_PATTERN = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(\{[^}\n]*\})? /gm;
 
@@ -48,7 +48,7 @@ export async function fetchProxyMode(endpoints: readonly ProxyEndpoint[]): Promi
 export class KubeProxyMetrics {
   readonly #endpoints: readonly ProxyEndpoint[];
   readonly #nowMs: () => number;
-  /** The kube-proxy lines from the last scrape. */
+  /** The few metric lines that lbd needs, from the last scrape. */
   #lines = '';
   #reading: Promise<string> | undefined;
   #nextScrapeAtMs = 0;
@@ -58,7 +58,7 @@ export class KubeProxyMetrics {
     this.#nowMs = nowMs;
   }
 
-  /** With `onlyPresence`, returns `unknown` for a running kube-proxy without scraping its metrics. */
+  /** Returns whether kube-proxy has programmed its rules. With `onlyPresence`, checks only whether it runs, which needs no scrape. */
   async rules(onlyPresence = false): Promise<ProxyRules> {
     const hasMode = (await fetchProxyMode(this.#endpoints)) !== undefined;
     if (hasMode && onlyPresence) return 'unknown';
@@ -66,7 +66,7 @@ export class KubeProxyMetrics {
     return hasMode && rules === 'absent' ? 'unknown' : rules;
   }
 
-  /** Returns the wall-clock time when kube-proxy last queued a sync, if it responds. A slow response is kept for the next call. */
+  /** Returns the wall-clock time when kube-proxy last queued a sync of its rules, if known. A slow response serves the next call. */
   async changedAtMs(): Promise<number | undefined> {
     const { promise: timeout, resolve } = Promise.withResolvers<void>();
     const timer = setTimeout(resolve, CHANGE_WAIT_MS);
@@ -90,7 +90,7 @@ export class KubeProxyMetrics {
   }
 }
 
-/** Discards an incomplete response, because it may lack the lines of one IP family. */
+/** Fetches the metric lines that lbd needs. Discards an incomplete response, because it may lack the lines of one IP family. */
 async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string; readonly bytes: number }> {
   const filter = new ProxyLines();
   let bytes = 0;

@@ -19,7 +19,7 @@ import {
 import { recordOf, shortTextOf } from '../raw.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
-/** The holder renews 6 s before its deadline. This timeout leaves time for a second attempt, which reads the Lease first. */
+/** The timeout of a Lease request. The holder renews 6 s before its deadline, so this leaves time to read the Lease and retry. */
 const REQUEST_TIMEOUT_MS = 2_500;
 const RELEASE_TIMEOUT_MS = 1_500;
 const MAX_TIMER_MS = 60_000;
@@ -31,9 +31,9 @@ export type LeaseDriverOptions = {
   readonly logger: Logger;
   readonly random: Random;
   readonly now: () => Instant;
-  /** Whether this host lets other hosts acquire a free Lease first. */
+  /** Whether to let other hosts acquire a free Lease first, because this host may not know the Services' former VIPs. */
   readonly shouldDefer: () => boolean;
-  /** Whether more hosts share a different configuration than share this host's, so that one of them should have the Lease. */
+  /** Whether a larger group of hosts has a different configuration than this host, so that one of them should hold the Lease. */
   readonly isOutvoted: () => boolean;
   /** Resolves when this host has no status write in flight. No write may follow the release of the Lease. */
   readonly drained: () => Promise<void>;
@@ -46,7 +46,7 @@ export class LeaseDriver {
   #state: LeaseState;
   #uid: string | undefined;
   #timer: NodeJS.Timeout | undefined;
-  /** The current request. It rejects only on a bug. */
+  /** The Lease request in progress. The promise rejects only on a bug. */
   #inFlight: Promise<void> = Promise.resolve();
 
   constructor(options: LeaseDriverOptions) {
@@ -72,7 +72,7 @@ export class LeaseDriver {
     this.#dispatch({ kind: 'started' });
   }
 
-  /** Reports that host `name`, or every other host if undefined, is unreachable by gossip. The Lease may be free soon. */
+  /** Reports that gossip cannot reach host `name` (undefined: any other host). If it holds the Lease, that may be free soon. */
   hostLost(name: string | undefined): void {
     this.#dispatch({ kind: 'missed', name });
   }
@@ -82,7 +82,7 @@ export class LeaseDriver {
     this.#dispatch({ kind: 'server-recovered' });
   }
 
-  /** Releases the Lease, after waiting for the resourceVersion of a pending renewal. Takes at most 2 × RELEASE_TIMEOUT_MS. */
+  /** Releases the Lease. First waits for a pending renewal, as the release needs its resourceVersion. At most 2 × RELEASE_TIMEOUT_MS. */
   async stop(): Promise<void> {
     clearTimeout(this.#timer);
     const timeout = new Promise<void>((resolve) => setTimeout(resolve, RELEASE_TIMEOUT_MS).unref());

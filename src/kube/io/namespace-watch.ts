@@ -18,12 +18,12 @@ export class NamespaceWatch {
     this.#options = options;
   }
 
-  /** Empty while the labels are not needed. */
+  /** The Namespace reflector, or none while no pool needs namespace labels. */
   get reflectors(): readonly ReflectorDriver<Namespace>[] {
     return this.#reflector === undefined ? [] : [this.#reflector];
   }
 
-  /** Undefined until all namespaces are listed. The objects keep their identity while the labels are unchanged. */
+  /** Returns each namespace's labels, or undefined until they are listed. The same objects are returned while the labels are unchanged. */
   labels(): NamespaceLabels | undefined {
     return this.#labels;
   }

@@ -10,7 +10,7 @@ import { labelsOf } from '../objects.ts';
 import { fullListOf, recordOf } from '../raw.ts';
 import type { Node, RememberedNode } from '../types.ts';
 
-/** Enough for 1,000 nodes with 100 labels each. Beyond that, no labels are saved, and a restart needs the API server for them. */
+/** Enough for 1,000 Nodes with 100 labels each. If the file would be larger, no labels are saved, so a restart needs the API server. */
 export const MAX_LABEL_FILE_BYTES = 8 * 1_024 * 1_024;
 
 export type NodeLabelsOptions = {
@@ -24,7 +24,7 @@ export type NodeLabelsOptions = {
 
 type Saved = SavedNodes & { readonly cluster: ClusterIdentity };
 
-/** Persists `NodeMemory` in `node-labels.json`, so that selectors work without the API server (safety rule 7) or the Node. */
+/** Saves the Nodes' labels in `node-labels.json`, so that node selectors work while the API server is down or a Node is deleted. */
 export class NodeLabels {
   readonly #cluster: () => ClusterIdentity;
   readonly #record: StateRecord<Saved>;
@@ -61,7 +61,7 @@ export class NodeLabels {
   update(nodes: ReadonlyMap<string, Node>, isCurrent = true): void {
     const [cluster, savedCluster] = [this.#cluster(), this.#savedCluster];
     const { labels, ...before } = this.#memory.saved();
-    // Start afresh in a different cluster, or the old cluster's Nodes would count as deleted.
+    // If the kubeconfig now points to another cluster, forget the saved Nodes, which would otherwise be remembered as deleted.
     if (savedCluster !== undefined && !isSameCluster(savedCluster, cluster))
       this.#memory = new NodeMemory(NO_NODES);
     this.#memory.update(nodes, isCurrent, bootTimeMs());

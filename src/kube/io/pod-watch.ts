@@ -2,7 +2,7 @@ import { type Pod, podItem, podOwners } from '../pods.ts';
 import type { NodePods } from '../types.ts';
 import { type ReflectorDependencies, ReflectorDriver } from './reflector-driver.ts';
 
-/** A Pod has 5 to 20 KB, and a page is parsed in one event loop turn. */
+/** A small page size for listing Pods, because one has 5 to 20 KB and parsing a page blocks the event loop. */
 const PODS_PER_PAGE = 20;
 
 export type PodWatchOptions = ReflectorDependencies & {
@@ -21,12 +21,12 @@ export class PodWatch {
     this.#options = options;
   }
 
-  /** Empty while the Pods are not needed. */
+  /** The Pod reflector, or none while no egress IP needs the Pods. */
   get reflectors(): readonly ReflectorDriver<Pod>[] {
     return this.#reflector === undefined ? [] : [this.#reflector];
   }
 
-  /** Once the Pods have been listed, no later failure returns them to `unknown` or `forbidden`. */
+  /** Returns the namespace of each pod IP on this node. After the first list, failures keep the last result instead of `forbidden`. */
   pods(): NodePods {
     return this.#pods;
   }
@@ -51,7 +51,7 @@ export class PodWatch {
       convert: podItem,
       cached: [],
       notify: () => {
-        // Before its first list, a reflector notifies only on 401 and 403. Only a 403 means a missing permission.
+        // Before the first list, this callback means a 401 or 403. Report only the first 403, which means that lbd lacks the permission.
         if (!reflector.synced && (this.#pods === 'forbidden' || !reflector.isForbidden)) return;
         this.#pods = reflector.synced ? podOwners(reflector.objects.values()) : 'forbidden';
         onChange();

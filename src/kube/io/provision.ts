@@ -21,7 +21,7 @@ import { now } from './get-once.ts';
 
 export type ProvisionOptions = {
   readonly adminKubeconfig: string;
-  /** Default: the file's current context. */
+  /** The context to use in the administrator's kubeconfig. Default: its current context. */
   readonly adminContext: string | undefined;
   /** The API server URL that lbd will use. Default: the URL in the administrator's kubeconfig. */
   readonly server: string | undefined;
@@ -41,7 +41,7 @@ export type Provisioned = {
   readonly token: AccountToken;
 };
 
-/** Throws an LbdError whose code names the failed step: `kube.kubeconfig-…`, `kube.request-failed` or `kube.provision`. */
+/** Applies lbd's RBAC objects and returns a kubeconfig for lbd. Throws an LbdError whose `kube.…` code names the failed step. */
 export async function provision(options: ProvisionOptions): Promise<Provisioned> {
   const { adminKubeconfig: path, adminContext: context } = options;
   const admin = { path, context, mayBeExposed: true };
@@ -71,7 +71,7 @@ export type OwnAccess = {
   readonly stateDirectory: string;
 };
 
-/** Creates a kubeconfig for another host, with a new token that this host's token requests. Throws an LbdError on failure. */
+/** Creates a kubeconfig for another host, with a new token requested with this host's credentials. Throws an LbdError on failure. */
 export async function kubeconfigForPeer(own: OwnAccess): Promise<string> {
   const { kubeconfig: path, context, stateDirectory } = own;
   const renewedToken = readRenewedToken(stateDirectory);
@@ -99,7 +99,7 @@ export async function kubeconfigForPeer(own: OwnAccess): Promise<string> {
   }
 }
 
-/** Without `caData`, the server is verified with the system's CAs. */
+/** The API server's URL and CA for a new kubeconfig. Without `caData`, the server is verified with the system's CAs. */
 type Cluster = { readonly server: string; readonly caData: string | undefined };
 
 /** Reads the server and CA from the kubeconfig, and validates them before any request is sent. */
@@ -163,7 +163,7 @@ function requestToken(
 /** The header that marks a kubeconfig as safe for lbctl to replace. */
 export const MADE_BY_LBCTL = '# Made by "lbctl kubeconfig"';
 
-/** Values are written as JSON, which is valid YAML, so that none can change the file's structure. */
+/** Formats a kubeconfig. Values are written as JSON, which is valid YAML, so that none can change the file's structure. */
 function kubeconfigText(
   { server, caData }: Cluster,
   token: string,

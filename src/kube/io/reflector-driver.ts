@@ -20,12 +20,12 @@ import { type ApiClient, ApiError } from './api-client.ts';
 
 const LIST_TIMEOUT_MS = 30_000;
 const WATCH_OPEN_TIMEOUT_MS = 10_000;
-/** How long the second watch of `verify()` stays open. The server sends missed changes immediately. */
+/** How long the extra watch stays open that checks whether the main watch missed changes. The server sends those immediately. */
 const VERIFY_SECONDS = 1;
 const MAX_TIMER_MS = 60_000;
-/** Parsing blocks the event loop, so a larger page is requested again with fewer objects. 100 typical Services are 0.2 MB. */
+/** The largest page of a list. Parsing blocks the event loop, so a larger one is requested again with fewer objects. */
 const MAX_PAGE_BYTES = 512 * 1_024;
-/** A safety limit, far above any page size that lbd requests. */
+/** The most objects read from one page of a list: a safety limit, far above any page size that lbd requests. */
 const MAX_PAGE_ITEMS = 100_000;
 const MAX_CONTINUE_LENGTH = 16_384;
 
@@ -45,7 +45,7 @@ type ReflectorDriverOptions<Value> = ReflectorDependencies & {
   readonly query?: string;
   readonly convert: (raw: unknown) => Item<Value> | undefined;
   readonly cached: readonly Item<Value>[];
-  /** Whether the objects listed so far show that the cached ones belong to another cluster. Default: no. */
+  /** Whether the objects listed so far show that those from the cache file belong to another cluster. Default: no. */
   readonly isOtherCluster?: () => boolean;
   /** Called on changes, possibly several times per event loop turn. With `change`, only that object changed. */
   readonly notify: (change?: Change<Value>) => void;
@@ -95,7 +95,7 @@ export class ReflectorDriver<Value> {
     return this.#stability.since(this.#options.now());
   }
 
-  /** Lists all objects again, for a caller that cannot tolerate the watch's lag. */
+  /** Lists all objects again, for a caller that needs changes that the watch may not have delivered yet. */
   relist(): void {
     this.#dispatch({ kind: 'list-wanted' });
   }
@@ -252,7 +252,7 @@ export class ReflectorDriver<Value> {
     this.#dispatch({ kind: 'watch-closed', attempt });
   }
 
-  /** Ignores failures, because the concurrent watch reports the same problem. */
+  /** Fetches the server's current resourceVersion, to detect an etcd restore. Ignores failures, which the watch reports too. */
   async #checkVersion(effect: Extract<ReflectorEffect, { kind: 'check-version' }>): Promise<void> {
     try {
       const list = recordOf(
@@ -312,7 +312,7 @@ export class ReflectorDriver<Value> {
     } as const;
   }
 
-  /** Caps each timer, because timers stop during a system suspend and CLOCK_BOOTTIME does not. */
+  /** Sets the timer for the next deadline, at most MAX_TIMER_MS ahead: timers stop while the host is suspended, but deadlines do not. */
   #schedule(): void {
     clearTimeout(this.#timer);
     const deadline = reflectorDeadline(this.#state);

@@ -1,6 +1,6 @@
-import { REDACTED, SecretFilter } from '../../lib/text/secret-filter.ts';
-
 /** Sanitises another program's output for a message: short, on one line, and without possible secrets. */
+
+import { REDACTED, SecretFilter } from '../../lib/text/secret-filter.ts';
 
 const MAX_LENGTH = 200;
 /** Matches an unprintable character, with the rest of an ANSI colour sequence. */
@@ -10,7 +10,7 @@ const MAX_WORD_LENGTH = 24;
 const MAX_NUMBER_LENGTH = 5;
 /** Words that mix letters and digits are shown up to this length: `v1` and `ipv4` are too short to be secrets. */
 const MAX_MIXED_LENGTH = 4;
-/** Shorter values are redacted only as whole words, because `-c` and `eu` occur inside many words. */
+/** Secrets shorter than this are redacted only as whole words, because arguments such as `-c` and `eu` occur inside many words. */
 const MIN_SECRET_LENGTH = 4;
 /** Matches the text after `password=`, `"token": `, `Bearer ` and similar. */
 const NAMED_SECRET =

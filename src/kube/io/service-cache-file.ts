@@ -35,7 +35,7 @@ export function serviceCacheFile(options: ServiceCacheFileOptions): PersistedFil
     },
     text: async () => {
       const { text, omitted } = await runInSlices(cacheText([...services()], cluster()));
-      // Yield to the event loop first, because writing megabytes is slow too.
+      // Yield to the event loop between formatting the cache and writing it, because both are slow for megabytes.
       await ownLoopTurn();
       if (omitted > lastOmitted) logger.warn({ file: path, omitted }, 'kube.cache.full');
       lastOmitted = omitted;

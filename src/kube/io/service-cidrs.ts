@@ -11,7 +11,7 @@ export const SERVICE_CIDRS_REQUEST = {
 } as const;
 
 const READ_EVERY_S = 600;
-/** The retry interval until the first definite response. */
+/** How often to request the ServiceCIDRs until the API server returns them, denies access or responds with 404. */
 const RETRY_EVERY_S = 2;
 /** After this many errors, such as 429 or 503, allocation proceeds with the inferred clusterIP range. */
 const MAX_FAILURES = 5;
@@ -36,7 +36,7 @@ export class ServiceCidrs {
     this.#options = options;
   }
 
-  /** Whether allocation can stop waiting: there was a definite response, or too many errors. */
+  /** Whether allocation can stop waiting for the clusterIP ranges: the API server responded definitely, or failed too often. */
   get hasResponded(): boolean {
     return this.#isFinal || this.#failures >= MAX_FAILURES;
   }
@@ -69,7 +69,7 @@ export class ServiceCidrs {
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       const { kind, status } = error.failure;
-      // Do not count network errors: lbd cannot allocate without the API server anyway.
+      // Network errors do not count towards MAX_FAILURES, because lbd cannot allocate without the API server anyway.
       if (kind !== 'network') this.#failures += 1;
       this.#isFinal ||= isAccessDenied(error.failure) || status === 404;
     }

@@ -9,7 +9,7 @@ import type { Service, ServiceKey } from '../types.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
 const MAX_CONCURRENT_WRITES = 32;
-/** A write sent just before the renew deadline (10 s) must finish before another host can acquire the Lease (15 s). */
+/** A status write sent just before the Lease's renew deadline (10 s) must finish before another host can acquire the Lease (15 s). */
 const TIMEOUT_MS = 4_000;
 
 /** `stale`: the Service changed or has a write in flight. `gone`: it was deleted. `error`: retry, but not before `retryAfterMs`. */
@@ -23,7 +23,7 @@ export class StatusWriter {
   readonly #writingVips = new Set<ServiceKey>();
   /** In-flight writes that change only conditions. */
   readonly #conditionWrites = new Map<ServiceKey, Promise<StatusOutcome>>();
-  /** VIP writes that wait for a free slot, at most one per Service. The queue is fair among namespaces. */
+  /** VIP writes that wait because MAX_CONCURRENT_WRITES are in flight, at most one per Service. The queue is fair among namespaces. */
   readonly #vipQueue = new FairQueue<() => void>();
   /** Waiting writes that change only conditions. They run after all waiting VIP writes. */
   readonly #conditionQueue = new FairQueue<() => void>();
@@ -31,14 +31,14 @@ export class StatusWriter {
   #running = 0;
   #withIpMode = true;
 
-  /** `mayWrite` is checked just before sending, as the Lease may be lost meanwhile. `onWritten` gets the server's response. */
+  /** `mayWrite` is checked just before each request, as the allocator Lease may be lost meanwhile. `onWritten` gets the updated Service. */
   constructor(client: ApiClient, mayWrite: () => boolean, onWritten: (item: Item<Service>) => void) {
     this.#client = client;
     this.#mayWrite = mayWrite;
     this.#onWritten = onWritten;
   }
 
-  /** Never rejects. */
+  /** Writes VIPs or conditions to the Service's status. Never rejects: failures are in the result. */
   async write(service: Service, change: StatusChange): Promise<StatusOutcome> {
     return change.ips === undefined
       ? this.#writeConditions(service, change)
@@ -49,7 +49,7 @@ export class StatusWriter {
     const { key } = service;
     if (this.#writingVips.has(key)) return 'stale';
     this.#writingVips.add(key);
-    // Wait for a pending condition write instead of returning `stale`: if it failed, no newer object would trigger a retry.
+    // Wait for a write of this Service's conditions instead of returning `stale`: if it failed, no watch event would trigger a retry.
     const earlier = this.#conditionWrites.get(key);
     if (earlier !== undefined) await earlier;
     await this.#acquireSlot(this.#vipQueue, service);
@@ -99,7 +99,7 @@ export class StatusWriter {
       } catch (error) {
         if (!(error instanceof ApiError)) throw error;
         if (error.failure.kind === 'withdrawn') {
-          // Yield, because the next write starts when this one ends, and thousands of withdrawn writes would block the event loop.
+          // The write was cancelled unsent. Yield, because thousands of queued writes failing in a row would block the event loop.
           await nextTurn();
           return 'stale';
         }
@@ -117,7 +117,7 @@ export class StatusWriter {
     else await new Promise<void>((resolve) => queue.push(namespace, resolve));
   }
 
-  /** Passes the free slot to the next write, VIP writes first. */
+  /** Lets the next waiting write start, VIP writes first. */
   #releaseSlot(): void {
     const next = this.#vipQueue.shift() ?? this.#conditionQueue.shift();
     if (next !== undefined) next();

@@ -3,9 +3,9 @@
  *
  * - An object is removed only when a watch reports DELETED or a complete list lacks it.
  * - Updates with an older resourceVersion are ignored, where versions are comparable.
- * - Objects missing from a suspicious list (see `SuspectListRule`) stay as "unconfirmed" until another list, at least
- *   CONFIRM_AFTER_MS later, also lacks them (safety rule 7). Watch events about them apply at once.
- * - An unconfirmed object is removed at once when another object gets its exclusive key, such as its VIP, which proves the deletion.
+ * - If a list lacks suspiciously many cached objects (`SuspectListRule`), they stay cached, as "unconfirmed deletions", until another list
+ *   at least CONFIRM_AFTER_MS later lacks them too (safety rule 7). Watch events about them apply at once.
+ * - Such an object is removed at once when another object gets its IP (a Service's VIP or a Pod's IP), which proves the deletion.
  */
 
 import { assert } from '../../lib/assert.ts';
@@ -16,20 +16,20 @@ import { isNotNewer } from './resource-version.ts';
 export const CONFIRM_AFTER_MS = 30_000;
 const MIN_OBJECTS_TO_SUSPECT = 10;
 
-/** Which lists need confirmation. `each`: any that lacks a known object. `most`: those that lack over half of at least ten objects. */
+/** When objects absent from a list stay cached until a second list. `each`: always. `most`: if over half of 10 or more are absent. */
 export type SuspectListRule = 'each' | 'most';
 
 export type ObjectStore<Value> = {
   readonly objects: Map<string, Value>;
   /** The resourceVersion of each stored object. */
   readonly versions: Map<string, string>;
-  /** The stored objects that the last complete list lacked, each with the time when it first went missing. */
+  /** Cached objects that the last list lacked, kept until a later list confirms their deletion. The value is when a list first did. */
   readonly unconfirmed: Map<string, Instant>;
   readonly suspect: SuspectListRule;
   readonly exclusiveKeysOf: ExclusiveKeysOf<Value>;
 };
 
-/** Returns values that only one object can have at a time, such as a Service's VIPs. */
+/** Returns an object's IPs, such as a Service's VIPs. If another object gets one, an object absent from the last list was deleted. */
 export type ExclusiveKeysOf<Value> = (value: Value) => readonly string[];
 
 export function emptyStore<Value>(
@@ -47,7 +47,7 @@ export function forgetAll<Value>(store: ObjectStore<Value>): void {
 /** Applies a watch event. Returns whether the stored objects changed. */
 export function applyChange<Value>(store: ObjectStore<Value>, item: Item<Value>, deleted: boolean): boolean {
   const storedVersion = store.versions.get(item.key);
-  // Skip the version check for an unconfirmed object, whose version may predate an etcd restore.
+  // If the last list lacked this object, accept an event of any resourceVersion: its cached one may predate an etcd restore.
   const comparable = storedVersion !== undefined && !store.unconfirmed.has(item.key);
   if (comparable && isNotNewer(item.resourceVersion, storedVersion)) return false;
   if (deleted || item.value === undefined) return remove(store, item.key);
@@ -62,7 +62,7 @@ export function applyWritten<Value>(store: ObjectStore<Value>, item: Item<Value>
   return applyChange(store, item, false);
 }
 
-/** Applies a complete list, and returns whether anything changed. `written` has the objects that lbd wrote during the list. */
+/** Updates the cache from a complete list, and returns whether it changed. `written`: the objects that lbd wrote during the list. */
 export function applyList<Value>(
   store: ObjectStore<Value>,
   listed: ReadonlyMap<string, Item<Value>>,
@@ -81,7 +81,7 @@ export function applyList<Value>(
   return changed;
 }
 
-/** Removes the missing objects that count as deleted, and marks the others as unconfirmed. */
+/** Handles cached objects that a list lacks: removes them, or keeps them until a later list if suspiciously many have vanished. */
 function handleMissing<Value>(store: ObjectStore<Value>, missing: readonly string[], now: Instant): boolean {
   const confirmed = missing.filter((key) => {
     const since = store.unconfirmed.get(key);
@@ -103,7 +103,7 @@ function handleMissing<Value>(store: ObjectStore<Value>, missing: readonly strin
   return changed;
 }
 
-/** Removes unconfirmed objects whose exclusive keys one of `items` has newly acquired. Call this before storing `items`. */
+/** Removes objects that the last list lacked and whose IP one of `items` now has, which proves their deletion. Call before storing. */
 function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<Value>>): boolean {
   if (store.unconfirmed.size === 0) return false;
   const gained = new Set<string>();
@@ -122,7 +122,7 @@ function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<V
   return changed;
 }
 
-/** Returns when a new list can confirm the oldest unconfirmed deletion, or NEVER. */
+/** Returns when to list again, to confirm that the cached objects that the last list lacked were deleted. NEVER if there are none. */
 export function confirmationDeadline<Value>(store: ObjectStore<Value>): Instant {
   let first: Instant = NEVER;
   for (const since of store.unconfirmed.values()) first = earliest(first, since);
@@ -147,7 +147,7 @@ function remove<Value>(store: ObjectStore<Value>, key: string): boolean {
   return store.objects.delete(key);
 }
 
-/** Comparing JSON is enough, because one parser builds all values of a resource, with the same key order. */
+/** Whether two cached objects are equal. Comparing JSON is enough, because one parser builds them, with the same key order. */
 function sameJson(left: unknown, right: unknown): boolean {
   return JSON.stringify(left) === JSON.stringify(right);
 }

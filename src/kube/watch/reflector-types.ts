@@ -9,7 +9,7 @@ import type { ExclusiveKeysOf, ObjectStore, SuspectListRule } from './object-sto
 
 export type ReflectorConfig<Value> = {
   readonly resource: ReflectorStatus['resource'];
-  /** Which lists with missing objects need a second list to confirm the deletions. */
+  /** When cached objects that are absent from a list are kept until a second list confirms their deletion. */
   readonly suspect: SuspectListRule;
   readonly exclusiveKeysOf?: ExclusiveKeysOf<Value>;
   /** Objects per list page, for large objects. Default: `DEFAULT_PAGE_SIZE`. */
@@ -33,7 +33,7 @@ export type ReflectorPhase<Value> =
       readonly kind: 'watching';
       readonly since: Instant;
       readonly overdueAt: Instant;
-      /** A change that the verification watch saw. The main watch counts as dead unless it delivers the change by `dueAt`. */
+      /** A change that a second, short watch has seen. Unless the main watch delivers it by `dueAt`, that watch is dead and is reopened. */
       readonly expectedChange: { readonly resourceVersion: string; readonly dueAt: Instant } | undefined;
     }
   | {
@@ -51,12 +51,12 @@ export type ReflectorState<Value> = {
   readonly attempt: number;
   /** Consecutive failures. Reset by a complete list or a stable watch. */
   readonly failures: number;
-  /** A `server-recovered` event already cut a backoff short. Ignore more, or two failing reflectors would wake each other forever. */
+  /** Another watch's recovery has already cut a backoff short. Allow that once, or two failing reflectors would wake each other forever. */
   readonly wasWokenEarly: boolean;
   /** Consecutive 410 Gone responses without a watch event between them. */
   readonly expirations: number;
   readonly pageLimit: number;
-  /** The last list expired between two pages, so the next one is not paginated. */
+  /** The last list failed with 410 Gone between two pages, so the next list is not paginated. */
   readonly isUnpaginated: boolean;
   /** Where the next watch starts: the version of the last list, event or bookmark. */
   readonly resourceVersion: string | undefined;
@@ -64,7 +64,7 @@ export type ReflectorState<Value> = {
   readonly synced: boolean;
   /** When the last complete list started. The stored objects are at least this recent. */
   readonly listedSince: Instant | undefined;
-  /** When the last list started, if the server denied it (401, 403). */
+  /** If the server denied the last list (401, 403): when that list started. */
   readonly deniedSince: Instant | undefined;
   /** The last failure was a 403. */
   readonly isForbidden?: boolean;
@@ -81,7 +81,7 @@ export type ReflectorEvent<Value> =
       readonly items: readonly Item<Value>[];
       readonly resourceVersion: string;
       readonly continueToken: string | undefined;
-      /** The list shows that the cached objects belong to another cluster. */
+      /** The list shows that the objects from the cache file belong to another cluster. */
       readonly isOtherCluster?: boolean;
     }
   | { readonly kind: 'watch-opened'; readonly attempt: number }
@@ -94,7 +94,7 @@ export type ReflectorEvent<Value> =
   | { readonly kind: 'bookmarked'; readonly attempt: number; readonly resourceVersion: string }
   | { readonly kind: 'watch-closed'; readonly attempt: number }
   | { readonly kind: 'request-failed'; readonly attempt: number; readonly failure: ApiFailure }
-  /** A second, short watch from the last seen version delivered a change with this version. */
+  /** A second, short watch, opened to check that the main watch is alive, delivered a change with this resourceVersion. */
   | { readonly kind: 'change-verified'; readonly attempt: number; readonly resourceVersion: string }
   | {
       readonly kind: 'version-checked';

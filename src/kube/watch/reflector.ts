@@ -16,7 +16,7 @@
  *                failed: 410, 400, 504, garbage → listing       list; backoff when it happens again
  *                failed: anything else          → backing-off   – (then watch from the last version seen)
  *                deadline: overdue              → watching      cancel; watch from the last version seen
- *                verified: a change is missing  → watching      – (it has VERIFY_GRACE_MS to arrive)
+ *                a second watch saw a change    → watching      – (this watch has VERIFY_GRACE_MS to deliver it)
  *                deadline: it did not arrive    → watching      cancel; watch from the last version seen
  *                deadline: confirm deletions    → listing       cancel; list
  *                bookmark or version check is   → listing       cancel; list (the server's data was restored)
@@ -60,16 +60,16 @@ export const DEFAULT_PAGE_SIZE = 100;
 const UNPAGINATED = 0;
 const MIN_WATCH_MS = 5 * 60_000;
 const MAX_WATCH_MS = 10 * 60_000;
-/** How long a watch may outlive its server-side timeout before it counts as dead. */
+/** How long a watch may stay open after its server-side timeout before lbd considers it dead and reopens it. */
 const WATCH_GRACE_MS = 15_000;
-/** How far one API server replica may lag behind another before its watch counts as dead. */
+/** How long the main watch has to deliver a change that a second watch saw, as API server replicas can lag. Then it is reopened. */
 const VERIFY_GRACE_MS = 2_000;
 /** A watch that closes sooner than this counts as a failure. */
 const SHORT_WATCH_MS = 1_000;
 /** A watch that lasts this long resets the backoff. */
 const STEADY_WATCH_MS = 5_000;
 
-/** `cached` has objects from before a restart. The first list is compared with them, but the reflector is not yet synced. */
+/** Returns a reflector's initial state. `cached` has objects saved before a restart, which are used until the first list. */
 export function initialReflector<Value>(
   config: ReflectorConfig<Value>,
   cached: readonly Item<Value>[] = [],
@@ -96,7 +96,7 @@ export function initialReflector<Value>(
   };
 }
 
-/** `random` provides the jitter for backoffs and watch timeouts. */
+/** Applies one event to the reflector, and returns the new state and the effects to run. `random` provides jitter. */
 export function stepReflector<Value>(
   state: ReflectorState<Value>,
   event: ReflectorEvent<Value>,
@@ -218,14 +218,14 @@ function onPage<Value>(
   const resourceVersion = state.phase.resourceVersion ?? page.resourceVersion;
   const { continueToken } = page;
   if (continueToken !== undefined) {
-    // Grow the page size again, or one large object would cause a request per object in all later lists.
+    // Double the page size, up to the configured one. Otherwise one large object would leave all later lists with tiny pages.
     const pageLimit = Math.min(2 * state.pageLimit, state.config.pageLimit ?? DEFAULT_PAGE_SIZE);
     const phase = { ...state.phase, resourceVersion, continueToken };
     return listPage({ ...state, pageLimit, phase }, continueToken);
   }
   if (page.isOtherCluster === true && !state.synced) forgetAll(state.store);
   const hadUnconfirmed = state.store.unconfirmed.size > 0;
-  // The list includes writes up to its own version. Keep the results of later writes.
+  // Find the objects that lbd wrote after the list's resourceVersion, so that the list does not overwrite them with older data.
   const newer = new Set([...written].flatMap(([key, at]) => (isNotNewer(at, resourceVersion) ? [] : [key])));
   applyList(state.store, items, newer, now);
   const listed = clearError({
@@ -343,7 +343,7 @@ function onFailure<Value>(
 ): ReflectorStep<Value> {
   const watching = state.phase.kind === 'watching';
   if (!watching && state.phase.kind !== 'listing') return { state, effects: [] };
-  // An oversized response is not a failure while a smaller page may fit.
+  // If a page of the list is too large, request it again with fewer objects instead of backing off.
   if (state.phase.kind === 'listing' && failure.kind === 'too-large') {
     const { continueToken } = state.phase;
     if (state.isUnpaginated) return listPage({ ...state, isUnpaginated: false }, continueToken);
@@ -364,7 +364,7 @@ function onFailure<Value>(
     failure,
     watching ? 'watch' : 'list',
   );
-  // Notify callers that wait for the first list, so that they can continue without it.
+  // If the first list was denied, notify the callers that wait for it, so that they can continue without these objects.
   const notify: readonly ReflectorEffect[] =
     deniedSince === undefined || state.synced ? [] : [{ kind: 'notify' }];
   const withFailureEffects = (step: ReflectorStep<Value>) => ({
@@ -386,7 +386,7 @@ function onFailure<Value>(
   );
 }
 
-/** If a list expired between two pages, makes the next list unpaginated, as client-go does. */
+/** If a list failed with 410 Gone between two pages, makes the next list unpaginated, as client-go does. */
 function unpaginateIfExpired<Value>(
   state: ReflectorState<Value>,
   failure: ApiFailure,

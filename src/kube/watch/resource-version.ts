@@ -1,10 +1,10 @@
-/** Whether `left` is at most `right`. Only decimal versions are comparable (KEP-5504); false for others, so no update is dropped. */
+/** Whether resourceVersion `left` is at most `right`. False unless both are decimal (KEP-5504), so that no update is dropped as old. */
 export function isNotNewer(left: string, right: string): boolean {
   const order = compareResourceVersions(left, right);
   return order !== undefined && order <= 0;
 }
 
-/** Returns a negative, zero or positive number. Undefined if either version is not a canonical decimal number. */
+/** Compares two resourceVersions, as for sorting. Undefined if either is not a canonical decimal number. */
 export function compareResourceVersions(left: string, right: string): number | undefined {
   if (!isDecimal(left) || !isDecimal(right)) return undefined;
   if (left.length !== right.length) return left.length - right.length;

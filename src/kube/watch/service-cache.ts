@@ -1,4 +1,4 @@
-/** The format of the Service cache file, with which a host that boots without the API server serves the same VIPs (safety rule 7). */
+/** The format of the Service cache file, which lets a host serve the same VIPs after booting while the API server is down. */
 
 import { fairOrder } from '../../lib/fair-share.ts';
 import { formatPrefix } from '../../lib/ip.ts';
@@ -40,7 +40,7 @@ export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity
   }
   const lines = linesThatFit(all);
   yield;
-  // Use a single `join()`, because each further concatenation would copy megabytes.
+  // Assemble the file with a single `join()`, because each further concatenation would copy megabytes.
   const parts = [JSON.stringify(head).slice(0, -1), ',"services":[\n'];
   for (const [index, { text }] of lines.entries()) parts.push(index === 0 ? '' : ',\n', text);
   parts.push('\n]}\n');
@@ -49,7 +49,7 @@ export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity
 
 type Line = { readonly namespace: string; readonly text: string; readonly bytes: number };
 
-/** Returns the lines that fit the limits, omitting the newest Services of the namespaces that use the most space. */
+/** Returns the Services that fit into the cache file, omitting the newest ones of the namespaces that use the most space. */
 function linesThatFit(all: readonly Line[]): readonly Line[] {
   let freeBytes = MAX_CACHE_BYTES - HEADER_BYTES;
   if (all.length <= MAX_CACHED_SERVICES && all.reduce((sum, { bytes }) => sum + bytes, 0) <= freeBytes)
@@ -130,7 +130,7 @@ function apiShape(service: Service): unknown {
       loadBalancerSourceRanges:
         service.sourceRanges?.length === 0 ? [''] : service.sourceRanges?.map(formatPrefix),
       sessionAffinity: service.isSticky && 'ClientIP',
-      // A placeholder: lbd only needs to know that a selector exists.
+      // Write a dummy selector, because lbd only needs to know that the Service has one.
       selector: service.hasSelector && { set: 'true' },
       healthCheckNodePort: service.healthCheckNodePort,
       ipFamilies: service.ipFamilies,

@@ -1,6 +1,6 @@
 import { after, type Instant } from '../../lib/time.ts';
 
-/** Shorter interruptions are ignored, because proxies close idle watches and a new watch follows at once. */
+/** A watch that is interrupted for less than this is still stable, because proxies close idle watches and a new one follows at once. */
 const TOLERATED_BREAK_MS = 5_000;
 
 /** Tracks since when a watch has worked without a significant interruption. Pure. */
@@ -9,7 +9,7 @@ export class WatchStability {
   /** The start of the current interruption. */
   #brokenSince: Instant | undefined;
 
-  /** Call this after each state change. Repeated calls with the same `isHealthy` have no effect. */
+  /** Records whether the watch works now. Call this after each state change; repeating the same `isHealthy` has no effect. */
   record(isHealthy: boolean, now: Instant): void {
     if (!isHealthy) this.#brokenSince ??= now;
     else {

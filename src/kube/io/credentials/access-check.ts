@@ -43,7 +43,7 @@ export type AccessCheckOptions = {
   readonly stateDirectory: string;
   /** The name of this host's Node. */
   readonly node?: string;
-  /** If false, skip the permissions for Namespaces. */
+  /** Whether a pool has a `namespace_selector`. If false, the permissions for Namespaces are not checked. */
   readonly selectsNamespaces?: boolean;
   /** If true, also check the permissions for egress IPs. */
   readonly hasEgress?: boolean;
@@ -65,13 +65,13 @@ export type ListedService = {
 
 export type ClusterReport = {
   readonly services: readonly ListedService[];
-  /** Undefined if no pool needs the namespace labels, or they could not be listed. */
+  /** The labels of all namespaces. Undefined if no pool needs them, or they could not be listed. */
   readonly namespaces: NamespaceLabels | undefined;
 };
 
 export type AccessReport = {
   readonly kubeconfig: KubeconfigReport;
-  /** Undefined if no request was sent. */
+  /** The result of contacting the API server. Undefined if no request was sent. */
   readonly api: ApiReport | undefined;
 };
 
@@ -86,10 +86,10 @@ export type KubeconfigReport =
   /** The current user may not read the kubeconfig or a `file` that it refers to. The daemon may have that permission. */
   | { readonly kind: 'unseen'; readonly file?: string }
   | { readonly kind: 'missing'; readonly problem: string }
-  /** `server` is absent if it could not be read from the kubeconfig. */
+  /** The kubeconfig is invalid, or its credentials are. `server` is absent if it could not be read from the file. */
   | { readonly kind: 'unusable'; readonly problem: string; readonly server?: string };
 
-/** Facts from the headers and TLS session of an API server response. */
+/** What the headers and TLS session of a response reveal about the API server's clock and certificate. */
 export type ResponseInfo = {
   /** How far this host's clock is ahead of the server's, accurate to a second. Undefined without a Date header. */
   readonly clockAheadMs: number | undefined;
@@ -109,7 +109,7 @@ export type ApiReport =
       readonly missing: readonly Permission[];
       /** All Nodes, if none of them has this host's Node name. Otherwise undefined. */
       readonly otherNodes?: readonly Node[] | undefined;
-      /** Undefined if the Nodes could not be listed in time. */
+      /** All Nodes of the cluster. Undefined if they could not be listed in time. */
       readonly nodes?: readonly Node[] | undefined;
       /** The clusterIP ranges, as far as they could be read or inferred. */
       readonly clusterIps?: readonly Prefix[];
@@ -120,7 +120,7 @@ export type ApiReport =
     }
   | { readonly kind: 'failed'; readonly problem: string };
 
-/** Never rejects: all problems are in the report. */
+/** Checks the kubeconfig, the API server and lbd's permissions. Never rejects: all problems are in the result. */
 export async function checkAccess(options: AccessCheckOptions): Promise<AccessReport> {
   const problems: string[] = [];
   let credentials: Credentials;
@@ -145,7 +145,7 @@ export async function checkAccess(options: AccessCheckOptions): Promise<AccessRe
     if (options.isOffline) return { kubeconfig, api: undefined };
     const api = await queryApi(new ApiClient(credentials, now), options, token);
     if (api.kind === 'answers' || problems.length === 0) return { kubeconfig, api };
-    // Append credential warnings, because an unreadable token file explains a 401.
+    // Append the warnings from loading the credentials to the failure, because an unreadable token file, for example, explains a 401.
     return { kubeconfig, api: { ...api, problem: `${api.problem}; ${problems.join('; ')}` } };
   } finally {
     credentials.close();
@@ -154,7 +154,7 @@ export async function checkAccess(options: AccessCheckOptions): Promise<AccessRe
 
 async function checkCredentials(credentials: Credentials): Promise<KubeconfigReport | undefined> {
   const { anonymousReason, server } = credentials;
-  // Allow anonymous access without TLS, which means a local proxy with its own credentials, such as "kubectl proxy".
+  // Require credentials only for HTTPS. Plain HTTP means a local proxy with its own credentials, such as "kubectl proxy".
   if (anonymousReason !== undefined && server.startsWith('https:'))
     return { kind: 'unusable', problem: anonymousReason, server };
   try {
@@ -279,7 +279,7 @@ function excessMs(differenceMs: number, rangeMs: number): number {
   return differenceMs < 0 ? differenceMs : Math.max(0, differenceMs - rangeMs);
 }
 
-/** Returns the certificate's remaining validity. Node passes null or an empty object if there is no certificate. */
+/** Returns the certificate's remaining validity. Node.js passes null or an empty object if there is no certificate. */
 function remainingValidityMs(certificate: object | null, nowMs: number): number | undefined {
   const until =
     certificate !== null && 'valid_to' in certificate ? Date.parse(String(certificate.valid_to)) : NaN;
@@ -328,7 +328,7 @@ async function readServerEndpoints(client: ApiClient, timeoutMs: number): Promis
   }
 }
 
-/** Ignores errors: API servers before 1.33 have no ServiceCIDRs, and older lbd roles may not read them. */
+/** Reads the clusterIP ranges. Ignores errors: API servers before 1.33 have no ServiceCIDRs, and older lbd roles may not read them. */
 async function readServiceCidrs(client: ApiClient, clusterIps: ClusterIps, timeoutMs: number): Promise<void> {
   try {
     clusterIps.setServiceCidrs(await client.request({ ...SERVICE_CIDRS_REQUEST, timeoutMs }));

@@ -11,8 +11,9 @@ import type { TlsMaterial } from './tls-material.ts';
 /** TCP keepalive detects a dead idle connection after this time plus 10 probes at 1 s (libuv's defaults). */
 export const KEEPALIVE_MS = 10_000;
 /**
- * Go's default TLS groups. A star sends a key share in the ClientHello, which saves older servers a round trip. OpenSSL's list adds
- * the slow groups of RFC 7919, which would quadruple the cost of starting a handshake to 1 ms, for 32 connections in a burst.
+ * The TLS key exchange groups, as in Go. A star sends a key share in the ClientHello, which saves older servers a round trip.
+ * OpenSSL's default adds the slow groups of RFC 7919, which quadruple the cost of starting a handshake to 1 ms, and lbd may start 32
+ * at once.
  */
 const TLS_GROUPS = '*X25519MLKEM768:*X25519:P-256:P-384:P-521';
 const MAX_SOCKETS = 64;
@@ -22,7 +23,7 @@ export type AgentOptions = {
   /** The API server's URL, `https://host:port`. */
   readonly server: string;
   readonly proxyUrl: string | undefined;
-  /** Undefined for a server without TLS. */
+  /** The CA, client certificate and key. Undefined for a server without TLS. */
   readonly tls: TlsMaterial | undefined;
   readonly skipsVerification: boolean;
   /** The name or IP that the server's certificate must have. Default: the host in the server's URL. */
@@ -31,7 +32,7 @@ export type AgentOptions = {
   readonly alternativeName?: string | undefined;
 };
 
-/** Throws an LbdError `kube.credentials` if OpenSSL rejects the client certificate or key, or the proxy URL is invalid. */
+/** Creates the HTTP agent. Throws an LbdError `kube.credentials` if the client certificate, its key or the proxy URL is invalid. */
 export async function makeAgent(options: AgentOptions): Promise<HttpAgent> {
   const secureContext = options.tls && contextOf(options.tls);
   if (options.proxyUrl !== undefined) return proxyAgent(options, options.proxyUrl);
@@ -45,14 +46,14 @@ export async function makeAgent(options: AgentOptions): Promise<HttpAgent> {
   const { skipsVerification, serverName, alternativeName } = options;
   return new HttpsAgent({
     ...pool,
-    // Share one context, or Node would parse the system's 200 KB of CAs for each connection.
+    // Share one TLS context, or Node.js would parse the system's 200 KB of CAs for each connection.
     secureContext,
     rejectUnauthorized: !skipsVerification,
     ...nameOptions(serverName, alternativeName),
   });
 }
 
-/** SNI cannot carry an IP address (RFC 6066, section 3), but the certificate may be issued for one. */
+/** Returns TLS options that verify the certificate for `serverName`. An IP is not sent as SNI, which forbids that (RFC 6066, section 3). */
 function nameOptions(serverName: string | undefined, alternativeName?: string) {
   if (serverName === undefined) return {};
   return {
@@ -76,7 +77,7 @@ function contextOf({ ca, cert, key }: TlsMaterial) {
   }
 }
 
-/** Uses client-node, which supports all proxy types. A KubeConfig caches its agent, so each agent needs a new KubeConfig. */
+/** Creates a proxy agent with @kubernetes/client-node, which supports all proxy types. It caches one per KubeConfig, so use a new one. */
 async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<HttpAgent> {
   if (!URL.canParse(proxyUrl) || !/^(?:https?|socks\w*):$/.test(new URL(proxyUrl).protocol)) {
     throw new LbdError(
@@ -101,7 +102,7 @@ async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<Http
   await kubeConfig.applyToHTTPSOptions(requestOptions);
   const agent = requestOptions.agent as HttpAgent & { readonly options: object };
   Object.assign(agent.options, nameOptions(serverName));
-  // client-node drops `keepAlive`, without which each request would need a TLS handshake.
+  // Enable keep-alive, which @kubernetes/client-node drops. Otherwise each request would need a TLS handshake.
   return Object.assign(agent, {
     keepAlive: true,
     keepAliveMsecs: KEEPALIVE_MS,

@@ -58,7 +58,7 @@ export class Credentials {
   #reportedMtimeMs: number | undefined;
   #refreshing: Promise<Connection> | undefined;
   #agentDigest = '';
-  /** The cached agent of `localServerConnection()`. */
+  /** The cached HTTP agent for requests to an API server on this host. */
   #localAgent: { readonly digest: string; readonly agent: Agent } | undefined;
   /** The last client certificate and key from an exec plugin. */
   #pluginOptions: RequestOptions = {};
@@ -137,7 +137,7 @@ export class Credentials {
   async checkFiles(): Promise<void> {
     const { tokenFile, kubeConfig, exec } = this.#loaded;
     const options = agentOptions(this.#loaded, {});
-    // With a token, the API server accepts requests even if the client certificate is invalid.
+    // Check the client certificate only if there is no token: with one, the API server accepts requests despite an invalid certificate.
     const hasToken = tokenFile !== undefined || Boolean(kubeConfig.getCurrentUser()?.token);
     if (options.tls !== undefined && !hasToken) {
       checkClientCertificate(options.tls);
@@ -181,7 +181,7 @@ export class Credentials {
     }
   }
 
-  /** Returns the kubeconfig's inline token or its renewed successor. Undefined if the kubeconfig uses other credentials. */
+  /** Returns the kubeconfig's inline token, or the newer token that lbd got by renewing it. Undefined with other kinds of credentials. */
   accountToken(): string | undefined {
     const configured = this.#configuredToken();
     return configured === undefined ? undefined : this.#newestToken(configured);
@@ -219,7 +219,7 @@ export class Credentials {
     if (this.#connection === connection) {
       this.#reload();
       this.#checkedAt = Number.NEGATIVE_INFINITY;
-      // Fall back to the kubeconfig's token: the renewed one may be from another cluster with the same account name.
+      // If the renewed token was rejected, it may be from another cluster with the same account name. Fall back to the kubeconfig's.
       if (connection.headers['authorization'] === `Bearer ${this.#renewedToken}`)
         this.#renewedToken = undefined;
     }
@@ -298,7 +298,7 @@ export class Credentials {
     return last ?? this.#loaded.kubeConfig.getCurrentUser()?.token;
   }
 
-  /** Creates a new agent if its settings changed. Keeps the last good agent while files are being replaced. */
+  /** Returns the HTTP agent, recreated if its TLS or proxy settings changed. Keeps the last good one while files are being replaced. */
   async #agent(loaded: LoadedKubeconfig, options: RequestOptions): Promise<Agent> {
     const previous = this.#connection?.agent;
     try {
@@ -357,7 +357,7 @@ export class Credentials {
   }
 }
 
-/** `options` has the exec plugin's certificate and key, if any. */
+/** Returns the TLS and proxy settings for an HTTP agent. `options` has the exec plugin's certificate and key, if any. */
 function agentOptions(loaded: LoadedKubeconfig, options: RequestOptions): AgentOptions {
   const { server, proxyUrl, kubeConfig } = loaded;
   const { skipTLSVerify, tlsServerName } = kubeConfig.getCurrentCluster() ?? {};
@@ -401,7 +401,7 @@ async function runPlugin(plugin: ExecPlugin): Promise<RequestOptions> {
   };
 }
 
-/** Describes a client-node error. Omits JSON.parse() messages, which quote the auth-provider's possibly secret output. */
+/** Describes a failure to get credentials. Omits JSON.parse() messages, which quote the auth-provider's possibly secret output. */
 function problemOf(error: unknown): string {
   return error instanceof SyntaxError ? 'its auth-provider did not return JSON' : errorText(error).trim();
 }

@@ -163,7 +163,7 @@ export class ExecPlugin {
         clearTimeout(timer);
         this.#running = undefined;
         if (status === 0) return resolve(Buffer.concat(stdoutChunks).toString('utf8'));
-        // Drop a line whose start was truncated, because a secret in it might not be recognised.
+        // If stderr was truncated, drop its partial first line, because a partial secret in it might not be recognised and redacted.
         const completeLines = isTruncated ? stderr.replace(/^[^\n]*/, '') : stderr;
         const message = sanitizeOutput(completeLines, [...args, ...Object.values(env)]);
         const exitText = signal === null ? `exited with status ${status}` : `was killed by ${signal}`;
@@ -200,7 +200,7 @@ function withoutOomScore<T>(start: () => T): T {
   }
 }
 
-/** Returns false if the process may not set the score, for example in a container with a higher minimum. */
+/** Sets this process's oom_score_adj. Returns false if it may not, for example in a container with a higher minimum. */
 function setOomScore(score: string): boolean {
   try {
     writeFileSync(OOM_SCORE_PATH, score);

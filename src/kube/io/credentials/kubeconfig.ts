@@ -1,4 +1,4 @@
-/** Loads and validates a kubeconfig. lbd reads its token, CA and key files itself, because client-node would read them only once. */
+/** Loads and validates a kubeconfig. lbd reads the token, CA and key files itself, as @kubernetes/client-node reads them only once. */
 
 import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
@@ -45,7 +45,7 @@ export function checkKubeconfig(path: string, context: string | undefined): void
   loadKubeconfig(path, context);
 }
 
-/** Throws like `checkKubeconfig()`. `mayBeExposed` accepts a world-readable file, for a person's own kubeconfig. */
+/** Loads a kubeconfig, or throws an LbdError if it is unusable. `mayBeExposed` accepts a world-readable file, such as a person's own. */
 export function loadKubeconfig(
   path: string,
   context: string | undefined,
@@ -104,7 +104,7 @@ const CREDENTIAL_KEYS = [
   ...['username', 'exec', 'auth-provider'],
 ];
 
-/** The replacements for auth-providers that client-go had until Kubernetes 1.25. */
+/** What to use instead of the auth-providers that client-go supported until Kubernetes 1.25. */
 const PROVIDER_REPLACEMENTS: Readonly<Record<string, string>> = {
   gcp: 'the exec plugin gke-gcloud-auth-plugin',
   azure: 'the exec plugin kubelogin',
@@ -208,7 +208,7 @@ function parseDocument(path: string, text: string): RawRecord {
   return document as RawRecord;
 }
 
-/** Prepares a cluster entry for client-node: removes the settings that lbd reads itself, and lowercases the URL scheme. */
+/** Prepares a cluster entry for @kubernetes/client-node: removes the settings that lbd reads itself, and lowercases the URL scheme. */
 function preparedCluster(entry: unknown): unknown {
   const record = recordOf(entry);
   if (record['cluster'] === undefined) return record;
@@ -226,7 +226,7 @@ function preparedCluster(entry: unknown): unknown {
   return { ...record, cluster: { ...kept, server: normalized } };
 }
 
-/** Prepares a user entry for client-node: removes the files that lbd reads itself, and the exec plugin. */
+/** Prepares a user entry for @kubernetes/client-node: removes the exec plugin and credential files, which lbd handles itself. */
 function preparedUser(entry: unknown): unknown {
   const record = recordOf(entry);
   const user = recordOf(record['user']);
@@ -284,7 +284,7 @@ function serverOf(kubeConfig: KubeConfig, path: string): string {
   if (url === undefined || (url.protocol !== 'https:' && url.protocol !== 'http:')) {
     throw kubeconfigError('invalid', path, 'has a server that is not a URL: expected https://HOST:PORT');
   }
-  // Strip any user and password from the URL, because they are unused and the status shows the server.
+  // Strip any user and password from the URL, because they are unused and `lbctl status` shows the URL.
   const server = cluster.server.replace(/^(\w+:\/\/)[^/?#]*@/, '$1').replace(/\/+$/, '');
   if (url.protocol === 'http:' && !cluster.skipTLSVerify) {
     throw kubeconfigError(
@@ -303,7 +303,7 @@ function kubeconfigError(code: string, path: string, problem: string, cause?: un
   });
 }
 
-/** Keeps client-node's message only if it names a missing key. Its other errors may quote secret values. */
+/** Describes a malformed kubeconfig. Uses the library's message only if it names a missing key, as others may quote secrets. */
 function shapeProblem(error: unknown): string {
   const missing = /^\w+\[\d+\][.\w]* is missing$/.exec(errorText(error));
   return missing?.[0] ?? 'a value in clusters, users or contexts has the wrong type';

@@ -42,13 +42,13 @@ function onlyDocument(text: string): unknown {
 
 /** Describes a js-yaml error without quoting the text. */
 export function yamlProblem(error: unknown, text: string): string {
-  // js-yaml's documentation says that it may throw other exceptions.
+  // Use a generic message for exceptions other than YAMLException, which js-yaml's documentation says it may throw.
   if (!(error instanceof YAMLException)) return `got ${GENERIC_MESSAGE}`;
   const { reason, mark } = error;
   if (/input is empty/.test(reason)) return 'expected a document, but the input is empty';
   const found = ERROR_MESSAGES.find(([pattern]) => pattern.test(reason))?.[1] ?? GENERIC_MESSAGE;
   if (mark === undefined) return `got ${found}`;
-  // Also check the previous line: if a lookalike character breaks a key, js-yaml reports the line after it.
+  // Look for a Unicode lookalike character in the previous line too: if one breaks a key, js-yaml reports the line after it.
   const lines = text.split('\n').slice(Math.max(0, mark.line - 1), mark.line + 1);
   const lookalike = lookalikeIn(lines.join('\n'))?.replace(/^it/, 'that line or the one before');
   const hint = lookalike === undefined ? '' : `; ${lookalike}`;

@@ -20,7 +20,7 @@ export type TlsSource = {
 export type NamedFile = {
   /** An absolute path. */
   readonly path: string;
-  /** False if the value might be the secret itself, pasted by mistake, which must not appear in messages. */
+  /** False if the "path" might be a token or key that was pasted by mistake, so that it must not appear in messages. */
   readonly isSurelyPath: boolean;
 };
 
@@ -50,7 +50,7 @@ const MAX_FILE_BYTES = 1_024 * 1_024;
 /** Placeholders that "kubectl config view" or users write instead of secrets. */
 const REDACTED_PATTERN = /^\W*(?:DATA\W?)?(?:OMITTED|REDACTED)\W*$/i;
 
-/** Throws an LbdError `kube.credentials` that names the kubeconfig key, and never quotes a secret. */
+/** Reads the CA, client certificate and key. Throws an LbdError `kube.credentials` that names the bad kubeconfig key, not its value. */
 export function readTlsMaterial(sources: TlsSources): TlsMaterial {
   return {
     ca: readPem('certificate-authority', sources) ?? systemAuthorities(),
@@ -72,12 +72,12 @@ export function authorityDigests(sources: TlsSources): readonly string[] {
   }
 }
 
-/** Throws if the client certificate is unusable. Only for `lbd check`: the daemon may also have a token, or a wrong clock. */
+/** Throws if the client certificate is unusable. Only for `lbd check`: the daemon still tries, as it may have a token or a wrong clock. */
 export function checkClientCertificate({ cert, key }: TlsMaterial): void {
   if (cert === undefined) return;
   if (key === undefined) throw failure('the kubeconfig has a client-certificate without its client-key');
   const certificate = new X509Certificate(cert);
-  // OpenSSL detects a mismatch only between keys of the same type. Otherwise it silently sends no certificate.
+  // Check the key here: if its type differs from the certificate's, OpenSSL reports nothing and silently sends no certificate.
   if (!certificate.checkPrivateKey(createPrivateKey(key)))
     throw failure('the client-certificate and the client-key of the kubeconfig do not match');
   const until = certificate.validToDate;
@@ -166,7 +166,7 @@ function validatePem(key: TlsKey, pem: string, where: string): string {
 
 let cachedSystemCas: string | undefined;
 
-/** Read once per process, so a CA that is added to the host takes effect after a restart. */
+/** Returns the system's CA certificates. Read once per process, so a CA that is added to the host takes effect after a restart. */
 function systemAuthorities(): string {
   cachedSystemCas ??= [...new Set(getCACertificates('system'))].join('\n');
   return cachedSystemCas;

@@ -20,7 +20,7 @@ import { otherFailure } from '../../api-failure.ts';
 import { type ApiClient, ApiError } from '../api-client.ts';
 import type { Credentials } from './credentials.ts';
 
-/** Poll instead of setting one long timer, because the wall clock may be stepped. */
+/** How often to check whether the token is due for renewal. One long timer would miss a step of the wall clock. */
 const CHECK_INTERVAL_MS = 60_000;
 const FIRST_RETRY_MS = 60_000;
 const MAX_RETRY_MS = 3_600_000;
@@ -78,7 +78,7 @@ export class TokenRenewal {
     await this.#attempt;
   }
 
-  /** Undefined if the kubeconfig has no expiring token. */
+  /** Returns the token's expiry and renewal state. Undefined if the kubeconfig has no expiring token. */
   status(): TokenStatus | undefined {
     const token = this.#token();
     return token && tokenStatus(token, this.#options.wallNow(), this.#error);
