@@ -1,25 +1,25 @@
-import type { MemberName } from '../../../election/types.ts';
-import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
-
 /**
  * Types and target selection for connectivity tests, which check that clients receive packets that this host sends from another host's VIP.
  */
 
-/** DNS, which many gateways serve. Other gateways refuse the connection, which proves only that the first packet arrives. */
+import type { MemberName } from '../../../election/types.ts';
+import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
+
+/** The port that a test connects to on a gateway: DNS, which many serve. A refusal proves only that the first packet arrives. */
 const GATEWAY_PORT = 53;
 
-/** The machine that plays the client in a test. `isHost`: it runs lbd. A gateway may refuse, which still proves one round trip. */
+/** The machine that a test connects to, in place of a client. `isHost`: it runs lbd. Otherwise it is a gateway, which may refuse. */
 export type TestTarget = { readonly ip: Ip; readonly port: number; readonly isHost: boolean };
 
-/** The test result: whether clients in a subnet receive the packets that this host sends from a given owner's VIP. */
+/** The result of a connectivity test: whether clients receive the packets that this host sends from another host's VIP. */
 export type PathState = 'untried' | 'works' | 'blocked';
 
-/** A host that owns VIPs in one subnet, with the parameters for testing the path through it. */
+/** Another host that owns VIPs in one subnet, with what this host needs to test a connection from one of those VIPs. */
 export type TestedOwner = {
   readonly name: MemberName;
   /** One of the owner's VIPs, used as the source IP of the test connection. */
   readonly vip: Ip;
-  /** A second VIP of the owner. While tests fail, they alternate between the two VIPs. */
+  /** A second VIP of the same owner. While connectivity tests fail, they alternate between `vip` and this one. */
   readonly spareVip?: Ip | undefined;
   /** This host's own IP in the subnet. */
   readonly localIp: Ip;
@@ -27,12 +27,12 @@ export type TestedOwner = {
   readonly targets: readonly TestTarget[];
 };
 
-/** Paths are tested per subnet, because the network may block an owner in one subnet only. */
+/** The key for test results, per subnet and VIP owner: the network may drop packets from an owner's VIPs in one subnet only. */
 export function pathKey(subnet: Prefix, owner: MemberName): string {
   return `${subnet.network} ${owner}`;
 }
 
-/** Returns the `members` in the subnet, or its gateways if there are none. `members` must exclude this host and the VIP's owner. */
+/** The machines to connect to: the `members` in the subnet, or else its gateways. Omit this host and the VIP's owner from `members`. */
 export function targetsIn(
   subnet: Prefix,
   members: Iterable<Omit<TestTarget, 'isHost'>>,

@@ -1,16 +1,16 @@
-import type { MemberName } from '../../../election/types.ts';
-
 /**
  * Source ports of test connections. A VIP's owner uses the port to tell which host a reply belongs to. The ports lie above Linux's
  * ephemeral range. Each host has several, so that a test does not collide with the previous connection while that is closing.
  */
 
+import type { MemberName } from '../../../election/types.ts';
+
 const FIRST_PORT = 61_000;
 const PORTS_PER_HOST = 8;
-/** Maximum number of hosts per subnet that get test ports. Hosts beyond the limit, sorted by name, get no active-active traffic. */
+/** Maximum number of hosts per subnet with ports for connectivity tests. Later hosts, in name order, get no active-active traffic. */
 const MAX_HOSTS = 500;
 
-/** The exclusive end of the port range that `hostCount` hosts use. */
+/** The first port after the source ports that `hostCount` hosts use for connectivity tests. */
 export function testPortsEnd(hostCount: number): number {
   return FIRST_PORT + Math.min(hostCount, MAX_HOSTS) * PORTS_PER_HOST;
 }
@@ -20,7 +20,7 @@ export function isTestPort(port: number): boolean {
   return port >= FIRST_PORT && port < testPortsEnd(MAX_HOSTS);
 }
 
-/** Assigns test ports to the hosts of one subnet, in name order. */
+/** Gives each host of one subnet its own source ports for connectivity tests, in name order. */
 export function assignTestPorts(names: Iterable<MemberName>): ReadonlyMap<MemberName, readonly number[]> {
   const sorted = [...names].sort().slice(0, MAX_HOSTS);
   return new Map(

@@ -10,7 +10,7 @@ import { destination, FAMILIES, ofProtocol } from '../../../iface/netfilter/pass
 import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
-/** A TCP connection from this host whose source IP is rewritten to another host's VIP. */
+/** The TCP connection of a connectivity test. This host opens it, and SNAT rewrites its source IP to another host's VIP. */
 export type TestConnection = {
   readonly vip: Ip;
   /** The source port, which SNAT preserves. */

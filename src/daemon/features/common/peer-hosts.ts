@@ -5,11 +5,12 @@ import type { Target } from '../../../iface/probing/reachability.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { FeatureHost } from '../../controllers/feature.ts';
 
-/** Probe interval for a host whose gossip has stopped arriving. All other hosts share a lower probe rate. */
+/** Interval between ARP or NDP probes of a host whose gossip has stopped arriving. Healthy hosts are probed less often. */
 const SUSPECT_PROBE_MS = 1_000;
 const HEALTHY_PROBE_MS = 3_000;
 /**
- * If no other machine replies either, probes cannot prove a host dead. Stop forwarding after this long anyway: a reset is better than a hang.
+ * Stop forwarding to a host after this long without a probe reply, because a reset is better than a hang. This applies when no other
+ * machine replies either, so that probes cannot prove the host dead.
  */
 const MAX_UNANSWERED_MS = 5_000;
 
@@ -24,7 +25,7 @@ export class PeerHosts {
     this.#core = core;
   }
 
-  /** Probes `hosts`: all of them, or only those whose gossip has stopped arriving (`missed`). Call it again when members change. */
+  /** Sets the hosts that `caller` needs probed: all `hosts`, or with `missed` only those whose gossip has stopped. Repeat on changes. */
   watch(caller: string, hosts: ReadonlySet<Ip>, which: 'all' | 'missed'): void {
     const { reachability, election } = this.#core;
     const membersByIp = hosts.size === 0 ? undefined : indexMembersByIp(election()?.swim);
@@ -37,7 +38,7 @@ export class PeerHosts {
     reachability.watch(caller, targets);
   }
 
-  /** False once a host has ignored probes for longer than a short stall would explain. */
+  /** False once the host has not answered ARP or NDP probes for longer than a short stall, such as a VM pause, would explain. */
   isReachable(host: Ip): boolean {
     const { silentMs, unansweredMs } = this.#core.reachability.of(host);
     return silentMs < FREEZE_MS && unansweredMs < MAX_UNANSWERED_MS;
@@ -50,6 +51,6 @@ function indexMembersByIp(swim: Election['swim'] | undefined) {
       ({ ip, mac }) => [ip, { mac, isHeard: isRunningAt(member, swim?.failure(member.name), ip) }] as const,
     ),
   );
-  // A renamed host is a member twice. Sort so that the reachable entry wins.
+  // A renamed host appears twice in the member list, with the same IP. Sort the running entry last, so that the map keeps it.
   return new Map(entries.sort(([, left], [, right]) => Number(left.isHeard) - Number(right.isHeard)));
 }

@@ -8,12 +8,12 @@ import { FormerHostDriver } from './io/former-host-driver.ts';
 import { testForwarding } from './io/test-forwarding.ts';
 import { forwardingMetrics } from './metrics.ts';
 
-/** What connection forwarding offers to the other features that forward packets between hosts. */
+/** The host probes and firewall tests that this feature shares with `spread` and `egress`, which also forward packets to hosts. */
 export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
   Pick<PeerHosts, 'isReachable'> & {
-    /** Probes those of `hosts` whose gossip has stopped arriving. */
+    /** Sends ARP or NDP probes to those of `hosts` whose gossip has stopped arriving, so that `isReachable()` is known for them. */
     watchHosts(user: 'spread' | 'egress', hosts: ReadonlySet<Ip>): void;
-    /** Adds VIPs that other hosts own to the connection count that a drain waits for. */
+    /** Registers other hosts' VIPs that this host also serves, so that a drain waits for their connections too. */
     addCountedVips(vips: () => ReadonlySet<Ip>): void;
   };
 

@@ -1,3 +1,15 @@
+/**
+ * The nftables tables `ip lbd` and `ip6 lbd`. A mid-stream TCP packet without a conntrack entry belongs to a connection that began on
+ * another host before the VIP moved. The rules forward it to that host's MAC before kube-proxy treats it as a new connection:
+ *
+ *   packet from a client     to `last-host`, the most recent owner other than this host
+ *   packet from a host that
+ *   has no entry either      to `host-before`, the host that owned the VIP before this host
+ *
+ * The chain finds a connection however often its VIP has moved, and the last host resets a connection that no host knows. If hosts
+ * disagree on the order of owners, the TTL ends the loop (`passing-rules.ts`).
+ */
+
 import {
   NFT_CMP_GT,
   NFT_CMP_GTE,
@@ -46,18 +58,6 @@ import {
 import type { IfIndex } from '../../../iface/types.ts';
 import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
-
-/**
- * The nftables tables `ip lbd` and `ip6 lbd`. A mid-stream TCP packet without a conntrack entry belongs to a connection that began on
- * another host before the VIP moved. The rules forward it to that host's MAC before kube-proxy treats it as a new connection:
- *
- *   packet from a client     to `last-host`, the most recent owner other than this host
- *   packet from a host that
- *   has no entry either      to `host-before`, the host that owned the VIP before this host
- *
- * The chain finds a connection however often its VIP has moved, and the last host resets a connection that no host knows. If hosts
- * disagree on the order of owners, the TTL ends the loop (`passing-rules.ts`).
- */
 
 export const MAPS = ['last-host', 'host-before'] as const;
 export type MapName = (typeof MAPS)[number];
@@ -144,7 +144,7 @@ export function addElements(elements: readonly MapElement[]): Iterable<Netfilter
   );
 }
 
-/** The kernel rejects the whole batch if one of the elements does not exist. */
+/** Requests that delete map elements. The kernel rejects the whole batch if one of the elements does not exist. */
 export function deleteElements(elements: readonly MapElement[]): Iterable<NetfilterRequest> {
   const toKey = (element: MapElement) => ({ key: addressOnNic(element) });
   return requestsPerMap(elements, (table, map, group) =>
@@ -178,7 +178,7 @@ function* requestsPerMap(
   }
 }
 
-/** Looks up the packet's VIP and NIC in `map`, and loads the host's IP into NFT_REG_3. */
+/** Looks up the packet's destination VIP and incoming NIC in `map`, and loads the IP of the host to forward to into NFT_REG_3. */
 function lookupHost(family: Family, map: MapName): readonly Attribute[] {
   return [...destinationAndNic(family), lookup(map, NFT_REG_1, NFT_REG_3)];
 }

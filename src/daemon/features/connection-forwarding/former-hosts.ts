@@ -1,3 +1,11 @@
+/**
+ * Decides, for each layer 2 VIP, which previous owners receive the packets that have no conntrack entry on this host. It covers the
+ * VIPs of other hosts too, so that the rules exist before a VIP moves here.
+ *
+ * Pass in every change of the gossip members and of the claims (which host owns each VIP). `takeChanges()` then returns the map
+ * elements to add and remove.
+ */
+
 import type { Move } from '../../../election/effects.ts';
 import { segmentsOf } from '../../../election/member-segments.ts';
 import type { Claim, Member, MemberName } from '../../../election/types.ts';
@@ -6,13 +14,6 @@ import { type Ip, prefixContains } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
 import type { CountedElement, MapElement } from './former-host-table.ts';
 import { type Host, MAX_OWNERS, type NextHops, nextHopsOf, OwnerHistory } from './owner-history.ts';
-
-/**
- * Decides, for each layer 2 VIP, which previous owners receive the packets that have no conntrack entry on this host. It covers the
- * VIPs of other hosts too, so that the rules exist before a VIP moves here.
- *
- * Pass in every change of members and claims. `takeChanges()` then returns the map elements to add and remove.
- */
 
 export type MapChanges = {
   readonly removed: readonly MapElement[];
@@ -24,7 +25,7 @@ export type ElectionState = {
   readonly claims: readonly Claim[];
 };
 
-/** The map elements of one VIP. `isHere`: this host owns the VIP. */
+/** The previous owners to which one VIP's packets are forwarded, and the NIC. `isHere`: this host owns the VIP now. */
 type VipElements = NextHops & { readonly ifIndex: IfIndex; readonly isHere: boolean };
 
 /** Maximum number of VIPs per `takeChanges()` call, so that the event loop can run in between. */
@@ -41,17 +42,17 @@ export class FormerHosts {
   #members: ElectionState['members'] = new Map();
   readonly #claims = new Map<Ip, Claim>();
   #claimList: readonly Claim[] = [];
-  /** Owners from moves and claims that are not yet in `#history`. */
+  /** For each VIP, the owners that the election has reported and that are not yet recorded in `#history`, oldest first. */
   readonly #pendingOwners = new Map<Ip, MemberName[]>();
-  /** VIPs whose owner was not a known member in the VIP's subnet. At startup, claims may arrive before members. */
+  /** VIPs whose owner has no known IP in the VIP's subnet yet. At startup, gossip may name an owner before it lists that member. */
   readonly #unresolvedVips = new Set<Ip>();
-  /** VIPs that this host may have owned before lbd restarted. Undefined until the first claims arrive. */
+  /** VIPs that this host may have owned before lbd restarted. Undefined until gossip has delivered the first list of VIP owners. */
   #possiblyOwned: ReadonlySet<Ip> | undefined = new Set();
-  /** The elements that are programmed in the kernel, by VIP. */
+  /** The forwarding entries that are in the kernel's nftables maps, by VIP. */
   readonly #programmed = new Map<Ip, VipElements>();
-  /** VIPs whose elements must be recomputed. */
+  /** VIPs whose forwarding entries in the nftables maps must be recomputed. */
   readonly #dirtyVips = new Set<Ip>();
-  /** The last packet count read for each element. */
+  /** The last reading of each nftables map element's packet counter. */
   #counts: ReadonlyMap<string, number> = new Map();
 
   /** `nicOf` returns the NIC on which this host has or would have the VIP, or undefined if the VIP's connections are not forwarded. */
@@ -74,12 +75,12 @@ export class FormerHosts {
     }
   }
 
-  /** The hosts to probe: those that get forwarded packets, and those that would if they answered. */
+  /** The previous VIP owners to probe: those that this host forwards packets to, and those that it skips only while unreachable. */
   get hostsToProbe(): ReadonlySet<Ip> {
     return this.#unreachable.union(this.#vipCountByHost);
   }
 
-  /** Applies probe results. Returns true if `takeChanges()` has more to do. */
+  /** Updates which previous owners are unreachable. Returns true if any VIP's forwarding entries must now be recomputed. */
   applyProbes(isReachable: (host: Ip) => boolean): boolean {
     const isKnown = (host: Ip) => Iterator.from(this.#history.addressesOf(new Set([host]))).some(() => true);
     const unreachable = new Set(
@@ -90,14 +91,14 @@ export class FormerHosts {
     return this.#dirtyVips.size > 0;
   }
 
-  /** Records VIP moves. Claims are not enough: they show only the latest owner, and a VIP may move twice between updates. */
+  /** Records each VIP's old and new owner. The list of current owners is not enough: a VIP may move twice between two updates. */
   recordMoves(moves: readonly Pick<Move, 'ip' | 'from' | 'to'>[]): void {
     for (const { ip, from, to } of moves) this.#queueOwners(ip, from, to);
   }
 
   update({ members, claims }: ElectionState): void {
     this.#members = members;
-    // The list keeps its identity until a claim changes.
+    // The election returns the same array until a VIP's ownership changes, so comparing references is enough.
     if (claims !== this.#claimList) this.#learnClaims(claims);
     for (const ip of this.#unresolvedVips) {
       const owner = this.#claims.get(ip)?.owner;
@@ -107,12 +108,12 @@ export class FormerHosts {
     }
   }
 
-  /** Recomputes all VIPs. Call it when NICs change or previous owners may have expired. */
+  /** Marks the forwarding entries of all VIPs for recomputation. Call it when NICs change or previous owners may have expired. */
   invalidateAll(): void {
     for (const ip of this.#history.addresses()) this.#dirtyVips.add(ip);
   }
 
-  /** The kernel changes for the next batch of VIPs; undefined when done. They count as applied until `forgetProgrammed()`. */
+  /** The nftables map changes for the next batch of VIPs, or undefined if none is left. Assumes that the caller applies them. */
   takeChanges(now: Instant): MapChanges | undefined {
     if (this.#dirtyVips.size === 0) return undefined;
     const removed: MapElement[] = [];
@@ -127,7 +128,7 @@ export class FormerHosts {
     return { removed, added };
   }
 
-  /** Call it when the kernel has lost or rejected the elements. */
+  /** Marks all map elements as missing from the kernel, so that they are added again. Call it when the kernel lost or rejected them. */
   forgetProgrammed(): void {
     this.#programmed.clear();
     this.#vipCountByHost.clear();
@@ -135,7 +136,7 @@ export class FormerHosts {
     this.invalidateAll();
   }
 
-  /** Extends the expiry of previous owners whose elements forwarded packets. Returns the number of packets since the last call. */
+  /** Extends the expiry of previous owners to which packets are still forwarded. Returns the packets forwarded since the last call. */
   recordCounters(elements: readonly CountedElement[], now: Instant): number {
     const counts = new Map<string, number>();
     let sum = 0;
@@ -169,7 +170,7 @@ export class FormerHosts {
     return this.#members.values().find(hasHostIp)?.name ?? host;
   }
 
-  /** Call it if lbd ran earlier in this boot and left no rules. This host may then have owned any VIP in the first claims. */
+  /** Assumes that this host may have owned any existing VIP. Call it if lbd ran earlier in this boot and left no rules to read. */
   assumeUnknownHistory(): void {
     this.#possiblyOwned = undefined;
   }
@@ -188,7 +189,7 @@ export class FormerHosts {
     if (claims.length > 0) this.#possiblyOwned ??= new Set(claims.map(({ ip }) => ip));
     for (const claim of claims) {
       const { ip, owner } = claim;
-      // Fast path: few claims change at a time, and unchanged claims keep their identity.
+      // Fast path: skip a VIP whose ownership claim is the same object as before. Few claims change at a time.
       if (this.#claims.get(ip) === claim) continue;
       this.#claims.set(ip, claim);
       if (owner !== undefined) this.#queueOwners(ip, owner);
@@ -240,7 +241,7 @@ export class FormerHosts {
     this.#history.markDown(ip, this.#unreachable);
     const owners = this.#history.ownersOf(ip, now);
     const targets = nextHopsOf(owners, (host) => !this.#unreachable.has(host));
-    // Also called for a VIP that needs no rule yet, so that its path is tested before the first move.
+    // Call `#nicOf()` even if the VIP needs no rule yet: the call gets this host's firewall tested before the VIP first moves.
     const ifIndex = owners.length === 0 ? undefined : this.#nicOf(ip);
     const needsRule = ifIndex !== undefined && targets.lastHost !== undefined;
     const programmed = needsRule ? { ...targets, ifIndex, isHere: owners[0] === 'here' } : undefined;
@@ -265,7 +266,7 @@ function isSame(one: MapElement, other: MapElement): boolean {
   return one.map === other.map && one.host === other.host && one.ifIndex === other.ifIndex;
 }
 
-/** The hosts to which these elements forward packets. The `last-host` element of another host's VIP is idle until the VIP moves here. */
+/** The hosts to which this host forwards one VIP's packets. `lastHost` is included only if this host owns the VIP. */
 function targetHostsOf(programmed: VipElements | undefined): readonly Ip[] {
   const { isHere = false, lastHost, hostBefore } = programmed ?? {};
   return [...new Set([isHere ? lastHost : undefined, hostBefore])].filter((host) => host !== undefined);

@@ -1,21 +1,21 @@
+/** Remembers each layer 2 VIP's owners, newest first and each once. Hosts forward only to earlier owners, so packets cannot loop. */
+
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 
-/** Remembers each layer 2 VIP's owners, newest first and each once. Hosts forward only to earlier owners, so packets cannot loop. */
-
-/** Matches kube-proxy's default for idle connections (`--conntrack-tcp-timeout-established`). */
+/** How long a previous owner is remembered: kube-proxy's default for idle connections (`--conntrack-tcp-timeout-established`). */
 export const OWNER_EXPIRY_MS = 24 * 60 * 60 * 1_000;
-/** Maximum number of owners remembered per VIP. A packet is forwarded at most one time fewer than this. */
+/** Maximum number of owners remembered per VIP, including the current one. So a packet is forwarded at most 8 times. */
 export const MAX_OWNERS = 9;
 
 /** This host (`here`), or another host's own IP in the VIP's subnet. */
 export type Host = Ip | 'here';
 
-/** `wasDown`: the host has been unreachable at some time since it lost the VIP. */
+/** A current or previous owner of a VIP. `wasDown`: the host has been unreachable at some time since it lost the VIP. */
 type Owner = { readonly host: Host; expiresAt: Instant; wasDown: boolean };
 
 export class OwnerHistory {
-  /** Only VIPs with a claim are stored, so the election's limit bounds this map. */
+  /** Each VIP's owners, newest first. Bounded by the maximum number of VIPs in the election. */
   readonly #owners = new Map<Ip, readonly Owner[]>();
 
   /** Records that `host` now owns the VIP. */
@@ -34,7 +34,7 @@ export class OwnerHistory {
     if (owner !== undefined && owner.expiresAt !== NEVER) owner.expiresAt = after(now, OWNER_EXPIRY_MS);
   }
 
-  /** Marks the VIP's previous owners that are among the unreachable `hosts`. */
+  /** Sets `wasDown` on each previous owner of the VIP that is among the unreachable `hosts`. */
   markDown(ip: Ip, hosts: ReadonlySet<Host>): void {
     for (const owner of this.#owners.get(ip) ?? [])
       owner.wasDown ||= owner.expiresAt !== NEVER && hosts.has(owner.host);
@@ -65,9 +65,9 @@ export class OwnerHistory {
 
 /** Where this host forwards a VIP's packets that have no conntrack entry. */
 export type NextHops = {
-  /** The target for packets that come from clients. */
+  /** The host that gets packets which came from a client: the VIP's most recent reachable owner other than this host. */
   readonly lastHost: Ip | undefined;
-  /** The target for packets that another host forwarded because it has no entry either. */
+  /** The host that gets packets which another host has already forwarded: the last reachable owner before this host. */
   readonly hostBefore: Ip | undefined;
 };
 

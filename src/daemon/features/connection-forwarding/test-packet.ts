@@ -1,3 +1,11 @@
+/**
+ * Tests the path of forwarded packets through this host's firewall. The kernel treats the copy that `dup` makes as a local packet, so
+ * the output and postrouting chains see it, as untracked (net/ipv4/netfilter/nf_dup_ipv4.c).
+ *
+ * The test packet looks like a mid-stream packet from a client to a VIP. The table `lbd-trial-kept` forwards it before all other
+ * chains, as the table `lbd` would, then counts and drops the copy after all other chains. Nothing leaves the host.
+ */
+
 import {
   NF_DROP,
   NFT_CMP_EQ,
@@ -32,14 +40,6 @@ import { ByteWriter } from '../../../lib/bytes.ts';
 import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
-/**
- * Tests the path of forwarded packets through this host's firewall. The kernel treats the copy that `dup` makes as a local packet, so
- * the output and postrouting chains see it, as untracked (net/ipv4/netfilter/nf_dup_ipv4.c).
- *
- * The test packet looks like a mid-stream packet from a client to a VIP. The table `lbd-trial-kept` forwards it before all other
- * chains, as the table `lbd` would, then counts and drops the copy after all other chains. Nothing leaves the host.
- */
-
 export type PacketTest = {
   readonly vip: Ip;
   /** Another host in the subnet, which stands in for both the client and the previous owner. */
@@ -49,7 +49,7 @@ export type PacketTest = {
   readonly port: number;
 };
 
-/** NF_INET_LOCAL_OUT before NF_IP_PRI_RAW_BEFORE_DEFRAG, and NF_INET_POST_ROUTING before NF_IP_PRI_CONNTRACK_CONFIRM. */
+/** The test table's hooks: LOCAL_OUT before NF_IP_PRI_RAW_BEFORE_DEFRAG, and POST_ROUTING before NF_IP_PRI_CONNTRACK_CONFIRM. */
 const FIRST_HOOK = { number: 3, priority: -500 };
 const LAST_HOOK = { number: 4, priority: 0x7fff_fffe };
 const TCP_BYTES = 20;
@@ -59,7 +59,7 @@ export function packetTestTable(test: PacketTest): readonly NetfilterRequest[] {
   const { vip, host, port } = test;
   const family = familyOf(vip);
   const table = tableOf(test);
-  // No real connection from another host has the same port at both ends.
+  // Matches only the test packet: no real connection from another host has the same source and destination port.
   const matchTestPacket = [
     payload(source(family), NFT_REG_1),
     compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(host)),
@@ -87,7 +87,7 @@ export function packetTestTable(test: PacketTest): readonly NetfilterRequest[] {
   ];
 }
 
-/** The dump returns the forwarding rule first, then the rule that counts the copy. */
+/** Requests the test table's rules with their counters: first the rule that forwards the packet, then the one that counts its copy. */
 export function dumpTestRules(test: PacketTest): NetfilterRequest {
   return tableOf(test).dumpRules();
 }

@@ -1,3 +1,5 @@
+/** Selects the conntrack entries that still point to pods on dead nodes. */
+
 import {
   type ConntrackKey,
   copyKey,
@@ -15,8 +17,6 @@ import { transportChecksum } from '../../../lib/checksum.ts';
 import { type Ip, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import type { Redirect } from './redirects.ts';
-
-/** Selects the conntrack entries that still point to pods on dead nodes. */
 
 const TCP_HEADER_BYTES = 20;
 
@@ -49,7 +49,7 @@ export function sweepFilter(
   };
 }
 
-/** Returns undefined if the message is not a complete conntrack entry. */
+/** Decodes a conntrack entry as a flow from a client through a VIP to a pod. Undefined if the entry is incomplete. */
 export function decodeFlow(message: NetfilterMessage): Flow | undefined {
   const entry = decodeEntry(message);
   if (entry === undefined) return undefined;

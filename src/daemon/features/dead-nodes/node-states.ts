@@ -1,3 +1,15 @@
+/**
+ * Decides which of the nodes whose gossip has stopped are dead, and how disruptive lbd's reaction may be (safety rule 15).
+ *
+ *   it answers no ARP or NDP probe, but another machine does   new connections avoid its pods; undone at once if it returns
+ *   that has lasted for FREEZE_MS                              UDP flows move to other pods
+ *   its Node becomes NotReady, or it reboots                   TCP connections are reset
+ *
+ * A Node that was already NotReady may only lack its kubelet, so its silence must last for NODE_GRACE_MS. A node normally recovers
+ * when its gossip resumes. If only its kernel replies again, it has probably rebooted and lost its pods, which Kubernetes may not
+ * know yet. It then stays dead for BOOT_GRACE_MS.
+ */
+
 import { FREEZE_MS, type PathState } from '../../../iface/probing/path-check.ts';
 import type { Target } from '../../../iface/probing/reachability.ts';
 import type { NodeName } from '../../../kube/types.ts';
@@ -5,18 +17,6 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import type { SweepLevel } from './flows.ts';
 import type { SuspectNode } from './suspect-nodes.ts';
-
-/**
- * Decides which nodes without gossip are dead, and how disruptive lbd's reaction may be (safety rule 15).
- *
- *   no path replies, and on one a third machine does   new connections avoid its pods; undone at once if it returns
- *   that has lasted for FREEZE_MS                      UDP flows move to other pods
- *   its Node becomes NotReady, or it reboots           TCP connections are reset
- *
- * A Node that was already NotReady may only lack its kubelet, so its silence must last for NODE_GRACE_MS.
- * A node normally recovers when its gossip resumes. If only its kernel replies again, it has probably rebooted and lost its pods,
- * which Kubernetes may not know yet. It then stays dead for BOOT_GRACE_MS.
- */
 
 export const BOOT_GRACE_MS = 60_000;
 /** Kubernetes' default `node-monitor-grace-period`: the silence after which a Ready Node becomes NotReady. */
@@ -32,7 +32,7 @@ type DeadNode = {
 };
 
 export class NodeStates {
-  /** Bounded by the number of members. */
+  /** The nodes that lbd currently treats as dead. Bounded by the number of gossip members. */
   readonly #dead = new Map<NodeName, DeadNode>();
 
   get dead(): ReadonlySet<NodeName> {
@@ -43,7 +43,7 @@ export class NodeStates {
     return this.#dead.get(node)?.sweep;
   }
 
-  /** `resetsEarly` is the setting `[dead_nodes] reset_early`. */
+  /** Decides from probe results (`stateOf`) which `suspects` are dead. `resetsEarly` is the setting `[dead_nodes] reset_early`. */
   update(
     suspects: ReadonlyMap<NodeName, SuspectNode>,
     stateOf: (ip: Ip) => PathState,

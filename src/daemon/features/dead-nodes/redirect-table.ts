@@ -1,3 +1,8 @@
+/**
+ * The tables `ip lbd-dead-nodes` and `ip6 lbd-dead-nodes`, which exist only while a dead node has ready pods. Their NAT chains run
+ * just before kube-proxy's and do the same, but with live pods only (ADR 20). Packets that they do not match go on to kube-proxy.
+ */
+
 import { asMark } from '../../../iface/netfilter/mark-keys.ts';
 import {
   NFT_CMP_EQ,
@@ -33,15 +38,10 @@ import { destination, FAMILIES, keyRegister, source } from '../../../iface/netfi
 import { type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
 import { chainKey, type Redirect, targetCount } from './redirects.ts';
 
-/**
- * The tables `ip lbd-dead-nodes` and `ip6 lbd-dead-nodes`, which exist only while a dead node has ready pods. Their NAT chains run
- * just before kube-proxy's and do the same, but with live pods only (ADR 20). Packets that they do not match go on to kube-proxy.
- */
-
 const TABLE = 'lbd-dead-nodes';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 
-/** NF_INET_PRE_ROUTING, _LOCAL_OUT and _POST_ROUTING, next to NF_IP_PRI_NAT_DST and _SRC. The first chain to apply NAT wins. */
+/** The NAT hooks: just before kube-proxy's DNAT (prerouting, output), because the first NAT chain wins, and just after its SNAT. */
 const HOOKS = {
   prerouting: { number: 0, priority: -101, type: 'nat' },
   output: { number: 3, priority: -101, type: 'nat' },
@@ -135,7 +135,7 @@ function portBytes(port: number): readonly number[] {
   return [port >> 8, port & 0xff, 0, 0];
 }
 
-/** Loads the packet's key, laid out as in `keyOf()`, into NFT_REG_1 and the following registers. */
+/** Loads the packet's destination IP, protocol and port, laid out as in `keyOf()`, into NFT_REG_1 and the following registers. */
 function loadPortKey(family: Family): readonly Attribute[] {
   return [
     payload(destination(family), NFT_REG_1),

@@ -1,3 +1,5 @@
+/** Decides for which VIPs and ports lbd chooses the pod instead of kube-proxy, to avoid dead nodes, and from which live pods. */
+
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
@@ -5,12 +7,13 @@ import { familyOf, formatPrefix, type Ip, type Prefix, parseIp, prefixContains }
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
-/** Decides for which VIPs and ports lbd chooses the pod instead of kube-proxy, and from which pods. */
-
-/** Table limits, shared fairly among namespaces. On overflow, a namespace's largest Services are left to kube-proxy. */
+/**
+ * Maximum number of (VIP, port, live pod) entries in the redirect table, shared fairly among namespaces. A namespace that exceeds its
+ * share has its largest Services left to kube-proxy.
+ */
 export const MAX_TARGETS = 32_768;
 export const MAX_RULES = 256;
-/** Limit on the (VIP, port, dead pod) combinations whose flows lbd searches for. Overflow is handled as for `MAX_TARGETS`. */
+/** Maximum number of (VIP, port, dead pod) combinations to search conntrack for. Shared by namespaces like `MAX_TARGETS`. */
 export const MAX_DEAD_PODS = 32_768;
 
 const PROTOCOLS: Readonly<Record<string, number>> = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP };
@@ -22,16 +25,16 @@ export type Redirect = {
   readonly vip: Ip;
   readonly protocol: number;
   readonly port: number;
-  /** The allowed source ranges, or undefined for all clients. Other clients are left to kube-proxy, which drops them. */
+  /** The Service's `loadBalancerSourceRanges`, or undefined if any client may connect. kube-proxy drops the other clients. */
   readonly sources: readonly Prefix[] | undefined;
-  /** If kube-proxy allows the node's IP as a source, it also allows the VIP, from which the VIP's owner connects. */
+  /** Also allow the VIP as a source, because its owner connects from it. kube-proxy does this if the node's IP is allowed. */
   readonly allowsVip?: true;
   /** The live pods, grouped by EndpointSlice, because a named port can have a different number in each. */
   readonly targets: readonly { readonly ips: readonly Ip[]; readonly port: number }[];
   readonly deadPods: readonly (readonly Pod[])[];
 };
 
-/** The result for a Service that has ready pods on the dead `nodes`. */
+/** Whether new connections to a Service avoid its ready pods on the dead `nodes`. */
 export type ServiceOutcome = {
   readonly nodes: readonly NodeName[];
   /** Why the dead pods cannot be avoided. Absent if new connections avoid them. */
@@ -52,13 +55,13 @@ export type Candidate = {
 };
 
 export type ClusterView = {
-  /** The VIPs in the plan. Any other address in a Service's status is not managed by lbd. */
+  /** The VIPs that lbd manages, each with its Services. Any other address in a Service's status is ignored. */
   readonly addresses: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly slices: Iterable<EndpointSlice>;
 };
 
-/** Why lbd never chooses pods for this Service, or undefined if it may. */
+/** Why lbd leaves this Service to kube-proxy even if it has pods on dead nodes. Undefined if lbd may redirect its connections. */
 export function exemptionOf(service: Service): 'local' | 'affinity' | 'other-proxy' | undefined {
   if (service.externalTrafficPolicy === 'Local') return 'local';
   if (service.isSticky) return 'affinity';
@@ -94,18 +97,21 @@ export function* findCandidates(
   return { candidates: [...candidates], nodes };
 }
 
-/** How much of each table limit the redirects of one Service use. */
+/** The redirects of one Service, and how many live pods, dead pods and rules they add to the size-limited table. */
 type Demand = {
   readonly service: Service;
   readonly nodes: readonly NodeName[];
   readonly redirects: readonly Redirect[];
   readonly targets: number;
   readonly deadPods: number;
-  /** The number of rules per chain key. Other Services may share these chains. */
+  /** The number of rules in each nftables chain that the Service needs, by `chainKey()`. Other Services may share these chains. */
   readonly chains: ReadonlyMap<string, number>;
 };
 
-/** `nodeIps` are the addresses of this host's Node. kube-proxy uses the first of each family. */
+/**
+ * Plans the DNAT rules that avoid the pods on `deadNodes`, within the table's limits. `nodeIps` are the addresses of this host's
+ * Node, of which kube-proxy checks the first of each family against a Service's source ranges.
+ */
 export function* planRedirects(
   candidates: readonly Candidate[],
   deadNodes: ReadonlySet<NodeName>,
@@ -138,7 +144,7 @@ export function* planRedirects(
     Object.assign(used, { targets, deadPods, rules });
     for (const chain of demand.chains.keys()) chains.add(chain);
     for (const redirect of redirects) {
-      // Services that share a VIP may list the same port, and the kernel rejects the whole table for a duplicate key.
+      // Skip a duplicate VIP and port, which Services that share a VIP may list: the kernel would reject the whole table.
       const key = `${redirect.vip} ${redirect.protocol} ${redirect.port}`;
       if (!usedKeys.has(key)) accepted.push(redirect);
       usedKeys.add(key);
@@ -162,7 +168,7 @@ function* demandOf(
   return { service, nodes, redirects, targets, deadPods, chains };
 }
 
-/** Interleaves namespaces fairly, each with its smallest Services first. A namespace is charged once per chain. */
+/** The order in which Services get table space: namespaces take turns, smallest Services first. Each pays once for a shared chain. */
 function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
   const none = new Set<string>();
   const sized = demands.map((demand) => ({ demand, size: shareOf(demand, none) }));
@@ -181,7 +187,7 @@ function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
   );
 }
 
-/** The largest fraction of any limit that the Service needs, not counting chains that already exist. */
+/** The Service's size, as the largest fraction that it needs of any of the table's limits. Existing chains cost nothing. */
 function shareOf(demand: Demand, existingChains: ReadonlySet<string>): number {
   return Math.max(
     demand.targets / MAX_TARGETS,
@@ -198,7 +204,7 @@ export function targetCount({ targets }: Redirect): number {
   return targets.reduce((sum, { ips }) => sum + ips.length, 0);
 }
 
-/** Redirects with the same key share one chain. */
+/** Identifies the nftables chain that a redirect needs. Redirects with the same family, pod count and allowed sources share one. */
 export function chainKey(redirect: Redirect): string {
   const { vip, sources } = redirect;
   if (sources !== undefined && !sourceTexts.has(sources))
@@ -249,7 +255,7 @@ function* redirectsOf(
   return { nodes: [...nodes].sort(), redirects };
 }
 
-/** kube-proxy applies only the source ranges of the VIP's family, and allows all clients if there are none. */
+/** The clients that kube-proxy allows for a VIP: the Service's source ranges of that IP family, or all clients if it has none. */
 function clientsOf(
   { sourceRanges = [] }: Service,
   vip: Ip,

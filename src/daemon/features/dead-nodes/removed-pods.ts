@@ -1,17 +1,17 @@
+/** Remembers dead pods after they leave their EndpointSlices: kube-proxy uses them until it syncs, and their flows may need a reset. */
+
 import type { EndpointSlice, NodeName } from '../../../kube/types.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import type { Candidate } from './redirects.ts';
 
-/** Remembers dead pods after they leave their EndpointSlices: kube-proxy uses them until it syncs, and their flows may need a reset. */
-
-/** `slice` is a copy with only this pod. `removedAtMs` is wall-clock time, as in kube-proxy's metrics. */
+/** A dead pod. `slice` is its EndpointSlice with only this pod. `removedAtMs`: when the real slice dropped it, in wall-clock time. */
 type Entry = { readonly node: NodeName; readonly slice: EndpointSlice; removedAtMs?: number };
 
 export class RemovedPods {
-  /** One entry per slice and dead pod, because Kubernetes removes pods and updates slices one at a time. */
+  /** The dead pods, keyed by EndpointSlice and pod IP, because Kubernetes removes pods and updates slices one at a time. */
   readonly #entries = new Map<string, Entry>();
 
-  /** The nodes that have remembered pods. */
+  /** The dead nodes whose pods are remembered here. */
   get nodes(): ReadonlySet<NodeName> {
     return new Set(this.#entries.values().map(({ node }) => node));
   }
@@ -20,7 +20,7 @@ export class RemovedPods {
     return this.#entries.values().every(({ removedAtMs }) => removedAtMs === undefined);
   }
 
-  /** Returns slices with the removed pods. `isApplied`: whether kube-proxy has applied a removal made at the given time. */
+  /** Returns slices with the dead pods that Kubernetes has removed but kube-proxy may still use, until `isApplied` says otherwise. */
   *update(
     candidates: readonly Candidate[],
     dead: ReadonlySet<NodeName>,

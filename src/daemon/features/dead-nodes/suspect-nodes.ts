@@ -9,11 +9,11 @@ export type SuspectNode = {
   /** The node's IPs to probe, one for each local NIC that shares a subnet with it. Pod traffic may use any of them. */
   readonly stations: readonly Machine[];
   readonly isBooting: boolean;
-  /** Undefined if the Node was deleted. */
+  /** The Kubernetes Node object. Undefined if it was deleted. */
   readonly node: Pick<Node, 'ready' | 'isOutOfService' | 'bootId' | 'internalIps'> | undefined;
 };
 
-/** The nodes whose lbd is silent or has exited, and `dead` ones still booting. Omits a node whose InternalIP cannot be probed. */
+/** The nodes that may be dead: their gossip has stopped, or they were `dead` and still boot. Omits nodes outside this host's subnets. */
 export function findSuspectNodes(
   swim: Pick<Election['swim'], 'members' | 'failure'>,
   host: HostView,
@@ -22,7 +22,7 @@ export function findSuspectNodes(
 ): Map<NodeName, SuspectNode> {
   const suspects = new Map<NodeName, SuspectNode>();
   const running: NodeName[] = [];
-  // Skip this host's own IPs: a host-local bridge has the same IP on every host.
+  // The NIC on which to probe `ip`. None for this host's own IPs, because a host-local bridge has the same IP on every host.
   const nicOf = (ip: Ip) =>
     host.ownAddresses.has(ip) ? undefined : longestMatch(ip, host.nics)?.nic.ifIndex;
   for (const member of swim.members().values()) {
@@ -43,7 +43,7 @@ export function findSuspectNodes(
     );
     if (stations.length > 0) suspects.set(name, { stations, isBooting, node });
   }
-  // A renamed host is a member twice, and the running member counts.
+  // A renamed host appears twice in the member list. If one of the two entries is running, its node is not a suspect.
   for (const name of running) suspects.delete(name);
   return suspects;
 }

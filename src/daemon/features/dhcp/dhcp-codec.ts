@@ -1,3 +1,5 @@
+/** DHCPv4 client messages (RFC 2131 2, RFC 2132). All frames are broadcast, because the VIP may be on another host, or on none. */
+
 import { MAC_BROADCAST, MAC_LENGTH, macFromBytes, macToBytes } from '../../../iface/mac.ts';
 import type { FrameProblem } from '../../../iface/wire/arp-codec.ts';
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts';
@@ -5,8 +7,6 @@ import { type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { ETH_P_IP, IPPROTO_UDP } from '../../../sys/constants.ts';
-
-/** DHCPv4 client messages (RFC 2131 2, RFC 2132). All frames are broadcast, because the VIP may be on another host, or on none. */
 
 const SERVER_PORT = 67;
 export const CLIENT_PORT = 68;
@@ -22,7 +22,7 @@ const BOOTREPLY = 2;
 const HTYPE_ETHERNET = 1;
 const BROADCAST_FLAG = 0x8000;
 const MAGIC_COOKIE = 0x6382_5363;
-/** `chaddr` has 16 bytes, `sname` 64 and `file` 128. */
+/** Field lengths in bytes: `chaddr`, and `sname` (64) plus `file` (128). */
 const [CHADDR_LENGTH, NAMES_LENGTH] = [16, 192];
 /** BOOTP relays drop shorter messages (RFC 1542 2.1). */
 const MIN_MESSAGE_BYTES = 300;
@@ -50,9 +50,9 @@ const INFINITE_S = 0xffff_ffff;
 
 /** How a DHCP server identifies a client. */
 export type DhcpIdentity = {
-  /** Sent as `chaddr`, and with the hardware type as the client identifier. It is not the Ethernet source of frames. */
+  /** The client's MAC, sent as `chaddr` and in the client identifier option. Frames use the NIC's MAC as their source instead. */
   readonly mac: Mac;
-  /** A DNS label. Many routers resolve it to the leased address. */
+  /** The host name that the client sends (option 12), a DNS label. Many routers resolve it to the leased address. */
   readonly hostName: string;
 };
 
@@ -60,7 +60,7 @@ export type DhcpIdentity = {
 export type DhcpRequest = {
   readonly type: keyof typeof REQUEST_TYPES;
   readonly xid: number;
-  /** Option 50. For a release, the address goes into `ciaddr` (RFC 2131, table 5). */
+  /** The address to request, decline or release. Sent as option 50, or for a release in `ciaddr` (RFC 2131, table 5). */
   readonly ip: Ip | undefined;
   /** Option 54: the server whose offer lbd accepts or whose lease it releases. */
   readonly server: Ip | undefined;
@@ -72,10 +72,10 @@ export type DhcpReply = {
   readonly xid: number;
   /** `chaddr`: the client that the reply is for. */
   readonly client: Mac;
-  /** `0.0.0.0` in a NAK. */
+  /** The offered or leased address (`yiaddr`). `0.0.0.0` in a NAK. */
   readonly ip: Ip;
   readonly server: Ip;
-  /** Infinity for a permanent lease, 0 in a NAK. */
+  /** The lease time. Infinity for a permanent lease, 0 in a NAK. */
   readonly leaseMs: number;
 };
 
@@ -200,7 +200,7 @@ function broadcastFrame(sender: Mac, message: Uint8Array): Uint8Array {
   new DataView(header.buffer, header.byteOffset).setUint16(10, headerChecksum(header));
   const writer = new ByteWriter(ETHERNET_HEADER + length);
   writer.bytes(macToBytes(MAC_BROADCAST)).bytes(macToBytes(sender)).u16(ETH_P_IP).bytes(header);
-  // The UDP checksum is optional over IPv4 (RFC 768).
+  // The UDP header. Its checksum stays 0, because it is optional over IPv4 (RFC 768).
   writer
     .u16(CLIENT_PORT)
     .u16(SERVER_PORT)

@@ -1,10 +1,3 @@
-import type { RecordedLease } from '../../../ipam/source-record.ts';
-import { unreachable } from '../../../lib/assert.ts';
-import type { Ip } from '../../../lib/ip.ts';
-import type { Random } from '../../../lib/prng.ts';
-import { after, earliest, exponentialBackoffMs, type Instant } from '../../../lib/time.ts';
-import type { DhcpReply, DhcpRequest } from './dhcp-codec.ts';
-
 /**
  * The state machine for one Service's lease: a DHCP client (RFC 2131 4.4) that never gives up.
  *
@@ -23,10 +16,17 @@ import type { DhcpReply, DhcpRequest } from './dhcp-codec.ts';
  * - The Service keeps its VIP while no server responds, even after the lease expires (docs/adr/0018).
  */
 
-/** Short, because a server replies to a DHCPREQUEST at once. */
+import type { RecordedLease } from '../../../ipam/source-record.ts';
+import { unreachable } from '../../../lib/assert.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Random } from '../../../lib/prng.ts';
+import { after, earliest, exponentialBackoffMs, type Instant } from '../../../lib/time.ts';
+import type { DhcpReply, DhcpRequest } from './dhcp-codec.ts';
+
+/** How long to wait for the reply to a DHCPREQUEST. Short, because a server replies to it at once. */
 const REQUEST_TIMEOUT_MS = 2_000;
 const MAX_REQUESTS = 3;
-/** Backoff between rounds (RFC 2131 4.1). A server may ping an address for 3 s before it offers it. */
+/** The first delay after a failed attempt to get a lease (RFC 2131 4.1). A server may ping an address for 3 s before offering it. */
 const MIN_BACKOFF_MS = 4_000;
 const MAX_BACKOFF_MS = 64_000;
 const JITTER_MS = 1_000;
@@ -36,15 +36,15 @@ const DECLINE_DELAY_MS = 10_000;
 const MIN_RENEW_MS = 5_000;
 /** Maximum renewal interval, so that a home router that lost its leases in a reboot relearns them within an hour. */
 const MAX_RENEW_MS = 3_600_000;
-/** A Service accepts a different address after servers have refused its VIP for this many rounds. */
+/** A Service accepts a different address after DHCP servers have refused its VIP in this many attempts. */
 export const DENIALS_BEFORE_CHANGE = 2;
 
-/** The address that a Service needs a lease for. */
+/** The address for which a Service needs a DHCP lease. */
 export type LeaseRequest = {
   /** The VIP that the Service has, had or requests. Undefined means any address. */
   readonly ip: Ip | undefined;
   readonly isInStatus: boolean;
-  /** When a different address is acceptable. `late` means after `DENIALS_BEFORE_CHANGE` refusals. */
+  /** When the Service accepts an offer of a different address. `late`: after `DENIALS_BEFORE_CHANGE` refusals of `ip`. */
   readonly acceptsOther: 'now' | 'late' | 'never';
 };
 
@@ -60,30 +60,30 @@ export type Lease = {
   readonly startedAt: Instant;
   /** When the next `time-passed` event is due. */
   readonly dueAt: Instant;
-  /** How many times the current state's request has been sent. */
+  /** How many times the DHCPREQUEST of the current state has been sent. */
   readonly sentCount: number;
-  /** The lease that a server last confirmed. Kept after it expires. */
+  /** The address and lease time that a DHCP server last acknowledged. Kept after the lease expires. */
   readonly granted: Grant | undefined;
-  /** The offer that is being requested in the `requesting` state. */
+  /** The DHCP offer that the client has chosen. Set only in the `requesting` state. */
   readonly chosenOffer: Pick<Grant, 'ip' | 'server'> | undefined;
   /** The address that a server last offered instead of the requested one. */
   readonly offeredIp: Ip | undefined;
-  /** The last server whose refusal was ignored because a different server granted the lease. */
+  /** The last DHCP server whose refusal was ignored because a different server granted the lease. */
   readonly ignoredServer: Ip | undefined;
-  /** Whether any server replied in this round. */
+  /** Whether any DHCP server has replied during the current attempt to get or renew the lease. */
   readonly hasReply: boolean;
-  /** Rounds since the last reply, and rounds with a refusal since the last ACK. */
+  /** `timeouts`: attempts without any reply since the last reply. `denials`: attempts that were refused since the last ACK. */
   readonly timeouts: number;
   readonly denials: number;
 };
 
 export type LeaseEvent =
   | { readonly kind: 'time-passed' }
-  /** A server's reply with the lease's `xid`. */
+  /** A DHCP server replied, with the transaction ID (`xid`) of this lease's current attempt. */
   | { readonly kind: 'answered'; readonly reply: DhcpReply }
-  /** The VIP moved to this host. */
+  /** The leased VIP moved to this host, which renews the lease at once. */
   | { readonly kind: 'moved-here' }
-  /** Another machine uses the leased address, which is not yet any Service's VIP. */
+  /** Another machine turned out to use the leased address before it became the Service's VIP. The client sends a DECLINE. */
   | { readonly kind: 'found-taken' };
 
 type StepContext = {
@@ -92,7 +92,7 @@ type StepContext = {
   readonly request: LeaseRequest;
   /** Whether the Service can use an offered address. */
   readonly isUsable: (ip: Ip) => boolean;
-  /** Returns the lease that is recorded in the Service's status. */
+  /** Returns the DHCP lease that is recorded in the Service's status, which survives restarts and failovers. */
   readonly recordedLease?: (() => RecordedLease | undefined) | undefined;
 };
 
@@ -118,7 +118,7 @@ export function initialLease(dueAt: Instant): Lease {
 
 /**
  * Whether the Service has lost its right to `ip`: the lease expired, is for another address, or is refused. After a restart or
- * failover the expiry is unknown, so the lease counts as expired after one round without a reply.
+ * failover the expiry is unknown, so the lease counts as expired after one attempt without a reply.
  */
 export function isLost({ granted, denials, timeouts }: Lease, ip: Ip, now: Instant): boolean {
   if (denials > 0) return true;
@@ -126,8 +126,8 @@ export function isLost({ granted, denials, timeouts }: Lease, ip: Ip, now: Insta
 }
 
 /**
- * Whether the lease must restart because the Service will not get its address: the status now has a different VIP, or this host is no
- * longer the allocator. Otherwise this host would keep renewing the lease, in conflict with the new allocator.
+ * Whether to discard the lease's state because the Service will not get the leased address: its status now has a different VIP, or
+ * this host no longer allocates VIPs. Otherwise this host would keep renewing the lease, in conflict with the host that does.
  */
 export function isObsolete(
   { granted }: Lease,
@@ -149,7 +149,7 @@ export function stepLease(lease: Lease, event: LeaseEvent, context: StepContext)
     case 'answered':
       return onReply(lease, event.reply, context);
     case 'moved-here':
-      // In the other states, a request is already in progress.
+      // If the lease is bound, renew it now. In the other states, a request is already in progress.
       return {
         lease: lease.status === 'bound' ? { ...lease, dueAt: earliest(lease.dueAt, context.now) } : lease,
       };
@@ -171,7 +171,7 @@ function onTimer(lease: Lease, context: StepContext): Step {
   return beginRound(lease, context);
 }
 
-/** The address to request. Undefined means any. */
+/** The address to request from the DHCP server: the leased one, else the Service's VIP. Undefined means any address. */
 function targetOf({ granted }: Lease, { request }: Pick<StepContext, 'request'>): Ip | undefined {
   return granted?.ip ?? request.ip;
 }
@@ -223,7 +223,7 @@ function grantingServerOf(
 ): Ip | undefined {
   if (denials > 0) return undefined;
   if (granted !== undefined) return now < granted.expiresAt ? granted.server : undefined;
-  // After a restart or failover, use the recorded lease. Another host may have renewed it until this host took over.
+  // After a restart or failover, use the lease in the Service's status. Another host may have renewed it until `startedAt`.
   const lease = request.isInStatus ? recordedLease?.() : undefined;
   return lease !== undefined && lease.ip === request.ip && now < after(startedAt, lease.leaseMs)
     ? lease.server
@@ -238,17 +238,17 @@ function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step 
   const grantor = grantingServerOf(previous, context);
   if (grantor !== undefined && reply.server !== grantor && !isForTarget)
     return { lease: { ...previous, ignoredServer: reply.server } };
-  // A server that offers the leased address and then falls silent has not refused the lease.
+  // Do not count an offer of the leased address as a reply. If the server then fell silent, that would look like a refusal.
   if (grantor !== undefined && isForTarget && reply.type === 'offer')
     return status === 'selecting' ? onOffer(previous, reply, context) : { lease: previous };
   switch (reply.type) {
     case 'offer':
       return status === 'selecting' ? onOffer(lease, reply, context) : { lease };
     case 'nak':
-      // A NAK in `requesting` may only mean that another client got the offered address first.
+      // Start over with a DISCOVER only when confirming. In `requesting`, another client may simply have got the offered address first.
       return status === 'confirming' ? discover(lease, context) : { lease };
     case 'ack':
-      // An ACK may arrive late: while selecting, or while requesting what a faster server offered instead of the Service's VIP.
+      // Accept an ACK for the chosen offer. Also accept a late ACK for the wanted address, even if a faster server offered another.
       return reply.ip === chosenOffer?.ip ||
         (isForTarget && (chosenOffer === undefined || context.request.isInStatus))
         ? bind(reply, context)
@@ -265,7 +265,7 @@ function onOffer(lease: Lease, { ip, server }: DhcpReply, context: StepContext):
     target === undefined ||
     request.acceptsOther === 'now' ||
     (request.acceptsOther === 'late' && lease.denials >= DENIALS_BEFORE_CHANGE);
-  // Another server may still offer the right address. Shorten a backoff that built up while no server responded.
+  // Ignore an unacceptable offer: another server may offer the right address. Shorten any backoff that built up without replies.
   if (ip !== target && !(mayDiffer && isUsable(ip)))
     return { lease: { ...lease, offeredIp: ip, dueAt: earliest(lease.dueAt, nextRoundAt(lease, context)) } };
   const chosenOffer = { ip, server };

@@ -1,3 +1,5 @@
+/** Plans the leases of DHCP pools: one per Service, for its first VIP there. If Services share a VIP, the oldest has the lease. */
+
 import type { PoolConfig } from '../../../config/types.ts';
 import type { Renumbering } from '../../../ipam/claimant.ts';
 import { compilePools, isDhcp, isInPool, locate } from '../../../ipam/pools.ts';
@@ -5,8 +7,6 @@ import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LeaseRequest } from './lease.ts';
-
-/** Plans the leases of DHCP pools: one per Service, for its first VIP there. If Services share a VIP, the oldest has the lease. */
 
 export type PlannedLease = {
   readonly service: ServiceKey;
@@ -17,9 +17,9 @@ export type PlannedLease = {
 };
 
 export type LeasePlan = {
-  /** Sorted by Service age, oldest first. */
+  /** The DHCP leases to maintain, sorted by the age of their Service, oldest first. */
   readonly leases: readonly PlannedLease[];
-  /** The leases that exceed their pool's `max_leases`. */
+  /** The DHCP leases that are not requested, because they exceed their pool's `max_leases`. */
   readonly overLimit: readonly PlannedLease[];
   /** VIPs that Services still have although a server has since leased them a different address. */
   readonly formerVips: ReadonlySet<Ip>;
@@ -31,7 +31,7 @@ export type LeasePlanInput = {
   readonly pools: readonly PoolConfig[];
   readonly allocations: readonly Allocation[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** Only the allocator requests new addresses. */
+  /** Whether this host allocates VIPs (it holds the Kubernetes Lease). Only that host requests new addresses. */
   readonly isAllocator: boolean;
 };
 
@@ -94,15 +94,15 @@ export function planLeases({ pools, allocations, services, isAllocator }: LeaseP
   return { leases, overLimit, vipsInUse, formerVips: new Set(extraVips.filter((ip) => !leasedVips.has(ip))) };
 }
 
-/** The status change when a server grants a new address: it goes first, and the old VIPs stay after it. Undefined if it is already first. */
+/** How a Service's VIPs change when DHCP leases it `newIp`: that goes first, and the old VIPs follow. Undefined if nothing changes. */
 export function renumberingOf({ currentVips }: PlannedLease, newIp: Ip | undefined): Renumbering | undefined {
   if (newIp === undefined || currentVips.length === 0 || currentVips[0] === newIp) return undefined;
   return { old: new Set(currentVips.filter((ip) => ip !== newIp)), keepsOld: true, first: newIp };
 }
 
 /**
- * Whether an offered address is in use elsewhere. A server that lost its leases may offer another Service's VIP, which no probe finds
- * while it is not announced. The Service's own VIPs are exempt, because a probe does find those.
+ * Whether an offered address is in use elsewhere. A server that lost its leases may offer another Service's VIP, which an ARP probe
+ * misses while no host announces it. The Service's own VIPs are exempt, although they answer probes.
  */
 export function isTaken(
   ip: Ip,
@@ -113,7 +113,7 @@ export function isTaken(
   return !currentVips.includes(ip) && (vipsInUse.has(ip) || isBlocked(ip));
 }
 
-/** Only the allocator can write a Service's status, so no other host may accept a different address. */
+/** When this host may accept an offer of a different address. Never unless it allocates VIPs, and so can write Service status. */
 function whenToAcceptOther(isInStatus: boolean, isAllocator: boolean): LeaseRequest['acceptsOther'] {
   if (!isAllocator) return 'never';
   return isInStatus ? 'late' : 'now';

@@ -5,14 +5,12 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
  * because it may restart within that second, and the host has its own client.
  */
 export const MAX_FRAMES_PER_SECOND = 7;
-/** One second, plus a margin for jitter on the path to the switch. */
+/** The rate limit's window: one second, plus a margin for jitter on the path to the switch. */
 const WINDOW_MS = 1_050;
 
 /** Rate-limits the DHCP frames of all NICs together, because VLANs share a switch port. */
 export class Outbox<Frame> {
-  /**
-   * Oldest first. Bounded by the number of leases: their timers wait for an empty outbox, so only replies and releases add frames meanwhile.
-   */
+  /** The unsent frames, oldest first. Bounded by the number of leases, because their timers add a frame only if the queue is empty. */
   readonly #queue: Frame[] = [];
   /** The send times of the last `MAX_FRAMES_PER_SECOND` frames, oldest first. */
   readonly #sentAt: Instant[] = [];

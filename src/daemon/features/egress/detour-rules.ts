@@ -1,3 +1,9 @@
+/**
+ * The rules of `lbd-egress` that let a pod skip a port block, a range of egress source ports that this host owns. The kernel picks a
+ * block from one list for all pods, and jumps to the chain `via-BLOCK`. There, the map `detours-BLOCK` diverts some pods to another
+ * block's SNAT chain.
+ */
+
 import { NFT_GOTO, NFT_REG_1 } from '../../../iface/netfilter/netfilter-constants.ts';
 import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
 import { jumpByMap, payload, verdict } from '../../../iface/netfilter/nft-expressions.ts';
@@ -5,15 +11,10 @@ import type { NftTable } from '../../../iface/netfilter/nft-table.ts';
 import { FAMILIES, source } from '../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 
-/**
- * The rules of `lbd-egress` that let a pod skip a port block. The kernel picks a block from one list for all pods, and jumps to the
- * chain `via-BLOCK`. There, the map `detours-BLOCK` diverts some pods to another block's SNAT chain.
- */
-
-/** When the kernel picks `block` for a new connection of `pod`, it uses a port of `toBlock` instead. This host owns both. */
+/** When the kernel picks the source port range `block` for a connection of `pod`, it uses `toBlock` instead. This host owns both. */
 export type Detour = { readonly pod: Ip; readonly block: number; readonly toBlock: number };
 
-/** Above the IDs of the table's other sets. */
+/** The netlink ID of the first detour map, above the IDs of the other sets in `lbd-egress`. */
 const FIRST_SET_ID = 100;
 
 export function viaChain(block: number): string {
@@ -24,7 +25,7 @@ export function detourMap(block: number): string {
   return `detours-${block}`;
 }
 
-/** `snatChain` names the chain that applies SNAT with a source port from the given block. */
+/** Creates the chain and map that divert pods, for each range of source ports in `blocks`. `snatChain` names a range's SNAT chain. */
 export function* detourChains(
   table: NftTable,
   family: Family,

@@ -1,3 +1,5 @@
+/** Tracks the VIPs that are egress IPs, or recently were and may still have connections, and whether replies to each reach this host. */
+
 import type { MemberName } from '../../../election/types.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { compareIps, type Ip } from '../../../lib/ip.ts';
@@ -8,11 +10,10 @@ import type { EgressService } from './egress-pods.ts';
 import type { EgressRefusal } from './messages.ts';
 import { abridged } from './namespaces.ts';
 
-/** Tracks the VIPs that are egress IPs, or were recently and may still have connections, and whether each has a tested return path. */
-
 /**
- * Maximum number of conflicted egress IPs that an owner gossips. Beyond it, the owner names the namespaces with the most, whose pods
- * then use none of its VIPs. With too many namespaces, and on hosts with an older lbd, no pod uses its VIPs.
+ * Maximum number of egress IPs that their owner reports in gossip as used by another machine. Beyond it, the owner reports whole
+ * namespaces, largest first, whose pods then use none of that owner's VIPs. If there are too many namespaces, or the pods' host runs
+ * an older lbd, no pod uses that owner's VIPs.
  */
 const MAX_CONFLICTS = 4;
 const MANY_CONFLICTS = 'many taken';
@@ -20,7 +21,7 @@ const BY_NAMESPACE = 'taken by namespace';
 
 type VipUsers = Pick<PlannedVip, 'ip' | 'services'>;
 
-/** The gossip texts with which an owner reports that another machine is using these VIPs. */
+/** The strings that a VIP's owner gossips, as hashes, to report that another machine is using these egress IPs. */
 export function conflictTexts(addresses: readonly VipUsers[]): readonly string[] {
   const short = abridged(addresses, ({ services }) => services[0], MAX_CONFLICTS);
   if (short === undefined) return [MANY_CONFLICTS];
@@ -52,8 +53,8 @@ function addressesOf(services: readonly EgressService[]): readonly Ip[] {
 }
 
 /**
- * The egress IPs that no Service has any more, or only Services of another namespace, which could capture replies to old connections
- * by adding their ports. `served` lists the Services that had each VIP, and is empty where they are unknown.
+ * The egress IPs that their namespace has lost: no Service has them, or only Services of another namespace, which could capture
+ * replies to old connections by listening on their ports. `served` has each VIP's former Services, or none if they are unknown.
  */
 export function lostVips(served: EgressAddresses['served'], planned: readonly VipUsers[]): ReadonlySet<Ip> {
   const lost = new Set(served.keys());
@@ -65,13 +66,13 @@ export function lostVips(served: EgressAddresses['served'], planned: readonly Vi
   return lost;
 }
 
-/** After its owner is lost, pods keep using an egress IP for this long, while it fails over and the new return path is tested. */
+/** Pods keep using an egress IP for this long after its owner fails, while it fails over and the path via the new owner is tested. */
 export const FAILOVER_GRACE_MS = 3_000;
 
 export class EgressAddresses {
   readonly #retentionMs: number;
   readonly #tracked = new Map<Ip, { readonly address: PlannedVip; readonly until: Instant }>();
-  /** Until when pods may use each VIP: `NEVER` while its return path works, else the end of a short grace period. */
+  /** Until when pods may use each egress IP: without limit (`NEVER`) while its replies arrive, else until a short grace period ends. */
   readonly #usableUntil = new Map<Ip, Instant>();
 
   /** `retentionMs`: how long connections may continue after a Service stops requesting egress. */
@@ -87,7 +88,7 @@ export class EgressAddresses {
     return this.#tracked.keys();
   }
 
-  /** The tracked VIPs that Services still have, with those Services. */
+  /** The current and recent egress IPs that still belong to a Service, each with the keys of its Services. */
   get served(): ReadonlyMap<Ip, PlannedVip['services']> {
     return new Map(this.all.flatMap(({ ip, services }) => (services.length === 0 ? [] : [[ip, services]])));
   }
@@ -103,7 +104,7 @@ export class EgressAddresses {
   /** Updates the tracked VIPs from `planned`, the VIPs of all Services. Returns the current egress IPs, sorted. */
   track(planned: readonly PlannedVip[], services: readonly EgressService[], now: Instant): readonly Ip[] {
     const keys = new Set<string>(services.map(({ key }) => key));
-    // Track all VIPs of a Service: connections may use one that was its first VIP before lbd started.
+    // Track all VIPs of a Service, not only the first: connections may use one that was its egress IP before lbd started.
     const used = new Set(planned.filter(({ services }) => services.some((key) => keys.has(key))));
     for (const address of used)
       this.#tracked.set(address.ip, { address, until: after(now, this.#retentionMs) });
@@ -112,7 +113,7 @@ export class EgressAddresses {
         this.#tracked.delete(ip);
         this.#usableUntil.delete(ip);
       } else if (!used.has(address)) {
-        // Another Service may have the VIP now.
+        // The VIP is no longer an egress IP but may still have connections. Look up which Services, if any, have it now.
         const other = planned.find((each) => each.ip === ip) ?? { ...address, services: [] };
         this.#tracked.set(ip, { address: other, until });
       }
@@ -144,18 +145,18 @@ export class EgressAddresses {
     return this.#isInGrace(ip, now) ? undefined : { why: 'untried', hosts: [owner] };
   }
 
-  /** Why pods may not use a VIP without an owner: no host would forward the replies. */
+  /** Why pods may not use a VIP that no host owns: its replies would be lost. Undefined during the grace period for a failover. */
   unownedRefusal(ip: Ip, now: Instant): EgressRefusal | undefined {
     return this.#isInGrace(ip, now) ? undefined : { why: 'no-owner' };
   }
 
-  /** Whether the VIP is in its grace period. Starts the period if the return path worked until now. */
+  /** Whether pods may still use the VIP although replies are not known to arrive. Starts the grace period if they did until now. */
   #isInGrace(ip: Ip, now: Instant): boolean {
     if (this.#usableUntil.get(ip) === NEVER) this.#usableUntil.set(ip, after(now, FAILOVER_GRACE_MS));
     return (this.#usableUntil.get(ip) ?? now) > now;
   }
 
-  /** When the next grace period ends. */
+  /** The next time at which pods must stop using an egress IP whose replies are not known to arrive. */
   deadline(now: Instant): Instant {
     const graceEnds = [...this.#usableUntil.values()].filter((until) => until > now);
     return graceEnds.reduce((first, until) => earliest(first, until), NEVER);

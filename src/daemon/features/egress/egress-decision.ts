@@ -1,3 +1,5 @@
+/** Decides which pods on this host use their Service's VIP as egress IP, and why others do not. */
+
 import type { EbpfProxy, MemberName } from '../../../election/types.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../../iface/host/own-address.ts';
@@ -16,13 +18,14 @@ import type { AddressUse, PortUse } from './io/egress-conntrack.ts';
 import type { EgressRefusal } from './messages.ts';
 import type { BlocksView, PortBlocks } from './port-blocks.ts';
 
-/** Decides which pods on this host use their Service's VIP as egress IP, and why others do not. */
-
-/** Connectivity tests rotate through this many ports at the end of a block. */
+/** Connectivity tests take their source port in turn from this many ports at the end of one of this host's port ranges. */
 const TEST_PORTS = 8;
-/** A block with this many connections to one server is skipped if another has fewer: the kernel rarely finds its free ports. */
+/** A source port range with this many connections to one server is skipped if possible: the kernel rarely finds its free ports. */
 const NEARLY_FULL = (PORTS_PER_BLOCK * 15) / 16;
-/** A host avoids at most this many blocks because of one namespace's Service ports, so that other namespaces keep a choice. */
+/**
+ * A host avoids claiming blocks of source ports that contain a Service's port. It ignores a namespace whose Services have ports in
+ * more blocks than this, so that other namespaces keep a choice.
+ */
 export const MAX_AVOIDED_BLOCKS = 8;
 
 export type EgressInputs = {
@@ -30,14 +33,14 @@ export type EgressInputs = {
   /** The eBPF replacement for kube-proxy on this host, if any. It bypasses lbd's rules. */
   readonly proxy: EbpfProxy | undefined;
   readonly blocks: Pick<PortBlocks, 'openBlocks' | 'isAcked' | 'unackedBy'>;
-  /** Whether pods used this VIP before lbd restarted, and so may continue before other hosts have acknowledged the block. */
+  /** Whether pods used this VIP before lbd restarted. They may then continue before other hosts acknowledge this host's source ports. */
   readonly isContinuing: (ip: Ip) => boolean;
   readonly leftOut: EgressRules['excluded'];
   /** Why replies to the VIP are not known to reach this host, or undefined if they are. */
   readonly pathRefusal: (address: PlannedVip) => EgressRefusal | undefined;
 };
 
-/** Builds the input of `PortBlocks`. `isReachable`: whether a host without gossip still answers probes. */
+/** Collects what `PortBlocks` needs to divide the source ports. `isReachable`: whether a host whose gossip stopped answers probes. */
 export function blocksView(
   self: MemberName,
   neighbours: readonly EgressNeighbour[],
@@ -70,9 +73,9 @@ export function blocksView(
 export type EgressDecision = {
   /** The egress IP of each pod. */
   readonly pods: ReadonlyMap<Ip, Ip>;
-  /** The port blocks from which the kernel picks for new connections. */
+  /** The blocks of source ports, each identified by its first port, from which the kernel picks for new connections. */
   readonly activeBlocks: readonly number[];
-  /** The usable port blocks for each egress IP of local pods. */
+  /** For each egress IP of this host's pods, the blocks of source ports that can be used with it. */
   readonly blocks: ReadonlyMap<Ip, readonly number[]>;
   /** Why the pods of a Service do not use its VIP as their egress IP. */
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
@@ -86,7 +89,7 @@ export function decideEgress(
   const refused = new Map(podRefusals);
   const refusals = new Map<Ip, EgressRefusal | undefined>();
   const ips = new Set(candidates.values().map(({ address }) => address.ip));
-  // Filter early: thousands of Services may have no pods on this host.
+  // Drop other VIPs' excluded port ranges early, because thousands of Services may have no pods on this host.
   const inputs = { ...allInputs, leftOut: allInputs.leftOut.filter(({ ip }) => ips.has(ip)) };
   const { openBlocks } = inputs.blocks;
   const usableWith = (ip: Ip) => openBlocks.filter((block) => blockRefusal(ip, block, inputs) === undefined);
@@ -104,7 +107,7 @@ export function decideEgress(
   return { pods, activeBlocks: openBlocks.filter(isAcked), blocks, refused };
 }
 
-/** Diverts each pod from blocks that its VIP cannot use or has nearly filled, so that one Service costs no other Service a block. */
+/** Diverts each pod from the port blocks that its VIP cannot use or has nearly filled. Other Services' pods keep using those blocks. */
 export function detoursOf(
   { pods, activeBlocks, blocks }: Omit<EgressDecision, 'refused'>,
   use: PortUse['addresses'],
@@ -127,7 +130,7 @@ function blockRefusal(
   return leftOut.some((each) => each.ip === ip && each.block === block) ? { why: 'service-port' } : undefined;
 }
 
-/** The blocks that are not nearly full for any server, or all blocks if none qualifies. */
+/** The blocks of source ports that are not nearly used up for any server, or all `blocks` if none qualifies. */
 function blocksWithRoom(blocks: readonly number[], use: AddressUse | undefined): readonly number[] {
   const withRoom = blocks.filter((block) => (use?.blocks.get(block) ?? 0) < NEARLY_FULL);
   return withRoom.length > 0 ? withRoom : blocks;
@@ -157,7 +160,10 @@ export function snatPodsOf(
   );
 }
 
-/** Whether a connection may keep a source other than its pod's egress IP. `served`: all Service VIPs. `networks`: the cluster's. */
+/**
+ * Whether a pod's connection may continue although its source is not the pod's egress IP. True if its source is any Service's VIP
+ * (`served`), its server is in the cluster's `networks`, or the egress IP does not apply on its NIC.
+ */
 export function mayKeepSourceIp(
   { pod, address, server }: Pick<EgressFlow, 'pod' | 'address' | 'server'>,
   pods: EgressDecision['pods'],
@@ -167,7 +173,7 @@ export function mayKeepSourceIp(
   { nics, ownAddresses }: Pick<HostView, 'nics' | 'ownAddresses'>,
 ): boolean {
   if (served.has(address) || networks.some((network) => prefixContains(network, server))) return true;
-  // On NICs that are not exits of the VIP, pods rightly use the node's IP.
+  // A connection may use the node's IP if it leaves through a NIC on which the egress IP does not apply.
   const exits = paths.get(pods.get(pod) as Ip)?.exitNics ?? [];
   const nicName = ownAddresses.get(address);
   return (
@@ -175,12 +181,12 @@ export function mayKeepSourceIp(
   );
 }
 
-/** Each namespace is tested separately, because a tenant can make the tests of its own VIP fail. `path` is a `pathKey()`. */
+/** The key of a connectivity test: a `pathKey()` plus the namespace, because a tenant can make the tests of its own VIP fail. */
 function testKey(path: string, { services }: Pick<PlannedVip, 'services'>): string {
   return `${path} ${namespaceOf(services[0] ?? '')}`;
 }
 
-/** One passing test verifies the path for all VIPs of the owner. `testKeys` are the keys of the current tests. */
+/** The connectivity test result for a VIP. It is `works` if the test of any namespace passed for the same owner and subnet. */
 export function pathStateOf(
   path: string,
   address: Pick<PlannedVip, 'services'>,

@@ -23,7 +23,7 @@ export type EgressFlow = {
   readonly key: ConntrackKey;
 };
 
-/** Returns undefined unless the message is the conntrack entry of a TCP or UDP flow. */
+/** Decodes a conntrack entry. Undefined unless it is a complete entry of a TCP or UDP flow. */
 export function decodeEgressFlow(message: NetfilterMessage): EgressFlow | undefined {
   const entry = decodeEntry(message);
   if (entry === undefined) return undefined;

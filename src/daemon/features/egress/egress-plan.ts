@@ -1,3 +1,5 @@
+/** Works out on which NICs replies to an egress IP arrive, and how they reach the pod's host. */
+
 import { PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
 import type { Member, MemberName, Segment } from '../../../election/types.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
@@ -19,14 +21,12 @@ import type { EgressRules } from './egress-table.ts';
 import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
 import { egressTag } from './tags.ts';
 
-/** Works out on which NICs replies to an egress IP arrive, and how they reach the pod's host. */
-
 /** Another host that runs or ran lbd. */
 export type EgressNeighbour = {
   readonly name: MemberName;
-  /** Whether its lbd is running, so that it may own VIPs. */
+  /** Whether lbd is running on that host, so that it may own VIPs. */
   readonly isRunning: boolean;
-  /** What the host advertises about egress. Undefined if it has egress disabled. */
+  /** The egress state that the host gossips. Undefined if it has egress disabled or its lbd is not running. */
   readonly tag: ReturnType<typeof egressTag>;
   /** The host's TCP port for gossip. */
   readonly port: number;
@@ -39,9 +39,9 @@ export type EgressPath = {
   readonly replyNics: readonly IfIndex[];
   /** The NICs on which pods use the VIP as their source. Machines behind other NICs may have no route back to it. */
   readonly exitNics: readonly IfIndex[];
-  /** Why local pods cannot use the VIP at all. */
+  /** Why this host's pods cannot use the VIP as egress IP at all. Undefined if they can. */
   readonly refusal: EgressRefusal | undefined;
-  /** Why only some connections use the VIP. */
+  /** Why only some of the pods' connections use the VIP: the default route leaves through another NIC. */
   readonly limitation: EgressRefusal | undefined;
 };
 
@@ -68,8 +68,8 @@ export function egressNeighbours(
 }
 
 /**
- * Adds block owners that gossip does not know, as when the only other lbd has restarted, so that their pods' connections survive.
- * `earlier` lists the hosts to which the previous process's rules forwarded replies.
+ * Adds hosts that own source ports but are missing from gossip, as when the only other lbd has restarted, so that their pods'
+ * connections survive. `earlier` lists the hosts to which the previous lbd process's rules forwarded replies.
  */
 export function withEarlierHosts(
   neighbours: readonly EgressNeighbour[],
@@ -88,7 +88,7 @@ export function withEarlierHosts(
   return others.length === 0 ? neighbours : [...neighbours, ...others];
 }
 
-/** `routes` are those of the main routing table. */
+/** Finds the NICs on which pods can use a VIP as egress IP and its replies arrive. `routes` are those of the main routing table. */
 export function egressPathOf(
   { ip, kind }: Pick<PlannedVip, 'ip' | 'kind'>,
   neighbours: readonly EgressNeighbour[],
@@ -102,13 +102,13 @@ export function egressPathOf(
       neighbours.flatMap(({ nextHops }) => nextHops.filter(isOfFamily).map((hop) => hop.ifIndex)),
     );
     const offLink = running.filter(({ nextHops }) => !nextHops.some(isOfFamily));
-    // Replies may arrive through any router, including that of a default route with a higher metric.
+    // Replies may arrive through any router, so consider the NICs of all default routes, even those with a higher metric.
     const uplinks = defaultRoutes(familyOf(ip), routes).map(({ ifIndex }) => ifIndex);
     const offUplink = running.filter(({ nextHops }) =>
       uplinks.some((uplink) => !nextHops.some((hop) => isOfFamily(hop) && hop.ifIndex === uplink)),
     );
     const refusal = refusalBy('no-common-subnet', offLink) ?? refusalBy('other-uplink', offUplink);
-    // Without a default route, any NIC with a subnet may be an exit. Pod links have no subnet.
+    // Without a default route, pods use the egress IP on every NIC that has a subnet. That leaves out the pods' own links.
     const withSubnet = host.nics.filter(({ subnets }) => subnets.length > 0);
     const exitNics = uplinks.length > 0 ? uplinks : withSubnet.map(({ ifIndex }) => ifIndex);
     return {
@@ -146,12 +146,12 @@ function refusalIfDisabled(hosts: readonly EgressNeighbour[]): EgressRefusal | u
   return refusalBy('not-enabled', disabled);
 }
 
-/** Returns undefined if `hosts` is empty. */
+/** The refusal `why`, naming the `hosts` that cause it. Undefined if `hosts` is empty. */
 function refusalBy(why: EgressRefusalCode, hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
   return hosts.length === 0 ? undefined : { why, hosts: hosts.map(({ name }) => name).sort() };
 }
 
-/** The next hop for each port block of another host, per NIC and family. */
+/** For each block of source ports that another host owns, the IP to which replies are forwarded, per NIC and IP family. */
 export function hostsOfBlocks(
   owners: ReadonlyMap<number, MemberName>,
   neighbours: readonly EgressNeighbour[],
@@ -168,7 +168,7 @@ export function hostsOfBlocks(
   });
 }
 
-/** For each of these VIPs, the port blocks that contain a port of its Services. */
+/** For each VIP, the blocks of source ports that it cannot use for egress, because they contain a port of its Services. */
 export function blocksOfServices(
   addresses: readonly Pick<PlannedVip, 'ip' | 'services'>[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -180,7 +180,7 @@ export function blocksOfServices(
   });
 }
 
-/** Link-local and multicast ranges never get the egress IP. A link-local address may be a node-local DNS cache, for example. */
+/** Destinations for which pods never use the egress IP: multicast, and link-local, which may be a node-local DNS cache. */
 const NEVER_OUTSIDE: readonly Prefix[] = ['169.254.0.0/16', '224.0.0.0/4', 'fe80::/10', 'ff00::/8'].flatMap(
   (text) => {
     const prefix = parsePrefix(text);
@@ -191,13 +191,13 @@ const NEVER_OUTSIDE: readonly Prefix[] = ['169.254.0.0/16', '224.0.0.0/4', 'fe80
 export type ClusterInputs = {
   /** The VIPs of all Services. */
   readonly planned: readonly Pick<PlannedVip, 'ip'>[];
-  /** Undefined until the Nodes have been listed. */
+  /** The cluster's Nodes. Undefined until the API server has listed them. */
   readonly nodes: Iterable<Pick<Node, 'internalIps' | 'externalIps' | 'podNetworks'>> | undefined;
   readonly neighbours: readonly Pick<EgressNeighbour, 'nextHops'>[];
   readonly ownIps: Iterable<Ip>;
-  /** The networks in `[egress] inside`. */
+  /** Further networks to treat as inside the cluster, from `[egress] inside`. */
   readonly inside: readonly Prefix[];
-  /** The networks in the previous process's rules, used until the Nodes have been listed. */
+  /** The cluster's networks in the previous lbd process's rules, used until the Nodes have been listed. */
   readonly earlier: readonly Prefix[];
 };
 

@@ -1,3 +1,10 @@
+/**
+ * Finds the pods on this host that should use their Service's VIP as egress IP.
+ *
+ * A pod gets the egress IP whether it is ready or not, because it may need the network to become ready. EndpointSlices list a
+ * Service's pods, but a tenant can forge them, so the Pod with that IP must be in the Service's namespace.
+ */
+
 import type { Config } from '../../../config/types.ts';
 import type { EbpfProxy } from '../../../election/types.ts';
 import { hasCilium } from '../../../iface/host/ebpf-proxy.ts';
@@ -13,19 +20,12 @@ import type { PlannedVip } from '../../plan/vip-plan.ts';
 import type { EgressNeighbour } from './egress-plan.ts';
 import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
 
-/**
- * Finds the pods on this host that should use their Service's VIP as egress IP.
- *
- * A pod counts whether it is ready or not, because it may need the network to become ready. EndpointSlices list a Service's pods, but
- * a tenant can forge them, so the Pod with that IP must be in the Service's namespace.
- */
-
-/** A Service with `lbd.io/egress`. */
+/** A Service with the annotation `lbd.io/egress`, whose pods should use its VIP as their source IP. */
 export type EgressService = {
   readonly key: ServiceKey;
   /** The Service's first VIP of each family. */
   readonly addresses: ReadonlyMap<Family, PlannedVip>;
-  /** Without a selector, a user writes the endpoints and could list any machine. */
+  /** The Service has no selector. It gets no egress IP, because a user writes its endpoints and could list any machine. */
   readonly lacksSelector: boolean;
 };
 
@@ -42,7 +42,7 @@ export type PodNetwork = {
   readonly hasCilium: boolean;
   /** Whether the IP is this host's own, as for a pod with `hostNetwork`. */
   readonly isHostIp: (ip: Ip) => boolean;
-  /** Whether this host routes the IP directly to a pod link. */
+  /** Whether this host routes the IP directly to a pod's interface or bridge, so that the pod runs here. */
   readonly isRoutedHere: (ip: Ip) => boolean;
   /** Whether the IP is in the cluster's networks. True while those are unknown. */
   readonly isInside: (ip: Ip) => boolean;
@@ -54,7 +54,7 @@ export type PodProofs = {
   readonly podVips: ReadonlyMap<Ip, Ip>;
 };
 
-/** `networks` are the cluster's networks, or empty while unknown. */
+/** Builds the checks of whether a pod IP is on this host and in the cluster. `networks` are the cluster's, or empty while unknown. */
 export function podNetworkOf(
   { routes, links }: Pick<Observed, 'routes' | 'links'>,
   { ownAddresses }: Pick<HostView, 'ownAddresses'>,
@@ -170,7 +170,7 @@ export function egressPods(
         const older = pods.get(ip);
         if (refusal !== undefined) refused.set(key, { why: refusal });
         else if (addresses.size === 0) refused.set(key, { why: 'no-address' });
-        // A single-stack Service does not affect its pods' IPs of the other family.
+        // Skip the pod IP without an error if the Service has no VIP of that IP family.
         else if (address !== undefined && older === undefined) pods.set(ip, { service: key, address });
         else if (address !== undefined && older?.address.ip !== address.ip)
           refused.set(key, { why: 'older-service' });
@@ -186,7 +186,7 @@ function verifyPod(
   address: PlannedVip | undefined,
   { pods, podVips }: PodProofs,
 ): EgressRefusalCode | undefined {
-  // An upgrade does not grant the permission to list Pods, and must not break egress. The status shows a warning.
+  // RBAC forbids listing Pods, as after an upgrade without new permissions. Trust the EndpointSlice; the status shows a warning.
   if (pods === 'forbidden') return undefined;
   if (pods !== 'unknown') return pods.get(ip) === namespaceOf(service) ? undefined : 'foreign-pod';
   return address === undefined || podVips.get(ip) === address.ip ? undefined : 'pods-unknown';
@@ -194,7 +194,7 @@ function verifyPod(
 
 function refusalOf(ip: Ip, podNetwork: PodNetwork): EgressRefusalCode | undefined {
   if (podNetwork.proxy !== undefined) return podNetwork.proxy;
-  // Cilium routes pods of all nodes alike, through a gateway on its own link, and its eBPF programs decide where packets go.
+  // With Cilium no pod has a direct route: all go through a gateway on Cilium's link, and its eBPF programs decide where packets go.
   if (!podNetwork.isRoutedHere(ip)) return podNetwork.hasCilium ? 'cilium-routes' : 'not-routed';
   return podNetwork.isInside(ip) ? undefined : 'unknown-range';
 }

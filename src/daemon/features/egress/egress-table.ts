@@ -1,3 +1,14 @@
+/**
+ * The nftables tables `ip lbd-egress` and `ip6 lbd-egress`, which give pods their Service's VIP as source IP.
+ *
+ *   out      on the pod's node: SNAT to the VIP, with a source port from a block that only this host owns, on NICs that have
+ *            a return path. The CNI's masquerading runs later and finds the connection already translated
+ *   back     on every host: forwards replies to the host that owns their port's block. After reassembly, before conntrack
+ *   stray    on the pod's node: drops replies to closed connections, which two hosts would otherwise forward to each other
+ *
+ * Updates change only elements, unless this host's blocks change. NAT is decided on a connection's first packet, so no gap is allowed.
+ */
+
 import { asMark, byteAsMark } from '../../../iface/netfilter/mark-keys.ts';
 import {
   NF_ACCEPT,
@@ -80,50 +91,39 @@ import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import { type Detour, detourChains, detourElements, detourMap, viaChain } from './detour-rules.ts';
 
-/**
- * The nftables tables `ip lbd-egress` and `ip6 lbd-egress`, which give pods their Service's VIP as source IP.
- *
- *   out      on the pod's node: SNAT to the VIP, with a source port from a block that only this host owns, on NICs that have
- *            a return path. The CNI's masquerading runs later and finds the connection already translated
- *   back     on every host: forwards replies to the host that owns their port's block. After reassembly, before conntrack
- *   stray    on the pod's node: drops replies to closed connections, which two hosts would otherwise forward to each other
- *
- * Updates change only elements, unless this host's blocks change. NAT is decided on a connection's first packet, so no gap is allowed.
- */
-
 export type EgressRules = {
-  /** The port blocks that this host owns. */
+  /** The blocks of source ports that this host owns, each identified by its first port. */
   readonly ownBlocks: readonly number[];
-  /** The owned blocks that new connections may use. */
+  /** The blocks of source ports that new connections may use. A subset of `ownBlocks`. */
   readonly activeBlocks: readonly number[];
-  /** The pods that must skip some of the active blocks. */
+  /** The pods that must not use some of `activeBlocks`, each with the block of source ports to use instead. */
   readonly detours?: readonly Detour[];
-  /** The cluster's networks, which get no SNAT. They must not overlap. */
+  /** The cluster's networks. Connections to them get no SNAT. They must not overlap. */
   readonly inside: readonly Prefix[];
   /** The egress IPs of all hosts, each with the NICs on which replies arrive. */
   readonly addresses: readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[];
-  /** The next hop for each port block of another host, per NIC. */
+  /** Where to forward replies whose port is in a block that another host owns: that host's IP, for each incoming NIC. */
   readonly hosts: readonly { readonly block: number; readonly ifIndex: IfIndex; readonly host: Ip }[];
-  /** Blocks that a VIP cannot use for egress, because they contain a port of its Service. */
+  /** Blocks of source ports that a VIP cannot use for egress, because they contain a port of its Service. */
   readonly excluded: readonly { readonly ip: Ip; readonly block: number }[];
 };
 
 /** A pod and its egress IP, which applies only to connections that leave through `ifIndex`. */
 export type SnatPod = { readonly pod: Ip; readonly address: Ip; readonly ifIndex: IfIndex };
 
-/** Masks a port down to the first port of its block. */
+/** A mask that rounds a port down to the first port of its block of `PORTS_PER_BLOCK` ports. */
 const BLOCK_MASK = Uint8Array.of((0x10000 - PORTS_PER_BLOCK) >> 8, 0);
 const ZERO_XOR = new Uint8Array(2);
-/** Each connection falls into one of this many slots, which are divided almost evenly among the blocks. A power of two. */
+/** A new connection picks one of this many slots, and each slot maps to a block of source ports. Must be a power of two. */
 const SLOTS = 32;
 
 const TABLE = 'lbd-egress';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 /** NF_INET_POST_ROUTING, just before NF_IP_PRI_NAT_SRC. */
 const BEFORE_SNAT = { number: 4, priority: 95, type: 'nat' } as const;
-/** NF_INET_PRE_ROUTING and NF_IP_PRI_RAW. */
+/** NF_INET_PRE_ROUTING at NF_IP_PRI_RAW, before conntrack. */
 const BEFORE_CONNTRACK = { number: 0, priority: -300 };
-/** Just before NF_IP_PRI_MANGLE, where lbd forwards packets that have no conntrack entry (`passing-rules.ts`). */
+/** NF_INET_PRE_ROUTING, just before NF_IP_PRI_MANGLE, where lbd's other tables forward packets that have no conntrack entry. */
 const AFTER_CONNTRACK = { number: 0, priority: -151 };
 
 const PROTOCOLS = [IPPROTO_TCP, IPPROTO_UDP];
@@ -159,7 +159,7 @@ export function* replaceEgressTable(
   yield* strayRules(family);
 }
 
-/** Replaces all elements except the pods. The batch is atomic, so no connection sees empty sets. */
+/** Replaces the elements of all sets and maps except `pods`. The batch is atomic, so no connection sees empty sets. */
 export function* changeEgressRules(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
   for (const set of [
     'inside',
@@ -174,7 +174,7 @@ export function* changeEgressRules(family: Family, rules: EgressRules): Iterable
   yield* elementsOf(family, rules);
 }
 
-/** Replaces the pods and restarts their timeout. Pods that are not listed use the node's IP from now on. */
+/** Replaces the entries of the `pods` map, which restarts their timeout. Pods that are not listed use the node's IP from now on. */
 export function* renewPods(
   family: Family,
   pods: readonly SnatPod[],
@@ -184,12 +184,12 @@ export function* renewPods(
   yield* addPods(family, pods, timeoutMs);
 }
 
-/** Requests a dump of the `pods` map. */
+/** Requests a dump of the `pods` map, which has each pod's egress IP. */
 export function dumpPods(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('pods');
 }
 
-/** Decodes the pods in one message of the dump. */
+/** Decodes the pods and their egress IPs in one message of the reply to `dumpPods()`. */
 export function decodePods(message: NetfilterMessage): readonly SnatPod[] {
   return elementsOfDump(message).flatMap((dumped) => {
     const [pod, address] = [addressOnNicOf(dumped), ipFromBytes(dumped.value)];
@@ -202,10 +202,10 @@ export function dumpHosts(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('hosts');
 }
 
-/** Decodes the next hops in one message of the dump. */
+/** Decodes, from one message of the reply to `dumpHosts()`, the host that gets the replies for each block of source ports. */
 export function decodeHosts(message: NetfilterMessage): EgressRules['hosts'] {
   return elementsOfDump(message).flatMap(({ key, value, isLegacy }) => {
-    // In tables of older versions, the key is the block's first port followed by the plain interface index.
+    // The key is the NIC followed by the port's high byte. Older lbd versions wrote the port first, then the plain interface index.
     const block = (key[isLegacy ? 0 : 4] ?? 0) << 8;
     const ifIndex = isLegacy ? (new ByteReader(key.subarray(4)).u32Host() as IfIndex) : nicFromBytes(key);
     const host = ipFromBytes(value);
@@ -218,10 +218,10 @@ export function dumpInside(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('inside');
 }
 
-/** The first address of an interval, or with `isEnd` the first address after it. */
+/** One element of an nftables interval set: the first address of an interval, or with `isEnd` the first address after it. */
 export type IntervalBound = { readonly ip: Ip; readonly isEnd: boolean };
 
-/** Decodes the interval bounds in one message of the dump. */
+/** Decodes the starts and ends of the cluster's networks in one message of the reply to `dumpInside()`. */
 export function decodeBounds(message: NetfilterMessage): readonly IntervalBound[] {
   return elementsOfDump(message).flatMap(({ key, element }) => {
     const ip = ipFromBytes(key);
@@ -329,13 +329,13 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
   ]);
   const randomSlot = [meta(NFT_META_PRANDOM, NFT_REG_1), bitwise(NFT_REG_1, u32Host(SLOTS - 1), u32Host(0))];
   for (const [protocol, slot] of [
-    // If a block is full, the SYN finds no free port. Its retransmission gets another random slot.
+    // TCP picks a random block of source ports. If that has no free port for the SYN, the retransmission picks again.
     [IPPROTO_TCP, [...randomSlot, ...asMark(NFT_REG_1)]],
-    // Choose by source port, so that all servers see a UDP socket at the same port, as STUN needs (RFC 4787, 4.1).
+    // UDP picks the block by source port, so that all servers see one socket at the same port, as STUN needs (RFC 4787, 4.1).
     [IPPROTO_UDP, byteAsMark(SOURCE_PORT_LOW_BYTE, NFT_REG_1, SLOTS - 1)],
   ] as const)
     yield table.rule('out', undefined, [...ofProtocol(protocol), ...slot, jumpByMap('from', NFT_REG_1)]);
-  // nft accepts a port range only in a rule that names the protocol.
+  // One SNAT rule per block and protocol, because nft accepts a port range only in a rule that names the protocol.
   for (const block of blocks)
     for (const protocol of PROTOCOLS)
       yield table.rule(chainOf(block), undefined, [
@@ -357,7 +357,7 @@ function* backRules(family: Family): Iterable<NetfilterRequest> {
   for (const { port, expressions } of replyMatchers(family))
     for (const { ttlAbove, change } of [
       { ttlAbove: MAX_FORWARDED_TTL, change: setTtl(family, MAX_FORWARDED_TTL) },
-      // A host without lbd routes late replies back. The kernel decrements the TTL of each copy, so the loop ends soon.
+      // Also forward a reply that a host without lbd has routed back here. Each hop decrements its TTL, so such a loop ends soon.
       { ttlAbove: 1, change: [] },
     ])
       yield table.rule('answers', undefined, [
@@ -395,7 +395,7 @@ function matchEgressIp(family: Family): readonly Attribute[] {
   return [...destinationAndNic(family), lookup('addresses', NFT_REG_1, undefined)];
 }
 
-/** Exempts the blocks that contain a Service port: such packets are for the Service, not replies. */
+/** Rules that accept packets to a block of ports in which the VIP has a Service port. These are requests, not egress replies. */
 function excludedBlockRules(family: Family, chain: string): readonly NetfilterRequest[] {
   return PROTOCOLS.map((protocol) =>
     TABLES[family].rule(chain, 'a Service has a port of this block', [
@@ -411,7 +411,7 @@ function excludedBlockRules(family: Family, chain: string): readonly NetfilterRe
 const PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
 const SOURCE_PORT_LOW_BYTE = { ...PORT, offset: 1, length: 1 };
 
-/** Matchers for replies and for ICMP errors such as "fragmentation needed", each with the location of the local port. */
+/** Matchers for TCP and UDP replies and for ICMP errors, each with where the packet has the egress connection's source port. */
 function replyMatchers(family: Family) {
   const { icmp } = FAMILIES[family];
   return [
@@ -427,15 +427,15 @@ function replyMatchers(family: Family) {
   ];
 }
 
-/** Destination unreachable and time exceeded; for IPv6 packet too big as well (RFC 792, RFC 4443). */
+/** The ICMP types that count as replies: destination unreachable, time exceeded and IPv6's packet too big (RFC 792, RFC 4443). */
 const ERROR_TYPES = { v4: [3, 11], v6: [1, 2, 3] } as const;
 
-/** Loads the first port of the block that contains `port` into `register`. */
+/** Loads a port from the packet into `register`, rounded down to the first port of its block. */
 function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
   return [payload(port, register), bitwise(register, BLOCK_MASK, ZERO_XOR)];
 }
 
-/** A block's keys in `hosts` and `own`: the ports' high bytes, since nft gives whole ports conflicting types in TCP and ICMP rules. */
+/** The high bytes of a block's ports, used as set keys because nft gives whole ports conflicting types in TCP and ICMP rules. */
 function highBytesOf(block: number): readonly number[] {
   return Array.from({ length: PORTS_PER_BLOCK >> 8 }, (_, index) => (block >> 8) + index);
 }

@@ -1,6 +1,6 @@
-import { namespaceOf } from '../../../lib/fair-share.ts';
+/** Shortens gossiped lists so that one namespace with many egress Services cannot crowd out the others (safety rule 14). */
 
-/** Isolates namespaces from each other where egress Services share a limit (safety rule 14). */
+import { namespaceOf } from '../../../lib/fair-share.ts';
 
 export type Abridged<Item> = { readonly items: readonly Item[]; readonly namespaces: readonly string[] };
 

@@ -1,3 +1,20 @@
+/**
+ * Decides which blocks of source ports this host owns for egress, and when it may use each. A block is a range of `PORTS_PER_BLOCK`
+ * ports, identified by its first port. Hosts claim blocks through the VIP election, and every host's kernel forwards replies to the
+ * owner of their port.
+ *
+ *   free ──pods need it──► claimed ──all hosts acknowledge──► in use ──other hosts need it──► closed
+ *    ▲                        │                                │                               │
+ *    ├──another host won it───┴────────────────────────────────┤                               │
+ *    │                                        no pod and no connection for 10 min        no connection
+ *    └──2 min── released ◄─────────────────────────────────────┴───────────────────────────────┘
+ *
+ * Hosts must acknowledge both the block and the VIP. A host that joins later learns both before it can own the VIP. A host claims one
+ * block at once, and the rest of its share once the set of hosts is stable. If all its blocks contain Service ports, it claims
+ * another at once, and closes one when the new one is acknowledged. Tenants choose those ports, so they never change a host's share,
+ * and cost other tenants at most one block per host and half of the spare blocks.
+ */
+
 import type { Claims } from '../../../election/ownership/claims.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../election/types.ts';
@@ -6,32 +23,19 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import type { PortUse } from './io/egress-conntrack.ts';
 
-/**
- * Decides which blocks of source ports this host owns for egress, and when it may use each. The election carries the claims, and
- * every host's kernel forwards replies to the owner of their port.
- *
- *   free ──pods need it──► claimed ──all hosts acknowledge──► in use ──other hosts need it──► closed
- *    ▲                        │                                │                               │
- *    ├──another host won it───┴────────────────────────────────┤                               │
- *    │                                        no pod and no connection for 10 min        no connection
- *    └──2 min── released ◄─────────────────────────────────────┴───────────────────────────────┘
- *
- * Hosts must acknowledge both the block and the VIP. A host that joins later learns both before it can own the VIP.
- * A host claims one block at once, and the rest of its share once the set of hosts is stable. If all its blocks contain Service
- * ports, it claims another at once, and closes one when the new one is acknowledged. Tenants choose those ports, so they never change
- * a host's share, and cost other tenants at most one block per host and half of the spare blocks.
- */
-
-/** A released block stays unused for this long, because servers may still send to its previous owner's connections. */
+/** No host claims a released block of source ports for this long, because servers may still send to its old connections. */
 export const QUARANTINE_MS = 120_000;
-/** Keep unused blocks for this long, so that restarting pods find them again. */
+/** A host releases its blocks of source ports after they have been unused for this long. The delay lets pods restart. */
 const IDLE_RELEASE_MS = 600_000;
-/** Reassign a host's port blocks after it has been down this long. The delay lets a partition heal first. */
+/** Reassign a host's blocks of source ports after it has been down this long. The delay lets a partition heal first. */
 const RECLAIM_AFTER_MS = 3_600_000;
-/** Claim a full share only after the set of hosts has been stable this long, so that hosts starting together each get a block. */
+/**
+ * A host claims more than one block of source ports only after the set of hosts has been stable for this long. Hosts that start
+ * together thus each get a block.
+ */
 const STABLE_AFTER_MS = 10_000;
 export const MAX_OWN_BLOCKS = 8;
-/** This many blocks stay free for new hosts, because open connections can keep other hosts from releasing theirs. */
+/** This many blocks of source ports stay free for new hosts, because open connections can keep other hosts from releasing theirs. */
 export const SPARE_BLOCKS = 12;
 
 export type BlocksView = {
@@ -40,15 +44,15 @@ export type BlocksView = {
   readonly addresses: readonly Ip[];
   /** The egress IPs grouped by namespace: see `addressGroups()`. */
   readonly groups?: readonly (readonly Ip[])[];
-  /** The other live hosts with egress enabled, each with a test of whether it has acknowledged a given text. */
+  /** The other live hosts with egress enabled. Each function tells whether that host gossips a given string of `ackTexts()`. */
   readonly hosts: ReadonlyMap<MemberName, (text: string) => boolean>;
-  /** Whether the host neither gossips nor answers probes. */
+  /** Whether the owner of a block of source ports is down: it neither gossips nor answers ARP or NDP probes. */
   readonly isGone: (owner: MemberName) => boolean;
-  /** Whether local pods need a port block. */
+  /** Whether this host has pods that need egress source ports. */
   readonly isWanted: boolean;
-  /** The blocks that local pods cannot use, because a Service on their VIP has a port there. */
+  /** The blocks of source ports that this host's pods cannot use, because a Service on their VIP listens on one of those ports. */
   readonly excluded: ReadonlySet<number>;
-  /** The connections on this host's blocks. `countedAt` is undefined before the first count. */
+  /** The connections that use this host's source ports. `countedAt` is undefined until conntrack has been counted once. */
   readonly use: Pick<PortUse, 'total' | 'blocks'> & { readonly countedAt: Instant | undefined };
 };
 
@@ -56,9 +60,9 @@ export type BlockOrder = { readonly command: 'claim' | 'release'; readonly block
 
 type OwnBlock = {
   readonly claim: Claim;
-  /** For each VIP, the hosts that have not acknowledged it together with this claim. If empty, the pair is usable. */
+  /** For each egress IP, the hosts that have not yet confirmed that they forward this block's replies here. Usable once empty. */
   readonly unackedBy: Map<Ip, ReadonlySet<MemberName>>;
-  /** When the block was closed to new connections. Undefined while it is open. */
+  /** When new connections stopped using this block of source ports, so that it can be released. Undefined while it is in use. */
   closedAt: Instant | undefined;
 };
 
@@ -66,19 +70,19 @@ export class PortBlocks {
   readonly #self: MemberName;
   readonly #ownBlocks = new Map<number, OwnBlock>();
   #wantedAt: Instant | undefined;
-  /** The hosts among which the blocks are shared. */
+  /** The hosts among which the source ports are divided: all block owners, except those that have been down for `RECLAIM_AFTER_MS`. */
   #participants: ReadonlySet<MemberName> = new Set();
   #participantsSince: Instant | undefined;
-  /** When each unreachable block owner was first seen to be gone. */
+  /** For each unreachable host that owns source ports, when this host first found it unreachable. */
   readonly #goneSince = new Map<MemberName, Instant>();
-  /** The block owners that are reachable, whether or not their lbd is running. */
+  /** The reachable hosts that own source ports, whether or not their lbd is running. */
   #liveOwners: ReadonlySet<MemberName> = new Set();
 
   constructor(self: MemberName) {
     this.#self = self;
   }
 
-  /** Returns the blocks to claim or release now. Call it again when the claims change. */
+  /** Returns the blocks of source ports to claim or release now. Call it again whenever the election changes a block's owner. */
   update(view: BlocksView, now: Instant): readonly BlockOrder[] {
     this.#syncOwnBlocks(view);
     this.#trackOwners(view, now);
@@ -93,27 +97,27 @@ export class PortBlocks {
     return isWanted && surplus < 0 ? ordersTo('claim', this.#choose(-surplus, view, now)) : [];
   }
 
-  /** All blocks that this host owns, whether or not it may use them yet. */
+  /** All blocks of source ports that this host owns, whether or not it may use them yet. */
   get own(): readonly number[] {
     return [...this.#ownBlocks.keys()];
   }
 
-  /** The owned blocks that are not closed for release. */
+  /** This host's blocks of source ports, except those that get no new connections because they are about to be released. */
   get openBlocks(): readonly number[] {
     return [...this.#ownBlocks].flatMap(([block, { closedAt }]) => (closedAt === undefined ? [block] : []));
   }
 
-  /** Whether all hosts forward the replies for this VIP and block. */
+  /** Whether all other hosts have confirmed that they forward replies for this egress IP and block of ports to this host. */
   isAcked(ip: Ip, block: number): boolean {
     return this.#ownBlocks.get(block)?.unackedBy.get(ip)?.size === 0;
   }
 
-  /** The hosts that have not yet acknowledged the VIP and the block. */
+  /** The hosts that have not yet confirmed that they forward replies for this egress IP and block of ports to this host. */
   unackedBy(ip: Ip, block: number): readonly MemberName[] {
     return [...(this.#ownBlocks.get(block)?.unackedBy.get(ip) ?? [])].sort();
   }
 
-  /** Whether the host owns a block and is reachable, whether or not its lbd is running. */
+  /** Whether the host owns egress source ports and is reachable, whether or not its lbd is running. */
   isLiveOwner(owner: MemberName): boolean {
     return this.#liveOwners.has(owner);
   }
@@ -127,7 +131,10 @@ export class PortBlocks {
     }
   }
 
-  /** This host's share. One more while Service ports exclude that many blocks, until it has a block that all its pods can use. */
+  /**
+   * How many blocks of source ports this host should own: its equal share. If Service ports make that many of its blocks unusable, it
+   * needs one more, until other hosts have acknowledged a block that all its pods can use.
+   */
   #wantedCount({ excluded }: BlocksView): number {
     const share = shareOf(this.#participants.size);
     const others = [...this.#ownBlocks].filter(([block]) => !excluded.has(block));
@@ -135,7 +142,7 @@ export class PortBlocks {
     return Math.min(MAX_OWN_BLOCKS, this.#ownBlocks.size - others.length >= share ? share + 1 : share);
   }
 
-  /** Closes `count` blocks, excluded ones first and then the least used, and reopens the rest. Returns the closed blocks that are idle. */
+  /** Closes `count` blocks to new connections (unusable first, then least used) and reopens the rest. Returns the idle closed ones. */
   #close(
     count: number,
     { use: { blocks, countedAt }, excluded }: BlocksView,
@@ -152,7 +159,7 @@ export class PortBlocks {
     for (const [index, [, block]] of order.entries())
       block.closedAt = index < count ? (block.closedAt ?? now) : undefined;
     return order.flatMap(([block, { closedAt = countedAt }]) =>
-      // Only a count made after closing proves that the block is idle.
+      // A block is idle only if its connections were counted after it was closed to new ones.
       closedAt < countedAt && connections(block) === 0 ? [block] : [],
     );
   }
@@ -161,7 +168,7 @@ export class PortBlocks {
     const own = [...this.#ownBlocks.values()];
     for (const { unackedBy } of own)
       for (const ip of unackedBy.keys()) if (!addresses.includes(ip)) unackedBy.delete(ip);
-    // An acknowledgement is never revoked.
+    // Check only the egress IPs that some host has yet to acknowledge, because an acknowledgement is never revoked.
     const pending = addresses.filter((ip) => own.some(({ unackedBy }) => unackedBy.get(ip)?.size !== 0));
     if (pending.length === 0) return;
     const [blocks, textsOf] = [blocksText(claims), addressTexts(addresses, groups)];
@@ -192,7 +199,7 @@ export class PortBlocks {
     return after(this.#goneSince.get(name) ?? now, ms) <= now;
   }
 
-  /** Picks blocks to claim: free ones, then those of dead hosts. Each host has its own order, so that simultaneous claims rarely collide. */
+  /** Picks port blocks to claim: free ones, then those of dead hosts. Each host has its own order, so that hosts rarely collide. */
   #choose(count: number, { claims, excluded }: BlocksView, now: Instant): readonly number[] {
     const isFirst = this.#ownBlocks.size === 0;
     const lacksUsable = this.own.every((block) => excluded.has(block));
@@ -219,7 +226,7 @@ export class PortBlocks {
     );
     const blocks = [...order.filter(isFree), ...order.filter(isAbandoned)];
     const usable = blocks.filter((block) => !excluded.has(block));
-    // An excluded block is still useful to the pods of other Services.
+    // Blocks that contain a Service port come last. The pods of other Services can still use them.
     const preferred = [...usable, ...blocks.filter((block) => excluded.has(block))];
     if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE_BLOCKS / 2))
       return preferred.slice(0, 1);
@@ -229,7 +236,7 @@ export class PortBlocks {
   }
 }
 
-/** The number of blocks per host when `hosts` hosts share them. */
+/** The number of blocks of source ports that each host gets when `hosts` hosts divide them. */
 export function shareOf(hosts: number): number {
   const equalShare = Math.floor((PORT_BLOCKS.length - SPARE_BLOCKS) / Math.max(1, hosts));
   return Math.min(MAX_OWN_BLOCKS, Math.max(1, equalShare));
@@ -242,7 +249,7 @@ function ordersTo(command: BlockOrder['command'], blocks: Iterable<number>): rea
 /** The start of Linux's ephemeral port range (net.ipv4.ip_local_port_range). */
 const EPHEMERAL_START = 32_768;
 
-/** The owner of each claimed port block. */
+/** The owner of each block of egress source ports that has one, keyed by the block's first port. */
 export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, MemberName> {
   const owners = new Map<number, MemberName>();
   for (const block of PORT_BLOCKS) {
@@ -252,15 +259,18 @@ export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, Me
   return owners;
 }
 
-/** Maximum number of VIPs that hosts acknowledge one by one, because gossip has little room. More are acknowledged as one list. */
+/** Up to this many egress IPs, a host acknowledges each separately. Gossip has little room, so more are acknowledged as one list. */
 const MAX_SINGLE_ACKS = 4;
 /**
- * Hosts also acknowledge separate lists for this many namespaces, because they never agree on the full list while one namespace keeps
- * changing its Services. The namespaces with the newest Services depend on the full list.
+ * Hosts also acknowledge the egress IPs of this many namespaces as separate lists, because they never agree on the full list while
+ * one namespace keeps changing its Services. The namespaces with the newest Services depend on the full list.
  */
 const MAX_GROUPS = 8;
 
-/** The texts that acknowledge the block owners and each VIP. Separate, so that a host with stale VIPs affects only their pods. */
+/**
+ * The strings whose hashes a host gossips to acknowledge that its rules forward egress replies: one lists the owner of each port
+ * block, and the others list egress IPs. They are separate so that an outdated VIP affects only the pods that use it.
+ */
 export function ackTexts(
   claims: Pick<Claims, 'get'>,
   addresses: readonly Ip[],
@@ -270,7 +280,7 @@ export function ackTexts(
   return [blocksText(claims), ...(addresses.length > MAX_SINGLE_ACKS ? lists : addresses)];
 }
 
-/** Returns, for a VIP, the texts of which any one proves that a host has acknowledged it. */
+/** Returns a function that lists the acknowledgement strings that include an egress IP. A host needs to gossip only one of them. */
 export function addressTexts(
   addresses: readonly Ip[],
   groups: BlocksView['groups'] = [],

@@ -1,3 +1,5 @@
+/** Reports which Services' pods use their egress IP, and why others do not. */
+
 import type { MemberMeta } from '../../../election/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import type { Condition, EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
@@ -11,8 +13,6 @@ import { type EgressRefusal, egressReason } from './messages.ts';
 import { addressTexts, type BlocksView } from './port-blocks.ts';
 import { egressTag } from './tags.ts';
 
-/** Reports which Services' pods use their egress IP, and why others do not. */
-
 export type EgressStatusInputs = {
   readonly compat: Compat;
   readonly slices: Iterable<EndpointSlice>;
@@ -23,7 +23,7 @@ export type EgressStatusInputs = {
     readonly node: string;
     readonly isEnabled: boolean;
     readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
-    /** What this host has programmed, as returned by `ackTexts()`. */
+    /** The strings with which this host acknowledges the port owners and egress IPs in its rules (`ackTexts()`). */
     readonly known: readonly string[];
   };
   /** The egress IPs of the whole cluster. */
@@ -37,11 +37,11 @@ export type EgressStatusInputs = {
 /** Returns a function that lists the egress state of each node with pods of a Service. Undefined for a Service without egress. */
 export function egressOf(inputs: EgressStatusInputs): (service: Service) => ServiceEgress | undefined {
   const { compat, slices, members, here, addresses } = inputs;
-  // Computed lazily: most clusters have no egress Service, but may have thousands of others.
+  // Pods per Service and node. Computed lazily: most clusters have no egress Service, but may have thousands of others.
   let counts: ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> | undefined;
   const hosts = new Map(Iterator.from(members).map((member) => [member.meta.node, member]));
   const textsOf = addressTexts(addresses, inputs.groups);
-  /** A host gossips its refusals together with its acknowledgements, so "not refused" counts only once it has acknowledged the VIP. */
+  /** Whether a host has acknowledged the Service's VIPs. Only then does the absence of a refusal mean that its pods use them. */
   const hasDecided = ({ ingress }: Service, hasAcked: (text: string) => boolean): boolean => {
     const serviceVips = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
     return serviceVips.length > 0 && serviceVips.every((ip) => textsOf(ip).some(hasAcked));
@@ -93,7 +93,7 @@ function podCounts(slices: Iterable<EndpointSlice>): ReadonlyMap<ServiceKey, Rea
   return counts;
 }
 
-/** The condition `lbd.io/Egress`, or null if the Service needs none. */
+/** The Service's status condition `lbd.io/Egress`. Null if the Service does not use egress or has no pods. */
 export function egressCondition(service: Service, egress: ServiceEgress | undefined): Condition | null {
   if (egress === undefined || egress.nodes.length === 0) return null;
   const others = egress.nodes.filter(({ reason }) => reason !== undefined);

@@ -1,14 +1,14 @@
+/** Encodes a host's egress state as tags: hashes of short strings in its gossip metadata. Changing a string changes the protocol. */
+
 import type { MemberMeta } from '../../../election/types.ts';
 import { type EgressTags, hasTag } from '../../../election/wire/member-tags.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { abridged } from './namespaces.ts';
 
-/** What hosts advertise to each other about egress IPs, as tags in gossip. The texts are released: their hashes are on the wire. */
-
-/** What a host advertises about its egress state. */
+/** What a host gossips about its egress state. */
 export type EgressState = {
-  /** Texts that acknowledge the port blocks and VIPs whose replies the host's kernel forwards. */
+  /** Strings that list the source port owners and egress IPs for which the host's kernel forwards replies (`ackTexts()`). */
   readonly ackedTexts: readonly string[];
   /** The Services, as `namespace/name`, whose pods on the host do not use their egress IP. */
   readonly refused: readonly string[];
@@ -16,13 +16,13 @@ export type EgressState = {
   readonly hasEgressPods: boolean;
 };
 
-/** A host names at most this many refused Services. Beyond that it names the namespaces with the most, or only says "all" or "some". */
+/** Maximum number of Services that a host gossips as not using their egress IP. Beyond it, it lists namespaces, or "all" or "some". */
 const MAX_REFUSED = 16;
 
 const ENABLED_TAG = hashText('egress');
 const ALL_REFUSED = hashText('egress not for many');
 const SOME_REFUSED = hashText('egress not for some');
-/** Sent with `SOME_REFUSED`, which is all that older versions read. It means that the Service and namespace tags are complete. */
+/** Means that the gossiped Services and namespaces include every refusal. Older versions read only `SOME_REFUSED`, sent with it. */
 const BY_NAMESPACE = hashText('egress not for some by namespace');
 const ackTag = (text: string): number => hashText(`egress knows ${text}`);
 const refusedTag = (service: string): number => hashText(`egress not for ${service}`);
@@ -48,10 +48,10 @@ function byNamespace(refused: readonly string[]): readonly number[] | undefined 
   return short && [...marks, ...short.items.map(refusedTag), ...short.namespaces.map(namespaceTag)];
 }
 
-/** What a member advertises about egress IPs; undefined if it has egress off. */
+/** Decodes the egress state from a member's gossip metadata. Undefined if the member has egress disabled. */
 export function egressTag(meta: Pick<MemberMeta, 'unready'>):
   | {
-      /** Whether the member has acknowledged this text, which names port blocks or VIPs whose replies it forwards. */
+      /** Whether the member gossips this string of `ackTexts()`, and so forwards replies for the ports or egress IPs that it lists. */
       readonly hasAcked: (text: string) => boolean;
       /** Whether the member's pods of the Service do not use the egress IP. Undefined if it has too many such Services to name. */
       readonly refuses: (service: string) => boolean | undefined;

@@ -1,3 +1,17 @@
+/**
+ * The nftables table `lbd-ports`, one per family, which drops packets to a VIP that are not for one of its Services.
+ *
+ *   prerouting  `vips`: filtered before DNAT, while a packet still has the VIP and the original port. This also closes NodePorts
+ *               and hostPorts, which listen on every IP of the host
+ *   input       `many-ports`, the VIPs without a port list: filtered after DNAT and IPVS have taken the Service traffic, so what
+ *               remains is for a host process. With kube-proxy, `service-ports` is checked here too: if kube-proxy has no rule
+ *               for a listed port, the list is stale or kube-proxy is late
+ *
+ * A port that is missing from a stale list stays closed. kube-proxy sends a NodePort through the same chains as a VIP's port, so they
+ * look alike after DNAT, and the API server does not publish its NodePort range.
+ * `accept` only ends this table's chain. The host's firewall and kube-proxy still see the packet and decide as usual.
+ */
+
 import {
   NF_ACCEPT,
   NF_DROP,
@@ -27,20 +41,6 @@ import {
 import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import type { VipPorts } from './vip-ports.ts';
 
-/**
- * The nftables table `lbd-ports`, one per family, which drops packets to a VIP that are not for one of its Services.
- *
- *   prerouting  `vips`: filtered before DNAT, while a packet still has the VIP and the original port. This also closes NodePorts
- *               and hostPorts, which listen on every IP of the host
- *   input       `many-ports`, the VIPs without a port list: filtered after DNAT and IPVS have taken the Service traffic, so what
- *               remains is for a host process. With kube-proxy, `service-ports` is checked here too: if kube-proxy has no rule
- *               for a listed port, the list is stale or kube-proxy is late
- *
- * A port that is missing from a stale list stays closed. kube-proxy sends a NodePort through the same chains as a VIP's port, so they
- * look alike after DNAT, and the API server does not publish its NodePort range.
- * `accept` only ends this table's chain. The host's firewall and kube-proxy still see the packet and decide as usual.
- */
-
 export type FilterEntry = { readonly ip: Ip; readonly ports: VipPorts };
 
 const TABLE = 'lbd-ports';
@@ -64,7 +64,7 @@ const AFTER_IPVS = { number: 1, priority: 110 };
 const ESTABLISHED_OR_RELATED = 2 | 4;
 const DESTINATION_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
 
-/** Creates this family's table with empty sets, replacing any old one. Without kube-proxy, a host process may serve a listed port. */
+/** Creates this family's table with empty sets, replacing any old one. Only without kube-proxy may a host process serve a VIP port. */
 export function replaceFilterTable(family: Family, hasKubeProxy: boolean): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const { type, bytes, icmp } = FAMILIES[family];
@@ -72,7 +72,7 @@ export function replaceFilterTable(family: Family, hasKubeProxy: boolean): reado
   const filter = (set: string) => [
     address,
     lookup(set, NFT_REG_1, undefined),
-    // Do not filter traffic that the host only routes or bridges, because another machine may be using the address.
+    // Filter only packets for this host. One that it merely routes or bridges may be for another machine that uses the same address.
     ...isToThisHost(true),
     verdict(NFT_GOTO, FILTER_CHAIN),
   ];
@@ -97,7 +97,7 @@ export function replaceFilterTable(family: Family, hasKubeProxy: boolean): reado
   ];
 }
 
-/** Drops new connections to a listed port that kube-proxy did not take. Untracked packets pass, because Cilium's Envoy gets them. */
+/** Drops new connections to a Service port that kube-proxy did not DNAT. Untracked packets pass, because Cilium's Envoy gets them. */
 function dropUnproxied(family: Family): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const rule = (comment: string, expressions: readonly Attribute[]) =>
@@ -109,7 +109,7 @@ function dropUnproxied(family: Family): readonly NetfilterRequest[] {
       ...toListedPort(family),
       verdict(NFT_GOTO, UNPROXIED_CHAIN),
     ]),
-    // IPVS relies on the host's TCP stack to reset connections that began on a previous owner.
+    // Accept packets other than SYN: IPVS relies on the host's TCP stack to reset connections that began on the VIP's previous owner.
     rule('gets a reset', [...isNotSyn(), verdict(NF_ACCEPT)]),
     rule('from this host', [...byLoopback(NFT_META_IIF), verdict(NF_ACCEPT)]),
     rule('service_ports_only', [counter(), verdict(NF_DROP)]),
@@ -129,7 +129,7 @@ export function removeFilterTable(family: Family): readonly NetfilterRequest[] {
   return TABLES[family].remove();
 }
 
-/** A VIP whose ports change is in both `removed` and `added`. The batch is atomic, so no packet is dropped in between. */
+/** Removes and adds VIPs with their ports, atomically, so no packet is dropped in between. A changed VIP is in both lists. */
 export function* changeFilter(
   family: Family,
   removed: readonly FilterEntry[],

@@ -1,3 +1,5 @@
+/** Decides which VIPs are filtered, and which ports each accepts. */
+
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { isSameList } from '../../../lib/comparison.ts';
@@ -7,38 +9,36 @@ import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.t
 import type { StaticAddresses } from '../../plan/static-addresses.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
 
-/** Decides which VIPs are filtered, and which ports each accepts. */
-
-/** Maximum number of listed ports per VIP. A VIP with more is filtered after kube-proxy, which needs no list (`filter-table.ts`). */
+/** Maximum number of ports in a VIP's allow list. A VIP with more is filtered after kube-proxy's DNAT, which needs no list. */
 export const MAX_PORTS = 256;
 
 export type Port = { readonly protocol: number; readonly port: number };
 
-/** A VIP's distinct ports. An unchanged list keeps its identity from one plan to the next. */
+/** The ports that a VIP accepts, or `unlisted` if it is filtered after DNAT instead. An unchanged list stays the same array. */
 export type VipPorts = readonly Port[] | 'unlisted';
 
 export type FilteredVip = { readonly users: readonly Service[]; readonly ports: VipPorts };
 
 export type FilterInput = {
-  /** The planned VIPs, which never include addresses of the "host" pool. */
+  /** The VIPs that lbd manages. The hosts' own IPs, which Services get from the "host" pool, are never among them. */
   readonly addresses: readonly Pick<PlannedVip, 'ip' | 'services'>[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly statics: StaticAddresses;
-  /** The result of the previous call. */
+  /** The result of the previous `filteredVips()` call, whose unchanged port lists are reused. */
   readonly previous: ReadonlyMap<Ip, FilteredVip>;
 };
 
 type NumberByName = Readonly<Record<string, number>>;
 const PROTOCOLS: NumberByName = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP, SCTP: IPPROTO_SCTP };
 
-/** Covers the VIPs of all Services, including those on other hosts, so that the filter is in place before a failover. */
+/** The allowed ports of every Service VIP. Includes VIPs on other hosts, so that the filter is in place before a failover. */
 export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, FilteredVip>> {
   const filtered = new Map<Ip, FilteredVip>();
   yield* eachInSteps(input.addresses, ({ ip, services: keys }) => {
     if (input.statics.has(ip)) return;
     const users = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
     const previous = input.previous.get(ip);
-    // No Services: it was just deleted, or lbd started without the API server and has not cached it. Keep the old ports.
+    // Keep the old ports if the Services are unchanged, or missing: just deleted, or not cached while the API server is down.
     const isSame = users.length === 0 || (previous !== undefined && isSameList(users, previous.users));
     const vip = isSame ? previous : { users, ports: reuseIfEqual(portsOf(users), previous?.ports) };
     if (vip !== undefined) filtered.set(ip, vip);
@@ -47,7 +47,7 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
 }
 
 function portsOf(users: readonly Service[]): VipPorts {
-  // Without a kube-proxy rule, a listed port would reach a host process. Filtering after DNAT passes only the other proxy's traffic.
+  // If kube-proxy ignores a Service, an allowed port could reach a host process. So filter after the other proxy's DNAT instead.
   if (users.some(({ labels }) => isIgnoredByKubeProxy(labels))) return 'unlisted';
   if (users.reduce((sum, { ports }) => sum + ports.length, 0) > MAX_PORTS) return 'unlisted';
   const distinct = new Map<number, Port>();

@@ -1,15 +1,15 @@
+/**
+ * Assigns hash buckets of connections to hosts by rendezvous hashing, as for VIPs (`rank.ts`). All hosts compute the same result
+ * independently. A host that leaves gives its buckets to the others, and gets them back when it returns.
+ *
+ * Each bucket orders the hosts. A connection is on a host that is or was first, so forwarding its packets along that order finds it.
+ */
+
 import type { MemberName } from '../../../election/types.ts';
 import { draw, hashText, ranksBefore } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { BUCKETS } from './nft/spread-table.ts';
 import type { SearchRole } from './tags.ts';
-
-/**
- * Assigns buckets of connections to hosts by rendezvous hashing, as for VIPs (`rank.ts`). All hosts compute the same result
- * independently. A host that leaves gives its buckets to the others, and gets them back when it returns.
- *
- * A connection is therefore on a host that is or was first in its bucket's order, and a search along that order always finds it.
- */
 
 export type BucketHost = {
   readonly name: MemberName;
@@ -29,16 +29,16 @@ type Hashed<Host extends BucketHost> = Host & { readonly hash: number };
 
 const BUCKET_HASHES = Array.from({ length: BUCKETS }, (_, bucket) => hashText(`bucket ${bucket}`));
 
-/** For each bucket, the IP of the host that gets new connections. Undefined means this host. */
+/** For each hash bucket, the IP of the host that gets its new connections. Undefined means this host. */
 export function sharesOf(hosts: readonly BucketHost[]): readonly (Ip | undefined)[] {
   const hashed = withHashes(hosts);
   return BUCKET_HASHES.map((bucket) => firstOf(hashed, bucket)?.ip);
 }
 
 /**
- * For each bucket, the first host to search for an unknown connection, and the host after this one. `hosts` must include this host.
- * An `ended` host may have connections but forwards nothing, so it comes last. A `leaving` host is in both positions, because other
- * hosts may have the old or the new order. Without a last host, the search wraps around until the TTL ends it.
+ * For each hash bucket, where to forward a packet without a conntrack entry: the first host to try, and the host after this one.
+ * `hosts` must include this host. An `ended` host may have connections but forwards nothing, so it comes last. A `leaving` host is
+ * tried both in order and last, as other hosts may have either order. Without a last host, the packet circles until its TTL expires.
  */
 export function searchHopsOf(hosts: readonly SearchedHost[]): SearchHops {
   const hashed = withHashes(hosts);
@@ -60,7 +60,7 @@ function withHashes<Host extends BucketHost>(hosts: readonly Host[]): readonly H
   return hosts.map((host) => ({ ...host, hash: hashText(host.name) }));
 }
 
-/** The first host in the bucket's order, or the first after `previous`. Allocates nothing: 1,000 hosts mean a million draws. */
+/** The bucket's top-ranked host, or the next after `previous`. Allocates nothing, because 1,000 hosts mean a million hashes. */
 function firstOf<Host extends BucketHost>(
   hosts: readonly Hashed<Host>[],
   bucket: number,

@@ -1,19 +1,19 @@
+/** Chooses which of an owner's VIPs other hosts use as the source IP of connectivity tests. All hosts make the same choice. */
+
 import { compareIps, type Ip } from '../../../lib/ip.ts';
 import { testPortsEnd } from '../common/connectivity-test-ports.ts';
-
-/** Chooses the VIPs of an owner that other hosts use for connectivity tests. All hosts make the same choice independently. */
 
 export type TestVip = {
   readonly ip: Ip;
   readonly tenant: string;
-  /** The test ports that the VIP's Services use themselves. */
+  /** The ports of the VIP's Services that lie in the range reserved for connectivity tests, which must avoid them. */
   readonly servicePorts: readonly number[];
 };
 
 /**
- * The lowest VIP, which is the only one that released versions use, and a spare for when tests fail there. One test decides for all
- * of the owner's VIPs, so the spare belongs to another tenant if possible. `vips` are one owner's, in a subnet with `hostCount`
- * hosts.
+ * Picks the VIPs for connectivity tests from one owner's `vips`, in a subnet with `hostCount` hosts. The first is the lowest VIP, the
+ * only one that released versions use. The second is a spare in case tests fail there. One result applies to all of `vips`, so the
+ * spare belongs to another namespace if possible.
  */
 export function chooseTestVips(vips: readonly TestVip[], hostCount: number): readonly TestVip[] {
   const first = lowestVip(vips);

@@ -12,7 +12,7 @@ type ExplainQuery = {
   readonly owner: string | undefined;
   readonly client: Client | undefined;
   readonly election: Election | undefined;
-  /** The hash seed of the rules in the kernel. */
+  /** The seed with which the kernel's rules hash a client to a host. */
   readonly seed: number;
 };
 

@@ -5,18 +5,18 @@ import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
 import { MAX_VISITED_HOSTS } from './spread-plan.ts';
 import type { Neighbour } from './subnet-hosts.ts';
 
-/** Maximum number of scopes (subnets or VIPs) with a history. Beyond it, only the current hosts are searched. */
+/** Maximum number of subnets and VIPs whose former serving hosts are remembered. Beyond it, only current hosts are searched. */
 const MAX_SCOPES = 65_536;
 
-/** Remembers which hosts have served a VIP, to narrow the search when a subnet has more hosts than a packet can visit. */
+/** Remembers which hosts have served a VIP. In a large subnet, a packet without a conntrack entry is forwarded only to those. */
 export class FormerSpreadHosts {
   readonly #expiryByScope = new Map<string, Map<MemberName, Instant>>();
-  /** The last host that served each VIP alone. Bounded by the active-active VIPs. */
+  /** For each active-active VIP, the last host that served all its connections alone. */
   readonly #loneHosts = new Map<Ip, MemberName>();
-  /** The best preference rank of each VIP's owner. Bounded by the active-active VIPs. */
+  /** For each active-active VIP, the best rank that its current owner has had among the preferred node selectors. */
   readonly #ownerRanks = new Map<Ip, { readonly owner: MemberName; readonly rank: number }>();
 
-  /** The hosts to search for an unknown connection. `scope` is a subnet or VIP whose VIPs always have the same hosts. */
+  /** The hosts that may have a connection that this host does not know. `scope` is the subnet, or a VIP that has its own hosts. */
   hostsToSearch(
     scope: string,
     hosts: readonly Neighbour[],
@@ -29,11 +29,11 @@ export class FormerSpreadHosts {
     if (this.#expiryByScope.size < MAX_SCOPES || this.#expiryByScope.has(scope))
       this.#expiryByScope.set(scope, expiries);
     if (hosts.length <= MAX_VISITED_HOSTS) return hosts;
-    // A drained host keeps its connections until they close or the host is stopped, however long that takes.
+    // Include drained hosts, which keep their connections until these close or the host is stopped, however long that takes.
     return hosts.filter(({ ip, name, isDrained }) => ip === undefined || isDrained || expiries.has(name));
   }
 
-  /** The scope of a VIP whose hosts differ from its subnet's. It inherits the subnet's history, whose hosts may still have connections. */
+  /** Gives a VIP its own history of serving hosts, and returns its key. It starts as the subnet's, whose hosts may have connections. */
   ownScope(ip: Ip, subnet: string): string {
     const wasInSubnet = this.#loneHosts.has(ip) && !this.#expiryByScope.has(ip);
     if (wasInSubnet && this.#expiryByScope.size < MAX_SCOPES)
@@ -42,8 +42,8 @@ export class FormerSpreadHosts {
   }
 
   /**
-   * The owner's best preference rank since it acquired the VIP. When its label moves to other hosts, they then get the traffic at
-   * once. Otherwise all hosts without the label would get a share until the hand-over.
+   * The best rank among the preferred node selectors that the owner has had since it acquired the VIP. If its Node label moves to
+   * other hosts, they then get the traffic at once. With its current rank, all unlabelled hosts would get some until the VIP moves.
    */
   bestRank(ip: Ip, owner: MemberName, current: number): number {
     const previous = this.#ownerRanks.get(ip);
@@ -52,7 +52,7 @@ export class FormerSpreadHosts {
     return rank;
   }
 
-  /** The host that last served the VIP alone. If lbd has not observed that, the first owner that it saw is the best guess. */
+  /** Records and returns the host that last served the VIP alone. If lbd never saw one, it assumes the first owner that it saw. */
   loneHost(ip: Ip, owner: MemberName, spreadHosts: ReadonlySet<MemberName>): MemberName {
     const [only = owner] = spreadHosts;
     const host = spreadHosts.size <= 1 ? only : (this.#loneHosts.get(ip) ?? owner);

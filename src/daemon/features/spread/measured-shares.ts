@@ -1,26 +1,26 @@
-import type { Ip } from '../../../lib/ip.ts';
-
 /** Tracks which hosts received the recent TCP connections to each VIP of this host, from the kernel's counters. */
 
-/** Counts are kept for one to two periods, so that they follow changes of the shares. */
+import type { Ip } from '../../../lib/ip.ts';
+
+/** Connections are counted in periods of this length. Only the last two are kept, so that the result follows recent changes. */
 export const PERIOD_MS = 120_000;
 
 export type MeasuredConnections = {
-  /** New connections by host. */
+  /** The number of new TCP connections to the VIP that each host received. */
   readonly byHost: ReadonlyMap<string, number>;
   readonly forMs: number;
 };
 
 export type ConnectionCount = { readonly ip: Ip; readonly host: string; readonly connections: number };
 
-/** Bounded by this host's VIPs and the hosts that serve them. */
+/** Connection counts by VIP and serving host, over `forMs`. Bounded by this host's VIPs and the hosts that serve them. */
 type Period = { forMs: number; readonly counts: Map<Ip, Map<string, number>> };
 
 export class MeasuredShares {
   #previous: Period | undefined;
   #current: Period = { forMs: 0, counts: new Map() };
 
-  /** Adds the counts of the `forMs` since the last call. */
+  /** Adds the connections that were counted since the last call, which was `forMs` ago. */
   add(counts: Iterable<ConnectionCount>, forMs: number): void {
     for (const { ip, host, connections } of counts) {
       const byHost = this.#current.counts.get(ip) ?? new Map<string, number>();

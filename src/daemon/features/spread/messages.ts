@@ -1,6 +1,6 @@
 import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
 
-/** Maximum number of ports of one Service. It exceeds the size of the default NodePort range. */
+/** Maximum number of ports of one active-active Service. This is more than the default NodePort range has. */
 export const MAX_SERVICE_PORTS = 4_096;
 /** Maximum number of ports of all active-active VIPs, so that each table fits one netlink batch. Namespaces share it fairly. */
 export const MAX_PORTS = 65_536;

@@ -1,7 +1,7 @@
 import { labelledMetric, type Metric } from '../../status/metrics-text.ts';
 import type { Traffic } from './nft/traffic-counters.ts';
 
-/** `byHost`: what this host, as the owner of VIPs, has forwarded to each host. */
+/** Builds the active-active metrics. `byHost` is the traffic that this host, as the owner of VIPs, has sent to each host. */
 export function spreadMetrics(byHost: ReadonlyMap<string, Traffic>): readonly Metric[] {
   const counterByHost = (name: string, help: string, value: (traffic: Traffic) => number): Metric => {
     const samples = [...byHost].map(([host, traffic]) => [host, value(traffic)] as const);

@@ -5,7 +5,7 @@ import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import type { NodePort } from './nft/node-port-table.ts';
 import { bucketHostsOf, type SpreadAddress } from './spread-plan.ts';
 
-/** For a host that is not a node, maps each active-active VIP and port to the NodePort of a serving node, if the Service has one. */
+/** Maps each port of an active-active VIP to its NodePort on one serving node, for this host's own connections without kube-proxy. */
 export function nodePortsOf(
   self: MemberName,
   host: HostView,

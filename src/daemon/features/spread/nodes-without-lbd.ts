@@ -1,24 +1,24 @@
+/** Finds the nodes on which lbd is not running. Their kube-proxy serves VIPs too, so an owner that is not a node can forward to them. */
+
 import type { Election } from '../../../election/election.ts';
 import type { NodeRules } from '../../../election/ownership/ineligibility.ts';
 import type { Member } from '../../../election/types.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
 import { compareIps, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 
-/** Finds the nodes on which lbd is not running. Their kube-proxy serves VIPs too, so an owner that is not a node can forward to them. */
-
 export type NodeWithoutLbd = {
   readonly name: string;
   readonly ips: readonly Ip[];
   /** The node is excluded from load balancing, and gets no connections. */
   readonly isExcluded: boolean;
-  /** Used only if no other node can serve: its lbd has stopped (maybe a shutdown), or it has low priority (control plane). */
+  /** The node gets traffic only if no other can: its lbd has stopped (maybe a shutdown), or it has low priority (control plane). */
   readonly isLastResort: boolean;
 };
 
 export type NodeInputs = {
   /** The IPs of all Nodes, which lbd remembers across a restart. */
   readonly addresses: Iterable<{ readonly name: string; readonly ip: Ip }>;
-  /** Undefined until the Nodes have been listed. */
+  /** The cluster's Nodes. Undefined until the API server has listed them. */
   readonly nodes: ReadonlyMap<NodeName, Node> | undefined;
   /** All gossip members, including dead ones. */
   readonly members: Iterable<Pick<Member, 'name' | 'meta' | 'state'>>;
@@ -33,7 +33,7 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeInputs
     entries.add(name).add(meta.node);
     for (const { ip } of meta.segments) entries.add(ip);
   }
-  // NotReady does not exclude a node, which can forward traffic while kubelet is down. The owner probes it instead.
+  // A NotReady node is not excluded, because it can forward traffic while kubelet is down. The VIP's owner probes it instead.
   const isExcluded = (name: string): boolean =>
     rules.excludedNodes.has(name) || nodes?.get(name as NodeName)?.isOutOfService === true;
   const isDeleted = (name: string): boolean => nodes?.has(name as NodeName) === false;

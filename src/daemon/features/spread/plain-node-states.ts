@@ -1,9 +1,3 @@
-import type { PathState } from '../../../iface/probing/path-check.ts';
-import type { Target } from '../../../iface/probing/reachability.ts';
-import type { Ip } from '../../../lib/ip.ts';
-import type { Mac } from '../../../lib/mac.ts';
-import { after, type Instant } from '../../../lib/time.ts';
-
 /**
  * Failure detection for nodes without lbd ("plain nodes"), which gossip does not cover.
  *
@@ -18,32 +12,38 @@ import { after, type Instant } from '../../../lib/time.ts';
  * Switches rate-limit ARP per port, so lbd polls a TCP port of each node, and sends frequent ARP probes only where that fails.
  */
 
-/** A `returned` node counts as up after this long even if kube-proxy's port stays closed, which may be permanent. */
+import type { PathState } from '../../../iface/probing/path-check.ts';
+import type { Target } from '../../../iface/probing/reachability.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Mac } from '../../../lib/mac.ts';
+import { after, type Instant } from '../../../lib/time.ts';
+
+/** A node that answers ARP again is treated as up after this long even if kube-proxy's port stays closed, which may be permanent. */
 const MAX_RETURNED_MS = 120_000;
-/** ARP probes must fail for this long, unless a connection to the node's port has already timed out. */
+/** A node is down once ARP probes have failed for this long, or at once if a TCP connection to it has also timed out. */
 const SILENT_AFTER_MS = 300;
-/** The interval between ARP probes for all nodes together, depending on whether a node's TCP port responds. */
+/** The gap between any two ARP probes, shared by all nodes. Nodes whose TCP port does not respond are probed faster. */
 const PROBE_EVERY_MS = { withPort: 1_000, withoutPort: 300 };
-/** While a node's TCP port responds, ARP probes only keep its MAC current. */
+/** Minimum interval between ARP probes of a node whose TCP port responds. They then serve only to keep its MAC current. */
 const MAC_REFRESH_MS = 10_000;
 
 type NodeHealth = {
   state: 'new' | 'up' | 'silent' | 'returned';
   returnedAt: Instant;
   mac?: Mac | undefined;
-  /** Whether the node accepted or refused the last connection. A firewall may drop connections instead. */
+  /** Whether the last TCP connection to kube-proxy's health port was accepted or refused, rather than dropped. */
   hasPort: boolean;
-  /** Whether the port has ever responded, so that a timeout indicates a failure. */
+  /** Whether kube-proxy's health port has ever responded on this node, so that a timeout means a failure and not a firewall. */
   hadPort: boolean;
   /** Whether the node's kube-proxy has ever accepted a connection. */
   hasProxy: boolean;
 };
 
 export class PlainNodeStates {
-  /** Bounded by the number of Nodes. */
+  /** The state of each node without lbd, by IP. Bounded by the number of Nodes. */
   readonly #nodes = new Map<Ip, NodeHealth>();
 
-  /** Sets the nodes to watch. */
+  /** Sets the IPs of the nodes to watch, and forgets all others. */
   update(ips: ReadonlySet<Ip>, now: Instant): void {
     for (const ip of this.#nodes.keys()) if (!ips.has(ip)) this.#nodes.delete(ip);
     const state = this.#hasProxy ? 'silent' : 'new';
@@ -63,12 +63,12 @@ export class PlainNodeStates {
     return state === 'new' || state === 'up';
   }
 
-  /** False while a new node may still reply. */
+  /** Whether the first probes have shown, for every node, if it is up or down. */
   get isSettled(): boolean {
     return !this.#nodes.values().some(({ state }) => state === 'new');
   }
 
-  /** The nodes whose TCP port is polled. Polling a silent node would make the kernel repeat ARP requests. */
+  /** The nodes whose TCP port is polled: those that answer ARP. Polling the others would make the kernel repeat ARP requests. */
   get ipsToPoll(): readonly Ip[] {
     return [...this.#nodes].flatMap(([ip, { state }]) => (state === 'up' || state === 'returned' ? ip : []));
   }
@@ -85,7 +85,7 @@ export class PlainNodeStates {
     }));
   }
 
-  /** Applies the results of ARP or NDP probes. Returns whether `macOf()` or `isUp()` changed. */
+  /** Applies the results of ARP or NDP probes. Returns whether any node went up or down, or changed its MAC. */
   applyProbes(stateOf: (ip: Ip) => PathState, now: Instant): boolean {
     const hasProxy = this.#hasProxy;
     let isChanged = false;
@@ -108,7 +108,7 @@ export class PlainNodeStates {
     return isChanged;
   }
 
-  /** Records a connection attempt to the node's kube-proxy, undefined for a timeout. Returns whether `macOf()` changed. */
+  /** Records the result of connecting to a node's kube-proxy, undefined for a timeout. Returns true if the node is thereby up again. */
   recordConnect(ip: Ip, result: 'accepted' | 'refused' | undefined): boolean {
     const node = this.#nodes.get(ip);
     if (node === undefined || node.state === 'silent') return false;
@@ -120,7 +120,7 @@ export class PlainNodeStates {
     return true;
   }
 
-  /** Whether any node's kube-proxy listens on the port. Only then does a closed port say anything about a node. */
+  /** Whether kube-proxy's health port has been open on any node. Only then does a closed port mean that a node is not ready. */
   get #hasProxy(): boolean {
     return this.#nodes.values().some(({ hasProxy }) => hasProxy);
   }

@@ -1,3 +1,5 @@
+/** Plans the rules for active-active VIPs: where the owner sends new connections, and where hosts forward those they do not know. */
+
 import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
@@ -13,12 +15,13 @@ import type { HostShares, SpreadPortEntry, SpreadRules, TestPort } from './nft/s
 import type { SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy, type SpreadTag } from './tags.ts';
 
-/** Plans the rules for active-active VIPs: where the owner sends new connections, and where each host searches for unknown ones. */
-
 /** A host with a NIC in a VIP's subnet. */
 export type SubnetHost = SearchedHost & { readonly mac: Mac };
 
-/** A node without lbd. `isUp`: the owner can reach it. `mac` is set if this host can. `isLastResort`: other hosts take precedence. */
+/**
+ * A node without lbd. `isUp`: the VIP's owner can reach it. `mac` is set if this host can reach it. `isLastResort`: the node gets
+ * connections only if no other host can serve the VIP.
+ */
 export type PlainNode = BucketHost & {
   readonly isUp: boolean;
   readonly isLastResort: boolean;
@@ -26,8 +29,8 @@ export type PlainNode = BucketHost & {
 };
 
 /**
- * Why a host gets no share. `other-settings`: it has a different `[local] spread` or an older lbd, so the owner serves alone.
- * `untried` and `blocked`: its connectivity test is pending or failed. `cilium` and `calico`: eBPF bypasses lbd's rules.
+ * Why a host gets none of a VIP's traffic. `other-settings`: it has a different `[local] spread` or an older lbd, so the owner serves
+ * alone. `untried` and `blocked`: its connectivity test is pending or failed. `cilium` and `calico`: eBPF bypasses lbd's rules.
  */
 export type SpreadBlocker = Exclude<SpreadTag, 'able'>;
 
@@ -36,42 +39,42 @@ type OwnTestVip = Pick<SpreadAddress, 'nic' | 'hosts'> & Pick<TestVip, 'ip' | 's
 
 export type SpreadAddress = {
   readonly ip: Ip;
-  /** The tenant whose share of the limits the VIP uses (`tenantOf()`). */
+  /** The namespace that this VIP counts against where limits are shared fairly (`tenantOf()`). */
   readonly tenant: string;
   readonly ports: readonly SpreadPort[];
   readonly owner: MemberName;
-  /** Where the VIP may be. If `nodes` is set, only hosts with an endpoint serve it, so its hosts may differ from other VIPs'. */
+  /** The constraints on which hosts may serve the VIP. If `nodes` is set, only those hosts have an endpoint and may serve it. */
   readonly placement: VipPlacement;
-  /** Unhealthy Nodes that the election does not know yet, from the saved record, each with the reason. */
+  /** The unhealthy Nodes from the state file, each with the reason. Used after a restart, until the API server has listed them. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
-  /** Whether `limitSets()` has reduced the VIP to a single host. */
+  /** Whether only one host serves the VIP, because its owner's VIPs have too many distinct sets of hosts (`limitSets()`). */
   readonly isLimited?: boolean;
-  /** The policy is `Local`, and this host has never known the endpoints. If it is the owner, it serves all connections. */
+  /** The VIP has `externalTrafficPolicy: Local`, and this host has never seen its endpoints. As the owner, it then serves it alone. */
   readonly lacksEndpoints?: boolean;
   /** This host's NIC in the VIP's subnet. */
   readonly nic: { readonly ifIndex: IfIndex; readonly name: string };
   readonly subnet: SegmentKey;
-  /** Whether this host owns the VIP, did a moment ago, or prepares rules for it because it is not a node. */
+  /** Whether this host programs rules to distribute the VIP's traffic: it is or just was the owner, or it has no kube-proxy. */
   readonly isHere: boolean;
-  /** The hosts that are eligible for the VIP, including those whose replies do not reach clients under another owner. */
+  /** The hosts that may serve the VIP in principle, before those in `blockers` are removed. */
   readonly eligible: ReadonlySet<MemberName>;
   /** The hosts that get new connections. If empty, the owner serves them all. */
   readonly spreadHosts: ReadonlySet<MemberName>;
   /** Hosts that get no connections only because other hosts match a preferred node selector. */
   readonly outranked?: ReadonlySet<MemberName>;
-  /** For each host in the subnet that gets no share although it may own the VIP, the reason. */
+  /** The hosts in the subnet that cannot take a share of the VIP's traffic, each with the reason, such as a failed test. */
   readonly blockers: ReadonlyMap<MemberName, SpreadBlocker>;
   /** All hosts in the subnet, including this one. */
   readonly hosts: readonly SubnetHost[];
-  /** The hosts that may have connections to the VIP, and so are searched. */
+  /** The hosts that may have connections to the VIP. A packet without a conntrack entry is forwarded to them in turn. */
   readonly searched: readonly SubnetHost[];
-  /** The host that last served the VIP alone. It has connections in all buckets, whatever its position in their orders. */
+  /** The host that last served the VIP alone. It may still have connections from any client, whatever their hash. */
   readonly loneHost: MemberName;
   /** The nodes without lbd that serve the VIP while they are up. Empty if the owner is a node. */
   readonly nodes: readonly PlainNode[];
 };
 
-/** The hosts that get new connections, or none if the owner serves alone. `isEligibilityKnown` is false while endpoints are unknown. */
+/** The hosts that get a VIP's new connections, or none if the owner serves alone. `isEligibilityKnown`: the endpoints are known. */
 export function spreadHostsOf(
   eligible: ReadonlySet<MemberName>,
   blockers: ReadonlyMap<MemberName, SpreadBlocker>,
@@ -85,7 +88,7 @@ export function spreadHostsOf(
     if (spreadHosts.size > 0) return spreadHosts;
   }
   if (ownerBlocker !== 'no-node') return new Set();
-  // An owner that is not a node can only forward connections, so an untested node is better than none.
+  // The owner is not a node and cannot serve the VIP itself, so also use nodes that have not passed their connectivity test yet.
   const cannotServe = (name: MemberName) => ['no-node', 'blocked'].includes(blockers.get(name) ?? '');
   return new Set([...eligible].filter((name) => !cannotServe(name)));
 }
@@ -101,7 +104,10 @@ export function withPlainNodes(
   return spreadHosts.union(new Set(chosen.map(({ name }) => name)));
 }
 
-/** The best-ranked hosts. Ranks better than `ownerRank` come last until the failback, so that a flapping host moves no shares. */
+/**
+ * The hosts that best match the VIP's preferred node selectors. Hosts that match better than the owner (`ownerRank`) come last until
+ * the VIP fails back to one of them, so that a flapping host does not move traffic.
+ */
 export function mostPreferred(
   hosts: ReadonlySet<MemberName>,
   rankOf: (host: MemberName) => number,
@@ -112,12 +118,12 @@ export function mostPreferred(
   return new Set(byRank.get(ranks.find((rank) => rank >= ownerRank) ?? ranks[0] ?? 0));
 }
 
-/** Whether endpoints or node selectors give the VIP different hosts from the rest of its subnet. */
+/** Whether endpoints or node selectors restrict which hosts serve the VIP, so that they may differ from other VIPs' in its subnet. */
 export function hasOwnHosts({ nodes, choice }: SpreadAddress['placement']): boolean {
   return (nodes ?? choice) !== undefined;
 }
 
-/** The hosts and nodes without lbd that get new connections. A host whose lbd has stopped may be in both lists, and counts once. */
+/** The lbd hosts and other nodes that get the VIP's new connections. A host whose lbd has stopped may be both, and is listed once. */
 export function bucketHostsOf(
   vip: Pick<SpreadAddress, 'hosts' | 'nodes' | 'spreadHosts'>,
 ): readonly BucketHost[] {
@@ -130,14 +136,14 @@ export function bucketHostsOf(
 
 export type SpreadPlan = { readonly spread: SpreadRules; readonly search: SearchRules };
 
-/** Maximum number of distinct search orders in the kernel. Beyond it, all hosts of the subnet are searched. */
+/** Maximum number of distinct host lists for finding a connection's host. Further VIPs use the list of all hosts in the subnet. */
 const MAX_ORDERS = 32;
-/** Maximum number of distinct host sets for the VIPs of one owner in one IP family. */
+/** Maximum number of distinct sets of serving hosts among the VIPs of one owner in one IP family. */
 const MAX_HOST_SETS = 64;
 
 /**
- * Beyond `limit` distinct host sets, the owner serves a VIP alone, or sends it all to one host if the owner is not a node. Tenants
- * share the limit fairly. Within a tenant the lowest VIPs keep their hosts, so all hosts agree.
+ * Caps the distinct sets of serving hosts per owner. The owner serves each further VIP alone, or through one node if it is not a node
+ * itself. Namespaces share the limit fairly. Within a namespace the lowest VIPs keep their hosts, so all hosts agree.
  */
 export function limitSets(all: readonly SpreadAddress[], limit = MAX_HOST_SETS): readonly SpreadAddress[] {
   const ownSets = all.filter(({ placement, spreadHosts }) => hasOwnHosts(placement) && spreadHosts.size > 1);
@@ -154,8 +160,8 @@ export function limitSets(all: readonly SpreadAddress[], limit = MAX_HOST_SETS):
 }
 
 /**
- * Applies the limits of this host's own tables: the search orders, and the host sets prepared for other owners' VIPs. Beyond the
- * second, one host gets all of a VIP's connections between a failover and the next plan.
+ * Caps the size of this host's tables. Beyond `MAX_ORDERS`, a VIP's unknown connections are sought on all hosts. Beyond
+ * `MAX_HOST_SETS`, the rules that it prepares for another owner's VIP use one host, from a failover until they are next updated.
  */
 export function limitRules(all: readonly SpreadAddress[], self: MemberName): readonly SpreadAddress[] {
   const narrowed = all.filter(({ searched, hosts }) => searched.length < hosts.length);
@@ -194,15 +200,15 @@ function pickOneHost(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<Member
 }
 
 /**
- * The number of hosts that a packet can visit. Up to this many, the search uses a fixed seed, so it works even while gossip keys
- * differ. With more, it uses the seed of the shares, so that it begins at the host that most likely has the connection.
+ * The number of hosts to which a packet without a conntrack entry can be forwarded in turn. Up to this many, their order has a fixed
+ * hash seed, so it works even while gossip keys differ. With more, it uses the seed for new connections, to try the likeliest first.
  */
 export const MAX_VISITED_HOSTS = 8;
 const SEARCH_SEED = 0;
 
 /** Builds one `SpreadPlan`. Call `add()` for each VIP that `limitRules()` returns, then `finish()`. */
 export class SpreadPlanner {
-  /** Interned, because few VIPs have their own set of hosts. */
+  /** The distinct mappings from hash buckets to hosts. Deduplicated, because most VIPs have the same hosts. */
   readonly shares: Interned<HostShares>;
   readonly orders: Interned<Omit<SearchOrder, 'seed'> & { readonly hasManyHosts: boolean }>;
   readonly #ports: SpreadPortEntry[] = [];
@@ -210,7 +216,7 @@ export class SpreadPlanner {
   readonly #nics = new Map<IfIndex, string>();
   readonly #macs = new Set<Mac>();
 
-  /** Reuses the results of the `previous` planner, which are mostly the same. */
+  /** Reuses the bucket mappings that the `previous` planner computed, because few of them change between plans. */
   constructor(previous?: SpreadPlanner) {
     this.shares = new Interned(previous?.shares);
     this.orders = new Interned(previous?.orders);
@@ -221,7 +227,7 @@ export class SpreadPlanner {
     const family = familyOf(ip);
     const keyOf = (hostSet: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(hostSet)}`;
     const by = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
-    // Until another host has had a share, the previous owner has all connections, and the table `lbd` forwards to it.
+    // Search only if another host has active-active rules. Until then, the table `lbd` forwards old connections to the previous owner.
     if (searched.some((host) => host.ip !== undefined && host.search !== 'never')) {
       const hasManyHosts = hosts.length > MAX_VISITED_HOSTS;
       const order = this.orders.indexOf(keyOf(searched), () => ({
@@ -245,7 +251,7 @@ export class SpreadPlanner {
     for (const { protocol, port, by } of address.ports) this.#ports.push({ ip, protocol, port, by, shares });
   }
 
-  /** `seed` must be the same on all hosts. */
+  /** Returns the rules for all added VIPs. The hash `seed` must be the same on all hosts. */
   finish(seed: number, testVips: readonly OwnTestVip[] = []): SpreadPlan {
     for (const { nic } of testVips) this.#nics.set(nic.ifIndex, nic.name);
     return {
@@ -269,8 +275,8 @@ export class SpreadPlanner {
 }
 
 /**
- * The hosts to which this host forwards new connections. If it is not a node, it needs some even while another owner serves the VIP
- * alone: it may take over before its next plan, and would refuse all connections.
+ * The hosts to which this host would forward the VIP's new connections. A host that is not a node needs some even while another owner
+ * serves the VIP alone: it may take the VIP over before its rules are next updated, and would refuse all connections.
  */
 function targetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
   const { spreadHosts, eligible, blockers, hosts, isLimited } = address;
@@ -280,8 +286,8 @@ function targetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
 }
 
 /**
- * The host to search first: its position in the order may be out of a packet's reach, and earlier hosts may still lack rules. It must
- * be able to continue the search for other connections. A distributing owner always can, whatever its gossip says.
+ * The host that last served the VIP alone, to be tried first: a packet's TTL might not reach it later, and other hosts may lack
+ * rules. Undefined unless it forwards the packets that it does not know. The VIP's owner does so even before its gossip says it.
  */
 function loneHostOf({ hosts, loneHost, owner }: SpreadAddress): Ip | undefined {
   const host = hosts.length > 2 ? hosts.find(({ name }) => name === loneHost) : undefined;
@@ -309,7 +315,7 @@ class Interned<Value> {
 
   constructor(previous: Interned<Value> | undefined) {
     this.#previous = previous === undefined ? new Map() : previous.#values;
-    // Cut the link, or a chain of all earlier plans would stay in memory.
+    // Drop the previous instance's own cache, so that the values of older plans can be garbage collected.
     if (previous !== undefined) previous.#previous = new Map();
   }
 
@@ -328,7 +334,7 @@ class Interned<Value> {
 
 type NamedHost = BucketHost & Partial<SearchedHost>;
 
-/** Caches each host's key text, because thousands of VIPs have the same hosts. */
+/** Caches the string that identifies each host in a cache key, because thousands of VIPs have the same hosts. */
 const keyTexts = new WeakMap<NamedHost, string>();
 
 function namesOf(hosts: readonly NamedHost[]): string {

@@ -15,7 +15,7 @@ import type { SpreadTerms } from './tags.ts';
 export type SpreadPort = {
   readonly protocol: number;
   readonly port: number;
-  /** What is hashed. UDP and `sessionAffinity: ClientIP` need all packets of a client on one host. */
+  /** What is hashed to choose the host: IP and port (`connection`), or only the IP (`client`) for UDP and `sessionAffinity: ClientIP`. */
   readonly by: 'connection' | 'client';
   /** The Service's NodePort for this port, if any. */
   readonly nodePort?: number;
@@ -49,7 +49,7 @@ export function spreadPorts(
   return result;
 }
 
-/** The VIPs that connectivity tests may use. Includes those over the port limits, which released versions do not know. */
+/** The VIPs that connectivity tests may use. Includes VIPs refused for too many ports, because released versions lack that limit. */
 export function testVipsOf(
   addresses: Addresses,
   services: ServicesByKey,
@@ -64,7 +64,7 @@ export function testVipsOf(
   return result;
 }
 
-/** Cached, because a Service can have tens of thousands of ports. */
+/** Each Service's ports in the range of the connectivity tests. Cached, because a Service can have tens of thousands of ports. */
 const testPortCache = new WeakMap<Service, readonly number[]>();
 
 function testPortsUsedBy(service: Service): readonly number[] {
@@ -86,7 +86,7 @@ function* staticPorts(addresses: Addresses, config: SpreadConfig): Iterable<read
   }
 }
 
-/** The layer 2 VIPs that request active-active and cannot have it, with the reason. */
+/** The layer 2 VIPs whose Services request active-active but cannot have it, each with the reason. */
 export function spreadRefusals(
   addresses: Addresses,
   services: ServicesByKey,
@@ -122,8 +122,8 @@ export function spreadStatics({ addresses = [] }: Pick<Config, 'addresses'>): re
 }
 
 /**
- * The settings on which hosts must agree to share a VIP, separately for Services and for `[[address]]`. They include the Node
- * exclusions, because hosts that exclude different Nodes would compute different shares.
+ * The settings that hosts must have in common to serve a VIP together, separately for Services and for `[[address]]`. They include
+ * the Node exclusions, because hosts that exclude different Nodes would divide the traffic differently.
  */
 export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
   readonly services: SpreadTerms;
@@ -134,7 +134,7 @@ export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
   );
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = config.gossip ?? {};
   const excluded = [excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady].join();
-  // Empty by default, because released versions must compute the same text.
+  // Hosts compare the settings string by hash. This part is empty by default, so that it matches that of released versions.
   const forbidden = config.local.forbidsSpreadAnnotation ? ' forbidden' : '';
   const staticTexts = spreadStatics(config).map(({ name, port }) => `${name} ${port}`);
   return {
@@ -154,7 +154,7 @@ type SpreadRequest = {
   readonly refusal: SpreadRefusal | undefined;
 };
 
-/** Lists the requests and applies `MAX_PORTS`. Within a namespace the lowest VIPs come first, so all hosts agree. */
+/** The VIPs that request active-active, with a refusal beyond `MAX_PORTS`. A namespace's lowest VIPs win, so all hosts agree. */
 function limitedRequests(
   addresses: Addresses,
   services: ServicesByKey,
@@ -189,7 +189,7 @@ export function isSpreadAddress(ip: Ip, users: readonly Service[], config: Sprea
   return allRequestSpread(users, ip, config) && refusalOf(users, ip, config) === undefined;
 }
 
-/** Services that share a VIP must all request active-active, because its packets take one path. */
+/** Whether all Services on the VIP request active-active. They must agree, because all packets to a VIP take one path. */
 function allRequestSpread(users: readonly Service[], ip: Ip, config: SpreadSettings): boolean {
   return users.length > 0 && users.every((user) => requestsSpread(user, ip, config));
 }
@@ -200,7 +200,7 @@ function refusalOf(users: readonly Service[], ip: Ip, config: SpreadSettings): S
   return users.some(({ ports }) => ports.length > MAX_SERVICE_PORTS) ? 'too-many-ports' : undefined;
 }
 
-/** kube-proxy has no rule for a VIP with `ipMode: Proxy`, so no other host could serve it. */
+/** Whether a Service lists the VIP with `ipMode: Proxy`. kube-proxy then has no rule for it, so no other host could serve it. */
 function hasProxyMode(users: readonly Service[], ip: Ip): boolean {
   return users.some(({ ingress }) => ingress.some((entry) => entry.ip === ip && entry.ipMode === 'Proxy'));
 }
@@ -218,7 +218,7 @@ function isSpreadByDefault(ip: Ip, config: PoolsConfig & Pick<Config, 'local'>):
 }
 
 function portsOf(users: readonly Service[]): readonly SpreadPort[] {
-  // Affinity applies to all Services on the VIP, because a host that searches for a connection does not know its Service.
+  // Session affinity on one Service applies to the whole VIP, because the rules that find a connection's host ignore the Service.
   const isSticky = users.some((user) => user.isSticky);
   // Deduplicate the ports, because the kernel rejects the whole table for a duplicate key.
   const result = new Map<number, SpreadPort>();

@@ -1,3 +1,5 @@
+/** Chooses the server to which this host sends the connections of each active-active `[[address]]`. */
+
 import type { StaticAddressConfig } from '../../../config/types.ts';
 import type { AddressCheckState, MemberName } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
@@ -8,12 +10,10 @@ import type { ServedAddress } from './nft/server-table.ts';
 import type { SpreadAddress } from './spread-plan.ts';
 import { spreadStatics } from './spread-ports.ts';
 
-/** Chooses the server to which this host sends the connections of each active-active `[[address]]`. */
-
 type StaticsConfig = { readonly addresses?: readonly StaticAddressConfig[] };
 type CheckStates = ReadonlyMap<string, AddressCheckState>;
 
-/** Connections go to this host's own server or, while its health check fails, to a healthy host's. */
+/** The DNAT target for each active-active `[[address]]`: this host's server or, while its health check fails, a healthy host's. */
 export function serversOf(
   config: StaticsConfig,
   self: MemberName,

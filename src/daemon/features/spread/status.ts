@@ -1,3 +1,5 @@
+/** Reports which host serves which connections to an active-active VIP (`[local] spread`). */
+
 import type { Config } from '../../../config/types.ts';
 import { preferenceText } from '../../../election/ownership/ineligibility-messages.ts';
 import { excludingSelector } from '../../../election/ownership/node-choice.ts';
@@ -17,8 +19,6 @@ import { bucketHostsOf, type SpreadAddress, type SpreadBlocker } from './spread-
 import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy } from './tags.ts';
 
-/** Reports which host serves which connections to an active-active VIP (`[local] spread`). */
-
 export type SpreadInputs = {
   readonly address: SpreadAddress;
   readonly members: readonly MemberName[];
@@ -29,7 +29,7 @@ export type SpreadInputs = {
   readonly refusal: string | undefined;
   readonly nodes: readonly NodeWithoutLbd[];
   readonly labels?: LabelsByName | undefined;
-  /** The measured shares, which only the owner knows. */
+  /** How many recent connections each host received. Known only on the VIP's owner. */
   readonly measured?: MeasuredConnections | undefined;
 };
 
@@ -58,7 +58,7 @@ export function spreadStatus(inputs: SpreadInputs): SpreadStatus {
         if (share > 0) return { name, share };
         const node = address.nodes.find((each) => each.name === name);
         if (address.outranked?.has(name)) {
-          // Only for nodes without lbd: the election already reports each member's preference.
+          // Add the node selector that the host matches only for a node without lbd. The election's report already has it for members.
           const preference = node && preferenceText({ node: name }, address.placement, inputs);
           return { name, share, reason: preference ? `${OUTRANKED_TEXT}; ${preference}` : OUTRANKED_TEXT };
         }
@@ -109,7 +109,7 @@ function measuredStatus(
   return { connections, forMs, hosts };
 }
 
-/** The reason for a VIP that `limitSets()` reduced to one host. */
+/** Why only one host serves a VIP that `limitSets()` has limited. */
 const TOO_MANY_SETS_TEXT =
   'the VIPs with externalTrafficPolicy Local or node selectors have too many different sets of hosts';
 const NO_ENDPOINTS_KNOWN_TEXT =
@@ -123,7 +123,7 @@ const NO_NODES_TEXT = 'the owner is not a node, and its subnet has no node to fo
 const OUTRANKED_TEXT = 'hosts with another preference rank serve all connections';
 const PENDING_TEXT = 'it will get its share shortly';
 
-/** The nodes without lbd to which an owner that is not a node forwards nothing, each with the reason. */
+/** If the VIP's owner is not a node: the nodes without lbd to which it forwards no connections, each with the reason. */
 function unusedNodes(inputs: SpreadInputs): ReadonlyMap<MemberName, string> {
   const { address, members, owner, nodes } = inputs;
   if (address.blockers.get(owner as MemberName) !== 'no-node') return new Map();
@@ -143,7 +143,7 @@ function unusedNodes(inputs: SpreadInputs): ReadonlyMap<MemberName, string> {
   );
 }
 
-/** Why the VIP is not being distributed, naming the hosts that prevent it. Undefined if it is. */
+/** Why the VIP's traffic is not being distributed, naming any hosts that prevent it. Undefined if it is distributed. */
 function refusalOf({ address, owner, refusal }: SpreadInputs): string | undefined {
   const ownerBlocker = address.blockers.get(owner as MemberName);
   if (isEbpfProxy(ownerBlocker)) return refusedSpread(ownerBlocker).obstacle;
@@ -168,14 +168,14 @@ export function withSpreadHosts(
   });
 }
 
-/** Adds the measured shares to the status of this host's VIPs that had connections. */
+/** For each VIP that this host owns and that had recent connections, adds to its status the fraction that each host received. */
 export function withMeasuredShares(
   owners: readonly OwnerStatus[],
   spreadAddresses: ReadonlyMap<Ip, SpreadAddress>,
   measuredOf: (ip: Ip) => MeasuredConnections | undefined,
 ): readonly OwnerStatus[] {
   if (spreadAddresses.size === 0) return owners;
-  // Cached, because most VIPs have the same hosts, and assigning the buckets is slow.
+  // Each host's planned fraction of the traffic, cached by set of hosts: most VIPs have the same, and computing it is slow.
   const plans = new Map<string, ReadonlyMap<string, number>>();
   return owners.map((owner) => {
     const address = spreadAddresses.get(owner.ip);
@@ -226,7 +226,7 @@ export function spreadProblems(
         return problem('spread-blocked', text, { host, address: addresses[0] ?? '' });
       },
     ),
-    // Report one problem per CNI, because all hosts usually have the same.
+    // Report one problem per CNI rather than per host, because all hosts usually run the same CNI.
     ...(['cilium', 'calico'] as const).flatMap((proxy) => {
       const vipsByHost = addressesByHost(spreadAddresses, proxy);
       if (vipsByHost.length === 0) return [];
@@ -237,13 +237,13 @@ export function spreadProblems(
   ];
 }
 
-/** One message per reason, naming the VIPs that request active-active and cannot have it. */
+/** One message per reason, naming the VIPs whose Services request active-active but cannot have it. */
 export function refusalTexts(
   refused: ReadonlyMap<Ip, SpreadRefusal>,
   config: Pick<Config, 'local' | 'pools'>,
 ): readonly string[] {
   const groups = Map.groupBy(refused, ([, reason]) => reason);
-  // A configuration that enables `spread` without `[gossip]` already has a warning, with its line number.
+  // Skip `no-gossip` if the file enables `spread`, because the configuration check already warns about that, with a line number.
   if (isSpreadConfigured(config)) groups.delete('no-gossip');
   return [...groups].map(([reason, addresses]) => {
     const ips = addresses.map(([ip]) => ip);
@@ -303,7 +303,7 @@ function hostFor(
   return { host: undefined, reason: `depends on the client's port: specify one, as in ${example}` };
 }
 
-/** For each bucket, the host that gets new connections, as the owner programs it. Undefined if the owner serves them all. */
+/** For each hash bucket, the host that gets its new connections. Undefined if the VIP's owner serves them all. */
 function hostsOfBuckets(address: SpreadAddress): readonly MemberName[] | undefined {
   const hosts = bucketHostsOf(address);
   const names = new Map(hosts.map(({ ip, name }) => [ip, name]));

@@ -16,7 +16,7 @@ import {
 } from './tags.ts';
 
 const PRE_SPREAD_VERSION = '0.1.';
-/** A restarting host keeps its share for its VIP lifetime, but at most this long. */
+/** A host whose lbd is restarting keeps getting new connections for the lifetime of its VIPs, but at most this long. */
 const MAX_RESTART_MS = 60_000;
 
 /** A host in a subnet, with what gossip says about its ability to serve active-active VIPs. */
@@ -24,15 +24,15 @@ export type Neighbour = SubnetHost & {
   /** The host's TCP port for gossip. */
   readonly port: number;
   readonly isDrained: boolean;
-  /** Whether its lbd is running. A host without lbd may still have connections. */
+  /** Whether lbd is running on the host. A host whose lbd has stopped may still have connections. */
   readonly isRunning: boolean;
-  /** Set if its lbd is restarting or was just killed. kube-proxy keeps serving, so the host keeps its share until this time. */
+  /** Set if the host's lbd is restarting or was just killed. kube-proxy keeps serving, so it gets new connections until this time. */
   readonly restartsUntil: Instant | undefined;
-  /** Whether its lbd version predates active-active. */
+  /** Whether the host runs a version of lbd that predates active-active. */
   readonly isOlder: boolean;
-  /** Whether the host reports that it cannot reach this node without lbd. */
+  /** Whether the host gossips that it cannot reach `node`, a Kubernetes node on which lbd does not run. */
   readonly cannotReachNode: (node: Ip) => boolean;
-  /** Whether the host can serve the VIPs of `owner`. Undefined while its lbd is neither running nor restarting. */
+  /** Whether the host can serve the VIPs of `owner` (`able`), or why not. Undefined if its lbd is neither running nor restarting. */
   readonly tagFor: (owner: MemberName, terms: SpreadTerms) => SpreadTag | undefined;
 };
 
@@ -43,10 +43,10 @@ export class SubnetHosts {
   readonly #isReachable: (host: Ip) => boolean;
   readonly #now: Instant;
   readonly #hostsBySubnet = new Map<SegmentKey, readonly Neighbour[]>();
-  /** Cached, because most VIPs of one owner have the same result. */
+  /** The results of `blockers()`, cached because most VIPs of one owner have the same. */
   readonly #blockers = new Map<string, ReadonlyMap<MemberName, SpreadBlocker>>();
 
-  /** `isReachable`: whether a host without gossip still answers probes. */
+  /** `isReachable` tells whether a host whose gossip has stopped still answers ARP or NDP probes. */
   constructor(election: Election, self: MemberName, isReachable: (host: Ip) => boolean, now: Instant) {
     this.#isReachable = isReachable;
     this.#now = now;
@@ -61,7 +61,7 @@ export class SubnetHosts {
     return hosts;
   }
 
-  /** For each host in the subnet that gets no share of the VIPs of `owner`, the reason. */
+  /** The hosts in the subnet that cannot take a share of the traffic to the VIPs of `owner`, each with the reason. */
   blockers(subnet: Prefix, owner: MemberName, terms: SpreadTerms): ReadonlyMap<MemberName, SpreadBlocker> {
     const key = `${segmentKey(subnet)} ${terms.needsNode} ${terms.settings} ${owner}`;
     const cached = this.#blockers.get(key);
@@ -71,7 +71,7 @@ export class SubnetHosts {
       const tag = host.tagFor(owner, terms);
       if (tag !== undefined && tag !== 'able') blockers.set(host.name, tag);
     }
-    // Hosts can test an owner only once it has a VIP. Until they have tested a new owner, tests with the previous owner count.
+    // A new owner cannot have been tested yet. Accept a host that passed its connectivity test with the same owner as the new one did.
     for (const former of blockers.size === 0 ? [] : this.#ownersVerifiedBy(owner))
       for (const host of this.inSubnet(subnet))
         if (
@@ -84,7 +84,7 @@ export class SubnetHosts {
     return blockers;
   }
 
-  /** The owners, including dead ones, with which `host` passed its test, which shows that it may send from another host's VIP. */
+  /** The VIP owners, even dead ones, with which `host` passed its connectivity test, and from whose VIPs it can therefore reply. */
   #ownersVerifiedBy(host: MemberName): readonly MemberName[] {
     const members = this.#election.swim.members();
     const meta = members.get(host)?.meta;
@@ -134,7 +134,7 @@ export class SubnetHosts {
     return until > this.#now ? until : undefined;
   }
 
-  /** When the first restarting host loses its share, among the subnets looked up so far. */
+  /** The next time at which a host whose lbd is restarting stops getting connections, among the subnets looked up so far. */
   get deadline(): Instant {
     const all = [...this.#hostsBySubnet.values()].flat();
     return all.reduce((first, { restartsUntil = NEVER }) => earliest(first, restartsUntil), NEVER);

@@ -1,9 +1,9 @@
+/** Encodes a host's active-active state as tags: hashes of short strings in its gossip metadata. The strings must not change. */
+
 import type { EbpfProxy, MemberMeta, MemberName } from '../../../election/types.ts';
 import { hasTag, OWNS_FOR_NODES } from '../../../election/wire/member-tags.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
-
-/** What hosts advertise about active-active, as tags in gossip. The texts must not change, because their hashes are on the wire. */
 
 /**
  * What a host does with a packet that has no conntrack entry. `passes-on`: forwards it to the next host. `leaving`: is about to stop
@@ -11,31 +11,31 @@ import type { Ip } from '../../../lib/ip.ts';
  */
 export type SearchRole = 'passes-on' | 'leaving' | 'ended' | 'never';
 
-/** What a host advertises about its active-active state. */
+/** What a host gossips about its active-active state. */
 export type SpreadState = {
   /** Whether the host is a node, so that kube-proxy serves Services there. */
   readonly isNode: boolean;
-  /** The host's eBPF proxy. With one, it can neither distribute its own VIPs nor serve those of others. */
+  /** The host's eBPF replacement for kube-proxy, if any. With one, it can neither distribute its VIPs' traffic nor serve others'. */
   readonly proxy?: EbpfProxy | undefined;
-  /** The settings that must match on all hosts, for Services and for `[[address]]`. Empty if no VIP is active-active. */
+  /** The settings that must match on all hosts, as one string for Services and one for `[[address]]`. Empty without active-active. */
   readonly settings: readonly string[];
   readonly search: SearchRole;
-  /** The owners with whose VIPs this host's connectivity test passed. */
+  /** The VIP owners for which this host's connectivity test passed: clients receive its replies from their VIPs. */
   readonly verifiedOwners: readonly MemberName[];
-  /** The owners with whose VIPs this host's replies do not reach clients. */
+  /** The VIP owners for which this host's connectivity test failed: the network drops its replies from their VIPs. */
   readonly blockedOwners: readonly MemberName[];
-  /** The host is not a node, and may own active-active VIPs whose endpoints are elsewhere, because no older lbd is in its subnets. */
+  /** The host is not a node, and may own active-active VIPs by forwarding to nodes. False while an older lbd runs in its subnets. */
   readonly ownsForNodes: boolean;
   /** The IPs of nodes without lbd that this host cannot reach. */
   readonly silentNodes: readonly Ip[];
 };
 
-/** Whether a member can serve connections to an owner's VIPs, from best to worst. */
+/** Whether a member can serve connections to another owner's VIPs (`able`), or else why not. */
 export type SpreadTag = 'able' | 'blocked' | 'untried' | 'no-node' | 'other-settings' | EbpfProxy;
 
-/** The conditions for a host to serve an active-active VIP. */
+/** What a host needs in order to serve an active-active VIP: the same settings as other hosts, and possibly kube-proxy. */
 export type SpreadTerms = {
-  /** A text of the settings that must be the same on all hosts. */
+  /** The active-active settings as one string, which must be the same on all hosts. */
   readonly settings: string;
   /** Whether the VIP belongs to a Service, so that serving it needs kube-proxy. */
   readonly needsNode: boolean;
@@ -43,11 +43,11 @@ export type SpreadTerms = {
 
 type Meta = Pick<MemberMeta, 'unready'>;
 
-/** A host names at most this many owners whose test passed. With more, it counts as able for all. */
+/** Maximum number of VIP owners that a host gossips as having passed its connectivity test. Beyond it, all are assumed to pass. */
 const MAX_VERIFIED_OWNERS = 8;
-/** Owners beyond this limit do not learn that the network blocks this host. */
+/** Maximum number of VIP owners that a host gossips as having failed its connectivity test. Further ones do not learn of it. */
 const MAX_BLOCKED_OWNERS = 8;
-/** Unreachable nodes beyond this limit appear to be up. */
+/** Maximum number of nodes without lbd that a host gossips as unreachable. Other hosts assume that further ones are up. */
 const MAX_SILENT_NODES = 8;
 
 const NO_NODE = hashText('spread not on a node');
@@ -64,7 +64,7 @@ const SEARCH_ROLES = (['passes-on', 'leaving', 'ended'] as const).map(
 );
 const PROXIES = (['cilium', 'calico'] as const).map((proxy) => [proxy, proxyTag(proxy)] as const);
 
-/** Returns the most important tags first, because a full list is truncated. */
+/** Encodes the active-active state as gossip hashes, most important first, because the list is truncated if it is too long. */
 export function spreadTags(spread: SpreadState | undefined): readonly number[] {
   if (spread === undefined) return [];
   const { settings, isNode, proxy, search, verifiedOwners, blockedOwners, ownsForNodes, silentNodes } =
@@ -91,17 +91,17 @@ export function spreadTag(meta: Meta, { settings, needsNode }: SpreadTerms, owne
   return isVerified && hasTag(meta, searchTag('passes-on')) ? 'able' : 'untried';
 }
 
-/** Whether the member reports that its connectivity test with `owner` passed. */
+/** Whether the member gossips that its connectivity test passed: clients receive its replies from the VIPs of `owner`. */
 export function isVerifiedWith(meta: Meta, owner: MemberName): boolean {
   return hasTag(meta, verifiedTag(owner));
 }
 
-/** What the member does with packets that have no conntrack entry. Its last tags remain known after its lbd exits. */
+/** What the member gossips that it does with packets that have no conntrack entry. Still known after its lbd has exited. */
 export function searchRoleOf(meta: Meta): SearchRole {
   return SEARCH_ROLES.find(([, tag]) => hasTag(meta, tag))?.[0] ?? 'never';
 }
 
-/** Whether the member cannot reach this node without lbd, and so forwards no connections to it. */
+/** Whether the member gossips that it cannot reach `node`, a node without lbd, and so forwards no connections to it. */
 export function cannotReachNode(meta: Meta, node: Ip): boolean {
   return hasTag(meta, silentTag(node));
 }

@@ -1,11 +1,3 @@
-import type { MemberName } from '../../../../election/types.ts';
-import { errorText } from '../../../../lib/errors.ts';
-import type { Ip } from '../../../../lib/ip.ts';
-import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
-import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import type { PathState, TestedOwner } from '../connectivity-test-owners.ts';
-import type { TestConnection } from '../connectivity-test-table.ts';
-
 /**
  * Tests, for each other host, whether clients receive the replies that this host sends from that host's VIPs. Switches and firewalls
  * may drop these replies, because they do not come from the owner's switch port.
@@ -15,16 +7,24 @@ import type { TestConnection } from '../connectivity-test-table.ts';
  * In a cluster of two hosts, the gateway plays the client. A failure then proves nothing, so the path keeps its state.
  */
 
+import type { MemberName } from '../../../../election/types.ts';
+import { errorText } from '../../../../lib/errors.ts';
+import type { Ip } from '../../../../lib/ip.ts';
+import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
+import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
+import type { PathState, TestedOwner } from '../connectivity-test-owners.ts';
+import type { TestConnection } from '../connectivity-test-table.ts';
+
 const RETEST_INTERVAL_MS = 600_000;
 const MIN_BACKOFF_MS = 250;
 const MAX_BACKOFF_MS = 30_000;
 const MAX_FAILURES = 3;
-/** Rate limit for `retry()`, which may be called for each of thousands of VIP moves. */
+/** Minimum time between a test and the early retest that `retry()` requests, which may happen for each of thousands of VIP moves. */
 const MIN_RETRY_GAP_MS = 2_000;
-/** Above this many paths, those whose owner no longer has a VIP to test are evicted. */
+/** Maximum number of stored test results. Above it, the results for hosts that no longer own a VIP to test are evicted. */
 const MAX_PATHS = 4_096;
 
-/** `failure` is undefined on success. `isConclusive`: the target is known to accept connections, so a failure is the network's fault. */
+/** `failure` is undefined if the test passed. `isConclusive`: the target is known to accept connections, so the network is at fault. */
 type TestResult = { readonly failure: string | undefined; readonly isConclusive: boolean };
 
 type TestedPath = {
@@ -39,19 +39,19 @@ type TestedPath = {
 
 export type ConnectivityTestsOptions = {
   readonly run: (test: TestConnection, localIp: Ip) => Promise<string | undefined>;
-  /** Called when the state of a path changes. */
+  /** Called when the test result (untried, works or blocked) for a VIP owner changes. */
   readonly onChange: () => void;
   readonly onFailure: (owner: MemberName, reason: string) => void;
   readonly now: () => Instant;
-  /** The owners whose tests passed before lbd restarted. They count as verified until a new test has a result. */
+  /** The VIP owners with which the test passed before lbd restarted. They are treated as verified until a new test has a result. */
   readonly verifiedBefore?: readonly MemberName[];
 };
 
 export class ConnectivityTests {
   readonly #options: ConnectivityTestsOptions;
-  /** Keyed by `pathKey()`. */
+  /** The VIP owners to test, keyed by subnet and owner (`pathKey()`). */
   #owners: ReadonlyMap<string, TestedOwner> = new Map();
-  /** Keyed by `pathKey()`. Bounded by the number of owners. */
+  /** The test result and schedule for each subnet and VIP owner (`pathKey()`). Bounded by the number of owners. */
   readonly #paths = new Map<string, TestedPath>();
   readonly #verifiedBefore: Set<MemberName>;
   #isRunning = false;
@@ -62,7 +62,7 @@ export class ConnectivityTests {
     this.#verifiedBefore = new Set(options.verifiedBefore);
   }
 
-  /** The owners whose test passed. Includes previous owners, which may get a VIP back. */
+  /** The hosts from whose VIPs this host's test connection succeeded. Includes previous owners, which may get a VIP back. */
   get verifiedOwners(): readonly MemberName[] {
     const paths = this.#paths.values().filter(({ state }) => state === 'works');
     return [...new Set(paths.map(({ owner }) => owner)).union(this.#verifiedBefore)].sort();
@@ -84,7 +84,7 @@ export class ConnectivityTests {
     return this.#paths.get(key)?.state ?? 'untried';
   }
 
-  /** Sets the owners to test, which must exclude this host. */
+  /** Sets the VIP owners to run connectivity tests with. This host must not be among them. */
   update(owners: ReadonlyMap<string, TestedOwner>): void {
     this.#owners = owners;
     const now = this.#options.now();
@@ -96,7 +96,7 @@ export class ConnectivityTests {
     this.#armTimer();
   }
 
-  /** Retests all paths soon, because traffic is about to depend on them. */
+  /** Repeats all connectivity tests soon, because traffic is about to depend on their results. */
   retry(): void {
     for (const path of this.#paths.values()) path.nextAt = earliest(path.nextAt, path.retryAt);
     this.#armTimer();
@@ -152,7 +152,7 @@ export class ConnectivityTests {
     path.testCount += 1;
     path.failures = failure === undefined ? 0 : path.failures + 1;
     if (failure === undefined) path.state = 'works';
-    // Only a conclusive failure blocks the path: a gateway may drop test packets and still forward real replies.
+    // Report `blocked` only if the target runs lbd: a gateway may drop test connections and still forward real replies.
     else if (path.failures >= MAX_FAILURES && isConclusive) path.state = 'blocked';
     const delayMs =
       failure === undefined

@@ -1,6 +1,6 @@
 import { errorText } from '../../../../lib/errors.ts';
 
-/** Member and claim changes come in bursts. The first is applied at once, and later ones are batched for at least this long. */
+/** Minimum delay between two rule updates. Gossip changes come in bursts: the first is applied at once, and the rest are batched. */
 const MIN_SYNC_GAP_MS = 50;
 /** After a sync, wait this many times its duration. Otherwise membership churn could use all CPU time of a busy host. */
 const DELAY_FACTOR = 3;
@@ -11,7 +11,7 @@ export class KernelQueue {
   readonly #onFailure: (reason: string) => void;
   #isOpen = false;
   #isDue = false;
-  /** True from the first scheduled sync until the end of the delay that follows it. */
+  /** True while a rate-limited sync is queued or running, and during the delay after it. Further requests then only set `#isDue`. */
   #isThrottled = false;
   /** True while a sync that `scheduleNow()` queued has not started. */
   #isQueued = false;
@@ -25,12 +25,12 @@ export class KernelQueue {
     this.#onFailure = onFailure;
   }
 
-  /** Starts accepting work. Work that is due before this call is skipped. */
+  /** Starts accepting work. Until this call, the queue drops work instead of running it. */
   open(): void {
     this.#isOpen = true;
   }
 
-  /** Requests a rate-limited sync. Call it when an input of the rules may have changed. */
+  /** Requests a rate-limited update of the kernel rules. Call it when anything that the rules depend on may have changed. */
   schedule(): void {
     this.#isDue = true;
     if (this.#isThrottled || !this.#isOpen) return;

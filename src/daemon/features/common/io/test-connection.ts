@@ -11,7 +11,7 @@ const TIMEOUT_MS = 4_000;
  * hosts that share a VIP.
  */
 export async function runTestConnection(test: TestConnection, localIp: string): Promise<string | undefined> {
-  // The kernel removes the table when this socket closes.
+  // The kernel removes the temporary SNAT table when this socket closes.
   const netfilter = NetfilterSocket.open();
   try {
     const failure = await netfilter.change(testSnatTable(test));

@@ -28,10 +28,10 @@ const RESET_TEXT = 'connections are reset when a layer 2 VIP moves';
 
 export type ConnectionForwardingOptions = {
   readonly config: Config;
-  /** Undefined until gossip has started. */
+  /** Returns the VIP election and its gossip members. Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
-  /** Whether this host has the layer 2 VIP. */
+  /** Whether the layer 2 VIP is currently on one of this host's NICs. */
   readonly isHeld: (ip: Ip) => boolean;
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
   readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
@@ -43,13 +43,13 @@ export type ConnectionForwardingOptions = {
   readonly servedVips: () => ReadonlySet<Ip>;
   /** Whether an earlier lbd process could forward traffic on this host since it booted. */
   readonly forwardedSinceBoot: () => boolean;
-  /** Called when the result of `mayForward()` may have changed. */
+  /** Called when this host's firewall starts or stops dropping forwarded packets, which changes the result of `mayForward()`. */
   readonly onPathChange: () => void;
   readonly logger: Logger;
   readonly now: () => Instant;
 };
 
-/** Keeps connections alive when a layer 2 VIP moves, by programming the kernel with what `FormerHosts` decides. */
+/** Keeps connections alive when a layer 2 VIP moves: programs nftables to forward their packets to the VIP's previous owner. */
 export class ConnectionForwarding implements Controller {
   readonly problemCode = 'connections-not-kept';
   readonly #options: ConnectionForwardingOptions;
@@ -67,7 +67,7 @@ export class ConnectionForwarding implements Controller {
   #pendingCount: Promise<FlowCounts | undefined> | undefined;
   /** Packets forwarded to other hosts since this process started. */
   #forwardedPackets = 0;
-  /** `spread` forwards packets too, so the paths are tested even with `keep_connections = false`. */
+  /** Whether active-active is in use. It forwards packets too, so the firewall is tested even with `keep_connections = false`. */
   isSpreading = false;
   #stopPolling: () => void = () => {};
 
@@ -112,24 +112,24 @@ export class ConnectionForwarding implements Controller {
   recordMoves(moves: readonly Move[]): void {
     this.#formerHosts.recordMoves(moves);
     const self = this.#options.config.host.name;
-    // The firewall may have changed since the last test.
+    // A VIP moved to or from this host. Repeat the packet forwarding test, because the firewall may have changed.
     if (moves.some(({ from, to }) => from === self || to === self)) this.#paths.retry();
     this.schedule();
   }
 
-  /** Call it when members, claims or this host's NICs may have changed. */
+  /** Requests an update of the forwarding rules. Call it when members, VIP owners or this host's NICs may have changed. */
   schedule(): void {
     this.#queue.schedule();
   }
 
-  /** Call it when a host's reachability changes. Skips the rate limit: until a rule is restored, each packet causes a reset. */
+  /** Updates the rules without the rate limit when a previous owner fails or returns. Until then, its connections are being reset. */
   onReachabilityChange(): void {
     if (this.#formerHosts.hostsToProbe.size > 0) this.#queue.scheduleNow();
   }
 
-  /** For `spread`: false if this host's firewall drops the VIP's packets that `dup` forwards, which would make connections hang. */
+  /** False if this host's firewall drops the VIP's packets when lbd forwards them to another host, which makes connections hang. */
   mayForward(vip: Ip): boolean {
-    // The VIP's subnet may not have been tested yet.
+    // Schedule a sync, which starts the firewall test if the VIP's subnet has not had one yet.
     this.schedule();
     return this.#paths.nicOf(vip) !== undefined;
   }
@@ -170,10 +170,10 @@ export class ConnectionForwarding implements Controller {
   async #countConnections(): Promise<FlowCounts | undefined> {
     const servedVips = this.#options.servedVips();
     if (this.#problem !== undefined || this.#options.proxy() !== undefined) return undefined;
-    // Other hosts probably have the same firewall, and have already reset connections that the local conntrack still lists.
+    // Forwarding is off, or blocked by a firewall that other hosts probably share, so conntrack lists connections that were reset.
     if ((!this.#isEnabled || this.#paths.blockedReason !== undefined) && servedVips.size === 0)
       return undefined;
-    // A VIP may have just moved away, as at the end of a drain.
+    // Sync before counting, so that a VIP that has just moved away, as at the end of a drain, is included.
     await this.#queue.enqueue(() => this.#syncUnlessFailed());
     const addresses = this.#formerHosts.movedAwayVips(this.#options.now()).union(servedVips);
     return addresses.size === 0
@@ -185,7 +185,7 @@ export class ConnectionForwarding implements Controller {
     return this.#forwardedPackets;
   }
 
-  /** The kernel removes the rules now, unless systemd keeps the socket that owns them. */
+  /** Stops the controller. The kernel then removes the forwarding rules, unless systemd keeps the netlink socket that owns them. */
   async close(): Promise<void> {
     this.#stopPolling();
     await this.#queue.close();
@@ -193,7 +193,7 @@ export class ConnectionForwarding implements Controller {
     await this.#driver.close();
   }
 
-  /** After a failure, the whole table would have to be sent again. Only `#readCounters()` and a reload retry that. */
+  /** Syncs unless the kernel has rejected the rules. A retry resends the whole table, so only `#readCounters()` and a reload retry. */
   async #syncUnlessFailed(): Promise<void> {
     if (this.#problem === undefined) await this.#sync();
   }
@@ -231,10 +231,10 @@ export class ConnectionForwarding implements Controller {
     const isReachable = (ip: Ip) => this.#options.hosts.isReachable(ip);
     for (;;) {
       const changes = this.#formerHosts.takeChanges(this.#options.now());
-      // A host that has just come into use may already be known to be unreachable.
+      // All VIPs are done. Stop, unless a host that has just become a forwarding target is already known to be unreachable.
       if (changes === undefined && !this.#formerHosts.applyProbes(isReachable)) break;
       if (changes === undefined) continue;
-      // A VIP may change again between batches. The kernel rejects the removal of an element that was never added.
+      // If an earlier batch added this element, cancel the addition instead: the kernel rejects removing an element that it lacks.
       for (const element of changes.removed) if (!added.delete(keyOf(element))) removed.push(element);
       for (const element of changes.added) added.set(keyOf(element), element);
       await nextTurn();
@@ -244,7 +244,7 @@ export class ConnectionForwarding implements Controller {
     else this.#recordFailure(failure);
   }
 
-  /** The next `#readCounters()` retries. */
+  /** Reports that the kernel rejected the forwarding rules. The next `#readCounters()` sends them again. */
   #recordFailure(reason: string): void {
     this.#formerHosts.forgetProgrammed();
     if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'connections.not-kept');
@@ -260,14 +260,17 @@ export class ConnectionForwarding implements Controller {
     await this.#sync();
   }
 
-  /** Undefined if the path is blocked, and for an `[[address]]`, whose server on the previous owner may have stopped. */
+  /**
+   * The NIC on which to forward the VIP's packets to its previous owner. Undefined if this host's firewall drops them, and for an
+   * `[[address]]`, whose server on the previous owner may have stopped.
+   */
   #nicOf(ip: Ip): IfIndex | undefined {
     if (this.#staticVips.has(ip)) return undefined;
     return this.#paths.nicOf(ip);
   }
 }
 
-/** Without gossip, there are no other hosts to forward to. */
+/** Whether connection forwarding is on. It needs gossip, without which there are no other hosts to forward to. */
 function isEnabled({ local, gossip }: Config): boolean {
   return local.keepConnections && gossip !== undefined;
 }

@@ -35,13 +35,13 @@ export class ConntrackWatch implements Controller {
     try {
       return readFileSync(this.#file, 'utf8').trim() === '0';
     } catch {
-      // The conntrack module is not loaded.
+      // The sysctl cannot be read, because the conntrack module is not loaded.
       return false;
     }
   }
 }
 
-/** Without gossip, VIPs never move. */
+/** Whether VIPs can move between hosts, which they do only with gossip. */
 function canVipsMove({ gossip }: Config): boolean {
   return gossip !== undefined;
 }

@@ -10,7 +10,10 @@ import type { Ip } from '../../../../lib/ip.ts';
 import { IPPROTO_UDP } from '../../../../sys/constants.ts';
 import type { FlowCounts } from '../../../types.ts';
 
-/** Counts the established TCP connections and UDP flows served here, in non-blocking 32 KiB parts. Undefined if the dump fails. */
+/**
+ * Counts the established TCP connections and UDP flows to `vips` that this host serves. Reads conntrack in 32 KiB parts, so that the
+ * event loop is not blocked. Undefined if the dump fails.
+ */
 export async function countConnections(vips: ReadonlySet<Ip>): Promise<FlowCounts | undefined> {
   const counts = { tcp: 0, udp: 0 };
   const socket = NetfilterSocket.open();
@@ -21,7 +24,7 @@ export async function countConnections(vips: ReadonlySet<Ip>): Promise<FlowCount
       const isUdp = tupleProtocol(entry.original) === IPPROTO_UDP;
       if (!isUdp && !isTcpEstablished(entry)) return;
       const [vip, backend] = [tupleIp(entry.original, 'destination'), tupleIp(entry.reply, 'source')];
-      // If replies come from the VIP itself, there was no DNAT: this host is the client, and another host serves the flow.
+      // Count only flows with DNAT. If replies come from the VIP itself, this host is the client and another host serves the flow.
       if (vip && backend && backend !== vip && vips.has(vip)) counts[isUdp ? 'udp' : 'tcp'] += 1;
     });
     return failure === undefined ? { connections: counts.tcp, udpFlows: counts.udp } : undefined;

@@ -18,16 +18,16 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 /** Programs the nftables tables that forward packets of older connections to a VIP's previous owners. */
 export class FormerHostDriver {
   readonly #socket: TableSocket;
-  /** Families whose table this process created. */
+  /** The IP families whose nftables table this process created. */
   readonly #createdFamilies = new Set<Family>();
-  /** Families whose table must be replaced: an earlier process left it, or the kernel rejected a change. */
+  /** The IP families whose nftables table must be replaced: an earlier lbd process left it, or the kernel rejected a change. */
   readonly #staleFamilies = new Set<Family>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
   }
 
-  /** Reads the elements from the kernel, including those of an earlier process. */
+  /** Reads the forwarding maps' elements and counters from the kernel, including those that an earlier lbd process left. */
   async elements(): Promise<readonly CountedElement[]> {
     const elements: CountedElement[] = [];
     if (!this.#socket.isOpen) return elements;
@@ -59,7 +59,7 @@ export class FormerHostDriver {
     await this.#socket.remove(removeTables());
   }
 
-  /** The tables stay in the kernel as long as systemd keeps the socket. */
+  /** Closes the netlink socket. The nftables tables that it owns stay in the kernel as long as systemd keeps a copy of it. */
   async close(): Promise<void> {
     this.#resetState();
     await this.#socket.close();

@@ -11,13 +11,13 @@ import type { TestConnection } from '../../common/connectivity-test-table.ts';
 import { ConnectivityTests } from '../../common/io/connectivity-tests.ts';
 import type { testForwarding } from './test-forwarding.ts';
 
-/** Discard (RFC 863), never bound. The result applies to all Services, so the port must be one that no firewall opens on purpose. */
+/** The test packet's port: discard (RFC 863). The result applies to all Services, so no firewall may open this port on purpose. */
 const TEST_PORT = 9;
 
 export type ForwardingPathsOptions = {
   readonly testForwarding: typeof testForwarding;
   readonly host: () => HostView;
-  /** Called when a path becomes blocked or unblocked. */
+  /** Called when this host's firewall starts or stops dropping the packets that lbd forwards in a subnet. */
   readonly onChange: () => void;
   readonly logger: Logger;
   readonly now: () => Instant;
@@ -30,11 +30,11 @@ type NicSubnet = { readonly key: string; readonly nic: Nic; readonly subnet: Pre
 export class ForwardingPaths {
   readonly #options: ForwardingPathsOptions;
   readonly #tests: ConnectivityTests;
-  /** Cached by VIP until the host's NICs change. */
+  /** The NIC and subnet of each VIP, or undefined if this host has none for it. Cached until the host's NICs change. */
   readonly #subnetByVip = new Map<Ip, NicSubnet | undefined>();
-  /** The distinct subnets, by `key`. */
+  /** The distinct subnets with layer 2 VIPs, keyed by subnet and NIC name. */
   readonly #subnets = new Map<string, NicSubnet>();
-  /** The subnets that have another host, and so can be tested. */
+  /** The subnets in which the firewall is tested: those with another host to address the test packet to. */
   #testedSubnets: readonly NicSubnet[] = [];
 
   constructor(options: ForwardingPathsOptions) {
@@ -47,14 +47,14 @@ export class ForwardingPaths {
     });
   }
 
-  /** The NIC that forwards the VIP's packets; undefined if there is none or it is blocked. Also enrols the subnet for testing. */
+  /** The NIC for forwarding the VIP's packets, or undefined if there is none or the firewall drops them. Adds its subnet to the tests. */
   nicOf(vip: Ip): IfIndex | undefined {
     if (!this.#subnetByVip.has(vip)) this.#locate(vip);
     const nicSubnet = this.#subnetByVip.get(vip);
     return nicSubnet === undefined || this.#isBlocked(nicSubnet) ? undefined : nicSubnet.nic.ifIndex;
   }
 
-  /** Call it when the NICs may have changed. */
+  /** Looks up the NIC of each subnet again. Call it when this host's NICs may have changed. */
   hostChanged(): void {
     const subnets = [...this.#subnets.values()];
     this.#subnetByVip.clear();
@@ -62,7 +62,7 @@ export class ForwardingPaths {
     for (const { vip } of subnets) this.#locate(vip);
   }
 
-  /** Sets the other members. An empty list stops the tests. */
+  /** Sets the other gossip members, of which one per subnet is the address of test packets. An empty list stops the tests. */
   update(others: readonly Member[]): void {
     const paths = new Map<string, TestedOwner>();
     for (const [key, { vip, subnet }] of this.#subnets) {
@@ -78,12 +78,12 @@ export class ForwardingPaths {
     this.#tests.update(paths);
   }
 
-  /** Retests soon. Call it when a VIP moves to or from this host. */
+  /** Repeats the firewall tests soon. Call it when a VIP moves to or from this host. */
   retry(): void {
     this.#tests.retry();
   }
 
-  /** The status message about blocked NICs, or undefined if none is blocked. */
+  /** The status message that names the NICs on which the firewall drops forwarded packets. Undefined if there are none. */
   get blockedReason(): string | undefined {
     const nics = this.#blockedNics();
     if (nics === '') return undefined;
@@ -108,7 +108,7 @@ export class ForwardingPaths {
     this.#subnetByVip.set(vip, nicSubnet && this.#subnets.get(nicSubnet.key));
   }
 
-  /** An untested path counts as open, because the rules of the previous lbd process may be in use. */
+  /** Whether the firewall drops forwarded packets in the subnet. False until tested: the previous process's rules may be in use. */
   #isBlocked({ key }: NicSubnet): boolean {
     return this.#tests.stateOf(key) === 'blocked';
   }
@@ -118,7 +118,7 @@ export class ForwardingPaths {
     return [...new Set(blocked.map(({ nic }) => nic.name))].sort().join(', ');
   }
 
-  /** A test that could not run keeps the previous result. */
+  /** Runs one firewall test, and resolves with the reason if it fails. If the test cannot run, repeats the previous result. */
   async #run({ vip, target: host, port }: TestConnection): Promise<string | undefined> {
     const tested = this.#testedSubnets.find((each) => each.vip === vip);
     if (tested === undefined) return undefined;

@@ -10,12 +10,12 @@ import { buildTestPacket, dumpTestRules, type PacketTest, packetTestTable } from
 /** With this protocol, the caller supplies the IP header (raw(7)). */
 const IPPROTO_RAW = 255;
 
-/** `unknown`: the test could not run, for example without a route or without nf_tables. */
+/** Whether the firewall let the test packet out. `unknown`: the test could not run, as without a route or without nf_tables. */
 export type TestOutcome = 'passed' | 'dropped' | 'unknown';
 
 /** Tests whether this host's firewall lets a forwarded packet out. Calls must not overlap. Rejects if a system call fails. */
 export async function testForwarding(test: PacketTest): Promise<TestOutcome> {
-  // The kernel removes the table when this socket closes.
+  // The kernel removes the temporary test table when this socket closes.
   const netfilter = NetfilterSocket.open();
   try {
     if ((await netfilter.change(packetTestTable(test))) !== undefined) return 'unknown';
@@ -30,7 +30,7 @@ export async function testForwarding(test: PacketTest): Promise<TestOutcome> {
   }
 }
 
-/** The packet and its copy traverse all chains during the send call, which fails with EPERM because the table drops the original. */
+/** Sends the test packet. It and its copy pass all chains during the call, which fails with EPERM as the table drops the original. */
 function send(test: PacketTest): void {
   const family = familyOf(test.host);
   const socket = new RawSocket(FAMILIES[family].family, SOCK_RAW, IPPROTO_RAW);

@@ -13,7 +13,7 @@ import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
 import { buildSynAck, type Flow } from '../flows.ts';
 
-/** Sends raw TCP segments to idle clients, with a VIP as the source. This host need not own the VIP. */
+/** Makes idle TCP clients send a packet, so that they notice a lost connection. Sends from a VIP, which this host need not own. */
 export class ClientPrompter {
   readonly #socket: RawSocket;
   readonly #sockaddrOf: (ip: Ip) => Uint8Array;
@@ -32,7 +32,7 @@ export class ClientPrompter {
     }
   }
 
-  /** Never retransmitted. If the segment is lost, the connection is reset at the client's next packet. */
+  /** Sends the flow's client one SYN-ACK. If that is lost, the connection is reset only when the client next sends a packet. */
   prompt(flow: Flow): void {
     this.#socket.send(buildSynAck(flow), this.#sockaddrOf(flow.client));
   }

@@ -41,7 +41,7 @@ export type DeadNodesOptions = Pick<
   readonly readProxyChangeTime: () => Promise<number | undefined>;
 };
 
-/** `sweptLevel`: which class of flows to the node has already been deleted from conntrack. */
+/** A dead node whose pods get no new connections. `sweptLevel`: which of its flows have already been deleted from conntrack. */
 type AvoidedNode = { sweptLevel?: SweepLevel };
 
 /** Keeps connections away from the pods of dead nodes: probes the nodes, programs DNAT rules, then deletes conntrack entries. */
@@ -54,7 +54,7 @@ export class DeadNodes implements Controller {
     () => this.#sync(),
     (reason) => this.#recordFailure(reason),
   );
-  /** A separate queue, because dumping a large conntrack table takes seconds and must not delay the rules. */
+  /** Deletes conntrack entries in its own queue, because dumping a large table takes seconds and must not delay rule updates. */
   readonly #sweepQueue = new KernelQueue(
     () => this.#sweep(),
     (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.not-reset'),
@@ -63,13 +63,13 @@ export class DeadNodes implements Controller {
   #vips: VipPlan['addresses'] = [];
   /** The nodes whose gossip has stopped and that lbd therefore probes. */
   #suspects: ReadonlyMap<NodeName, SuspectNode> = new Map();
-  /** The redirects that are programmed in the kernel. */
+  /** The DNAT rules in the kernel that redirect connections to live pods, and the result for each affected Service. */
   #plan = NO_REDIRECTS;
   /** The dead nodes whose pods the current rules avoid. */
   readonly #avoidedNodes = new Map<NodeName, AvoidedNode>();
   #kernelError: string | undefined;
   #mayRetry = false;
-  /** The wall-clock time at which the watches were last healthy. Undefined before their first lists. */
+  /** The wall-clock time at which the Service and EndpointSlice watches were last healthy. Undefined before their first lists. */
   #watchesOkAtMs: number | undefined;
   #isOutdated = false;
   #deletedFlows = 0;
@@ -97,12 +97,12 @@ export class DeadNodes implements Controller {
     this.schedule();
   }
 
-  /** Call it when members, Services or endpoints may have changed. */
+  /** Requests an update of the redirect rules. Call it when members, Services or endpoints may have changed. */
   schedule(): void {
     this.#ruleQueue.schedule();
   }
 
-  /** Syncs without the rate limit, because connections fail until the rules exist. */
+  /** Updates the redirect rules without the rate limit, because connections to a dead node's pods fail until the rules exist. */
   scheduleNow(): void {
     this.#ruleQueue.scheduleNow();
   }
@@ -141,7 +141,7 @@ export class DeadNodes implements Controller {
     await this.#options.driver.replace([]);
   }
 
-  /** The feature needs a Node, for routes to pods, and gossip, to notice that another node has died. */
+  /** Whether this host is a Node, and so has routes to pods, and runs gossip, and so notices when another node dies. */
   get #isInCluster(): boolean {
     const { election, nodes, currentConfig } = this.#options;
     return election() !== undefined && nodes()?.has(currentConfig().host.node as NodeName) === true;
@@ -247,7 +247,7 @@ export class DeadNodes implements Controller {
       if (sweep !== undefined && sweep !== state.sweptLevel) sweeps.set(node, { state, sweep });
     }
     if (sweeps.size === 0) return;
-    // A node may recover during the conntrack dump.
+    // Check again for each flow that its node is still dead, because the node may recover during the conntrack dump.
     const sweepOf = (node: NodeName) => (this.#avoidedNodes.has(node) ? sweeps.get(node)?.sweep : undefined);
     const flows = await driver.deleteFlows(sweepFilter(this.#plan.redirects, sweepOf));
     for (const { state, sweep } of sweeps.values()) state.sweptLevel = sweep;

@@ -8,10 +8,10 @@ import { replaceTables } from '../redirect-table.ts';
 import type { Redirect } from '../redirects.ts';
 import { ClientPrompter } from './client-prompter.ts';
 
-/** Maximum number of flows held in memory. If there are more, lbd dumps conntrack again. */
+/** Maximum number of flows to delete that one conntrack dump collects. If there are more, lbd dumps conntrack again. */
 const MAX_FLOWS = 16_384;
 
-/** Programs the redirect tables, and deletes conntrack entries. */
+/** Programs the nftables tables that redirect connections away from dead pods, and deletes the conntrack entries of those pods. */
 export class RedirectDriver {
   /** systemd does not keep this socket, so the rules vanish with the process. Otherwise a stale list of pods would get traffic. */
   readonly #socket = new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} });
@@ -23,7 +23,7 @@ export class RedirectDriver {
     return failure;
   }
 
-  /** Resolves with the number of deleted flows. Rejects when conntrack cannot be read. */
+  /** Deletes the matching conntrack entries, and resolves with their number. Rejects if conntrack cannot be read. */
   async deleteFlows(shouldDelete: (flow: Flow) => boolean): Promise<number> {
     const socket = NetfilterSocket.open();
     try {
@@ -45,7 +45,7 @@ export class RedirectDriver {
   }
 }
 
-/** The next packet of each deleted flow reaches a live pod, which takes over a UDP flow and resets a TCP connection. */
+/** Deletes one VIP's flows from conntrack. The next packet then reaches a live pod, which continues a UDP flow and resets TCP. */
 async function deleteVipFlows(socket: NetfilterSocket, vip: Ip, flows: Iterable<Flow>): Promise<number> {
   const prompter = new ClientPrompter(vip);
   let deleted = 0;

@@ -1,3 +1,5 @@
+/** Runs a DHCP client for each Service. It uses packet sockets, because UDP port 68 belongs to the host's own client. */
+
 import { DROP_OTHER_HOST, type FrameProtocol, FrameSockets } from '../../../../iface/io/frame-sockets.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import type { RecordedLease } from '../../../../ipam/source-record.ts';
@@ -40,8 +42,6 @@ import {
 } from '../lease.ts';
 import { Outbox } from '../outbox.ts';
 
-/** Runs a DHCP client for each Service. It uses packet sockets, because UDP port 68 belongs to the host's own client. */
-
 export type WantedLease = {
   /** The Service's key, for log events. */
   readonly name: string;
@@ -51,7 +51,7 @@ export type WantedLease = {
   readonly request: LeaseRequest;
   /** Whether the Service can use an offered address other than the requested one. */
   readonly isUsable: (ip: Ip) => boolean;
-  /** Returns the lease that is recorded in the Service's status. */
+  /** Returns the DHCP lease that is recorded in the Service's status, which survives restarts and failovers. */
   readonly recordedLease?: () => RecordedLease | undefined;
 };
 
@@ -60,7 +60,7 @@ export type DhcpClientOptions = {
   readonly random: Random;
   /** Called when a lease is granted, expires or is refused, or when no server responds. Never called from within `setLeases()`. */
   readonly onChange: () => void;
-  /** Tests replace the packet sockets. */
+  /** Replaces the packet sockets in tests. */
   readonly sockets?: Sockets;
 };
 
@@ -70,7 +70,7 @@ type Frame = { readonly nic: NonNullable<WantedLease['nic']>; readonly bytes: Ui
 type Entry = {
   wanted: WantedLease;
   lease: Lease;
-  /** The `summaryOf()` the lease at the last step, used to detect changes. */
+  /** The result of `summaryOf()` after the last state machine step. `onChange` is called when it differs. */
   summary: string;
 };
 
@@ -98,7 +98,7 @@ export class DhcpClient {
   readonly #options: DhcpClientOptions;
   readonly #sockets: Sockets;
   readonly #outbox = new Outbox<Frame>();
-  /** Keyed by the client MAC (`chaddr`). Bounded by the caller. */
+  /** The DHCP leases, keyed by client MAC (`chaddr`). Bounded by what `setLeases()` receives. */
   readonly #entries = new Map<Mac, Entry>();
   #watchedNics: ReadonlySet<IfIndex> = new Set();
   readonly #timer = new DeadlineTimer(() => this.#onTimer());
@@ -114,10 +114,10 @@ export class DhcpClient {
       });
   }
 
-  /** Sets the leases to maintain, and drops the rest. A dropped lease is released if `isUnused`: its Service lost the VIP. */
+  /** Sets the DHCP leases to maintain, and forgets all others. Sends a DHCPRELEASE for those whose VIP `isUnused` by their Service. */
   setLeases(all: readonly WantedLease[], isUnused: (name: string, ip: Ip) => boolean): void {
     const wanted = new Map(all.map((each) => [each.identity.mac, each]));
-    // Release first, because another Service may now have the address.
+    // Release old leases before requesting new ones, because another Service may now have the same address.
     for (const [mac, entry] of this.#entries) {
       if (wanted.has(mac)) continue;
       this.#entries.delete(mac);
@@ -140,9 +140,7 @@ export class DhcpClient {
     return this.#entries.get(mac)?.lease;
   }
 
-  /**
-   * Call it when the lease's VIP moves to this host. Renews as soon as the rate limit allows, even if this host already maintained the lease.
-   */
+  /** Renews a DHCP lease as soon as the rate limit allows, even if it is not due. Call it when the lease's VIP moves to this host. */
   confirm(mac: Mac): void {
     const entry = this.#entries.get(mac);
     if (entry !== undefined) this.#dispatch([entry], { kind: 'moved-here' });
@@ -190,12 +188,12 @@ export class DhcpClient {
     if (changed.length > 0) this.#options.onChange();
   }
 
-  /** Returns true if the step changed anything that status or allocation depends on. */
+  /** Feeds an event to one lease's state machine. Returns true if that changed anything that status or allocation depends on. */
   #step(entry: Entry, event: LeaseEvent): boolean {
     const { request, isUsable, recordedLease } = entry.wanted;
     const now = bootTimeMs();
     const context = { now, random: this.#options.random, request, isUsable, recordedLease };
-    // Delay the state machine instead of queueing its frame. Otherwise time in the outbox would count against the server's timeout.
+    // If the rate limit is reached, skip the step instead of queueing its frame: the reply timeout would run while the frame waits.
     const isRateLimited = event.kind === 'time-passed' && !this.#outbox.hasRoom(now);
     const { lease, send } = isRateLimited ? { lease: entry.lease } : stepLease(entry.lease, event, context);
     if (send !== undefined) this.#send(entry, send);
@@ -212,7 +210,7 @@ export class DhcpClient {
     this.#flush();
   }
 
-  /** A frame that the NIC does not accept now is dropped, because the client retransmits. */
+  /** Sends the queued frames that the rate limit allows. One that the NIC does not accept is dropped, because DHCP retransmits. */
   #flush(): void {
     for (const { nic, bytes } of this.#outbox.takeDue(bootTimeMs())) this.#sockets.send(nic.ifIndex, [bytes]);
   }

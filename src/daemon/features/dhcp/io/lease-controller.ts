@@ -27,7 +27,7 @@ export type LeaseControllerOptions = {
   readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'mayAllocate' | 'clusterUid'>;
   readonly allocations: () => readonly Allocation[];
   readonly host: () => HostView;
-  /** Whether this host has the VIP. */
+  /** Whether the VIP is currently on one of this host's NICs. */
   readonly isHeld: (ip: Ip) => boolean;
   /** Whether an unallocated address is available to a Service. */
   readonly availabilityOf: (ip: Ip) => AddressAvailability;
@@ -38,15 +38,18 @@ export type LeaseControllerOptions = {
 
 type ActiveLease = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic: Nic | undefined };
 
-/** Maintains DHCP leases. The allocator acquires and renews all of them. A VIP's owner renews its own, even without the API server. */
+/**
+ * Maintains the DHCP leases of Services. The host that allocates VIPs acquires and renews all of them. Each VIP's owner also renews
+ * that VIP's lease, even without the API server.
+ */
 export class LeaseController implements Controller {
   readonly #options: LeaseControllerOptions;
   readonly #client: DhcpClient;
   #config: PoolsConfig;
   #plan: LeasePlan | undefined;
-  /** Covers every lease in the plan, so that all hosts choose the same host names. Empty until the cluster's UID is known. */
+  /** The DHCP identity of every Service with a lease, so that all hosts choose the same names. Empty until the cluster UID is known. */
   #identities: ReadonlyMap<ServiceKey, DhcpIdentity> = new Map();
-  /** The leases that this host maintains, by Service. */
+  /** The DHCP leases that this host requests and renews, by Service. */
   #activeLeases: ReadonlyMap<ServiceKey, ActiveLease> = new Map();
 
   constructor(options: LeaseControllerOptions) {
@@ -79,7 +82,7 @@ export class LeaseController implements Controller {
       if (this.#isGrantTaken(active)) this.#client.decline(active.identity.mac);
   }
 
-  /** Call it when this host acquires or releases a VIP. A new owner confirms the lease at once. */
+  /** Call it when this host acquires or releases a VIP. A new owner renews the VIP's DHCP lease at once. */
   onVipMoved(ip: Ip): void {
     const lease = this.#plan?.leases.find(({ request }) => request.ip === ip);
     if (this.#plan === undefined || lease === undefined) return;
@@ -121,7 +124,7 @@ export class LeaseController implements Controller {
     );
   }
 
-  /** The lease that a server last confirmed to this host. The object keeps its identity until the next renewal. */
+  /** The DHCP lease that a server last confirmed to this host. Returns the same object until the next renewal. */
   leaseOf(service: ServiceKey): RecordedLease | undefined {
     return this.#stateOf(service)?.granted;
   }
@@ -133,7 +136,7 @@ export class LeaseController implements Controller {
     return grantedIp === undefined || active === undefined || this.#isGrantTaken(active) ? [] : [grantedIp];
   }
 
-  /** The Services that were granted an address other than their VIP. Each gets the new VIP in addition to the old one. */
+  /** The Services to which a DHCP server has leased an address other than their VIP. Each gets it in addition to the old VIP. */
   renumberings(): Renumberings {
     return new Map(
       [...this.#activeLeases.values()].flatMap((active) => {
@@ -143,7 +146,7 @@ export class LeaseController implements Controller {
     );
   }
 
-  /** Sets `isLost` on VIPs whose lease is gone. lbd does not defend these against another machine that claims them. */
+  /** Sets `isLeaseLost` on VIPs whose DHCP lease is gone. lbd does not defend these against another machine that uses them. */
   markLostVips(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const lostVips = new Set(this.#plan?.formerVips);
     const now = bootTimeMs();
@@ -158,13 +161,13 @@ export class LeaseController implements Controller {
     );
   }
 
-  /** Why a Service is still waiting for a lease, or undefined if it is not. */
+  /** Why a Service is still waiting for a DHCP lease, or undefined if it is not. */
   pendingReasonOf(service: ServiceKey): string | undefined {
     const active = this.#activeLeases.get(service);
     return active === undefined || active.request.isInStatus ? undefined : this.#problemOf(active);
   }
 
-  /** Returns undefined for a Service that does not use DHCP. */
+  /** The Service's DHCP identity, lease and problem, for `lbctl explain`. Undefined for a Service that does not use DHCP. */
   explain(service: ServiceKey): ServiceLease | undefined {
     const identity = this.#identities.get(service);
     if (identity === undefined) return undefined;
@@ -205,7 +208,7 @@ export class LeaseController implements Controller {
     return active && this.#client.leaseOf(active.identity.mac);
   }
 
-  /** A Service keeps its VIP when its pool is removed or stops using DHCP. */
+  /** Whether the Service `name` still has the VIP. It keeps the VIP even when its pool is removed or stops using DHCP. */
   #isInUse(name: string, ip: Ip): boolean {
     return this.#options.allocations().some((each) => {
       const hasAddresses = each.kind !== 'refused' && each.kind !== 'release';

@@ -10,7 +10,7 @@ type Sources = {
   readonly routed: RoutedSubsystem;
 };
 
-/** Builds the controller for pools with `ipam = "dhcp"`. It is not a `Feature`, because allocation depends on the leases. */
+/** Builds the controller for pools with `ipam = "dhcp"`. It is not an optional `Feature`, because VIP allocation depends on it. */
 export function buildDhcp(context: Context, { cluster, network, routed }: Sources): LeaseController {
   const leases = new LeaseController({
     ...context,

@@ -5,7 +5,7 @@ import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
 import { decodeEgressFlow, type EgressFlow } from '../egress-flow.ts';
 
-/** Maximum number of connections reset at once per pod or VIP. The rest keep their source IP. */
+/** Maximum number of conntrack entries deleted at once per pod or VIP. Further connections keep their old source IP. */
 const MAX_RESETS = 65_536;
 
 /**
@@ -28,11 +28,11 @@ export async function resetMisaddressed(
   });
 }
 
-/** Deletes the conntrack entries that use these VIPs and port blocks as their source. Resolves with their number. */
+/** Deletes the conntrack entries with SNAT to one of these VIPs and a source port in `blocks`. Resolves with their number. */
 export async function resetVipFlows(addresses: Iterable<Ip>, blocks: ReadonlySet<number>): Promise<number> {
   return withSocket(async (send) => {
     let count = 0;
-    // An entry without SNAT is a connection of the host itself.
+    // Skip entries whose original source is the VIP. They had no SNAT, so they are connections of the host itself.
     for (const address of addresses)
       count += await deleteMatching(
         send,
@@ -65,7 +65,7 @@ export type AddressUse = {
   /** The highest number of connections to one destination IP and port. `server` is that IP. */
   readonly peak: number;
   readonly server: string;
-  /** The highest number of connections to one destination, per port block. */
+  /** For each block of source ports, the highest number of its connections that go to one destination. */
   readonly blocks: ReadonlyMap<number, number>;
 };
 
@@ -73,15 +73,15 @@ export type PortUse = {
   readonly total: number;
   /** The highest number of connections to one destination, over all egress IPs. */
   readonly peak: number;
-  /** Only the blocks and egress IPs that have connections. */
+  /** The connections in each block of source ports. Like `addresses`, it omits those without any. */
   readonly blocks: ReadonlyMap<number, { readonly total: number }>;
   readonly addresses: ReadonlyMap<Ip, AddressUse>;
 };
 
-/** Connection counts by destination (IP, port and protocol), then by port block. */
+/** Connection counts by destination (IP, port and protocol), then by block of source ports. */
 type CountsByServer = ReadonlyMap<string, ReadonlyMap<number, number>>;
 
-/** Counts the egress connections on these port blocks, per destination. Undefined if a conntrack dump fails. */
+/** Counts the connections from these egress IPs with a source port in `blocks`, per destination. Undefined if a dump fails. */
 export async function countEgressFlows(
   addresses: Iterable<Ip>,
   blocks: ReadonlySet<number>,
@@ -105,7 +105,7 @@ export async function countEgressFlows(
   });
 }
 
-/** Summarises connection counts that are keyed by egress IP, destination and port block. */
+/** Computes totals and peaks from connection counts that are keyed by egress IP, destination and block of source ports. */
 export function portUseOf(servers: ReadonlyMap<Ip, CountsByServer>): PortUse {
   const blocks = new Map<number, { readonly total: number }>();
   const addresses = new Map<Ip, AddressUse>();

@@ -22,7 +22,7 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 export type InheritedEgress = Pick<EgressRules, 'inside' | 'hosts'> & { readonly pods: readonly SnatPod[] };
 
-/** Programs the egress tables. Pod entries time out, so that if lbd hangs, a new pod with the same IP does not inherit the VIP. */
+/** Programs the egress nftables tables. Pod entries time out, so that if lbd hangs, a new pod with a reused IP gets no egress IP. */
 export class EgressDriver {
   readonly #socket: TableSocket;
   /** A fingerprint of the rules that this process programmed. Undefined if there are none or their state is unknown. */
@@ -32,12 +32,12 @@ export class EgressDriver {
     this.#socket = new TableSocket(store);
   }
 
-  /** Whether the kernel still has the rules of an earlier process. */
+  /** Whether the kernel still has the egress rules of an earlier lbd process. */
   get hasEarlierRules(): boolean {
     return this.#socket.hasEarlierTables;
   }
 
-  /** Reads the elements that an earlier process left in the kernel. */
+  /** Reads the pods, cluster networks and next hops from the egress tables that an earlier lbd process left in the kernel. */
   async readInherited(): Promise<InheritedEgress> {
     const [pods, inside, hosts]: [SnatPod[], Prefix[], EgressRules['hosts'][number][]] = [[], [], []];
     for (const family of FAMILIES) {
@@ -50,7 +50,7 @@ export class EgressDriver {
     return { pods, inside, hosts };
   }
 
-  /** Resolves with the reason if the kernel rejects the change. Calls must not overlap. */
+  /** Programs `rules` and renews the entries of `pods`. Resolves with the reason if the kernel rejects that. Calls must not overlap. */
   async update(rules: EgressRules, pods: readonly SnatPod[], timeoutMs: number): Promise<string | undefined> {
     const wanted = { own: rules.ownBlocks.join(), rules: JSON.stringify(rules) };
     const programmed = this.#programmed;
@@ -70,7 +70,7 @@ export class EgressDriver {
     await this.#socket.remove(removeEgressTables());
   }
 
-  /** The tables stay in the kernel as long as systemd keeps the socket. */
+  /** Closes the netlink socket. The nftables tables that it owns stay in the kernel as long as systemd keeps a copy of it. */
   async close(): Promise<void> {
     this.#programmed = undefined;
     await this.#socket.close();

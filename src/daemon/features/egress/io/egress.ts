@@ -76,11 +76,11 @@ import type { EgressDriver, InheritedEgress } from './egress-driver.ts';
 
 /** Kernel timeout of a pod's entry: how long pods keep their egress IP if lbd hangs. */
 const POD_TIMEOUT_MS = 30_000;
-/** How many times per timeout lbd renews the pod entries, or retries after a failure. */
+/** lbd renews the pods' nftables entries, or retries after a failure, this many times per `POD_TIMEOUT_MS`. */
 const RENEWALS = 3;
-/** At startup, how often to check whether the election's hold-down has ended. */
+/** At startup, how often to check whether the hold-down, during which this host acquires no VIP, has ended. */
 const RECHECK_MS = 200;
-/** After a restart, pods keep their egress IP for this long while other hosts acknowledge this host's port blocks. */
+/** After a restart, pods keep their egress IP for this long while other hosts acknowledge which source ports this host owns. */
 const RESTART_GRACE_MS = 30_000;
 const COUNT_EVERY_S = 10;
 /** Warn when the connections to one server use this fraction of the available ports. */
@@ -91,23 +91,23 @@ const NO_BLOCKS = { activeBlocks: [], blocks: new Map() };
 
 export type EgressOptions = {
   readonly config: Config;
-  /** Undefined until gossip has started. */
+  /** Returns the VIP election and its gossip members. Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
   readonly observed: () => Pick<Observed, 'routes' | 'links'>;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly endpointSlices: () => ReadonlyMap<string, EndpointSlice>;
-  /** Undefined until the Nodes have been listed. */
+  /** Returns the cluster's Nodes. Undefined until the API server has listed them. */
   readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
   readonly endpointsSynced: () => boolean;
-  /** Returns this node's Pods. They are watched only while the last call passed `isNeeded`. */
+  /** Returns this node's Pods. `isNeeded` starts or stops the API watch on them. */
   readonly pods: (isNeeded: boolean) => NodePods;
   /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly proxy: () => EbpfProxy | undefined;
   readonly peers: Pick<Peers, 'watchHosts' | 'isReachable'>;
-  /** Asks the election to claim or release a port block. */
+  /** Claims or releases a block of egress source ports, through the same election as for VIPs. */
   readonly order: (order: BlockOrder) => void;
-  /** Called when `advertised` changes, to gossip the new state. */
+  /** Gossips this host's metadata again. Called when the egress state in it (`advertised`) changes. */
   readonly gossipMeta: () => void;
   readonly runTestConnection: ConnectivityTestsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'readInherited' | 'update' | 'remove' | 'close'>;
@@ -119,7 +119,7 @@ export type EgressOptions = {
   readonly now: () => Instant;
 };
 
-/** The egress controller: gives pods their Service's VIP as source IP, by applying what `PortBlocks` and `decideEgress()` decide. */
+/** The egress controller: programs the kernel so that pods use their Service's VIP as source IP, and replies reach their host. */
 export class Egress implements Controller {
   readonly #options: EgressOptions;
   readonly #blocks: PortBlocks;
@@ -134,31 +134,31 @@ export class Egress implements Controller {
   #plan: VipPlan | undefined;
   /** Each pod's egress IP as programmed in the kernel. At startup, as the previous process left it. */
   #podVips: ReadonlyMap<Ip, Ip> = new Map();
-  /** The egress IPs that Services had when the rules were last programmed. */
+  /** Each egress IP with its Services, as of the last rule update. Used to detect that a namespace has lost a VIP. */
   #served: EgressAddresses['served'] = new Map();
-  /** The programmed pairs of egress IP and outgoing NIC, as `exitText()`. */
+  /** The pairs of egress IP and outgoing NIC that the kernel has SNAT entries for, formatted by `exitText()`. */
   #exits: ReadonlySet<string> = new Set();
-  /** When the pod entries were last renewed. The kernel expires them after `POD_TIMEOUT_MS`. */
+  /** When the pods' nftables entries were last renewed. The kernel expires them after `POD_TIMEOUT_MS`. */
   #renewedAt: Instant = NEVER;
   #graceEndsAt: Instant = NEVER;
   readonly #addresses = new EgressAddresses(OWNER_EXPIRY_MS);
   #refused: ReadonlyMap<ServiceKey, EgressRefusal> = new Map();
-  /** The elements that the previous lbd process left in the kernel. */
+  /** The pods, cluster networks and next hops that the previous lbd process left in the kernel's egress tables. */
   #inherited: InheritedEgress = { pods: [], inside: [], hosts: [] };
   /** The cluster's networks, cached. Undefined if they must be recomputed. */
   #networks: readonly Prefix[] | undefined;
-  /** True while this or an earlier process may have left rules or port blocks, to be removed if `[egress]` is disabled. */
+  /** True while lbd may still have egress rules or own source ports, which it must give up if `[egress]` is disabled. */
   #needsCleanup = true;
   /** The egress IPs of the whole cluster, as last programmed. */
   #egressIps: Pick<BlocksView, 'addresses' | 'groups'> = { addresses: [] };
   #nodePods: NodePods = 'unknown';
   /** Whether this process has programmed rules. */
   #hasRules = false;
-  /** Texts that describe the programmed blocks and VIPs. Hosts compare their hashes through gossip. */
+  /** Strings that list the source port owners and egress IPs in this host's rules. It gossips their hashes as acknowledgements. */
   #ackTexts: readonly string[] = [];
   #lastAdvertised = '';
   #portUse: PortUse & { readonly countedAt?: Instant } = NO_USE;
-  /** The port blocks that pods currently use. */
+  /** The blocks of source ports that this host's pods currently use, overall and per egress IP. */
   #decision: Pick<EgressDecision, 'activeBlocks' | 'blocks'> = NO_BLOCKS;
   #shortages: readonly PortShortage[] = [];
   #problem: string | undefined;
@@ -178,19 +178,19 @@ export class Egress implements Controller {
   /** What this host gossips about egress. Undefined if egress is disabled. */
   get advertised(): EgressState | undefined {
     if (this.#config.egress === undefined) return undefined;
-    // Every host can see for itself that a Service has no selector.
+    // Omit Services that are refused for lack of a selector, because every host can see that for itself.
     const refused = [...this.#refused].flatMap(([service, { why }]) =>
       why === 'no-selector' ? [] : [service],
     );
     return { ackedTexts: this.#ackTexts, refused: refused.sort(), hasEgressPods: this.podCount > 0 };
   }
 
-  /** Why the local pods of a Service do not use its egress IP. */
+  /** For each Service whose pods on this host do not use its egress IP, the reason. */
   get refused(): ReadonlyMap<ServiceKey, EgressRefusal> {
     return this.#refused;
   }
 
-  /** Whether gossip must remember a silent host: its pods' connections continue without lbd, and their replies may arrive here. */
+  /** Whether to keep a member whose gossip has stopped: its pods' connections continue without lbd, and their replies may arrive here. */
   mustRemember(host: MemberName): boolean {
     return this.#config.egress !== undefined && this.#addresses.size > 0 && this.#blocks.isLiveOwner(host);
   }
@@ -213,7 +213,7 @@ export class Egress implements Controller {
     return this.#shortages;
   }
 
-  /** Whether this host lacks its first rules since boot for an egress IP. Owning the VIP would then reset all its pods' connections. */
+  /** Whether `ip` is an egress IP and this host has had no egress rules since boot. As its owner, it would reset pods' connections. */
   lacksRules(ip: Ip): boolean {
     const { driver, services } = this.#options;
     if (
@@ -230,7 +230,7 @@ export class Egress implements Controller {
     );
   }
 
-  /** Whether lbd trusts EndpointSlices, because it lacks the permission to read Pods. */
+  /** Whether lbd trusts the pod IPs in EndpointSlices without checking them, because it lacks the permission to list Pods. */
   get isUnverified(): boolean {
     return this.#nodePods === 'forbidden';
   }
@@ -284,7 +284,7 @@ export class Egress implements Controller {
     if (routesChanged || links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
-  /** Call it when members, claims, endpoints or this host's NICs may have changed. */
+  /** Requests an update of the egress rules. Call it when members, VIP owners, endpoints or this host's NICs may have changed. */
   schedule(): void {
     if (this.#config.egress !== undefined || this.#needsCleanup) this.#queue.schedule();
   }
@@ -323,7 +323,7 @@ export class Egress implements Controller {
     // Keep the previous process's rules until gossip has started.
     if (election === undefined) return;
     if (!election.ownership.inspect().holdDown.isStartupOver) {
-      // After a boot there are no rules, and this host may acquire a VIP as soon as the hold-down ends.
+      // A freshly booted host has no rules. Forward replies already, because it may acquire a VIP as soon as the startup wait ends.
       if (!driver.hasEarlierRules && this.#ackTexts.length === 0)
         await this.#forwardRepliesOnly(election, plan, requesting);
       return this.#timer.set(after(now(), RECHECK_MS));
@@ -383,7 +383,7 @@ export class Egress implements Controller {
     const neighbours = this.#neighbours(election);
     const addresses = this.#addresses.track(plan.addresses, requesting, now());
     const egressIps = { addresses, groups: addressGroups(requesting) };
-    // There may be egress Services that are not listed yet, so keep the previous process's rules.
+    // No egress IP is known, but the Services have not been listed yet. Keep the previous process's rules.
     if (this.#addresses.size === 0 && !plan.isComplete) return;
     if (this.#networks === undefined && this.#addresses.size > 0)
       this.#networks = this.#clusterNetworks(plan, neighbours);
@@ -427,11 +427,11 @@ export class Egress implements Controller {
     const detours = detoursOf(decision, this.#portUse.addresses);
     const rules = { ownBlocks: this.#blocks.own, activeBlocks, detours, inside: networks, ...replyRules };
     const snatPods = snatPodsOf(pods, paths);
-    // The previous process's entries may have expired since startup.
+    // Before the first update, read the pod entries again: those of the previous lbd process may have expired since startup.
     if (this.#renewedAt === NEVER && snatPods.length > 0)
       this.#exits = new Set((await driver.readInherited().catch(() => undefined))?.pods.map(exitText));
     const renewedAt = now();
-    // Without an egress IP, no table is needed.
+    // Remove the egress tables if the cluster has no egress IP, and update them otherwise.
     const failure =
       this.#addresses.size === 0
         ? await driver.remove()
@@ -455,22 +455,22 @@ export class Egress implements Controller {
     this.#podVips = pods;
     this.#exits = new Set(snatPods.map(exitText));
     this.#advertise();
-    // A host that owns blocks also wakes up to check whether they are still in use.
+    // Set the renewal timer even without egress pods if this host owns source ports, to check whether they are still in use.
     const isDue = pods.size > 0 || this.#blocks.own.length > 0 || conflicted.size > 0;
     const renewal = isDue ? after(now(), POD_TIMEOUT_MS / RENEWALS) : NEVER;
     this.#timer.set(earliest(renewal, this.#addresses.deadline(now())));
     if (plan.isComplete) await this.#resetLostVips(plan);
     if (added.size === 0) return;
-    // Spare connections from any Service's VIP, even if the Service stopped requesting egress before lbd started.
+    // Do not reset connections whose source is any Service's VIP, even if that Service stopped requesting egress before lbd started.
     const served = new Set(plan.addresses.map(({ ip }) => ip));
-    // Connections that began before the pod's entry for their NIC existed would keep the node's IP forever, so reset them.
+    // Reset the connections that a pod opened before its SNAT entry existed. They would otherwise keep the node's IP forever.
     const resetCount = await this.#options.resetMisaddressed(added, (connection) =>
       mayKeepSourceIp(connection, added, paths, served, networks, host()),
     );
     if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
   }
 
-  /** Resets the connections from a VIP that their namespace no longer has. They would keep using it and get no replies. */
+  /** Resets pods' connections from a VIP that their namespace no longer has. They would keep that source IP and get no replies. */
   async #resetLostVips({ addresses }: VipPlan): Promise<void> {
     // A VIP whose Service merely stopped requesting egress is not lost, so its connections continue.
     const lost = lostVips(this.#served, addresses);
@@ -489,7 +489,7 @@ export class Egress implements Controller {
     );
   }
 
-  /** The local pods that should use an egress IP. Until the endpoints are listed, those in the kernel's rules. */
+  /** The pods on this host that should use an egress IP. Until the endpoints are listed, returns the pods in the kernel's rules. */
   #findPods(
     plan: VipPlan,
     requesting: readonly EgressService[],
@@ -547,12 +547,12 @@ export class Egress implements Controller {
     this.#advertise();
   }
 
-  /** Counts the connections on this host's port blocks, and warns if ports are running out. */
+  /** Counts the connections that use this host's egress source ports, and warns if the ports are running out. */
   async #countPortUse(): Promise<void> {
     if (this.#config.egress === undefined) return this.schedule();
     const { own } = this.#blocks;
     const { services, countEgressFlows, now } = this.#options;
-    // While the kernel rejects updates, pods may still use blocks that this host wants to release, so a count could mislead.
+    // Skip the count while the kernel rejects updates: a port range could look idle, and be released, although pods can still use it.
     if (own.length === 0 || this.#problem !== undefined) return;
     const countedAt = now();
     const use = await countEgressFlows(this.#addresses.ips, new Set(own));
@@ -590,7 +590,7 @@ export class Egress implements Controller {
     this.#needsCleanup = await this.#releaseIdleBlocks();
   }
 
-  /** Releases this host's idle port blocks. Resolves with true if this host may still own one. */
+  /** Releases this host's blocks of source ports that have no connections. Resolves with true if this host may still own a block. */
   async #releaseIdleBlocks(): Promise<boolean> {
     const { election: electionOf, order, countEgressFlows } = this.#options;
     if (this.#config.gossip === undefined) return false;
@@ -598,7 +598,7 @@ export class Egress implements Controller {
     if (election === undefined || !election.ownership.inspect().holdDown.isStartupOver) return true;
     const owners = blockOwners(election.ownership.claims());
     const own = [...owners].flatMap(([block, owner]) => (owner === this.#self ? [block] : []));
-    // Until the plan is complete, connections may use a VIP that lbd does not know.
+    // Release nothing until the Services have been listed, because connections may use a VIP that lbd does not know yet.
     if (own.length === 0 || this.#plan?.isComplete !== true) return own.length > 0;
     const addresses = new Set([...this.#addresses.ips, ...this.#plan.addresses.map(({ ip }) => ip)]);
     const use = await countEgressFlows(addresses, new Set(own));
@@ -613,7 +613,7 @@ export class Egress implements Controller {
   }
 }
 
-/** Whether no host has the VIP. A dead owner's VIP counts as owned while it has a standby. */
+/** Whether no host has the VIP. A dead owner's VIP is treated as owned as long as another host is ready to take it over. */
 function isUnowned({ ip, kind, placement }: PlannedVip, { ownership }: Election): boolean {
   if (kind === 'virtual') return placement === 'nowhere';
   if (ownership.claims().get(ip)?.owner === undefined) return true;

@@ -11,16 +11,16 @@ import {
 import type { VipPorts } from '../vip-ports.ts';
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
-/** A batch is closed after the VIP that reaches this many elements, so that it fits the socket's send buffer. */
+/** A netlink batch ends with the VIP that brings it to this many set elements, so that it fits the socket's send buffer. */
 export const MAX_BATCH_ELEMENTS = 50_000;
 
 type Filters = ReadonlyMap<Ip, { readonly ports: VipPorts }>;
 type Batch = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
 
-/** Programs the `lbd-ports` tables. */
+/** Programs the `lbd-ports` nftables tables, which drop packets to a VIP unless they are for a port of its Services. */
 export class FilterDriver {
   readonly #socket: TableSocket;
-  /** The filters in the kernel. A family is absent while its state is unknown: at startup, and after a rejected change. */
+  /** The VIPs and ports in the kernel, by IP family. A family is absent while that is unknown: at startup and after a rejection. */
   readonly #programmed = new Map<Family, Filters>();
   #hasKubeProxy = false;
   #isInherited: boolean;
@@ -35,7 +35,7 @@ export class FilterDriver {
     return this.#isInherited;
   }
 
-  /** Updates the VIPs whose `ports` changed identity. Resolves with the reason if the kernel rejects them. Calls must not overlap. */
+  /** Updates each VIP whose `ports` is a new array. Resolves with the reason if the kernel rejects that. Calls must not overlap. */
   async update(wanted: Filters, hasKubeProxy = false): Promise<string | undefined> {
     this.#isInherited = false;
     if (hasKubeProxy !== this.#hasKubeProxy) this.#programmed.clear();
@@ -61,13 +61,13 @@ export class FilterDriver {
     await this.#socket.remove(FAMILIES.flatMap(removeFilterTable));
   }
 
-  /** The tables stay in the kernel as long as systemd keeps the socket. */
+  /** Closes the netlink socket. The nftables tables that it owns stay in the kernel as long as systemd keeps a copy of it. */
   async close(): Promise<void> {
     this.#programmed.clear();
     await this.#socket.close();
   }
 
-  /** A family without VIPs has no table. */
+  /** Updates the table of one IP family, or removes it if the family has no VIPs. */
   async #updateFamily(family: Family, wanted: Filters): Promise<string | undefined> {
     const programmed = this.#programmed.get(family);
     if (wanted.size === 0)
@@ -83,7 +83,7 @@ export class FilterDriver {
   }
 }
 
-/** Splits the difference into batches, keeping all changes of one VIP in the same batch. */
+/** Splits the changes from `programmed` to `wanted` into netlink batches. All changes of one VIP stay in the same batch. */
 function* batchesOf(programmed: Filters, wanted: Filters): Iterable<Batch> {
   let batch: Batch = { removed: [], added: [] };
   let elements = 0;

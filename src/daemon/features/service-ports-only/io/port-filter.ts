@@ -17,7 +17,7 @@ import type { FilterDriver } from './filter-driver.ts';
 
 /** Delay before retrying rules that the kernel rejected. */
 const RETRY_MS = 5_000;
-/** At startup, wait this long for the first list of Services before reporting the filter as stale. */
+/** At startup, wait this long for the API server to list the Services before reporting the port filter as stale. */
 export const FIRST_LIST_GRACE_MS = 5_000;
 const CHECK_EVERY_S = 1;
 
@@ -34,7 +34,7 @@ export type PortFilterOptions = {
   readonly now: () => Instant;
 };
 
-/** Keeps the kernel's port filter in sync with the plan and the configuration, and reports failures. */
+/** Keeps the kernel's port filter in sync with the Services' VIPs and ports and with the configuration, and reports failures. */
 export class PortFilter implements Controller {
   readonly #options: PortFilterOptions;
   readonly #queue = new KernelQueue(
@@ -110,7 +110,7 @@ export class PortFilter implements Controller {
       this.#kernelError = undefined;
       return driver.remove();
     }
-    // Keep the previous process's rules until the first list arrives: the cache may lack Services whose VIPs this host has.
+    // Keep the previous process's rules until the Services are listed: the cache may lack Services whose VIPs this host has.
     if (this.#vips === undefined || (driver.isInherited && this.#serviceWatch?.synced === false)) return;
     this.#filtered = await runInSlices(
       filteredVips({

@@ -5,7 +5,7 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import { validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
-/** No need to save more, because gossip reports any number above eight as "many". */
+/** Maximum number of VIP owners in the file. More are useless, because gossip reports any number above eight as "many". */
 const MAX_OWNERS = 16;
 const MAX_FILE_BYTES = 64 << 10;
 
@@ -30,7 +30,7 @@ export class TestRecord {
     this.#owners = this.#record.load() ?? [];
   }
 
-  /** The owners as last saved, in this run or an earlier one. */
+  /** The VIP owners with which this host's connectivity test passed, as last saved by this lbd process or an earlier one. */
   get owners(): readonly MemberName[] {
     return this.#owners;
   }

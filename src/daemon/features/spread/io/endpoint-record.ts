@@ -5,18 +5,18 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import { ipSchema, validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
-/** For each VIP, the nodes with a usable endpoint. Undefined if any node may serve it, because of another Service on the VIP. */
+/** For each VIP, the nodes with a usable endpoint. Undefined if another Service on the same VIP lets any node serve it. */
 export type NodesByVip = ReadonlyMap<Ip, ReadonlySet<string> | undefined>;
 
 export type KnownSpreadHosts = {
   readonly endpoints: NodesByVip;
-  /** The unhealthy or excluded Nodes, which give up their share, each with the reason. */
+  /** The unhealthy or excluded Nodes, which should get no active-active traffic, each with the reason. */
   readonly yielding: ReadonlyMap<string, string>;
 };
 
-/** Maximum number of names in each list of the file. A restart without the API server does not know the entries beyond it. */
+/** Maximum number of names in each list of `endpoints.json`. Further entries are not saved, and so are unknown after a restart. */
 const MAX_NAMES = 100_000;
-/** Enough for that many names of maximum length. */
+/** Size limit of `endpoints.json`: enough for `MAX_NAMES` node names of maximum length. */
 const MAX_FILE_BYTES = 32 << 20;
 
 const ENDPOINTS_ENTRY = z.object({ ip: ipSchema, nodes: z.optional(z.array(z.string())) });
@@ -53,12 +53,12 @@ export class EndpointRecord {
     this.#lastKnown = this.#record.load();
   }
 
-  /** The last known state, from this run or an earlier one. Undefined if there is none. */
+  /** The last known endpoint nodes and unhealthy Nodes, from this lbd process or an earlier one. Undefined if never known. */
   get lastKnown(): KnownSpreadHosts | undefined {
     return this.#lastKnown;
   }
 
-  /** Updates the state. If it changed, the file is written within about a second. */
+  /** Sets the endpoint nodes and unhealthy Nodes. If they changed, the file is written within about a second. */
   update(current: KnownSpreadHosts): void {
     const previous = this.#lastKnown;
     this.#lastKnown = current;

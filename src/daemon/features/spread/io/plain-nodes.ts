@@ -13,9 +13,9 @@ import type { PlainNode } from '../spread-plan.ts';
 /** kube-proxy's healthz port, which it opens shortly before it has written its rules. */
 const KUBE_PROXY_HEALTH_PORT = 10_256;
 const POLL_EVERY_MS = 250;
-/** Limit on connection attempts. With more than 25 nodes, each is polled less often. */
+/** Limit on TCP connection attempts to all nodes without lbd together. With more than 25 nodes, each is polled less often. */
 const POLLS_PER_SECOND = 100;
-/** Nodes without lbd all have the default weight. */
+/** The weight for dividing traffic. Nodes without lbd cannot configure one, so they all have lbd's default. */
 const DEFAULT_WEIGHT = 100;
 
 export type PlainNodesOptions = {
@@ -31,7 +31,7 @@ export type PlainNodesOptions = {
   readonly now: () => Instant;
 };
 
-/** Probes the nodes without lbd in this host's subnets, and feeds the results to `PlainNodeStates`. */
+/** Detects which nodes without lbd in this host's subnets are up, with ARP or NDP probes and TCP connections to kube-proxy. */
 export class PlainNodes {
   readonly #options: PlainNodesOptions;
   readonly #states = new PlainNodeStates();
@@ -46,7 +46,7 @@ export class PlainNodes {
     this.#options = options;
   }
 
-  /** Refreshes the list of nodes. If `isOwner`, this host may have to forward connections to them, so it probes them. */
+  /** Refreshes the list of nodes without lbd. `isOwner`: this host may have to forward connections to them, so it probes them. */
   update(isOwner: boolean): void {
     const { listNodes: all, host } = this.#options;
     this.#nodes = all();
@@ -58,7 +58,7 @@ export class PlainNodes {
     this.#watch(new Set(probedIps));
   }
 
-  /** Prefers a Service's `healthCheckNodePort`, which kube-proxy opens on every node only after it has written its first rules. */
+  /** The TCP port to poll on nodes. Prefers a `healthCheckNodePort`, which kube-proxy opens only after writing its first rules. */
   #findHealthPort(): number {
     for (const { healthCheckNodePort, labels } of this.#options.services().values())
       if (healthCheckNodePort !== undefined && !isIgnoredByKubeProxy(labels)) return healthCheckNodePort;
@@ -74,17 +74,17 @@ export class PlainNodes {
     return this.#nodes.filter(({ isExcluded }) => !isExcluded);
   }
 
-  /** False while this host does not yet know which nodes are reachable. */
+  /** Whether the first probes have shown, for every node without lbd, if it is reachable. */
   get isSettled(): boolean {
     return this.#states.isSettled;
   }
 
-  /** The IPs of the nodes that do not reply to this host. */
+  /** The IPs of the nodes without lbd that do not answer this host's probes. */
   get unreachableIps(): readonly Ip[] {
     return [...this.#probedIps].filter((ip) => !this.#states.isUp(ip)).sort();
   }
 
-  /** The nodes in a subnet. Reachability comes from the owner's report (`isSilent`) if given, else from this host's own probes. */
+  /** The nodes without lbd in a subnet. `isSilent` says which the VIP's owner cannot reach. Without it, this host's probes decide. */
   inSubnet(subnet: Prefix, isSilent?: (ip: Ip) => boolean): readonly PlainNode[] {
     return this.#usable.flatMap((node) => {
       const ip = addressIn(node, subnet);

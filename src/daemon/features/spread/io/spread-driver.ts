@@ -30,34 +30,34 @@ import { decodeTraffic, type Traffic, TrafficSum } from '../nft/traffic-counters
 
 const BOTH_FAMILIES = ['v4', 'v6'] as const;
 
-/** Programs the active-active tables. They last as long as their socket, so each VIP's entry has a timeout in case lbd hangs. */
+/** Programs the active-active nftables tables. They last as long as their socket, so each VIP's entry times out in case lbd hangs. */
 export class SpreadDriver {
   readonly #socket: TableSocket;
   /** A fingerprint of the rules in the kernel. Undefined while their state is unknown. */
   #programmed: { readonly spread: string; readonly search: string } | undefined;
-  /** Whether this process created the table, rather than an earlier one. */
+  /** Whether this process, rather than an earlier one, created the `netdev lbd` table. Only then are its counters read. */
   #isOwnTable = false;
   readonly #trafficByHost = new TrafficSum();
-  /** Counters keyed by chain and VIP, separated by a space. */
+  /** New connections per serving host and VIP. The key is the host's nftables chain and the VIP, separated by a space. */
   readonly #trafficByVip = new TrafficSum();
   #servedFamilies: readonly Family[] = [];
   /** A fingerprint of the `lbd-servers` elements, for each family whose table this process created. */
   readonly #servers = new Map<Family, string>();
   /** A fingerprint of the `lbd-node-ports` elements, for each family whose table this process created. */
   readonly #nodePorts = new Map<Family, string>();
-  /** The fingerprint maps whose unused tables from an earlier process have already been removed. */
+  /** Contains `#servers` or `#nodePorts` once the unneeded tables of that kind from an earlier lbd process have been removed. */
   readonly #cleanedUp = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
   }
 
-  /** Whether the kernel still has the rules of an earlier process. */
+  /** Whether the kernel still has the active-active rules of an earlier lbd process. */
   get hasEarlierRules(): boolean {
     return this.#socket.hasEarlierTables;
   }
 
-  /** Resolves with the reason if the kernel rejects the change. Calls must not overlap. */
+  /** Programs the rules and renews the VIPs' timeouts. Resolves with the reason if the kernel rejects that. Calls must not overlap. */
   async update(
     spread: SpreadRules,
     search: SearchRules,
@@ -65,7 +65,8 @@ export class SpreadDriver {
   ): Promise<string | undefined> {
     const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
     const isNew = wanted.spread !== this.#programmed?.spread;
-    // While a table is replaced, a packet may miss both the old and the new one. So keep unchanged search tables, as in a drain.
+    // Leave the tables that find a connection's host alone if they are unchanged, as during a drain. While a table is being replaced,
+    // a packet may miss both the old and the new one.
     const isSearchNew = wanted.search !== this.#programmed?.search;
     this.#programmed = undefined;
     // Read the counters before they vanish with the table. Only traffic until the replacement goes uncounted.
@@ -83,22 +84,22 @@ export class SpreadDriver {
     return undefined;
   }
 
-  /** Renews the timeouts of these VIPs and keeps the rules, including those of an earlier process. */
+  /** Restarts the timeouts of these VIPs' nftables entries without changing the rules, even those of an earlier lbd process. */
   async renew(addresses: readonly SpreadAddressEntry[]): Promise<void> {
     if (this.#socket.isOpen) await this.#socket.change(renewAddresses(addresses));
   }
 
-  /** Directs connections to `[[address]]` VIPs to a server, on whichever host they arrive. Resolves with the reason on failure. */
+  /** Programs the DNAT from `[[address]]` VIPs to the server that handles their connections. Resolves with the reason on failure. */
   async updateServers(addresses: readonly ServedAddress[]): Promise<string | undefined> {
     return this.#syncTables(this.#servers, addresses, replaceServers, changeServers, removeServerTables);
   }
 
-  /** Directs this host's own connections to active-active VIPs to a NodePort. Resolves with the reason on failure. */
+  /** Programs the DNAT of this host's own connections, from an active-active VIP to a NodePort. Resolves with the reason on failure. */
   async updateNodePorts(ports: readonly NodePort[]): Promise<string | undefined> {
     return this.#syncTables(this.#nodePorts, ports, replaceNodePorts, changeNodePorts, removeNodePorts);
   }
 
-  /** Creates each family's table when it is first needed, and afterwards changes only its elements. */
+  /** Syncs one kind of nftables table with `wanted`: creates it per IP family when first needed, and later changes only elements. */
   async #syncTables<Entry extends { readonly ip: Ip }>(
     programmed: Map<Family, string>,
     wanted: readonly Entry[],
@@ -126,7 +127,7 @@ export class SpreadDriver {
     return undefined;
   }
 
-  /** Returns the counts since the last call, including those of replaced tables. Hosts are identified by chain name. */
+  /** Returns the traffic sent to each host since the last call, even by tables replaced since. Hosts are named by nftables chain. */
   async takeTraffic(): Promise<{
     readonly byHost: ReadonlyMap<string, Traffic>;
     readonly byVip: readonly ConnectionCount[];
@@ -152,7 +153,7 @@ export class SpreadDriver {
     ]);
   }
 
-  /** The tables stay in the kernel as long as systemd keeps the socket. */
+  /** Closes the netlink socket. The nftables tables that it owns stay in the kernel as long as systemd keeps a copy of it. */
   async close(): Promise<void> {
     this.#resetState();
     await this.#socket.close();

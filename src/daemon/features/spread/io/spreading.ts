@@ -64,9 +64,12 @@ import { COUNT_EVERY_S, TrafficByHost } from './traffic-by-host.ts';
 
 /** A previous owner keeps distributing a VIP's traffic for this long, because some clients learn of the new owner late. */
 const LINGER_MS = 5_000;
-/** Before lbd stops, it notifies other hosts in two steps of this length, so that they update their rules and clients follow. */
+/**
+ * Before lbd stops, it gossips that it is about to stop forwarding, and then that it has stopped. It waits this long after each step,
+ * so that other hosts update their rules and clients follow.
+ */
 const LEAVING_STEP_MS = 1_000;
-/** The kernel timeout of a VIP's entry if VIPs have no lifetime. */
+/** The timeout of a VIP's nftables entry if VIPs are permanent. Otherwise the timeout follows the VIPs' kernel lifetime. */
 const DEFAULT_TIMEOUT_MS = 60_000;
 const RENEWALS = 3;
 /** At startup, how often to check whether this host knows enough to program its rules. */
@@ -80,7 +83,7 @@ const MAX_FORMER_VIPS = 10_000;
 
 type RecentVip = Pick<SpreadAddress, 'ports' | 'tenant'> & { readonly until: Instant };
 
-/** The VIPs that hosts use to test the path through one owner in one subnet. */
+/** The VIPs of one owner in one subnet that other hosts use as the source IP of their connectivity tests. */
 type TestGroup = Pick<SpreadAddress, 'nic' | 'hosts'> & {
   readonly owner: MemberName;
   readonly vips: readonly TestVip[];
@@ -88,7 +91,7 @@ type TestGroup = Pick<SpreadAddress, 'nic' | 'hosts'> & {
 
 export type SpreadingOptions = {
   readonly config: Config;
-  /** Undefined until gossip has started. */
+  /** Returns the VIP election and its gossip members. Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
   readonly observed: () => Pick<Observed, 'links'>;
@@ -96,16 +99,16 @@ export type SpreadingOptions = {
   /** The current kernel lifetime of layer 2 VIPs, or 0 if they are permanent. */
   readonly lifetimeMs: () => number;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
-  /** Whether kube-proxy serves Services here. This host knows that even without the API server, and gossips it. */
+  /** Whether this host is a Kubernetes node, so that kube-proxy serves Services here. Known even without the API server. */
   readonly isNode: () => boolean;
-  /** The last known endpoint nodes of VIPs and unhealthy Nodes, saved across restarts. */
+  /** The state file with each VIP's endpoint nodes and the unhealthy Nodes, for a restart without the API server. */
   readonly endpoints: Pick<EndpointRecord, 'lastKnown' | 'update' | 'close'>;
   readonly testRecord: Pick<TestRecord, 'owners' | 'save' | 'close'>;
   /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly proxy: () => EbpfProxy | undefined;
-  /** The hash seed. It is derived from the gossip key, and so is the same on all hosts. */
+  /** The seed for hashing clients to hosts. It is derived from the gossip key, and so is the same on all hosts. */
   readonly clusterSeed: () => number;
-  /** Called when `advertised` changes, to gossip the new state. */
+  /** Gossips this host's metadata again. Called when the active-active state in it (`advertised`) changes. */
   readonly gossipMeta: () => void;
   /** The result of each `[[address]]`'s health check on this host. */
   readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
@@ -127,7 +130,7 @@ export type SpreadingOptions = {
   readonly now: () => Instant;
 };
 
-/** The active-active controller: makes several hosts serve one layer 2 VIP, by programming what `SpreadPlanner` decides. */
+/** The active-active controller: programs the kernel so that several hosts serve the connections to one layer 2 VIP. */
 export class Spreading implements Controller {
   readonly problemCode = 'not-spread';
   readonly #options: SpreadingOptions;
@@ -147,19 +150,22 @@ export class Spreading implements Controller {
   #plan: VipPlan | undefined;
   #proxy: EbpfProxy | undefined;
   #ports: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
-  /** The VIPs that this host's first rules will cover. Only used while it has none and is not a node. */
+  /** The active-active VIPs that this host has no rules for yet. Filled only at startup, on a host that is not a Kubernetes node. */
   #pendingVips: ReadonlyMap<Ip, unknown> = new Map();
   #spreadAddresses: ReadonlyMap<Ip, SpreadAddress> = new Map();
   #refused: ReadonlyMap<Ip, SpreadRefusal> = new Map();
   #loggedRefusals: ReadonlySet<SpreadRefusal> = new Set();
   /** The VIPs that are active-active, or were within the last day. */
   readonly #recentVips = new Map<Ip, RecentVip>();
-  /** For each VIP that this host owns or just owned, when it stops distributing the traffic. */
+  /** For each VIP that this host owns or has just released, when this host stops distributing its traffic among the hosts. */
   readonly #distributeUntil = new Map<Ip, Instant>();
   readonly #tests: ConnectivityTests;
   #lastAdvertised: string | undefined;
   #searchRole: SearchRole;
-  /** Whether this host is not a node, and all its peers support such an owner of active-active VIPs. Undefined until known. */
+  /**
+   * Whether this host may own active-active VIPs although it is not a node, by forwarding all their traffic to nodes. All lbd
+   * versions in its subnets must support that. Undefined until known.
+   */
   #ownsForNodes: boolean | undefined;
   /** Whether the kernel still uses the rules of the previous lbd process. */
   #hasEarlierRules: boolean;
@@ -168,7 +174,6 @@ export class Spreading implements Controller {
   constructor(options: SpreadingOptions) {
     this.#options = options;
     this.#config = options.config;
-    // The kernel keeps the rules while lbd restarts.
     this.#hasEarlierRules = options.driver.hasEarlierRules;
     this.#searchRole = this.#hasEarlierRules ? 'passes-on' : 'never';
     this.#terms = spreadTerms(options.config);
@@ -177,13 +182,13 @@ export class Spreading implements Controller {
       onChange: () => this.#advertise(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'spread.blocked'),
       now: options.now,
-      // After a boot, ignore the saved results: the host may be on another switch port.
+      // Trust the saved connectivity test results only if just lbd restarted. After a boot, the host may be on another switch port.
       verifiedBefore: this.#hasEarlierRules ? options.testRecord.owners : [],
     });
     this.#traffic = new TrafficByHost(options.driver);
   }
 
-  /** What this host gossips about active-active, if it takes part. At startup, its configuration or inherited rules show that. */
+  /** What this host gossips about active-active. Undefined if its configuration, its VIPs and its inherited rules do not use it. */
   get advertised(): SpreadState | undefined {
     const { services, statics } = this.#terms;
     const isRequested = isSpreadConfigured(this.#config) || this.#ports.size > 0 || this.#hasEarlierRules;
@@ -201,13 +206,13 @@ export class Spreading implements Controller {
       search,
       verifiedOwners,
       blockedOwners,
-      // Assume the previous state after a restart, which is no reason to hand VIPs over.
+      // Just after a restart, assume that this is still true, so that the restart alone does not move VIPs to other hosts.
       ownsForNodes: this.#ownsForNodes ?? (this.#hasEarlierRules && !this.#options.isNode()),
       silentNodes: this.#options.nodes.unreachableIps,
     };
   }
 
-  /** Whether this host is not a node and has not programmed its first rules. As the owner, it would reset all connections to the VIP. */
+  /** Whether this host has neither kube-proxy nor active-active rules for the VIP yet. As its owner, it would reset all connections. */
   lacksRules(ip: Ip): boolean {
     if (this.#searchRole !== 'never' || this.#problem !== undefined || this.#options.isNode()) return false;
     return this.#termsOf(ip).needsNode && (this.#plan === undefined || this.#pendingVips.has(ip));
@@ -240,16 +245,16 @@ export class Spreading implements Controller {
   }
 
   kernelChanged({ links }: ObservedChanges): void {
-    // CNI links come and go, and the kernel removes a NIC's rules together with the NIC.
+    // Update the rules when a link appears or disappears, as a CNI's do, because the kernel removes a NIC's rules with the NIC.
     if (links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
-  /** Applies other hosts' gossip promptly: whether they can serve, and whether they forward packets. */
+  /** Requests a rule update, because a member's gossip may have changed whether it can serve connections or forward packets. */
   membersChanged(): void {
     if (this.#servesStatics || this.#recentVips.size > 0) this.schedule();
   }
 
-  /** Call it when members, claims or this host's NICs may have changed. */
+  /** Requests an update of the active-active rules. Call it when members, VIP owners or this host's NICs may have changed. */
   schedule(): void {
     this.#queue.schedule();
   }
@@ -263,12 +268,12 @@ export class Spreading implements Controller {
     return this.#spreadAddresses;
   }
 
-  /** Contains this host if no third machine responds to its connectivity tests, and is empty otherwise. */
+  /** This host's name if its connectivity tests find no responding machine other than the VIP's owner. Empty otherwise. */
   get unanswered(): ReadonlySet<MemberName> {
     return new Set(this.#tests.isInconclusive ? [this.#self] : []);
   }
 
-  /** The VIPs that request active-active and cannot have it, with the reason. */
+  /** The VIPs whose Services request active-active but cannot have it, each with the reason. */
   get refused(): ReadonlyMap<Ip, SpreadRefusal> {
     return this.#refused;
   }
@@ -282,17 +287,17 @@ export class Spreading implements Controller {
     return this.#options.nodes.all;
   }
 
-  /** The traffic that this host, as an owner, has sent to each host. */
+  /** The traffic that this host, as the owner of active-active VIPs, has sent to each serving host. */
   get traffic(): TrafficByHost['totals'] {
     return this.#traffic.totals;
   }
 
-  /** The measured shares of a VIP. Undefined unless this host owns it, because only the owner sees all its connections. */
+  /** The VIP's recent connections per serving host. Undefined unless this host owns it, because only the owner sees them all. */
   measured(ip: Ip): MeasuredConnections | undefined {
     return this.#options.isHeld(ip) ? this.#traffic.recent.of(ip) : undefined;
   }
 
-  /** Takes this host out of the search order. Call it before gossip stops, if the rules will not outlive this process. */
+  /** Announces that this host will stop forwarding packets. Call it before gossip stops, if the rules will vanish with this process. */
   async leave(): Promise<void> {
     const election = this.#options.election();
     if (this.#searchRole !== 'passes-on' || election === undefined || this.#neighbourIps(election).size === 0)
@@ -331,12 +336,12 @@ export class Spreading implements Controller {
 
   async #sync(): Promise<void> {
     const { election: electionOf, services, clusterSeed, peers, nodes, isNode, driver, now } = this.#options;
-    // Do this first: before this host acquires a VIP, and before other hosts forward connections here.
+    // Program the DNAT for `[[address]]` VIPs first: before this host acquires one, and before other hosts forward connections here.
     await this.#syncServers();
     const election = electionOf();
-    // Keep the previous process's rules until gossip has started and there is a plan.
+    // Keep the previous process's rules until gossip has started and the desired VIPs are known.
     if (election === undefined || this.#plan === undefined) return;
-    // The first rules of other hosts depend on whether this one is a node.
+    // Gossip early whether this host is a Kubernetes node, because other hosts need that for their first rules.
     this.#advertise();
     if (!election.ownership.inspect().holdDown.isStartupOver)
       return this.#timer.set(after(now(), RECHECK_MS));
@@ -350,7 +355,7 @@ export class Spreading implements Controller {
       this.#tests.update(new Map());
       peers.watchHosts('spread', new Set());
       nodes.close();
-      // Until the Services have been listed, it is unknown whether this host's VIPs are active-active.
+      // Keep the rules until the Services have been listed, because some of their VIPs may turn out to be active-active.
       if (!this.#plan.isComplete) return;
       this.#problem = undefined;
       this.#spreadAddresses = new Map();
@@ -361,21 +366,21 @@ export class Spreading implements Controller {
       return driver.remove();
     }
     const entries = this.#renewEntries(now());
-    // Start the probes first, so that no host is left out merely because its gossip has stopped.
+    // Start probing before choosing the serving hosts, so that no host is left out merely because its gossip has stopped.
     peers.watchHosts('spread', this.#neighbourIps(election));
     const near = new SubnetHosts(election, this.#self, (ip) => peers.isReachable(ip), now());
     nodes.update(!isNode());
     const { endpoints } = this.#options;
     const { endpointsSynced } = this.#plan;
     const knowsNodes = endpointsSynced || endpoints.lastKnown !== undefined;
-    // After a restart, a host that is not a node does not yet know where to forward. Keep the previous process's rules.
+    // This host is not a node and has just restarted. Keep the old rules until it knows which nodes it can forward connections to.
     if (this.#hasEarlierRules && !isNode() && !(knowsNodes && nodes.isSettled)) {
       await driver.renew(entries);
       return this.#timer.set(after(now(), RECHECK_MS));
     }
     this.#hasEarlierRules = false;
     this.#ownsForNodes = knowsNodes && !isNode() && this.#proxy === undefined && this.#peersAreCurrent(near);
-    // After a restart without the API server, the election knows neither the endpoints of `Local` Services nor the health of Nodes.
+    // Until the API server has listed them, take the endpoints of `Local` Services and the health of Nodes from the state file.
     const localPolicy = addressesOfLocalPolicy(this.#plan.addresses, services());
     const unlisted = endpointsSynced ? new Set<Ip>() : localPolicy;
     const unhealthyNodes =
@@ -389,7 +394,7 @@ export class Spreading implements Controller {
     }
     if (endpointsSynced) {
       const { wanted } = this.#plan;
-      // Order fairly by tenant, because the record drops the last entries when it is full.
+      // Interleave the namespaces, because the state file drops the last entries when it is full.
       const localVips = fairOrder(
         this.#ports.keys().filter((ip) => localPolicy.has(ip)),
         (ip) => vips.get(ip)?.tenant ?? '',
@@ -418,7 +423,7 @@ export class Spreading implements Controller {
       chosen.map((vip) => ({ ...vip, nic, hosts })),
     );
     const { spread, search: wanted } = planner.finish(clusterSeed(), targets);
-    // Skip the search where the firewall would drop it: a reset is better than a connection that hangs.
+    // Do not forward packets of unknown connections if the firewall would drop them: a reset is better than a hanging connection.
     const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => peers.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
     const rules = withBridgePorts(spread, this.#options.observed().links);
@@ -433,7 +438,7 @@ export class Spreading implements Controller {
     );
   }
 
-  /** Programs the servers of active-active `[[address]]` VIPs. Resolves with the reason if the kernel rejects them. */
+  /** Programs the DNAT from active-active `[[address]]` VIPs to their servers. Resolves with the reason if the kernel rejects it. */
   async #syncServers(): Promise<string | undefined> {
     const { host, checkStates, driver } = this.#options;
     const servers = serversOf(this.#config, this.#self, host(), checkStates(), this.#spreadAddresses);
@@ -457,7 +462,7 @@ export class Spreading implements Controller {
       this.#recentVips.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: expiresAt });
     for (const [ip, recent] of this.#recentVips) {
       const { ports, until } = recent;
-      // The search only needs to know whether any port is hashed per connection, so keep at most one.
+      // For a formerly active-active VIP, only whether any port is hashed per connection still matters, so keep at most one port.
       if (ports.length > 1 && !this.#ports.has(ip))
         this.#recentVips.set(ip, {
           ...recent,
@@ -479,7 +484,7 @@ export class Spreading implements Controller {
     this.#options.gossipMeta();
   }
 
-  /** The VIPs for connectivity tests, keyed by subnet and owner. Includes this host as an owner. */
+  /** Chooses the VIPs that serve as source IPs of connectivity tests, for each subnet and owner, including this host. */
   #groupTestVips(
     vips: ReadonlyMap<Ip, TestVip>,
     election: Election,
@@ -524,7 +529,7 @@ export class Spreading implements Controller {
       const tag = hosts
         .find((each) => each.name === name && each.isRunning)
         ?.tagFor(self, this.#termsOf(vip));
-      // Skip an owner that has no rule for test replies, or whose rule an eBPF proxy bypasses.
+      // Skip an owner that would not forward the test's replies to this host: it has no rule for them, or eBPF bypasses the rule.
       if (tag === undefined || tag === 'other-settings' || isEbpfProxy(tag)) continue;
       const ports = assignTestPorts(hosts.map((each) => each.name)).get(self) ?? [];
       const members = hosts.flatMap(({ ip, name: other, port, isRunning }) =>
@@ -563,7 +568,7 @@ export class Spreading implements Controller {
     const members = election.swim.members();
     const isUnhealthy = (host: MemberName) =>
       placement.rule === undefined && unhealthyNodes.has(members.get(host)?.meta.node ?? '');
-    // A restarting host keeps its share of Services only. An `[[address]]` needs lbd's rules, which may have vanished with it.
+    // A host whose lbd is restarting keeps its traffic, except for an `[[address]]`: that needs lbd's rules, which may be gone.
     const restarting =
       placement.rule === undefined
         ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
@@ -611,14 +616,14 @@ export class Spreading implements Controller {
     };
   }
 
-  /** The VIP's owner. If that is dead, a host that is not a node plans as the owner, because it needs rules before it takes over. */
+  /** The VIP's owner. If that host is down and this one is not a node, returns this host, which needs its rules before a failover. */
   #ownerOf(ip: Ip, { ownership }: Election, hosts: readonly Neighbour[]): MemberName {
     const owner = ownership.claims().get(ip)?.owner ?? this.#self;
     const isRunning = hosts.some((host) => host.name === owner && host.isRunning);
     return isRunning || this.#options.isNode() ? owner : this.#self;
   }
 
-  /** Whether no older lbd runs in this host's subnets. An older version would treat an owner without an endpoint as an error. */
+  /** Whether no host in this host's subnets runs an lbd older than active-active, which treats an owner without endpoints as an error. */
   #peersAreCurrent(near: SubnetHosts): boolean {
     const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
     return !subnets.some((subnet) =>
@@ -626,7 +631,7 @@ export class Spreading implements Controller {
     );
   }
 
-  /** The nodes without lbd that may serve a VIP. The owner decides which are reachable, because it has to forward to them. */
+  /** The nodes without lbd that may serve a VIP. They are up if the VIP's owner can reach them, because it forwards to them. */
   #nodesFor(
     placement: VipPlacement,
     subnet: Prefix,
@@ -648,7 +653,7 @@ export class Spreading implements Controller {
 
   #renewEntries(now: Instant): readonly SpreadAddressEntry[] {
     const { isHeld, isNode } = this.#options;
-    // Without kube-proxy, this host would refuse connections to a VIP that it has just acquired, so it needs all rules in advance.
+    // A host without kube-proxy programs all VIPs in advance. Otherwise it would refuse connections to one that it has just acquired.
     const needsAll = !isNode();
     const isSpread = (ip: Ip): boolean => needsAll || isHeld(ip);
     for (const ip of this.#ports.keys())

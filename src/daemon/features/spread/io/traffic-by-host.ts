@@ -12,7 +12,7 @@ export const COUNT_EVERY_S = 10;
 export class TrafficByHost {
   readonly #driver: Pick<SpreadDriver, 'takeTraffic'>;
   readonly #totals = new Map<string, Traffic>();
-  /** The recent connections to each VIP. */
+  /** Which hosts received the connections to each VIP in the last few minutes. */
   readonly recent = new MeasuredShares();
 
   constructor(driver: Pick<SpreadDriver, 'takeTraffic'>) {
@@ -23,7 +23,7 @@ export class TrafficByHost {
     return this.#totals;
   }
 
-  /** Reads the kernel's counters. Call it every `COUNT_EVERY_S`. */
+  /** Adds the increase of the kernel's counters to the totals. Call it every `COUNT_EVERY_S` seconds. */
   async readCounters(
     members: Iterable<Member>,
     nodes: readonly NodeWithoutLbd[],
@@ -35,7 +35,7 @@ export class TrafficByHost {
     for (const { name, ips } of nodes) for (const ip of ips) names.set(chainTo(ip), name);
     for (const member of members)
       for (const { ip } of segmentsOf(member)) names.set(chainTo(ip), member.name);
-    // Fall back to the chain name, because gossip forgets a host that has been down for a long time.
+    // The host behind an nftables chain. Falls back to the chain's name, because gossip forgets a host that has long been down.
     const nameOf = (chain: string): string => names.get(chain) ?? chain;
     this.recent.add(
       byVip.map((count) => ({ ...count, host: nameOf(count.host) })),

@@ -1,14 +1,14 @@
+/** Computes the same hash bucket as the kernel's rules (`bucketOf()`), so that `lbctl explain` can show which host serves a client. */
+
 import { type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { BUCKETS } from './spread-table.ts';
 
-/** Computes the same bucket as the kernel does in `bucketOf()`, so that `explain` can show which host serves a client. */
-
-/** `port` is the client's source port, or undefined if all connections of a client share one bucket. */
+/** The hash bucket of a client's connection. `port` is its source port, or undefined if only the client's IP is hashed. */
 export function bucketOfClient(client: Ip, port: number | undefined, seed: number): number {
   // The kernel pads the port with zeros to a whole 32-bit register.
   const parts = port === undefined ? [] : [port >> 8, port & 0xff, 0, 0];
   const hash = jhash(Uint8Array.of(...ipToBytes(client), ...parts), seed);
-  // reciprocal_scale() of linux/math.h
+  // Scale the hash to a bucket as the kernel does, with reciprocal_scale() of linux/math.h.
   return Number((BigInt(hash) * BigInt(BUCKETS)) >> 32n);
 }
 

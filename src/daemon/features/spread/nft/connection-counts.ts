@@ -24,7 +24,6 @@ import {
 import { type Family, type Ip, ipFromBytes } from '../../../../lib/ip.ts';
 
 /** A set in which the kernel counts new TCP connections per VIP. Bounded by the VIPs, and by the kernel at 65,535. */
-
 export function countingSet(table: NftTable, name: string, id: number, family: Family): NetfilterRequest {
   const { type, bytes } = FAMILIES[family];
   return table.set(name, { id, key: [type], keyBytes: bytes, flags: NFT_SET_EVAL });
@@ -43,7 +42,7 @@ export function countByVip(set: string, family: Family): readonly Attribute[] {
   return [payload(destination(family), NFT_REG_1), countInSet(set, NFT_REG_1)];
 }
 
-/** Decodes the per-VIP counters in one message of a counting set's dump. */
+/** Decodes each VIP's connection count from one netlink message of a `countingSet()` dump. */
 export function decodeCounts(
   message: NetfilterMessage,
 ): readonly { readonly ip: Ip; readonly connections: number }[] {

@@ -1,3 +1,5 @@
+/** The `lbd-node-ports` tables. A host without kube-proxy DNATs its own connections to an active-active VIP to a node's NodePort. */
+
 import {
   NFT_CT_DST_IP,
   NFT_CT_DST_IP6,
@@ -22,13 +24,11 @@ import { destination, FAMILIES, keyRegister, portKey } from '../../../../iface/n
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { BEFORE_SNAT, OUTPUT_NAT } from './server-table.ts';
 
-/** The `lbd-node-ports` tables. A host that is not a node has no kube-proxy, so it reaches active-active VIPs at a NodePort. */
-
 export type NodePort = {
   readonly ip: Ip;
   readonly protocol: number;
   readonly port: number;
-  /** This host's own IP, used as the source. On the owner, the default source would be the VIP, which may move. */
+  /** This host's own IP, for SNAT. On the VIP's owner the source would otherwise be the VIP, and replies would be lost if it moves. */
   readonly localIp: Ip;
   readonly node: Ip;
   readonly nodePort: number;
@@ -42,7 +42,7 @@ const OWN_ADDRESS = 'own-address';
 export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   const { type, bytes, family: nfFamily } = FAMILIES[family];
-  // The nftables register that follows the node's IP.
+  // The nftables register in which the map lookup leaves the NodePort, right after the node's IP.
   const portRegister = family === 'v4' ? NFT_REG32_09 : NFT_REG_4;
   yield* table.replace();
   yield table.set(NODE_PORTS, {
@@ -69,7 +69,7 @@ export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): I
   ]);
 }
 
-/** Replaces the elements. The batch is atomic, so no connection sees empty maps. */
+/** Replaces the elements of the NodePort maps. The batch is atomic, so no connection sees them empty. */
 export function* changeNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
   yield TABLES[family].empty(NODE_PORTS);
   yield TABLES[family].empty(OWN_ADDRESS);

@@ -1,3 +1,9 @@
+/**
+ * The tables `ip lbd-spread` and `ip6 lbd-spread`, which find the host that has a connection after a VIP's set of hosts has changed.
+ * A packet without a conntrack entry is forwarded from host to host, in the order of its hash bucket, and the last host resets the
+ * connection.
+ */
+
 import {
   NFT_CMP_GT,
   NFT_CMP_GTE,
@@ -34,18 +40,13 @@ import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { bucketChains, chainBy } from './spread-table.ts';
 
-/**
- * The tables `ip lbd-spread` and `ip6 lbd-spread`, which find the host that has a connection after a VIP's set of hosts has changed.
- * A packet without a conntrack entry is forwarded along its bucket's order of hosts, and the last host resets the connection.
- */
-
 export type SearchOrder = {
   readonly family: Family;
-  /** The hash seed, which is the same on all hosts. */
+  /** The seed for hashing a client to a bucket. It is the same on all hosts. */
   readonly seed: number;
-  /** For each bucket, the first host other than this one, or undefined if there is none. */
+  /** For each hash bucket, the first other host to try with a client's packet that has no conntrack entry. Undefined if there is none. */
   readonly first: readonly (Ip | undefined)[];
-  /** For each bucket, the host that follows this one. */
+  /** For each hash bucket, the host to try after this one, with a packet that another host has already forwarded. */
   readonly next: readonly (Ip | undefined)[];
 };
 
@@ -53,9 +54,9 @@ export type SearchedAddress = {
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
   readonly by: 'connection' | 'client';
-  /** An index into `SearchRules.orders`. */
+  /** The order in which hosts are tried for this VIP's unknown connections, as an index into `SearchRules.orders`. */
   readonly order: number;
-  /** The host that last served the VIP alone, if any. It is searched before the bucket's order. */
+  /** The host that last served the VIP alone, if any. Packets without a conntrack entry are forwarded there first. */
   readonly loneHost: Ip | undefined;
 };
 
@@ -66,10 +67,10 @@ export type SearchRules = {
 
 const TABLE = 'lbd-spread';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
-/** The TTL of a packet sent to the VIP's lone host. The receiver starts the ordered search, whichever host it considers lone. */
+/** The TTL that marks a packet as sent to the host that last served the VIP alone. The receiver goes on with the bucket's order. */
 const LONE_TTL = MAX_FORWARDED_TTL + 1;
 const HOOK_CHAIN = 'prerouting';
-/** Before the table `lbd`, which handles VIPs that a single host serves. */
+/** Runs just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner. */
 const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
 
 export function removeSearchTables(): readonly NetfilterRequest[] {

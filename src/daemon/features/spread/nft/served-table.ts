@@ -1,3 +1,5 @@
+/** The `lbd-served` tables count the connections that a VIP's owner serves itself. Some of these bypass the table `netdev lbd`. */
+
 import { NFT_REG_1 } from '../../../../iface/netfilter/netfilter-constants.ts';
 import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import { lookup } from '../../../../iface/netfilter/nft-expressions.ts';
@@ -8,15 +10,13 @@ import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
 import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';
 
-/** The `lbd-served` tables count the connections that a VIP's owner serves itself. `netdev lbd` would miss those that bypass it. */
-
 const TABLE = 'lbd-served';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 /** NF_INET_PRE_ROUTING with NF_IP_PRI_RAW, before any DNAT. */
 const BEFORE_DNAT = { number: 0, priority: -300 };
 const COUNTS_SET = 'connections';
 
-/** The families that need a table: those with a TCP port. */
+/** The IP families that need an `lbd-served` table: those in which an active-active VIP has a TCP port. */
 export function servedFamilies(ports: readonly SpreadPortEntry[]): readonly Family[] {
   return [...new Set(ports.filter(({ protocol }) => protocol === IPPROTO_TCP).map(({ ip }) => familyOf(ip)))];
 }

@@ -1,3 +1,15 @@
+/**
+ * The tables `ip lbd-servers` and `ip6 lbd-servers`, which do for an active-active `[[address]]` what kube-proxy does for Services.
+ *
+ * DNAT sends each connection to the host's own IP, where its server listens. The owner does this too, so that connections survive a
+ * change of owner. While the local server fails its check, new connections go to another host's server.
+ * The host's firewall must decide before DNAT, because firewalld accepts every connection with DNAT. So the first packet passes twice:
+ *
+ *   prerouting ─► INPUT chains of the host ─► after-firewall ─► a copy: track ─► output (DNAT) ─► postrouting
+ *
+ * Update the elements, never the table: a connection that begins without its rule is reset when the owner changes.
+ */
+
 import {
   NF_DROP,
   NFT_CT_DST_IP,
@@ -37,18 +49,6 @@ import {
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { addressAndPort } from './spread-table.ts';
-
-/**
- * The tables `ip lbd-servers` and `ip6 lbd-servers`, which do for an active-active `[[address]]` what kube-proxy does for Services.
- *
- * DNAT sends each connection to the host's own IP, where its server listens. The owner does this too, so that connections survive a
- * change of owner. While the local server fails its check, new connections go to another host's server.
- * The host's firewall must decide before DNAT, because firewalld accepts every connection with DNAT. So the first packet passes twice:
- *
- *   prerouting ─► INPUT chains of the host ─► after-firewall ─► a copy: track ─► output (DNAT) ─► postrouting
- *
- * Update the elements, never the table: a connection that begins without its rule is reset when the owner changes.
- */
 
 export type ServedAddress = {
   readonly ip: Ip;
@@ -117,7 +117,7 @@ export function* replaceServers(
 function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   yield table.chain('prerouting', PREROUTING_NAT);
-  // Hide another host's VIP from the firewall, because ufw drops packets whose destination is not local.
+  // Rewrite another host's VIP to this host's IP for the firewall's sake, because ufw drops packets whose destination is not local.
   yield table.rule('prerouting', 'another host has the VIP', [
     ...tcpDestination(family),
     lookup('ports', NFT_REG_1, undefined),
@@ -141,7 +141,7 @@ function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   yield table.chain('track', BEFORE_CONNTRACK);
   yield table.rule('track', 'the kernel marks a copy as untracked; setting a zone undoes that', [
     ...inState(STATE_UNTRACKED),
-    // Exclude the copies that a connection search forwards to other hosts.
+    // Match only the copy that is reinjected through loopback, not those that lbd forwards to other hosts.
     ...byLoopback(NFT_META_OIF),
     ...tcpDestination(family),
     lookup('ports', NFT_REG_1, undefined),
@@ -150,7 +150,7 @@ function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   ]);
 }
 
-/** Replaces the elements. The batch is atomic, so no connection sees empty sets. */
+/** Replaces the elements of the `lbd-servers` sets and maps. The batch is atomic, so no connection sees them empty. */
 export function* changeServers(family: Family, served: readonly ServedAddress[]): Iterable<NetfilterRequest> {
   for (const set of ['servers', 'own-address', 'ports', 'addresses']) yield TABLES[family].empty(set);
   yield* addServers(family, served);

@@ -1,3 +1,15 @@
+/**
+ * The table `netdev lbd`, with which a VIP's owner distributes traffic among hosts. It sees frames before routing and conntrack.
+ *
+ *   chain nic-2         frames to an active-active VIP
+ *   └─ v4               by VIP, protocol and port
+ *      └─ connections-0 the client's IP and port hash to a bucket, and `hosts-0` maps each bucket to a host
+ *         └─ to-10.0.0.12
+ *
+ * UDP, fragments and `sessionAffinity: ClientIP` hash the client's IP alone (`clients-0`). "Fragmentation needed" hashes the client
+ * in the quoted packet (`connection-errors-0`). Frames from other hosts have already been forwarded once, so they stay here.
+ */
+
 import { macToBytes } from '../../../../iface/mac.ts';
 import { asMark, byteAsMark } from '../../../../iface/netfilter/mark-keys.ts';
 import {
@@ -49,26 +61,14 @@ import type { Mac } from '../../../../lib/mac.ts';
 import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
 
-/**
- * The table `netdev lbd`, with which a VIP's owner distributes traffic among hosts. It sees frames before routing and conntrack.
- *
- *   chain nic-2         frames to an active-active VIP
- *   └─ v4               by VIP, protocol and port
- *      └─ connections-0 the client's IP and port hash to a bucket, and `hosts-0` maps each bucket to a host
- *         └─ to-10.0.0.12
- *
- * UDP, fragments and `sessionAffinity: ClientIP` hash the client's IP alone (`clients-0`). "Fragmentation needed" hashes the client
- * in the quoted packet (`connection-errors-0`). Frames from other hosts have already been forwarded once, so they stay here.
- */
-
 /** The number of hash buckets: a prime, far above the number of hosts that serve one VIP. */
 export const BUCKETS = 1021;
 
-/** The distribution of buckets among a set of hosts, shared by one or more VIPs. */
+/** Which host gets each hash bucket of connections. VIPs with the same serving hosts share one such mapping. */
 export type HostShares = {
   readonly family: Family;
   readonly ifIndex: IfIndex;
-  /** For each bucket, the IP of its host. Undefined means this host. */
+  /** For each hash bucket, the IP of the host that gets its connections. Undefined means this host. */
   readonly buckets: readonly (Ip | undefined)[];
 };
 
@@ -76,15 +76,15 @@ export type SpreadPortEntry = {
   readonly ip: Ip;
   readonly protocol: number;
   readonly port: number;
-  /** `client`: all connections of a client go to the same host. */
+  /** What is hashed to choose the host. `connection`: the client's IP and port. `client`: only its IP, so it always gets one host. */
   readonly by: 'connection' | 'client';
-  /** An index into `SpreadRules.shares`. */
+  /** The mapping from hash buckets to hosts that this port uses, as an index into `SpreadRules.shares`. */
   readonly shares: number;
 };
 
 export type SpreadAddressEntry = {
   readonly ip: Ip;
-  /** How long the kernel keeps distributing the VIP if lbd does not renew the entry. */
+  /** How long the kernel keeps distributing the VIP's traffic among hosts if lbd does not renew this entry. */
   readonly timeoutMs: number;
 };
 
@@ -103,11 +103,11 @@ type SpreadNic = {
 };
 
 export type SpreadRules = {
-  /** The hash seed: the same on all hosts, and secret from clients. */
+  /** The seed for hashing clients to buckets. It is the same on all hosts, and secret from clients. */
   readonly seed: number;
   /** The NICs with active-active VIPs. */
   readonly nics: readonly SpreadNic[];
-  /** The MACs of the other hosts, whose frames are not distributed again. */
+  /** The MACs of the other hosts. Frames from them have already been forwarded once, and are not distributed again. */
   readonly macs: readonly Mac[];
   readonly shares: readonly HostShares[];
   readonly ports: readonly SpreadPortEntry[];
@@ -125,7 +125,7 @@ const ETHERNET = new Uint8Array(Uint16Array.of(1).buffer);
 const ICMP_BYTES = 8;
 const BOTH_FAMILIES = ['v4', 'v6'] as const;
 
-/** Header layouts. `fragmentedAt` is the offset at which a fragment carries its packet's protocol. */
+/** IP header sizes and offsets, per family. `fragmentedAt` is the offset at which a fragment carries its packet's protocol. */
 const HEADERS = {
   v4: {
     etherType: ETH_P_IP,
@@ -149,7 +149,7 @@ export function removeSpreadTable(): readonly NetfilterRequest[] {
   return TABLE.remove();
 }
 
-/** Replaces the table. The batch is atomic, so no packet misses the rules. */
+/** Replaces the table `netdev lbd`. The batch is atomic, so no packet misses the rules. */
 export function* replaceSpreadTable(
   rules: SpreadRules,
   addresses: readonly SpreadAddressEntry[],
@@ -171,7 +171,7 @@ export function* replaceSpreadTable(
     yield TABLE.set(`trials-${family}`, { id: id++, ...byTestPort });
     const byProtocol = { key: [type, TYPE.mark], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`errors-${family}`, { id: id++, ...byProtocol });
-    // nft has a name for the protocol field in the IPv4 header, but not in the IPv6 fragment header.
+    // Type the IPv6 key's protocol as a mark, a plain number, because nft has no name for that field of the fragment header.
     const key = [type, family === 'v4' ? TYPE.protocol : TYPE.mark];
     yield TABLE.set(`fragments-${family}`, { id: id++, ...byProtocol, key });
     yield TABLE.chain(family);
@@ -220,7 +220,7 @@ export function* replaceSpreadTable(
       `errors-${family}`,
       toProtocolElements(ofFamily, ({ by, shares }) => chainBy(by, 'quoted', shares)),
     );
-    // Without a port, a TCP fragment may reach the wrong host, which reassembles the packet and searches for its connection.
+    // Hash fragments by client IP, as they have no port. If TCP thus reaches the wrong host, that reassembles and forwards it.
     yield* TABLE.add(
       `fragments-${family}`,
       toProtocolElements(ofFamily, ({ shares }) => chainBy('client', 'header', shares)),
@@ -229,7 +229,7 @@ export function* replaceSpreadTable(
   for (const nic of nics) yield* nicChain(nic);
 }
 
-/** Restarts the kernel timeout of each VIP. VIPs that are not listed stop being distributed at once. */
+/** Restarts the timeout of each VIP's nftables entry. Traffic to a VIP that is not listed stops being distributed at once. */
 export function* renewAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<NetfilterRequest> {
   for (const family of BOTH_FAMILIES) yield TABLE.empty(`addresses-${family}`);
   yield* addAddresses(addresses);
@@ -256,7 +256,7 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
         verdict(NF_ACCEPT),
       ]),
     ];
-  // With bridge-nf-call-iptables, kube-proxy's DNAT runs before the bridge's hook, but after the hooks of its ports.
+  // Hook the bridge's ports, not the bridge: with bridge-nf-call-iptables, kube-proxy's DNAT runs before the bridge's own hook.
   const ports = bridge.ports.flatMap((port, index) => [
     TABLE.chain(`${name}-port-${index}`, { ...INGRESS, device: port }),
     TABLE.rule(`${name}-port-${index}`, 'for this host, not through the bridge', [
@@ -270,7 +270,7 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
 }
 
 function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
-  // Use the index, because nft cannot parse every NIC name as a chain name, for example `10g0` or `bridge`.
+  // Name the chain by interface index, because nft cannot parse every NIC name as a chain name, for example `10g0` or `bridge`.
   const name = `nic-${nic.ifIndex}`;
   const sourceMac = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
   return [
@@ -339,7 +339,7 @@ export function addressAndPort({ ip, port }: { readonly ip: Ip; readonly port: n
   return Uint8Array.of(...ipToBytes(ip), port >> 8, port & 0xff, 0, 0);
 }
 
-/** The chain for each kind of packet, with the expressions that compute its bucket. `index` identifies the set of hosts. */
+/** The chain for each kind of packet, with the expressions that compute its hash bucket. `index` identifies the set of hosts. */
 export function bucketChains(
   family: Family,
   index: number,
@@ -375,20 +375,21 @@ function bucketOf(
   if (by === 'client') return [payload(client, NFT_REG_2), ...toBucket(length)];
   return [
     ...ofProtocol(isQuoted ? icmp : IPPROTO_TCP),
-    // nft 1.0.2 cannot load a concatenation of quoted fields. After a load as long as the whole key, nft prints that field alone. The port
-    // then overwrites the extra bytes, so the hash is still that of address and port.
+    // Inside an ICMP error, load the address with the length of the whole hash key, so that nft prints that field alone: nft 1.0.2
+    // cannot load a concatenation of such fields. The port then overwrites the extra bytes, so the hash is still that of address and
+    // port.
     payload(isQuoted ? { ...client, length: hashBytes } : client, NFT_REG_2),
     payload(port, portRegister),
     ...toBucket(hashBytes),
   ];
 }
 
-/** Requests a dump of the rules, whose counters show what each host gets. */
+/** Requests a dump of the rules of `netdev lbd`, whose counters show how much traffic each host gets. */
 export function dumpSpreadTable(): NetfilterRequest {
   return TABLE.dumpRules();
 }
 
-/** Requests a dump of the per-VIP connection counts for the host with this chain (see `chainTo()`). */
+/** Requests a dump of how many connections one host has received, per VIP. `chain` is the host's chain (`chainTo()`). */
 export function dumpHostCounts(chain: string): NetfilterRequest {
   return TABLE.dumpElements(chain);
 }
@@ -431,7 +432,7 @@ function toPortElement({ ip, protocol, port, by, shares }: SpreadPortEntry): Set
   return { key: portKey(ip, protocol, port), value: chainBy(by, 'header', shares) };
 }
 
-/** One element per VIP and protocol. If several ports have the same protocol, the first decides. */
+/** Builds one map element per VIP and protocol, for packets without a port. If several ports have that protocol, the first wins. */
 function toProtocolElements(
   ports: readonly SpreadPortEntry[],
   chainOf: (port: SpreadPortEntry) => string,
@@ -446,7 +447,7 @@ function toProtocolElements(
   return [...elements.values()];
 }
 
-/** Without this match, nft does not recognise a field as a MAC, and cannot parse its own output for the rule. */
+/** Matches Ethernet NICs. Without this match, nft does not recognise a field as a MAC, and cannot parse its own output. */
 function matchEthernet(): readonly Attribute[] {
   return [meta(NFT_META_IIFTYPE, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ETHERNET)];
 }
@@ -461,7 +462,7 @@ function isFamily(family: Family): readonly Attribute[] {
 
 function matchFragment(family: Family): readonly Attribute[] {
   const header = NFT_PAYLOAD_NETWORK_HEADER;
-  // The "more fragments" flag is set, or the offset is not 0.
+  // An IPv4 packet is a fragment if the "more fragments" flag is set or the offset is not 0.
   if (family === 'v4')
     return [
       payload({ header, offset: 6, length: 2 }, NFT_REG_1),

@@ -6,7 +6,7 @@ export type Traffic = { readonly connections: number; readonly bytes: number };
 
 const NO_TRAFFIC: Traffic = { connections: 0, bytes: 0 };
 
-/** Decodes a rule's counter and chain, or undefined if it has no counter. A rule with a condition counts only SYN packets. */
+/** Decodes a dumped rule's chain and counter, if it has one. Rules with a condition count SYNs (connections), the others bytes. */
 export function decodeTraffic(
   message: NetfilterMessage,
 ): { readonly chain: string; readonly traffic: Partial<Traffic> } | undefined {
@@ -18,7 +18,7 @@ export function decodeTraffic(
 
 /** Accumulates kernel counters, which restart at 0 whenever the table is replaced. */
 export class TrafficSum {
-  /** Both maps are keyed by chain, and bounded by the hosts that get connections. */
+  /** The last counter values. Like `#increases`, keyed by the nftables chain of each host that gets connections. */
   #lastReadings = new Map<string, Traffic>();
   #increases = new Map<string, Traffic>();
 
@@ -36,12 +36,12 @@ export class TrafficSum {
     return added;
   }
 
-  /** Call it when the table has been replaced. */
+  /** Forgets the last readings. Call it when the nftables table has been replaced, because its counters restart at 0. */
   restart(): void {
     this.#lastReadings = new Map();
   }
 
-  /** Returns and resets the increases since the last call. */
+  /** Returns how much each chain's counters have grown since the last call. */
   takeIncreases(): ReadonlyMap<string, Traffic> {
     const increase = this.#increases;
     this.#increases = new Map();
