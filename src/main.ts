@@ -1,7 +1,13 @@
+/**
+ * The entry point of both `lbd` and `lbctl`. From source, pass the name first: `node src/main.ts lbctl status`.
+ *
+ * New to lbd? `daemon/controllers/reconciler.ts` is the control loop, and follows a Service to its VIP. docs/architecture.md maps the
+ * code. Comments cite "safety rule N" from docs/internals/safety-rules.md, and "ADR N" from docs/adr.
+ */
+
 import { basename } from 'node:path';
 import { EXIT_USAGE, processIo } from './cli/cli-io.ts';
 
-/** The entry point of both `lbd` and `lbctl`. From source, pass the name first: `node src/main.ts lbctl status`. */
 async function main(): Promise<number> {
   const [name, args] = chooseProgram(basename(process.argv0), process.argv.slice(2));
   const io = processIo(name ?? 'lbd');
@@ -20,7 +26,7 @@ function chooseProgram(
   return programName === undefined ? [args[0], args.slice(1)] : [programName, args];
 }
 
-/** Rejects only on a bug, which crashes the process. Top-level await is unavailable, because the bundle is CommonJS. */
+/** Resolves when the program has finished, and rejects only on a bug. Not a top-level await, because the bundle is CommonJS. */
 export const ended = main().then((status) => {
   process.exitCode = status;
 });

@@ -1,4 +1,4 @@
-/** The JSON documents of the control socket. Their fields and values are released, and are never renamed. */
+/** The JSON documents that lbd's control socket returns to lbctl. Their fields and values are a public API: never rename them. */
 
 import type { EbpfProxy } from '../election/types.ts';
 import type { RoutedLinkStatus } from '../iface/routed/routed-types.ts';
@@ -10,7 +10,7 @@ import type { ReflectorStatus } from '../kube/types.ts';
 import type { DamperStatus } from '../lib/flap-damper.ts';
 import type { Family, Ip } from '../lib/ip.ts';
 
-/** Increases when a field changes its meaning or is removed, not when one is added. */
+/** The version of these JSON documents. Increases when a field changes its meaning or is removed, not when one is added. */
 export const STATUS_VERSION = 1;
 
 /** `GET /v1/status`: the state of this host. Durations are relative, in milliseconds, so that a reader needs no shared clock. */
@@ -38,7 +38,7 @@ export type StatusDocument = {
     /** The errors of the last rejected reload, kept until a reload succeeds. */
     readonly reloadProblems: readonly string[];
     readonly warnings: readonly string[];
-    /** Absent when the configuration names no ConfigMap. */
+    /** The ConfigMap from which lbd reads its configuration; absent if it uses none. */
     readonly configMap?: ConfigMapStatus;
   };
   readonly kubernetes: {
@@ -73,9 +73,9 @@ export type StatusDocument = {
   /** How long one round of conflict probes for all held VIPs takes. Absent if under 10 s, and in older versions. */
   readonly conflictCheckMs?: number;
   readonly sysctls: readonly SysctlState[];
-  /** Absent without `[bgp]`. */
+  /** The state of the BGP sessions; absent without `[bgp]`. */
   readonly bgp?: { readonly peers: readonly BgpPeerStatus[] };
-  /** Absent when this host does not gossip. */
+  /** The gossip members and the owners of layer 2 VIPs; absent if this host does not gossip. */
   readonly election?: ElectionStatus;
   readonly problems: readonly Problem[];
 };
@@ -84,11 +84,11 @@ export type StatusDocument = {
 export type ConfigMapStatus = {
   /** The ConfigMap, as `namespace/name`. */
   readonly name: string;
-  /** The revision in use; absent while this host has none. */
+  /** The ConfigMap revision that this host runs with; absent if it has applied none yet. */
   readonly revision?: string;
-  /** The latest revision, if it is invalid. */
+  /** The ConfigMap's latest revision, if this host rejected it as invalid. */
   readonly refused?: string;
-  /** The latest revision, if this host rolled it back after losing contact with the API server. */
+  /** The ConfigMap's latest revision, if this host rolled it back after losing contact with the API server. */
   readonly rolledBack?: string;
 };
 
@@ -96,7 +96,7 @@ export type Advice = {
   readonly reason: string;
   /** What the operator should do. If there is a `command`, this text introduces it. */
   readonly advice: string;
-  /** A shell command. It never contains free text from a tenant. */
+  /** A shell command for the operator to run. It never contains free text that a Service's author controls. */
   readonly command?: string;
 };
 
@@ -105,11 +105,11 @@ export type UnmanagedStatus = Advice & Pick<LeftAlone, 'cause'>;
 export type ServiceStatus = {
   readonly name: string;
   readonly addresses: readonly Ip[];
-  /** `announced`: every VIP is held by this host or owned by a live member. */
+  /** How far the Service has got. `announced`: each of its VIPs is held by this host or owned by another live host. */
   readonly state: 'announced' | 'allocated' | 'probing' | 'refused' | 'partial';
   /** Why the Service is not announced, or a note on an announced one, such as that no endpoint is ready. */
   readonly reason: string | undefined;
-  /** `reason` split by VIP; absent if it applies to all. In a `partial` Service, the VIPs without an entry are announced. */
+  /** `reason` for each VIP; absent if one reason applies to all. In a `partial` Service, the VIPs without an entry are announced. */
   readonly reasons?: Readonly<Record<Ip, string>>;
   /** The Service is unannounced only because it has no ready endpoint, so BGP withholds its route. Normal when scaled to zero. */
   readonly isIdle?: true;
@@ -117,12 +117,12 @@ export type ServiceStatus = {
   readonly isLeftToOthers?: true;
 };
 
-/** Older versions omit `families`. */
+/** A pool's usage, with counts per IP family. Older versions of lbd omit `families`. */
 export type PoolStatus = PoolUsage & { readonly families?: readonly FamilyCounts[] };
 
 /**
- * A pool's IPs of one family, counted by state. The remainder is excluded by the pool's rules. Sizes are decimal strings, because
- * they can exceed the exact range of a float.
+ * A pool's IPs of one family, counted by state. IPs that the pool's rules exclude are in `size` only. `size` and `free` are decimal
+ * strings, because they can exceed the exact range of a float.
  */
 export type FamilyCounts = Readonly<Record<PoolAddressStatus['state'], number>> & {
   readonly family: Family;
@@ -133,7 +133,7 @@ export type FamilyCounts = Readonly<Record<PoolAddressStatus['state'], number>> 
 /** `GET /v1/pools`, and `GET /v1/pools?name=…` for one pool with its addresses. */
 export type PoolsDocument = {
   readonly version: typeof STATUS_VERSION;
-  /** The responding host. Only the allocator probes every IP, so other hosts may miss some that are taken. */
+  /** The host that produced this document. Only the allocator probes every IP, so other hosts may list used IPs as free. */
   readonly host: string;
   readonly allocator: { readonly holder: string | undefined; readonly self: boolean };
   readonly pools: readonly {
@@ -149,9 +149,9 @@ export type PoolsDocument = {
     /** One entry per IP family of the pool, IPv4 first. */
     readonly families: readonly FamilyCounts[];
   }[];
-  /** Up to 1,000 IPs that are not free, those without a Service first. Only with `?name=`. */
+  /** Up to 1,000 of the pool's IPs that are not free, those without a Service first. Only if the request names a pool. */
   readonly addresses?: readonly PoolAddressStatus[];
-  /** The total number of IPs that are not free. Only with `?name=`. */
+  /** The total number of the pool's IPs that are not free. Only if the request names a pool. */
   readonly addressCount?: number;
 };
 
@@ -164,9 +164,9 @@ export type PoolAddressStatus = {
   readonly state: 'used' | 'reserved' | 'kept' | 'taken';
   /** The Services that use the IP, that it is reserved for, or that used it last. */
   readonly services: readonly string[];
-  /** Which machine uses the IP, or why the Service does not have it. */
+  /** Which other machine uses the IP, or why the Service in `services` does not have it. */
   readonly reason?: string;
-  /** For a `kept` IP: when it was released, and how much longer it is kept. */
+  /** For an IP kept for its former Services (`keep_released`): when they released it, and how much longer it is kept. */
   readonly released?: { readonly agoMs: number; readonly keptForMs: number };
 };
 
@@ -198,8 +198,8 @@ export type ReassignDocument = {
 export type ReassignedService = {
   readonly name: string;
   /**
-   * `planned`: the Service would get `after`. `written`: it has `after` now. `waiting`: it gets new VIPs later. `kept`: it requests
-   * its VIPs explicitly or has no alternative. `refused`: no new VIP is available.
+   * The outcome. `planned`: the Service would get the VIPs in `after`. `written`: it has them now. `waiting`: it gets new VIPs later.
+   * `kept`: it requests its VIPs explicitly or has no alternative. `refused`: no new VIP is available.
    */
   readonly state: 'planned' | 'written' | 'waiting' | 'kept' | 'refused';
   readonly before: readonly Ip[];
@@ -225,7 +225,7 @@ export type DrainStatus = {
   readonly homelessCount: number;
   /** No other member is running, so no layer 2 VIP can move. */
   readonly isLastHost?: true | undefined;
-  /** With `isLastHost`: how many members have stopped or are dead, and so may return. */
+  /** If this is the last running host: how many other members have stopped or are dead, and so may return. */
   readonly goneHosts?: number | undefined;
   /** The number of layer 2 VIPs that stay because this host has no `[gossip]` or is the last host. Absent if none. */
   readonly staying?: number | undefined;
@@ -234,7 +234,7 @@ export type DrainStatus = {
    * if lbd cannot count them.
    */
   readonly connections?: number | undefined;
-  /** With `?connections`: UDP flows to moved VIPs that are still in conntrack. The new owner picks a pod for each again. */
+  /** With `?connections`: UDP flows in this host's conntrack for VIPs that have moved. The new owner may send each to another pod. */
   readonly udpFlows?: number | undefined;
   /** Why connections to a layer 2 VIP are reset when it moves; absent if they survive. */
   readonly connectionLoss?: string | undefined;
@@ -248,15 +248,15 @@ export type FlowCounts = { readonly connections: number; readonly udpFlows: numb
 /** The response to `POST /v1/forget?address=…` or `?host=…`. Versions before 0.3.0 send only `version` and `ip`. */
 export type ForgetStatus = {
   readonly version: typeof STATUS_VERSION;
-  /** The IP from the request, or else the first of `released`. */
+  /** The IP that the request named. If it named a host, the first IP in `released`. */
   readonly ip?: Ip | undefined;
-  /** The forgotten host; absent if the IP did not belong to a removed host. */
+  /** The name of the host that lbd forgot; absent if the IP did not belong to a removed host. */
   readonly host?: string | undefined;
   /** The IPs that Services may use again. */
   readonly released?: readonly Ip[];
-  /** For each other IP of the host, why it stays reserved. */
+  /** For each IP of the forgotten host that was not released, why Services still cannot get it. */
   readonly reserved?: readonly string[];
-  /** The hosts that keep the IPs reserved until the command is run there too. */
+  /** The hosts on which the operator must repeat `lbctl forget`, because gossip cannot pass the request to them. */
   readonly repeatOn?: readonly string[] | 'all';
 };
 
@@ -274,15 +274,15 @@ export type ElectionOverview = {
   readonly encrypted: boolean;
   /** Why the last reload kept the old gossip keys, if it did. */
   readonly keyProblem?: string | undefined;
-  /** Why lbd could not write claims and epochs to the state directory. */
+  /** Why lbd could not save the VIP owners to its state directory; undefined if it could. */
   readonly stateProblem: string | undefined;
-  /** Lifeguard's local health score: 0 is healthy, and up to 8 for a host that is too slow to declare others dead. */
+  /** The local health score of SWIM's Lifeguard extension: 0 is healthy, and up to 8 for a host too slow to declare others dead. */
   readonly healthScore: number;
   readonly segments: readonly SegmentStatus[];
   /** Subnets of this host in which it takes no VIPs; undefined if there are none. */
   readonly absent?: readonly UnusedSubnet[] | undefined;
   readonly members: readonly MemberStatus[];
-  /** Members that were removed within the last day; absent if there are none. */
+  /** The members that this host removed within the last day, by `lbctl forget` or a deleted Node; absent if there are none. */
   readonly removed?: readonly string[];
   /** The gossip endpoints of two hosts that use the same name; undefined without a recent conflict. */
   readonly nameConflict: readonly string[] | undefined;
@@ -290,7 +290,7 @@ export type ElectionOverview = {
   readonly conflictingName?: string | undefined;
   /** The length of a recent stall of this process; absent if too short to explain a timeout. */
   readonly pausedMs?: number | undefined;
-  /** Senders whose packets this host recently rejected, with the reason; absent if none. */
+  /** Senders whose gossip packets this host recently rejected, with the reason; absent if none. */
   readonly refusedLately?: readonly RejectedSender[] | undefined;
   /** Hosts that reject this host's gossip key; absent if none. */
   readonly refusedBy?: readonly RejectedSender[] | undefined;
@@ -299,7 +299,7 @@ export type ElectionOverview = {
     readonly sentBytes: number;
     readonly received: number;
     readonly receivedBytes: number;
-    /** Packets and connections that this host rejected, by reason. */
+    /** The number of gossip packets and connections that this host rejected, by reason. */
     readonly refused: Readonly<Record<string, number>>;
   };
 };
@@ -308,7 +308,7 @@ export type RejectedSender = {
   readonly why: string;
   /** The sender's IP. */
   readonly from: string;
-  /** The member with that IP, if there is one. */
+  /** The name of the gossip member that has the sender's IP, if there is one. */
   readonly member?: string;
 };
 
@@ -316,7 +316,7 @@ export type UnusedSubnet = {
   readonly subnet: string;
   /** This host's IP in the subnet. */
   readonly ip: Ip;
-  /** `bind`: `gossip.bind` does not include `ip`. `limit`: this host has more subnets than a member can announce. */
+  /** Why the subnet is unused. `bind`: `gossip.bind` excludes `ip`. `limit`: this host has more subnets than it can gossip. */
   readonly why: 'bind' | 'limit';
 };
 
@@ -325,11 +325,11 @@ export type SegmentStatus = {
   readonly ip: Ip;
   /** This host receives packets from no other host in the subnet. */
   readonly isolated: boolean;
-  /** Other members have this subnet, but nothing has arrived from them on it since lbd started or joined the subnet. */
+  /** Other members are in this subnet, but this host has received nothing from them there since it started or joined the subnet. */
   readonly neverHeard: boolean;
   /** Whether lbd may add and renew VIPs in the subnet now. */
   readonly mayRenew: boolean;
-  /** False after this process stalled, until a neighbour in the subnet confirms its claims. */
+  /** False after this process stalled, until another host in the subnet confirms that this host still owns its VIPs. */
   readonly confirmed: boolean;
   readonly neighbours: readonly string[];
 };
@@ -341,7 +341,7 @@ export type MemberStatus = {
   readonly incarnation: number;
   readonly sinceMs: number;
   readonly rttMs: number | undefined;
-  /** Time since the last packet from the member. Only for neighbours, because other members send rarely. */
+  /** Time since the member's last packet. Only for neighbours, which exchange heartbeats with this host; other members send rarely. */
   readonly heardMsAgo: number | undefined;
   readonly isNeighbour: boolean;
   /** This host reaches the member only over TCP. */
@@ -351,7 +351,7 @@ export type MemberStatus = {
   readonly node: string;
   readonly endpoint: { readonly ip: Ip; readonly port: number };
   readonly segments: readonly string[];
-  /** The MAC addresses of the member's NICs in `segments`. */
+  /** The MAC addresses of the member's NICs in its subnets. */
   readonly macs: readonly string[];
   readonly drained: boolean;
   /** The member is `drained` only because its lbd is stopping or has stopped. */
@@ -373,19 +373,19 @@ export type OwnerStatus = {
   readonly owner: string | undefined;
   readonly epoch: number;
   readonly sinceMs: number | undefined;
-  /** The standby, which would take over. Undefined if there is none, or if there are too many VIPs and members to compute it. */
+  /** The standby host, which would take the VIP over. Undefined if there is none, or if it is too costly to compute for so many VIPs. */
   readonly heir: string | undefined;
   /** Why the VIP is not where it should be, or why it is on a host that serves only as a last resort. */
   readonly reason: string | undefined;
   /** Another host owns the VIP but does not hold it, because a machine outside the cluster answers ARP or NDP for it. */
   readonly isInConflict?: true;
-  /** The owner is alive, but a neighbour's ARP or NDP probes for the VIP get no reply. */
+  /** The owner is alive, but another host's ARP or NDP probes for the VIP get no reply. */
   readonly isSilent?: true;
-  /** Another host holds the VIP, and defends it against a machine outside the cluster. */
+  /** Another host holds the VIP, and announces it again because a machine outside the cluster also uses the IP. */
   readonly isDefended?: true;
   /** For an active-active VIP (`[local] spread`): how many hosts besides the owner serve its connections. */
   readonly otherSharers?: number;
-  /** The measured distribution of an active-active VIP. Only on its owner, and only if it had connections. */
+  /** How an active-active VIP's connections were spread over the hosts. Only on its owner, and only if it had connections. */
   readonly measured?: MeasuredShares;
 };
 
@@ -393,7 +393,7 @@ export type OwnerStatus = {
 export type MeasuredShares = {
   readonly connections: number;
   readonly forMs: number;
-  /** Each host's actual and planned share, from 0 to 1. Empty without connections. */
+  /** Each host's actual and planned share of the connections, from 0 to 1. Empty without connections. */
   readonly hosts: readonly { readonly name: string; readonly share: number; readonly planned: number }[];
 };
 
@@ -401,7 +401,7 @@ export type MeasuredShares = {
 export type EventsDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly host: string;
-  /** The value of `?after=` for the next request. IDs restart with each start of lbd. */
+  /** The event ID to pass as `?after=` in the next request. IDs start over when lbd restarts. */
   readonly next: number;
   /** Identifies this run of lbd, so that a client can detect a restart. */
   readonly start: string;
@@ -426,7 +426,7 @@ export type EventsDocument = {
 /** `GET /v1/explain?subject=…`: why a Service has its VIP, and why each host does or does not serve it. */
 export type Explanation = {
   readonly version: typeof STATUS_VERSION;
-  /** The responding host. */
+  /** The name of the host that produced this explanation. */
   readonly host: string;
   /** Whether gossip is on. Without it VIPs have no owners, and each host takes every VIP that it can. */
   readonly gossips: boolean;
@@ -434,17 +434,17 @@ export type Explanation = {
   readonly proxy?: EbpfProxy;
   /** After a boot: what the host is waiting for before it can forward traffic. */
   readonly waitsFor?: string;
-  /** Empty if the subject is an IP that no Service uses. */
+  /** The Services that the request is about. Empty if it names an IP that no Service uses. */
   readonly services: readonly {
     readonly name: string;
-    /** Undefined when lbd does not manage this Service. */
+    /** Whether the Service is announced, as in `ServiceStatus`. Undefined if lbd does not manage it. */
     readonly state: ServiceStatus['state'] | undefined;
     readonly addresses: readonly Ip[];
     /** Why the Service has these VIPs, or none. */
     readonly allocation: string;
-    /** Any other problem with the Service. */
+    /** A problem with the Service that `allocation` does not cover, such as why it is not announced. */
     readonly reason: string | undefined;
-    /** `reason` split by VIP, as in `ServiceStatus`. */
+    /** `reason` for each VIP; absent if one reason applies to all. */
     readonly reasons?: ServiceStatus['reasons'];
     readonly isIdle?: ServiceStatus['isIdle'];
     readonly isLeftToOthers?: ServiceStatus['isLeftToOthers'];
@@ -454,15 +454,15 @@ export type Explanation = {
     readonly finalizer?: Advice;
     /** The Service's ports and endpoints. Absent until the endpoints are listed, and in older versions. */
     readonly traffic?: ServiceTraffic;
-    /** Only for an `[[address]]` with a health check. */
+    /** The health check's results. Only for an `[[address]]` that has one. */
     readonly check?: CheckStatus;
     /** The DHCP lease, if the Service's VIP comes from DHCP. */
     readonly dhcp?: ServiceLease;
-    /** Present if the Service's VIP is an egress IP. */
+    /** Which nodes' pods use the Service's VIP as their egress IP; absent if it is not one. */
     readonly egress?: ServiceEgress;
-    /** Present if the Service has pods on dead nodes that this host could avoid. */
+    /** Whether this host steers connections away from the Service's pods on dead nodes; absent if there are none to avoid. */
     readonly deadNodes?: ServiceDeadNodes;
-    /** Why routers may break its `sessionAffinity: ClientIP`; absent when they cannot. */
+    /** Why routers may break the Service's `sessionAffinity: ClientIP`; absent if they cannot. */
     readonly affinity?: string;
   }[];
   readonly addresses: readonly AddressExplanation[];
@@ -474,18 +474,18 @@ export type CheckStatus = {
   readonly port: number;
   readonly passingOn: readonly string[];
   readonly failingOn: readonly string[];
-  /** Why the check fails on the responding host; absent if it passes. */
+  /** Why the health check fails on the host that produced this document; absent if it passes. */
   readonly failure?: string;
 };
 
-/** A Service's identity towards DHCP servers, and its lease as this host knows it. */
+/** The MAC and host name with which lbd requests a Service's DHCP lease, and that lease as this host knows it. */
 export type ServiceLease = {
   readonly mac: string;
   readonly hostName: string;
   /** The leased IP, and in `server` the DHCP server. Absent while this host has no lease for the Service. */
   readonly ip?: Ip;
   readonly server?: Ip;
-  /** Time until the lease expires; negative afterwards. Absent for an infinite lease. */
+  /** Time until the DHCP lease expires; negative afterwards. Absent for an infinite lease. */
   readonly leftMs?: number;
   readonly problem?: string;
 };
@@ -494,7 +494,7 @@ export type ServiceLease = {
 export type ServiceDeadNodes = {
   /** The dead nodes with ready pods of the Service, as far as this host has probed them. */
   readonly nodes: readonly string[];
-  /** Why connections still go to pods on these nodes; absent if they avoid them. */
+  /** Why connections still go to pods on the dead nodes; absent if they avoid them. */
   readonly reason?: string;
 };
 
@@ -505,7 +505,7 @@ export type ServiceEgress = {
     readonly pods: number;
     /** Why the node's pods do not use the egress IP; absent if they do. */
     readonly reason?: string;
-    /** Only the node itself knows whether its pods use the egress IP. `reason` says how to find out. */
+    /** This host cannot tell whether the node's pods use the egress IP; only that node can. `reason` says how to find out. */
     readonly isUnknown?: true;
   }[];
 };
@@ -528,11 +528,11 @@ export type WireDocument = {
   readonly interface: string;
   /** This host holds the VIP itself, so the probe can only reveal other machines. */
   readonly isHere: boolean;
-  /** The owner, as this host sees it; undefined when there is none, or without gossip. */
+  /** The VIP's owner, as this host sees it; undefined if there is none, or without gossip. */
   readonly owner: string | undefined;
-  /** The replies. `host` is absent for a machine that is not a member. */
+  /** The machines that replied to the probe. `host` is absent for one that does not run lbd. */
   readonly answers: readonly { readonly mac: string; readonly host?: string }[];
-  /** Another host in the subnet, from which to check that this host replies; absent if there is none. */
+  /** Another host in the subnet, on which the operator can repeat the probe to test this host; absent if there is none. */
   readonly askFrom?: string;
 };
 
@@ -544,9 +544,9 @@ export type AddressExplanation = {
   readonly ofHost?: { readonly name?: string };
   /** The VIP's status on this host; undefined if this host should not hold it. */
   readonly local: AddressStatus | undefined;
-  /** The result of the election. Undefined for a routed VIP, and for an IP that no Service uses. */
+  /** Which host the election gave the VIP to. Undefined for a routed VIP, and for an IP that no Service uses. */
   readonly owner: OwnerStatus | undefined;
-  /** The owner first, then the candidates by rank, then the ineligible members. */
+  /** Each host's role for this VIP: the owner first, then the eligible hosts in failover order, then the ineligible ones. */
   readonly members: readonly {
     readonly name: string;
     readonly role: 'owner' | 'heir' | 'candidate' | 'ineligible';
@@ -574,7 +574,7 @@ export type AddressExplanation = {
     readonly why: string;
     readonly agoMs: number;
   };
-  /** The flap dampers on this host that currently delay the VIP; absent if there are none. */
+  /** The flap dampers, which delay a VIP's return after repeated failures, that now apply on this host; absent if none do. */
   readonly dampers?: readonly DamperStatus[];
   /** lbd allocated the VIP, but has not been able to write the Service's status yet. */
   readonly isUnwritten?: boolean;
@@ -585,20 +585,20 @@ export type AddressExplanation = {
   readonly formerHost?: string;
   /** The hosts that share the connections of an active-active VIP. Absent if `spread` is off for it. */
   readonly sharing?: SpreadStatus;
-  /** Which host serves the client in `?from=`. Absent without that parameter, or if the client has no IP of this family. */
+  /** Which host serves the client given in `?from=`. Absent without that parameter, or if the client has no IP of the VIP's family. */
   readonly client?: readonly ClientStatus[];
 };
 
 export type SpreadStatus = {
-  /** Why the owner serves all connections alone; absent if it distributes them. */
+  /** Why the owner of an active-active VIP serves all connections alone; absent if it shares them with other hosts. */
   readonly obstacle?: string;
-  /** The measured distribution. Only on the owner. */
+  /** How recent connections were spread over the hosts. Only the VIP's owner reports this. */
   readonly measured?: MeasuredShares;
   readonly hosts: readonly {
     readonly name: string;
     /** The host's planned share of new connections, from 0 to 1. */
     readonly share: number;
-    /** Why the host gets no share. */
+    /** Why the host gets none of the VIP's connections; absent if it gets some. */
     readonly reason?: string;
   }[];
 };
@@ -624,7 +624,7 @@ export type BgpDocument = {
 
 export type BgpPeerStatus = {
   readonly name: string;
-  /** The peer's IP; undefined until it is discovered. */
+  /** The peer's IP. For a peer that is configured by interface, undefined until lbd has discovered it. */
   readonly address: Ip | undefined;
   /** The peer's actual or configured ASN; undefined if any is accepted. */
   readonly asn: number | undefined;
@@ -650,7 +650,7 @@ export type BgpRouteStatus = {
   readonly prefix: string;
   readonly pool: string | undefined;
   readonly services: readonly string[];
-  /** Why lbd advertises the route to no peer; undefined if it does. */
+  /** Why lbd advertises this route to no peer; undefined if at least one peer may get it. */
   readonly obstacle: string | undefined;
   /** A remark, such as that the route is an aggregate. */
   readonly note: string | undefined;
@@ -662,7 +662,7 @@ export type BgpExportStatus = {
   readonly told: boolean;
   /** The route's attributes as text, such as `64512:100`, `med 7` or `weight 3`. */
   readonly attributes: readonly string[];
-  /** The selector of a rule that explains the decision: `matches node_selector "edge" (/etc/lbd.toml:12)`. */
+  /** The selector of the BGP rule that decided whether this peer gets the route: `matches node_selector "edge" (/etc/lbd.toml:12)`. */
   readonly selector?: string;
   /** The location of the rule that withholds the route from this peer: `/etc/lbd.toml:31`. */
   readonly withheldBy?: string;
@@ -676,7 +676,7 @@ export type Problem = {
   readonly text: string;
   /** The stable identifier of this kind of problem: a heading in docs/reference/problems.md. */
   readonly code?: string;
-  /** The command or step that fixes the problem; absent if `text` only counts further problems. */
+  /** The command or step that fixes the problem. Absent from an entry that only says how many more problems there are. */
   readonly remedy?: string;
   /** What the problem is about. Absent if it concerns the whole host, and in the status of an older lbd. */
   readonly subjects?: Subjects;

@@ -1,3 +1,16 @@
+/**
+ * Despite its name, `Failover` is the normal path of every layer 2 VIP, from its first owner on, and not only for failures. It joins
+ * the election and `Layer2Vips` into one state machine, which both the daemon and the simulation run. Without an election, the host
+ * holds every VIP in the plan. `daemon/controllers/layer2-controller.ts` follows a new VIP through it.
+ *
+ *   message, watch, seeds … ──► election ──commands──► layer 2 VIPs ──► kernel, ARP/NDP
+ *   host, kernel, ARP/NDP ────► layer 2 VIPs ──updates──► election ──► other hosts, state file
+ *   ARP/NDP ──► reachability ─► verifier ──silent VIPs of neighbours──► election
+ *
+ * A step handles one event to completion. The election's effects apply at once: forbid renewals, withdraw lost VIPs, add granted
+ * ones, allow renewals. The resulting updates wait in `#electionInbox`, so neither machine is re-entered.
+ */
+
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
 import { livenessOf } from '../election/member-segments.ts';
@@ -31,21 +44,9 @@ import { SilenceHistory } from './silence-history.ts';
 import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, StepContext } from './types.ts';
 import { VERIFIER_USER, VipVerifier } from './vip-verifier.ts';
 
-/**
- * Joins the election and this host's layer 2 VIPs into one state machine, which both the daemon and the simulation run. Without an
- * election, the host holds every VIP in the plan.
- *
- *   message, watch, seeds … ──► election ──commands──► layer 2 VIPs ──► kernel, ARP/NDP
- *   host, kernel, ARP/NDP ────► layer 2 VIPs ──updates──► election ──► other hosts, state file
- *   ARP/NDP ──► reachability ─► verifier ──silent VIPs of neighbours──► election
- *
- * A step handles one event to completion. The election's effects apply at once: forbid renewals, withdraw lost VIPs, add granted
- * ones, allow renewals. The resulting updates wait in `#electionInbox`, so neither machine is re-entered.
- */
-
-/** Only `time-passed` moves the layer 2 machine past its deadline. For other events, its clock stops this much before it. */
+/** Only `time-passed` may expire the timers of `Layer2Vips`. Other events get a time at least this much before its next deadline. */
 const BEFORE_DEADLINE_MS = 0.001;
-/** Rate-limits conflict tags: each change makes all hosts recheck our claims, and a migration ends thousands of conflicts at once. */
+/** Gossip address conflicts at most this often. Each change makes all hosts recheck our VIPs, and a migration ends thousands at once. */
 const CONFLICT_GOSSIP_INTERVAL_MS = 1_000;
 /** How many members `Reachability` may probe, besides the gateways, to check that our own link to a subnet works. */
 const MAX_WITNESSES = 4;
@@ -60,13 +61,13 @@ type ElectionMember = {
   readonly name: MemberName;
   readonly overrunMs: number;
   own: OwnMeta;
-  /** This field and the next two hold what this host last gossiped. */
+  /** The kernel lifetime of this host's VIPs. This field and the next two hold what this host last gossiped. */
   lifetimeMs: number;
   unready: ReadonlySet<Ip>;
   silenceTags: readonly number[];
-  /** The revision of the silent VIPs from which `silenceTags` were computed; undefined if they may be outdated. */
+  /** The version of the list of VIPs that do not answer ARP from which `silenceTags` were computed; undefined forces a recompute. */
   silenceRevision: number | undefined;
-  /** The time of the election's last step. It never decreases. */
+  /** The time that was last passed to the election. It never decreases. */
   at: Instant;
   hasLeft: boolean;
 };
@@ -76,7 +77,7 @@ export class Failover {
   readonly reachability: Reachability;
   #isVerifying: boolean;
   readonly #recentClaims = new RecentClaims();
-  /** Undefined until this host joins an election. */
+  /** This host's state in the election; undefined until `join()`, and on a host without gossip. */
   #member: ElectionMember | undefined;
   readonly #grantedVips = new GrantedVips(() => this.election?.grants() ?? new Map());
   /** Events from the layer 2 VIPs that the election has yet to receive, in order. */
@@ -84,9 +85,9 @@ export class Failover {
   readonly #programs = new VipRequestQueue();
   /** A batch of netlink requests is in flight. */
   #isProgramming = false;
-  /** Failed outcomes for requests that had become invalid by the time their batch was sent. */
+  /** Failure results for netlink requests that became invalid while queued. They are delivered with the results of their batch. */
   #staleOutcomes: VipOutcome[] = [];
-  /** Segments on which VIP renewals are forbidden. The layer 2 machine is notified only of changes. */
+  /** The subnets in which the election forbids renewing VIP lifetimes. Kept so that `Layer2Vips` is notified only of changes. */
   readonly #renewalBans = new Map<SegmentKey, OwnSegment>();
   #isStopped = false;
   /** VIPs that this host withholds because machines outside the cluster answer ARP or NDP for them, oldest first. */
@@ -100,14 +101,14 @@ export class Failover {
     defended: [],
     at: instant(0),
   };
-  /** Cached deadline of the election; undefined if it may have changed. */
+  /** When the election's next timer is due, cached; undefined if it must be recomputed. */
   #electionDueAt: Instant | undefined;
-  /** The deadline of the layer 2 machine. */
+  /** When the next timer of `Layer2Vips` is due. */
   #layer2DueAt: Instant;
-  /** The time of the current step; below, the layer 2 machine's clock. */
+  /** The time of the current step. `#layer2At` is the time last passed to `Layer2Vips`, which may lag behind. */
   #now = instant(0);
   #layer2At = instant(0);
-  /** This host has stalled, and the election does not know that yet. */
+  /** This process was paused for so long that the election's timers are overdue, and the election has not run since. */
   #hasStalled = false;
   #frames: Frame[] = [];
   #effects: Effect[] = [];
@@ -129,7 +130,7 @@ export class Failover {
     });
   }
 
-  /** Joins the election from the next step on. This host then holds only the VIPs that it is granted. */
+  /** Joins the election, from the next step on. This host then holds only the VIPs that it wins. */
   join({ own, references, ...options }: JoinOptions, now: Instant): Election {
     const { lifetimeMs } = this.local.lifetimes;
     const election = new Election({
@@ -167,7 +168,7 @@ export class Failover {
       at: now,
       hasLeft: false,
     };
-    // An earlier process left these VIPs in the kernel. The first plan keeps only those that the election knows.
+    // Notify the election of the VIPs that an earlier process left in the kernel. The first plan removes any that it does not know.
     const heldVips = [...this.local.entries()].filter(([, { status }]) => status === 'held');
     if (heldVips.length > 0)
       this.#electionInbox.push({
@@ -181,7 +182,7 @@ export class Failover {
     return this.#member?.election;
   }
 
-  /** For status: other hosts' VIPs that do not answer our probes, and VIPs that were recently silent on this host. */
+  /** For status: other hosts' VIPs that do not answer our ARP or NDP probes, and this host's VIPs that recently did not answer theirs. */
   silentVipStatus(): { readonly reports: readonly SilenceReport[]; readonly ownVips: readonly Ip[] } {
     return { reports: this.#member?.verifier.reports() ?? [], ownVips: this.#member?.history.vips ?? [] };
   }
@@ -198,7 +199,7 @@ export class Failover {
     );
   }
 
-  /** Records an ARP or NDP packet. Returns whether it is about one of our VIPs or a probed address, so `step()` needs it. Most are not. */
+  /** Records an ARP or NDP packet. Returns true if `step()` must see it, because it concerns one of our VIPs or an IP being probed. */
   isConcernedBy(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
     const hasChanged = this.reachability.onClaim(claim, ifIndex, now);
     if (this.local.isInterestedIn(claim.ip, ifIndex)) return true;
@@ -206,7 +207,7 @@ export class Failover {
     return hasChanged;
   }
 
-  /** The other member that has a NIC with this MAC. */
+  /** The name of the other lbd host that has a NIC with this MAC, if any. */
   memberWith(mac: Mac): MemberName | undefined {
     if (this.#member === undefined) return undefined;
     for (const { name, meta } of this.#member.election.swim.members().values())
@@ -216,12 +217,12 @@ export class Failover {
 
   step(event: Event, { now, arrivedAt = now, pulses }: StepContext): readonly Effect[] {
     this.#now = now;
-    // Deliver the events that `join()` queued.
+    // First pass the election any events that `join()` queued.
     this.#drainElectionInbox();
     const dueAt = this.#electionDeadline();
     const { overrunMs = 0, at = now } = this.#member ?? {};
     this.#hasStalled = now - dueAt > overrunMs && now - at > overrunMs;
-    // The election must first learn whether this host stalled, and whose pulse packets arrived.
+    // Before the event itself, the election must learn which hosts' heartbeats have arrived, and whether this process stalled.
     if (pulses !== undefined)
       this.#stepElection({ kind: 'pulses', dueAt: pulses.dueAt, updates: pulses.updates }, pulses.readAt);
     this.#handle(event, arrivedAt, dueAt);
@@ -243,7 +244,7 @@ export class Failover {
     return this.#electionDueAt;
   }
 
-  /** `dueAt`: the election's deadline before it received the pulse updates. */
+  /** Passes an event to the election or to `Layer2Vips`. `dueAt`: the election's deadline before this step's heartbeats moved it. */
   #handle(event: Event, arrivedAt: Instant, dueAt: Instant): void {
     switch (event.kind) {
       case 'message':
@@ -279,7 +280,7 @@ export class Failover {
         if (this.#member !== undefined) this.#member.hasLeft = true;
         return;
       case 'time-passed':
-        // The election goes first, because it may forbid the renewals that are due.
+        // Run the election's timers first, because it may forbid renewing VIPs whose renewal is due.
         if (earliest(dueAt, this.#electionDeadline()) <= this.#now)
           this.#stepElection(TIME_PASSED, this.#now);
         if (event.readSince === undefined) return;
@@ -305,7 +306,7 @@ export class Failover {
   }
 
   #onLayer2Event(event: HostEvent | ClaimEvent): void {
-    // The election must notice a stall before a VIP is renewed or added.
+    // If this process was paused, run the election first: it may forbid renewing or adding VIPs that another host has taken since.
     if (this.#hasStalled) this.#stepElection(TIME_PASSED, this.#now);
     if (event.kind === 'claim-heard')
       return this.#stepLayer2({ ...event, member: this.#wireMember(event.claim.mac) });
@@ -323,7 +324,7 @@ export class Failover {
     const unready = new Set(wanted.unready?.keys());
     const hasChanged = unready.symmetricDifference(member.unready).size > 0;
     member.unready = unready;
-    // Gossip the unready VIPs first, so that this host acquires none of them.
+    // First gossip the VIPs for which this host's kube-proxy is not ready, so that the election gives this host none of them.
     if (hasChanged) this.#advertiseMeta(member);
     this.#grantedVips.setPlan(desired, candidates);
     this.#stepElection({ kind: 'wanted-changed', wanted }, this.#now);
@@ -334,7 +335,7 @@ export class Failover {
   #onOwnMeta(own: OwnMeta): void {
     if (this.#member === undefined) return;
     this.#member.own = own;
-    // Lift renewal bans for segments that this host has left.
+    // Clear the ban on VIP renewals for each subnet that this host has left, or that is on another NIC now.
     for (const [key, segment] of this.#renewalBans) {
       if (own.segments.get(key)?.ifIndex === segment.ifIndex) continue;
       this.#renewalBans.delete(key);
@@ -352,7 +353,7 @@ export class Failover {
     return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended, tags) };
   }
 
-  /** Steps the election and applies its effects on layer 2 VIPs at once. Its other effects wait until the end of the step. */
+  /** Passes an event to the election, and applies its decisions about layer 2 VIPs at once. Network, disk and log effects are queued. */
   #stepElection(event: ElectionEvent, at: Instant): void {
     const member = this.#member;
     if (member === undefined || member.hasLeft) return;
@@ -382,7 +383,7 @@ export class Failover {
           this.#stepLayer2(effect);
           break;
         case 'withdraw':
-          // Keep a VIP from an earlier process if the election has since granted it to this host.
+          // Remove VIPs that an earlier process left in the kernel, except those that this host has won since.
           this.#stepLayer2({ kind: 'withdraw', ips: effect.ips.filter((ip) => !election.grants().has(ip)) });
           break;
         default:
@@ -391,7 +392,7 @@ export class Failover {
     }
   }
 
-  /** Runs before all other effects. Also covers segments that are confirmed again, which forces ARP or NDP probes before the next renewal. */
+  /** Stops VIP renewals in subnets where the election forbids them. Also briefly in `staleSegments`, to force ARP or NDP probes first. */
   #forbidRenewals({ election, own }: ElectionMember, staleSegments: ReadonlySet<SegmentKey>): void {
     for (const [key, segment] of own.segments) {
       if (this.#renewalBans.has(key) || (election.mayRenew(key) && !staleSegments.has(key))) continue;
@@ -414,7 +415,7 @@ export class Failover {
     return undefined;
   }
 
-  /** The hosts to probe to check our own link. Gateways come second: if the first member does not reply, several may have failed together. */
+  /** The machines to probe to test our own link: one member, then the gateways (members may fail together), then more members. */
   #witnesses(ifIndex: IfIndex, subnet: Prefix): readonly Machine[] {
     if (this.#member === undefined) return [];
     const { election, name, references } = this.#member;
@@ -435,7 +436,7 @@ export class Failover {
     return name && (this.election?.hasExited(name, this.#now) ? 'ended' : 'runs');
   }
 
-  /** Steps the layer 2 machine. Never calls the election: events for it go into `#electionInbox`. */
+  /** Passes an event to `Layer2Vips`, and queues its effects. Never calls the election: events for that go into `#electionInbox`. */
   #stepLayer2(event: LocalEvent, at = this.#timeBeforeDeadline()): void {
     this.#layer2At = at;
     // The election's deadline may change, because heartbeats carry the remaining VIP lifetime.
@@ -476,7 +477,7 @@ export class Failover {
     this.#recordConflicts(changes);
   }
 
-  /** The kernel lifetime grows with the number of VIPs. Peers must learn it before the new claims: it says how long our VIPs outlive lbd. */
+  /** Gossips the VIPs' kernel lifetime, which grows with their number. Other hosts need it first: it is how long our VIPs outlive lbd. */
   #advertiseLifetime(): void {
     const member = this.#member;
     const { lifetimeMs } = this.local.lifetimes;
@@ -523,7 +524,7 @@ export class Failover {
     if (this.#member !== undefined) this.#member.silenceRevision = undefined;
   }
 
-  /** Gossips, also to this host's own election, which VIPs of its neighbours are silent, and which of its own were. */
+  /** Gossips which VIPs of neighbouring hosts do not answer ARP or NDP, and which of this host's own VIPs recently did not. */
   #advertiseSilence(): void {
     const member = this.#member;
     const revision = member?.election.ownership.silentVips.revision;
@@ -539,7 +540,7 @@ export class Failover {
     this.#electionInbox.push(this.#metaChanged(member));
   }
 
-  /** In a late event loop turn, ARP replies may still be queued in a socket, so other events must not time a probe out. */
+  /** The current time, capped just before the next timer of `Layer2Vips`, so that no probe times out while its reply is still unread. */
   #timeBeforeDeadline(): Instant {
     if (this.#now < this.#layer2DueAt) return this.#now;
     return latest(this.#layer2At, after(this.#layer2DueAt, -BEFORE_DEADLINE_MS));
@@ -570,7 +571,7 @@ export class Failover {
     return { kind: 'program', requests: this.#validRequests(batch.requests), deadline: batch.deadline };
   }
 
-  /** Returns the requests that are still valid. The others fail with ETIME when the batch completes. */
+  /** Drops the netlink requests that became invalid while queued. They fail with ETIME when the rest of the batch completes. */
   #validRequests(requests: readonly VipRequest[]): readonly VipRequest[] {
     return requests.filter((request) => {
       if (this.local.isStillValid(request)) return true;

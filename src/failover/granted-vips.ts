@@ -3,32 +3,32 @@ import type { Event } from '../iface/layer2/layer2-types.ts';
 import type { Candidate, DesiredAddress } from '../iface/types.ts';
 import type { Ip } from '../lib/ip.ts';
 
-/** Turns the plan and the election's grants into events for the layer 2 machine, so that this host holds only granted VIPs. Pure. */
+/** Filters the planned layer 2 VIPs down to those that this host won in the election, as events for `Layer2Vips`. Pure. */
 export class GrantedVips {
   readonly #grants: () => ReadonlyMap<Ip, Grant>;
   #desired: readonly DesiredAddress[] | undefined;
   #candidates: readonly Candidate[] = [];
   #grantedIps: ReadonlySet<Ip> = new Set();
-  /** Whether the plan has changed since events were last returned. */
+  /** Whether `setPlan()` has stored a plan that has not been passed on to `Layer2Vips` yet. */
   #isNewPlan = false;
 
   constructor(grants: () => ReadonlyMap<Ip, Grant>) {
     this.#grants = grants;
   }
 
-  /** Call before the election gets the plan, so that the first events after a new grant already include its VIP. */
+  /** Stores the planned VIPs. Call this before the election gets the plan, so that a VIP that this host wins at once is already known. */
   setPlan(desired: readonly DesiredAddress[], candidates: readonly Candidate[]): void {
     this.#desired = desired;
     this.#candidates = candidates;
     this.#isNewPlan = true;
   }
 
-  /** The events for the new plan, unless `grantsChanged()` has returned them already. Call after the election has the plan. */
+  /** The events for a new plan, unless `grantsChanged()` has already returned them. Call this after the election has got the plan. */
   pendingEvents(): readonly Event[] {
     return this.#isNewPlan ? this.grantsChanged() : [];
   }
 
-  /** The events for changed grants. Lost VIPs are withdrawn first. Nothing is added before the first plan. */
+  /** The events for `Layer2Vips` after this host won or lost VIPs. Lost ones go first. Nothing is added before the first plan. */
   grantsChanged(): readonly Event[] {
     this.#isNewPlan = false;
     const grants = this.#grants();

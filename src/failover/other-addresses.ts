@@ -9,8 +9,8 @@ import type { OwnSegment } from './own-segments.ts';
 export type OtherAddress = NonNullable<MemberMeta['others']>[number];
 
 /**
- * This host's IPs besides the one in each segment, gossiped so that none becomes a VIP. The list may be truncated, so IPs on NICs
- * with a segment come first, led by the main IP of a family without a segment, which is a fallback gossip endpoint. Pure.
+ * This host's IPs besides its main one in each gossiped subnet. They are gossiped so that none becomes a VIP. The list may be
+ * truncated, so it starts with the NICs in those subnets, and there with IPs that can serve as fallback gossip endpoints. Pure.
  */
 export function otherAddresses(host: HostView, segments: readonly OwnSegment[]): readonly OtherAddress[] {
   const segmentIps = new Set(segments.map(({ segment }) => segment.ip));
@@ -23,15 +23,15 @@ export function otherAddresses(host: HostView, segments: readonly OwnSegment[]):
     .filter(({ mac }) => macs.has(mac))
     .sort((left, right) => +isOnlyFallback(right) - +isOnlyFallback(left));
   const onOtherNics = others.filter(({ mac }) => !macs.has(mac));
-  // lbd 0.1.0 falls back to the first two addresses of this list, so begin with those that it would try without the list.
+  // lbd 0.1.0 uses the first two IPs of this list as fallback gossip endpoints, so begin with those it would try without the list.
   const legacyFallbacks = segments.map(({ segment }) => segment).slice(0, LEGACY_FALLBACK_COUNT);
   return [...legacyFallbacks, ...onSegmentNics, ...onOtherNics].map(({ ip, mac }) => ({ ip, mac }));
 }
 
-/** Two for lbd 0.1.0 to try, and one more because it skips the gossip endpoint. */
+/** How many subnet IPs lead the list for lbd 0.1.0: two that it tries as fallbacks, and one because it skips the main endpoint. */
 const LEGACY_FALLBACK_COUNT = 3;
 
-/** Adds as many of `others` as fit into the metadata. */
+/** Adds as many of this host's further IPs to its gossip metadata as the size limit allows. */
 export function withOthers(meta: MemberMeta, others: readonly OtherAddress[]): MemberMeta {
   for (let count = Math.min(others.length, MAX_SEGMENTS - meta.segments.length); count > 0; count--) {
     const advertised = { ...meta, others: others.slice(0, count) };

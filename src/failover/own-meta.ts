@@ -19,24 +19,24 @@ import type { OwnSegment } from './own-segments.ts';
 /** The input for this host's gossip metadata, from its configuration and NICs. */
 export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'unready'> & {
   readonly segments: ReadonlyMap<SegmentKey, OwnSegment>;
-  /** This host's IPs besides the one in each segment. */
+  /** This host's IPs besides its main one in each gossiped subnet. */
   readonly others: readonly OtherAddress[];
   /** The health check state of each [[address]] that this host may serve. */
   readonly states?: ReadonlyMap<string, AddressCheckState>;
-  /** The gossip tags of the active-active and egress IP features. */
+  /** The state of the active-active feature, as hashes for gossip. */
   readonly spread?: readonly number[] | undefined;
   readonly egress?: EgressTags | undefined;
   readonly outage?: Outage | undefined;
-  /** Tags from `serving-tags.ts`, sent only if they all fit. */
+  /** Hashes that say which routed VIPs this host serves (`serving-tags.ts`). Gossiped only if they all fit. */
   readonly serving?: readonly number[] | undefined;
-  /** Tags from `forget-tags.ts`, the most important first. Those that fit are sent. */
+  /** Hashes of `lbctl forget` requests (`forget-tags.ts`), the most important first. As many as fit are gossiped. */
   readonly forget?: readonly number[];
-  /** The host drains only because lbd is stopping. If the tag does not fit, the stop is reported as a drain. */
+  /** The host drains only because lbd is stopping. If the metadata has no room for this flag, other hosts see an ordinary drain. */
   readonly isStopping?: boolean;
   readonly hasCiliumProxy?: boolean;
 };
 
-/** Builds this host's gossip metadata. Adds tags in order of importance, as far as MAX_META_BYTES allows. */
+/** Builds this host's gossip metadata. Optional parts are added in order of importance, as far as `MAX_META_BYTES` allows. */
 export function memberMeta(
   { outage, serving = [], forget = [], isStopping = false, hasCiliumProxy = false, ...own }: OwnMeta,
   lifetimeMs: number,
@@ -64,7 +64,7 @@ export function memberMeta(
   );
 }
 
-/** The metadata that decides VIP ownership on other hosts, which gets its room first. */
+/** Builds the part of the gossip metadata that decides who owns a VIP. It has priority when space is short. */
 function essentialMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>): MemberMeta {
   const { segments, others, states, spread, egress, needed = [], ...rest } = own;
   const advertised = advertisedStates(states ?? [], spread, egress);
@@ -72,14 +72,14 @@ function essentialMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip
   const meta = { ...rest, lifetimeMs, segments: Array.from(segments.values(), ({ segment }) => segment) };
   if (unready === undefined) return withProtected(withOthers(meta, others), needed);
   let withUnready: MemberMeta = { ...meta, unready };
-  // Replace the list of unready VIPs by the single tag for all VIPs.
+  // The metadata is too large: mark this host unready for all Service VIPs instead of listing them.
   if (metaBytes(withUnready) > MAX_META_BYTES)
     withUnready = { ...meta, unready: advertisedUnready(unreadyFor, advertised, 0) };
   if (metaBytes(withUnready) > MAX_META_BYTES) return { ...meta, unready: 'all' };
   return withProtected(withOthers(withUnready, others), needed);
 }
 
-/** Adds as many protected addresses as fit. The codec cannot carry those of a family in which the host has no segment. */
+/** Adds as many IPs that this host depends on as fit. The wire format carries only IP families in which the host has a subnet. */
 function withProtected(meta: MemberMeta, requested: readonly Ip[]): MemberMeta {
   const { segments, others = [] } = meta;
   const ownIps = new Set([...segments, ...others].map(({ ip }) => ip));

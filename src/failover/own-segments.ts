@@ -9,17 +9,17 @@ import { compareIps, familyOf, type Prefix, prefixContains } from '../lib/ip.ts'
 /** A subnet in which this host may hold layer 2 VIPs, with its NIC and its own IP there. */
 export type OwnSegment = { readonly segment: Segment; readonly ifIndex: IfIndex };
 
-/** A subnet that is not gossiped. `bind`: `gossip.bind` excludes it. `limit`: this host has more than MAX_SEGMENTS. */
+/** A subnet of this host that is not gossiped, because `gossip.bind` excludes it or the host has more than `MAX_SEGMENTS`. */
 export type OmittedSegment = OwnSegment & { readonly why: 'bind' | 'limit' };
 
 export type OwnSegments = {
-  /** Sorted by subnet, and at most MAX_SEGMENTS. */
+  /** The subnets that this host gossips, sorted, and at most `MAX_SEGMENTS`. */
   readonly segments: ReadonlyMap<SegmentKey, OwnSegment>;
   readonly omitted: readonly OmittedSegment[];
 };
 
 /**
- * Chooses the subnets that this host gossips; above the limit, every host omits the highest. Neighbours monitor it in each, so IPv6
+ * Chooses the subnets that this host gossips. Above the limit, every host omits the highest. Each subnet costs heartbeats, so IPv6
  * subnets are omitted unless a Service uses IPv6 (`usesV6`) or a NIC has no IPv4 subnet. Pure.
  */
 export function chooseSegments(

@@ -5,24 +5,25 @@ import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
 
 /**
- * How long this host remembers and gossips that it did not answer ARP for a VIP. It cannot test a VIP that has moved, so it assumes
- * that the fault lasts. All hosts rank it last for that VIP, or for the whole segment if none of its VIPs answered there.
+ * How long this host gossips that it failed to answer ARP for a VIP. It cannot retest a VIP that has moved, so it assumes that the
+ * fault lasts. Meanwhile it is the last choice for that VIP, or for the whole subnet if none of its VIPs answered there.
  */
 
 export const HISTORY_RETENTION_MS = 3_600_000;
-/** Overflow: the host ranks last on the whole segments of its silent VIPs. */
+/** The most VIPs that this host lists as not having answered ARP. Above that, it is the last choice for their whole subnets. */
 const MAX_VIP_TAGS = 8;
 
 type Entry = { readonly segments: readonly SegmentKey[]; readonly seenAt: Instant; isHostsFault: boolean };
 
+/** Remembers the VIPs that moved away because this host did not answer ARP or NDP for them, so that they do not move back. */
 export class SilenceHistory {
   readonly #self: MemberName;
   readonly #ownership: Ownership;
   readonly #graceMs: number;
-  /** Bounded by the VIPs that this host has owned within HISTORY_RETENTION_MS. */
+  /** The VIPs for which this host did not answer ARP or NDP. Bounded by the VIPs that it owned within `HISTORY_RETENTION_MS`. */
   readonly #entries = new Map<Ip, Entry>();
 
-  /** `graceMs`: how long before a VIP moves its silence report may end. */
+  /** `graceMs`: how long to remember a VIP that is no longer reported as unanswered but is still here, as it may be about to move. */
   constructor(self: MemberName, ownership: Ownership, graceMs: number) {
     this.#self = self;
     this.#ownership = ownership;
@@ -51,17 +52,17 @@ export class SilenceHistory {
     for (const [ip, entry] of this.#entries) {
       if (now > after(entry.seenAt, owned.has(ip) ? this.#graceMs : HISTORY_RETENTION_MS))
         this.#entries.delete(ip);
-      // A VIP that is also silent on its new owner says nothing about this host's other VIPs.
+      // The VIP does not answer ARP on its new owner either, so the fault is not this host's and does not affect its other VIPs.
       else if (!owned.has(ip) && silentVips.get(ip) !== undefined) entry.isHostsFault = false;
     }
   }
 
-  /** Call when an operator signals that the host is fixed. */
+  /** Forgets that this host failed to answer ARP. Called when an operator signals a fix with `lbctl undrain` or `lbctl rebalance`. */
   clear(): void {
     this.#entries.clear();
   }
 
-  /** Empty while an older version is a member: that would still rank this host first, and each would wait for the other in a failover. */
+  /** The history as hashes for gossip. Empty while an older lbd is a member: it would pick another standby, and failover would stall. */
   tags(): readonly number[] {
     if (this.#entries.size === 0 || this.#ownership.silentVips.hasOlderMembers) return [];
     const isFull = this.#entries.size > MAX_VIP_TAGS;

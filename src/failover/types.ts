@@ -1,3 +1,5 @@
+/** The events and effects of `Failover`. */
+
 import type { Effect as ElectionEffect, Report as ElectionReport } from '../election/effects.ts';
 import type { ElectionEvent, ElectionOptions } from '../election/election-types.ts';
 import type { Wanted } from '../election/types.ts';
@@ -13,8 +15,6 @@ import type { Candidate, DesiredAddress, IfIndex } from '../iface/types.ts';
 import type { Ip, Prefix } from '../lib/ip.ts';
 import type { Instant } from '../lib/time.ts';
 import type { OwnMeta } from './own-meta.ts';
-
-/** The events and effects of `Failover`. */
 
 /** Events that only the election needs. */
 export type MemberEvent = Extract<
@@ -39,32 +39,32 @@ export type Event =
   | MemberEvent
   | HostEvent
   | ClaimEvent
-  /** A new plan. `desired`: the layer 2 VIPs that this host may hold. */
+  /** A new `VipPlan`. `desired`: the layer 2 VIPs that this host may hold. `candidates`: free IPs to probe in advance. */
   | {
       readonly kind: 'planned';
       readonly wanted: Wanted;
       readonly desired: readonly DesiredAddress[];
       readonly candidates: readonly Candidate[];
     }
-  /** Replaces the addresses that `Reachability` probes for the caller named `user`. */
+  /** Sets the IPs to probe by ARP or NDP on behalf of the caller named `user`, replacing its earlier list. */
   | { readonly kind: 'targets-changed'; readonly user: string; readonly targets: readonly Target[] }
   | { readonly kind: 'own-meta-changed'; readonly own: OwnMeta }
   /** lbd is exiting. The election gets no further events; the VIPs stay until `stopped`, or until they expire. */
   | Extract<ElectionEvent, { kind: 'farewell' }>
-  /** `readSince`: the sockets were drained after this time, so ARP probes may time out up to it. Without it, only the election advances. */
+  /** A timer is due. `readSince`: all packets up to this time were read, so ARP probes may time out. Without it, only the election runs. */
   | { readonly kind: 'time-passed'; readonly readSince?: Instant };
 
-/** The native pulse code's updates since they were last read. */
+/** What the native addon, which sends and receives heartbeat packets, has observed since it was last polled. */
 export type Pulses = Omit<Extract<ElectionEvent, { kind: 'pulses' }>, 'kind'> & { readonly readAt: Instant };
 
 export type StepContext = {
   readonly now: Instant;
-  /** When a message reached the socket, if that was before `now`. */
+  /** When a gossip message reached the socket, if that was before `now`. */
   readonly arrivedAt?: Instant | undefined;
   readonly pulses?: Pulses | undefined;
 };
 
-/** The effects of one step, in this order: netlink and ARP/NDP come before gossip, disk and log. */
+/** The I/O that `Failover.step()` requests from its driver. Netlink and ARP/NDP come first, then gossip, disk and log. */
 export type Effect =
   /** A batch of netlink requests, not to be sent after `deadline`. No other batch follows until the driver replies with `programmed`. */
   | {
@@ -78,12 +78,12 @@ export type Effect =
   | ({ readonly kind: 'report-address' } & AddressReport)
   /** The daemon must reconcile, because an input of the plan has changed. */
   | { readonly kind: 'plan' }
-  /** A target of `targets-changed` has stopped or resumed replying. */
+  /** An IP that lbd probes for a `targets-changed` caller has stopped or resumed replying to ARP or NDP. */
   | { readonly kind: 'reachability-changed' }
-  /** The probes for a free address got no reply. */
+  /** The ARP or NDP probes for an unallocated IP got no reply, so a Service may get it. */
   | { readonly kind: 'silence-found' };
 
-/** Effects for the network and the state file. */
+/** The election's effects that `Gossip` performs: network I/O, and saving the state file. */
 export type MemberEffect = Extract<
   ElectionEffect,
   {
@@ -103,6 +103,6 @@ export type MemberEffect = Extract<
 
 export type JoinOptions = Omit<ElectionOptions, 'meta' | 'lifetimeLeftMs' | 'now'> & {
   readonly own: OwnMeta;
-  /** The subnet's gateways on a NIC, or the addresses configured in `reference`. */
+  /** The IPs to probe to test this host's link to a subnet: those in `gossip.reference`, or else the NIC's gateways. */
   readonly references: (ifIndex: IfIndex, subnet: Prefix) => readonly Ip[];
 };

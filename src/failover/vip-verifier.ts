@@ -1,3 +1,10 @@
+/**
+ * Verifies that neighbouring hosts answer ARP or NDP for their VIPs (safety rules 12 and 13), and double-checks what other hosts
+ * report. It probes one VIP of each neighbour per interval, round-robin. A VIP that does not reply for an interval is gossiped as
+ * silent until it does. If samples of the owner's other VIPs are silent too, all its VIPs in that subnet are reported.
+ * `election/ownership/silent-vips.ts` then moves the VIPs.
+ */
+
 import type { Election } from '../election/election.ts';
 import { segmentOf } from '../election/member-segments.ts';
 import type { MemberName, SegmentKey } from '../election/types.ts';
@@ -7,17 +14,10 @@ import type { Ip } from '../lib/ip.ts';
 import { after, type Instant, NEVER } from '../lib/time.ts';
 import type { OwnSegment } from './own-segments.ts';
 
-/**
- * Verifies that neighbours answer ARP or NDP for their VIPs (safety rules 12 and 13), and checks other hosts' reports. It probes one
- * VIP of each neighbour per interval, round-robin. A VIP that stays silent for an interval is reported until its first reply. If
- * samples of the owner's other VIPs are silent too, the report covers the whole segment. `election/ownership/silent-vips.ts` acts on
- * reports.
- */
-
 export const VERIFIER_USER = 'verification';
-/** How many individual VIPs are reported per owner. Further ones are reported after these have moved. */
+/** The most VIPs per owner that this host reports as not answering ARP or NDP. Others are reported after these have moved. */
 export const MAX_REPORTED_VIPS = 8;
-/** This many hosts check a report, besides the owner's neighbours, which may run a version that cannot. */
+/** How many hosts double-check a report that a VIP does not answer ARP. The owner's neighbours may run a version that cannot. */
 const CHECKING_HOSTS = 3;
 
 export type VipVerifierOptions = {
@@ -25,28 +25,28 @@ export type VipVerifierOptions = {
   readonly reachability: Reachability;
   readonly intervalMs: number;
   readonly segments: () => ReadonlyMap<SegmentKey, OwnSegment>;
-  /** The segment's gateways, or the addresses configured in `reference`. */
+  /** The IPs to probe to test this host's link to a subnet: those in `gossip.reference`, or else the gateways. */
   readonly references: (own: OwnSegment) => readonly Ip[];
 };
 
-/** The verification state of one owner on one segment. */
+/** The progress of probing one other host's VIPs in one subnet, and which of them did not reply. */
 type OwnerProbe = SilenceReport & {
   readonly own: OwnSegment;
   readonly ips: Set<Ip>;
   isAll: boolean;
   /** Iterates round-robin over the owner's VIPs. */
   cursor?: Iterator<Ip> | undefined;
-  /** The VIP that is being probed. `others`: samples that are also probed once it is silent. */
+  /** The VIP that is being probed. If it does not reply, `others` are more VIPs of its owner, probed to see if all are affected. */
   current?: { readonly ip: Ip; others?: readonly Ip[] } | undefined;
-  /** The VIP that answered last. */
+  /** The owner's VIP that most recently replied to a probe. */
   lastAnswered?: Ip;
-  /** Neither the last probed VIP nor any other machine replied, so other hosts must not wait for our report. */
+  /** Neither the VIP nor any other machine replied, so our own link may be down. Other hosts must not wait for our result. */
   cannotVerify?: boolean | undefined;
 };
 
 export class VipVerifier {
   readonly #options: VipVerifierOptions;
-  /** Bounded by the neighbours on each segment, and the reported owners. */
+  /** One entry per subnet and probed host: the neighbours there, and owners whose VIPs another host reported as not answering. */
   #ownerProbes: readonly OwnerProbe[] = [];
   #roundAt: Instant;
 
@@ -60,7 +60,7 @@ export class VipVerifier {
     return isIdle ? NEVER : this.#roundAt;
   }
 
-  /** Starts the next interval. Call at `deadline()`. */
+  /** Starts the next round, in which one VIP of each monitored host is probed. Call this at `deadline()`. */
   advance(isEnabled: boolean, now: Instant): void {
     this.#roundAt = after(now, this.#options.intervalMs);
     this.#ownerProbes = isEnabled ? this.#ownersToProbe() : [];
@@ -75,7 +75,7 @@ export class VipVerifier {
     this.#updateTargets(now);
   }
 
-  /** Updates the reports from the probe results so far. */
+  /** Updates which VIPs this host reports as not answering ARP or NDP, from the probe results so far. */
   updateReports(now: Instant): void {
     const { reachability } = this.#options;
     for (const probe of this.#ownerProbes) {
@@ -90,7 +90,7 @@ export class VipVerifier {
     return this.#ownerProbes.filter(hasReport);
   }
 
-  /** The reports as tags for gossip. */
+  /** The VIPs that do not answer ARP or NDP, as hashes for this host's gossip metadata. */
   tags(): readonly number[] {
     const reports = this.#ownerProbes.filter((each) => hasReport(each) && this.#mayReport(each));
     const unverifiable = this.#ownerProbes.flatMap(({ cannotVerify, segment }) =>
@@ -105,7 +105,7 @@ export class VipVerifier {
     if (current === undefined) return;
     const { answer, silentMs, unansweredMs } = reachability.of(current.ip);
     const shouldAnswer = this.#shouldAnswer(probe, current.ip, now);
-    // One lost frame may delay the check of our own link, so wait longer for `unknown` than for a report.
+    // Wait one interval for a VIP that does not reply. Wait two if our own link is untested, since one lost frame can delay that test.
     const isPending =
       answer === 'no' ? silentMs < intervalMs : answer !== 'yes' && unansweredMs < 2 * intervalMs;
     if (answer === 'no' && !probe.isAll) current.others ??= this.#sampleOthers(probe, current.ip, now);
@@ -114,7 +114,7 @@ export class VipVerifier {
     if (!shouldAnswer) return;
     probe.cannotVerify = answer === 'unknown';
     if (answer === 'yes') probe.lastAnswered = current.ip;
-    // Ignore VIPs that have moved meanwhile, or whose Service is gone.
+    // Ignore the sampled VIPs that have moved meanwhile, or whose Service is gone.
     const others = current.others?.filter((ip) => this.#shouldAnswer(probe, ip, now)) ?? [];
     const areOthersSilent = others.length > 0 && others.every((ip) => reachability.of(ip).answer === 'no');
     probe.isAll = answer === 'no' && (probe.isAll || areOthersSilent);
@@ -122,7 +122,7 @@ export class VipVerifier {
     else if (answer === 'no' && probe.ips.size < MAX_REPORTED_VIPS) probe.ips.add(current.ip);
   }
 
-  /** If no other host can verify a report, it alone moves the VIP. Then a gateway must first prove that clients can reach this host. */
+  /** Whether to gossip that a VIP does not answer. If no other host can confirm it, a gateway must first reply, to prove our link works. */
   #mayReport(probe: OwnerProbe): boolean {
     const references = this.#requiredGateways(probe);
     return (
@@ -178,7 +178,7 @@ export class VipVerifier {
     return this.#options.election.ownership.shouldAnswer(ip, owner, segment, now);
   }
 
-  /** A VIP to probe first: another host has reported it, or it has moved because it was silent. */
+  /** A VIP to probe out of turn: another host reported that it does not answer ARP, or it has just moved for that reason. */
   #priorityVip(probe: OwnerProbe, now: Instant): Ip | undefined {
     const { unconfirmed, unverified } = this.#options.election.ownership.silentVips;
     for (const waiting of [unconfirmed, unverified])
@@ -190,10 +190,10 @@ export class VipVerifier {
     return !probe.ips.has(ip) && this.#shouldAnswer(probe, ip, now);
   }
 
-  /** The owner's next VIP that should answer and is not reported yet. */
+  /** The owner's next VIP in round-robin order that should answer ARP or NDP and is not yet reported as failing. */
   #nextVip(probe: OwnerProbe, now: Instant): Ip | undefined {
     const owned = this.#options.election.ownership.claims().ownedBy(probe.owner);
-    // One extra iteration, in which the cursor wraps around.
+    // Visit each VIP at most once. The extra iteration is the one in which the cursor wraps around.
     for (let remaining = owned.size + 1; remaining > 0; remaining--) {
       probe.cursor ??= owned.values();
       const { done, value: ip } = probe.cursor.next();
@@ -203,7 +203,7 @@ export class VipVerifier {
     return undefined;
   }
 
-  /** Samples the VIP that answered last and two distant ones, because adjacent VIPs often share a pool and a fault. */
+  /** Picks more of the owner's VIPs to probe: the last that replied, and two distant ones, as adjacent VIPs often fail together. */
   #sampleOthers(probe: OwnerProbe, silentVip: Ip, now: Instant): readonly Ip[] {
     const owned = [...this.#options.election.ownership.claims().ownedBy(probe.owner)];
     const samples = [1, 2].flatMap((thirds) => {

@@ -22,7 +22,7 @@ export type AddressCheckOptions = {
   /** Whether the VIP is routed, so that every host whose check passes holds it. */
   readonly isRouted: (ip: Ip) => boolean;
   readonly identify: Identify;
-  /** Called when `advertised()` may have changed. */
+  /** Called when a health check's state may have changed, so that the new `advertised()` reaches the other hosts. */
   readonly onChange: () => void;
   readonly logger: Logger;
 };
@@ -31,17 +31,17 @@ type RunningCheck = {
   address: StaticAddressConfig & { readonly check: CheckConfig };
   readonly state: CheckState;
   readonly prober: Prober;
-  /** Fires at `timerAt`, which is the deadline of `state` or earlier. */
+  /** Fires at `timerAt`, no later than the time at which the health check times out. */
   timer: NodeJS.Timeout | undefined;
   timerAt: Instant;
   certificate: ServerCertificate | undefined;
-  /** Why the last successful response does not prove that the server is healthy. */
+  /** Why the last successful response does not prove that the server is healthy; undefined if it does. */
   weakness: string | undefined;
   /** The check has passed since lbd started, or this host already held the VIP at startup. */
   hasPassed: boolean;
-  /** The last logged result was a failure. */
+  /** The last result that was logged for this health check was a failure. Used to log only changes. */
   hasFailed: boolean;
-  /** The state that was last advertised in gossip. */
+  /** The health check state that this host last gossiped to the other hosts. */
   advertised: AddressCheckState;
 };
 
@@ -58,7 +58,7 @@ export class AddressCheckController implements Controller {
     this.#config = options.config;
   }
 
-  /** Call this once lbd knows which VIPs are left on the host from its previous run. */
+  /** Starts the health checks. Call this once lbd knows which VIPs its previous run left on the host. */
   start(): void {
     this.reconfigure(this.#config);
   }
@@ -84,7 +84,7 @@ export class AddressCheckController implements Controller {
     this.#advertise();
   }
 
-  /** The state to advertise in gossip for each `[[address]]` that this host may serve. */
+  /** The health check state to gossip for each `[[address]]` that this host may serve, by name. */
   advertised(): ReadonlyMap<string, AddressCheckState> {
     return this.#advertised;
   }
@@ -95,12 +95,12 @@ export class AddressCheckController implements Controller {
     return running?.state.isPassing === false ? running.state.reason : undefined;
   }
 
-  /** Whether the check of each `[[address]]` passes here. */
+  /** Whether the health check of each `[[address]]` passes on this host, by name. */
   states(): ReadonlyMap<string, boolean> {
     return new Map(this.#checks.entries().map(([name, { state }]) => [name, state.isPassing]));
   }
 
-  /** VIPs whose check has never passed, which a host without gossip does not take. After one pass it keeps them. */
+  /** VIPs whose health check has never passed, with the reason. A host without gossip adds a VIP only after its first pass. */
   neverPassed(): ReadonlyMap<Ip, string> {
     const waiting = this.#checks.values().filter(({ hasPassed }) => !hasPassed);
     return new Map(
@@ -126,7 +126,7 @@ export class AddressCheckController implements Controller {
     });
   }
 
-  /** Warns about checks that pass without proving that the server is healthy. */
+  /** Warns about health checks that pass without proving that the server is healthy. */
   codedProblems(): readonly Problem[] {
     return [...this.#checks.values()].flatMap(({ address: { name, check }, state, weakness }) =>
       weakness === undefined || !state.isPassing
@@ -139,7 +139,7 @@ export class AddressCheckController implements Controller {
     );
   }
 
-  /** Counts the moves caused by slow check responses, for flap damping. */
+  /** Counts VIP moves that were caused by slow health check responses, for flap damping. */
   moved(moves: readonly Move[]): void {
     for (const { ip, why } of moves) {
       if (why !== 'check-late') continue;
@@ -160,7 +160,7 @@ export class AddressCheckController implements Controller {
   }
 
   /**
-   * Starts a check. It inherits the result of `previous`, an earlier check of the same `[[address]]`, until it has its own. `stagger`
+   * Starts a health check. Until its first result, it uses that of `previous`, the check that it replaces after a reload. `stagger`
    * is the fraction of the probe interval to wait first, so that checks do not all probe at once.
    */
   #startCheck(address: RunningCheck['address'], previous: RunningCheck | undefined, stagger: number): void {
@@ -207,7 +207,7 @@ export class AddressCheckController implements Controller {
     this.#checks.delete(name);
   }
 
-  /** Logs and advertises a changed result, and arms the timer. For a later deadline the timer is re-armed when it fires. */
+  /** Logs and gossips a changed health check result. Moves the timer only to an earlier deadline; a later one is set when it fires. */
   #update(running: RunningCheck): void {
     const { state, advertised: previous, address } = running;
     const { isPassing, advertised } = state;
@@ -241,7 +241,7 @@ export class AddressCheckController implements Controller {
 
   #noteHeld({ address, state }: RunningCheck, now: Instant): void {
     const hasLost = state.setHeldCount(this.#heldCount(address), now);
-    // Losing a routed VIP causes no move in the election, so count it here for flap damping.
+    // Flap damping counts the election's VIP moves. A routed VIP has no election, so count its loss as a move here.
     if (hasLost && address.ips.some((ip) => this.#options.isRouted(ip))) state.recordTimeoutMove(now);
   }
 

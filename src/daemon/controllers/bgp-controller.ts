@@ -57,23 +57,23 @@ import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSI
 import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
 
-/** Remove a VIP after this long even if a router has not read the withdrawal of its route. */
+/** How long the removal of a VIP may wait for routers to read the withdrawal of its route. */
 const MAX_WITHDRAWAL_WAIT_MS = 1_000;
-/** After a withdrawal, a router still sends traffic here until its forwarding table has changed. */
+/** How long a VIP stays after its route is withdrawn, because routers need time to update their forwarding tables. */
 const FIB_UPDATE_MS = 200;
-/** How long to wait for EndpointSlices after the Services are listed. A busy API server takes a while. */
+/** After a restart, how long to keep the old routes while waiting for the EndpointSlices. A busy API server takes a while. */
 const ENDPOINTS_WAIT_MS = 30_000;
-/** If the previous process's BGP state is unusable, hold back routes for at most this long after the first `VipPlan`. */
+/** If the saved BGP state is unusable after a restart, advertise nothing for up to this long while the Services are listed. */
 const BAD_STATE_WAIT_MS = 5_000;
 const SAVE_DELAY_MS = 500;
-/** Enough for 100 peers that all have the same 100,000 routes. */
+/** The size limit of `bgp.json`, which passes sessions to the next process. Enough for 100 peers with the same 100,000 routes. */
 const MAX_RESTART_STATE_BYTES = 64 * 1024 * 1024;
 
 export type BgpControllerOptions = {
   readonly config: Config;
   readonly store: DescriptorStore;
   readonly environment: Environment;
-  /** The host's current state, without `routers` and `labels`. */
+  /** The host's current NICs, IPs and gateways. The controller fills in `routers` and `labels`. */
   readonly host: () => BgpHostView;
   /** The labels of this host's Node. Returns the same object while they are unchanged. */
   readonly labels: () => OwnLabels;
@@ -83,9 +83,9 @@ export type BgpControllerOptions = {
   readonly ifIndexOf: (nic: string) => number;
   /** The VIPs that are configured on this host. */
   readonly held: () => ReadonlySet<Ip>;
-  /** Whether lbd added this address for a Service. */
+  /** Whether a kernel address is a VIP that lbd added. */
   readonly isOurs: (address: KernelAddress) => boolean;
-  /** The routed VIPs among `held()`. */
+  /** The routed VIPs that are configured on this host. */
   readonly routedHeld: () => ReadonlySet<Ip>;
   readonly poolOf: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
@@ -93,16 +93,16 @@ export type BgpControllerOptions = {
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly readPassword: (file: string) => Uint8Array;
   readonly logger: Logger;
-  /** Called when VIPs that `mayRemove()` blocked may now be removed. */
+  /** Called when VIPs that were waiting for the withdrawal of their routes may now be removed. */
   readonly onRemovable: () => void;
-  /** Called when peers, sessions or rules changed, which affects `routeClasses()` and `retention()`. */
+  /** Called when BGP peers, sessions or rules changed, to trigger a reconciliation. */
   readonly onPeersChange?: () => void;
 };
 
 /** After a route update that took longer than this, the next one waits `UPDATE_BACKOFF_FACTOR` times its duration. */
 const SHORT_UPDATE_MS = 10;
 const UPDATE_BACKOFF_FACTOR = 4;
-/** With this many VIPs, a route update gets its own event loop turn. */
+/** From this many VIPs on, a route update is slow enough to run in an event loop turn of its own. */
 const MANY_VIPS = 1_000;
 
 /** Advertises this host's VIPs over BGP. A route goes out after its VIP is added, and is withdrawn before the VIP is removed. */
@@ -111,7 +111,7 @@ export class BgpController implements Controller {
   /** Whether the previous lbd process had no BGP session when it exited. */
   readonly hadNoSession: boolean;
   readonly #options: BgpControllerOptions;
-  /** The BGP state of the previous lbd process, until the first speaker adopts it. */
+  /** The BGP sessions and routes that the previous lbd process saved. Cleared once the `Speaker` has adopted them. */
   #restartState: RestartState;
   #descriptors: ReadonlyMap<string, number>;
   /** True while routers still have the previous process's routes, and this process has not replaced them. */
@@ -120,43 +120,43 @@ export class BgpController implements Controller {
   readonly #timer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
   readonly #resumeTimer = new DeadlineTimer(() => this.#update());
-  /** Finds the routers of unnumbered peers. Undefined until there is such a peer. */
+  /** Finds the routers of unnumbered BGP peers, which are configured by NIC. Undefined until there is such a peer. */
   #discovery: RouterDiscovery | undefined;
-  /** The CPU time of the last `#update()`, and when it ended. */
+  /** How much CPU time the last route update took, and when it ended. */
   #lastUpdate = { tookMs: 0, at: bootTimeMs() };
   #updateTimer: NodeJS.Timeout | undefined;
-  /** A speaker update is pending. It covers all host changes of one event loop turn. */
+  /** An update of the BGP speaker is already scheduled, so that all host changes of one event loop turn share it. */
   #isScheduled = false;
-  /** The host state at the last speaker update, as text for comparison. */
+  /** The host's NICs, IPs and routers at the last update of the BGP speaker, as JSON, to detect changes. */
   #hostText = '';
   #peersText: string | undefined;
-  /** lbd is stopping. From now on only `handOver()` and `end()` touch the sessions. */
+  /** lbd is stopping. From now on only `handOver()` and `end()` touch the BGP sessions. */
   #isStopping = false;
   #config: BgpConfig | undefined;
   #policy: RoutingPolicy;
-  /** The Node labels that the speaker last used. */
+  /** The labels of this host's Node, as last passed to the BGP speaker. */
   #labels: OwnLabels;
   #speaker: Speaker | undefined;
   #plan: VipPlan | undefined;
   readonly #routeInputs = new RouteInputCache();
-  /** Services and endpoints are read once per `VipPlan`, because any change to them produces a new plan. */
+  /** Caches each VIP's route inputs per `VipPlan`. That is safe, because any change to Services or endpoints makes a new plan. */
   #entriesByPlan = new WeakMap<VipPlan, CacheEntries>();
-  /** The last result of `#routeInputs`. */
+  /** The VIPs from which the current routes were computed. */
   #addresses: readonly RoutedAddress[] = [];
-  /** An index of `#addresses`, built on demand. */
+  /** `#addresses` by IP, built on first use. */
   #byIp: ReadonlyMap<Ip, RoutedAddress> | undefined;
   #routes: ReadonlyMap<string, AdvertisableRoute> = new Map();
-  /** The arguments of the last `speaker.advertise()`. */
+  /** The arguments of the last `speaker.advertise()`, so that an identical call can be skipped. */
   #advertised:
     | { readonly speaker: Speaker; readonly routes: unknown; readonly isLeaving: boolean }
     | undefined;
-  /** The result of `held()` at the last route update. */
+  /** The VIPs that were configured on this host at the last route update. */
   #held: ReadonlySet<Ip> = new Set();
   /** For each advertised VIP, the routes that attract its traffic. */
   #routesByVip: ReadonlyMap<Ip, readonly string[]> = new Map();
   /** VIPs that wait for their route to be withdrawn before they are removed. */
   readonly #pendingRemovals = new Map<Ip, PendingRemoval>();
-  /** The previous process's BGP state is unusable, so nothing is advertised until Services and endpoints are listed. */
+  /** Nothing is advertised until Services and endpoints are listed, because the previous process's saved BGP state is unusable. */
   #isHoldingBack: boolean;
   #holdBackUntil: Instant | undefined;
   #servicesKnownAt: Instant | undefined;
@@ -165,7 +165,7 @@ export class BgpController implements Controller {
   /** Whether the last route update was for a host that is drained but still serving. */
   #isLeaving = false;
   #nicsUp: ReadonlySet<string> = new Set();
-  /** The state for the next lbd process, once the sessions are handed over. */
+  /** The BGP session state to save for the next lbd process. Set by `handOver()`. */
   #handedOver: RestartState | undefined;
 
   constructor(options: BgpControllerOptions) {
@@ -195,13 +195,13 @@ export class BgpController implements Controller {
           });
   }
 
-  /** Resumes the sessions of the previous lbd process, and opens the others. */
+  /** Resumes the BGP sessions of the previous lbd process, and connects to the other peers. */
   start(): void {
     const { descriptors, drop } = this.#options.store;
     this.#updateSpeaker();
-    // Remove the sockets from systemd's store, or they would keep their sessions open after this process crashes.
+    // Remove the BGP sockets from systemd's descriptor store. Otherwise their sessions would stay open if this process crashed.
     for (const name of descriptors.keys()) drop(name);
-    // Close the sockets that no speaker adopted, as when `[bgp]` is gone.
+    // Close the inherited sockets that the BGP speaker did not adopt, for example because `[bgp]` was removed.
     for (const fd of this.#descriptors.values()) closeSync(fd);
     this.#descriptors = new Map();
   }
@@ -212,7 +212,7 @@ export class BgpController implements Controller {
     this.#hostText = '';
     this.#entriesByPlan = new WeakMap();
     this.#updateSpeaker();
-    // Recompute in time slices, because thousands of VIPs may be in another pool now.
+    // Recompute the routes in time slices, because the reload may have put thousands of VIPs into another pool.
     const plan = this.#plan;
     if (plan === undefined) this.#schedule();
     else void runInSlices(this.prepare(plan)).then(() => this.#schedule());
@@ -220,7 +220,7 @@ export class BgpController implements Controller {
 
   *prepare(plan: VipPlan): Steps<void> {
     if (this.#speaker === undefined) return;
-    // Capture the cache now: a reload replaces it, which discards a result that was started before.
+    // Keep a reference to the cache: if a reload replaces it meanwhile, the outdated result goes into the discarded one.
     const cache = this.#entriesByPlan;
     const entries = yield* this.#routeInputs.read(
       this.#inputsOf(plan, this.#isLeavingWith(plan), this.#options.held()),
@@ -271,7 +271,7 @@ export class BgpController implements Controller {
   apply(plan: VipPlan): void {
     this.#plan = plan;
     this.#update();
-    // Apply new Node labels after the routes, so that they cannot expose a Service by labels that it no longer has.
+    // Update the routes before the Node's labels. Otherwise the new labels could advertise a Service by its outdated labels.
     if (this.#speaker !== undefined && this.#options.labels() !== this.#labels) this.#updateSpeaker();
   }
 
@@ -304,7 +304,7 @@ export class BgpController implements Controller {
     };
   }
 
-  /** The status of the route that covers `ip`, if there is one. */
+  /** The status of the BGP route that covers `ip`, for `lbctl explain`; undefined if there is none. */
   routeOf(ip: Ip, locationOf: (rule: number) => string): BgpRouteStatus | undefined {
     const speaker = this.#speaker;
     const address = this.#addresses.find((each) => each.ip === ip);
@@ -319,7 +319,7 @@ export class BgpController implements Controller {
     return { ...status, peers: [...status.peers, ...excludedExports(speaker.excluded(), status.peers)] };
   }
 
-  /** Why no peer has the route of a VIP that this host serves, although the sessions are up. */
+  /** Why no BGP peer gets the route of a VIP that this host serves, although the sessions are up. */
   whyUnsent(ip: Ip): UnsentReason | undefined {
     this.#byIp ??= new Map(this.#addresses.map((address) => [address.ip, address]));
     const address = this.#byIp.get(ip);
@@ -332,7 +332,7 @@ export class BgpController implements Controller {
     return [...peerStatuses, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
   }
 
-  /** Returns a lookup of the peers that would get a VIP's route, valid for one reconciliation. `canHold`: routed VIPs can be added. */
+  /** Returns a lookup of which peers would get a VIP's route, for one reconciliation. `canHold`: this host can add routed VIPs. */
   routeClasses(canHold: boolean): ReturnType<typeof routeClasses> {
     const { services, poolOf } = this.#options;
     return routeClasses({
@@ -358,12 +358,12 @@ export class BgpController implements Controller {
     return this.#speaker?.status.lastReceivedAt() ?? instant(0);
   }
 
-  /** Whether this host has peers, but no established session. */
+  /** Whether this host has BGP peers, but no established session. */
   get hasNoSession(): boolean {
     return this.#speaker?.status.isUnconnected === true;
   }
 
-  /** Leaves all sessions open for the next lbd process, unnoticed by the routers. Resolves when that process can take over. */
+  /** Passes the open BGP sessions to the next lbd process, so that routers do not notice the restart. Resolves once they are saved. */
   async handOver(): Promise<void> {
     this.#stopUpdates();
     if (this.#speaker === undefined) return;
@@ -421,7 +421,7 @@ export class BgpController implements Controller {
     const hostView = { ...baseView, routers: this.#discovery?.routers ?? baseView.routers };
     const indexes = [...links()].map(({ name, index }) => [name, index]);
     const text = JSON.stringify([hostView, [...hostView.routers], indexes]);
-    // Skip no-op updates, because every pod start or stop changes a link. But retry after problems, which may have cleared.
+    // Skip the update if the host is unchanged, because every pod start or stop causes a link event. Always retry after a problem.
     if (text !== this.#hostText || this.#speaker.problems().length > 0)
       this.#speaker.update(this.#config, hostView);
     if (text !== this.#hostText) this.#peersChanged();
@@ -431,7 +431,7 @@ export class BgpController implements Controller {
     this.#nicsUp = up;
   }
 
-  /** Discovers the routers on NICs with unnumbered sessions. */
+  /** Starts or updates router discovery on the NICs that have unnumbered BGP peers. */
   #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: BgpHostView): void {
     const { formerGateways, routers } = this.#restartState;
     const hasSelector = config.peers.some(({ nodeSelector }) => nodeSelector !== undefined);
@@ -449,14 +449,14 @@ export class BgpController implements Controller {
     this.#discovery.update([...this.#options.links()].filter((link) => names.has(link.name)));
   }
 
-  /** Also updates `RouterDiscovery`, which keeps a router for longer while its session is up. */
+  /** Handles a BGP session's state change. Router discovery is updated too, as it keeps a router longer while its session is up. */
   #sessionChanged(): void {
     this.#file?.changed();
     this.#peersChanged();
     if (this.#discovery !== undefined && !this.#isStopping) this.#schedule();
   }
 
-  /** Triggers a reconciliation only if the peers really changed, because every pod start changes a link. */
+  /** Triggers a reconciliation if the BGP peers have changed. Most calls change nothing, because every pod start changes a link. */
   #peersChanged(): void {
     const peers = this.#speaker?.status.fingerprint();
     if (peers !== this.#peersText) this.#options.onPeersChange?.();
@@ -506,7 +506,7 @@ export class BgpController implements Controller {
     this.#held = this.#options.held();
     const inputs = this.#inputsOf(plan, isLeaving, this.#held);
     this.#isResuming = this.#keepsOldRoutes(plan, inputs.endpointsOf !== undefined);
-    // Drop the cache when resuming ends: its entries may predate the first list of endpoints.
+    // The routes of the previous process are being replaced now. Drop the cached inputs, which may predate the list of endpoints.
     if (wasResuming && !this.#isResuming) this.#entriesByPlan = new WeakMap();
     const entries = this.#entriesByPlan.get(plan) ?? runAllSteps(this.#routeInputs.read(inputs));
     this.#entriesByPlan.set(plan, entries);
@@ -523,7 +523,7 @@ export class BgpController implements Controller {
     this.#lastUpdate = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
   }
 
-  /** Whether to keep holding back routes. End-of-RIB after an incomplete plan would make routers drop the old ones. */
+  /** Whether to advertise nothing yet after a restart. An incomplete table and its End-of-RIB would make routers drop valid routes. */
   #mustHoldBack({ isComplete, endpointsSynced, isDrained }: VipPlan): boolean {
     if (isDrained || (isComplete && endpointsSynced)) return false;
     this.#holdBackUntil ??= after(bootTimeMs(), BAD_STATE_WAIT_MS);
@@ -552,7 +552,7 @@ export class BgpController implements Controller {
     // A drained host advertises its remaining routes with low preference, so that routers switch once another host has an endpoint.
     const isEarly = this.#isResuming;
     if (!isSame || isEarly) speaker.advertise(this.#routes, { isLeaving: isDrained, isEarly });
-    // Do not cache while resuming: which old routes are kept depends on the VIPs in the kernel.
+    // While the previous process's routes are kept, always advertise again: which of them stay depends on the VIPs in the kernel.
     this.#advertised = isEarly ? undefined : { speaker, routes: this.#routes, isLeaving: isDrained };
   }
 
@@ -589,7 +589,7 @@ export class BgpController implements Controller {
   #allowRemovals(): void {
     const now = bootTimeMs();
     const pendingCount = this.#pendingRemovals.size;
-    // Keep the drain deadline even if it has passed, because only `#update()` completes the drain.
+    // Keep the timer on a drain's withdrawal time even if that has passed, because the routes are withdrawn only when it fires.
     let next: Instant = this.#isLeaving && this.#withdrawsAt !== undefined ? this.#withdrawsAt : NEVER;
     for (const [ip, removal] of this.#pendingRemovals) {
       const withdrawnRoutes = removal.routes.filter(
@@ -610,12 +610,12 @@ export class BgpController implements Controller {
   }
 }
 
-/** A VIP that lbd is about to remove. */
+/** A VIP that stays on the host until routers have dropped its route. */
 type PendingRemoval = {
   readonly routes: readonly string[];
   /** When the VIP may be removed, whatever the routers do. */
   until: Instant;
-  /** As far as lbd knows, no router has the route any more. */
+  /** As far as lbd knows, no router has the VIP's route any more. */
   isWithdrawn: boolean;
 };
 
@@ -623,7 +623,7 @@ function policyOf(config: Config): RoutingPolicy {
   return { rules: config.bgp?.rules ?? [], pools: servingPools(config) };
 }
 
-/** Returns undefined if the file exists but is unusable. */
+/** Reads the BGP state that the previous lbd process saved. Returns undefined if the file exists but is unusable. */
 function readRestartState(path: string, logger: Logger): RestartState | undefined {
   try {
     const restartState = parseRestartState(readStateFile(path, MAX_RESTART_STATE_BYTES));

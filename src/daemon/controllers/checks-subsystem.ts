@@ -47,7 +47,7 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
   return {
     addressChecks,
     podMoves: podMoves.moves,
-    /** Undefined when the configuration turns these checks off. */
+    /** Polls kube-proxy's readiness. Undefined if `health_check_node_ports` is off. */
     kubeProxy,
     parts: kubeProxy === undefined ? [addressChecks, podMoves] : [addressChecks, podMoves, kubeProxy],
     start: () => addressChecks.start(),

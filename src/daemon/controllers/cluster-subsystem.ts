@@ -22,11 +22,11 @@ export function buildCluster(context: Context) {
     onChange: changes.emitter('cluster'),
     onConfigMap: changes.emitter('config-map'),
     onRecovered: changes.emitter('api-recovered'),
-    // Reconcile, because the `VipPlan` tells the election whether this host's view of the cluster is current.
+    // Reconcile when the API server is lost or back, because the election must know whether this host's cluster data is current.
     onReachability: changes.emitter('plan-input'),
     shouldDefer: () => formerAddresses.mayBeIncomplete(client.services()),
     isOutvoted: context.isOutvoted,
-    // VIPs of `[[address]]` work without Kubernetes.
+    // A kubeconfig is optional if there are `[[address]]` entries, because their VIPs work without Kubernetes.
     mayLackKubeconfig: config.addresses !== undefined,
     random: Math.random,
     now,
@@ -45,10 +45,10 @@ export function buildCluster(context: Context) {
     formerAddresses,
     nodeWatch,
     parts: [nodeWatch],
-    /** Returns undefined until the EndpointSlices are listed. */
+    /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
     endpointsOf: () =>
       client.endpointsSynced() ? endpoints.count(client.endpointSlices().values()) : undefined,
-    /** Returns undefined until the Nodes are listed. */
+    /** The cluster's Nodes; undefined until the API server has listed them. */
     nodes: () => (client.nodesSynced() ? client.nodes() : undefined),
     /** Whether this host is a Kubernetes Node. Without permission to read Nodes, assume that it is. */
     isNode: (): boolean => {

@@ -1,3 +1,13 @@
+/**
+ * Keeps the conditions of Services up to date. Level-triggered: each pass compares all Services, and so retries whatever still
+ * differs. Writes are rate limited by kind:
+ *
+ *   at once              a condition is removed or becomes True; Allocated is added, or gets another status or reason, or
+ *                        its message records other ports, another pool range or another DHCP lease
+ *   one per second       any other change to Announced or Egress, as when it names another host
+ *   every 5 minutes      any other change to the message of Allocated (per Service)
+ */
+
 import { grantIn } from '../../ipam/grant.ts';
 import { sourceIn } from '../../ipam/source-record.ts';
 import {
@@ -14,36 +24,27 @@ import { after, earliest, exponentialBackoffMs, type Instant, instant, NEVER } f
 import { runInSlices } from '../../sys/time-slices.ts';
 import type { WriteOutcome } from './allocation/status-writes.ts';
 
-/**
- * Keeps the conditions of Services up to date. Level-triggered: each pass compares all Services, and so retries whatever still
- * differs. Writes are rate limited by kind:
- *
- *   at once              a condition is added or removed, or its reason, grant or source changes; Announced becomes True
- *   one per second       Announced names another host, or none
- *   every 5 minutes      only the message of Allocated changes (per Service)
- */
-
-/** Kept low, so that thousands of new Services put little load on the API server and on hosts with older versions. */
+/** The limit on parallel condition writes. Low, so that thousands of new Services barely load the API server and older hosts. */
 const MAX_CONCURRENT_WRITES = 8;
-/** The minimum interval between passes. Comparing thousands of Services takes milliseconds. */
+/** The minimum interval between two comparisons of all Services' conditions. With thousands of Services, one takes milliseconds. */
 const MIN_COMPARE_GAP_MS = 200;
-/** Compare at this interval even without a change: no event signals that the election knows all owners. */
+/** Compare the conditions at this interval even without a change, because no event signals that all VIP owners are known. */
 const RESYNC_MS = 10_000;
 const MOVE_INTERVAL_MS = 1_000;
 const MESSAGE_INTERVAL_MS = 300_000;
 const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 600_000;
-/** Retry delay after a write found the Service changed or deleted. The watch normally delivers that much sooner. */
+/** Retry delay after a write found the Service changed or deleted. The watch normally delivers that change much sooner. */
 const RECHECK_MS = 5_000;
 
 export type ConditionSource = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** The desired conditions, as the same object while they are unchanged. Undefined leaves them as they are. */
+  /** A Service's desired conditions, as the same object while they are unchanged. Undefined: do not touch its conditions. */
   readonly wanted: (service: Service) => ConditionChanges | undefined;
 };
 
 export type ConditionWriterOptions = {
-  /** Returns undefined while this host is not the allocator, or does not know all owners. */
+  /** The Services and their desired conditions. Undefined while this host is not the allocator or does not know all VIP owners. */
   readonly source: () => ConditionSource | undefined;
   readonly write: (service: Service, conditions: ConditionChanges) => Promise<WriteOutcome>;
   readonly logger: Pick<Logger, 'warn'>;
@@ -56,27 +57,27 @@ type Backoff = {
   /** Consecutive failures; 0 if the write only hit an outdated version of the Service. */
   readonly failures: number;
   readonly until: Instant;
-  /** The backoff must run in full: the API server sent `Retry-After`, or an earlier backoff was already cut short. */
+  /** Do not retry early when the API server recovers: it sent `Retry-After`, or this Service already had an early retry. */
   readonly mustRunInFull: boolean;
 };
 type RateLimit = 'now' | 'move' | 'message';
 
 export class ConditionWriter {
   readonly #options: ConditionWriterOptions;
-  /** The writes to send, with the next one last. */
+  /** The condition writes that wait to be sent, in reverse order: the next one is last. */
   #dueWrites: DueWrite[] = [];
   readonly #writing = new Set<ServiceKey>();
   /** When each Service's Allocated condition was last written. Bounded by the number of Services. */
   readonly #writtenAt = new Map<ServiceKey, Instant>();
   readonly #backoffs = new Map<ServiceKey, Backoff>();
-  /** When this host became the allocator. The previous allocator may have written a message just before. */
+  /** When this host became the allocator. Rate limits count from here, because the previous allocator may have just written. */
   #allocatorSince: Instant | undefined;
   #comparedAt = instant(0);
   #movedAt = instant(0);
   #timer: NodeJS.Timeout | undefined;
   #timerAt: Instant = NEVER;
   #isComparing = false;
-  /** Services whose conditions were found to match these desired ones, so that they need no comparison. */
+  /** The desired conditions that each Service version was last found to match, so that the comparison can be skipped. */
   readonly #upToDate = new WeakMap<Service, ConditionChanges>();
   #isClosed = false;
 
@@ -84,12 +85,12 @@ export class ConditionWriter {
     this.#options = options;
   }
 
-  /** Call this after any change that may affect conditions. */
+  /** Schedules a comparison of all Services' conditions. Call this after any change that may affect them. */
   schedule(): void {
     this.#scheduleAt(after(this.#comparedAt, MIN_COMPARE_GAP_MS));
   }
 
-  /** The API server is reachable again: cuts short the first backoff of each Service, unless the server requested it. */
+  /** Retries failed writes early now that the API server is back: once per Service, and never against a `Retry-After`. */
   serverRecovered(): void {
     const until = this.#options.now();
     for (const [key, backoff] of this.#backoffs)
@@ -169,7 +170,7 @@ export class ConditionWriter {
     this.#writeNext();
   }
 
-  /** The earliest time at which the rate limits allow one of the changes. */
+  /** The earliest time at which backoff and rate limits allow one of the Service's outdated conditions to be written. */
   #dueAt(service: Service, limits: readonly (readonly [ConditionType, RateLimit])[], now: Instant): Instant {
     const backoff = this.#backoffs.get(service.key);
     if (backoff !== undefined && backoff.until > now && (backoff.failures > 0 || backoff.service === service))

@@ -13,19 +13,19 @@ import type { Descriptors } from './descriptors.ts';
 
 /** The events that subsystems send each other. A sender does not know its listeners. */
 export type Changes = {
-  /** An input of the reconciler changed. */
+  /** An input of the reconciler changed, so it must run again. */
   'plan-input': [];
   /** What this host advertises about itself in gossip changed. */
   'own-meta': [];
-  /** A reload was applied, or the former ranges of pools changed. */
+  /** A reload was applied, or lbd's list of removed pool ranges that Services still use has changed. */
   config: [config: Config];
 
-  // Events about this host.
+  // Changes on this host:
   /** The kernel's links, addresses or routes changed. */
   kernel: [changes: ObservedChanges];
   /** A NIC changed, or the owner, probe result or state of a layer 2 VIP. */
   'layer2-vips': [];
-  /** Something happened to a layer 2 VIP that belongs in the log and in an Event. */
+  /** A layer 2 VIP was added, lost, repaired or found in conflict. This goes to the log and into a Kubernetes Event. */
   'vip-report': [report: NamedReport];
   /** This host is about to remove these layer 2 VIPs. */
   'vips-leaving': [ips: readonly Ip[]];
@@ -38,25 +38,25 @@ export type Changes = {
   /** kube-proxy was found to be present or absent on this host. */
   'kube-proxy': [];
 
-  // Events from the API server.
+  // Changes from the API server:
   cluster: [change: ClusterChange];
   'config-map': [];
   /** The API server is reachable again. */
   'api-recovered': [];
 
-  // Events about other hosts.
+  // Changes that concern other hosts:
   /** A layer 2 VIP may have a new owner. */
   claims: [];
   moves: [moves: readonly Move[]];
   /** Members joined, left or changed their metadata. */
   members: [];
-  /** A member stopped responding or left. Undefined means that this host is isolated in a subnet. */
+  /** A gossip member stopped responding or left. `name` is undefined if this host has lost contact with a whole subnet. */
   'member-missed': [name: string | undefined];
-  /** A probed host stopped or resumed replying to ARP or NDP. Repeats with each probe shortly after it stopped. */
+  /** A host that lbd probes stopped or resumed replying to ARP or NDP. Shortly after it stops, each probe emits this again. */
   'host-answers': [];
 };
 
-/** What every subsystem is built with. Functions return live state, because subsystems also act between reconciliations. */
+/** What all subsystems of the daemon share. Its functions return live state, as subsystems also act between reconciliations. */
 export type Context = {
   /** The configuration at startup. */
   readonly config: Config;
@@ -64,24 +64,24 @@ export type Context = {
   readonly logger: Logger;
   readonly now: () => Instant;
   readonly changes: Notifier<Changes>;
-  /** Emits `plan-input`. */
+  /** Requests a reconciliation, by emitting `plan-input`. */
   readonly onChange: () => void;
-  /** Emits `own-meta`, so that other hosts learn of the change at once, and then `plan-input`. */
+  /** Call when this host's gossip metadata changed. Gossips it at once (`own-meta`), and then requests a reconciliation. */
   readonly onOwnMetaChange: () => void;
   readonly descriptors: Descriptors;
 } & Lookups;
 
 /** What a subsystem may read from subsystems that are built after it. Do not call these while building. */
 export type Lookups = {
-  /** Returns undefined on a host without gossip, and until gossip starts. */
+  /** The election of layer 2 VIP owners. Undefined on a host without gossip, and until gossip starts. */
   readonly election: () => Election | undefined;
-  /** The same number on all hosts, derived from the gossip key. */
+  /** A hash seed that is the same on all hosts, because it is derived from the gossip key. */
   readonly clusterSeed: () => number;
-  /** Whether more hosts share a different configuration than share this host's. */
+  /** Whether this host's configuration is in the minority: more hosts agree on another one. */
   readonly isOutvoted: () => boolean;
-  /** The allocations of the last reconciliation. */
+  /** Each Service's VIP allocation, from the last reconciliation. */
   readonly allocations: () => readonly Allocation[];
-  /** Whether an unplanned VIP may be removed even before the Services are listed. */
+  /** Whether a VIP that is not in the `VipPlan` may be removed even before the API server has listed the Services. */
   readonly mayRemoveUnplanned: (ip: Ip) => boolean;
   /** Whether the Service's VIP is an egress IP. */
   readonly isForEgress: (service: Service | undefined) => boolean;

@@ -5,7 +5,7 @@ import { problem } from '../messages/problem.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
-/** The problem codes whose remedy text takes no parameters. */
+/** The problem codes that `problemCode` may have: those whose remedy text takes no parameters. */
 type ControllerProblemCode =
   | 'address-certificate'
   | 'connections-not-kept'
@@ -20,21 +20,21 @@ type ControllerProblemCode =
 
 /** A component that applies the `VipPlan` or monitors VIPs. The daemon calls all controllers in order. Every hook is optional. */
 export interface Controller {
-  /** Called after a reload. TOML tables that need a restart keep their old values. */
+  /** Called after a reload. In `config`, the sections that take effect only after a restart still have their old values. */
   reconfigure?(config: Config): void;
   /** Called when the host's links, addresses or routes changed. */
   kernelChanged?(changes: ObservedChanges): void;
   /** Runs before `apply()`, for work that is slow with thousands of VIPs. It must not change the host. */
   prepare?(vipPlan: VipPlan): Steps<void>;
-  /** Brings the host in line with the plan, which always lists all VIPs. */
+  /** Brings the host in line with the `VipPlan`, which is the full desired state and not a diff. */
   apply?(vipPlan: VipPlan): void;
-  /** True while urgent netlink requests are pending. The reconciler then handles their replies before it continues. */
+  /** True while urgent netlink requests are pending. The reconciler then lets the kernel's replies be handled before it continues. */
   readonly awaitsKernel?: boolean;
   /** Problems to show in `lbctl status`. */
   problems?(): readonly string[];
-  /** The code of `problems()`. Default: `config-warning`. */
+  /** The code (docs/reference/problems.md) of all texts from `problems()`. Default: `config-warning`. */
   readonly problemCode?: ControllerProblemCode;
-  /** Problems that carry their own codes. */
+  /** More problems for `lbctl status`, each with its own problem code. */
   codedProblems?(): readonly Problem[];
   /** Removes everything that the controller added to the host. Resolves when the kernel has confirmed it. */
   removeAll?(): Promise<void>;

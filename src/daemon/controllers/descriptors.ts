@@ -10,22 +10,24 @@ export type DescriptorStore = {
 };
 
 export type Descriptors = {
-  /** Reserves a name for a socket that owns nftables rules. Never change a name, because a restart may be an upgrade. */
+  /** Returns the slot in systemd's store for a socket that owns nftables tables. Never change a name: a restart may be an upgrade. */
   readonly socket: (name: string) => SocketStore;
-  /** The store without the reserved names. BGP adopts or closes these descriptors when it starts. */
+  /** The stored descriptors that no `socket()` call has taken. BGP adopts or closes them when it starts. */
   readonly unreserved: DescriptorStore;
 };
 
+/** Divides systemd's descriptor store between the named sockets that own nftables tables, and the BGP sessions. */
 export function partitionStore(store: DescriptorStore): Descriptors {
   const unreserved = new Map(store.descriptors);
   return {
     socket: (name) => {
-      // Older versions use the plain name and other table names (ADR 21). After a downgrade they close this socket, which removes the tables.
+      // Add a suffix, because older versions use other table names (ADR 21). After a downgrade they do not know this socket and close
+      // it, which removes its tables.
       const storedName = `${name}-2`;
       const legacy = store.descriptors.get(name);
       for (const each of [name, storedName]) unreserved.delete(each);
       if (legacy !== undefined) {
-        // Drop first, because systemd ignores a descriptor that it already has.
+        // Rename an older version's socket. Drop it first, because systemd ignores a descriptor that it already has.
         store.drop(name);
         store.keep(storedName, legacy);
       }

@@ -17,8 +17,8 @@ import type { UnservedService } from '../plan/eligible-nodes.ts';
 import { unadvertisedText } from '../status/unadvertised.ts';
 
 /**
- * The batch size for `LeftAlone` Events. A second load balancer may have thousands of Services, whose Events must leave room in the
- * queue for those of lbd's own Services.
+ * How many `LeftAlone` Events, which mark Services that lbd ignores, are sent per batch. A second load balancer may have thousands of
+ * Services, whose Events must leave room in the queue for those of lbd's own Services.
  */
 export const MAX_UNMANAGED_EVENTS = MAX_QUEUED_EVENTS / 4;
 export const UNMANAGED_BATCH_MS = 30_000;
@@ -35,13 +35,13 @@ export class EventReporter {
   readonly #unadvertised = new LastingEvents();
   /** When the `NotAdvertised` Event of each VIP is due. */
   #unadvertisedDue: ReadonlyMap<Ip, Instant> = new Map();
-  /** When the next batch of `LeftAlone` Events may be sent; undefined if none is pending. */
+  /** When the next batch of Events about unmanaged Services may be sent; undefined if none is pending. */
   #nextBatchAt: Instant | undefined;
   /** Caches the Event of each unmanaged Service, so that thousands are not formatted again in every reconciliation. */
   readonly #notes = new WeakMap<Service, CachedNote>();
-  /** Events that wait for the reason of a VIP's move. Bounded, because the election reports each move within seconds. */
+  /** Events that are held back until the election reports why their VIP moved. Bounded, because that takes only seconds. */
   readonly #awaitingReason = new Map<Ip, (move: Move) => void>();
-  /** The VIPs of each Service at the last call of `allocated()`, for `Released` Events. */
+  /** The VIPs of each Service at the last call of `allocated()`, so that a deleted Service's `Released` Event can name them. */
   #allocated = new Map<
     ServiceKey,
     { readonly reference: EventNote['service']; readonly addresses: readonly Ip[] }
@@ -57,13 +57,13 @@ export class EventReporter {
     return this.#refusals.skipped + this.#unserved.skipped;
   }
 
-  /** Takes all current allocation warnings, and emits the new ones. */
+  /** Given all current allocation warnings, emits an Event for each new one. */
   refused(notes: readonly EventNote[]): Steps<void> {
     const keyed = notes.values().map((note) => [`${note.service.uid} ${note.reason}`, note] as const);
     return this.#refusals.write(keyed, this.#write);
   }
 
-  /** Takes all unmanaged LoadBalancer Services, and emits a batch of Events. Returns when the next batch is due, if any. */
+  /** Emits a batch of Events for the LoadBalancer Services that lbd ignores. Returns when the next batch is due, if there is one. */
   *unmanaged(all: readonly LeftAlone[], served: ServedClasses, now: Instant): Steps<Instant | undefined> {
     if (this.#nextBatchAt !== undefined && now < this.#nextBatchAt) return this.#nextBatchAt;
     const notes = yield* mapInSteps(all, (ignored) => this.#unmanagedNote(ignored, served));
@@ -80,7 +80,7 @@ export class EventReporter {
     const { namespace, name, uid } = service;
     const advice = unmanagedMessage(ignored, served);
     const text = `lbd ignores this Service: ${inOneLine(advice)}`;
-    // A note that is too long would be truncated, and half a shell command could do harm.
+    // An Event's text is truncated at `MAX_NOTE_LENGTH`. Leave the advice out then, because half a shell command could do harm.
     const isTooLong = Buffer.byteLength(text) > MAX_NOTE_LENGTH;
     const note: EventNote = {
       service: { namespace, name, uid },
@@ -96,12 +96,12 @@ export class EventReporter {
     return keyed;
   }
 
-  /** Takes all VIPs that currently do not serve their Services, and emits the new Events. */
+  /** Given all VIPs that currently bring their Services no traffic, emits a `NoEligibleHost` Event for each new case. */
   unserved(addresses: readonly UnservedVip[]): Steps<void> {
     return this.#unserved.write(addressNotes(addresses, 'NoEligibleHost'), this.#write);
   }
 
-  /** Takes all routed VIPs that no host advertises, and emits the Events that are due. Returns when to call it again. */
+  /** Given all routed VIPs that no host advertises, emits the `NotAdvertised` Events that are due. Returns when the next is due. */
   *unadvertised(
     addresses: readonly DesiredAddress[],
     services: ReadonlyMap<ServiceKey, Service>,
@@ -121,7 +121,7 @@ export class EventReporter {
     return this.#unadvertisedDue.values().reduce((next, at) => (at > now ? earliest(next, at) : next), NEVER);
   }
 
-  /** Takes all allocations, and emits `Released` for each Service that has disappeared since the last call. */
+  /** Given all allocations, emits a `Released` Event for each Service that has disappeared since the last call. */
   allocated(allocations: readonly Allocation[], services: ReadonlyMap<ServiceKey, Service>): void {
     for (const [key, { reference, addresses }] of this.#allocated) {
       const service = services.get(key);
@@ -138,7 +138,7 @@ export class EventReporter {
     }
   }
 
-  /** Resets the state, because another host is the allocator and emits these Events. */
+  /** Forgets which Events were emitted. Called while another host is the allocator, because that host emits them. */
   resetAllocatorState(): void {
     this.#allocated.clear();
     this.#unserved.forget();
@@ -148,8 +148,8 @@ export class EventReporter {
   }
 
   /**
-   * Emits an Event on `services` for a report about their layer 2 VIP. `entry` and `move` say how this host acquired the VIP. While
-   * the reason for the move is pending, the Event waits for `moved()`.
+   * Emits an Event on `services` when their layer 2 VIP was announced, lost or found in conflict. `entry` and `move` say how this
+   * host acquired the VIP. If `move` is `pending`, the Event waits until `moved()` supplies the reason.
    */
   reported(
     vipReport: NamedReport,
@@ -179,20 +179,20 @@ export class EventReporter {
 
 type Arrival = { readonly entry: Acquisition; readonly move: Move | undefined };
 
-/** An Event with a key for its subject. It replaces an earlier Event with the same key. */
+/** An Event, with a key that identifies what it is about. It replaces an earlier Event with the same key. */
 type KeyedNote = readonly [key: string, note: EventNote];
 
 type CachedNote = Omit<LeftAlone, 'service'> & { readonly served: ServedClasses; readonly keyed: KeyedNote };
 
-/** Deduplicates Events about lasting states. Each is emitted when its state begins, and when its text changes. */
+/** Deduplicates Events about lasting problems: emits one when a problem begins, and again only when its text changes. */
 class LastingEvents {
   skipped = 0;
-  /** The last text for each key. Bounded by the states that currently hold. */
+  /** The text of the last Event for each key. Bounded by the problems that currently exist. */
   #texts = new Map<string, string>();
-  /** Events not yet emitted, capped at the queue size. After a start there may be thousands, and the queue keeps only the last. */
+  /** Events that wait to be emitted. Capped at the size of the Event queue, which would drop the older ones anyway. */
   #unwritten: KeyedNote[] = [];
 
-  /** Takes all current states, and emits one Event per step. If the caller stops early, the next call continues. */
+  /** Given an Event for each current problem, emits the new ones, one per step. If the caller stops early, the next call continues. */
   *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
     this.skipped += this.#admit(notes, MAX_QUEUED_EVENTS).size;
     yield* this.#flush(write);
@@ -215,7 +215,7 @@ class LastingEvents {
     }
     this.#texts = texts;
     this.#unwritten = this.#unwritten.filter(([key, { note }]) => texts.get(key) === note);
-    // Within a namespace, warnings have priority, and then the newest Events.
+    // Choose which Events to drop above the limit. Within a namespace, keep warnings first, and then the newest.
     const { Warning = [], Normal = [] } = Object.groupBy(
       this.#unwritten.toReversed(),
       ([, { type }]) => type,
@@ -253,7 +253,7 @@ export type UnservedVip = {
   readonly services: readonly Service[];
 };
 
-/** Builds the Event text for each unplaced VIP (one without an eligible host) that Services use. */
+/** Builds the Event text for each Service VIP that has no eligible host. */
 export function unplacedVipNotes(
   unplaced: readonly { readonly ip: Ip; readonly reason: string | undefined }[],
   desired: readonly DesiredAddress[],
@@ -268,7 +268,7 @@ export function unplacedVipNotes(
   });
 }
 
-/** Builds the Event text for each Service that gets no traffic, because its shared VIP follows other Services' endpoints. */
+/** Builds the Event text for each Service that gets no traffic, because its shared VIP is on a host without its endpoints. */
 export function noTrafficNotes(
   unserved: readonly UnservedService[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -281,7 +281,7 @@ export function noTrafficNotes(
   });
 }
 
-/** Describes how this host acquired a VIP. `isDirect`: by failover or hand-over. Undefined if it had no previous owner. */
+/** Says from which host this host got a VIP, and why; undefined if from none. `isDirect`: by failover or hand-over. */
 function originOf({
   entry,
   move,

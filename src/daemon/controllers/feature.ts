@@ -14,7 +14,7 @@ import type { FlowCounts, OwnerStatus, Problem } from '../types.ts';
 import type { Context } from './context.ts';
 import type { Controller } from './controller.ts';
 
-/** What an optional feature may use of the daemon. Events arrive through `changes`. The functions work from `start()` on. */
+/** The daemon's API for optional features, such as egress IPs. Events arrive through `changes`. Usable from `start()` on. */
 export type FeatureHost = Pick<
   Context,
   'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'clusterSeed'
@@ -25,14 +25,14 @@ export type FeatureHost = Pick<
     readonly observed: () => Observed;
     /** Whether this host holds the layer 2 VIP. */
     readonly isHeld: (ip: Ip) => boolean;
-    /** The kernel lifetime of layer 2 VIPs; 0 if they are permanent. */
+    /** The `valid_lft` with which layer 2 VIPs are added to the kernel; 0 if they are permanent. */
     readonly lifetimeMs: () => number;
     readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
-    /** Whether an earlier lbd process has been able to forward traffic since this boot. */
+    /** Whether an earlier lbd process has already found, since this boot, that the host can forward traffic to pods. */
     readonly forwardedSinceBoot: () => boolean;
     /** The state of each `[[address]]` health check on this host. */
     readonly checkStates: () => NonNullable<OwnMeta['states']>;
-    /** Returns undefined until the Nodes are listed. */
+    /** The cluster's Nodes; undefined until the API server has listed them. */
     readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
     /** The status of the API server watches. */
     readonly watches: () => readonly ReflectorStatus[];
@@ -40,35 +40,35 @@ export type FeatureHost = Pick<
     readonly isNode: () => boolean;
     /** The CNI that replaces kube-proxy here, if any. */
     readonly proxy: () => EbpfProxy | undefined;
-    /** Whether kube-proxy is absent from this host; false until that is known. */
+    /** Whether kube-proxy is absent from this host; false while lbd does not know yet. */
     readonly lacksKubeProxy: () => boolean;
-    /** Sends an event to the election. */
+    /** Sends an event to `Failover`, the state machine that runs the election and this host's layer 2 VIPs. */
     readonly dispatch: (event: Event) => void;
-    /** Gossips this host's metadata. Call this when `meta()` has changed. */
+    /** Gossips this host's metadata. Call this when the result of the feature's `meta()` hook has changed. */
     readonly gossipMeta: () => void;
   };
 
-/** An optional feature. The daemon knows it only by this type. Add a hook together with the feature that needs it. */
+/** An optional feature, such as egress IPs. The daemon knows it only by these hooks. Add a hook only when a feature needs it. */
 export type Feature = Partial<Features> & Pick<Features, 'controllers'>;
 
 /** All hooks that a feature can implement. `combineFeatures()` merges the features into one such object. */
 export type Features = {
   readonly controllers: readonly Controller[];
-  /** Runs after the kernel's state is known, and before gossip starts. */
+  /** Starts the feature. Runs after lbd has read the kernel's links and addresses, and before gossip starts. */
   start(): void | Promise<void>;
-  /** Runs when lbd stops and its nftables rules will not outlive it. Gossip is still running. */
+  /** Runs when lbd stops and its nftables rules will vanish. Gossip is still up, so other hosts can learn not to rely on them. */
   leave(): Promise<void>;
 
-  // Hooks for the election.
-  /** What this host advertises in gossip. */
+  // Hooks that the election uses:
+  /** The feature's part of the metadata that this host gossips. */
   meta(): Pick<OwnMeta, 'spread' | 'egress'>;
-  /** Whether the layer 2 VIP of these Services is active-active. */
+  /** Whether the layer 2 VIP of these Services is active-active, so that several hosts share its connections. */
   isSpread(ip: Ip, users: readonly Service[]): boolean;
   /** Whether the Service's VIP is an egress IP. */
   isForEgress(service: Service | undefined): boolean;
-  /** Whether gossip must remember this member after it died. */
+  /** Whether the feature still needs this member's metadata, so that gossip must not forget the member after it died. */
   needsMember(member: MemberName): boolean;
-  /** Whether this host must not take the VIP yet, because its nftables rules are missing. */
+  /** Whether this host must not acquire the VIP yet, because the feature's nftables rules for it are missing. */
   lacksRules(ip: Ip): boolean;
 
   // Hooks for status, metrics and conditions.
@@ -80,15 +80,15 @@ export type Features = {
   explainService(service: Service): ServiceDetails;
   /** The feature's part of `lbctl explain` for a VIP. `client` has the same family as `ip`. */
   explainAddress(ip: Ip, owner: string | undefined, client: Client | undefined): AddressDetails;
-  /** Returns a lookup of each Service's `lbd.io/Egress` condition (null for none), so that thousands share one preparation. */
+  /** Returns a lookup of each Service's `lbd.io/Egress` condition (null for none). Its setup runs once for all Services. */
   egressConditions(): (service: Service) => Condition | null;
-  /** The connections and UDP flows through this host to VIPs of other hosts; undefined if unknown. */
+  /** Counts the TCP connections and UDP flows that this host still serves for VIPs that have moved; undefined if unknown. */
   countConnections(): Promise<FlowCounts | undefined>;
   /** Why connections are reset when their VIP moves; undefined if they survive. */
   connectionLoss(): string | undefined;
 };
 
-/** Calls each hook on all features that have it, in their order. */
+/** Merges the features into one object, whose hooks call those of the features in list order. */
 export function combineFeatures(list: readonly Feature[]): Features {
   const merged = <Result extends object>(hook: (feature: Feature) => Result | undefined): Result =>
     Object.assign({}, ...list.map(hook));

@@ -17,7 +17,7 @@ import type { NetworkSubsystem } from './network/subsystem.ts';
 
 export type HostsSubsystem = ReturnType<typeof buildHosts>;
 
-/** Builds the watches of host IPs and IPv6 prefixes, and of whether this host is drained or cannot forward traffic yet. */
+/** Builds the subsystem that tracks all hosts' IPs and IPv6 prefixes, and whether this host is drained or still booting. */
 export function buildHosts(
   context: Context,
   { cluster, network }: { readonly cluster: ClusterSubsystem; readonly network: NetworkSubsystem },
@@ -83,7 +83,7 @@ export function buildHosts(
     addresses,
     parts: [{ codedProblems: () => forwarding.codedProblems() }],
     start: () => forwarding.start(),
-    /** Stops polling. The state stays readable. */
+    /** Stops testing whether this host can forward traffic. Called at shutdown; the last result stays readable. */
     quiesce: () => forwarding.close(),
     close: () => addresses.close(),
   };

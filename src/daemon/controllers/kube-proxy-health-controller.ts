@@ -16,7 +16,7 @@ import type { Problem } from '../types.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
 const MAX_TIMER_MS = 60_000;
-/** Report changes at most this often, so that 1,000 Services at startup do not cause 1,000 reconciliations. */
+/** Report readiness changes at most this often, so that 1,000 Services at startup do not cause 1,000 reconciliations. */
 const REPORT_EVERY_MS = 100;
 
 export type KubeProxyHealthOptions = {
@@ -25,7 +25,7 @@ export type KubeProxyHealthOptions = {
   /** The VIPs on this host, with their states. */
   readonly addresses: () => readonly AddressStatus[];
   readonly logger: Logger;
-  /** Called when `withReadiness()` may return another result. */
+  /** Called when kube-proxy's readiness for a Service has changed, to trigger a reconciliation. */
   readonly onChange: () => void;
 };
 
@@ -46,8 +46,8 @@ export class KubeProxyHealthController {
   }
 
   /**
-   * Returns `wanted` plus the VIPs that this host must decline, and updates the set of Services to poll. Only Services with an
-   * endpoint on this host are polled, because the port of any other always reports failure.
+   * Returns `wanted`, with the VIPs for which this host's kube-proxy is not ready in `unready`, and updates which Services are
+   * polled. Services without an endpoint on this host are not polled, because their health check port always reports failure.
    */
   withReadiness(
     wanted: ServiceEligibility,
@@ -58,7 +58,7 @@ export class KubeProxyHealthController {
     const { node } = this.#options;
     const vipsByService = servicesToPoll(wanted, desired, services, node);
     const ownNode = nodes.get(node as NodeName);
-    // Keep the IP of a deleted Node: kube-proxy still listens there, and maybe only there.
+    // If this host's Node was deleted, keep polling its last IP: kube-proxy still listens there, and maybe only there.
     if (ownNode !== undefined) this.#kubeProxyIp = ownNode.internalIps[0] ?? LOOPBACK;
     const isNew = [...vipsByService.keys()].some((service) => !this.#polledServices.has(service));
     const held = new Set(isNew ? heldIpsOf(this.#options.addresses()) : []);
@@ -78,7 +78,7 @@ export class KubeProxyHealthController {
     this.#poll();
   }
 
-  /** The Services for which kube-proxy is not ready here, with its responses. */
+  /** A problem for each Service for which this host's kube-proxy is not ready, quoting kube-proxy's response. */
   codedProblems(): readonly Problem[] {
     return problemList([...this.#checks.failing()], ([service, reason]) =>
       problem('kube-proxy', notReadyText(service, reason), { service }),
@@ -90,7 +90,7 @@ export class KubeProxyHealthController {
     return this.#checks.counts();
   }
 
-  /** The VIP's flap damper. If Services share the VIP, returns the one with the longest remaining delay. */
+  /** How long flap damping still keeps the VIP off this host. For a shared VIP, the longest delay among its Services. */
   damperStatus(ip: Ip): DamperStatus | undefined {
     return this.#unreadyVips
       .flatMap((vip) => (vip.ip === ip ? (this.#checks.damperStatus(vip.service) ?? []) : []))
@@ -127,7 +127,7 @@ export class KubeProxyHealthController {
     this.#poll();
   }
 
-  /** Reports the first change at once, and batches further ones into one reconciliation. */
+  /** Triggers a reconciliation after a readiness change: at once for the first, and batched for those that follow. */
   #report(): void {
     if (this.#isClosed || this.#reportTimer !== undefined) return;
     const delayMs = Math.max(0, this.#reportedAt + REPORT_EVERY_MS - bootTimeMs());
@@ -139,7 +139,7 @@ export class KubeProxyHealthController {
   }
 }
 
-/** Returns undefined if `health_check_node_ports` is off. */
+/** Creates the controller, or returns undefined if `health_check_node_ports` is off. */
 export function kubeProxyHealthOf(
   { kubernetes, host }: Config,
   options: Omit<KubeProxyHealthOptions, 'node'>,
@@ -169,10 +169,10 @@ function servicesToPoll(
     wanted.unserved.some((one) => one.key === key && one.ip === ip);
   for (const { ip, services: keys } of desired) {
     const { nodes, isLastResort } = wanted.addresses.get(ip) ?? {};
-    // With only terminating endpoints here the port reports failure, but no other host can take the VIP yet.
+    // Skip a VIP with only terminating endpoints: its health check port reports failure, but no other host can take it yet.
     if (nodes?.has(node) !== true || isLastResort) continue;
     for (const key of keys as readonly ServiceKey[]) {
-      // Skip a Service without an endpoint here: its port would always report failure.
+      // Skip a Service without an endpoint on this host: its health check port would always report failure.
       if (services.get(key)?.healthCheckNodePort === undefined || isUnserved(key, ip)) continue;
       const known = vipsByService.get(key);
       if (known === undefined) vipsByService.set(key, [ip]);

@@ -1,3 +1,15 @@
+/**
+ * How a layer 2 VIP gets from the `VipPlan` onto a NIC. Despite its name, `Failover` is the normal path of every layer 2 VIP.
+ *
+ *   1. `Layer2Controller.apply()` passes the plan's layer 2 VIPs to `FailoverDriver.dispatch()`, which calls `Failover.step()`.
+ *   2. In the election, `AddressRules` (election/ownership/address-rules.ts) decides which host owns each VIP.
+ *   3. `GrantedVips` passes the VIPs that this host has won on to `Layer2Vips` (iface/layer2/layer2-vips.ts).
+ *   4. `Layer2Vips` picks the NIC, and checks with ARP or NDP probes that no other machine uses the IP.
+ *   5. `Layer2Driver` adds the VIP over netlink. Once the kernel confirms, lbd announces it with gratuitous ARP or unsolicited NA.
+ *
+ * Without gossip, steps 2 and 3 are skipped, and this host holds every VIP that it can.
+ */
+
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { FailoverDriver } from '../../failover/io/failover-driver.ts';
@@ -13,19 +25,15 @@ import type { NetworkSubsystem } from './network/subsystem.ts';
 
 export type Layer2ControllerOptions = {
   readonly failover: FailoverDriver;
-  /** Returns undefined on a host without gossip. */
+  /** The election of layer 2 VIP owners; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
-  /** Marks the VIPs whose DHCP lease has expired. */
+  /** Returns the VIPs, with `isLeaseLost` set on those whose DHCP lease has expired. */
   readonly markLostVips: (addresses: readonly DesiredAddress[]) => readonly DesiredAddress[];
 };
 
-/**
- * Applies the layer 2 VIPs of a `VipPlan`. `Failover` elects their owners, and has `Layer2Driver` probe, add and announce those that
- * this host wins. Without gossip, this host holds every VIP that it can.
- */
 export class Layer2Controller implements Controller {
   readonly #options: Layer2ControllerOptions;
-  /** VIPs that no host may announce. */
+  /** The layer 2 VIPs that the last `VipPlan` gave to no host, kept for status. */
   #unserved: readonly AddressStatus[] = [];
 
   constructor(options: Layer2ControllerOptions) {

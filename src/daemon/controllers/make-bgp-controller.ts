@@ -23,7 +23,7 @@ export type BgpSources = {
   readonly routed: RoutedController;
   readonly vipModes: Pick<VipModes, 'poolOf'>;
   readonly cluster: Pick<KubeCluster, 'services' | 'nodeLabels'>;
-  /** Returns undefined until the EndpointSlices are listed. */
+  /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly logger: Logger;
   readonly onPeers: () => void;

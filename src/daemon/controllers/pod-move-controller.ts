@@ -12,11 +12,11 @@ export type PodMoveOptions = {
   /** The name of this host's Node. */
   readonly node: string;
   readonly nodes: () => ReadonlyMap<NodeName, Node>;
-  /** Called when the results of `PodMoves` have changed. */
+  /** Called when the nodes that may serve a VIP have changed, to trigger a reconciliation. */
   readonly onChange: () => void;
 };
 
-/** Probes kube-proxy on nodes that have just gained an endpoint, so that `PodMoves` moves a VIP there only once it is ready. */
+/** Probes kube-proxy on nodes that have just gained an endpoint, so that a VIP follows its pods only once kube-proxy is ready. */
 export class PodMoveController implements Controller {
   readonly moves: PodMoves;
   readonly #options: PodMoveOptions;
@@ -51,11 +51,11 @@ export class PodMoveController implements Controller {
   }
 
   async #send({ node, port, vip }: Probe): Promise<ProbeResult> {
-    // kube-proxy writes the rules of each IP family separately.
+    // Probe a node IP of the VIP's family, because kube-proxy writes the rules of each IP family separately.
     const ips = this.#options.nodes().get(node as NodeName)?.internalIps ?? [];
     const fallbackIp = node === this.#options.node ? LOOPBACK : undefined;
     const ip = ips.find((each) => familyOf(each) === familyOf(vip)) ?? ips[0] ?? fallbackIp;
-    // Without a node IP, there is no kube-proxy to wait for.
+    // The node has no IP to probe. Treat that like a closed port, so that the VIP does not wait for its kube-proxy.
     if (ip === undefined) return 'closed';
     const { reason, failure = 'not-ready' } = await probeHealthPort(ip, port);
     return reason === undefined ? 'ready' : failure;

@@ -77,7 +77,8 @@ export function buildReconciler(
       version: context.currentConfig,
     }),
     scheduler,
-    // Count the endpoints for BGP in a step of its own, because that is slow after thousands of EndpointSlices changed.
+    // The first entry only warms the cache behind `endpointsOf()`, which `BgpController` reads next. Counting endpoints is slow after
+    // thousands of EndpointSlices changed, and as a controller it gets a time slice of its own.
     controllers: () => [{ apply: () => void cluster.endpointsOf() }, ...controllers()],
     logger,
     now,
@@ -88,7 +89,7 @@ export function buildReconciler(
     const conflictingMember = what.kind === 'rival-heard' ? network.failover.memberWith(what.mac) : undefined;
     reportLog.write(vipReport, conflictingMember);
     reconciler.conditions.schedule();
-    // No Event for a conflict with a member: claims resolve it in milliseconds, and a hand-over overlaps on purpose.
+    // No Event if the conflict is with another lbd host: the election resolves it in milliseconds, and hand-overs overlap on purpose.
     if (conflictingMember !== undefined) return;
     const knownServices = cluster.client.services();
     const users = services.flatMap((key) => knownServices.get(key as ServiceKey) ?? []);
@@ -110,17 +111,17 @@ export function buildReconciler(
   changes.onAny(['claims', 'members', 'routed-vips'], () => reconciler.conditions.schedule());
   changes.on('vip-report', report);
   changes.on('moves', (moves) => reconciler.events.moved(moves));
-  // Reset connections to a departing `[[address]]`. Idle clients would otherwise take half a minute to reconnect.
+  // Reset TCP connections to an `[[address]]` VIP that leaves this host. Idle clients would otherwise take 30 s to reconnect.
   changes.on('vips-leaving', (ips) => resetConnections(ips.filter((ip) => reconciler.wasStatic(ip))));
   return {
     reconciler,
     reconcileNow: () => scheduler.now(),
-    /** Runs the first reconciliation. Changes before that trigger none. */
+    /** Runs the first reconciliation. Until then, changes are ignored. */
     start(): void {
       reconciler.start();
       scheduler.now();
     },
-    /** Stops reconciling. The removal of VIPs is still logged. */
+    /** Stops reconciling at shutdown. The VIP log stays open until `close()`, so that the removal of VIPs is still logged. */
     quiesce: () => reconciler.close(),
     close: () => reportLog.close(),
   };

@@ -5,8 +5,9 @@
  *
  *   1. The Service watch calls `triggers.clusterChanged()`. The allocator (the host with the Lease) chooses a free IP from a
  *      pool and writes it to the Service's status. No host serves the IP yet, because the API server may reject the write.
- *   2. The watch delivers the new status to all hosts. Each puts the VIP into its `VipPlan` and passes that to its controllers.
- *      Layer 2 VIP: `layer2-controller.ts` starts the election, and the winner adds the VIP to a NIC and announces it.
+ *   2. The allocator takes the new status from the PATCH response, and the other hosts get it from their watches.
+ *      Each host puts the VIP into its `VipPlan` and passes that to its controllers.
+ *      Layer 2 VIP: one host is elected, adds it to a NIC and announces it. `layer2-controller.ts` lists the steps.
  *      Routed VIP: `routed-controller.ts` adds it to `kube-lb0` on each eligible host, and `bgp-controller.ts` advertises it.
  */
 import type { ReadonlyLedger } from '../../ipam/ledger.ts';
@@ -26,7 +27,7 @@ import { stepsWhile } from './reconcile/time-slices.ts';
 import { ReconcileTriggers, type TriggerDeps } from './reconcile/triggers.ts';
 import { type StatusDeps, StatusStage } from './reconcile/write-statuses.ts';
 
-/** Each stage declares its own dependencies. */
+/** Everything that the reconciler needs: the union of the dependencies that its stages declare. */
 export type ReconcilerDeps = InputDeps &
   AllocateDeps &
   StatusDeps &
@@ -59,8 +60,8 @@ export class Reconciler {
   }
 
   /**
-   * Runs all stages once, from the latest snapshots. The scheduler calls this, and lets other work run at any `yield`.
-   * `isForEndpoints`: only endpoints have changed, so the last allocation is still valid.
+   * Runs all stages once, from the latest cluster state. Most stages are generators that the scheduler runs in time slices, so they
+   * may finish after this returns. `isForEndpoints`: only endpoints have changed, so the last allocation is reused.
    */
   reconcile(isForEndpoints = false): void {
     if (!this.#isRunning) return;
@@ -71,17 +72,17 @@ export class Reconciler {
     allocation.invalidate();
 
     const inputs = readInputs(deps, statuses.writes);
-    // Reading ran out of time. The next run continues it.
+    // Parsing the Services used up its time slice. The next run continues where it stopped.
     if (inputs === undefined) return deps.scheduler.soon();
     deps.scheduler.begin(allocation.allocate(inputs), (result) => {
       if (!this.#isRunning) return;
       const run = allocation.commit(result);
-      // Statuses go first: no host serves a new VIP until the API server has stored it.
+      // Write the Service statuses first: no host serves a new VIP until the API server has stored it.
       const hasSentWrites = statuses.writeStatuses(run);
       this.#finish(run, serveVips(run), hasSentWrites);
     });
 
-    // The remaining stages. After status writes they wait briefly, because the responses start the next reconciliation.
+    // Stages 4 to 6: place the VIPs, apply the plan, report. After status writes they wait briefly, as the responses start a new run.
     function* serveVips(run: Reconciliation): Iterable<unknown> {
       yield* allocation.recordHistory(run);
       const vipPlan = yield* placement.placeVips(run);
@@ -92,10 +93,10 @@ export class Reconciler {
     }
   }
 
-  /** Passes the remaining stages to the scheduler. They are dropped if `run` is stale when they start, or if lbd stops. */
+  /** Schedules the stages that follow the status writes. They are dropped if `run` is stale when they start, or if lbd stops. */
   #finish(run: Reconciliation, steps: Iterable<unknown>, hasSentWrites: boolean): void {
     const { cluster, scheduler } = this.#deps;
-    // After the first list of Services, an allocation from the disk cache is stale: it may lack a VIP that this host holds.
+    // An allocation from the disk cache is stale once the API server has listed the Services: it may lack a VIP that this host holds.
     const isFresh = () => cluster.synced() === run.isListed;
     scheduler.finish(
       stepsWhile(steps, isFresh, () => this.#isRunning),
@@ -115,7 +116,7 @@ export class Reconciler {
     this.conditions.close();
   }
 
-  // The results of the last reconciliation, for status and for other controllers.
+  // Each Service's VIP allocation from the last reconciliation, for status and for other controllers.
 
   get allocations(): readonly Allocation[] {
     return this.#stages.allocation.last.allocations;
@@ -135,7 +136,7 @@ export class Reconciler {
     return this.#stages.allocation.poolUsage();
   }
 
-  /** Undefined until lbd knows the Services. */
+  /** The desired state of all VIPs from the last reconciliation; undefined until lbd knows the Services. */
   get vipPlan(): VipPlan | undefined {
     return this.#stages.placement.vipPlan;
   }

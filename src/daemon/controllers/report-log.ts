@@ -1,3 +1,8 @@
+/**
+ * Logs one line each time a layer 2 VIP is added, removed, repaired or in conflict. A flapping NIC with thousands of VIPs would fill
+ * the journal, so lines beyond a rate limit are counted by kind and summarized.
+ */
+
 import type { Acquisition } from '../../election/types.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
@@ -5,14 +10,10 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 
-/**
- * Logs one line per layer 2 VIP report. A flapping NIC with thousands of VIPs would fill the journal, so lines beyond a rate limit
- * are counted by kind and summarized.
- */
 const LINES_BURST = 10_000;
 const LINES_PER_S = 1_000;
 const SUMMARY_MS = 1_000;
-/** Reports that are normal operation, logged as `info`. */
+/** The kinds of VIP reports that are normal operation and logged as `info`: a VIP was added or removed. */
 const INFO_REPORTS: ReadonlySet<string> = new Set(['held', 'dropped']);
 
 export class ReportLog {
@@ -25,7 +26,7 @@ export class ReportLog {
     this.#logger = logger;
   }
 
-  /** `member` names the other machine in the report, if it is a gossip member. */
+  /** Logs what happened to a VIP. For an address conflict, `member` names the other machine if it is an lbd host. */
   write({ report, entry, ...details }: NamedReport, member: string | undefined): void {
     const { kind, ...fields } = report;
     const level = INFO_REPORTS.has(kind) || member !== undefined ? 'info' : 'warn';
@@ -38,7 +39,7 @@ export class ReportLog {
     this.#logLine(level, line, `address.${kind}`);
   }
 
-  /** Writes the last summary. */
+  /** Logs how many lines the rate limit has suppressed since the last summary, if any. */
   close(): void {
     clearTimeout(this.#timer);
     if (this.#suppressedCounts.size > 0) this.#summarise();
@@ -57,7 +58,7 @@ export class ReportLog {
   }
 }
 
-/** Maps an acquisition to the released names of its log fields. */
+/** Formats how this host acquired a VIP for the log, whose field names are released and differ from the internal ones. */
 function loggedAcquisition(acquisition: Acquisition): object {
   if (acquisition.kind !== 'take-over') return acquisition;
   const { minDelayMs, ...owner } = acquisition.previousOwner;

@@ -31,14 +31,14 @@ export type RoutedControllerOptions = {
   >;
   /** False while routers may still send traffic for a routed VIP to this host. */
   readonly mayRemove: (ip: Ip) => boolean;
-  /** Whether an unplanned VIP may be removed even before the Services are listed. */
+  /** Whether a VIP that is not in the `VipPlan` may be removed even before the API server has listed the Services. */
   readonly mayRemoveUnplanned: (ip: Ip) => boolean;
   readonly logger: Logger;
-  /** Keeps other machines inside an aggregate reachable from this host. */
+  /** Routing rules that keep other machines reachable when their IPs lie in an aggregate prefix that is routed to `kube-lb0`. */
   readonly bypass?: Pick<AggregateBypass, 'setAggregates' | 'withoutRules'>;
-  /** Called when the plan uses an aggregate whose bypass rules are missing, so that it must be recomputed. */
+  /** Requests a new `VipPlan`. Called when the current one uses an aggregate prefix whose routing rules could not be added. */
   readonly onChange: () => void;
-  /** Called when `present()` may have changed. */
+  /** Called when the routed VIPs in the kernel may have changed. */
   readonly onProgrammed?: () => void;
 };
 
@@ -47,7 +47,7 @@ export class RoutedController implements Controller {
   readonly #options: RoutedControllerOptions;
   readonly #driver: RoutedDriver;
   #pools: readonly PoolConfig[];
-  /** The latest input for the driver, which may have to wait for the rules of `bypass`. */
+  /** The latest arguments for `RoutedDriver.plan()`, kept here while the routing rules for aggregates are being added. */
   #driverInput: Parameters<RoutedDriver['plan']> | undefined;
 
   constructor(options: RoutedControllerOptions) {
@@ -81,7 +81,7 @@ export class RoutedController implements Controller {
   }
 
   #program(): void {
-    // Reconcile again if the bypass rules of an aggregate in the plan turned out to be missing.
+    // If the aggregates without routing rules are not the ones that the `VipPlan` assumed, request a new plan and apply nothing.
     const { bypass, vipModes, onChange } = this.#options;
     if (textOf(bypass?.withoutRules) !== textOf(vipModes.rulelessAggregates)) return onChange();
     if (this.#driverInput !== undefined) this.#driver.plan(...this.#driverInput);
@@ -91,7 +91,7 @@ export class RoutedController implements Controller {
     return this.#driver.isProgramming;
   }
 
-  /** Removes the VIPs that `mayRemove` had blocked. */
+  /** Removes the VIPs that were waiting for routers to drop their routes. */
   removalAllowed(): void {
     this.#driver.removalAllowed();
   }

@@ -24,7 +24,7 @@ type Sources = {
   readonly hosts: HostsSubsystem;
 };
 
-/** Builds everything for routed VIPs: their classification, the dummy interface `kube-lb0`, routing rules and BGP. */
+/** Builds everything for routed VIPs: telling them from layer 2 VIPs, the dummy interface `kube-lb0`, routing rules and BGP. */
 export function buildRouted(context: Context, { cluster, network, hosts }: Sources) {
   const { config, currentConfig, logger, changes, descriptors } = context;
   const { rtnetlink, ownership, layer2, host } = network;
@@ -115,7 +115,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     selectors,
     // BGP comes first, so that it withdraws a route before the route's last VIP is removed.
     controllers: [bgp, vipModes, routedVips, selectors, standby],
-    /** Whether a Service may get the IP, and if not, why. */
+    /** Whether a Service may get the IP: not if an aggregate reserves it, a host has it, or a machine answers ARP or NDP probes for it. */
     availabilityOf: (ip: Ip): AddressAvailability => {
       const availability = vipModes.availabilityOf(ip) ?? layer2.availabilityOf(ip);
       return availability.kind === 'blocked'
@@ -126,7 +126,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
       bgp.start();
       outages.start(bgp.hadNoSession);
     },
-    /** Stops polling. The state stays readable. */
+    /** Stops checking whether traffic to routed VIPs can reach this host. Called at shutdown; the last result stays readable. */
     quiesce: () => outages.close(),
   };
 }

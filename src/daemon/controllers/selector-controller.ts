@@ -12,11 +12,11 @@ import type { Controller } from './controller.ts';
 export type SelectorOptions = {
   readonly config: () => Config;
   readonly cluster: Pick<KubeCluster, 'nodeLabels' | 'services'>;
-  /** Called when a delayed withdrawal is due. */
+  /** Triggers a reconciliation when it is time to withdraw a VIP whose node selector no longer matches this host. */
   readonly onChange: () => void;
 };
 
-/** Runs the timer of `DelayedWithdrawals`, and reports node selectors that have no effect or match no node. */
+/** Times the delayed withdrawal of VIPs after a label change, and reports node selectors that have no effect or match no node. */
 export class SelectorController implements Controller {
   readonly delayedWithdrawals = new DelayedWithdrawals();
   readonly #options: SelectorOptions;

@@ -22,7 +22,7 @@ import { AbsentHosts } from '../state/absent-hosts.ts';
 import type { BgpController } from './bgp-controller.ts';
 import type { Controller } from './controller.ts';
 
-/** Standbys wait this fraction of the time that routers retain a failed host's routes, so that their own arrive in time. */
+/** Routers keep a failed host's routes for a while. A standby waits this fraction of that time, so that its routes arrive first. */
 const RETENTION_FRACTION = 0.8;
 const NO_WAITS: ExitWaits = { restart: 0, crash: 0, silence: 0 };
 const ALL_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
@@ -32,7 +32,7 @@ const PROBE_EVERY_MS = 250;
 /** When lbd stops, it waits at most this long for a standby to take over. */
 const MAX_HAND_OVER_MS = 3_000;
 const HAND_OVER_POLL_MS = 20;
-/** Time for gossip to reach the standbys, and for their routes to reach the routers. */
+/** At shutdown, the time allowed for gossip to reach the standby hosts, and for their routes to reach the routers. */
 const PROPAGATION_MS = 300;
 
 export type StandbyOptions = {
@@ -42,13 +42,13 @@ export type StandbyOptions = {
   readonly mayRoute: () => boolean;
   readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
   readonly now: () => Instant;
-  /** Called when `tags` changed. */
+  /** Called when this host's routing state (`tags`) has changed and must be gossiped. */
   readonly onTags: () => void;
   /** Triggers a reconciliation. */
   readonly onChange: () => void;
 };
 
-/** Failover of routed VIPs to standby hosts: this host's gossip tags, the wait for absent hosts, and the hand-over at shutdown. */
+/** Fails routed VIPs over to standby hosts: gossips what this host routes, waits for silent hosts, and hands over at shutdown. */
 export class StandbyController implements Controller {
   readonly #options: StandbyOptions;
   readonly #absentHosts = new AbsentHosts();
@@ -70,7 +70,7 @@ export class StandbyController implements Controller {
     return [STARTING, ...ALL_DOWN];
   }
 
-  /** Returns the other hosts, with absent ones still counted as serving while routers retain their routes. Call once per plan. */
+  /** Returns the other hosts. One that has vanished still counts as serving while routers keep its routes. Call once per `VipPlan`. */
   others(members: readonly HostState[]): readonly HostState[] {
     const { election, reachability, bgp, now } = this.#options;
     const current = election();
@@ -83,7 +83,7 @@ export class StandbyController implements Controller {
         const target = this.#targetOf(name);
         return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
       },
-      // Whether this host's own network has worked since `at`. Without BGP sessions assume so, or the wait would never end.
+      // Whether this host's own network has worked since `at`. Without BGP sessions assume so, or a standby would wait forever.
       hasReceivedSince: (at: Instant) =>
         isHealthy || bgp.routers().length === 0 || bgp.lastReceivedAt() >= at,
       ownWaits: this.#waits(),
@@ -116,8 +116,8 @@ export class StandbyController implements Controller {
   }
 
   /**
-   * Call this before a stop that closes the BGP sessions, so that standbys do not wait for this host. If it alone serves a VIP, this
-   * calls `drain` and resolves once the standbys have had time to advertise.
+   * Gossips that this host's routes are about to go, so that standbys do not wait for it. Call this before a stop that closes the BGP
+   * sessions. If only this host serves a VIP, calls `drain` and resolves once the standbys have had time to advertise.
    */
   async beforeStop(drain: (() => void) | undefined): Promise<void> {
     const { now } = this.#options;
@@ -146,7 +146,7 @@ export class StandbyController implements Controller {
   #updateTags(): void {
     const { bgp, onTags } = this.#options;
     const { serving = [], routeTags, isComplete } = this.#plan ?? {};
-    // Until the Services are listed, other hosts may have routed VIPs that this host does not know.
+    // Until the Services are listed, gossip that this host routes nothing: there may be routed VIPs that it does not know.
     const withoutRouted = isComplete ? [] : ALL_DOWN;
     const before = this.tags;
     this.#tags =
@@ -173,7 +173,7 @@ export class StandbyController implements Controller {
     };
   }
 
-  /** The ARP or NDP probe target for a member. Routers serve as witnesses, because a two-host cluster may have no other. */
+  /** How to probe a member by ARP or NDP. Routers are probed too, to test our own link: a two-host cluster has no third host. */
   #targetOf(name: string): Target | undefined {
     const { election, bgp } = this.#options;
     const meta = election()?.swim.member(name as MemberName)?.meta;
@@ -191,7 +191,7 @@ export class StandbyController implements Controller {
   }
 }
 
-/** Whether this host is a standby for some routed VIP. Other hosts send no probes, because there may be a thousand of them. */
+/** Whether this host is a standby for some routed VIP. Only standbys probe a vanished host, as there may be a thousand hosts. */
 function isStandby(plan: VipPlan): boolean {
   const { self, rules } = plan.hosts.snapshot;
   const routed = routedVipsOf(plan);

@@ -5,30 +5,31 @@ import type { Problem } from '../types.ts';
 import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
 
-/** Delay before querying systemd, so that one query covers all sockets stored at startup. */
+/** How long to wait before checking systemd's descriptor store, so that one query covers all sockets stored at startup. */
 export const VERIFY_DELAY_MS = 1_000;
-/** Retry interval while sockets are missing or systemd does not respond. Long, because systemd and SELinux log each denial. */
+/** Retry interval while systemd lacks some of lbd's sockets or does not respond. Long, because systemd and SELinux log each denial. */
 export const RETRY_MS = 300_000;
 
 /**
- * Compares systemd's store with what lbd sent. sd_notify has no reply, and systemd drops a descriptor when the store is full or disabled
- * (service_add_fd_store), or when SELinux denies it the socket: the kernel then truncates the message, and systemd ignores it
- * (manager_dispatch_notify_fd).
+ * Checks that systemd's file descriptor store has the sockets that lbd sent. sd_notify has no reply, and systemd drops a descriptor
+ * when the store is full or disabled (service_add_fd_store), or when SELinux denies it the socket: the kernel then truncates the
+ * message, and systemd ignores it (manager_dispatch_notify_fd).
  *
- * Missing sockets are sent again, so the fix needs no restart, which would remove their tables. systemd ignores duplicates.
+ * lbd sends missing sockets again, so that a fix works without a restart, which would remove their nftables tables. systemd ignores
+ * duplicates.
  */
 export class VerifiedStore implements DescriptorStore, Controller {
   readonly descriptors: ReadonlyMap<string, number>;
   readonly #store: DescriptorStore;
   readonly #logger: Pick<Logger, 'warn'>;
   readonly #queryUsage: (() => Promise<StoreUsage | undefined>) | undefined;
-  /** The descriptors that systemd should have, by name. Inherited ones map to undefined, because it certainly has them. */
+  /** The descriptors that systemd should have, by name. Those that lbd got from systemd map to undefined: they need no resending. */
   readonly #expected: Map<string, number | undefined>;
   #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
   #lossText: string | undefined;
 
-  /** `queryUsage` is undefined without a service manager. */
+  /** `queryUsage` asks systemd how many descriptors it stores. It is undefined if lbd does not run under systemd. */
   constructor(
     store: DescriptorStore,
     queryUsage: (() => Promise<StoreUsage | undefined>) | undefined,
@@ -62,7 +63,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
     return this.#lossText === undefined ? [] : [problem('sockets-not-stored', this.#lossText)];
   }
 
-  /** Stops verifying. Call this before the sockets are closed, because their numbers may be reused. */
+  /** Stops checking and resending. Call this before the stored sockets are closed, because their descriptor numbers may be reused. */
   quiesce(): void {
     this.#isClosed = true;
     clearTimeout(this.#timer);
@@ -80,7 +81,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
     if (shouldResend)
       for (const [name, fd] of this.#expected) if (fd !== undefined) this.#store.keep(name, fd);
     const usage = await this.#queryUsage?.();
-    // The store changed during the query.
+    // A descriptor was stored or dropped during the query, so the result is outdated. A new check is already scheduled.
     if (this.#timer !== timer) return;
     this.#timer = undefined;
     if (usage === undefined) return this.#verifyIn(RETRY_MS, this.hasLoss);
@@ -88,7 +89,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
       this.#lossText = undefined;
       return;
     }
-    // Resend once right away: the first message may have found systemd's queue full.
+    // Sockets are missing. Resend them once before warning: the first message may have found systemd's queue full.
     if (!shouldResend) return this.#verifyIn(0, true);
     const [count, expected, cause] = [usage.count, this.#expected.size, causeOf(usage)];
     const lossText = `systemd stored only ${count} of ${expected} sockets, so a restart of lbd interrupts its nftables rules: ${cause}`;

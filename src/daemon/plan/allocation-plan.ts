@@ -14,7 +14,7 @@ export type AllocationPlan = {
 };
 
 /**
- * The source of the VIPs that this host serves:
+ * Where the list of VIPs that this host serves comes from:
  *
  *   list    the Services that the API server listed
  *   cache   the Services in the disk cache, plus all VIPs already held, which may be newer than the cache
@@ -26,14 +26,14 @@ type ClusterKnowledge = {
   /** The API server has listed all Services. */
   readonly hasServices: boolean;
   readonly hasCachedServices: boolean;
-  /** The API server listed the Nodes or denied the request, in this run or an earlier one, or the cache predates Node records. */
+  /** lbd need not wait for the Nodes: this run or an earlier one listed them or was denied, or an older version wrote the cache. */
   readonly hasNodes: boolean;
 };
 
 /**
- * lbd adds no VIP before it knows the Nodes, because a status may contain the IP of a powered-off Node (k3s ServiceLB writes those).
- * Nodes from an earlier run suffice, so that Services work after a reboot while the API server is down. Only the first run waits for
- * the API server, unless it is an upgrade from a version that kept no record of Nodes.
+ * Chooses where the list of VIPs comes from. lbd adds no VIP before it knows the Nodes, because a status may contain the IP of a
+ * powered-off Node (k3s ServiceLB writes those). Nodes from an earlier run suffice, so that Services work after a reboot while the
+ * API server is down. Only the first run waits, unless it is an upgrade from a version that kept no record of Nodes.
  */
 export function vipSourceOf({ hasServices, hasCachedServices, hasNodes }: ClusterKnowledge): VipSource {
   if (!hasNodes) return 'none';
@@ -62,7 +62,7 @@ export type AllocationPlanInput = {
   readonly belongsTo: (service: Service, ip: Ip) => boolean;
   /** Whether the IP is a host's own, from the `host` pool. lbd never adds such an IP to a NIC. */
   readonly isHostIp?: (service: Service, ip: Ip) => boolean;
-  /** Returns the Service with its VIPs moved to the current IPv6 prefix, as the allocation saw it. */
+  /** Returns the Service with its VIPs moved to the current IPv6 prefix, which is the form that the allocation worked on. */
   readonly withCurrentPrefix?: (service: Service) => Service;
   /** This host holds the allocator's Lease, and its view of the Services is complete and live. */
   readonly mayAllocate: boolean;
@@ -108,9 +108,9 @@ export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPla
 }
 
 /**
- * Serve only the VIPs that are in the Service's status, or were until another controller overwrote it. The API server may reject a
- * pending write, and two hosts that each trusted their own would both answer ARP. A VIP that follows a new IPv6 prefix is safe,
- * because all hosts compute the same one.
+ * The allocated VIPs that hosts may serve: only those that are in the Service's status, or were until another controller overwrote
+ * it. The API server may reject a pending write, and two hosts that each trusted their own write would both answer ARP. A VIP that
+ * follows a new IPv6 prefix is safe, because all hosts compute the same one.
  */
 function vipsToServe(allocation: Allocation, service: Service, input: AllocationPlanInput): readonly Ip[] {
   if (allocation.kind === 'release' || allocation.kind === 'refused') return [];

@@ -1,3 +1,5 @@
+/** Converts the VIPs of a `VipPlan` to the input from which BGP computes its routes. Pure. */
+
 import type { Aggregate, RoutedAddress } from '../../bgp/routes.ts';
 import { matchesAnySelector, poolsUnder, splitsAggregate } from '../../bgp/selectors.ts';
 import type { BgpRuleConfig, PoolConfig } from '../../config/types.ts';
@@ -12,12 +14,10 @@ import { hasNodeSelectors } from './node-choices.ts';
 import { serviceLabels } from './route-classes.ts';
 import type { PlannedVip } from './vip-plan.ts';
 
-/** Converts the VIPs of a `VipPlan` to the input from which BGP computes its routes. Pure. */
-
 export type RoutingInputs = {
   readonly addresses: readonly PlannedVip[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** Undefined until the EndpointSlices are listed. */
+  /** Looks up a Service's endpoint counts. Undefined until the EndpointSlices are listed. */
   readonly endpointsOf: EndpointsOf | undefined;
   /** Whether the VIP is configured on this host. */
   readonly isHeld: (address: PlannedVip) => boolean;
@@ -26,7 +26,7 @@ export type RoutingInputs = {
   readonly advertisesLayer2: boolean;
   /** This host is drained, but advertises its routes until routers have had time to prefer other hosts. */
   readonly isLeaving: boolean;
-  /** Stays the same object until a reload, so it can be compared by identity. */
+  /** The BGP rules and the pools. The same object until a reload, so it can be compared by identity. */
   readonly policy?: RoutingPolicy;
 };
 
@@ -35,7 +35,7 @@ export type RoutingPolicy = {
   readonly pools: readonly Pick<PoolConfig, 'name' | 'ranges'>[];
 };
 
-/** The route rank of a VIP whose Services are unknown: last. */
+/** The rank of a route whose Services are unknown: last, so that a peer's `max_prefixes` drops it first. */
 const UNRANKED = Number.MAX_SAFE_INTEGER;
 
 const ROUTED_COMPARISON: Comparison<RoutedAddress> = {
@@ -63,13 +63,13 @@ const ROUTED_COMPARISON: Comparison<RoutedAddress> = {
 export class RouteInputCache {
   readonly #entries = new Map<Ip, CacheEntry>();
   #lastResult: readonly RoutedAddress[] = [];
-  /** The rank for new routes: after all routes of the last `read()`. */
+  /** The `max_prefixes` rank that a new route gets: behind all routes that existed at the last `read()`. */
   #nextRank = 0;
   /** The aggregate routes found by the current `read()`, keyed by prefix text. */
   #aggregates = new Map<string, Aggregate>();
   #policy: RoutingPolicy | undefined;
 
-  /** Computes or reuses the cache entry of each advertised VIP. */
+  /** Returns the BGP input of each VIP that may be advertised, from the cache if the VIP is unchanged. */
   *read(inputs: RoutingInputs): Steps<CacheEntries> {
     const entries: CacheEntry[] = [];
     this.#aggregates = new Map();
@@ -85,9 +85,7 @@ export class RouteInputCache {
     return entries;
   }
 
-  /**
-   * Updates the entries with whether this host holds each VIP and is draining. Unchanged VIPs, and an unchanged list, keep their identity.
-   */
+  /** Refreshes cached entries with whether this host holds each VIP and is draining. Returns the same objects for what is unchanged. */
   of(entries: CacheEntries, inputs: RoutingInputs): readonly RoutedAddress[] {
     const all = entries.map((entry, index) => {
       const { address, routed, isLeaving } = entry;
@@ -154,7 +152,7 @@ export class RouteInputCache {
   }
 }
 
-/** The cache entry of a VIP. `cacheKey` is valid only for a VIP with one Service. */
+/** The cached BGP input of a VIP. It is reused while `cacheKey` is unchanged, and only if the VIP has a single Service. */
 type CacheEntry = {
   readonly address: PlannedVip;
   readonly isLeaving: boolean;
@@ -165,7 +163,7 @@ type CacheEntry = {
   readonly routed: RoutedAddress;
 };
 
-/** The cache entries for one `VipPlan`. Valid until the next plan or reload. */
+/** The cached BGP inputs of all VIPs in one `VipPlan`. Valid until the next plan or reload. */
 export type CacheEntries = CacheEntry[];
 
 function isSameJson(left: unknown, right: unknown): boolean {
@@ -176,7 +174,7 @@ function isAdvertised({ kind }: PlannedVip, { advertisesLayer2 }: RoutingInputs)
   return kind === 'virtual' || advertisesLayer2;
 }
 
-/** Whether a change to the VIP's Services, rather than to the configuration, gave it its own host route. */
+/** Whether the VIP moved from an aggregate to its own host route because a Service changed, and not because the configuration did. */
 function hasLeftAggregate(previous: PlannedVip, current: PlannedVip, { services }: RoutingInputs): boolean {
   const needsOwnRoute = (key: string) => {
     const service = services.get(key as ServiceKey);

@@ -17,7 +17,7 @@ export function currentPrefix(
   return preferredPrefixes(view, addresses, () => false)[0];
 }
 
-/** This host's non-deprecated prefixes, best first. Those shared with other hosts win, because only they can carry a VIP. */
+/** This host's IPv6 prefixes, best first: global before ULA, then shared with other hosts (as a VIP needs), then newest. */
 export function preferredPrefixes(
   { ownAddresses, selected }: Pick<HostView, 'ownAddresses' | 'selected'>,
   addresses: Iterable<KernelAddress>,

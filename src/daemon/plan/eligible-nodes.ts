@@ -28,7 +28,7 @@ export type EligibilityInput = {
   readonly endpointsSynced: boolean;
   /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
-  /** The nodes that may serve a `Local` Service's VIP while its pods move. Default: those with endpoints now. */
+  /** The nodes that may serve an `externalTrafficPolicy: Local` VIP, allowing for pods that move. Default: those with endpoints. */
   readonly usableNodes?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => UsableNodes) | undefined;
   /** Nodes where Cilium replaces kube-proxy. Cilium treats an endpoint without `nodeName` as local; kube-proxy never does. */
   readonly ciliumNodes?: ReadonlySet<string> | undefined;
@@ -40,17 +40,14 @@ export type EligibilityInput = {
   readonly excludeNetworkUnavailable: boolean;
   /** Unhealthy Nodes, each with the reason. They serve a VIP only if no other Node can. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
-  /** The nodes with an lbd host that can serve the VIP. Undefined if any node can, or if that is unknown. */
+  /** The nodes that run an lbd that can serve the VIP. Undefined if any node will do, or if that is unknown. */
   readonly nodesWithHost: (ip: Ip, isSpread: boolean) => ReadonlySet<string> | undefined;
 };
 
 export type ServiceEligibility = Wanted & {
-  /** Services that get no traffic on a VIP, because it follows another Service's endpoints or is held only as an egress IP. */
+  /** Services that get no traffic on their VIP, because its host has none of their endpoints, or holds it only as an egress IP. */
   readonly unserved: readonly UnservedService[];
-  /**
-   * The unhealthy Nodes for routed VIPs. Includes labelled Nodes even before endpoints are listed, when VIPs that need endpoints stay
-   * put anyway.
-   */
+  /** The Nodes that serve routed VIPs only as a last resort. Unlike `unhealthyNodes`, has labelled Nodes even before endpoints are listed. */
   readonly unhealthyForRouted?: ReadonlyMap<string, string>;
 };
 
@@ -120,7 +117,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
         .some((node) => !excluded.has(node) && hosts?.has(node) !== false && isAllowed(node));
     };
     const shared = placeSharedVip(sharers, hasHost);
-    // An egress IP needs a host that forwards replies to the pods, even if no host can serve clients.
+    // If no host can serve the Service's clients, an egress IP may go to any host: one must still forward replies to the pods.
     const placement =
       isEgressIp && shared.nodes !== undefined && !hasHost(shared.nodes) ? placeAnywhere(sharers) : shared;
     add(placement);
@@ -130,7 +127,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
   return {
     addresses,
     excludedNodes: excluded,
-    // Do not demote labelled Nodes before the endpoints are listed: such a Node may have the only endpoint.
+    // Treat Nodes with the exclusion label as a last resort only once endpoints are listed: one of them may have the only endpoint.
     unhealthyNodes: input.endpointsSynced ? unhealthy : input.unhealthyNodes,
     unhealthyForRouted: unhealthy,
     ...(labels && { labels }),
@@ -140,7 +137,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
   };
 }
 
-/** A placement that allows any host, although none has an endpoint of these Services. */
+/** Lets any host hold the VIP, and lists its `externalTrafficPolicy: Local` Services as getting no traffic. */
 function placeAnywhere(sharers: readonly Sharer[]): SharedPlacement {
   const unserved = sharers.flatMap(({ key, endpoints }) =>
     endpoints === undefined ? [] : [{ key, reason: noEligibleHostText(endpoints.nodes) }],
@@ -171,8 +168,8 @@ function knownNodes({ nodes, rememberedNodes = [] }: EligibilityInput): readonly
 }
 
 /**
- * Calico sets `NetworkUnavailable` when it shuts down. After a boot without the API server, that stale value must not exclude all
- * hosts (safety rule 7).
+ * Whether the Node's `NetworkUnavailable` is only remembered from an earlier run. Calico sets it when it shuts down, so after a boot
+ * without the API server it must not exclude all hosts (safety rule 7).
  */
 function hadNoNetwork({ state, networkUnavailable }: KnownNode): boolean {
   return networkUnavailable && state === 'unlisted';
@@ -213,7 +210,7 @@ function sortByAge(
   return keys.toSorted((left, right) => createdAt(left) - createdAt(right) || (left < right ? -1 : 1));
 }
 
-/** Endpoint nodes per IP family: kube-proxy sends traffic only to endpoints of the same family. */
+/** The nodes with a Service's endpoints, per IP family, because kube-proxy sends traffic only to endpoints of the VIP's family. */
 type NodesByFamily = Readonly<Record<Family, SliceNodes>>;
 
 type SliceNodes = EndpointNodes & { readonly lacksNodeName: boolean };

@@ -1,9 +1,3 @@
-import { isInPool, locate, type Pools } from '../../ipam/pools.ts';
-import type { Ingress } from '../../kube/types.ts';
-import { MAX_SERVICE_VIPS } from '../../lib/annotation-parsers.ts';
-import { isUniqueLocal, networkOf, withPrefix } from '../../lib/host-part.ts';
-import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib/ip.ts';
-
 /**
  * Rewrites a Service's IPv6 VIPs after the network's prefix changes; the host part of each VIP stays. Hosts may see different
  * prefixes: a rebooted host never learns a deprecated one, and gossip does not say which are deprecated. So:
@@ -14,16 +8,23 @@ import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib
  *   deprecated here, or only on other hosts         first                             stays
  *   on no live host                                 first                             is removed
  *
- * A ULA never replaces a global one, because the router may be about to get a new prefix. Pure.
+ * A ULA never replaces a global VIP, because the router may be about to get a new prefix. Pure.
  */
+
+import { isInPool, locate, type Pools } from '../../ipam/pools.ts';
+import type { Ingress } from '../../kube/types.ts';
+import { MAX_SERVICE_VIPS } from '../../lib/annotation-parsers.ts';
+import { isUniqueLocal, networkOf, withPrefix } from '../../lib/host-part.ts';
+import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib/ip.ts';
+
 export type KnownPrefixes = {
-  /** The prefix from which this host allocates VIPs. */
+  /** The IPv6 prefix from which this host currently allocates VIPs. */
   readonly present: Prefix;
   /** The prefixes that are not deprecated on this host, as text. */
   readonly preferred: ReadonlySet<string>;
-  /** The prefixes of all live hosts, deprecated or not. */
+  /** The IPv6 prefixes of all live hosts, deprecated or not. */
   readonly existing: ReadonlySet<string>;
-  /** Prefixes that only hosts outside the current network have. Those hosts may be on another link. */
+  /** IPv6 prefixes of the hosts that do not have this host's current prefix. Those hosts may be on another link. */
   readonly foreign: ReadonlySet<string>;
 };
 
@@ -45,19 +46,19 @@ export function followPrefix(
       continue;
     }
     const network = formatPrefix(networkOf(ip));
-    // Hosts may disagree on which preferred prefix is newer. Keep the order, so that a new allocator does not change it.
+    // Hosts may disagree on which of two valid prefixes is newer. If the status has both VIPs, a new allocator must not swap them.
     const keepsOrder = networks.preferred.has(network) && ingress.some((each) => each.ip === successor);
     if (!keepsOrder) add({ ...entry, ip: successor });
     if (!networks.existing.has(network)) continue;
     add(entry, ip);
     oldIps.push(ip);
   }
-  // Prefixes can stay valid for weeks. Drop the oldest, or the limit on VIPs would drop an IPv4 VIP that follows.
+  // Old prefixes can stay valid for weeks. Drop their VIPs, oldest first, so that `MAX_SERVICE_VIPS` does not push out the IPv4 VIP.
   for (const ip of oldIps.toReversed()) if (entries.size > MAX_SERVICE_VIPS) entries.delete(ip);
   return [...entries.values()];
 }
 
-/** Returns `ip` with the current prefix. Undefined if it already has that prefix or must not change. */
+/** Returns `ip` with the current IPv6 prefix. Undefined if it already has that prefix or must not change. */
 function successorOf(ip: Ip, { present, foreign }: KnownPrefixes, pools: Pools): Ip | undefined {
   if (familyOf(ip) === 'v4' || isInPool(locate(pools, ip)) || foreign.has(formatPrefix(networkOf(ip))))
     return undefined;

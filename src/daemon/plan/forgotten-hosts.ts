@@ -1,8 +1,8 @@
+/** Resolves the argument of `lbctl forget` to a host, and checks that the host may be forgotten. Pure. */
+
 import { parseIp } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { KnownAddress } from '../state/hosts/host-addresses.ts';
-
-/** Resolves the argument of `lbctl forget` to a host, and checks that the host may be forgotten. Pure. */
 
 export type KnownHosts = {
   /** The gossip members, including this host. `isRunning`: alive or suspect. */
@@ -12,8 +12,8 @@ export type KnownHosts = {
 };
 
 /**
- * Returns the member name and then the Node name of a removed host, or an error for the operator. Returns no names for an IP that is
- * unknown, or whose host still exists with other IPs.
+ * Returns the member name and Node name of the host that `subject` (a name or an IP) refers to, or an error for the operator. Returns
+ * no names for an IP that is unknown, or whose host still exists with other IPs.
  */
 export function namesToForget(subject: string, knownHosts: KnownHosts): Result<readonly string[], string> {
   const ip = parseIp(subject);

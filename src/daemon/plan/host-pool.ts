@@ -3,7 +3,7 @@ import type { PoolConfig } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 
-/** The host pool (`addresses = ["host"]`), which gives Services the host's own IPs as VIPs. Pure. */
+/** Returns the pool with `addresses = ["host"]`, which gives Services the host's own IPs as VIPs, if there is one. */
 
 export function hostPoolOf(pools: readonly PoolConfig[]): PoolConfig | undefined {
   return pools.find(({ rules }) => rules?.isOfHost === true);

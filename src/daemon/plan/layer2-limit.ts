@@ -7,8 +7,8 @@ import { compareIps, type Ip } from '../../lib/ip.ts';
 import { unservedStatus } from '../messages/unserved-status.ts';
 
 /**
- * Caps the number of layer 2 VIPs in the election. Beyond the cap, the hosts' claim tables would differ and a VIP could have two
- * owners. Namespaces get fair shares, oldest Services first, so every host makes the same choice. Pure.
+ * Caps the number of layer 2 VIPs in the election. Beyond the cap, the hosts' tables of VIP owners would differ and a VIP could have
+ * two owners. Namespaces get fair shares, oldest Services first, so every host makes the same choice. Pure.
  */
 export function limitLayer2Vips(
   local: readonly DesiredAddress[],
@@ -21,7 +21,7 @@ export function limitLayer2Vips(
   readonly unserved: readonly AddressStatus[];
 } {
   if (local.length <= limit) return { local, wanted, unserved: [] };
-  // VIPs of `[[address]]` come first.
+  // VIPs of `[[address]]` sort first, so that the limit never drops them in favour of a Service's VIP.
   const isStatic = ({ ip }: DesiredAddress) => wanted.addresses.get(ip)?.rule !== undefined;
   const createdAtByIp = new Map<Ip, number>(
     local.map((address) => [address.ip, isStatic(address) ? 0 : oldestCreatedAt(address, services)]),

@@ -1,3 +1,5 @@
+/** Combines the node selectors of a pool with those of the Services that use a VIP. Pure. */
+
 import type { PoolRules } from '../../config/types.ts';
 import type { NodeChoice, NodeSelector } from '../../election/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
@@ -6,16 +8,14 @@ import { ANNOTATIONS, type Annotation, annotationValue } from '../../lib/annotat
 import { anyOfText, parseValidSelector } from '../../lib/label-selector.ts';
 import { memoize } from '../../lib/memoize.ts';
 
-/** Combines the node selectors of a pool with those of the Services that use a VIP. Pure. */
-
 export type SelectorPool = { readonly name: string; readonly rules?: PoolRules | undefined };
 
-/** A selector as text: the annotation or key that it comes from, and its alternatives. */
+/** An unparsed node selector: the annotation or configuration key that it comes from, and label selectors of which one must match. */
 type SelectorText = readonly [source: string, anyOf: readonly string[]];
 
 const MAX_CACHED_CHOICES = 4_096;
 
-/** Returns undefined if there are no selectors. Ignores an invalid annotation, for which the allocation emits a warning. */
+/** The node selectors for a VIP; undefined if there are none. Skips an invalid annotation, which the allocation warns about. */
 export function nodeChoice(
   pool: SelectorPool | undefined,
   services: readonly Service[] = [],
@@ -52,7 +52,7 @@ function poolChoice(pool: SelectorPool): NodeChoice | undefined {
   return choicesByPool.get(pool);
 }
 
-/** A Service's preferred nodes rank before those of its pool. */
+/** Merges a pool's node selectors with those of Services. The Services' preferred nodes rank before the pool's. */
 function combine(
   pool: SelectorPool | undefined,
   required: readonly SelectorText[],

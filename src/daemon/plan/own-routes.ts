@@ -1,3 +1,5 @@
+/** Computes the tags (hashes in this host's gossip metadata) that say which routed VIPs it serves, and to which BGP peers. Pure. */
+
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice, Wanted } from '../../election/types.ts';
 import {
@@ -17,12 +19,10 @@ import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import type { EligibleHosts, RouteClass } from '../state/eligible-hosts.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 
-/** Computes the gossip tags that tell other hosts which routed VIPs this host serves, and to which BGP peers. Pure. */
-
 export type OwnRouteTags = {
-  /** The node selectors whose VIPs this host serves (`serving-tags.ts`). Absent if no routed VIP has selectors. */
+  /** Gossip tags for the node selectors whose VIPs this host serves (`serving-tags.ts`). Absent if no routed VIP has selectors. */
   readonly serving?: readonly number[];
-  /** Which BGP peers get this host's routes (`route-tags.ts`). Absent if there are no routed VIPs. */
+  /** Gossip tags that say which BGP peers get this host's routes (`route-tags.ts`). Absent if there are no routed VIPs. */
   readonly routeTags?: readonly number[];
   /** The BGP sessions for at least one routed VIP are down. */
   readonly isAnyDown?: boolean;
@@ -34,7 +34,7 @@ type OwnRouteInputs = {
   readonly isHeld?: ((ip: Ip) => boolean) | undefined;
 };
 
-/** The reach to advertise for a VIP that this host declines to add, for a reason that other hosts cannot see. */
+/** The route state to gossip for a VIP that this host does not add, by `placement`. Other hosts could not work that out themselves. */
 const DECLINED_REACH: Partial<Record<DesiredRoutedVip['placement'], Reach>> = {
   unknown: 'down',
   kept: 'none',
@@ -47,16 +47,16 @@ export function* ownRouteTags(
 ): Steps<OwnRouteTags> {
   if (routed.length === 0) return {};
   const choices = new Map<NodeChoice, Set<'served' | 'left' | 'lacking'>>();
-  /** One entry per route class, plus one for each VIP that this host declines to add. */
+  /** Which peers get the routes: one entry per group of VIPs that BGP rules treat alike, and one per VIP that this host does not add. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
   const blockedClasses = new Set<RouteClass>();
   yield* eachInSteps(routed, ({ ip, placement }) => {
     const { choice, rule } = wanted.addresses.get(ip) ?? {};
-    // An `[[address]]` with a failing health check is reported by separate tags.
+    // Skip an `[[address]]` whose health check fails, because other hosts learn that from the gossiped check state.
     const declinedReach = rule !== undefined && placement === 'kept' ? undefined : DECLINED_REACH[placement];
     const isKept = declinedReach !== undefined && isHeld?.(ip) === true;
     const routeClass = classes?.get(ip);
-    // Prefer the live session state: `fault` is polled, so it may still be `down` after a session has recovered.
+    // Use the live BGP session state if known: `fault` is polled, so it may still be `down` after a session has recovered.
     const isUp = routeClass?.isUp ?? fault !== 'down';
     const isWanted = placement === 'here' || isKept;
     const state = isWanted && isUp ? 'served' : isWanted || declinedReach ? 'lacking' : 'left';
@@ -69,7 +69,7 @@ export function* ownRouteTags(
     else if (!reaches.has(routeClass)) reaches.set(routeClass, { scopes: routeClass.scopes, reach });
   });
   const labels = rules.labels?.get(self.node);
-  // One tag covers all VIPs with the same selectors, and older versions ignore per-VIP tags. So none of the VIPs may be missing.
+  // Gossip a node selector as served only if this host lacks none of its VIPs: one tag covers all, and older versions read no other.
   const served = [...choices].flatMap(([choice, all]) => {
     const isSelected = rules.labels === undefined || excludingSelector(choice, labels) === undefined;
     const isServed = all.has('served') && !all.has('lacking') && isSelected;
@@ -77,7 +77,7 @@ export function* ownRouteTags(
       ? [[choice, fault === 'no-peer' ? 'unranked' : preferenceRank(choice, labels)] as const]
       : [];
   });
-  // Without Node labels this host does not know its rank. If it omits the list, other hosts use the labels that they know.
+  // Without Node labels this host does not know its `prefer_nodes` rank. Omit the list then, so that other hosts use their labels.
   const isListed = choices.size > 0 && (rules.labels !== undefined || served.length < choices.size);
   const all = [...reaches.values()];
   return {

@@ -1,3 +1,5 @@
+/** A route class is a group of routed VIPs that all BGP rules treat alike. Rules are evaluated and gossiped once per class. Pure. */
+
 import type { RuleInput } from '../../bgp/rules.ts';
 import { matchesAnySelector } from '../../bgp/selectors.ts';
 import type { PeerReach } from '../../bgp/types.ts';
@@ -12,8 +14,6 @@ import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
 import type { Labels } from '../../lib/label-selector.ts';
 import type { RouteClass } from '../state/eligible-hosts.ts';
 
-/** Groups the routed VIPs that all BGP rules treat alike, so that rules are evaluated and gossiped once per group. Pure. */
-
 export type ClassSources = {
   readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector'>[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
@@ -23,7 +23,7 @@ export type ClassSources = {
 
 const NO_LABELS: Labels = {};
 
-/** Returns a caching lookup of a VIP's route class, valid for one reconciliation. */
+/** Returns a cached lookup of a VIP's route class, which says which BGP peers get its route. Valid for one reconciliation. */
 export function routeClasses(sources: ClassSources): (address: DesiredAddress) => RouteClass {
   const selectors = sources.rules.flatMap(({ serviceSelector }) =>
     serviceSelector ? [serviceSelector] : [],
@@ -53,7 +53,7 @@ export function routeClasses(sources: ClassSources): (address: DesiredAddress) =
   };
 }
 
-/** The labels of the Services that `service_selector` is matched against. Empty for an `[[address]]`; undefined if unknown. */
+/** The labels of the VIP's Services, for matching a BGP rule's `service_selector`. Empty for an `[[address]]`; undefined if unknown. */
 export function serviceLabels(
   { services: keys }: Pick<DesiredAddress, 'services'>,
   all: ReadonlyMap<ServiceKey, Service>,

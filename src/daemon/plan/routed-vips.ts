@@ -30,7 +30,7 @@ import type { EligibleHosts } from '../state/eligible-hosts.ts';
 
 export type RoutedInputs = {
   readonly hosts: EligibleHosts;
-  /** Whether gossip is on. Without it, the Nodes stand in for the other hosts, and this host takes every layer 2 VIP it can. */
+  /** Whether gossip is on. Without it, each Node counts as another host, and this host takes every layer 2 VIP that it can. */
   readonly hasGossip: boolean;
   /** Which nodes may serve each VIP. */
   readonly wanted: ReadonlyMap<Ip, WantedVip>;
@@ -39,20 +39,20 @@ export type RoutedInputs = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   /** Whether the EndpointSlices and Nodes are listed. */
   readonly endpointsSynced: boolean;
-  /** Per family, why lbd cannot yet tell a routed VIP from a layer 2 VIP in another host's subnet. Undefined once it can. */
+  /** Per IP family, why lbd cannot yet tell if a VIP is routed or is layer 2 in another host's subnet. Undefined once it can. */
   readonly whyNotReady: Readonly<Record<Family, string | undefined>>;
   /** Names the machine, such as a router, that this host would lose contact with by adding the IP. Undefined if there is none. */
   readonly protectedPeerAt?: (ip: Ip) => string | undefined;
   /** Whether the VIP is configured on this host. */
   readonly isHeld?: (ip: Ip) => boolean;
-  /** Whether to delay the VIP's withdrawal (`DelayedWithdrawals.keeps()`). Default: label changes take effect at once. */
+  /** Whether to keep serving a VIP for a while after a label change made this host ineligible. Default: withdraw at once. */
   readonly delaysWithdrawal?: (ip: Ip, departure: WithdrawalInputs) => boolean;
 };
 
 const PREFERRED_HOST_REASON =
   'this host: a preferred host serves it, and the labels of Nodes are not known yet';
 
-/** Decides whether this host serves a routed VIP. While an input is unknown, the host stays as it is (safety rule 10). */
+/** Decides whether this host serves a routed VIP. While an input is unknown, it neither adds nor removes the VIP (safety rule 10). */
 export function placeRoutedVip(
   address: DesiredAddress,
   routeInfo: VipRoute,
@@ -100,7 +100,7 @@ export function placeRoutedVip(
   const leaving = inputs.hosts.awaitsRoute(target) && { isLeaving: true as const };
   if (target.rule !== undefined) {
     const reason = priorityNote && `this host: ${priorityNote}`;
-    // A drained host that has just started may not have discovered the other hosts yet.
+    // A drained host adds the VIP only as a last resort. Just after its start it may not know the other hosts yet, so it waits.
     if (self.isDrained && !isHeld && modeUnknownReason !== undefined)
       return { ...common, placement: 'unknown', reason: modeUnknownReason };
     // While no host passes the health check, the hosts that hold the VIP keep it.
@@ -127,7 +127,7 @@ export function placeRoutedVip(
   return { ...common, placement: 'here', reason, others, ...leaving };
 }
 
-/** Describes how long this ineligible host keeps serving a VIP with node selectors. Undefined if it withdraws now. */
+/** After a label change, says until when this host keeps serving a VIP that it is no longer eligible for. Undefined: withdraw now. */
 function delayTextOf(
   target: VipConstraints,
   ineligibility: Ineligibility | undefined,
@@ -159,11 +159,11 @@ function otherHostsServe(
   const isServed = hosts.isServedByOthers(target);
   if (isServed === undefined) return 'unknown';
   if (!isServed) {
-    // A host that has just started may not know all members. But if there is no endpoint, none of them serves the VIP.
+    // No known host serves the VIP. Just after a start some hosts may be unknown, so that is certain only if there is no endpoint.
     const isSure = whyNotReady[familyOf(target.ip)] === undefined || target.nodes?.size === 0;
     return isSure ? 'none' : 'unknown';
   }
-  // A Node does not show whether lbd runs there or is drained. And while the subnets are unknown here, they may be elsewhere.
+  // Be sure only with gossip, as a Node does not show if lbd runs there. And if we lack the hosts' subnets, the others may too.
   return hasGossip && whyNotReady[familyOf(target.ip)] === undefined ? 'serve' : 'unknown';
 }
 
@@ -194,8 +194,8 @@ type RoutedPlan = {
 };
 
 /**
- * Lists each host and whether it serves a routed VIP, for `lbctl explain`; serving hosts first. `whyIdle`: why no router gets the
- * route. `failure`: why this host cannot add the VIP. `isHeld`: this host has the VIP.
+ * Lists each host and whether it serves a routed VIP, for `lbctl explain`; serving hosts first. `whyIdle` says why no router gets the
+ * route, `failure` why this host cannot add the VIP, and `isHeld` whether this host has the VIP.
  */
 export function membersOfRoutedVip(
   ip: Ip,
@@ -207,7 +207,7 @@ export function membersOfRoutedVip(
   const target = targetOf(ip, plan.wanted.addresses);
   const { self, rules } = plan.hosts.snapshot;
   const here = plan.addresses.find((address) => address.ip === ip);
-  // For `unknown` and `kept`, this host does not add the VIP but keeps serving it if present. Other hosts cannot see why.
+  // With these placements, this host does not add the VIP but keeps it if it has it. Only this host knows the reason.
   const isDeclined = here?.placement === 'unknown' || here?.placement === 'kept';
   const isKept = isDeclined && isHeld;
   const declineReason = isDeclined && !isKept ? here.reason : failure;
@@ -231,7 +231,7 @@ export function membersOfRoutedVip(
       isKept && host === self && !failing
         ? `it keeps the VIP, but would not add it now (${here.reason})`
         : lastResortText(host, target, rules);
-    // Only the host itself knows whether it held the VIP when its health check began to fail.
+    // Another host whose health check fails serves the VIP only if it already held it, which this host cannot know.
     const serves =
       failing && host !== self ? 'it serves the VIP only if it already had it' : 'it serves the VIP';
     const remark = priorityNote ?? preferenceText(host, target, rules);
@@ -283,7 +283,7 @@ function outageText(host: HostState, target: VipConstraints, hosts: EligibleHost
   return hosts.advertisesToNoPeer(host, target) ? 'it advertises the route to no BGP peer' : undefined;
 }
 
-/** Caches a message per node set, selector or `[[address]]`, because thousands of VIPs can share it. */
+/** Caches the text from `make()` for all VIPs with the same nodes, selector or `[[address]]`, because there can be thousands. */
 function cachedText(
   { nodes, rule, choice }: VipConstraints,
   hosts: EligibleHosts,

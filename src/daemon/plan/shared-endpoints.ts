@@ -1,3 +1,8 @@
+/**
+ * Places a VIP that several Services share. With `externalTrafficPolicy: Local`, each Service needs an endpoint on the VIP's host,
+ * but a Service without endpoints must not take the VIP away from the others. Pure.
+ */
+
 import type { Member } from '../../election/types.ts';
 import { isUnready, tagsOf } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
@@ -9,14 +14,9 @@ import {
 } from '../messages/endpoint-messages.ts';
 import type { UsableNodes } from '../state/pod-moves.ts';
 
-/**
- * Places a VIP that several Services share. With `externalTrafficPolicy: Local`, each needs an endpoint on the VIP's host, but a
- * Service without endpoints must not take the VIP away from the others. Pure.
- */
-
 export type Sharer = {
   readonly key: string;
-  /** Undefined if any node will do (`externalTrafficPolicy: Cluster`). */
+  /** The nodes with the Service's endpoints. Undefined if any node will do (`externalTrafficPolicy: Cluster`). */
   readonly endpoints: UsableNodes | undefined;
 };
 
@@ -29,8 +29,8 @@ export type SharedPlacement = {
 };
 
 /**
- * Finds the nodes for a shared VIP. `sharers` is sorted oldest first. A Service is served if some host has endpoints of it and of all
- * older served Services. `hasHost` tells whether a host on one of the nodes could serve the VIP.
+ * Finds the nodes for a shared VIP. Goes through `sharers`, oldest Service first, and narrows the nodes to those with its endpoints.
+ * A Service is skipped if that would leave no host. `hasHost`: whether lbd on one of the nodes could serve the VIP.
  */
 export function placeSharedVip(
   sharers: readonly Sharer[],
@@ -76,7 +76,7 @@ export function nodesWithHost(
   return new Set((onSegment.length > 0 ? onSegment : members).map(({ meta }) => meta.node));
 }
 
-/** Returns a test for whether a node's host declines a VIP because its kube-proxy is not ready. Reads the members lazily. */
+/** Returns a test for whether lbd on a node has gossiped that its kube-proxy is not ready for a VIP. Reads the members lazily. */
 export function unreadyNodeTest(liveMembers: () => Iterable<Member>): (node: string, ip: Ip) => boolean {
   let byNode: ReadonlyMap<string, readonly Member[]> | undefined;
   return (node, ip) => {

@@ -5,7 +5,7 @@ import type { DesiredAddress } from '../../iface/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
 
-/** Static VIPs, which come from `[[address]]` in the configuration instead of from a Service. Pure. */
+/** A static VIP, which comes from `[[address]]` in the configuration instead of from a Service. `rule`: which hosts may serve it. */
 
 export type StaticAddress = { readonly name: string; readonly rule: HostRule };
 
@@ -14,7 +14,7 @@ export type StaticAddresses = ReadonlyMap<Ip, StaticAddress>;
 const NONE: StaticAddresses = new Map();
 const cache = new WeakMap<readonly StaticAddressConfig[], StaticAddresses>();
 
-/** Returns the same map for the same configuration. */
+/** The VIPs of all `[[address]]` entries, by IP. Returns the same map for the same configuration. */
 export function staticAddresses(configured: readonly StaticAddressConfig[] | undefined): StaticAddresses {
   if (configured === undefined) return NONE;
   const byIp = cache.get(configured) ?? new Map(configured.flatMap(entriesOf));

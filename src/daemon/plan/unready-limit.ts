@@ -2,15 +2,15 @@ import { MAX_UNREADY } from '../../election/wire/message.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 
-/** This many VIPs always fit into the `unready` list in gossip. The other half is for tags and `[[address]]`. */
+/** The most VIPs that a host can always gossip as not ready in kube-proxy. The other half of that list carries other host state. */
 export const MAX_UNREADY_VIPS = MAX_UNREADY / 2;
 
 export type UnreadyVip = { readonly ip: Ip; readonly service: string };
 
 /**
  * Caps the list of VIPs that this host declines because its kube-proxy is not ready. If the list overflows in gossip, the host
- * declines all `Local` VIPs. That is right when kube-proxy is down, but one namespace must not cause it (safety rule 14). So while
- * kube-proxy is ready for another namespace, namespaces get fair shares and the other VIPs count as ready.
+ * declines all `externalTrafficPolicy: Local` VIPs. That is right when kube-proxy is down, but one tenant must not cause it (safety
+ * rule 14). So if kube-proxy works for another namespace, each namespace gets a fair share of the list, and the rest count as ready.
  */
 export function limitUnready<Vip extends UnreadyVip>(
   unready: readonly Vip[],

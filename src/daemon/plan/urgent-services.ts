@@ -3,7 +3,7 @@ import type { ServiceChange } from '../../kube/types.ts';
 import { isServed, type ServedClasses } from '../../lib/compat.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 
-/** What this host does for a new Service, which decides whether the Service waits for it. */
+/** This host's part in serving a new Service: as the allocator, or as the VIP's owner. It decides whether the Service waits for it. */
 export type HostRole = Partial<ServedClasses> & {
   readonly isAllocator: boolean;
   /** Whether this host could become the VIP's owner once a Service has it. */
@@ -20,14 +20,14 @@ export function isUrgentChange(
   { before, after }: ServiceChange,
   { isAllocator, mayTake, mayProbe, loadBalancerClass, compat }: HostRole,
 ): boolean {
-  // A deletion, or a change to a Service that has a VIP, may remove the VIP or move it to another host.
+  // Always urgent: deleting or changing a Service that has a VIP may remove the VIP, or move it to another host.
   if (after === undefined || (before !== undefined && before.ingress.length > 0)) return true;
   const addresses = after.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
-  // With `Local`, the endpoints decide the owner, so it could be this host.
+  // The Service just got its VIP. Urgent if this host may own it; with `externalTrafficPolicy: Local`, any host may.
   if (addresses.length > 0) return after.externalTrafficPolicy === 'Local' || addresses.some(mayTake);
   if (!isServed(after, { loadBalancerClass, compat })) return false;
   if (isAllocator) return true;
-  // If a Service requests a specific IP, its future owner probes it as well.
+  // If a Service requests a specific IP, the future owner probes that IP while the allocator does, so it is urgent there too.
   const request = requestedAddresses(after, compat);
   return request.kind === 'exact' && request.addresses.some(mayProbe);
 }

@@ -1,3 +1,5 @@
+/** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
+
 import type { Election } from '../../election/election.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { AddressCheckState, Outage, Wanted, WantedVip } from '../../election/types.ts';
@@ -19,11 +21,9 @@ import { type OwnRouteTags, ownRouteTags } from './own-routes.ts';
 import { placeRoutedVip, type RoutedInputs, targetOf } from './routed-vips.ts';
 import { splitWithoutGossip } from './without-gossip.ts';
 
-/** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
-
 export type PlannedVip = DesiredRoutedVip & {
   /**
-   * `local`: a layer 2 VIP, which one host owns. With gossip, the election picks one of the hosts where it is `here`. `virtual`: a
+   * `local`: a layer 2 VIP, which one host owns. With gossip, the election picks the owner among the eligible hosts. `virtual`: a
    * routed VIP, which all eligible hosts hold.
    */
   readonly kind: 'local' | 'virtual';
@@ -31,7 +31,7 @@ export type PlannedVip = DesiredRoutedVip & {
   readonly isUnadvertised?: true;
 };
 
-/** An unchanged VIP keeps its object from the previous plan, so that controllers can skip it by identity. There are thousands. */
+/** Compares a VIP with the previous plan's. An unchanged one keeps its object, so that controllers can skip thousands by identity. */
 const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   ip: isSame,
   kind: isSame,
@@ -60,13 +60,13 @@ export type VipPlan = {
   readonly addresses: readonly PlannedVip[];
   /** Which hosts may serve each VIP. */
   readonly wanted: Wanted;
-  /** `wanted` without the routed VIPs, because the election covers only layer 2 VIPs. */
+  /** Which hosts may serve each layer 2 VIP. This is `wanted` without the routed VIPs, which have no election. */
   readonly electionInput: Wanted;
-  /** Whether the list is authoritative, so that lbd must remove the VIPs that are not in it. */
+  /** Whether the API server has listed all Services, so that lbd must remove any VIP that is not in `addresses`. */
   readonly isComplete: boolean;
   /** Whether the endpoints are listed. Until they are, any host may serve any VIP. */
   readonly endpointsSynced: boolean;
-  /** The free IPs that the next Services would get. Computed lazily, so that BGP updates go out before the search. */
+  /** The free IPs that the next Services would get, to probe in advance. Computed lazily, so that BGP updates do not wait for it. */
   readonly candidates: () => readonly Candidate[];
   /** This host holds the allocator's Lease. */
   readonly isAllocator: boolean;
@@ -74,7 +74,7 @@ export type VipPlan = {
   readonly isDrained: boolean;
   /** Layer 2 VIPs that no host may announce, for status. */
   readonly unserved: readonly AddressStatus[];
-  /** The state of all hosts, from which the routed VIPs were placed. */
+  /** The state of all hosts, which decided who serves each routed VIP. */
   readonly hosts: EligibleHosts;
 } & OwnRouteTags;
 
@@ -111,7 +111,7 @@ export type VipPlanInput = Pick<
     readonly isStopping?: boolean;
     /** Every VIP, with the Services that use it. */
     readonly desired: readonly DesiredAddress[];
-    /** VIPs that were left out of `desired`, because they are a host's own IP. */
+    /** VIPs that lbd does not serve and left out of `desired`, because they are a host's own IP. */
     readonly withheld: readonly AddressStatus[];
     /** The names of this host and of its Node. */
     readonly host: string;
@@ -120,10 +120,10 @@ export type VipPlanInput = Pick<
     readonly isBooting: boolean;
     /** This host's health check state for each `[[address]]` that it may serve. */
     readonly checkStates?: ReadonlyMap<string, AddressCheckState> | undefined;
-    /** Why no traffic to routed VIPs reaches this host. */
+    /** Why no traffic to routed VIPs reaches this host; undefined if it does. */
     readonly outage?: Outage | undefined;
     readonly fault?: RoutingFault | undefined;
-    /** Unhealthy Nodes with reasons. Default: those of `wanted`. */
+    /** The Nodes that serve routed VIPs only as a last resort, each with the reason. Default: `wanted.unhealthyNodes`. */
     readonly unhealthyNodes?: ReadonlyMap<string, string> | undefined;
     /** The other hosts; undefined until lbd knows them. */
     readonly others: readonly HostState[] | undefined;
@@ -148,7 +148,7 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     const routeInfo = input.routeOf(address.ip);
     if (routeInfo === undefined) return void local.push(address);
     routed.push([address, routeInfo]);
-    // Route classes are compared between hosts, which needs gossip.
+    // Group VIPs by the BGP peers that get their routes only with gossip, because the groups serve to compare hosts.
     if (hasGossip && input.classOf !== undefined) classes.set(address.ip, input.classOf(address));
   });
   const isRetired =
@@ -198,7 +198,7 @@ function isUnadvertised(address: DesiredRoutedVip, hosts: EligibleHosts, input: 
   if (!isServed || input.hasExternalRouting === true || input.whyNotReady[familyOf(ip)] !== undefined)
     return false;
   if (input.hasGossip) return hosts.isUnadvertised(targetOf(ip, input.wanted.addresses));
-  // Without gossip, assume that the other Nodes have the same configuration, whose peers and rules may apply to them.
+  // Without gossip, do not warn if there are other Nodes: a configured BGP peer may apply to them, so they may advertise the VIP.
   if (input.hasBgpPeers === true && input.others?.length !== 0) return false;
   const routeClass = input.classOf?.(address);
   return routeClass?.peers === 'none' && routeClass.isBlocked !== true;
@@ -281,7 +281,10 @@ export function layer2VipsHere({ addresses }: VipPlan): readonly DesiredAddress[
   return addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here');
 }
 
-/** Converts the plan to the input of `Failover`. The allocator probes all free candidates, another host those it would own. */
+/**
+ * Builds the event that passes the plan's layer 2 VIPs to `Failover`. It also lists the free IPs to probe in advance: all of them on
+ * the allocator, and on another host those that it would own.
+ */
 export function failoverEventOf(plan: VipPlan, election: Election | undefined) {
   const { electionInput, isAllocator } = plan;
   const candidates = plan.candidates();

@@ -10,7 +10,8 @@ import { type RoutedInputs, targetOf, whyNotHere } from './routed-vips.ts';
 
 /**
  * Splits layer 2 VIPs into served and unserved on a host without gossip. The host serves every VIP it can, even if its Node is
- * unhealthy, because no other host would. Unserved are, for example, `Local` VIPs without an endpoint here. Pure.
+ * unhealthy, because no other host would. It cannot serve, for example, an `externalTrafficPolicy: Local` VIP without an endpoint
+ * here. Pure.
  */
 export function splitWithoutGossip(
   desired: readonly DesiredAddress[],

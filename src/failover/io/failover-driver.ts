@@ -17,35 +17,38 @@ export type ElectionIo = {
   readonly takePulses: () => Pulses | undefined;
   readonly perform: (effect: MemberEffect) => void;
   readonly report: (report: ElectionReport) => void;
-  /** Called for every fresh ARP or NDP packet, whatever its address, because it proves that the NIC receives. */
+  /** Called for every ARP or NDP packet that has just arrived, about any IP, because it proves that the NIC receives. */
   readonly claimReceived: (ifIndex: IfIndex, claim: WireClaim) => void;
 };
 
 export type FailoverDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'dispatch'> & {
   readonly settings: Layer2Settings;
-  /** Called when the probes for a free address got no reply. */
+  /** Called when the ARP or NDP probes for an unallocated IP got no reply, so that a Service may get it. */
   readonly onAddressFree: () => void;
-  /** Called when a target of `reachability.watch()` stops or resumes replying. */
+  /** Called when a host that lbd probes with `reachability.watch()` stops or resumes replying. */
   readonly onReachability: () => void;
   readonly onReport: (report: NamedReport) => void;
 };
 
 /** ARP and NDP probing of other hosts, for the rest of the daemon. It works only on a host that gossips. */
 export type HostProbes = Pick<Reachability, 'of' | 'silent'> & {
-  /** Replaces the probe targets of one caller, named by `user`. */
+  /** Sets the IPs to probe on behalf of one caller, replacing its earlier list. `user` names the caller. */
   readonly watch: (user: string, targets: readonly Target[]) => void;
 };
 
-/** One `dispatch()` handles at most this many events that its own steps caused. The rest wait for the next event loop turn. */
+/** The most follow-up events that one `dispatch()` handles, besides those already queued. The rest wait for the next loop turn. */
 export const MAX_CAUSED_EVENTS = 64;
 
 type QueuedEvent = { readonly event: Event; readonly arrivedAt: Instant | undefined };
 
-/** Runs `Failover` with the real clock, kernel, ARP/NDP sockets and, after `join()`, gossip. Owns its timer. */
+/**
+ * Every layer 2 VIP goes through this class, not only one that fails over. It runs the `Failover` state machine with the real clock,
+ * kernel, ARP/NDP sockets and, after `join()`, gossip.
+ */
 export class FailoverDriver {
   readonly local: Layer2Driver;
   readonly reachability: HostProbes;
-  /** The callers that have probe targets. */
+  /** The callers of `reachability.watch()` that currently have IPs to probe. */
   readonly #probeUsers = new Set<string>();
   readonly #options: FailoverDriverOptions;
   readonly #failover: Failover;
@@ -78,13 +81,13 @@ export class FailoverDriver {
     };
   }
 
-  /** Joins the election from the next event on. */
+  /** Joins the election of layer 2 VIP owners, starting with the next event. */
   join(options: JoinOptions, electionIo: ElectionIo): Election {
     this.#electionIo = electionIo;
     return this.#failover.join(options, bootTimeMs());
   }
 
-  /** Handles an event and performs its effects, after any running step. `arrivedAt`: when a message reached the socket. */
+  /** Runs an event through `Failover` and performs its effects; queued if a step is running. `arrivedAt`: a gossip message's arrival. */
   dispatch(event: Event, arrivedAt?: Instant): void {
     if (this.#isClosed) return;
     this.#inbox.push({ event, arrivedAt });
@@ -113,16 +116,17 @@ export class FailoverDriver {
     this.#timer.set(this.#inbox.length > 0 ? bootTimeMs() : this.#failover.deadline());
   }
 
-  /** Handles an ARP or NDP packet in which a machine claims an address. Most are not about our VIPs. */
+  /** Handles a received ARP or NDP packet. `claim` is its sender's IP and MAC, and has nothing to do with the election's claims. */
   claimReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant, wasQueued: boolean): void {
-    // A queued frame does not prove that the NIC still receives, and would delay the release after an isolation (safety rule 1).
+    // A frame that waited in the socket does not prove that the NIC still receives. Trusting it would delay the release of an
+    // isolated host's VIPs (safety rule 1).
     if (!wasQueued) this.#electionIo?.claimReceived(ifIndex, claim);
     this.local.recordSender(claim);
     if (this.#failover.isConcernedBy(claim, ifIndex, at))
       this.dispatch({ kind: 'claim-heard', ifIndex, claim });
   }
 
-  /** A reply that the layer 2 machine must ignore may still answer a probe of `reachability`. */
+  /** Handles a reply to a `GET /v1/wire` probe. `Layer2Vips` must not see it, but it still shows that its sender is reachable. */
   replyReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant): void {
     if (this.#failover.reachability.onClaim(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
   }
@@ -131,7 +135,7 @@ export class FailoverDriver {
     return this.#failover.silentVipStatus();
   }
 
-  /** The other member that has a NIC with this MAC. */
+  /** The name of the other lbd host that has a NIC with this MAC, if any. */
   memberWith(mac: Mac): ReturnType<Failover['memberWith']> {
     return this.#failover.memberWith(mac);
   }

@@ -1,12 +1,6 @@
-import type { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
-import { removeApiPathTable, replaceApiPathTable } from '../../../iface/netfilter/api-path-table.ts';
-import type { ApiContact } from '../../../kube/io/cluster.ts';
-import type { Logger } from '../../../lib/log/logger.ts';
-import { after, type Instant } from '../../../lib/time.ts';
-
 /**
- * Keeps an API server on this host reachable for lbd. With the host pool, a Service that adds the API server's port makes kube-proxy
- * capture it, and lbd needs that port to revoke the VIP (safety rule 14). So lbd bypasses conntrack and kube-proxy:
+ * Keeps an API server on this host reachable for lbd. If a Service uses the host's own IP and adds the API server's port, kube-proxy
+ * captures that port, which lbd needs to revoke the VIP (safety rule 14). So lbd bypasses conntrack and kube-proxy:
  *
  *   tracked ──the API server is unreachable, but this host listens on its port──► bypassing
  *      ▲──────reachable for BYPASS_MS, or untracked connections fail too─────────────┘
@@ -14,9 +8,15 @@ import { after, type Instant } from '../../../lib/time.ts';
  * The bypass is temporary, because a firewall may drop untracked packets.
  */
 
-/** Long enough to write the status and for kube-proxy to react. If not, the bypass starts again. */
+import type { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import { removeApiPathTable, replaceApiPathTable } from '../../../iface/netfilter/api-path-table.ts';
+import type { ApiContact } from '../../../kube/io/cluster.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { after, type Instant } from '../../../lib/time.ts';
+
+/** How long API connections bypass conntrack: enough to write the status and for kube-proxy to react. If not, it starts again. */
 export const BYPASS_MS = 60_000;
-/** The delay before retrying a bypass that did not help. */
+/** The delay before trying again when bypassing conntrack did not make the API server reachable. */
 export const RETRY_MS = 5_000;
 
 export type ApiServerBypassOptions = {
@@ -36,10 +36,10 @@ type Server = { readonly host: string; readonly port: number };
 
 export class ApiServerBypass {
   readonly #options: ApiServerBypassOptions;
-  /** The active bypass; undefined while connections are tracked normally. */
+  /** The API server port that currently bypasses conntrack, and until when; undefined while connections are tracked normally. */
   #bypass: { readonly port: number; readonly until: Instant } | undefined;
   #retryAt: Instant | undefined;
-  /** The last logged error, so that it is not repeated. */
+  /** The last error that was logged, so that the same one is not logged again. */
   #failure: string | undefined;
   #running: Promise<void> | undefined;
 
@@ -47,7 +47,7 @@ export class ApiServerBypass {
     this.#options = options;
   }
 
-  /** Call this every second. Never rejects. */
+  /** Starts or ends the conntrack bypass as needed. Call this every second. Never rejects. */
   poll(): Promise<void> {
     this.#running ??= this.#advance().finally(() => {
       this.#running = undefined;
@@ -55,7 +55,7 @@ export class ApiServerBypass {
     return this.#running;
   }
 
-  /** Closes the netlink socket, which makes the kernel remove the bypass table. */
+  /** Closes the netlink socket, which makes the kernel remove the nftables table of the conntrack bypass. */
   async close(): Promise<void> {
     await this.#running;
     await this.#options.socket.close();
@@ -91,7 +91,7 @@ export class ApiServerBypass {
     if (!hasHostPool() || !isUnreachable()) return undefined;
     const { server, proxyUrl } = contact();
     const url = proxyUrl === undefined ? URL.parse(server) : null;
-    // No Service can capture a loopback address.
+    // No bypass is needed through a proxy, or for a loopback address, which no Service can capture.
     if (url === null || /^(?:localhost|127\.[\d.]+|\[::1\])$/.test(url.hostname)) return undefined;
     const port = Number(url.port || (url.protocol === 'https:' ? 443 : 80));
     return listensOn(port) ? { host: url.hostname.replace(/^\[|\]$/g, ''), port } : undefined;

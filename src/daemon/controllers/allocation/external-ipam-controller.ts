@@ -21,7 +21,7 @@ export type Leases = {
   /** The IPs that a DHCP server granted to the Service. */
   grantedIpsOf(service: ServiceKey): readonly Ip[];
   renumberings(): Renumberings;
-  /** Why the Service has no lease yet. */
+  /** Why the Service has no DHCP lease yet. */
   pendingReasonOf(service: ServiceKey): string | undefined;
   codedProblems(): readonly unknown[];
 };
@@ -30,7 +30,7 @@ export type ExternalIpamOptions = {
   readonly config: Config;
   readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'allocatorUid'>;
   readonly allocations: () => readonly Allocation[];
-  /** The availability of an IP as far as this host can tell without an external IPAM. */
+  /** Whether an IP is free according to all other checks: ARP or NDP probes, host IPs and aggregates. */
   readonly availabilityOf: (ip: Ip) => AddressAvailability;
   /** The DHCP client, which acts as the IPAM for pools with `ipam = "dhcp"`. */
   readonly leases?: Leases;
@@ -47,7 +47,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   readonly #options: ExternalIpamOptions;
   #config: Pick<Config, 'pools' | 'externalIpams'>;
   #loops: ReadonlyMap<string, IpamSync> = new Map();
-  /** The UID of the allocator's Lease for which the sync loops were created. */
+  /** The UID of the allocator's Kubernetes Lease when the sync loops were created. They restart if it changes. */
   #leaseUid: string | undefined;
   /** The cached result of `pools()`. */
   #pools: readonly PoolConfig[] = [];
@@ -63,7 +63,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     this.#config = options.config;
   }
 
-  /** The pools without the ranges that an external IPAM marks as fully used. Returns the same array while that is unchanged. */
+  /** The pools, without the ranges that an external IPAM marks as fully used. Returns the same array while nothing changes. */
   pools(): readonly PoolConfig[] {
     const loops = [...this.#loops];
     if (loops.every(([, { populated }]) => populated.length === 0)) return this.#config.pools;
@@ -80,7 +80,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return this.#pools;
   }
 
-  /** The availability of an IP. In a pool with an external IPAM, it is `unknown` until the IPAM has recorded it. */
+  /** Whether an IP is free, for any pool: first by ARP or NDP probes, then, if the pool has an external IPAM, once that has recorded it. */
   availabilityOf(ip: Ip): AddressAvailability {
     const availability = this.#options.availabilityOf(ip);
     if (availability.kind !== 'usable' || this.#config.externalIpams === undefined) return availability;
@@ -107,7 +107,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return this.#options.leases?.renumberings();
   }
 
-  /** The IPs that each pool's external IPAM has assigned to others. Cached until the next read, as there may be thousands. */
+  /** The pool IPs that an external IPAM has assigned to other machines. Cached until lbd next reads the IPAM: there may be thousands. */
   takenAddresses(): PoolUsage['blocked'] {
     const inputs = [this.#config.pools, ...[...this.#loops.values()].map(({ view }) => view)];
     if (
@@ -201,7 +201,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return why && `The Service is waiting for the external IPAM to record its VIP: ${why}`;
   }
 
-  /** Why the IP's external IPAM has not yet recorded it for the Service. */
+  /** Why the external IPAM has not yet recorded `ip` for the Service. */
   #whyUnrecorded(ip: Ip, service: ServiceKey): string | undefined {
     const ipamName = this.#ipamNameOf(ip);
     const loop = this.#loops.get(ipamName ?? '');
@@ -229,7 +229,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
           pools: this.#config.pools,
           allocations: allocations(),
           services: cluster.services(),
-          // An IP that was chosen before the first read of the IPAM may belong to another machine.
+          // No IP is free before lbd has read the IPAM once: one that was chosen earlier may be assigned to another machine there.
           isFree: (ip) => this.#loops.get(name)?.view !== undefined && availabilityOf(ip).kind === 'usable',
         }),
       exists: (service) => cluster.services().has(service),

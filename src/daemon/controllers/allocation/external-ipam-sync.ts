@@ -1,3 +1,13 @@
+/**
+ * Keeps the records of one external IPAM in sync with the Services:
+ *
+ *   waiting ──a minute, or a Service that needs a record──► reading ──► writing what differs ──► reading …
+ *      ▲                                                       ├──nothing differs──► waiting
+ *      └───────────────────exponential backoff─────────────────┴──failed
+ *
+ * A Service gets its VIP only after lbd has read the new record back from the IPAM.
+ */
+
 import type { ExternalIpamConfig } from '../../../config/types.ts';
 import { IpamView } from '../../../ipam/external/external-view.ts';
 import {
@@ -21,29 +31,19 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { after, exponentialBackoffMs, type Instant } from '../../../lib/time.ts';
 import { runInSlices } from '../../../sys/time-slices.ts';
 
-/**
- * Keeps the records of one external IPAM in sync with the Services:
- *
- *   waiting ──a minute, or a Service that needs a record──► reading ──► writing what differs ──► reading …
- *      ▲                                                       ├──nothing differs──► waiting
- *      └───────────────────exponential backoff─────────────────┴──failed
- *
- * The allocation trusts only what was read back, so a record counts once the IPAM lists it.
- */
-
 const SYNC_INTERVAL_MS = 60_000;
-/** Records created per cycle. Their Services get their VIPs while the next batch is created. */
+/** The most IPAM records created per sync cycle. Their Services get their VIPs while the next batch is created. */
 export const MAX_CREATES = 250;
-/** Records updated, and records deleted, per cycle. Each takes a request or two, and new Services wait meanwhile. */
+/** The most IPAM records updated, and the most deleted, per sync cycle. Each takes a request or two, while new Services wait. */
 export const MAX_CHANGES = 50;
 const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 60_000;
-/** After the IPAM rejects a change, skip that IP or deletion for this long. */
+/** After the IPAM rejects a record for an IP, or a deletion, lbd does not try that write again for this long. */
 const REJECTION_TTL_MS = 10 * 60_000;
-/** After the IPAM rejects a Service's record, retry at the next regular sync, because the Service is waiting. */
+/** How long a Service is skipped after the IPAM rejected its record: just under one sync interval, because the Service is waiting. */
 const SERVICE_REJECTION_MS = SYNC_INTERVAL_MS - 10_000;
 
-/** HTTP statuses that concern the token or the IPAM's load. Any other failure may be specific to one record. */
+/** HTTP statuses that mean a bad token or an overloaded IPAM, and fail the whole sync. Others may concern only one record. */
 const GLOBAL_ERROR_STATUSES: readonly unknown[] = [401, 403, 429, 503];
 
 export type IpamSyncOptions = {
@@ -56,9 +56,9 @@ export type IpamSyncOptions = {
   readonly quotaOf?: ReconcileInput['quotaOf'];
   /** Whether this host is still the allocator. */
   readonly mayWrite: () => boolean;
-  /** Whether the list of Services has unconfirmed deletions. No record is deleted then. */
+  /** Whether Services have vanished without the API server confirming their deletion. No IPAM record is deleted meanwhile. */
   readonly isListSuspect: () => boolean;
-  /** Called when the allocation may give a different result. */
+  /** Triggers a reconciliation, because the IPAM's content or state may change the allocation. */
   readonly onChange: () => void;
   readonly logger: Logger;
   readonly now: () => Instant;
@@ -78,10 +78,10 @@ export class IpamSync {
   #view: IpamView | undefined;
   #populated: IpamContent['populated'] = [];
   #readAt: Instant | undefined;
-  /** Rejections, keyed by a description of the write. Bounded by the writes within `REJECTION_TTL_MS`. */
+  /** The writes that the IPAM rejected, keyed by their description. Bounded by the writes within `REJECTION_TTL_MS`. */
   readonly #rejections = new Map<string, Rejection>();
   #unusedSince: ReadonlyMap<string, Instant> = new Map();
-  /** The changes of the last cycle. If one is still needed in the next, the IPAM did not store it. */
+  /** The changes written in the last sync cycle. If the next cycle needs one of them again, the IPAM did not store it. */
   #written: ReadonlySet<string> = new Set();
   #failures = 0;
   #error: string | undefined;
@@ -102,12 +102,11 @@ export class IpamSync {
     return this.#readAt;
   }
 
-  /** Ranges that the IPAM marks as fully used. The same array while they are unchanged. */
+  /** The IP ranges that the IPAM marks as fully used. Returns the same array while they are unchanged. */
   get populated(): IpamContent['populated'] {
     return this.#populated;
   }
 
-  /** Whether a sync is in progress. */
   get isRunning(): boolean {
     return this.#isRunning;
   }
@@ -127,10 +126,10 @@ export class IpamSync {
     return this.#rejections.get(serviceKey(service))?.reason;
   }
 
-  /** Syncs now if a Service is waiting for a record. Does not cut a backoff short. */
+  /** Syncs now if a Service is waiting for an IPAM record, unless the last sync failed and its backoff is still running. */
   schedule(): void {
     if (this.#isRunning || this.#isClosed || this.#failures > 0) return;
-    // Start only for a record that can be written, or a Service that waits for something else would cause endless cycles.
+    // Sync only if a record can be written now. Otherwise a Service that waits for something else would cause endless syncs.
     const needsRecord = (request: WantedRecord) =>
       !request.isInUse &&
       request.isReady &&
@@ -175,7 +174,7 @@ export class IpamSync {
     onChange();
   }
 
-  /** Reads the IPAM and writes the differences. Returns whether there were any. */
+  /** Reads the IPAM's records, and writes those that differ from the Services. Returns whether another cycle must follow. */
   async #cycle(): Promise<boolean> {
     const { client, pools, mayWrite, onChange, now } = this.#options;
     const content = await client.read(pools());
@@ -198,8 +197,8 @@ export class IpamSync {
   }
 
   /**
-   * Updates the view of the IPAM, and returns the changes to make. Returns undefined if Services changed their VIPs meanwhile,
-   * because a record that would be changed may now be in use.
+   * Caches the IPAM's content, and returns the records to create, update and delete. Returns undefined if Services changed their VIPs
+   * meanwhile, because a record that would be changed may now be in use.
    */
   *#compare(content: IpamContent): Generator<undefined, IpamChanges | undefined> {
     const { config, wanted, exists, keepMs, quotaOf, isListSuspect, now } = this.#options;
@@ -260,7 +259,7 @@ export class IpamSync {
   }
 }
 
-/** Returns why the IPAM did not change a record. An HTTP error for that record counts too, because it may recur every time. */
+/** Awaits a change to one record, and returns why the IPAM rejected it. An HTTP error for that record is a rejection too: it may recur. */
 async function refusalOf(change: Promise<string | undefined>): Promise<string | undefined> {
   try {
     return await change;

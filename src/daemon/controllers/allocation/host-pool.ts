@@ -37,8 +37,8 @@ export type HostPoolOptions = {
 };
 
 /**
- * The IP at which lbd probes for a pod's `hostPort` once a Service has the same port. At the host's IP, kube-proxy would route the
- * probe to the Service. A `hostPort` listens on all of the host's IPs, while host-only programs use 127.0.0.1.
+ * Where lbd tests for a pod's `hostPort` once a Service has the same port. At the host's IP, kube-proxy would send the test
+ * connection to the Service. A `hostPort` accepts on all of the host's IPs, whereas host-only programs listen on 127.0.0.1.
  */
 const HOST_PORT_PROBE_IP = '127.0.0.2' as Ip;
 
@@ -55,13 +55,13 @@ const NO_ADDRESSES: readonly Ip[] = [];
  * The pool with `addresses = ["host"]`, for a single-host cluster. Services share the host's own IP: lbd only writes it to their
  * status, and kube-proxy captures their ports.
  *
- * A Service's condition marks such a VIP (`HOST_ADDRESS`), so lbd recognizes it on other hosts, and after the IP or pool is gone.
+ * The condition reason `HOST_ADDRESS` marks such a VIP, so that lbd recognizes it on other hosts, and after the IP or pool is gone.
  */
 export class HostPool implements HostAddressLookup {
   readonly #options: HostPoolOptions;
-  /** The host IPs that the pool offers: one per family, or none without a host pool. */
+  /** The host's IPs that Services get from this pool: one per family, or none if no pool has `addresses = ["host"]`. */
   #poolIps: readonly Ip[] = NO_ADDRESSES;
-  /** All stable IPs of the host. */
+  /** All of the host's own IPs, except temporary and deprecated ones. */
   #hostIps: readonly Ip[] = NO_ADDRESSES;
   /** IPs that the host has just lost. Each stays in `#poolIps` and `#hostIps` until its deadline. */
   #lostIps: ReadonlyMap<Ip, Instant> = new Map();
@@ -71,11 +71,11 @@ export class HostPool implements HostAddressLookup {
     input: [],
     pools: [],
   };
-  /** The ports that each Service had when it got the host's IP. */
+  /** The ports of each Service that were last found free on the host, so that ports added later can be checked. */
   readonly #ports = new Map<ServiceKey, readonly ServicePort[]>();
-  /** A Service is waiting for a port of the host, or has one that the host may take back. */
+  /** A Service is waiting for a port that the host uses, or has the SSH port. Either way, the allocation must be rechecked regularly. */
   #isPortInUse = false;
-  /** Why Cilium's presence keeps new Services out of the pool, as of the last reconciliation. */
+  /** The error that new Services get from the host pool because Cilium runs here; undefined without Cilium. */
   #ciliumError: string | undefined;
 
   constructor(options: HostPoolOptions) {
@@ -129,7 +129,7 @@ export class HostPool implements HostAddressLookup {
     if ([...present, ...gone].some((address) => !hasLbdTag(address))) this.#options.onChange();
   }
 
-  /** The result of the last `pools()`. */
+  /** The pools with the host's IPs filled in, as `pools()` last returned them. */
   get currentPools(): readonly PoolConfig[] {
     return this.#cache.pools;
   }
@@ -141,7 +141,7 @@ export class HostPool implements HostAddressLookup {
     return reason === undefined ? [] : [reason];
   }
 
-  /** How long the allocation stays valid: until a lost IP expires, or a port that a Service waits for may be free. */
+  /** Time until the allocation must be redone: when a lost host IP is given up, or a port that a Service waits for may be free. */
   get validForMs(): number {
     if (this.#lostIps.size > 0) return Math.max(0, Math.min(...this.#lostIps.values()) - this.#options.now());
     return this.#isPortInUse ? PROBE_TTL_MS : Number.POSITIVE_INFINITY;
@@ -150,7 +150,7 @@ export class HostPool implements HostAddressLookup {
   isHostVip = (service: Service, ip: Ip): boolean => {
     if (this.#poolIps.includes(ip)) return true;
     if (!hasHostAddress(service)) return false;
-    // Check the stored status: the condition does not cover a VIP from another pool that lbd is just writing.
+    // The condition marks only the VIPs in the stored status as host IPs, not a VIP from another pool that lbd is just writing.
     const stored = this.#options.services().get(service.key);
     return stored !== undefined && statusAddresses(stored).includes(ip);
   };
@@ -173,18 +173,18 @@ export class HostPool implements HostAddressLookup {
     const blocker =
       availabilities.find(({ kind }) => kind === 'blocked') ??
       availabilities.find(({ kind }) => kind === 'unknown');
-    // Record the ports now, because the Service may change before a reconciliation sees it with the VIP.
+    // Remember the ports that were checked, because the Service may add others before a reconciliation sees it with its VIP.
     if (blocker === undefined) this.#ports.set(service.key, service.ports);
     return blocker ?? { kind: 'usable' };
   };
 
   /**
-   * Why the Service must give up a host IP: it gained a port that the host needs. A program that starts listening later takes nothing
-   * away, except on the SSH port. After a restart, the grant in the Service's condition shows which ports are new.
+   * Why the Service must release a host IP: it added a port that the host uses. A program that starts listening later does not evict
+   * a Service, except on the SSH port. After a restart, the ports recorded in the Service's condition show which ones are new.
    */
   lossReasonOf(service: Service, ip: Ip): string | undefined {
     if (!this.isHostVip(service, ip)) {
-      // Another controller cleared the Service's status, and the host's IP has changed since.
+      // Release a former IP of the host. This happens if another controller cleared the status, and the host's IP has changed since.
       return hasHostAddress(service) && !this.#isInAnyPool(ip) ? `${ip}: ${NO_HOST_HAS_IT}` : undefined;
     }
     if (!statusAddresses(service).includes(ip)) return undefined;
@@ -203,7 +203,7 @@ export class HostPool implements HostAddressLookup {
       const reason = isNew(port) ? ports.whyInUse(port, ip) : whyReserved(port);
       if (reason !== undefined) return this.#refusal(port, ip, reason);
     }
-    // The `hostPort` probe needs IPv4. A dual-stack Service loses both VIPs, because keeping one would restore the other.
+    // Testing for a `hostPort` works only over IPv4. A dual-stack Service loses both VIPs, as keeping one would restore the other.
     const hasV4 = statusAddresses(service).some((each) => familyOf(each) === 'v4');
     let isKnown = true;
     for (const port of hasV4 ? service.ports.filter(isNew) : []) {
@@ -264,7 +264,7 @@ export class HostPool implements HostAddressLookup {
     return portRefusal(port, ip, reason);
   }
 
-  /** The host's stable IPs, without deprecated ones. */
+  /** The host's NICs and its own IPs, without temporary and deprecated ones. */
   #stableView(): BgpHostView {
     const { ownAddresses } = this.#options.view();
     const kernelState = this.#options.kernelState();

@@ -1,3 +1,8 @@
+/**
+ * Finds the ports that the host needs on its own IP. kube-proxy captures a Service's port before any program sees the packets, so a
+ * Service on port 22 would lock out SSH.
+ */
+
 import type { AddressAvailability } from '../../../ipam/types.ts';
 import type { ServicePort } from '../../../kube/types.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
@@ -6,11 +11,6 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
 import type { isLocalPortOpen } from '../../../sys/sockets/port-probe.ts';
 import type { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 
-/**
- * Finds the ports that the host needs on its own IP. kube-proxy captures a Service's port before any program sees the packets, so a
- * Service on port 22 would lock out SSH.
- */
-
 /** Ports that are always reserved for the host, even if nothing listens on them. */
 const RESERVED_PORTS: ReadonlyMap<string, string> = new Map([
   ['TCP/6443', 'is reserved for the API server'],
@@ -18,13 +18,13 @@ const RESERVED_PORTS: ReadonlyMap<string, string> = new Map([
 ]);
 const SSH_PORT = 22;
 /**
- * Port 22 is free once lbd has seen no listener for this long, and the host has been up as long. lbd checks only while a Service
- * requests the port. A Service that first requests it during an sshd restart gets it, until sshd is back.
+ * A Service may get port 22 once lbd has seen no listener on it for this long, and the host has been up as long. lbd checks only
+ * while a Service requests the port. A Service that first requests it during an sshd restart gets it, until sshd is back.
  */
 export const SSH_GRACE_MS = 60_000;
-/** How long a probe result is valid. A result of "taken" is used until a new probe replaces it. */
+/** How long the result of a port probe is valid. A port that was taken stays so until a new probe finds it free. */
 export const PROBE_TTL_MS = 10_000;
-/** Drop a "taken" result this long after it expired, because no Service requests the port any more. */
+/** Forget that a port was taken if it has not been probed again for this long: no Service requests it any more. */
 const FORGET_MS = 60_000;
 
 /** Why no Service may have the port, whatever runs on the host. */
@@ -34,12 +34,12 @@ export function whyReserved({ protocol, port }: ServicePort): string | undefined
   return RESERVED_PORTS.get(`${protocol}/${port}`);
 }
 
-/** SSH is the only port that the host takes back from a Service when a program starts listening. */
+/** Whether this is TCP port 22, the only port that the host takes back from a Service when a program starts listening on it. */
 export function isSshPort({ protocol, port }: ServicePort): boolean {
   return protocol === 'TCP' && port === SSH_PORT;
 }
 
-/** The message for a refused port. `reason` is a predicate, such as "is reserved for SSH". */
+/** The message for a port that a Service may not have. `reason` completes the sentence, as in "is reserved for SSH". */
 export function portRefusal({ protocol, port }: ServicePort, ip: Ip, reason: string): string {
   return `${ip} is the host's own address, and its port ${port} (${protocol}) ${reason}`;
 }
@@ -48,7 +48,7 @@ type ProbeResult = { readonly isTaken: boolean; readonly until: Instant };
 
 type ProbeQueue = {
   readonly pending: Map<string, () => Promise<boolean>>;
-  /** A probe result differed from the previous one. */
+  /** A port probe in this queue gave a new result, so a reconciliation is due once the queue is empty. */
   hasChanged: boolean;
 };
 
@@ -65,9 +65,9 @@ export class HostPorts {
   readonly #options: HostPortsOptions;
   /** The IPs on which the host listens, by protocol and port. Read lazily. */
   #listening: ReadonlyMap<string, ReadonlySet<Ip>> | undefined;
-  /** Recent probe results by IP, protocol and port. Bounded by the ports that Services wait for. */
+  /** Recent results of port probes, by IP, protocol and port. Bounded by the ports that Services wait for. */
   readonly #results = new Map<string, ProbeResult>();
-  /** Pending probes, grouped by the namespace that waits for them. */
+  /** The port probes that wait to run, grouped by the namespace of the Service that requests the port. */
   readonly #queues = new Map<string, ProbeQueue>();
   #sshSeenAt = instant(0);
   #isProbing = false;
@@ -76,7 +76,7 @@ export class HostPorts {
     this.#options = options;
   }
 
-  /** Drops cached state, because programs may have started or stopped. Call once per reconciliation. */
+  /** Forgets the listening sockets and expired probe results, as programs may have started or stopped. Call once per reconciliation. */
   refresh(): void {
     this.#listening = undefined;
     const now = this.#options.now();
@@ -84,7 +84,7 @@ export class HostPorts {
       if (now >= (isTaken ? after(until, FORGET_MS) : until)) this.#results.delete(key);
   }
 
-  /** Why no Service may get the port now, judging by reservations and listening sockets, without a probe. */
+  /** Why no Service may get the port now: it is reserved for the host, or a program listens on it. Sends no probe. */
   whyInUse(servicePort: ServicePort, ip: Ip): string | undefined {
     const { protocol, port } = servicePort;
     const reason = whyReserved(servicePort);
@@ -98,7 +98,7 @@ export class HostPorts {
     return 'is reserved for SSH';
   }
 
-  /** Whether a Service can get the port. Also probes it, because a pod's `hostPort` has no listening socket on the host. */
+  /** Whether a Service can get the port. Also tries to connect to it, because a pod's `hostPort` has no listening socket on the host. */
   availabilityOf(servicePort: ServicePort, ip: Ip, namespace: string): AddressAvailability {
     const reason = this.whyInUse(servicePort, ip);
     if (reason !== undefined) return { kind: 'blocked', reason };
@@ -137,7 +137,7 @@ export class HostPorts {
     return listeners;
   }
 
-  /** Probes one port at a time; most reply within a millisecond. Namespaces go round-robin, as one may wait for thousands. */
+  /** Runs the queued port probes one at a time, usually in a millisecond each. Namespaces take turns, as one may have thousands. */
   async #runProbes(): Promise<void> {
     if (this.#isProbing) return;
     this.#isProbing = true;

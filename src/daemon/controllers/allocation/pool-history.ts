@@ -10,7 +10,7 @@ import { ipSchema, validItems } from '../../../lib/state-schemas.ts';
 import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 
-/** More ranges than any configuration can have. */
+/** The most pool ranges read from `pool-ranges.json`: more than any configuration can have. */
 const MAX_SAVED_RANGES = 100_000;
 const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 
@@ -19,9 +19,9 @@ const SPAN = z.object({ pool: z.string(), first: ipSchema, last: ipSchema });
 export type PoolHistoryOptions = {
   readonly config: Pick<Config, 'pools' | 'state'>;
   readonly logger: Logger;
-  /** Called when `observe()` changed the former ranges. */
+  /** Called when the list of removed pool ranges that Services still use has changed. */
   readonly onChange: () => void;
-  /** Called when `observe()` must run again. */
+  /** Called when a removed pool range may have expired, so that `observe()` must run again. */
   readonly onDue: () => void;
 };
 
@@ -61,7 +61,7 @@ export class PoolHistory {
     return this.#ranges.spanOf(ip);
   }
 
-  /** Call this when the state directory exists and is locked. */
+  /** Writes the pool ranges to disk if they have changed. Call this only once the state directory exists and is locked. */
   save(): void {
     const text = JSON.stringify(this.#ranges.saved());
     if (text !== this.#savedText) this.#record.changed();

@@ -27,31 +27,31 @@ export type PrefixPoolOptions = {
   readonly addresses: () => Iterable<KernelAddress>;
   /** The IPv6 prefixes of the other live hosts; undefined until they are known. */
   readonly others: () => readonly OtherNetwork[] | undefined;
-  /** Called when the host's prefix may have changed. */
+  /** Called when the host's IPv6 prefix may have changed. */
   readonly onChange: () => void;
 };
 
 /** How often a starting host checks whether it knows the other hosts yet. */
 const RECHECK_MS = 500;
-/** How many recent prefixes to remember. A VIP with an older one that is in no status yet will not follow the prefix. */
+/** How many recent IPv6 prefixes to remember. A VIP that is not yet in a status follows a prefix change only from one of these. */
 const MAX_RECENT_PREFIXES = 64;
 
 /**
- * Pools of IPv6 host parts, such as `::1:0/112`, in a network whose prefix changes. Every host computes the new VIPs itself, so they
- * work at once even without the API server. The allocator then writes each before the old VIP (`followed-prefix.ts`).
+ * Pools that give only the host part of IPv6 addresses, such as `::1:0/112`, for a network whose prefix changes. Every host computes
+ * the new VIPs itself, so they work even without the API server. The allocator then lists them first in the status.
  *
- * A Service's condition marks a VIP from a host part (`HOST_PART`), so that no other VIP is ever rewritten.
+ * The condition reason `HOST_PART` marks VIPs from such pools, so that `followed-prefix.ts` never rewrites any other VIP.
  */
 export class PrefixPool {
   readonly #options: PrefixPoolOptions;
-  /** The prefix that the pools currently use, as text. */
+  /** The IPv6 prefix that the pools currently use, as text. */
   #currentPrefix: string | undefined;
-  /** Undefined while this host has no prefix, or does not know the other hosts. */
+  /** The IPv6 prefixes of all hosts. Undefined while this host has no prefix, or does not know the other hosts. */
   #networks: KnownPrefixes | undefined;
   #foreign: readonly OtherNetwork[] = [];
-  /** The prefixes that the pools used recently. */
+  /** The IPv6 prefixes that the pools used recently. */
   readonly #recentPrefixes = new RecentSet<string>(MAX_RECENT_PREFIXES);
-  /** The prefixes of the other hosts. While none is alive, those of the last ones seen, which may return. */
+  /** The IPv6 prefixes of the other live hosts. While none is alive, the last known prefixes stay, because those hosts may return. */
   #sharedPrefixes: ReadonlySet<string> = new Set();
   #recheckTimer: NodeJS.Timeout | undefined;
   /** The cached result of `pools()`, with its input. */
@@ -65,7 +65,7 @@ export class PrefixPool {
     this.#cache = { input: pools, pools: withNetwork(pools, undefined) };
   }
 
-  /** Returns the pools with the current prefix, as the same array while unchanged. Call once per reconciliation. */
+  /** Returns the pools with the current IPv6 prefix filled in, as the same array while unchanged. Call once per reconciliation. */
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
     const isNew = this.#cache.input !== pools;
     if (!pools.some(hasHostParts)) {
@@ -107,7 +107,7 @@ export class PrefixPool {
     return this.#cache.pools;
   }
 
-  /** The result of the last `pools()`. */
+  /** The pools with the current IPv6 prefix filled in, as `pools()` last returned them. */
   get currentPools(): readonly PoolConfig[] {
     return this.#cache.pools;
   }
@@ -118,17 +118,17 @@ export class PrefixPool {
     if ([...present, ...gone].some(isOwn)) this.#options.onChange();
   }
 
-  /** Whether `withCurrentPrefix()` may change a Service. */
+  /** Whether the IPv6 prefixes are known, so that `withCurrentPrefix()` may change a Service's VIPs. */
   get isRewriting(): boolean {
     return this.#networks !== undefined;
   }
 
-  /** The prefixes of other hosts whose VIPs do not follow this host's prefix. */
+  /** The IPv6 prefixes of hosts that seem to be on another link. VIPs in them are not moved to this host's prefix. */
   get foreign(): readonly OtherNetwork[] {
     return this.#foreign;
   }
 
-  /** Returns the Service with its VIPs moved to the current prefix, or the same object if its status is up to date. */
+  /** Returns the Service with its VIPs moved to the current IPv6 prefix, or the same object if its status is up to date. */
   withCurrentPrefix = (service: Service): Service => {
     if (this.#networks === undefined || !hasHostPart(service)) return service;
     const cached = this.#rewritten.get(service);
@@ -142,7 +142,7 @@ export class PrefixPool {
     return result;
   };
 
-  /** Whether all of the Service's IPv6 VIPs come from host parts. */
+  /** Whether all of the Service's IPv6 VIPs come from pools that follow the network's prefix, such as `::1:0/112`. */
   areFromHostParts(service: Service, ips: readonly Ip[]): boolean {
     const v6 = ips.filter((ip) => familyOf(ip) === 'v6');
     return v6.length > 0 && v6.every((ip) => this.#isFromHostPart(ip, service));
@@ -155,7 +155,7 @@ export class PrefixPool {
     return network !== undefined && isSamePrefix(networkOf(ip), network);
   }
 
-  /** Checks recent prefixes too: the prefix may change before the status is written, as during an API server outage. */
+  /** Whether the IP was in a pool under a recent IPv6 prefix. The prefix may change before the status is written, as in an outage. */
   #wasInPool(ip: Ip): boolean {
     if (!this.#recentPrefixes.has(formatPrefix(networkOf(ip)))) return false;
     const hostPart = hostPartOf(ip);

@@ -8,7 +8,7 @@ import type { Ip } from '../../../lib/ip.ts';
  *
  * A VIP is lbd's if lbd wrote the status, or if `lbd.io/Allocated` has the reason `TakenOver`. The allocator sets that reason while a
  * VIP written by another program is in a pool, as after a migration. Older versions also recorded other controllers' VIPs as their
- * own, so a local record alone counts only until another machine answers ARP or NDP for the VIP.
+ * own, so lbd trusts its state file alone only until another machine answers ARP or NDP for the VIP.
  */
 export class Provenance {
   readonly #formerAddresses: () => Pick<FormerAddresses, 'of' | 'disown'>;

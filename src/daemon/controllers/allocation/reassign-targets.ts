@@ -64,13 +64,13 @@ export function targetsOf(
   });
 }
 
-/** Converts the targets to the input of `allocate()`. */
+/** Converts the Services to reassign into the `renumberings` input of `allocate()`, which names the VIPs to replace. */
 export function renumberingsOf(targets: readonly ReassignTarget[]): Renumberings {
   const changing = targets.filter(({ old }) => old.size > 0);
   return new Map(changing.map(({ service, old, keepsOld }) => [service.key, { old, keepsOld }]));
 }
 
-/** The result of a dry run, from allocations that were computed with `renumberingsOf(targets)`. */
+/** The result of `lbctl reassign --dry-run`: the VIPs that each Service would get in a simulated allocation. */
 export function plannedChanges(
   targets: readonly ReassignTarget[],
   { allocations }: { readonly allocations: readonly Allocation[] },

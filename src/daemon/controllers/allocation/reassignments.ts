@@ -33,12 +33,12 @@ export type ReassignmentOptions = {
 
 /** Abandon a reassignment after this long, as during an IPAM outage. An operator does not expect new VIPs hours later. */
 export const MAX_REASSIGN_MS = 60_000;
-/** Respond within this time, because lbctl waits for at most 5 s. */
+/** Respond to `lbctl reassign` within this time, even if it is unfinished, because lbctl waits for at most 5 s. */
 const RESPONSE_MS = 3_000;
 
 type Entry = { readonly target: ReassignTarget; readonly finish: (outcome: ReassignedService) => void };
 
-/** Tracks `lbctl reassign` requests. They span several reconciliations, because a new VIP must first be probed and recorded. */
+/** Runs every allocation, and adds pending `lbctl reassign` requests, which last until the new VIPs are probed and written. */
 export class Reassignments {
   readonly #options: ReassignmentOptions;
   /** Reassignments in progress. Bounded by the number of Services. */
@@ -50,7 +50,7 @@ export class Reassignments {
     this.#options = options;
   }
 
-  /** Runs `allocateInSteps()` with the pending reassignments added. They override the renumberings in `input`. */
+  /** Allocates the VIPs of all Services with `allocateInSteps()`. Pending `lbctl reassign` requests override `input.renumberings`. */
   *allocate(input: AllocationInput): Steps<AllocationRun> {
     const renumberings = new Map([...(input.renumberings ?? []), ...(this.#renumberings ?? [])]);
     const result = yield* allocateInSteps({ ...input, renumberings });
@@ -79,7 +79,7 @@ export class Reassignments {
     return { version: STATUS_VERSION, host, isDryRun, services };
   }
 
-  /** Resolves when all reassignments are done, or after `RESPONSE_MS`. Unfinished ones continue. */
+  /** Starts the reassignments, and resolves when all are done or after `RESPONSE_MS`. Unfinished ones continue in the background. */
   async #start(targets: readonly ReassignTarget[]): Promise<readonly ReassignedService[]> {
     const outcomes = new Map<ReassignTarget, ReassignedService>();
     const changing = targets.filter(({ old }) => old.size > 0);

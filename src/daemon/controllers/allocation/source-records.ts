@@ -6,9 +6,9 @@ import type { Ip } from '../../../lib/ip.ts';
 
 export type SourceLookups = {
   readonly spanOf: (ip: Ip) => NamedRange | undefined;
-  /** The lease that a DHCP server has confirmed to this host. */
+  /** The Service's DHCP lease, if a DHCP server has confirmed it to this host. */
   readonly leaseOf: (service: ServiceKey) => RecordedLease | undefined;
-  /** A cache key: returns a new object whenever the results of `spanOf()` may have changed. */
+  /** A cache key: returns a new object whenever the pool ranges from `spanOf()` may have changed. */
   readonly version: () => unknown;
 };
 
@@ -18,7 +18,7 @@ type CacheEntry = {
   readonly result: ConditionChanges;
 };
 
-/** Records in a Service's conditions the pool range or DHCP lease of its VIPs. Returns the same object while unchanged. */
+/** Adds to a Service's `Allocated` condition the pool range or DHCP lease that its VIPs came from. Caches the results. */
 export class SourceRecords {
   readonly #lookups: SourceLookups;
   readonly #cache = new WeakMap<ConditionChanges, CacheEntry>();
@@ -34,7 +34,7 @@ export class SourceRecords {
     const cached = this.#cache.get(conditions);
     if (cached !== undefined && cached.version === version && cached.lease === confirmed)
       return cached.result;
-    // A new allocator keeps the recorded lease until a DHCP server confirms one to it.
+    // A host that has just become the allocator keeps the DHCP lease from the condition until a DHCP server confirms one.
     const lease = [confirmed, recordedSource(service).lease].find(
       (each) => each && addresses.includes(each.ip),
     );

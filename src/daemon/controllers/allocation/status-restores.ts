@@ -1,6 +1,3 @@
-import type { Service, ServiceKey } from '../../../kube/types.ts';
-import { exponentialBackoffMs } from '../../../lib/time.ts';
-
 /**
  * Rate limits restoring a status that another controller overwrote, so that two controllers never fight at full speed. The first
  * restore is immediate, and later ones back off exponentially. States of a Service:
@@ -11,14 +8,17 @@ import { exponentialBackoffMs } from '../../../lib/time.ts';
  * A Service whose status lbd took over from another controller starts as `watched`, with no restores.
  */
 
+import type { Service, ServiceKey } from '../../../kube/types.ts';
+import { exponentialBackoffMs } from '../../../lib/time.ts';
+
 const MIN_BACKOFF_MS = 1_000;
 const MAX_BACKOFF_MS = 600_000;
-/** After this long without another overwrite, the backoff resets. */
+/** The backoff for restoring a Service's status resets once no other controller has overwritten it for this long. */
 const QUIET_MS = 600_000;
 
 type RestoreState = {
   readonly uid: string;
-  /** The number of consecutive restores. */
+  /** How many times in a row lbd has restored the Service's status. */
   readonly count: number;
   readonly isBackingOff: boolean;
   readonly timer: NodeJS.Timeout;
@@ -26,10 +26,10 @@ type RestoreState = {
 
 export class StatusRestores {
   readonly #onDue: () => void;
-  /** Bounded by the number of Services: a deleted Service's entry expires with its timer. */
+  /** The backoff state of each Service whose status was overwritten. A deleted Service's entry expires with its timer. */
   readonly #states = new Map<ServiceKey, RestoreState>();
 
-  /** `onDue` is called when a backoff ends. */
+  /** `onDue` is called when a Service's backoff ends, so that its status may be restored again. */
   constructor(onDue: () => void) {
     this.#onDue = onDue;
   }
@@ -39,7 +39,7 @@ export class StatusRestores {
     return state?.uid !== uid || !state.isBackingOff;
   }
 
-  /** Call this when a write restores the status of this Service. */
+  /** Starts or doubles the Service's backoff. Call this when lbd restores a status that another controller overwrote. */
   noteRestore({ key, uid }: Service): void {
     const state = this.#states.get(key);
     clearTimeout(state?.timer);

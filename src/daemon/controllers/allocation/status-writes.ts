@@ -1,11 +1,3 @@
-import type { EventNote, Service, ServiceKey } from '../../../kube/types.ts';
-import type { Ip } from '../../../lib/ip.ts';
-import type { Logger } from '../../../lib/log/logger.ts';
-import { after, exponentialBackoffMs, type Instant, NEVER } from '../../../lib/time.ts';
-import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../../messages/unwritten-status.ts';
-import type { StatusWrite } from '../../plan/allocation-plan.ts';
-import { StatusRestores } from './status-restores.ts';
-
 /**
  * Writes the allocator's decisions to the statuses of Services, one write per Service at a time, with retries and Events.
  *
@@ -14,28 +6,36 @@ import { StatusRestores } from './status-restores.ts';
  *                        └──failed with Retry-After──► throttled ──timer──► due
  *
  * An attempt belongs to one `resourceVersion`, which is the write's precondition, so any newer version shows the outcome. Until then,
- * the VIPs that it adds are reserved and those that it removes are not free: the API server may have accepted the write even if the
- * response was lost. `StatusRestores` rate limits restoring an overwritten status.
+ * neither the VIPs that it adds nor those that it removes are free for other Services: the API server may have accepted the write
+ * even if the response was lost. `StatusRestores` rate limits restoring an overwritten status.
  */
+
+import type { EventNote, Service, ServiceKey } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { after, exponentialBackoffMs, type Instant, NEVER } from '../../../lib/time.ts';
+import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../../messages/unwritten-status.ts';
+import type { StatusWrite } from '../../plan/allocation-plan.ts';
+import { StatusRestores } from './status-restores.ts';
 
 const MIN_RETRY_MS = 500;
 const MAX_RETRY_MS = 30_000;
 const FAILURES_BEFORE_EVENT = 2;
 /** The cap on the API server's `Retry-After`. */
 const MAX_RETRY_AFTER_MS = 300_000;
-/** Retry delay after a write found the Service changed or deleted. The watch normally delivers that much sooner. */
+/** Retry delay after a write found the Service changed or deleted. The watch normally delivers that change much sooner. */
 const RECHECK_MS = 5_000;
 
 /** If another machine answers ARP or NDP for a VIP this soon after the status write, the Service gets a different VIP. */
 const CONFLICT_WINDOW_MS = 250;
-/** A new VIP with a conflict may be replaced until the first reconciliation after this time. Then the Service keeps it. */
+/** How long a new VIP stays replaceable after a conflict was found, in case reconciling is delayed. Then the Service keeps it. */
 const REPLACE_MS = 5_000;
 
 export type WriteOutcome =
   | { readonly kind: 'written' }
   | { readonly kind: 'stale' }
   | { readonly kind: 'gone' }
-  /** `retryAfterMs`: the API server's `Retry-After`, if it sent one. */
+  /** The write failed. `retryAfterMs` is the API server's `Retry-After`, if it sent one. */
   | { readonly kind: 'failed'; readonly message: string; readonly retryAfterMs: number | undefined };
 
 type Failed = Extract<WriteOutcome, { kind: 'failed' }>;
@@ -45,7 +45,7 @@ export type StatusWritesOptions = {
   readonly event: (note: EventNote) => void;
   readonly logger: Logger;
   readonly now: () => Instant;
-  /** Called with the newly allocated VIPs when their writes are sent. */
+  /** Called with the newly allocated VIPs when their status writes are sent. */
   readonly onAllocated: (ips: readonly Ip[]) => void;
   /** Called when a write has failed or can be retried, to trigger a reconciliation. */
   readonly onChange: () => void;
@@ -61,14 +61,14 @@ type Attempt = {
 };
 
 /**
- * A Service's newly allocated VIPs. They can still be replaced after a conflict: until `until`, and for as long as lbd has seen no
- * newer version of the Service.
+ * A Service's newly allocated VIPs, which lbd may still replace if another machine turns out to use one. That is allowed until the
+ * time `until`, and for as long as lbd has seen no newer version of the Service.
  */
 type NewVips = {
   readonly uid: string;
   readonly addresses: readonly Ip[];
   readonly until: Instant;
-  /** The VIPs for which a conflict was found in time, while the next reconciliation was delayed. */
+  /** The new VIPs that another machine was found to use, and until when a delayed reconciliation may still replace them. */
   readonly conflicts?: { readonly ips: readonly Ip[]; readonly until: Instant };
 };
 
@@ -76,15 +76,15 @@ type Reservation = { readonly base: Service; readonly write: StatusWrite; readon
 
 export class StatusWrites {
   readonly #options: StatusWritesOptions;
-  /** The current write of each Service. An entry is dropped when its Service is deleted. */
+  /** The current status write of each Service. An entry is dropped when its Service is deleted. */
   readonly #attempts = new Map<ServiceKey, Attempt>();
-  /** Services that changed during a write. After the response, one more reconciliation must clear the attempt. */
+  /** Services that changed while their status write was in flight. The response must trigger a reconciliation to clear the write. */
   readonly #changedDuringWrite = new Set<ServiceKey>();
-  /** Services whose backoff was cut short because the API server recovered. That happens once until a write succeeds. */
+  /** Services whose write was retried early because the API server recovered. Each gets one early retry until a write succeeds. */
   readonly #retriedEarly = new Set<ServiceKey>();
   readonly #reservations = new Map<ServiceKey, Reservation>();
   readonly #restores: StatusRestores;
-  /** Bounded by the number of Services. */
+  /** The recently allocated VIPs of each Service, which may still be replaced after a conflict. Bounded by the number of Services. */
   readonly #newVips = new Map<ServiceKey, NewVips>();
 
   constructor(options: StatusWritesOptions) {
@@ -92,17 +92,17 @@ export class StatusWrites {
     this.#restores = new StatusRestores(options.onChange);
   }
 
-  /** Returns the Services as they will be once the pending writes succeed. Unchanged Services keep their identity. */
+  /** Returns the Services as they will be once the pending status writes succeed. Services without one are returned as they are. */
   reserve(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
     return this.#attempts.size === 0 ? services.values() : this.#withReservations(services);
   }
 
-  /** Whether lbd has written, or may have written, a status for this version of the Service. */
+  /** Whether lbd has sent a status write for this version of the Service, so that the status in `service` may be outdated. */
   isReserved(service: Service): boolean {
     return this.#attemptOn(service) !== undefined;
   }
 
-  /** Whether this host allocated the VIP to the Service so recently that it can still be replaced. */
+  /** Whether this host allocated the VIP to the Service so recently that an address conflict may still get it replaced. */
   isNewVip(service: Service, ip: Ip): boolean {
     const newVips = this.#newVips.get(service.key);
     if (newVips?.uid !== service.uid || !newVips.addresses.includes(ip)) return false;
@@ -113,7 +113,7 @@ export class StatusWrites {
     );
   }
 
-  /** Keeps new VIPs with a conflict replaceable for `REPLACE_MS`. Returns whether it found a new conflict. */
+  /** Marks the new VIPs that another machine uses, which keeps them replaceable for `REPLACE_MS`. Returns whether it marked any. */
   noteConflicts(isTaken: (ip: Ip) => boolean): boolean {
     const now = this.#options.now();
     let hasNewConflict = false;
@@ -131,7 +131,7 @@ export class StatusWrites {
     return hasNewConflict;
   }
 
-  /** Whether a write for the Service is pending or awaits a retry, and so needs its latest version. */
+  /** Whether a status write for the Service is in flight, awaits a retry, or has not yet shown up as a new version of the Service. */
   hasAttemptFor(key: ServiceKey): boolean {
     return this.#attempts.has(key);
   }
@@ -144,8 +144,8 @@ export class StatusWrites {
   }
 
   /**
-   * Starts new writes, retries the due ones, and drops attempts for deleted Services. A host that is no longer the allocator drops
-   * all attempts. Returns whether any request is being sent.
+   * Starts new status writes, retries the due ones, and drops those of deleted Services. A host that is no longer the allocator drops
+   * all. Returns whether any request is being sent.
    */
   startWrites(
     writes: readonly StatusWrite[],
@@ -168,14 +168,14 @@ export class StatusWrites {
     for (const [key, attempt] of this.#attempts) {
       const service = services.get(key);
       if (attempt.state === 'writing') {
-        // If the watch delivers no further change after the response, nothing else would trigger a reconciliation.
+        // The Service changed during the write. Reconcile after the response, because the watch may deliver nothing more.
         if (service?.resourceVersion !== attempt.write.service.resourceVersion)
           this.#changedDuringWrite.add(key);
         continue;
       }
       if (!mayAllocate || service?.uid !== attempt.write.service.uid) this.#forget(key);
       else if (this.#attemptOn(service) !== undefined) {
-        // The reservation makes the allocation treat this write as done, so `writes` has an entry only if it changed its mind.
+        // Retry the same write, unless the allocation now wants another. It treats a pending write as done and does not list it again.
         if (attempt.state === 'due') write(wanted.get(key) ?? attempt.write, attempt.failures);
       } else if (attempt.state === 'completed' || !wanted.has(key)) this.#forget(key);
     }
@@ -193,7 +193,7 @@ export class StatusWrites {
     return isWriting;
   }
 
-  /** Counts a repeated replacement as a restore. The other controller may overwrite lbd's status before any host has seen it. */
+  /** Treats replacing another controller's status again as a restore, with backoff. It may overwrite lbd's before any host sees it. */
   #asRestore(write: StatusWrite): StatusWrite {
     return isReplacement(write) && this.#restores.isContested(write.service)
       ? { ...write, isRestored: true }
@@ -205,13 +205,13 @@ export class StatusWrites {
     if (isRestored) return [];
     const added = addresses.filter((ip) => service.ingress.every((entry) => entry.ip !== ip));
     if (added.length === 0) return added;
-    // A replaced VIP stays marked as new, so that the Service does not return to it after a conflict.
+    // Keep a replaced VIP in the list of new VIPs, so that its conflict still applies and the Service does not get it back.
     const replaced = this.#newVips.get(service.key)?.addresses.filter((ip) => !addresses.includes(ip)) ?? [];
     this.#newVips.set(service.key, { uid: service.uid, addresses: [...replaced, ...added], until: NEVER });
     return added;
   }
 
-  /** The API server is reachable again: cuts short the first backoff of each Service, unless the server requested it. */
+  /** Retries failed writes early now that the API server is back: once per Service, and never against a `Retry-After`. */
   serverRecovered(): void {
     const waiting = [...this.#attempts].filter(
       ([key, { state }]) => state === 'backoff' && !this.#retriedEarly.has(key),
@@ -231,7 +231,7 @@ export class StatusWrites {
     });
   }
 
-  /** The errors of `failures()` by Service. */
+  /** The error of each failed status write, by Service. */
   errors(): ReadonlyMap<string, string> {
     return new Map(this.failures().map(({ service, error }) => [service, error]));
   }
@@ -269,7 +269,7 @@ export class StatusWrites {
     this.#attempts.set(service.key, { state: 'writing', write, failures, timer: undefined, error });
     const outcome = await this.#options.writeStatus(write);
     const newVips = this.#newVips.get(service.key);
-    // A failed write may still have been stored, and other hosts may already serve the VIP. So it is not replaceable.
+    // A failed write may still have been stored, and other hosts may already serve its VIP. So a conflict must not replace that VIP.
     const windowMs = outcome.kind === 'written' ? CONFLICT_WINDOW_MS : 0;
     if (newVips !== undefined)
       this.#newVips.set(service.key, { ...newVips, until: after(this.#options.now(), windowMs) });
@@ -278,7 +278,7 @@ export class StatusWrites {
     else this.#complete(write, outcome);
     if (outcome.kind === 'written') this.#retriedEarly.delete(service.key);
     if (outcome.kind === 'written' && isReplacement(write)) this.#restores.noteReplacement(service);
-    // A successful write needs no trigger: it updates the Service cache, which reports the change.
+    // A successful write triggers a reconciliation by itself, because its response updates the Service cache.
     const changedDuringWrite = this.#changedDuringWrite.delete(service.key);
     if (outcome.kind === 'written') this.#reportWrite(write);
     if (outcome.kind !== 'written' || changedDuringWrite) this.#options.onChange();
@@ -293,7 +293,7 @@ export class StatusWrites {
     const timer = this.#dueAfter(pauseMs, write, failures, outcome.message);
     const state = outcome.retryAfterMs === undefined ? 'backoff' : 'throttled';
     this.#attempts.set(key, { state, write, failures, timer, error: outcome.message });
-    // No Event for the first failure: the next try often succeeds.
+    // Emit an Event only on the second failure in a row, because the first retry often succeeds.
     if (failures === FAILURES_BEFORE_EVENT) this.#reportFailure(write, outcome.message);
   }
 

@@ -30,7 +30,7 @@ type Sources = {
   readonly dhcp: Leases & { servers(): Iterable<Ip> };
 };
 
-/** Builds what the allocation consults: external IPAM, the host pool, protected addresses, and `lbctl reassign`. */
+/** Builds the inputs of the VIP allocation: external IPAM, the host pool, protected addresses, and `lbctl reassign`. */
 export function buildAllocation(context: Context, sources: Sources) {
   const { config, logger, changes, onChange } = context;
   const cluster = sources.cluster.client;
@@ -60,7 +60,7 @@ export function buildAllocation(context: Context, sources: Sources) {
       protectedAddresses.start();
       stopPolling = pollEvery(1, () => void apiBypass.poll());
     },
-    /** Stops polling. The state stays readable. */
+    /** Stops polling for protected addresses and for a blocked API server. Called at shutdown; the last state stays readable. */
     quiesce(): void {
       protectedAddresses.close();
       stopPolling();
@@ -79,7 +79,7 @@ function buildApiBypass(
     listensOn: (port) =>
       (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
     accepts: async (host, port) => (await tryConnect(host, port)) === 'accepted',
-    // The bypass table must not outlive this process, so its socket is not stored with systemd.
+    // The nftables table that bypasses conntrack must not outlive this process, so its socket is not stored with systemd.
     socket: new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} }),
     logger,
     now,

@@ -1,10 +1,3 @@
-import { createHash } from 'node:crypto';
-import type { Config, ExternalIpamConfig, PoolConfig } from '../../../config/types.ts';
-import { PROFILES } from '../../../election/settings.ts';
-import type { MemberMeta } from '../../../election/types.ts';
-import { divide, multiply } from '../../../lib/galois.ts';
-import { formatRange } from '../../../lib/ip.ts';
-
 /**
  * An 8-byte digest of the settings that all hosts must share, which each member gossips. It shows that two hosts differ, and names
  * the settings if at most two do.
@@ -15,26 +8,33 @@ import { formatRange } from '../../../lib/ip.ts';
  * in 65,536 per item. Older versions send only the first two sums, which name one difference.
  */
 
+import { createHash } from 'node:crypto';
+import type { Config, ExternalIpamConfig, PoolConfig } from '../../../config/types.ts';
+import { PROFILES } from '../../../election/settings.ts';
+import type { MemberMeta } from '../../../election/types.ts';
+import { divide, multiply } from '../../../lib/galois.ts';
+import { formatRange } from '../../../lib/ip.ts';
+
 type Item = { readonly name: string; readonly locator: number; readonly value: number };
 
-/** One item that differs. `value` is the XOR of its values on both hosts, or its value if only one host has it. */
+/** A setting that differs between two hosts. `value` is the XOR of its two hashes, or its hash if only one host has it. */
 type Difference = { readonly locator: number; readonly value: number };
 
 const SYNDROME_COUNT = 4;
-/** Used when the pool's name is unknown. Gossip carries the names, unless they are too long or the host has an older version. */
+/** The text for another host's extra pool if its name is unknown: the names were too long for gossip, or that host is too old. */
 const UNKNOWN_POOL_TEXT = 'it has a pool that is missing here (run "lbctl pools" there to see it)';
 const SEVERAL_TEXT = 'several settings differ';
 
 /** What a member gossips about its configuration. */
 export type SharedConfig = Pick<MemberMeta, 'configDigest' | 'configMap' | 'pools'>;
 
-/** `configMap` is the revision of the ConfigMap in use. */
+/** Builds what this host gossips about its configuration. `configMap` is the revision of the ConfigMap in use. */
 export function sharedConfig(config: Config, configMap: string | undefined): SharedConfig {
   const pools = config.pools.map(({ name }) => name);
   return { configDigest: sharedDigest(config), pools, ...(configMap === undefined ? {} : { configMap }) };
 }
 
-/** Returns 16 hex digits, which are equal on hosts whose shared settings match. */
+/** Hashes the settings that all hosts must share into 16 hex digits, which are equal on hosts that agree. */
 export function sharedDigest(config: Config): string {
   return sumsOf(sharedItems(config)).map(hex16).join('');
 }
@@ -58,8 +58,8 @@ export function describeDrift(config: Config, other: SharedConfig): string | und
 }
 
 /**
- * Whether another digest is more common than `own` among `liveDigests`, which includes this host. Compares only the first half, which
- * is all that older versions send.
+ * Whether another configuration digest is more common than `own` among `liveDigests`, which includes this host's. Compares only the
+ * first half of each digest, which is all that older versions send.
  */
 export function isOutvoted(own: string, liveDigests: Iterable<string>): boolean {
   const counts = new Map<string, number>();
@@ -73,7 +73,7 @@ export function isOutvoted(own: string, liveDigests: Iterable<string>): boolean 
 
 const MIN_DIGEST_LENGTH = 8;
 
-/** Decodes the syndromes as a single difference, if they fit one. */
+/** Given the XOR of two hosts' digests, finds the one setting that differs. Undefined unless exactly one does. */
 function findOne(sums: readonly number[]): Difference | undefined {
   const [value = 0, located = 0] = sums;
   if (value === 0 || located === 0) return undefined;
@@ -82,14 +82,14 @@ function findOne(sums: readonly number[]): Difference | undefined {
   return isOne ? { locator, value } : undefined;
 }
 
-/** Decodes two differences, at least one in an item of this host. Their locators are the roots of x² + ax + b. */
+/** Finds two differing settings in the XOR of two digests, if this host has one of them. Their locators solve x² + ax + b = 0. */
 function findTwo(sums: readonly number[], items: readonly Item[]): readonly Difference[] | undefined {
   const [s0 = 0, s1 = 0, s2 = 0, s3 = 0] = sums;
   const determinant = multiply(s1, s1) ^ multiply(s0, s2);
   if (determinant === 0) return undefined;
   const a = divide(multiply(s1, s2) ^ multiply(s0, s3), determinant);
   const b = divide(multiply(s2, s2) ^ multiply(s1, s3), determinant);
-  // The two locators are different, and neither is 0.
+  // `a` is the XOR of the two locators and `b` their product. Two distinct, non-zero locators make neither of them 0.
   if (a === 0 || b === 0) return undefined;
   const root = items.find(({ locator }) => multiply(locator, locator ^ a) === b)?.locator;
   if (root === undefined) return undefined;
@@ -111,7 +111,7 @@ function describeDifferences(
   const missingHere: string[] = [];
   let onlyThere = 0;
   for (const { locator, value } of differences) {
-    // Among hundreds of pools, two may have the same locator.
+    // Several items can match: among hundreds of pools, two names may have the same 16-bit hash.
     const matches = items.filter((one) => one.locator === locator);
     const [first] = matches;
     const name = matches.map((one) => one.name).join(' or ');
@@ -150,7 +150,7 @@ function sharedItems(config: Config): readonly Item[] {
     optionalItem('firewall.service_ports_only', config.servicePortsOnly === true ? 'true' : ''),
     optionalItem('egress.namespaces', egress?.namespaces?.join() ?? ''),
     item('kubernetes.lease_namespace', kubernetes.leaseNamespace),
-    // These must match, because all hosts use one routing daemon configuration, which names the interface and the table.
+    // All hosts must agree on the dummy interface and the routing table, because their routing daemons share one configuration.
     item('virtual.interface', virtual.interface),
     item('virtual.type', virtual.type),
     item('virtual.table or protocol', JSON.stringify([virtual.routes?.table, virtual.routes?.protocol])),
@@ -161,7 +161,7 @@ function sharedItems(config: Config): readonly Item[] {
   ];
   if (gossip === undefined) return items;
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = gossip;
-  // The default is "last" now and `true` in older versions. Hash both alike.
+  // The default of `exclude_labelled_nodes` is "last" now and `true` in older versions. Hash both alike, so that digests match.
   const exclusions = [excludeLabelledNodes !== false, excludeNetworkUnavailable];
   return [
     ...items,
@@ -187,7 +187,7 @@ function sharedIpam({ name, type, url, owner, vrf, tenant, tags }: ExternalIpamC
 function sharedPool({ ranges, autoAssign, aggregate, rules }: PoolConfig): readonly unknown[] {
   const baseFields = [ranges.map(formatRange).sort(), autoAssign, aggregate.v4, aggregate.v6];
   if (rules === undefined) return baseFields;
-  // The hash covers the names and order of the rules, and released versions call `externalIpam` "register".
+  // Hash `externalIpam` under its old name "register", and keep the order of the keys, so that digests match released versions.
   const entries = Object.entries(rules).map(([key, value]) => [
     key === 'externalIpam' ? 'register' : key,
     value,
@@ -199,12 +199,12 @@ function item(name: string, content: string): Item {
   return { name, locator: hash16(name), value: hash16(content) };
 }
 
-/** An item for a setting that older versions lack. While unset it adds nothing to the sums, so that the digests match. */
+/** A digest item for a setting that older versions lack. While unset it leaves the digest unchanged, so that all versions agree. */
 function optionalItem(name: string, content: string): Item {
   return content === '' ? { ...item(name, content), value: 0 } : item(name, content);
 }
 
-/** Never returns 0, which would make an item invisible. */
+/** A 16-bit hash that is never 0, because an item with a zero would not show up in the digest. */
 function hash16(text: string): number {
   return createHash('sha256').update(text).digest().readUInt16BE(0) || 1;
 }
@@ -213,7 +213,7 @@ function hex16(value: number): string {
   return value.toString(16).padStart(4, '0');
 }
 
-/** The four syndromes: the sums of value · locator^n for n = 0 to 3. */
+/** The four 16-bit sums that make up the digest: Σ value · locator^n over all items, for n = 0 to 3. */
 function sumsOf(items: readonly Item[]): readonly number[] {
   const sums = Array.from({ length: SYNDROME_COUNT }, () => 0);
   for (const { locator, value } of items) {

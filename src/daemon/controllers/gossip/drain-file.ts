@@ -17,7 +17,7 @@ export class DrainFile {
   /** Whether the file exists; undefined after an I/O error. */
   #exists: boolean | undefined;
   #problem: string | undefined;
-  /** Serializes the changes, so that the last one wins. */
+  /** The last queued write or removal of the drain file. They run one at a time, so that the last one wins. */
   #changing: Promise<void> = Promise.resolve();
 
   constructor(directory: string, logger: Logger) {
@@ -37,7 +37,7 @@ export class DrainFile {
     return this.#problem;
   }
 
-  /** Resolves when the change is on disk or has failed, in which case `problem` says why. Never rejects. */
+  /** Creates or removes the drain file. Resolves when that is on disk or has failed, in which case `problem` says why. */
   set(isDrained: boolean): Promise<void> {
     this.#changing = this.#changing.then(() => this.#change(isDrained));
     return this.#changing;

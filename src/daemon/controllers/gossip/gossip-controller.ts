@@ -34,16 +34,16 @@ import { MoveLog, type MoveLogOptions } from './move-log.ts';
 import { refusalBy, reportFields, reportLevel } from './report-fields.ts';
 import { ReportFilter } from './report-filter.ts';
 
-/** How often a draining host checks whether it is done. This affects only how long a stop takes. */
+/** At shutdown, how often lbd checks whether its VIPs have been handed over. This affects only how long a stop takes. */
 const DRAIN_POLL_MS = 20;
 const POLLS_PER_STANDBY_SEARCH = 10;
-/** After a change of claims, wait this long before looking for VIPs without an eligible host. */
+/** After VIP owners have changed, wait this long before looking for VIPs without an eligible host. */
 const UNPLACED_CHECK_MS = 100;
-/** How long a stop waits for hand-overs in progress. */
+/** How long a shutdown waits for VIP hand-overs that are in progress. */
 const MAX_HAND_OVER_MS = 1_000;
 /** With `drain_on_stop`, how long a stop waits for other hosts to take over this host's VIPs. */
 const DRAIN_ON_STOP_MS = 10_000;
-/** The response to a drain lists at most this many VIPs without an eligible host. */
+/** The response to `lbctl drain` lists at most this many VIPs that no other host can take. */
 export const MAX_LISTED_UNPLACED = 10;
 
 export type GossipControllerOptions = {
@@ -60,17 +60,17 @@ export type GossipControllerOptions = {
   readonly isBooting: () => boolean;
   /** The Nodes of the cluster, as far as known. */
   readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
-  /** The IPs that this host depends on, most important first. Call `announce()` when they change. */
+  /** IPs that this host depends on and no Service may get, most important first. Call `announce()` when they change. */
   readonly dependencies: () => readonly Ip[];
   readonly tags: GossipOptions['tags'];
-  /** The members that this host recently removed. */
+  /** The names of the members that this host removed from gossip within the last day. */
   readonly removed: () => readonly string[];
   readonly isNeeded: GossipOptions['isNeeded'];
   readonly lacksRules: GossipOptions['lacksRules'];
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
   readonly onChange: () => void;
-  /** Receives the events `claims`, `moves`, `members` and `member-missed`. */
+  /** The controller emits `claims`, `moves`, `members` and `member-missed` here, for the other subsystems. */
   readonly changes: Context['changes'];
 };
 
@@ -95,7 +95,7 @@ export class GossipController {
   /** The VIPs without an eligible host at the last check, as text for comparison. */
   #lastUnplaced = '';
   #unplacedTimer: NodeJS.Timeout | undefined;
-  /** The seeds last passed to the election, as text for comparison. */
+  /** The gossip seed endpoints that were last passed to the election, as text, to detect changes. */
   #lastSeeds = '';
   #keyProblem: string | undefined;
   #clusterSeed = 0;
@@ -181,7 +181,7 @@ export class GossipController {
     this.#gossip.hostChanged();
   }
 
-  /** Updates the IP families in use and, with `discover = "kubernetes"`, the seeds. Must run before the election gets the plan. */
+  /** Updates the IP families in use and, with `discover = "kubernetes"`, the seed IPs. Runs before the election gets the `VipPlan`. */
   apply({ addresses }: VipPlan): void {
     this.#gossip.noteFamilies(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
@@ -191,7 +191,7 @@ export class GossipController {
     this.#updateSeeds();
   }
 
-  /** Reads the key file again. Keeps the old keys if it is unusable. */
+  /** Reads the gossip key file again. Keeps the old keys if the file is unusable. */
   reloadKeys(): void {
     this.#keyProblem = undefined;
     try {
@@ -212,7 +212,7 @@ export class GossipController {
     this.#dispatch({ kind: 'command', command: 'rebalance' });
   }
 
-  /** Passes the drain state to the election. */
+  /** Notifies the election that this host was drained or undrained. */
   drainChanged(): void {
     const command = this.#options.drain.isDraining ? 'drain' : 'undrain';
     this.#dispatch({ kind: 'command', command });
@@ -228,8 +228,8 @@ export class GossipController {
   }
 
   /**
-   * With `drain_on_stop`, hands all VIPs over first, except before a restart, which keeps them in place. Resolves with the message
-   * for the other members: `leaving` if this host is fully drained and is not restarting.
+   * With `drain_on_stop`, hands all VIPs over to other hosts, unless lbd is only restarting. Resolves with the farewell to send to
+   * the other members: `leaving` if this host is fully drained and is not restarting.
    */
   async beforeStop(isRestart: boolean): Promise<'restarting' | 'leaving'> {
     const { drainOnStop } = this.#options.config;
@@ -239,10 +239,10 @@ export class GossipController {
     return this.isDrained ? 'leaving' : 'restarting';
   }
 
-  /** Hands all VIPs over, for this process only. Resolves when no movable VIP is left or after `limitMs`; true if none at all is left. */
+  /** Drains this host for a stop. Waits until no VIP can move any more, or for `limitMs`. Resolves with true if no VIP is left. */
   async #drain(limitMs: number): Promise<boolean> {
     const deadline = bootTimeMs() + limitMs;
-    // Look for standbys only every few polls, because that is slow with thousands of VIPs.
+    // Give up if no other host can take a VIP. Check that only every few polls, because it is slow with thousands of VIPs.
     for (let polls = 0; !this.isDrained && bootTimeMs() < deadline; polls++) {
       if (polls % POLLS_PER_STANDBY_SEARCH === 0 && !this.#hasStandbys()) break;
       if (polls === 0) this.drainForStop();
@@ -254,7 +254,7 @@ export class GossipController {
   /** Drains this host until this process exits. */
   drainForStop(): void {
     this.#options.drain.setForStop();
-    // Gossip the stopping tag first, so that no member sees the drain without it.
+    // Gossip that lbd is stopping before gossiping the drain, so that no member mistakes it for an operator's drain.
     this.announce();
     this.drainChanged();
     this.#options.onChange();
@@ -274,7 +274,7 @@ export class GossipController {
     return { ...this.overview(), owners: ownerStatuses(this.election, bootTimeMs()) };
   }
 
-  /** The status without the owners, which are slow to compute with thousands of VIPs. */
+  /** The election's status without the list of VIP owners, which is slow to compute with thousands of VIPs. */
   overview(): ElectionOverview {
     const now = bootTimeMs();
     const removed = this.#options.removed();
@@ -303,7 +303,7 @@ export class GossipController {
   > {
     const unplacedVips = this.unplacedVips().map(({ ip }) => ip);
     const { swim, ownership } = this.election;
-    // Wait for the hold-down: a host that has just started may not have discovered the others yet.
+    // A host that has just started may not have discovered the others yet, so it is the last host only after the startup hold-down.
     const isLastHost = swim.otherLiveCount === 0 && ownership.inspect().holdDown.isStartupOver;
     return {
       ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
@@ -314,7 +314,7 @@ export class GossipController {
     };
   }
 
-  /** Whether more live members share a different configuration than share this host's. */
+  /** Whether this host's configuration is in the minority: more live members agree on another one. */
   isOutvoted(): boolean {
     const own = this.election.swim.member(this.#options.daemon.host.name as MemberName);
     const digests = liveMembers(this.election).map(({ meta }) => meta.configDigest);
@@ -326,7 +326,7 @@ export class GossipController {
     return unplacedLayer2Vips(this.election, bootTimeMs());
   }
 
-  /** Values for metrics; cheap for any number of VIPs. `unelected` counts the unplaced VIPs outside the election. */
+  /** Values for the gossip metrics; cheap for any number of VIPs. `unelected`: VIPs outside the election that no host can serve. */
   metricValues(unelected: number): GossipSources {
     const claims = this.election.ownership.claims();
     const own = claims.ownedBy(this.#options.daemon.host.name as MemberName);
@@ -341,7 +341,7 @@ export class GossipController {
     };
   }
 
-  /** A secret number that all hosts with the same gossip key share. */
+  /** A secret hash seed that is the same on all hosts with the same gossip key. */
   get clusterSeed(): number {
     return this.#clusterSeed;
   }
@@ -366,8 +366,8 @@ export class GossipController {
   }
 
   /**
-   * Triggers a reconciliation when the set of VIPs without an eligible host changes, so that the allocator updates its Events. An
-   * owner releases such a VIP only after the reconciliation that made it ineligible.
+   * Triggers a reconciliation when the set of VIPs without an eligible host changes, so that the allocator updates its Events. The
+   * reconciliation that made an owner ineligible cannot do that, because the owner releases the VIP only afterwards.
    */
   #scheduleUnplacedCheck(): void {
     this.#unplacedTimer ??= setTimeout(() => {
@@ -390,7 +390,7 @@ export class GossipController {
   }
 
   #report(report: Report): void {
-    // Ignore a stall longer than this process's uptime: a neighbour measured it from the previous process's last heartbeat.
+    // Ignore a reported stall that is longer than this process has run: it was measured from the previous process's last heartbeat.
     if (report.kind === 'paused' && report.forMs > bootTimeMs() - this.#startedAt) return;
     const { changes } = this.#options;
     const refusal = report.kind === 'verdict' ? refusalBy(report.name, this.election) : undefined;
@@ -423,7 +423,7 @@ export class GossipController {
 
 const NO_FORMER_VIPS: ReturnType<MoveLog['formerVipFields']> = { fields: {} };
 
-/** One IP from each pool range. */
+/** The first IP of each pool range, which is enough to tell which IP families the pools use. */
 function addressesOf(pools: readonly PoolConfig[]): readonly Ip[] {
   return pools.flatMap(({ ranges }) => ranges.map(({ first }) => first));
 }

@@ -9,7 +9,7 @@ export type ConfiguredGossip = Pick<
   'name' | 'settings' | 'isolation' | 'reference' | 'bind'
 > & {
   readonly meta: Pick<GossipOptions['meta'], 'port' | 'node' | 'weight'>;
-  /** Without the keys, which are in a separate file. */
+  /** The gossip transport's options, except for the encryption keys, which come from a separate file. */
   readonly transport: Omit<GossipOptions['transport'], 'keys'>;
 };
 

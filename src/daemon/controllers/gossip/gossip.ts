@@ -31,7 +31,7 @@ import type { UnusedSubnet } from '../../types.ts';
 import type { SharedConfig } from './config-digest.ts';
 import { referencesOf } from './references.ts';
 
-/** The placeholder endpoint of a host that has no IP yet. */
+/** The placeholder gossip IP of a host that has no IP yet. */
 const LOOPBACK = '127.0.0.1' as Ip;
 
 export type GossipOptions = {
@@ -42,9 +42,9 @@ export type GossipOptions = {
   readonly drained: boolean;
   /** Whether this host has just booted and cannot forward traffic yet. Call `announce()` when that changes. */
   readonly isBooting: () => boolean;
-  /** The IPs that this host depends on, most important first. Call `announce()` when they change. */
+  /** IPs that this host depends on and no Service may get, most important first. Call `announce()` when they change. */
   readonly dependencies: () => readonly Ip[];
-  /** The rest of this host's metadata, from other subsystems. Call `announce()` when it changes. */
+  /** The parts of this host's gossip metadata that other subsystems supply. Call `announce()` when they change. */
   readonly tags: () => Pick<
     OwnMeta,
     'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping' | 'hasCiliumProxy'
@@ -65,22 +65,22 @@ export type GossipOptions = {
   readonly failover: FailoverDriver;
   readonly logger: Logger;
   readonly onReport: (report: Report) => void;
-  /** Called when the election's persistent state changed. */
+  /** Called when VIP owners or other election state have changed and must be saved to disk. */
   readonly onPersist: () => void;
   /** Called when members joined, left or changed their metadata. */
   readonly onMembers: () => void;
 };
 
-/** How long status shows a rejected sender. One that is still failing retries within seconds. */
+/** How long status lists a sender whose gossip packets were rejected. If the problem lasts, the sender retries within seconds. */
 const SHOW_REJECTIONS_MS = 60_000;
 
-/** The network side of the election: the transport, and this host's subnets and IPs. The election itself runs in `FailoverDriver`. */
+/** The election's network I/O: the gossip transport, and this host's subnets and IPs. The election itself runs in `FailoverDriver`. */
 export class Gossip {
   readonly election: Election;
   readonly #options: GossipOptions;
   readonly #layer2: Layer2Driver;
   readonly #transport: Transport;
-  /** The host as `hostChanged()` last saw it. */
+  /** The host's NICs and addresses at the last `hostChanged()`, compared by identity. */
   #host: ReturnType<Layer2Driver['host']> | undefined;
   #nics: ReturnType<Layer2Driver['nics']> | undefined;
   /**
@@ -89,13 +89,13 @@ export class Gossip {
    */
   #usesV6: boolean;
   #segments: ReadonlyMap<SegmentKey, OwnSegment> = new Map();
-  /** This host's IPs outside its segments, as gossiped. */
+  /** The further IPs that this host gossips, besides its main IP in each subnet. */
   #otherIps: readonly OtherAddress[] = [];
-  /** The IPs to listen on; empty without `bind`. */
+  /** The IPs on which gossip listens if `gossip.bind` is set; otherwise empty. */
   #listenOn: readonly Ip[];
-  /** Subnets of this host in which it takes no VIPs. */
+  /** This host's subnets that it does not gossip, and in which it therefore takes no VIPs. */
   #unusedSubnets: readonly OmittedSegment[] = [];
-  /** The unused subnets that were already logged. */
+  /** The subnets in `#unusedSubnets` for which a warning was already logged. */
   readonly #loggedUnused = new Set<SegmentKey>();
   #shared: SharedConfig;
 
@@ -171,10 +171,10 @@ export class Gossip {
     this.#transport.close();
   }
 
-  /** An ARP or NDP packet from a reference IP proves that the NIC receives. A reply proves that it also sends. */
+  /** Notifies the election of ARP or NDP from a gateway or `gossip.reference` IP. It proves that the NIC receives; a reply, that it sends. */
   #onWireClaim(ifIndex: IfIndex, claim: WireClaim): void {
     if (claim.kind !== 'has') return;
-    // Return early, because most packets are from other machines.
+    // Return early: most ARP and NDP packets are not from a gateway or a `gossip.reference` IP.
     if (!(this.#options.reference ?? this.#layer2.gateways(ifIndex)).includes(claim.ip)) return;
     for (const [key, own] of this.#segments) {
       if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(claim.ip)) continue;
@@ -211,7 +211,7 @@ export class Gossip {
     this.hostChanged();
   }
 
-  /** Gossips the digest of a new configuration, which may also select other NICs. */
+  /** After a reload, gossips the new configuration digest, and any change in the NICs that are selected. */
   reconfigure(shared: SharedConfig): void {
     this.hostChanged();
     const before = this.#shared;
@@ -229,12 +229,12 @@ export class Gossip {
     }));
   }
 
-  /** The senders whose packets this host recently rejected, with the reason. */
+  /** The senders whose gossip packets this host recently rejected, with the reason. */
   rejectedSenders(): ReturnType<Transport['refusals']> {
     return this.#transport.refusals(SHOW_REJECTIONS_MS);
   }
 
-  /** The hosts that reject this host's key. */
+  /** The IPs of the hosts that reject this host's gossip key. */
   keyRejecters(): ReadonlySet<Ip> {
     return this.#transport.keyRejecters;
   }
@@ -267,12 +267,12 @@ export class Gossip {
     return referencesOf(segment.subnet, this.#options.reference, this.#layer2.gateways(ifIndex));
   }
 
-  /** This host's gossip IP: the first that `bind` selects, else one in a segment, else any. */
+  /** This host's gossip IP: the first within `gossip.bind`, else one in a gossiped subnet, else any. */
   #ownAddress(segments: readonly Segment[]): Ip {
     return this.#listenOn[0] ?? segments[0]?.ip ?? this.#routableIps()[0] ?? LOOPBACK;
   }
 
-  /** The addresses of this host that `bind` selects, in the order of `bind`. */
+  /** This host's IPs that lie in the subnets of `gossip.bind`, in the order of that list. */
   #boundAddresses(): readonly Ip[] {
     const reachable = this.#routableIps();
     return this.#options.bind.flatMap((prefix) => reachable.filter((ip) => prefixContains(prefix, ip)));

@@ -33,7 +33,7 @@ export class HostDrain {
     this.#isForStop = false;
   }
 
-  /** Drains the host until this process exits. Does not affect an operator's drain. */
+  /** Drains the host for a shutdown, in memory only. A drain by an operator stays as it is. */
   setForStop(): void {
     this.#isForStop ||= !this.#isDraining;
     this.#isDraining = true;

@@ -12,9 +12,9 @@ import { isActiveHost, type KnownHosts, namesToForget } from '../../plan/forgott
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { type ForgetStatus, STATUS_VERSION } from '../../types.ts';
 
-/** How long a forget request stays in gossip, so that hosts that are rebooting receive it too. */
+/** How long a host gossips an `lbctl forget` request, so that hosts that are rebooting receive it too. */
 export const REQUEST_TTL_MS = 3_600_000;
-/** How long metrics list a removed member. Matches how long the dead-host alert remembers a scrape target. */
+/** How long metrics list a removed member: as long as the Prometheus alert for dead hosts remembers a scrape target. */
 const REMOVED_TTL_MS = 24 * 3_600_000;
 
 export type HostRemovalOptions = {
@@ -23,19 +23,19 @@ export type HostRemovalOptions = {
   readonly members: () => ReadonlyMap<MemberName, Member> | undefined;
   readonly removeMember: (name: MemberName) => void;
   readonly addresses: Pick<HostAddressWatch, 'knownAddresses' | 'forget' | 'whyInUse'>;
-  /** Why the IP is a protected address, such as "a seed in [gossip]". */
+  /** Why no Service may get the IP although no host has it, such as "a seed in [gossip]"; undefined if one may. */
   readonly whyProtected: (ip: Ip) => string | undefined;
   /** Whether the API server has confirmed that this Node was deleted. */
   readonly isDeleted: (node: string) => boolean;
   readonly now: () => Instant;
   readonly logger: Logger;
-  /** Called when `tags` changed or IPs were released. */
+  /** Called when the `lbctl forget` requests to gossip have changed, or a removed host's IPs became free for Services. */
   readonly onChange: () => void;
 };
 
 /**
- * Removes hosts that will not return. A stopped member is removed when its Node is deleted, or when an operator runs `lbctl forget`
- * on any host. Only the command also releases the host's IPs, because a machine without a Node may still use them.
+ * Removes hosts that will not return from the gossip members. A stopped member is removed when its Node is deleted, or when an
+ * operator runs `lbctl forget` on any host. Only that command also frees the host's IPs: a machine without a Node may still use them.
  */
 export class HostRemoval {
   readonly #options: HostRemovalOptions;
@@ -48,7 +48,7 @@ export class HostRemoval {
     this.#options = options;
   }
 
-  /** The forget requests as gossip tags, newest first. */
+  /** This host's `lbctl forget` requests, hashed for its gossip metadata, newest first. */
   get tags(): readonly number[] {
     return this.#requests.size === 0
       ? []
@@ -60,7 +60,7 @@ export class HostRemoval {
     return [...this.#removed.keys()];
   }
 
-  /** Handles `lbctl forget` for a name or an IP. Throws `ControlRefusal` if it is still in use or the name is unknown. */
+  /** Handles `lbctl forget` for a host name or an IP. Throws `ControlRefusal` if the host or IP is in use, or the name is unknown. */
   forget(subject: string): ForgetStatus {
     const { addresses, now, onChange } = this.#options;
     const ip = parseIp(subject);
@@ -92,7 +92,7 @@ export class HostRemoval {
     };
   }
 
-  /** Applies all hosts' forget requests, and Node deletions. Call this about once a second. */
+  /** Removes the members that any host was asked to forget, or whose Node was deleted. Call this about once a second. */
   update(): void {
     const { host, addresses, isDeleted, onChange } = this.#options;
     this.#expire();
@@ -104,12 +104,12 @@ export class HostRemoval {
     for (const member of members) {
       if (isLive(member.state) || member.name === host.name) continue;
       if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
-      // Ignore deletions while this host's own Node is deleted too, as during a rebuild of the cluster.
+      // A deleted Node removes its member, unless this host's own Node is deleted too, as during a rebuild of the cluster.
       else if (isDeleted(member.meta.node) && !isDeleted(host.node))
         this.#remove(member, 'its Node was deleted');
     }
     if (this.#requests.size + senders.length === 0) return;
-    // Keep the IPs of a host that is running as seen from here. The requester may just be unable to reach it.
+    // Do not free the IPs of a host that this host sees running. The host where `lbctl forget` ran may just be unable to reach it.
     const isGone = (name: string) => isRequested(name) && !running.some((member) => member.name === name);
     if (addresses.forget(({ ip, name }) => isRequested(ip) || isGone(name))) onChange();
   }
@@ -155,7 +155,7 @@ export class HostRemoval {
     };
   }
 
-  /** The hosts that gossip cannot deliver the request to. */
+  /** The hosts where the operator must repeat `lbctl forget`, because gossip cannot deliver the request to them. */
   #unreachedHosts(subjects: readonly string[]): readonly string[] | 'all' {
     const members = this.#options.members();
     const ownMeta = members?.get(this.#options.host.name as MemberName)?.meta;

@@ -1,3 +1,5 @@
+/** Logs VIP moves. Moves between the same hosts for the same reason are batched, so that a failover of 1,000 VIPs is one event. */
+
 import type { Move } from '../../../election/effects.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -5,15 +7,14 @@ import type { LogSubjects } from '../../../lib/log/log-subjects.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Instant } from '../../../lib/time.ts';
 
-/** Logs VIP moves. Moves between the same hosts for the same reason are batched, so that a failover of 1,000 VIPs is one event. */
 const BATCH_MS = 1_000;
-/** journald accepts at most 1,024 fields per entry, and each VIP and each Service takes one. */
+/** The most VIP moves in one log entry. journald accepts 1,024 fields per entry, and each VIP and each Service takes one. */
 export const MOVES_PER_EVENT = 500;
-/** Beyond this many pending batches, the oldest is logged at once. Enough for all VIPs in the election. */
+/** With this many batches of moves waiting, the oldest is logged at once. Enough for all VIPs in the election. */
 export const MAX_BATCHES = 128;
-/** The gap between two pending batches, which leaves time for heartbeats and renewals. */
+/** The delay between logging two batches of moves, which leaves time for heartbeats and VIP renewals. */
 const BATCH_GAP_MS = 10;
-/** The log line lists this many VIPs, but can be found by any VIP in the batch. */
+/** A log line shows at most this many VIPs. A journal search still finds it by any VIP of its batch. */
 const MAX_LISTED_VIPS = 10;
 /** How many moves to remember, to report where a returning host's former VIPs are. */
 const MAX_REMEMBERED_MOVES = 10_000;
@@ -25,7 +26,7 @@ export type MoveLogOptions = {
   readonly now: () => Instant;
 };
 
-/** Pending moves with the same source, destination and reason, which make up `key`. */
+/** VIP moves that will share one log line. `key` is their common old owner, new owner and reason. */
 type Batch = {
   readonly key: string;
   readonly timer: NodeJS.Timeout;
@@ -34,9 +35,9 @@ type Batch = {
 
 export class MoveLog {
   readonly #options: MoveLogOptions;
-  /** All pending batches, oldest first. */
+  /** The batches of moves that wait to be logged, oldest first. */
   readonly #batches = new Set<Batch>();
-  /** The batches that have room for more moves. */
+  /** The batches that have room for more moves, by their `key`. */
   readonly #openBatches = new Map<string, Batch>();
   /** The last move of each VIP. */
   readonly #lastMoves = new Map<Ip, Move>();
@@ -58,7 +59,7 @@ export class MoveLog {
     }
   }
 
-  /** Log fields for a returning host: where its former VIPs are now. */
+  /** Log fields for a host that has rejoined: how many VIPs moved away from it, and which hosts own them now. */
   formerVipFields(member: MemberName): {
     readonly fields: Readonly<Record<string, unknown>>;
     readonly about?: LogSubjects;
@@ -76,7 +77,7 @@ export class MoveLog {
     };
   }
 
-  /** Logs the pending batches. */
+  /** Logs all moves that are still waiting in batches. */
   close(): void {
     for (const batch of [...this.#batches]) this.#write(batch);
   }

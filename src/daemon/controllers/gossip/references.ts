@@ -3,7 +3,7 @@ import { familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.
 
 /**
  * The IPs whose ARP or NDP reply proves that this host is not isolated in a subnet: `gossip.reference`, or else the gateways. A
- * link-local IPv6 gateway counts for every IPv6 subnet.
+ * link-local IPv6 gateway serves as a reference for every IPv6 subnet.
  */
 export function referencesOf(
   subnet: Prefix,

@@ -5,7 +5,7 @@ import type { Instant } from '../../../lib/time.ts';
 
 type ElectionParts = Pick<Election, 'swim' | 'ownership' | 'detector'>;
 
-/** The log fields for a report of the election. Names a key mismatch as the cause, because such a host would otherwise look dead. */
+/** The log fields for an election event. If a member seems dead because its gossip key differs, they name that as the cause. */
 export function reportFields(
   report: Exclude<Report, { kind: 'moved' }>,
   election: ElectionParts,
@@ -36,7 +36,7 @@ const WARNINGS: ReadonlySet<Report['kind']> = new Set([
   'superseded',
 ]);
 
-/** Silence after an announced restart is logged as `info`. If the member does not return, `died` is the warning. */
+/** The log level of an election event. A member that is silent during an announced restart is only `info`, until it is declared dead. */
 export function reportLevel(report: Report, election: ElectionParts): 'warn' | 'info' {
   return WARNINGS.has(report.kind) && !isDueToRestart(report, election) ? 'warn' : 'info';
 }
@@ -45,7 +45,7 @@ function isDueToRestart(report: Report, { swim, detector }: ElectionParts): bool
   if (report.kind === 'verdict') return report.silence.why === 'restarting';
   if (report.kind !== 'suspected') return false;
   const { name } = report.member;
-  // A routine SWIM probe may suspect the member before a neighbour reports its failure.
+  // A routine SWIM probe may suspect a restarting member before any failure report names the restart, so check the heartbeats too.
   return (
     swim.failure(name)?.why === 'restarting' ||
     detector.peers().some((peer) => peer.name === name && peer.isExcused)

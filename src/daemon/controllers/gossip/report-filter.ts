@@ -2,9 +2,9 @@ import type { Report } from '../../../election/effects.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 
-/** Failure reports for one member within this time are duplicates from different subnets. */
+/** A second failure report for a member within this time is not logged: it is the same failure, seen in another subnet. */
 export const DUPLICATE_FAILURE_MS = 100;
-/** Log a loss of UDP only if it lasts this long. A member that resumes after a stall may respond over TCP first. */
+/** Log that a member is unreachable over UDP only if that lasts this long. After a stall, a member may respond over TCP first. */
 export const UDP_LOST_MS = 3_000;
 
 export type ReportFilterOptions = {
@@ -18,7 +18,7 @@ export type ReportFilterOptions = {
 export class ReportFilter {
   readonly #options: ReportFilterOptions;
   #lastFailure: { readonly text: string; readonly at: Instant } | undefined;
-  /** Pending `udp-lost` reports. Bounded by the neighbours in each subnet. */
+  /** Timers that delay `udp-lost` log lines. Bounded, because there is one per subnet and directly monitored member. */
   readonly #timers = new Map<string, NodeJS.Timeout>();
 
   constructor(options: ReportFilterOptions) {

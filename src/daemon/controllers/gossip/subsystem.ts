@@ -16,13 +16,13 @@ import { GossipController } from './gossip-controller.ts';
 import { HostRemoval } from './host-removal.ts';
 
 export type GossipSubsystem = {
-  /** Undefined before `start()`, and on a host without `[gossip]`. Such a host takes every layer 2 VIP that it can. */
+  /** The running gossip controller. Undefined before `start()`, and on a host without `[gossip]`. */
   readonly gossip: () => GossipController | undefined;
-  /** Must receive each `VipPlan` before the election does. */
+  /** Passes each `VipPlan` to `GossipController`. Must run before `Layer2Controller`, which passes the plan to the election. */
   readonly controller: Controller;
   readonly start: () => Promise<void>;
   readonly removal: HostRemoval;
-  /** Stops polling. */
+  /** Stops the periodic check for hosts to remove from the members. Called at shutdown. */
   readonly quiesce: () => void;
 };
 
@@ -38,7 +38,7 @@ type Sources = {
   readonly configuration: { readonly revision: string | undefined };
 };
 
-/** Builds gossip. The host joins at `start()`, because its first message carries its NICs and the state of all other subsystems. */
+/** Builds the gossip subsystem. The host joins only at `start()`, as its first message needs the state of all other subsystems. */
 export function buildGossip(context: Context, sources: Sources): GossipSubsystem {
   let gossip: GossipController | undefined;
   const { cluster, network, hosts, allocation } = sources;

@@ -18,23 +18,23 @@ export type AggregateBypassOptions = {
   readonly config: () => Config;
   readonly host: () => HostView;
   readonly rtnetlink: Pick<Rtnetlink, 'observed' | 'trackAggregates'>;
-  /** Whether the IP belongs to a host. A next hop to another node's pods is not a router. */
+  /** Whether the IP belongs to a cluster host. Such a next hop leads to that node's pods and is not a router. */
   readonly isHostIp: (ip: Ip) => boolean;
-  /** Syncs the kernel's rules with `wanted()`. Returns a promise for that, or undefined if they already match. */
+  /** Brings the kernel's routing rules in line with `wanted()`. Returns a promise, or undefined if they already match. */
   readonly syncRules: () => Promise<void> | undefined;
-  /** Aggregates whose rules the kernel rejected. */
+  /** The aggregate prefixes whose routing rules the kernel rejected. */
   readonly rejected: () => readonly Prefix[];
 };
 
-/** Computes the routing rules that keep other machines inside an aggregate prefix reachable, although it is routed to `kube-lb0`. */
+/** An aggregate prefix is routed to `kube-lb0`. This computes the routing rules that keep other machines inside it reachable. */
 export class AggregateBypass {
   readonly #options: AggregateBypassOptions;
-  /** The planned aggregates. Undefined before the first plan, so that the previous run's rules stay until then. */
+  /** The aggregate prefixes of the last `VipPlan`. Undefined before the first, so that the previous run's rules stay until then. */
   #planned: readonly Prefix[] | undefined;
   #link = '';
-  /** Pending while the routes that cover the aggregates are being read. */
+  /** Resolves when the kernel's routes that cover the aggregates have been read; undefined if no read is in progress. */
   #reading: Promise<void> | undefined;
-  /** Aggregates beyond `MAX_BYPASSES`. */
+  /** The aggregates that get no routing rules, because there are more than `MAX_BYPASSES`. */
   #overLimit: readonly Prefix[] = [];
 
   constructor(options: AggregateBypassOptions) {
@@ -42,8 +42,8 @@ export class AggregateBypass {
   }
 
   /**
-   * Sets the aggregates of this host's VIPs, and the dummy interface's name. Returns undefined if their rules are in place, or else a
-   * promise for the kernel's response. Until then, no VIP may add the route of a new aggregate.
+   * Sets the aggregate prefixes of this host's VIPs, and the dummy interface's name. Returns undefined if their routing rules are in
+   * place, or else a promise for the kernel's response. The caller must not add a new aggregate's route before it resolves.
    */
   setAggregates(aggregates: readonly Prefix[], link: string): Promise<void> | undefined {
     const { rtnetlink, syncRules } = this.#options;
@@ -60,7 +60,7 @@ export class AggregateBypass {
       });
     }
     const syncing = syncRules();
-    // Without aggregates, no VIP has to wait for the removal of old rules.
+    // With no aggregates left, the sync only removes old rules, and the caller need not wait for that.
     return all.length === 0 ? undefined : syncing;
   }
 
@@ -90,14 +90,14 @@ export class AggregateBypass {
     return [...this.#overLimit, ...this.#options.rejected()];
   }
 
-  /** What this host cannot do because it has too many aggregates, for status. */
+  /** Completes the status message "cannot …" if this host has too many aggregates; otherwise undefined. */
   get inability(): string | undefined {
     const { length } = this.#overLimit;
     if (length === 0) return undefined;
     return `use ${length} of its aggregates, because it has more than ${MAX_BYPASSES}: set shorter prefixes in [pool.aggregate]`;
   }
 
-  /** The planned aggregates, plus those whose route is still in the kernel. */
+  /** The aggregates that need routing rules: those of the `VipPlan`, and old ones whose route is still in the kernel. */
   #aggregates(): readonly Prefix[] {
     const all = [...(this.#planned ?? []), ...routedAggregates(this.#options.rtnetlink.observed())];
     return [...new Map(all.map((prefix) => [formatPrefix(prefix), prefix])).values()];

@@ -6,7 +6,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 import { replaceStateFileSync } from '../../../sys/files/state-file.ts';
 
-/** If lbd exits after running this long and Cilium's interface is absent, it assumes that Cilium was uninstalled. */
+/** Cilium counts as uninstalled if its interface is absent when lbd exits after running at least this long. */
 export const FORGET_AFTER_MS = 600_000;
 
 type Links = Iterable<Pick<Link, 'name'>>;
@@ -19,8 +19,8 @@ export type CiliumRecordOptions = {
 };
 
 /**
- * Remembers across boots that this host runs Cilium. lbd may add VIPs before the agent has created its interface, and the agent reads
- * the NIC's addresses even earlier.
+ * Remembers across boots that this host runs Cilium. After a boot, lbd may have to add VIPs before Cilium's interface exists, while
+ * the Cilium agent is already reading the NIC's addresses.
  */
 export class CiliumRecord {
   readonly #options: CiliumRecordOptions;
@@ -31,7 +31,7 @@ export class CiliumRecord {
     this.#options = options;
   }
 
-  /** Returns whether this host has or had Cilium. Call this once the links are known. */
+  /** Returns whether this host runs Cilium, now or according to the state file. Call this once the kernel's links are known. */
   start(): boolean {
     const { directory, links, now } = this.#options;
     this.#isRecorded = isCiliumRecorded(directory);

@@ -2,7 +2,7 @@ import { servingPools } from '../../../config/serving-pools.ts';
 import type { Config } from '../../../config/types.ts';
 import type { NicRules } from '../../../iface/host/nic-rules.ts';
 
-/** Which NICs the configuration selects. */
+/** The configuration's rules for which NICs may carry layer 2 VIPs, globally and per pool. */
 export function nicRules(config: Config): NicRules {
   return {
     interfaces: config.local.interfaces,

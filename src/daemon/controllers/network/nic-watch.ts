@@ -31,7 +31,7 @@ export class NicWatch implements Controller {
   #pools: Config['pools'];
   /** The configured pools, compared by identity to detect a reload. */
   #configured: Config['pools'];
-  /** The host view last passed to `#health`. */
+  /** The host's NICs and addresses as `NicHealth` last saw them, to skip updates without a change. */
   #lastView: HostView | undefined;
 
   constructor(options: NicWatchOptions) {
@@ -55,12 +55,12 @@ export class NicWatch implements Controller {
     this.#refresh();
   }
 
-  /** The NIC and route errors. Separate from `problems()`, because status lists them before all others. */
+  /** Problems for broken NICs and lost default routes. Not part of `problems()`, because status lists them before all others. */
   faultProblems(): readonly Problem[] {
     const host = this.#refresh();
     const { links } = this.#options.observed();
     const faultProblems = this.#health.faults(host);
-    // Omit lost routes that a NIC fault explains: the kernel drops a NIC's routes with its last address.
+    // Do not report a lost route separately if its NIC is broken: the kernel drops a NIC's routes with its last address.
     const lostRoutes = this.#defaultRoutes
       .lost(this.#options.now())
       .filter(
@@ -92,7 +92,7 @@ export class NicWatch implements Controller {
     return host;
   }
 
-  /** Whether the NIC has a default route. Undefined if the host has none, since the kernel may have removed it with its NIC. */
+  /** Whether the NIC has a default route. Undefined if no NIC has one, because the route may have vanished when this NIC failed. */
   #hasDefaultRoute({ ifIndex }: Nic): boolean | undefined {
     const defaults = this.#options.observed().routes.filter(({ destination }) => destination.length === 0);
     return defaults.length === 0 ? undefined : defaults.some((route) => route.ifIndex === ifIndex);

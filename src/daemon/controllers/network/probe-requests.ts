@@ -1,3 +1,8 @@
+/**
+ * Handles `GET /v1/wire`: sends an ordinary ARP or NDP request for a layer 2 VIP and collects the replies. This never moves a VIP,
+ * because the request does not assert the VIP and the election does not see the replies.
+ */
+
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import type { Election } from '../../../election/election.ts';
 import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
@@ -16,18 +21,13 @@ import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { ownerStatus } from '../../status/election-status.ts';
 import { STATUS_VERSION, type WireDocument } from '../../types.ts';
 
-/**
- * Handles `GET /v1/wire`: sends an ordinary ARP or NDP request for a layer 2 VIP and collects the replies. This never moves a VIP,
- * because the request claims nothing and the election does not see the replies.
- */
-
-/** The rate limit for all callers together. With ARP inspection, a Cisco switch shuts down a port that exceeds 15 per second. */
+/** The limit on probes from all `GET /v1/wire` callers together. Cisco's ARP inspection shuts down a port above 15 per second. */
 export const PROBES_PER_SECOND = 5;
-/** Further probes are rejected, so that the last queued one completes before lbctl times out. */
+/** Requests beyond this many queued probes are rejected, so that the last one in the queue completes before lbctl times out. */
 export const MAX_QUEUED_PROBES = 16;
-/** Machines reply within a millisecond, and sleeping VMs within a few hundred. */
+/** How long to collect replies to a probe. Machines reply within a millisecond, and sleeping VMs within a few hundred. */
 const REPLY_WAIT_MS = 400;
-/** A limit, so that forged replies cannot fill the memory. */
+/** The most MAC addresses recorded per probe, so that forged replies cannot fill the memory. */
 const MAX_REPLIES = 16;
 
 /** The NIC and source IP from which to probe a VIP. */
@@ -90,8 +90,8 @@ export class ProbeRequests {
   }
 
   /**
-   * Records a reply to a pending probe. Returns true if it must be hidden from the rest of lbd, which would defend a held VIP against
-   * it. NDP replies to lbd's regular probes look the same, but never concern a held VIP.
+   * Records a reply to a pending probe. Returns true if the rest of lbd must not see the reply, because it would look like a
+   * conflict. An NDP reply is hidden only for a VIP that this host holds: for any other it may answer one of lbd's regular probes.
    */
   handleReply(message: ArpMessage | NdMessage): boolean {
     if (this.#pending.size === 0) return false;
@@ -183,7 +183,7 @@ export function buildProbeRequests(
     wait: async (ms) => {
       // Do not keep the process alive for a probe.
       await sleep(ms, undefined, { ref: false });
-      // Poll once more: on a busy host, replies may have arrived but not been read yet.
+      // Let the event loop poll the sockets once more: on a busy host, replies may have arrived but not been read yet.
       await setImmediate();
     },
   });

@@ -1,7 +1,7 @@
 import type { Config } from '../../../config/types.ts';
 import type { SourceRoutingSettings } from '../../../iface/source-routing.ts';
 
-/** The interfaces with `source_routing`: replies from addresses in their subnets leave through them. */
+/** The interfaces with `source_routing`. Replies from an IP in such an interface's subnet leave through that interface. */
 export function sourceRoutingSettings({ interfaces }: Config): readonly SourceRoutingSettings[] {
   return interfaces
     .filter(({ sourceRouting }) => sourceRouting)

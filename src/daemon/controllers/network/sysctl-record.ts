@@ -1,8 +1,8 @@
+/** Persists each sysctl's value from before lbd first changed it, so that `lbctl status` can show it after a restart. */
+
 import { errorText } from '../../../lib/errors.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { readStateFile, replaceStateFileSync } from '../../../sys/files/state-file.ts';
-
-/** Persists each sysctl's value from before lbd first changed it, so that `lbctl status` can show it after a restart. */
 
 const MAX_FILE_BYTES = 1 << 20;
 
@@ -13,7 +13,7 @@ export function loadOriginalSysctls(stateDirectory: string): ReadonlyMap<string,
       return new Map(Object.entries(parsed).filter(([, value]) => typeof value === 'string'));
     }
   } catch {
-    // The file does not exist yet or is damaged: begin a new record.
+    // The file does not exist yet or is damaged: start with no saved values.
   }
   return new Map();
 }

@@ -1,6 +1,10 @@
 /**
- * Stage 2: decides which VIPs each Service keeps or gets (`ipam/allocate.ts`), and which statuses must be written for that.
- * Every host runs this stage, because it also validates the VIPs in existing statuses. Only the allocator writes.
+ * Stage 2: decides which VIPs each Service keeps or gets, and which statuses must be written for that. Every host runs this stage,
+ * because it also validates the VIPs in existing statuses. Only the allocator (the host with the Lease) writes.
+ *
+ * Every Service takes this path: `allocate()` → `Reassignments.allocate()` → `allocateInSteps()` in `ipam/allocate.ts`.
+ * Whether an IP is free: `availabilityOf()` → `ExternalIpamController` → `routed-subsystem.ts` → the ARP or NDP probe results in
+ * `Layer2Driver`. That chain also runs for pools without an external IPAM, and for layer 2 VIPs.
  */
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { AllocationRun } from '../../../ipam/allocate.ts';
@@ -25,7 +29,7 @@ import type { StatusWrites } from '../allocation/status-writes.ts';
 import type { Inputs } from './read-inputs.ts';
 import type { CommonDeps } from './types.ts';
 
-/** Free IPs to probe in advance per pool and family, so that a burst of new Services does not wait for ARP or NDP probes. */
+/** How many free IPs per pool and family are probed in advance, so that a burst of new Services does not wait for ARP or NDP. */
 const PROBE_AHEAD_COUNT = 16;
 /** A host that is not the allocator predicts the VIPs of at most this many new Services, to probe them in advance. */
 const MAX_PREDICTIONS = 32;
@@ -33,7 +37,7 @@ const MAX_PREDICTIONS = 32;
 type IpamInput = Parameters<Reassignments['allocate']>[0];
 
 export type AllocateDeps = CommonDeps & {
-  /** Wraps `allocateInSteps()` of `ipam/allocate.ts`, and adds the requests of `lbctl reassign`. */
+  /** The entry to `ipam/allocate.ts` for all Services. It only adds pending `lbctl reassign` requests to the input. */
   readonly reassignments: Pick<Reassignments, 'allocate'>;
   readonly externalIpam: IpamInput['externalIpam'] &
     Pick<ExternalIpamController, 'availabilityOf' | 'renumberings'>;
@@ -53,24 +57,24 @@ type AllocationResult = AllocationRun &
     readonly blockedIps: ReadonlySet<Ip>;
   };
 
-/** The allocation that the later stages of one reconciliation work from. */
+/** The state of one reconciliation: its inputs and its allocation, from which the later stages work. */
 export type Reconciliation = AllocationResult & {
   /** Every Service has all the VIPs that it requests. */
   readonly isSatisfied: boolean;
-  /** The controllers have applied this allocation at least once. */
+  /** The controllers have applied a `VipPlan` from this allocation at least once. */
   isApplied: boolean;
 };
 
 export class AllocateStage {
-  /** Undefined while a new allocation is being computed. */
+  /** The allocation that is currently valid; undefined while a new one is being computed. */
   current: Reconciliation | undefined;
-  /** The last completed allocation. Unlike `current`, it stays readable during the next one. */
+  /** The last completed allocation. Unlike `current`, it stays readable while the next one is computed. */
   last: Omit<AllocationRun, 'outlook'> & Partial<AllocationRun> = {
     allocations: [],
     leftAlone: [],
     ledger: new Ledger(compilePools([]), () => undefined),
   };
-  /** True once this host has read the former pool ranges that are recorded in the Services' conditions. */
+  /** True once this host has read from the Services' conditions which removed pool ranges are still in use. */
   hasPoolHistory = false;
   readonly #deps: AllocateDeps;
   readonly #statusWrites: StatusWrites;
@@ -119,18 +123,18 @@ export class AllocateStage {
     return this.current;
   }
 
-  /** Records each Service's VIPs and their pool ranges, so that it keeps them if its status is overwritten or its pool removed. */
+  /** Remembers each Service's VIPs and pool ranges, so that a Service keeps its VIPs if its status is overwritten or its pool removed. */
   *recordHistory({ allocations, ledger, configuredPools, isListed, isApplied }: Reconciliation): Steps<void> {
     const { cluster, config, poolHistory, formerAddresses, now } = this.#deps;
     const services = cluster.services();
-    // An allocation from before a reload does not show which VIPs have just lost their range.
+    // Look for VIPs outside all pools once per allocation. Skip an allocation from before a reload, which used the old pools.
     if (!isApplied && config().pools === configuredPools) {
       const outOfPool = outOfPoolVips(allocations, services, ledger.pools);
       const seesAllocator = cluster.reachable && !cluster.isAllocator();
       poolHistory.observe({ outOfPool, isListed, seesAllocator, now: now() });
       this.hasPoolHistory ||= isListed;
     }
-    // Wait until the Nodes are known: a status may contain a node IP, which does not belong to the Service.
+    // Remember no VIPs before the Nodes are known: a status may contain a node IP, which does not belong to the Service.
     if (!isListed || !cluster.endpointsSynced()) return;
     yield* formerAddresses.learn(allocations, services);
     yield;
@@ -148,7 +152,7 @@ export class AllocateStage {
     return protectedAddresses.gateAvailability(externalIpam.availabilityOf(ip));
   }
 
-  /** Ignores ARP and NDP replies from members: such a member may be the VIP's owner, whose claim has not arrived yet. */
+  /** Whether a machine that is not an lbd host answers ARP or NDP for the IP. An lbd host may be its owner, not yet known from gossip. */
   isUsedByNonMember(ip: Ip): boolean {
     return this.#deps.layer2.isTakenByOther(ip, { ignoreMembers: true });
   }
@@ -170,22 +174,22 @@ export class AllocateStage {
       hostVips: hostPool,
       formerPoolOf: (ip) => poolHistory.spanOf(ip)?.pool,
       hostOf: (ip) => hostAddresses.whyHostOwned(ip),
-      // While its status write is pending, nothing in a Service shows that lbd gave it a shared VIP outside the pools.
+      // A VIP whose status write is pending is lbd's own. If it is shared and outside the pools, nothing in the Service shows that yet.
       isForeign: (service, ip) =>
         !(ip !== undefined && this.#statusWrites.isNewVip(service, ip)) &&
         this.#provenance.isForeign(service, ip),
-      // Report a host's IP under the host's name, even if the IP is also protected as a gossip seed.
+      // Skip a host's IP here, so that the refusal names the host (`hostOf`) even if the IP is also protected as a gossip seed.
       protectionOf: (ip, isExempt) =>
         hostAddresses.whyHostOwned(ip) === undefined ? protectedAddresses.of(ip, isExempt) : undefined,
       ...(mayAllocate && { lateConflictOf: (service: Service, ip: Ip) => this.#conflictOf(service, ip) }),
-      // Until the first list of Services, lbd keeps every VIP that it holds, so it does not need the former addresses.
+      // Supply the Services' remembered VIPs only after the first list of Services. Until then, lbd keeps every VIP that it holds anyway.
       ...(isListed && formerAddresses.lookups),
       probeAheadCount: PROBE_AHEAD_COUNT,
       ...(!cluster.isAllocator() && { maxChoices: MAX_PREDICTIONS }),
     };
   }
 
-  /** Why the Service must give up `ip`: it was a host IP that is gone, or it was just allocated and another machine uses it. */
+  /** Why the Service must release `ip`: it may no longer use that host IP, or the IP is newly allocated and another machine uses it. */
   #conflictOf(service: Service, ip: Ip): string | undefined {
     const lossReason = this.#deps.hostPool.lossReasonOf(service, ip);
     if (lossReason !== undefined) return lossReason;

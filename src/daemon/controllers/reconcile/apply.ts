@@ -4,7 +4,7 @@ import type { Controller } from '../controller.ts';
 import { AWAIT_KERNEL } from './scheduler.ts';
 
 export type ApplyDeps = {
-  /** `run/daemon.ts` lists them. */
+  /** All controllers, in the order in which they apply a plan. `run/daemon.ts` has the list. */
   readonly controllers: () => Iterable<Controller>;
 };
 

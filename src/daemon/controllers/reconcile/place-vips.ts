@@ -38,7 +38,7 @@ import type { StandbyController } from '../standby-controller.ts';
 import type { Reconciliation } from './allocate.ts';
 import type { CommonDeps } from './types.ts';
 
-/** What decides which Nodes are eligible for a VIP. */
+/** The inputs that decide which Nodes are eligible for a VIP. */
 type EligibilityDeps = {
   readonly nodeWatch: Pick<NodeWatch, 'update'>;
   readonly podMoves: Pick<PodMoves, 'usable'>;
@@ -47,9 +47,9 @@ type EligibilityDeps = {
   readonly ciliumNodes: () => ReadonlySet<string>;
 };
 
-/** What decides whether this host is healthy enough to serve a VIP. */
+/** The inputs that decide whether this host is healthy enough to serve a VIP. */
 type HealthDeps = {
-  /** Undefined if the configuration turns these checks off. */
+  /** Polls kube-proxy's readiness. Undefined if `health_check_node_ports` is off. */
   readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'withReadiness'> | undefined;
   readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'neverPassed'>;
   readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
@@ -86,7 +86,7 @@ export class PlacementStage {
     this.#deps = deps;
   }
 
-  /** Returns undefined if lbd does not know the Services or Nodes yet. The host then keeps the VIPs that it has. */
+  /** Builds the `VipPlan`. Returns undefined if lbd does not know the Services or Nodes yet; the host then keeps its VIPs. */
   *placeVips({ plan, outlook }: Reconciliation): Steps<VipPlan | undefined> {
     const { cluster, config, hostAddresses } = this.#deps;
     const statics = staticAddresses(config().addresses);
@@ -122,13 +122,13 @@ export class PlacementStage {
     return this.#everStaticIps.has(ip) || staticAddresses(this.#deps.config().addresses).has(ip);
   }
 
-  /** Whether an unplanned VIP may be removed before the Services are listed: it was in `[[address]]`, or there is no cluster. */
+  /** Whether a VIP outside the plan may be removed before the Services are listed: it was in `[[address]]`, or there is no cluster. */
   mayRemoveUnplanned(ip: Ip): boolean {
     const { cluster } = this.#deps;
     return this.#everStaticIps.has(ip) || (!cluster.isConfigured && cluster.services().size === 0);
   }
 
-  /** Adds the VIPs that this host already holds. The disk cache may be a second old, so only a full list may remove a VIP. */
+  /** Adds the layer 2 VIPs that this host holds to `desired`. The disk cache of Services may be outdated, so it must not remove a VIP. */
   #withHeldVips(desired: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const desiredIps = new Set(desired.map(({ ip }) => ip));
     const adopted = this.#deps.layer2
@@ -140,7 +140,7 @@ export class PlacementStage {
 
 type Snapshot = ReturnType<typeof takeSnapshot>;
 
-/** The state that must not change between the steps of this stage. */
+/** Captures the configuration and cluster state, so that all time slices of this stage see the same. */
 function takeSnapshot({ config, election, cluster }: CommonDeps) {
   return {
     config: config(),
@@ -205,7 +205,7 @@ function findEligibleNodes(
     unhealthyNodes: election === undefined ? new Map() : unhealthyNodes,
     nodesWithHost: (ip, isSpread) => {
       if (election !== undefined) return nodesWithHost(liveMembers(election), ip, isSpread);
-      // Other hosts may serve routed VIPs even without gossip.
+      // Without gossip, only this host serves a layer 2 VIP, but any node may serve a routed VIP.
       return vipModes.isRouted(ip) ? undefined : new Set([host.node]);
     },
   });

@@ -1,4 +1,5 @@
 /** Stage 1: takes a snapshot of the Services and pools, and parses what each Service requests. */
+
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
 import { prepareAllocation } from '../../../ipam/allocate.ts';
 import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
@@ -20,7 +21,7 @@ export type InputDeps = CommonDeps & {
 
 export type Inputs = NonNullable<ReturnType<typeof readInputs>>;
 
-/** Returns undefined if the time budget ran out. Parsed Services are cached, so the next call continues from there. */
+/** Returns the snapshot, or undefined if its time slice ran out. Parsed Services are cached, so the next call continues from there. */
 export function readInputs(deps: InputDeps, statusWrites: StatusWrites) {
   const { cluster, externalIpam, prefixPool, hostPool } = deps;
   const protectedAddresses = deps.protectedAddresses.list();
@@ -45,7 +46,7 @@ export function readInputs(deps: InputDeps, statusWrites: StatusWrites) {
     mayAllocate,
     /** True if the Services come from the API server, false if from the disk cache. */
     isListed: cluster.synced(),
-    /** Whether the Service has changed since the snapshot. If so, another reconciliation follows. */
+    /** Whether a Service has changed since this snapshot was taken. If so, another reconciliation follows. */
     hasChanged: changeDetector(services, deps.scheduler),
   };
 }

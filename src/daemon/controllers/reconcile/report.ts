@@ -26,7 +26,7 @@ import type { StatusStage } from './write-statuses.ts';
 const HELD = { state: 'held', reason: undefined } as const;
 
 export type ReportDeps = CommonDeps & {
-  /** Returns undefined until the EndpointSlices are listed. */
+  /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly layer2: Pick<Layer2Driver, 'state' | 'isStillServed'>;
   readonly routed: Pick<RoutedController, 'present'>;
@@ -58,7 +58,7 @@ export class ReportStage {
     });
   }
 
-  /** `onNextEvents` receives the time at which the next batch of Events is due, or `NEVER`. */
+  /** Schedules the condition writes and emits the Events. `onNextEvents` receives when more Events are due, or `NEVER`. */
   *report(
     { plan, leftAlone, mayAllocate }: Reconciliation,
     onNextEvents: (at: Instant) => void,
@@ -86,14 +86,14 @@ export class ReportStage {
     onNextEvents(earliest(unadvertisedAt, unmanagedAt ?? NEVER));
   }
 
-  /** Returns undefined unless this host is the allocator and knows the owner of each VIP. */
+  /** The Services and their desired conditions. Undefined unless this host is the allocator and knows the owner of each VIP. */
   #conditionSource(): ConditionSource | undefined {
     const { cluster, config, layer2, routed, bgp, hostPool, features, sourceRecords, now } = this.#deps;
     const { allocation, statuses, placement } = this.#stages;
     const { vipPlan } = placement;
     const election = this.#deps.election();
     const isReady = cluster.isAllocator() && cluster.areNodesListedOrDenied() && cluster.endpointsSynced();
-    // Conditions store the former pool ranges. Writing them before the ranges are read would erase those.
+    // Conditions also record removed pool ranges that are still in use. Write none before those are read, or they would be erased.
     if (!isReady || vipPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
     if (election?.ownership.inspect().holdDown.isStartupOver === false) return undefined;
     const { host, hasExternalRouting } = config();

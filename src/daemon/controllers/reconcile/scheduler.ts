@@ -6,21 +6,21 @@ import { inOwnLoopTurn } from '../../../sys/time-slices.ts';
 const CPU_ALLOWANCE_MS = 20;
 /** During a burst, back off for this many times the CPU time that reconciliations used. */
 const BACKOFF_FACTOR = 7;
-/** More Service changes than this in one burst are a flood. A new Service changes twice before it has its VIP. */
+/** A burst of more Service changes than this is a flood, in which reconciliations are batched. A new Service causes two changes. */
 const FLOOD_CHANGES = 100;
-/** A sustained rate of Service changes above this is a flood, too. */
+/** More Service changes per second than this also count as a flood, in which reconciliations are batched. */
 const FLOOD_CHANGES_PER_S = 40;
-/** In a flood, `later()` keeps at least this interval between reconciliations. */
+/** The minimum interval between reconciliations during a flood of Service changes. */
 const FLOOD_INTERVAL_MS = 500;
-/** A flood ends when the rate of changes has stayed within the limit for this long. */
+/** A flood of Service changes is over once their rate has stayed below `FLOOD_CHANGES_PER_S` for this long. */
 const FLOOD_QUIET_MS = 1_000;
-/** The delay for changes that no Service waits on. By then a new Service usually has its VIP, so one run covers both. */
+/** How long to delay reconciling a change that is not urgent. By then a new Service usually has its VIP, so one run covers both. */
 const DEFER_MS = 50;
 /** After working this long, a reconciliation yields to the event loop, so that heartbeats and I/O are not delayed. */
 const SLICE_MS = 3;
-/** The time slice of the allocate stage. It is longer, because new Services wait for it. */
+/** How long the allocate stage may run before it yields. Longer than `SLICE_MS`, because new Services wait for it. */
 const ALLOCATE_SLICE_MS = 10;
-/** How long the remaining stages wait for responses to status writes. The API server usually responds sooner. */
+/** After status writes, how long the later stages wait for the API server's responses, which usually arrive sooner. */
 const RESPONSE_WAIT_MS = 20;
 /** A stage yields this after an urgent netlink request, so that the kernel's replies are handled before its next step. */
 export const AWAIT_KERNEL = Symbol('the kernel first');
@@ -32,11 +32,11 @@ const MAX_TIMER_MS = 0x7fff_ffff;
 export type Scheduler = Omit<ReconcileScheduler, 'now' | 'backoffMs'>;
 
 /**
- * Decides when `reconcile()` runs, and slices it across event loop turns. All changes of one turn share one run at its end. By then
- * the previous run's requests have left for the kernel and the API server.
+ * Decides when `reconcile()` runs, and slices it across event loop turns. All changes of one turn share one run at the turn's end,
+ * when the previous run's requests have left for the kernel and the API server.
  *
  * In a burst, backoff limits reconciling to an eighth of the CPU time. In a flood of Service changes, even short runs are spaced out,
- * so that claims, probes and netlink requests are batched. That saves more than the runs themselves cost.
+ * so that gossip, ARP probes and netlink requests are batched. That saves more CPU time than the runs themselves cost.
  */
 export class ReconcileScheduler {
   readonly #reconcile: (isForEndpoints: boolean) => void;
@@ -49,9 +49,9 @@ export class ReconcileScheduler {
   #expiryTimer: NodeJS.Timeout | undefined;
   #remainingSteps: Iterator<unknown> | undefined;
   #responseTimer: NodeJS.Timeout | undefined;
-  /** The steps of the current allocate stage. */
+  /** The generator of the latest allocate stage. A pending time slice of an older one sees that it was replaced. */
   #allocateSteps: Iterator<unknown, unknown> | undefined;
-  /** A reconciliation has run some of its steps. The next one waits for it, so that late stages cannot starve. */
+  /** A reconciliation is paused between time slices. The next one waits for it, so that the later stages cannot starve. */
   #isInProgress = false;
   #wasInterrupted = false;
   #sliceStartedAt: Instant;
@@ -74,7 +74,7 @@ export class ReconcileScheduler {
     this.#sliceStartedAt = this.#sliceEndedAt = clock();
   }
 
-  /** Counts a Service change for flood detection. Call this before `soon()` or `later()`. */
+  /** Counts a Service change, to detect when changes come too fast to handle singly. Call this before `soon()` or `later()`. */
   serviceChanged(): void {
     const now = this.#clock();
     if (this.#changeBudget.take(1, now) === 0) this.#floodEndsAt = after(now, FLOOD_QUIET_MS);
@@ -107,7 +107,7 @@ export class ReconcileScheduler {
     else setTimeout(() => inOwnLoopTurn(reconcile), backoffMs);
   }
 
-  /** For a change that is not urgent: reconciles within `DEFER_MS`, or with the next batch of a flood. */
+  /** For a change that is not urgent: reconciles after `DEFER_MS`, or later during a flood of Service changes. */
   later(): void {
     this.#isForEndpoints = false;
     if (this.#isDue || this.#deferTimer !== undefined) return;
@@ -139,14 +139,14 @@ export class ReconcileScheduler {
   begin<Result>(work: Iterator<unknown, Result>, onDone: (result: Result) => void): void {
     this.#allocateSteps = work;
     const runSlice = (wasInterrupted: boolean): void => {
-      // `now()` has started a newer reconciliation.
+      // Stop if `now()` has started a newer reconciliation since the last time slice.
       if (this.#allocateSteps !== work) return;
       this.#wasInterrupted = wasInterrupted;
       let step = work.next();
       while (step.done !== true && !this.#isSliceOver(ALLOCATE_SLICE_MS)) step = work.next();
       this.#isInProgress = step.done !== true;
       if (step.done !== true) {
-        // Cancel the previous reconciliation's remaining stages. This one will run them anyway.
+        // Cancel the later stages that the previous reconciliation was waiting to run. This reconciliation will run them anyway.
         clearTimeout(this.#responseTimer);
         this.#responseTimer = undefined;
         return inOwnLoopTurn(() => this.#runTimed(() => runSlice(true)));
@@ -163,8 +163,8 @@ export class ReconcileScheduler {
   }
 
   /**
-   * Runs the remaining stages in time slices. If status writes were sent, waits first, so that the host is idle when the responses
-   * arrive. They trigger a new reconciliation, whose remaining stages replace these.
+   * Runs the stages after the allocation in time slices. If status writes were sent, waits first, so that the host is idle when the
+   * responses arrive. The responses trigger a new reconciliation, whose stages then replace `steps`.
    */
   finish(steps: Iterable<unknown>, hasSent: boolean): void {
     this.#remainingSteps = steps[Symbol.iterator]();
@@ -211,7 +211,7 @@ export class ReconcileScheduler {
     this.#spentMs = carriedOverMs + this.#cpuMs() - cpuBeforeMs;
   }
 
-  /** How long the next reconciliation has to wait. */
+  /** How long the next reconciliation must wait, to limit the share of CPU time that reconciling takes. */
   get backoffMs(): number {
     return Math.max(
       0,

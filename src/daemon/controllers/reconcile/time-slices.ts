@@ -8,7 +8,7 @@ const MAX_READ_MS = 5;
 
 /** Returns a function that reports whether `MAX_READ_MS` has passed since its first call. */
 export function readBudget(now: () => Instant): () => boolean {
-  // Count from the first unparsed Service. On a slow host, skipping the parsed ones could use up every budget.
+  // Start the clock at the first unparsed Service. On a slow host, just skipping the parsed ones could use up each time slice.
   let endsAt: number | undefined;
   return () => {
     const at = now();

@@ -11,7 +11,7 @@ import type { AllocateStage, Reconciliation } from './allocate.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { CommonDeps } from './types.ts';
 
-/** During a flood of Service changes, check the newly allocated VIPs for conflicts at this interval. There may be thousands. */
+/** While a flood of Service changes delays reconciling, check the new VIPs for address conflicts at this interval. */
 const CONFLICT_CHECK_MS = 50;
 
 export type TriggerDeps = CommonDeps & {
@@ -40,7 +40,7 @@ export class ReconcileTriggers {
     this.#conditions = conditions;
   }
 
-  /** A watch delivered a changed Service, changed endpoints, or anything else (`undefined`). */
+  /** Schedules a reconciliation for a watch event: a changed Service, changed endpoints, or any other object (`undefined`). */
   clusterChanged(change: ClusterChange): void {
     const { scheduler } = this.#deps;
     if (change === 'endpoints') return scheduler.isFlooded ? scheduler.later() : scheduler.soonForEndpoints();
@@ -53,7 +53,7 @@ export class ReconcileTriggers {
     else scheduler.later();
   }
 
-  /** A NIC, or a VIP's owner, probe or status changed. During a flood this waits, unless a new VIP has a conflict. */
+  /** Reconciles after a NIC or a VIP's state changed. During a flood of Service changes it waits, unless a new VIP has a conflict. */
   addressesChanged(): void {
     const { scheduler } = this.#deps;
     if (!scheduler.isFlooded) return scheduler.soon();
@@ -64,26 +64,26 @@ export class ReconcileTriggers {
     }, CONFLICT_CHECK_MS);
   }
 
-  /** Probes found an IP unused. That matters only if a Service may be waiting for a VIP, or if the IP was blocked. */
+  /** ARP or NDP probes found an IP unused. Reconciles only if a Service may be waiting for a VIP, or a blocked IP became usable. */
   addressFoundFree(): void {
     const { current } = this.#allocation;
     const isUnblocked = (ip: Ip) => this.#allocation.availabilityOf(ip).kind !== 'blocked';
     if (!current?.isSatisfied || current.blockedIps.values().some(isUnblocked)) this.addressesChanged();
   }
 
-  /** The API server is reachable again: retries the failed writes now. */
+  /** Retries the failed status and condition writes, because the API server is reachable again. */
   serverRecovered(): void {
     this.#statusWrites.serverRecovered();
     this.#conditions.serverRecovered();
   }
 
-  /** Reconciles again when the allocation expires. Call this once per allocation, because it restarts the timer. */
+  /** Schedules a reconciliation for when time alone changes the allocation, as when `keep_released` ends. Call once per allocation. */
   reconcileOnExpiry({ outlook }: Reconciliation): void {
     const { scheduler, hostPool } = this.#deps;
     scheduler.within(Math.min(outlook().validForMs, hostPool.validForMs));
   }
 
-  /** Reconciles again when the next batch of Events is due. */
+  /** Schedules a reconciliation at `at`, when delayed Kubernetes Events are due. */
   reconcileForEventsAt(at: Instant): void {
     const { scheduler, now } = this.#deps;
     clearTimeout(this.#eventsTimer);

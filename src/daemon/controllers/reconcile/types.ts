@@ -13,7 +13,7 @@ type ApiConnection = Pick<KubeCluster, 'isConfigured' | 'reachable' | 'hasReques
 type AllocatorLease = Pick<KubeCluster, 'isAllocator' | 'mayAllocate'>;
 type ApiWriter = Pick<KubeCluster, 'writeStatus' | 'event'>;
 
-/** The dependencies that all stages share. */
+/** The dependencies that all stages of a reconciliation share. */
 export type CommonDeps = {
   readonly config: () => Config;
   readonly cluster: ServiceView &
@@ -23,7 +23,7 @@ export type CommonDeps = {
     ApiConnection &
     AllocatorLease &
     ApiWriter;
-  /** Returns undefined on a host without gossip. */
+  /** The election of layer 2 VIP owners; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
   readonly logger: Logger;
   readonly now: () => Instant;

@@ -1,4 +1,5 @@
 /** Stage 3: the allocator writes new and released VIPs to `status.loadBalancer.ingress` of the Services. */
+
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { StatusChange } from '../../../kube/status-patch.ts';
 import { HOST_ADDRESS, HOST_PART, type Service } from '../../../kube/types.ts';
@@ -28,12 +29,12 @@ export type StatusDeps = CommonDeps & {
 };
 
 export class StatusStage {
-  /** Tracks the pending writes and retries the failed ones. */
+  /** Tracks the pending status writes, and retries the failed ones. */
   readonly writes: StatusWrites;
   readonly #deps: StatusDeps;
   readonly #events: EventReporter;
 
-  /** `onChange` is called when a write has failed or can be retried. */
+  /** `onChange` is called when a status write has failed or can be retried. */
   constructor(deps: StatusDeps, events: EventReporter, onChange: () => void) {
     this.#deps = deps;
     this.#events = events;
@@ -52,7 +53,7 @@ export class StatusStage {
       now: deps.now,
       onAllocated: (ips) => {
         const layer2Ips = ips.filter((ip) => !deps.vipModes.isRouted(ip));
-        // Probe the new VIPs once more, but after the HTTP request has left, so that the probe does not delay it.
+        // Send one more ARP or NDP probe for the new VIPs. Defer it, so that it does not delay the status write's HTTP request.
         if (layer2Ips.length > 0) setImmediate(() => deps.layer2.confirmAllocated(layer2Ips));
       },
       onChange,
@@ -70,11 +71,11 @@ export class StatusStage {
     const writes = mayAllocate ? plan.writes.filter(isCurrent) : [];
     if (mayAllocate) formerAddresses.markComplete();
     const hasSent = this.writes.startWrites(writes, services, mayAllocate);
-    // Refusals cannot wait for the report stage: the responses start a new reconciliation that replaces it, and a write may
-    // remove the reason for an Event. There may be thousands, so they get their own event loop turns.
+    // Emit allocation warnings here and not in the report stage, which a write's response may cancel, and by which the warning's
+    // cause may be gone. There may be thousands, so they run in time slices of their own.
     const refusals = [...(mayAllocate ? plan.refusals : []), ...externalIpam.waitingEvents()];
     void runInSlices(this.#events.refused(refusals));
-    // Do this before a VIP is added, so that a Service that is deleted right afterwards still gets its `Released` Event.
+    // Record the allocations before any VIP is added, so that a Service that is deleted right afterwards gets its `Released` Event.
     if (mayAllocate) this.#events.allocated(allocations, services);
     return hasSent;
   }
