@@ -4,18 +4,18 @@ import { WakeUps } from './ownership/wake-ups.ts';
 
 /** Announces a VIP again when a stalled or isolated previous owner may have announced it, because clients may cache that MAC. */
 
-/** Announcement times after the stale owner is seen. It releases within 200 ms of resuming; later announcements cover lost frames. */
+/** When to announce a VIP again after its old owner reappears. That host releases it within 200 ms; repeats cover lost frames. */
 const ANNOUNCE_AFTER_MS: readonly number[] = [10, 250, 1_000];
-/** Overflow: further VIPs rely on the ARP/NDP defence in `src/iface`. */
+/** The most VIPs with pending announcements. Further VIPs rely on the ARP and NDP conflict defence in `src/iface`. */
 const MAX_VIPS = 16_384;
 
 export class AnnouncementRefresh {
   readonly #rounds = new Map<Ip, { readonly from: Instant; next: number }>();
   readonly #wakeUps = new WakeUps();
 
-  /** Another member claims `ip`, which this host owns, or its previous owner has returned. */
+  /** Schedules new announcements of our VIP `ip`, because another member claims it or its previous owner has returned. */
   schedule(ip: Ip, now: Instant): void {
-    // One round at a time, so that a member that repeats its claim cannot flood the segment.
+    // Run one series of announcements per VIP at a time, so that a member that repeats its claim cannot flood the subnet.
     if (this.#rounds.has(ip) || this.#rounds.size >= MAX_VIPS) return;
     this.#rounds.set(ip, { from: now, next: 0 });
     this.#wakeUps.set(ip, after(now, ANNOUNCE_AFTER_MS[0] ?? 0));

@@ -2,11 +2,11 @@ import type { Instant } from '../lib/time.ts';
 import type { Effect } from './effects.ts';
 import type { Endpoint, MemberName } from './types.ts';
 
-/** Neighbours whose claim tables differ for this long start a push/pull, because gossip has not repaired the difference. */
+/** If a neighbour's table of VIP claims differs from ours for this long, gossip has lost an update, so exchange full state. */
 const MISMATCH_GRACE_MS = 300;
 const MIN_EXCHANGE_INTERVAL_MS = 1_000;
 
-/** Starts a push/pull with a neighbour whose claim table stays different, so that packet loss never loses a claim. */
+/** Exchanges full state with a neighbour whose table of VIP claims stays different, so that packet loss never loses a claim. */
 export class AntiEntropy {
   readonly #out: Effect[];
   readonly #mismatches = new Map<MemberName, { readonly since: Instant; exchangedAt: Instant | undefined }>();
@@ -15,7 +15,7 @@ export class AntiEntropy {
     this.#out = out;
   }
 
-  /** A heartbeat showed that the member's claim table differs from ours. `to`: the member's address on that segment. */
+  /** Call when a heartbeat shows that the member's claim table differs from ours. `to`: its address in the heartbeat's subnet. */
   recordMismatch(name: MemberName, to: Endpoint, now: Instant): void {
     const mismatch = this.#mismatches.get(name);
     if (mismatch === undefined) {
@@ -29,7 +29,7 @@ export class AntiEntropy {
     this.#out.push({ kind: 'exchange', with: to });
   }
 
-  /** The claim tables match again, or the member is gone. */
+  /** Call when the member's claim table matches ours again, or the member is gone. */
   clearMismatch(name: MemberName): void {
     if (this.#mismatches.size > 0) this.#mismatches.delete(name);
   }

@@ -31,7 +31,7 @@ export class DuplicateOwners {
       this.#formerOwners.recordFailover(ip, acquisition.previousOwner.name, now);
   }
 
-  /** A member that claims one of our VIPs, as after a partition, may have answered ARP for it. */
+  /** Removes VIPs left by an earlier process that others now own, and re-announces our VIPs that the sender claims too. */
   claimsReceived(claims: readonly Claim[], from: MemberName, now: Instant): void {
     const leftOverVips: Ip[] = [];
     for (const { ip, owner } of claims) {
@@ -41,7 +41,7 @@ export class DuplicateOwners {
     if (leftOverVips.length > 0) this.#out.push({ kind: 'withdraw', ips: leftOverVips });
   }
 
-  /** `mac` answers for one of our VIPs. A member gets the current claim; an unknown MAC may be a new host, so contact the seeds. */
+  /** Another MAC answers for our VIP. If it is a member's, send it our claim. Otherwise it may be a new host, so contact the seeds. */
   conflictSeen(ip: Ip, mac: Mac, now: Instant): void {
     for (const { name, meta } of this.#swim.members().values()) {
       if (!meta.segments.some((segment) => segment.mac === mac)) continue;

@@ -7,13 +7,13 @@ import type { Message } from './wire/message.ts';
 export type PulseNeighbour = {
   readonly name: MemberName;
   readonly to: Endpoint;
-  /** The key that signs the neighbour's pulse packets; undefined until it has been received. */
+  /** The key that signs the neighbour's pulse (liveness) packets; undefined until the neighbour has sent it. */
   readonly key: PulseKey | undefined;
 };
 
-/** The I/O that the election requests from its driver. */
+/** The I/O that the election, a pure state machine, requests from the daemon code that drives it. */
 export type Effect =
-  /** Send a UDP packet. With `segment`, use this host's address there as the source, which proves that the NIC works. */
+  /** Send a UDP packet. If `segment` is set, send from this host's IP in that subnet, which proves that the NIC works. */
   | {
       readonly kind: 'send';
       readonly to: Endpoint;
@@ -22,7 +22,7 @@ export type Effect =
     }
   /** Exchange pulse (liveness) packets with these neighbours from now on. */
   | { readonly kind: 'pulse'; readonly segment: SegmentKey; readonly neighbours: readonly PulseNeighbour[] }
-  /** Start a push/pull over TCP. The peer's state arrives as a message. */
+  /** Exchange full gossip state with a member over TCP (push/pull). The member's state arrives as a message. */
   | { readonly kind: 'exchange'; readonly with: Endpoint }
   /** Reply on the TCP connection on which a message arrived. */
   | { readonly kind: 'reply'; readonly connection: number; readonly message: Message }
@@ -40,11 +40,11 @@ export type Effect =
       readonly segment: SegmentKey;
       readonly message: Message;
     }
-  /** Probe the segment's reference addresses, such as gateways, by ARP or NDP. */
+  /** Probe the subnet's reference addresses, such as gateways, by ARP or NDP, to learn whether this host's link works. */
   | { readonly kind: 'ask-reference'; readonly segment: SegmentKey }
-  /** The driver must read `grants()` again. */
+  /** The VIPs that this host should hold have changed: read `grants()` again. */
   | { readonly kind: 'grants-changed' }
-  /** The driver must call `mayRenew()` again. On `staleSegments` it must send ARP or NDP probes before it renews any VIP. */
+  /** Call `mayRenew()` again. In `staleSegments`, send ARP or NDP probes before renewing the kernel lifetime of any VIP. */
   | { readonly kind: 'renewals-changed'; readonly staleSegments: readonly SegmentKey[] }
   /** Remove these VIPs: an earlier process left them in the kernel, and another member now owns them. */
   | { readonly kind: 'withdraw'; readonly ips: readonly Ip[] }
@@ -52,7 +52,7 @@ export type Effect =
   | { readonly kind: 'announce'; readonly ips: readonly Ip[] }
   /** The owners have released these VIPs, so no host should answer for them. */
   | { readonly kind: 'released'; readonly ips: readonly Ip[] }
-  /** The driver must save `persistentState()`. */
+  /** Write `persistentState()` to the state directory. */
   | { readonly kind: 'persist' }
   /** A member joined, left or changed its metadata. */
   | { readonly kind: 'members-changed' }
@@ -67,12 +67,12 @@ export type Report =
   /** Two hosts use the same name. */
   | { readonly kind: 'name-conflict'; readonly name: MemberName; readonly endpoints: readonly Endpoint[] }
   | { readonly kind: 'verdict'; readonly name: MemberName; readonly silence: MemberFailure }
-  /** Only TCP packets of a neighbour arrive. */
+  /** A neighbour's TCP packets arrive, but its UDP packets are lost. */
   | { readonly kind: 'udp-lost'; readonly name: MemberName; readonly segment: SegmentKey }
   | { readonly kind: 'isolated' | 'reconnected'; readonly segment: SegmentKey }
-  /** This host stalled for `forMs`, by its own clock or as the neighbour `by` observed. The neighbour itself may have stalled instead. */
+  /** This host stalled for `forMs`. If `by` is set, only that neighbour noticed the gap, and may have stalled itself instead. */
   | { readonly kind: 'paused'; readonly forMs: number; readonly by?: MemberName }
-  /** A live member claims these VIPs, but does not answer ARP or NDP for them. `more` counts those not listed. */
+  /** A live member claims these VIPs, but does not answer ARP or NDP for them. `more` counts VIPs omitted from `addresses`. */
   | {
       readonly kind: 'no-answer';
       readonly name: MemberName;
@@ -89,8 +89,8 @@ export type Move = {
   readonly from: MemberName;
   readonly to: MemberName;
   readonly epoch: number;
-  /** When this host learned of the move. */
+  /** When this host learned that the VIP has a new owner. */
   readonly at: Instant;
-  /** The reason, as this host infers it (`ownership/move-reasons.ts`). */
+  /** Why the VIP moved, as this host infers it (`ownership/move-reasons.ts`). */
   readonly why: MoveReason;
 };

@@ -28,15 +28,15 @@ export type ElectionOptions = {
   readonly isolation: 'release' | 'hold' | 'auto';
   readonly random: Random;
   readonly restored: PersistentState | undefined;
-  /** Signs this host's pulse packets; undefined if it sends none. */
+  /** The key that signs this host's pulse (liveness) packets; undefined if it sends none. */
   readonly pulseKey?: PulseKey | undefined;
   /** How long this host's VIPs stay in the kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: (now: Instant) => number | undefined;
-  /** Detects a key mismatch with a member that seems dead but may be alive. Used only for messages. */
+  /** Whether a member seems dead only because its gossip key differs from ours. Used only in messages for people. */
   readonly keyMismatchOf?: ((member: Member) => KeyMismatch | undefined) | undefined;
-  /** Whether this host still forwards packets to a member. The election then remembers it, however long it has been dead. */
+  /** Whether this host still forwards connections to a member. If so, the member is not forgotten, however long it is dead. */
   readonly isForwardedTo?: ((name: MemberName) => boolean) | undefined;
-  /** Whether missing nftables rules would reset the VIP's connections here. This host then declines offers, which the owner retries. */
+  /** Whether this host still lacks nftables rules for the VIP, and would reset its connections. If so, it declines hand-overs. */
   readonly lacksRules?: ((ip: Ip) => boolean) | undefined;
   readonly now: Instant;
 };
@@ -46,14 +46,14 @@ export type ElectionEvent =
       readonly kind: 'message';
       readonly message: Message;
       readonly from: Endpoint;
-      /** The segment of the packet's destination address; undefined if it is in none. */
+      /** This host's subnet that contains the packet's destination IP, if there is one. */
       readonly segment: SegmentKey | undefined;
       /** The TCP connection on which the message arrived, for the reply. */
       readonly connection: number | undefined;
-      /** When the message reached the socket, because an offer's timeout runs while it is queued. Default: now. */
+      /** When the message reached the socket; by default now. A hand-over offer's timeout includes the time in the socket's queue. */
       readonly arrivedAt?: Instant;
     }
-  /** Updates from the native pulse code, delivered before any other event. `dueAt`: when this host's own next pulse packet is due. */
+  /** Neighbours' liveness from the native addon, delivered before other events. `dueAt`: when our own next pulse packet is due. */
   | { readonly kind: 'pulses'; readonly dueAt: Instant; readonly updates: readonly PulseUpdate[] }
   | { readonly kind: 'watch-opened'; readonly peer: MemberName; readonly segment: SegmentKey }
   | {
@@ -73,10 +73,10 @@ export type ElectionEvent =
   | { readonly kind: 'rival-heard'; readonly ip: Ip; readonly mac: Mac }
   | { readonly kind: 'seeds'; readonly endpoints: readonly Endpoint[] }
   | { readonly kind: 'command'; readonly command: 'drain' | 'undrain' | 'rebalance' }
-  /** Claim or release a block of egress source ports (`port-blocks.ts`). */
+  /** Claim or release a block of egress source ports (`ownership/port-blocks.ts`). */
   | { readonly kind: 'port-block'; readonly command: 'claim' | 'release'; readonly block: number }
   /** Permanently remove a member that is dead or has left. */
   | { readonly kind: 'remove-member'; readonly name: MemberName }
-  /** lbd is exiting. `restarting` keeps its VIPs; `leaving` has released them. */
+  /** lbd is exiting. With `restarting`, its VIPs stay in the kernel. With `leaving`, it has released them. */
   | { readonly kind: 'farewell'; readonly why: 'restarting' | 'leaving' }
   | { readonly kind: 'time-passed' };

@@ -26,9 +26,9 @@ import type {
 import { removalLateMs } from './wire/lifetime.ts';
 import type { Farewell, Heartbeat, StateMessage } from './wire/message.ts';
 
-/** How many member endpoints are saved, for a start when no seed is reachable. */
+/** How many members' endpoints are saved on disk, so that lbd can rejoin after a restart when no seed is reachable. */
 const MAX_SAVED_PEERS = 64;
-/** Events read from sockets. More packets may be queued behind them, so timeouts are not evaluated after these. */
+/** Events read from sockets. They trigger no timeouts, because an awaited reply may still be queued behind them. */
 const SOCKET_EVENTS: ReadonlySet<ElectionEvent['kind']> = new Set([
   'pulses',
   'message',
@@ -55,7 +55,7 @@ export class Election {
   #otherDeadline: Instant;
   /** The time of the current step, for callbacks within it. */
   #now: Instant;
-  /** True if packets of members arrive outside all segments while a segment is isolated. */
+  /** True if this host is isolated in a subnet, but still receives members' packets at an IP outside its gossiped subnets. */
   #hasOtherNetwork = false;
   readonly #antiEntropy = new AntiEntropy(this.#out);
 
@@ -118,7 +118,7 @@ export class Election {
   step(event: ElectionEvent, now: Instant): readonly Effect[] {
     this.#now = now;
     if (event.kind === 'pulses') this.#detector.setPulseDue(event.dueAt);
-    // Check for a stall of this host first, so that its claims count as unconfirmed when the event is handled.
+    // Check first whether this process stalled, so that the event is handled knowing that its VIPs may have failed over.
     if (this.#detector.detectStall(now)) this.#onStall(now);
     this.#handle(event, now);
     // Fast path: heartbeats and pulse packets are 1,000 times more frequent than other events, and most only update a timestamp.
@@ -126,7 +126,7 @@ export class Election {
       event.kind === 'pulses' || (event.kind === 'message' && event.message.kind === 'heartbeat');
     const isQuiet = isLiveness && this.#out.length === 0;
     if (!this.#propagateEvents(now) && isQuiet) return NO_EFFECTS;
-    // More packets may be queued behind a socket event, so evaluate timeouts only after other events.
+    // Evaluate timeouts only after events that did not come from a socket, in which an awaited reply may still be queued.
     if (!SOCKET_EVENTS.has(event.kind)) this.#advanceTimers(now);
     if (event.kind !== 'message' && now >= this.#ownership.deadline()) this.#ownership.advance(now);
     this.#duplicateOwners.advance(now);
@@ -136,7 +136,7 @@ export class Election {
       this.#ownership.deadline(),
       this.#duplicateOwners.deadline(),
     );
-    // A heartbeat would make the neighbours think that the announced restart is over.
+    // After announcing a restart, send no heartbeat: it would make the neighbours think that the restart is over.
     if (event.kind === 'farewell') return this.#out.splice(0).filter((effect) => !isHeartbeat(effect));
     return this.#out.length === 0 ? NO_EFFECTS : this.#out.splice(0);
   }
@@ -156,12 +156,12 @@ export class Election {
     return this.#ownership.grants();
   }
 
-  /** Whether this host may renew and add VIPs on the segment. Call again after each `renewals-changed`. */
+  /** Whether this host may add VIPs in the subnet and renew their kernel lifetime. Call again after each `renewals-changed`. */
   mayRenew(segment: SegmentKey): boolean {
     return this.#detector.mayRenew(segment);
   }
 
-  /** The message that this host sends in a push/pull. */
+  /** All members and claims, as this host sends them in a full state exchange (push/pull). */
   state(wantsReply: boolean, now: Instant): StateMessage {
     return {
       kind: 'state',
@@ -172,14 +172,14 @@ export class Election {
     };
   }
 
-  /** Whether a member's lbd is known to have exited while its kernel may hold VIPs. Needs a third member to report a restart. */
+  /** Whether a member's lbd has exited while its kernel may still hold VIPs. False without a third host to report its restart. */
   hasExited(name: MemberName, now: Instant): boolean {
     const isWitness = (member: Member): boolean => member.name !== name && member.name !== this.#name;
     if (!Iterator.from(this.#swim.alive()).some(isWitness)) return false;
     const { state, meta } = this.#swim.member(name) ?? {};
     const { why, lifetimeEndsAt = NEVER } = this.#swim.failure(name) ?? {};
     if (now > after(lifetimeEndsAt, removalLateMs(meta?.lifetimeMs ?? 0))) return false;
-    // After a partition, unreachable members count as alive for many seconds, but cannot report a restart.
+    // Require a responsive neighbour: after a partition, unreachable members seem alive for seconds, but cannot report a restart.
     const neighbours = this.#detector.peers();
     if (neighbours.length > 0 && !neighbours.some(({ armed, failure }) => armed && failure === undefined))
       return false;
@@ -258,7 +258,7 @@ export class Election {
         return this.#ownership.portBlock(event.command, event.block, now);
       case 'remove-member':
         this.#swim.declareLeft(event.name, now);
-        // The other components must see the member leave: a record that just disappears does not lower the host count.
+        // Let the other components see the member leave before it is forgotten, or the cluster's host count would not drop.
         this.#propagateEvents(now);
         return this.#swim.forgetLeft(event.name);
       case 'farewell':
@@ -333,19 +333,19 @@ export class Election {
     this.#duplicateOwners.claimsReceived(claims, from, now);
   }
 
-  /** After a stall, peers must confirm this host's claims. With three hosts or more, it also waits for a first peer on each segment. */
+  /** Handles a stall of this process: peers must confirm its claims. With three hosts or more, it waits for a peer in each subnet. */
   #onStall(now: Instant): void {
     const { expectsMajority } = this.#isolationPolicy;
     const segments = segmentKeysOf(this.#meta);
     for (const key of segments)
       if (expectsMajority && !this.#detector.hadPeers(key)) this.#detector.expectPeers(key, now);
-    // This host's VIPs may have failed over meanwhile, even on segments where it knows no peer.
+    // This host's VIPs may have failed over during the stall, even in subnets where it knows no peer.
     this.#updateStaleSegments(segments, now);
     if (expectsMajority) this.#detector.stopWaitingWhereAlone(this.#swim.members());
     this.#propagateEvents(now);
   }
 
-  /** The metadata to gossip. It omits isolated segments while another network works, so that standbys acquire our VIPs there. */
+  /** This host's metadata for gossip. While another network works, it omits isolated subnets, so that our VIPs there fail over. */
   #advertisedMeta(): MemberMeta {
     const meta = this.#meta;
     const isIsolated = ({ subnet }: Segment): boolean => this.#detector.isIsolated(segmentKey(subnet));
@@ -367,8 +367,8 @@ export class Election {
   }
 
   /**
-   * With three hosts or more, this host must receive from a peer on each added segment before it renews or acquires VIPs there. A
-   * segment that was lost and is back counts as isolated already. Smaller clusters only wait `settleMs` on a new segment.
+   * Delays VIPs in newly added subnets. With three hosts or more, this host adds or renews none until it receives a peer's packet
+   * there. A subnet that was lost and is back counts as isolated already. Smaller clusters only wait `settleMs`.
    */
   #onSegmentsAdded(added: ReadonlySet<SegmentKey>, now: Instant): void {
     if (!this.#isolationPolicy.expectsMajority) {
@@ -409,7 +409,7 @@ export class Election {
     this.#out.push({ kind: 'persist' });
   }
 
-  /** Passes events between the components until none are left. Returns whether there were any. */
+  /** Passes events between SWIM, the failure detector and `Ownership` until none are left. Returns whether there were any. */
   #propagateEvents(now: Instant): boolean {
     for (let rounds = 0; ; rounds++) {
       if (this.#swim.takeDeclaredDead()) this.#detector.startConfirmations(now);
@@ -455,7 +455,7 @@ export class Election {
         break;
       case 'returned':
         this.#hasOtherNetwork &&= this.#detector.isAnyIsolated;
-        // Send ARP and NDP probes only after a peer has replied: while our packets get lost, an unanswered probe proves nothing.
+        // The isolation ended. Mark the subnet stale before restoring VIPs: until a peer replies, an unanswered ARP probe proves nothing.
         this.#updateStaleSegments([event.segment], now);
         this.#swim.setMeta(this.#advertisedMeta(), now);
         this.#ownership.reconnected(event.segment, event.afterMs, now);
@@ -471,7 +471,7 @@ export class Election {
     this.#updateStaleSegments([], now);
   }
 
-  /** On `staleSegments`, our VIPs may have failed over, even if the claims have been confirmed since. */
+  /** Publishes where this host may have missed claims. VIPs in `staleSegments` may have failed over, so they are probed again. */
   #updateStaleSegments(staleSegments: Iterable<SegmentKey>, now: Instant): void {
     this.#ownership.staleSegmentsChanged(this.#detector.staleSegments(), now);
     this.#out.push({ kind: 'renewals-changed', staleSegments: [...staleSegments] });

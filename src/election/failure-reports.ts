@@ -48,7 +48,7 @@ export class FailureReports {
       segment,
       failure: update,
     };
-    // Use the member's address on that segment: the standbys are there, and their gossip endpoint may be unreachable.
+    // Send to each member's IP in the failed neighbour's subnet: the standbys are there, and their gossip IP may be unreachable.
     for (const member of this.#recipients(name)) {
       const to = addressOn(member, segment) ?? member.meta.endpoint;
       this.#out.push({ kind: 'send', to, message, segment: undefined });
@@ -59,11 +59,11 @@ export class FailureReports {
   receive({ target, incarnation, failure: update, from }: FailureReportMessage, now: Instant): void {
     const failure = fromFailureUpdate(update, now);
     this.#swim.applyFailureReport(target, incarnation, failure, from, now);
-    // A report about an earlier incarnation has no effect and is not corrected.
+    // Correct the report only if SWIM accepted it. One about an earlier incarnation of the member has no effect.
     if (this.#swim.failure(target) !== undefined) this.#correct(target, failure, now);
   }
 
-  /** Corrects the failure reports about these changed members, if this host saw them more recently. */
+  /** Corrects the failure reports about these members, if this host saw a member later than its report says. */
   review(names: Iterable<MemberName>, now: Instant): void {
     for (const name of names) {
       const failure = this.#swim.failure(name);
@@ -82,7 +82,7 @@ export class FailureReports {
     this.send({ name, incarnation, segment, failure: { ...failure, lastSeenAt, lifetimeEndsAt } }, now);
   }
 
-  /** The members to notify directly: all, or in a large cluster the standbys of the failed member's VIPs. */
+  /** Who gets a failure report about `name` directly: all live members, or in a large cluster the standbys of its VIPs. */
   #recipients(name: MemberName): readonly Member[] {
     const members = this.#swim.members();
     const standbys = members.size > MAX_DIRECT_RECIPIENTS ? this.#ownership.standbysOf(name) : undefined;
@@ -93,7 +93,7 @@ export class FailureReports {
   }
 }
 
-/** Extends the lifetime of a member seen after it expired: through relays, this host does not learn of its VIP renewals. */
+/** Postpones the VIP expiry in a failure report if the member was seen after it. Pings through relays do not reveal renewals. */
 function withLaterLifetime(failure: MemberFailure, lifetimeMs: number | undefined): MemberFailure {
   const { why, lastSeenAt, lifetimeEndsAt } = failure;
   if (why !== 'silent' || lifetimeMs === undefined || lifetimeEndsAt > lastSeenAt) return failure;

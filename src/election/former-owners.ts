@@ -3,13 +3,13 @@ import { after, type Instant, NEVER } from '../lib/time.ts';
 import { MAX_MEMBERS } from './membership/member-table.ts';
 import type { MemberName } from './types.ts';
 
-/** Repeats our claims to unreachable previous owners, which may answer ARP again and receive packets before they can send any. */
+/** How often our claims are resent to unreachable previous owners, which may answer ARP and receive before they can send. */
 
 const REMIND_EVERY_MS = 1_000;
-/** Reminders go round-robin, to this many members at a time. */
+/** How many previous owners are sent our claims at a time, round-robin. */
 const MEMBERS_PER_ROUND = 8;
 const VIPS_PER_REMINDER = 32;
-/** Overflow: the member learns of further VIPs when it returns. */
+/** The most failed-over VIPs that are remembered per previous owner. It learns of the others when it returns. */
 const MAX_VIPS_PER_MEMBER = 16_384;
 
 export type Reminder = { readonly to: MemberName; readonly ips: readonly Ip[] };
@@ -27,7 +27,7 @@ export class FormerOwners {
     } else if (vips.size < MAX_VIPS_PER_MEMBER) vips.add(ip);
   }
 
-  /** Stops the reminders to a member. Returns the VIPs that failed over from it. */
+  /** Stops resending claims to a previous owner. Returns the VIPs that failed over from it to this host. */
   forget(member: MemberName): Iterable<Ip> {
     const vips = this.#vipsByMember.get(member);
     this.#vipsByMember.delete(member);
@@ -35,7 +35,7 @@ export class FormerOwners {
     return vips ?? [];
   }
 
-  /** Returns the reminders that are due, and forgets VIPs that this host no longer owns. */
+  /** Returns the previous owners and VIPs whose claims to resend now. Forgets VIPs that this host no longer owns. */
   takeDue(now: Instant, isMine: (ip: Ip) => boolean): readonly Reminder[] {
     if (now < this.#remindAt) return [];
     const reminders = firstOf(this.#vipsByMember.keys(), MEMBERS_PER_ROUND).map((to) => {

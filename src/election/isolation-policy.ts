@@ -1,6 +1,6 @@
 import type { Member, MemberName } from './types.ts';
 
-/** With fewer hosts, a host cannot tell its own isolation from its peer's (docs/internals/failures.md, "Two hosts"). */
+/** With fewer hosts, a host cannot tell whether it is isolated or its peer is down (docs/internals/failures.md, "Two hosts"). */
 const MIN_HOSTS_FOR_MAJORITY = 3;
 
 /** Counts the cluster's hosts, and decides from the count whether an isolated host releases its VIPs. */
@@ -26,7 +26,7 @@ export class IsolationPolicy {
     return this.releasesVips && this.#count >= MIN_HOSTS_FOR_MAJORITY;
   }
 
-  /** Returns whether the host count changed. Only members that leave lower it, because dead ones may just be unreachable. */
+  /** Updates the host count, and returns whether it changed. Only members that leave lower it: dead ones may just be unreachable. */
   membersChanged(members: ReadonlyMap<MemberName, Member>, changed: readonly MemberName[]): boolean {
     const hasAnyLeft = changed.some((name) => members.get(name)?.state === 'left');
     if (!hasAnyLeft && members.size <= this.#count) return false;

@@ -4,16 +4,16 @@ import type { Endpoint, Member, SegmentKey } from './types.ts';
 
 /** The addresses at which a member can be reached besides its gossip endpoint. */
 
-/** A member whose gossip endpoint is unreachable may reply on another NIC. This many are tried. */
+/** How many of a member's other IPs are tried when its gossip endpoint is unreachable. It may reply on another NIC. */
 const MAX_FALLBACK_ENDPOINTS = 2;
 
-/** The member's endpoint on `segment`; undefined if it is not known to be there. */
+/** The member's IP and gossip port in this subnet; undefined if it is not known to be there. */
 export function addressOn({ meta }: Member, segment: SegmentKey): Endpoint | undefined {
   const found = segmentOf({ meta }, segment);
   return found === undefined ? undefined : { ip: found.ip, port: meta.endpoint.port };
 }
 
-/** A member's other endpoints: first those on its isolated segments, where it may return first; last the secondary IPs of its NICs. */
+/** Endpoints to try besides a member's gossip endpoint. Its isolated subnets come first, and secondary IPs of its NICs last. */
 export function fallbackEndpoints({ meta }: Member): readonly Endpoint[] {
   const { endpoint, segments, isolatedSegments = [], others = [] } = meta;
   const allSegments = [...isolatedSegments, ...segments];

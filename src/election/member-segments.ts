@@ -2,9 +2,9 @@ import type { Ip } from '../lib/ip.ts';
 import { segmentKey } from './segment-key.ts';
 import type { Member, MemberFailure, Segment, SegmentKey } from './types.ts';
 
-/** Queries on a member's liveness and segments, as known from gossip. */
+/** Queries on a member's liveness and subnets, as known from gossip. */
 
-/** `ended`: the member's lbd announced its exit, or its kernel closed the TCP connection. */
+/** Whether a member's lbd runs. `ended`: it announced its exit, or its TCP connection closed. `silent`: it is unreachable. */
 export type Liveness = 'runs' | 'ended' | 'silent';
 
 export function livenessOf({ state }: Member, failure: MemberFailure | undefined): Liveness {
@@ -13,7 +13,7 @@ export function livenessOf({ state }: Member, failure: MemberFailure | undefined
   return failure.why === 'process-gone' || failure.why === 'restarting' ? 'ended' : 'silent';
 }
 
-/** Includes the segments on which the member is isolated. */
+/** All of the member's subnets, including those in which it is isolated. */
 export function segmentsOf({ meta }: Member): readonly Segment[] {
   return meta.isolatedSegments === undefined ? meta.segments : [...meta.segments, ...meta.isolatedSegments];
 }
@@ -22,7 +22,7 @@ export function segmentOf(member: Pick<Member, 'meta'> | undefined, key: Segment
   return member?.meta.segments.find(({ subnet }) => segmentKey(subnet) === key);
 }
 
-/** Whether lbd runs on the member, and is not isolated on the segment of its address `ip`. */
+/** Whether the member's lbd is running, and is not isolated in the subnet of the member's address `ip`. */
 export function isRunningAt(member: Member, failure: MemberFailure | undefined, ip: Ip): boolean {
   return livenessOf(member, failure) === 'runs' && member.meta.segments.some((segment) => segment.ip === ip);
 }

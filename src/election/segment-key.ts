@@ -1,7 +1,7 @@
 import { formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
 import type { SegmentKey } from './types.ts';
 
-/** A segment's key is its subnet in CIDR notation. */
+/** The map key of a segment (a subnet that hosts share): the subnet in CIDR notation. */
 export function segmentKey(subnet: Prefix): SegmentKey {
   return formatPrefix(subnet) as SegmentKey;
 }

@@ -2,9 +2,9 @@
 export type ElectionSettings = {
   /** Interval between heartbeats to a neighbour. */
   readonly heartbeatMs: number;
-  /** After this many missed heartbeats in a row, the inquiry begins: the neighbour is also probed through other members. */
+  /** After this many missed heartbeats in a row, a neighbour is also probed through other members, for `inquiryMs`. */
   readonly missedHeartbeats: number;
-  /** Added to the missed heartbeats, to allow for timer jitter on a busy host. */
+  /** Extra time to wait after `missedHeartbeats`, to allow for timer jitter on a busy host. */
   readonly heartbeatSlackMs: number;
   /** How long a neighbour is probed, directly and through other members, before it is declared failed. */
   readonly inquiryMs: number;
@@ -24,14 +24,14 @@ export type ElectionSettings = {
   readonly suspicionMaxMs: number;
   readonly gossipIntervalMs: number;
   readonly gossipFanout: number;
-  /** An update is retransmitted this many times log10 of the member count. */
+  /** Each gossip update is retransmitted this many times, multiplied by log10 of the member count. */
   readonly retransmitMult: number;
   readonly pushPullMs: number;
   /** How often this host probes some of the dead members. */
   readonly deadRetryMs: number;
-  /** Hold-down after startup, before a host claims any VIP. */
+  /** How long a host waits for the other hosts after startup, before it claims any VIP. */
   readonly settleMs: number;
-  /** Hold-down after an isolation, before a host claims other hosts' VIPs. */
+  /** How long a host waits for the other hosts after an isolation, before it claims their VIPs. */
   readonly returnSettleMs: number;
   readonly handOverTimeoutMs: number;
   /** In a hand-over, how long the previous owner still answers ARP after the new one has announced the VIP. */

@@ -20,7 +20,7 @@ export type Segment = {
 /** A segment's subnet in CIDR notation, used as a map key. */
 export type SegmentKey = string & { readonly __brand: 'SegmentKey' };
 
-/** Signs a process's pulse packets (`src/sys/sockets/pulse.ts`): 32 hex digits, chosen at startup and sent to the neighbours. */
+/** The key that signs a process's pulse (liveness) packets: 32 hex digits, chosen at startup and sent to its neighbours. */
 export type PulseKey = string & { readonly __brand: 'PulseKey' };
 
 /** The IP and port at which a member receives gossip. */
@@ -32,20 +32,20 @@ export type MemberMeta = {
   /** The name of the member's Kubernetes Node. */
   readonly node: string;
   readonly version: string;
-  /** At most MAX_SEGMENTS, sorted by subnet. */
+  /** The subnets of the member's NICs, sorted; at most MAX_SEGMENTS. */
   readonly segments: readonly Segment[];
-  /** Segments on which the member is isolated and serves no VIP, while it still reaches peers elsewhere. */
+  /** Subnets in which the member is isolated and serves no VIP, while it still reaches peers elsewhere. */
   readonly isolatedSegments?: readonly Segment[];
   /** Other IPs on the member's NICs, except VIPs. Truncated so that, with `segments`, there are at most MAX_SEGMENTS. */
   readonly others?: readonly Pick<Segment, 'ip' | 'mac'>[];
-  /** Addresses that the member depends on, such as its router's, which no Service may get. They share the limit MAX_SEGMENTS. */
+  /** Addresses that the member depends on, such as its router's, which no Service may get. They count towards MAX_SEGMENTS. */
   readonly needed?: readonly Ip[];
   readonly drained: boolean;
-  /** The member has booted and cannot forward traffic to pods yet, so it ranks last. */
+  /** The member has just booted and cannot forward traffic to pods yet, so it is the last choice for VIPs. */
   readonly isBooting?: boolean;
   /**
-   * The `hashText()` of each VIP for which the member's kube-proxy is not ready, and the member's tags (`wire/member-tags.ts`):
-   * ascending, at most MAX_UNREADY. `all`: kube-proxy is not ready for any VIP with `externalTrafficPolicy: Local`.
+   * Ascending hashes, at most MAX_UNREADY: of each VIP for which the member's kube-proxy is not ready, and of texts that act as flags
+   * ("tags", `wire/member-tags.ts`). `all`: kube-proxy is not ready for any VIP with `externalTrafficPolicy: Local`.
    */
   readonly unready?: readonly number[] | 'all' | undefined;
   /** The member's relative share of the VIPs, 1 to 1000; the default is 100. */
@@ -56,9 +56,9 @@ export type MemberMeta = {
   readonly configMap?: string;
   /** The member's pool names, as many as fit; absent from older versions. */
   readonly pools?: readonly string[];
-  /** Kernel lifetime of the member's VIPs; 0 is permanent. */
+  /** The address lifetime (`valid_lft`) with which the member adds its VIPs; 0 is permanent. */
   readonly lifetimeMs: number;
-  /** Fields from a later version, by ascending type. This version forwards them unchanged. */
+  /** Metadata fields from a later lbd version, by ascending type. This version forwards them unchanged. */
   readonly extensions?: readonly MetaExtension[];
 };
 
@@ -77,7 +77,7 @@ export type Member = {
   readonly incarnation: number;
   readonly state: MemberState;
   readonly meta: MemberMeta;
-  /** When this host learned of the state. */
+  /** When this host learned of the member's current `state`. */
   readonly since: Instant;
 };
 
@@ -97,16 +97,16 @@ export type MemberFailure = {
 /** A gossip key mismatch between live hosts. `refuses-key`: the member rejects our key. `refused`: we reject the member's. */
 export type KeyMismatch = 'refuses-key' | 'refused';
 
-/** Says who owns a layer 2 VIP. The higher epoch wins; at equal epochs, the owner that ranks higher for the VIP. */
+/** Says who owns a layer 2 VIP. Of two claims, the higher epoch wins; at equal epochs, the owner that ranks higher for the VIP. */
 export type Claim = {
   readonly ip: Ip;
-  /** Undefined if the VIP was released, so an eligible host may acquire it. */
+  /** The member that owns the VIP; undefined if the VIP was released, so that an eligible host may acquire it. */
   readonly owner: MemberName | undefined;
-  /** Starts at 1. Each failover, hand-over and release raises it. */
+  /** The claim's version, from 1. Each failover, hand-over and release of the VIP raises it. */
   readonly epoch: number;
 };
 
-/** A VIP of the desired state. The election handles those that are in any member's segment. */
+/** A VIP that a Service or an [[address]] uses. The election handles those that are in any member's subnet. */
 export type WantedVip = {
   readonly ip: Ip;
   /** For `externalTrafficPolicy: Local`, the nodes with a usable endpoint; undefined allows any node. */
@@ -115,25 +115,25 @@ export type WantedVip = {
   readonly isLastResort?: boolean;
   /** Active-active VIP. A host that is not a node may own it too, and forwards its connections to `nodes`. */
   readonly isSpread?: boolean;
-  /** Only for the VIP of an [[address]]. The same object until the configuration changes. */
+  /** Which hosts may serve the VIP, if it belongs to an [[address]]. The same object until the configuration changes. */
   readonly rule?: HostRule | undefined;
-  /** Absent if neither the VIP's pool nor its Services have node selectors. */
+  /** The node selectors of the VIP's pool and Services; absent if they have none. */
   readonly choice?: NodeChoice | undefined;
 };
 
 /** The label selectors that say which nodes may serve a VIP, and which are preferred. */
 export type NodeChoice = {
-  /** Equal selectors have equal keys, on all hosts. */
+  /** Identifies this set of selectors. Equal sets have equal keys, on all hosts. */
   readonly key: string;
   /** A node must match all of these selectors. */
   readonly required: readonly NodeSelector[];
-  /** The most preferred first. */
+  /** Selectors for the nodes that should serve the VIP if they can, the most preferred first. */
   readonly preferred: readonly NodeSelector[];
-  /** A Service annotation contributes selectors, so other VIPs of the pool may be on other nodes. */
+  /** Whether a Service annotation contributes selectors, so that other VIPs of the same pool may be on other nodes. */
   readonly isOfService: boolean;
 };
 
-/** `name`: the selector's text and where it was configured, for messages. */
+/** Matches a node if any selector in `anyOf` does. `name` is its text and where it was configured, for messages. */
 export type NodeSelector = { readonly name: string; readonly anyOf: readonly LabelSelector[] };
 
 /** Decides which hosts may serve the VIP of an [[address]], in place of Nodes and endpoints. */
@@ -143,11 +143,11 @@ export type HostRule = {
   readonly hashes: CheckTags;
 };
 
-/** The gossip tags by which a host reports its health check state for an [[address]]. */
+/** The hashes (tags) that a host lists in its gossip metadata to report the health check state of one [[address]]. */
 export type CheckTags = {
   readonly able: number;
   readonly unable: number;
-  /** The check timed out, which causes a damped move. With `able`: it may time out soon, so the host only keeps the VIP. */
+  /** Listed alone: the check timed out. Listed with `able`: it may time out soon, so the host keeps the VIP but acquires none. */
   readonly late: number;
 };
 
@@ -159,11 +159,11 @@ export type EbpfProxy = 'cilium' | 'calico';
 
 /**
  * A host's health check state for an [[address]]. `able`: passing, or there is no check. `keeps`: a response is overdue, so the host
- * keeps its VIPs but acquires none. `late`: timed out.
+ * keeps its VIPs but acquires none. `late`: timed out. `unable`: failing outright.
  */
 export type AddressCheckState = 'able' | 'keeps' | 'unable' | 'late';
 
-/** The desired state that the election works from. Level-triggered: always complete. */
+/** The desired state that the election works from: the VIPs in use and the Nodes. Always a full snapshot, never a delta. */
 export type Wanted = {
   readonly addresses: ReadonlyMap<Ip, WantedVip>;
   /** Nodes that must not own any VIP: they are labelled out of load balancing, or their network is unavailable. */
@@ -172,46 +172,46 @@ export type Wanted = {
   readonly unhealthyNodes?: ReadonlyMap<string, string>;
   /** The labels of each Node; undefined until they are known. The same object until they change. */
   readonly labels?: LabelsByName | undefined;
-  /** The node selectors that a new Service would get with this free address. */
+  /** Returns the node selectors of the pool that contains a free address, which a new Service with that address would get. */
   readonly poolChoiceOf?: ((ip: Ip) => NodeChoice | undefined) | undefined;
-  /** False while the API server is unreachable. This host then trusts hand-over requests from members with a fresh view. */
+  /** False while the API server is unreachable. This host then trusts other members' hand-over offers and requests over its own data. */
   readonly isFresh: boolean;
   /** VIPs that this host may not serve because its own health checks fail, each with the reason. */
   readonly unready?: ReadonlyMap<Ip, string>;
 };
 
-/** How this host acquires a VIP that it has been granted. */
+/** How this host acquires a VIP that the election has granted to it. The `kind` values appear in logs, so do not rename them. */
 export type Acquisition =
-  /** The VIP had no owner: send the full series of ARP or NDP probes. */
+  /** First use: the VIP has no known previous owner, so send the full series of ARP or NDP probes before adding it. */
   | { readonly kind: 'first' }
-  /** This host released the VIP but still has the claim: probe briefly, and ignore older probe results. */
+  /** Re-adding: this host removed the VIP, as in an isolation, but still owns it. Probe briefly, and ignore older results. */
   | { readonly kind: 'return' }
-  /** The owner offered the VIP and still serves it: add it at once, but not after `until`, when the owner tries other standbys. */
+  /** Planned hand-over: the owner still serves the VIP. Add it at once, but not after `until`, when the owner offers it elsewhere. */
   | { readonly kind: 'hand-over'; readonly from: MemberName; readonly until: Instant }
-  /** Failover: add the VIP once ARP or NDP probes get no reply. */
+  /** Failover: the previous owner has failed. Add the VIP once ARP or NDP probes get no reply. */
   | { readonly kind: 'take-over'; readonly previousOwner: PreviousOwner };
 
 /** The previous owner of a VIP that fails over to this host. */
 export type PreviousOwner = {
   readonly name: MemberName;
-  /** The previous owner's MAC on the segment. A reply from any other MAC is a conflict. */
+  /** The previous owner's MAC in the VIP's subnet. An ARP or NDP reply for the VIP from any other MAC is a conflict. */
   readonly mac: Mac;
-  /** The previous owner's own IP on the segment. If it does not answer for that, it serves no VIP, even if a switch answers for one. */
+  /** The previous owner's node IP in the subnet. If that gets no ARP reply, the host serves no VIP, even if a switch replies. */
   readonly ip: Ip;
-  /** No VIP fails over before this time. */
+  /** The earliest time at which the previous owner's VIPs may fail over. */
   readonly notBefore: Instant;
-  /** Minimum delay after the previous owner's last ARP or NDP reply, which may be later than its last gossip packet. */
+  /** Minimum delay from the previous owner's last ARP or NDP reply to the failover. That reply may be later than its gossip. */
   readonly minDelayMs: number;
   readonly lifetimeEndsAt: Instant;
   /** How long after `lifetimeEndsAt` the previous owner's kernel may still have the VIPs. */
   readonly lifetimeLateMs: number;
 };
 
-/** Evidence that this host's packets reach others on a segment that has peers. */
+/** Shows that this host's packets reach its peers in a subnet, so that an unanswered ARP or NDP probe can be trusted. */
 export type ReplyEvidence = {
   /** When this host sent the last packet that is known to have got a reply. */
   readonly until: Instant;
-  /** True with three hosts or more: without a reply, this host is the isolated one. Two hosts cannot tell. */
+  /** Whether a missing reply means that this host is isolated. By default true with three hosts or more; two hosts cannot tell. */
   readonly isExpected: boolean;
 };
 
@@ -223,15 +223,15 @@ export type LocalState = 'absent' | 'taking' | 'held' | 'conflict' | 'failed';
 
 /** What lbd saves in the state directory. */
 export type PersistentState = {
-  /** The SWIM incarnation for the next start. If peers have seen a higher one, this host goes above that. */
+  /** The SWIM incarnation for the next start. If peers have seen a higher one, this host raises its own above theirs. */
   readonly incarnation: number;
   /** The peak number of live members, minus those that left. Below three, a host cannot tell a dead peer from its own isolation. */
   readonly memberCount: number;
-  /** Endpoints of members, for a start when no seed is reachable. */
+  /** Members' gossip endpoints, so that lbd can rejoin after a restart when no seed is reachable. */
   readonly peers: readonly Endpoint[];
-  /** The last known claims. At the next start, those of dead members do not count. */
+  /** The last known owner of each VIP. After the next start, a dead member's claim does not keep others from acquiring the VIP. */
   readonly claims: readonly Claim[];
 };
 
-/** A member's tags as a set, for the codecs in `wire/`. */
+/** The tags in a member's gossip metadata: hashes of texts that act as flags. The `wire/*-tags.ts` files interpret them. */
 export type TagSet = { readonly hashes: ReadonlySet<number> };

@@ -11,13 +11,13 @@ import type { OwnClaims } from './own-claims.ts';
  * release is never forgotten, so that joining hosts learn it. The old claims of a returning host are below that epoch.
  */
 
-/** Only claims of at least this age expire. */
+/** A claim on an unused VIP expires after it has been unchanged for this long. */
 export const CLAIM_EXPIRY_MS = 24 * 3_600_000;
 export const CHECK_EVERY_MS = 3_600_000;
 
 export type ClaimExpiryHost = {
   readonly ownClaims: OwnClaims;
-  /** Returns undefined while this host's view of the Services is stale. */
+  /** Returns a test for whether a VIP is still in use; undefined while this host's copy of the Services is stale. */
   readonly isWanted: () => ((ip: Ip) => boolean) | undefined;
   readonly isGone: (owner: MemberName) => boolean;
 };
@@ -30,7 +30,7 @@ export class ClaimExpiry {
     this.#host = host;
   }
 
-  /** Starts the timer if there are claims. */
+  /** Schedules the next search for expired claims, unless the claim table is empty. */
   startTimer(now: Instant): void {
     if (this.#checkAt === NEVER && this.#host.ownClaims.claims.size > 0)
       this.#checkAt = after(now, CHECK_EVERY_MS);

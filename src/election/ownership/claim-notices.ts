@@ -7,11 +7,11 @@ import type { Claim, Member, MemberName, SegmentKey } from '../types.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
 import { type ClaimUpdate, MAX_HANDOVER_CLAIMS, MAX_UPDATES_BYTES } from '../wire/message.ts';
 
-/** Sends claims directly, ahead of gossip, to a previous or ineligible owner. Batched per receiver: 1,000 VIPs take a few packets. */
+/** Sends VIP claims and hand-over requests directly to one member, ahead of gossip. Batched, so 1,000 VIPs take a few packets. */
 
-/** Claims within this time are sent together. */
+/** Claims and hand-over requests that are queued within this time are sent together. */
 const BATCH_DELAY_MS = 2;
-/** How many members this host starts a push/pull with after an isolation. */
+/** After an isolation, this host exchanges its full gossip state with this many members. */
 const CATCH_UP_MEMBERS = 3;
 
 export class ClaimNotices {
@@ -35,7 +35,7 @@ export class ClaimNotices {
     this.#out = out;
   }
 
-  /** Queues the current claim for `to`. */
+  /** Queues a VIP's current claim for the member `to`, which may have an outdated one. */
   notify(to: MemberName, claim: Claim, now: Instant): void {
     if (to === this.#self) return;
     append(this.#notices, to, { kind: 'claim', ...claim });
@@ -48,7 +48,7 @@ export class ClaimNotices {
     this.#sendAt = earliest(this.#sendAt, after(now, BATCH_DELAY_MS));
   }
 
-  /** Starts a push/pull with a few random members of a segment. */
+  /** Exchanges full gossip state with a few random members in this subnet. */
   catchUp(segment: SegmentKey): void {
     const chosen: Member[] = [];
     let seen = 0;

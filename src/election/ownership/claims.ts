@@ -12,15 +12,15 @@ import { hashText, mix, winsTie } from '../wire/rank.ts';
  * differs.
  */
 
-/** Overflow: the oldest sixteenth is evicted, unwanted claims first. This host's own claims are never evicted. */
+/** The size of the claim table. Beyond it, the oldest sixteenth is evicted: unused VIPs first, and never this host's own. */
 export const MAX_CLAIMS = 65_536;
-/** The plan enforces this limit, so no wanted claim is evicted, which would allow two owners. The rest of the table holds unwanted claims. */
+/** The most VIPs in use (`daemon/plan` enforces it). Below MAX_CLAIMS, because evicting their claims would allow two owners. */
 export const MAX_WANTED_VIPS = 50_000;
-/** Epochs grow by one per move. A larger epoch is the sender's bug, and would leave no room above it. */
+/** The highest valid epoch of a claim. Epochs grow by one per move, so a larger one is the sender's bug, and hard to outbid. */
 export const MAX_EPOCH = 2 ** 40;
-/** Limits the first epoch received for a VIP, to leave room for as many moves again. */
+/** The highest epoch accepted for a VIP that has no claim here yet. It leaves room for as many moves again. */
 const MAX_FIRST_EPOCH = 2 ** 39;
-/** More moves than any host could have missed. */
+/** The largest accepted increase of a VIP's epoch: more moves than any host could have missed. */
 const MAX_EPOCH_JUMP = 2 ** 20;
 
 export type MergeResult = 'newer' | 'same' | 'older';
@@ -44,7 +44,7 @@ export class Claims {
   #baseEpoch = 0;
   #list: readonly Claim[] | undefined;
 
-  /** `isWanted` says which claims to keep when the table is full. */
+  /** `isWanted`: whether a VIP is in use. When the table is full, the claims of such VIPs are evicted last. */
   constructor(self: MemberName, isWanted: (ip: Ip) => boolean) {
     this.#self = self;
     this.#isWanted = isWanted;
@@ -58,7 +58,7 @@ export class Claims {
     return this.#entries.get(ip)?.claim;
   }
 
-  /** When this host learned of the current claim. */
+  /** When this host learned of the VIP's current claim. */
   since(ip: Ip): Instant | undefined {
     return this.#entries.get(ip)?.since;
   }
@@ -69,12 +69,12 @@ export class Claims {
     return entry?.claim.owner ?? entry?.lastOwner;
   }
 
-  /** A member's VIPs, wanted or not. Do not keep the set across a `merge()`. */
+  /** The VIPs that a member claims, including unused ones. Do not keep the set across a `merge()`. */
   ownedBy(name: MemberName): ReadonlySet<Ip> {
     return this.#ownedBy.get(name) ?? NO_VIPS;
   }
 
-  /** All claims, oldest first. Cached until one changes, because each push/pull needs them. */
+  /** All claims, oldest first. Cached until one changes, because every full state exchange sends them. */
   list(): readonly Claim[] {
     this.#list ??= Array.from(this.#entries.values(), ({ claim }) => claim);
     return this.#list;
@@ -95,7 +95,7 @@ export class Claims {
     return claims;
   }
 
-  /** Forgets a released claim, unless other hosts learn `baseEpoch` from it. */
+  /** Forgets the claim of a released VIP, except the one with the highest epoch, from which joining hosts learn `baseEpoch`. */
   forget(ip: Ip): void {
     const entry = this.#entries.get(ip);
     if (entry === undefined || entry.claim.owner !== undefined || entry.claim.epoch >= this.#baseEpoch)
@@ -104,12 +104,12 @@ export class Claims {
     this.#list = undefined;
   }
 
-  /** The digest of all claims that have an owner. */
+  /** A hash of all claims that have an owner. Neighbours compare it to detect that their tables differ. */
   digest(): number {
     return this.#digest;
   }
 
-  /** The digest of one owner's claims; 0 if it has none. */
+  /** A hash of one owner's claims; 0 if it has none. */
   digestOf(owner: MemberName): number {
     return this.#ownerDigests.get(owner) ?? 0;
   }
@@ -117,7 +117,7 @@ export class Claims {
   /** Compares `claim` with the VIP's current claim, and stores it if it is newer. */
   merge(claim: Claim, now: Instant): MergeResult {
     const previous = this.#entries.get(claim.ip);
-    // Ignore a release at or below `baseEpoch`: this host may have forgotten it, and any later claim is above that epoch.
+    // Ignore an old release of an unused VIP, which this host may have expired already. Later claims start above `baseEpoch`.
     const isReleased = previous === undefined && claim.owner === undefined;
     if (isReleased && claim.epoch <= this.#baseEpoch && !this.#isWanted(claim.ip)) return 'same';
     const maxEpoch = previous === undefined ? MAX_FIRST_EPOCH : previous.claim.epoch + MAX_EPOCH_JUMP;

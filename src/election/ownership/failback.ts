@@ -4,7 +4,7 @@ import { after, type Instant } from '../../lib/time.ts';
 
 /** Delays moves that node labels cause, and damps failback to a preferred host that keeps failing. For layer 2 and routed VIPs. Pure. */
 
-/** The delay after a label change or a drain, during which the other hosts' copies of the labels catch up. */
+/** How long a VIP waits to move after a Node label change or a drain, so that all hosts see the new labels first. */
 export const LABEL_WAIT_MS = 5_000;
 /** The failback delay after the first failure of a preferred host. */
 export const FAILBACK_WAIT_MS = 10_000;
@@ -16,17 +16,17 @@ const DAMPING = {
   expiryMs: 3_600_000,
 };
 
-/** Stands for all preferred hosts, for callers that do not distinguish them. */
+/** The key for a failed preferred host when the caller does not say which host failed. */
 const ANY_HOST = 'any';
 
-/** Both maps are bounded by the wanted VIPs, because the caller forgets the others. */
+/** The failback and withdrawal timers of each VIP. Memory is bounded, because callers `forget()` VIPs that are no longer used. */
 export class Failback {
   /** For each VIP, a flap damper for each host that lost it recently. */
   readonly #dampers = new Map<Ip, ReadonlyMap<string, FlapDamper>>();
-  /** `host`: the preferred host; undefined if this host's selector no longer matches. */
+  /** Each VIP that is waiting to move. `host` is the preferred host; undefined if the VIP's selectors no longer match this host. */
   readonly #waits = new Map<Ip, { readonly host: string | undefined; readonly since: Instant }>();
 
-  /** Records that a failure cost `host` the VIP. `isSilent`: the host is alive and may lose the VIP again at once. */
+  /** Records that `host` lost the VIP by a failure. `isSilent`: it is alive but did not answer ARP, so it may fail again at once. */
   recordFailure(ip: Ip, now: Instant, isSilent = false, host = ANY_HOST): void {
     const damper = this.#damperOf(ip, host, now) ?? new FlapDamper(DAMPING);
     damper.recordFlap(isSilent);
@@ -35,7 +35,7 @@ export class Failback {
     this.#dampers.set(ip, new Map(current).set(host, damper));
   }
 
-  /** When to hand the VIP over to this preferred host. The wait restarts when the host changes, and after `reset()`. */
+  /** When to hand the VIP back to the preferred `host`. The wait restarts for another host, and after `reset()`. */
   returnAt(ip: Ip, host: string, now: Instant): Instant {
     return after(this.#waitingSince(ip, host, now), this.#damperOf(ip, host, now)?.delay ?? LABEL_WAIT_MS);
   }
@@ -45,7 +45,7 @@ export class Failback {
     return after(this.#waitingSince(ip, undefined, now), LABEL_WAIT_MS);
   }
 
-  /** Undefined unless the VIP is waiting to return to a preferred host. */
+  /** The remaining failback delay, for status output; undefined unless the VIP is waiting to return to a preferred host. */
   damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
     const host = this.#waits.get(ip)?.host;
     if (host === undefined) return undefined;
@@ -54,7 +54,7 @@ export class Failback {
     return remainingMs > 0 ? { kind: 'failback', flaps, remainingMs } : undefined;
   }
 
-  /** Cancels the wait: this host no longer has a reason to release the VIP. */
+  /** Cancels the VIP's pending failback or withdrawal, because this host no longer has a reason to release it. */
   reset(ip: Ip): void {
     this.#waits.delete(ip);
   }

@@ -15,12 +15,12 @@ import type { HandOver } from '../wire/message.ts';
  * socket. Accepting one would let two hosts claim the VIP with the same epoch.
  */
 
-/** `taken` is repeated quickly, because both hosts have the VIP until it arrives. */
+/** How often the new owner sends its `taken` message. It retries quickly, because both hosts have the VIP until one arrives. */
 const TAKEN_TRIES = 20;
 const TAKEN_RETRY_MS = 15;
-/** How long to collect the VIPs of a batch for one `taken`; most are added within this time of each other. */
+/** How long to wait for more VIPs of the same offer to be added, so that one `taken` message confirms them all. */
 const TAKEN_BATCH_DELAY_MS = 2;
-/** Overflow: further offers are declined, and the owner repeats them later. */
+/** The most VIPs that are accepted but not added yet. Further offers are declined, and the owner repeats them later. */
 const MAX_PENDING_VIPS = 4_096;
 /** How many declined offers are remembered. Each owner has at most two open offers to this host. */
 const MAX_DECLINED_OFFERS = 256;
@@ -51,12 +51,12 @@ export class IncomingHandOvers {
     this.#send = send;
   }
 
-  /** The number of unfinished batches. */
+  /** The number of hand-over offers that this host has accepted and not finished. */
   get size(): number {
     return this.#batches.size;
   }
 
-  /** Whether `ip` was accepted from `from` and has not been added yet. */
+  /** Whether this host accepted a hand-over of `ip` from the member `from`, and has not added the VIP yet. */
   isPending(ip: Ip, from: MemberName): boolean {
     return this.#pending.get(ip)?.from === from;
   }
@@ -66,7 +66,7 @@ export class IncomingHandOvers {
     return this.#pending.get(ip)?.expiresAt;
   }
 
-  /** Returns the VIPs of an offer to grant. Repeats `taken` for those already owned, and declines the rest. Idempotent within a batch. */
+  /** Handles a hand-over offer, also a repeated one. Returns the newly accepted VIPs, confirms those owned here, and declines the rest. */
   receiveOffer(
     offer: HandOver,
     endpoint: Endpoint,
@@ -100,14 +100,14 @@ export class IncomingHandOvers {
     return accepted;
   }
 
-  /** The VIPs in a repeated offer whose `taken` did not reach the owner. */
+  /** The VIPs in a repeated offer that this host has confirmed already, so its `taken` message was lost. */
   unacknowledgedVips(offer: HandOver): readonly Ip[] {
     const batch = this.#batches.get(keyOf(offer));
     if (batch === undefined || batch.tries === 0) return [];
     return offer.claims.map(({ ip }) => ip).filter((ip) => batch.taken.has(ip));
   }
 
-  /** This host has added and claimed the VIP: schedules `taken`. */
+  /** This host has added and claimed an offered VIP. Schedules the `taken` message to the previous owner. */
   confirmHeld(claim: Claim, now: Instant): void {
     const batch = this.#pending.get(claim.ip);
     if (batch === undefined) return;
@@ -119,7 +119,7 @@ export class IncomingHandOvers {
     if (sendAt < batch.resendAt) batch.resendAt = sendAt;
   }
 
-  /** Declines an accepted VIP after all. The owner's claim stands, and it tries the next standby. */
+  /** Declines a VIP that this host accepted but could not add. The owner keeps its claim, and tries the next standby. */
   decline(ip: Ip, currentClaim: Claim | undefined): void {
     const batch = this.#pending.get(ip);
     this.forget(ip);
@@ -135,7 +135,7 @@ export class IncomingHandOvers {
     this.#send(batch.endpoint, this.#message('declined', batch.seq, claims));
   }
 
-  /** Cancels a VIP's hand-over without a message, because the owner knows or is gone. */
+  /** Cancels a VIP's hand-over without notifying the owner, which knows already or is gone. */
   forget(ip: Ip): void {
     const batch = this.#pending.get(ip);
     if (batch === undefined) return;
@@ -144,7 +144,7 @@ export class IncomingHandOvers {
     this.#forgetIfDone(batch);
   }
 
-  /** The previous owner has removed the VIPs of this batch. Returns them. */
+  /** Handles the previous owner's `released` message for the offer `seq`. Returns the VIPs that it has removed. */
   receiveReleased(from: MemberName, seq: number): readonly Ip[] {
     const batch = this.#batches.get(keyOf({ from, seq }));
     if (batch === undefined) return [];
@@ -155,7 +155,7 @@ export class IncomingHandOvers {
     return taken;
   }
 
-  /** Returns the accepted VIPs that timed out: the owner is about to try another standby. */
+  /** Resends `taken` messages. Returns the accepted VIPs that were not added in time, which the owner will offer elsewhere. */
   advance(now: Instant): readonly Ip[] {
     const expired: Ip[] = [];
     for (const batch of [...this.#batches.values()]) {
@@ -179,7 +179,7 @@ export class IncomingHandOvers {
     batch.resendAt = after(now, TAKEN_RETRY_MS);
     this.#send(batch.endpoint, this.#message('taken', batch.seq, [...batch.taken.values()]));
     if (batch.tries < TAKEN_TRIES) return;
-    // Stop retrying: gossip carries the claims too, and failure detection handles an unreachable owner.
+    // The owner never replied. Stop resending: gossip carries the new claims too, and failure detection handles a dead owner.
     batch.taken.clear();
     batch.resendAt = NEVER;
     this.#forgetIfDone(batch);
@@ -190,7 +190,7 @@ export class IncomingHandOvers {
   }
 
   #newBatch({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): Batch {
-    // Expire before the owner's timeout, so that two standbys never acquire the same VIP.
+    // Expire before the owner times out and offers the VIPs elsewhere, so that two standbys never acquire the same VIP.
     const expiresAt = after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
     const pending = new Set<Ip>();
     return { seq, from, endpoint, pending, taken: new Map(), expiresAt, resendAt: NEVER, tries: 0 };

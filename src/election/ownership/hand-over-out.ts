@@ -16,14 +16,14 @@ import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
  * This host answers ARP until the overlap ends. Urgent moves (a drain, the last endpoint gone) and others have separate limits.
  */
 
-/** `leave`: this host is ineligible, so any standby will do. The other kinds move the VIP only to one named member. */
+/** Why a VIP is handed over. `leave`: this host is ineligible, so any standby will do. The others have one fixed recipient. */
 export type HandOverKind = 'leave' | 'rebalance' | 'request';
 
-/** Concurrent urgent hand-overs. */
+/** The most VIPs offered at a time because this host is ineligible, as in a drain. */
 export const MAX_URGENT_HAND_OVERS = 512;
-/** Concurrent hand-overs that are not urgent. */
+/** The most VIPs offered at a time for a rebalance or on another host's request. */
 export const REBALANCE_BATCH = 16;
-/** An offer is repeated until a reply arrives, which shows the standby that its reply was lost. Until then both may have the VIP. */
+/** The interval at which an unanswered offer is repeated. It is short: if the reply was lost, both hosts have the VIP. */
 const OFFER_RETRY_MS = 15;
 
 export type OutgoingHost = {
@@ -67,7 +67,7 @@ type Lane = {
 type Overlap = { readonly at: Instant; readonly seq: number; readonly endpoint: Endpoint };
 
 export type OutgoingRound = {
-  /** VIPs whose overlap has ended. The caller withdraws them. */
+  /** VIPs that the new owner has had for `handOverOverlapMs`. The caller now removes them from this host. */
   readonly overlapEnded: readonly Ip[];
   /** VIPs that no standby accepted. The caller requests their hand-over again later, if they still have to move. */
   readonly abandoned: readonly Ip[];
@@ -93,7 +93,7 @@ export class OutgoingHandOvers {
     this.#host = host;
   }
 
-  /** The number of VIPs that are queued, offered or overlapping. */
+  /** The number of VIPs with an unfinished hand-over from this host. */
   get size(): number {
     return this.#moves.size + this.#overlaps.size;
   }
@@ -106,7 +106,7 @@ export class OutgoingHandOvers {
     return move && { reason: move.reason, to: move.to, isOffered: move.offer !== undefined };
   }
 
-  /** Why this host has offered `ip` to that member; undefined if it has not. */
+  /** Why this host has offered `ip` to the member `to`; undefined if it has not. */
   whyOffered(ip: Ip, to: MemberName): MoveReason | undefined {
     const move = this.#moves.get(ip);
     return move?.offer?.to === to ? move.why : undefined;
@@ -117,7 +117,7 @@ export class OutgoingHandOvers {
     return this.#overlaps.has(ip);
   }
 
-  /** Queues a hand-over of `ip`. An urgent one replaces a queued one that is not. */
+  /** Queues a hand-over of `ip`. An urgent one (`leave`) replaces a queued one of another kind. */
   request(ip: Ip, reason: HandOverKind, to: MemberName, why: MoveReason): void {
     const existing = this.#moves.get(ip);
     if (
@@ -128,7 +128,7 @@ export class OutgoingHandOvers {
     }
     if (existing !== undefined) this.#dequeue(existing);
     const lane = reason === 'leave' ? this.#urgentLane : this.#normalLane;
-    // A drained host is still a candidate, but must not offer the VIP to itself when the others decline.
+    // Count this host as tried: when drained it is still a last resort, and must not offer the VIP to itself.
     const move: PendingMove = {
       ip,
       reason,
@@ -142,13 +142,13 @@ export class OutgoingHandOvers {
     this.#enqueue(move);
   }
 
-  /** Cancels a queued `leave`. A hand-over that has been offered continues, because the standby may already have the VIP. */
+  /** Cancels a queued hand-over, as this host is eligible again. A sent offer stays, because the standby may have the VIP. */
   cancelLeave(ip: Ip): void {
     const move = this.#moves.get(ip);
     if (move?.reason === 'leave' && move.offer === undefined) this.forget(ip);
   }
 
-  /** Drops the hand-over of a VIP that this host no longer owns. An overlap continues. */
+  /** Drops the queued or offered hand-over of a VIP. If both hosts already answer for the VIP, that overlap runs to its end. */
   forget(ip: Ip): void {
     const move = this.#moves.get(ip);
     if (move === undefined) return;
@@ -164,7 +164,7 @@ export class OutgoingHandOvers {
     }
   }
 
-  /** If the newer claim completes a hand-over, starts the overlap and returns the duration in ms. If not, remove the VIP at once. */
+  /** Handles another host's claim on our VIP. If it completes our hand-over, starts the overlap and returns the ms taken. */
   superseded(claim: Claim, now: Instant): number | undefined {
     const move = this.#moves.get(claim.ip);
     const offer = move?.offer;
@@ -175,7 +175,7 @@ export class OutgoingHandOvers {
     return now - offer.startedAt;
   }
 
-  /** Call after merging the claims of a `taken`. Sends `released` if this host no longer answers for any of its VIPs. */
+  /** Replies `released` to a `taken` message, once this host answers for none of its VIPs. Merge the message's claims first. */
   receiveTaken(message: HandOver, from: Endpoint): void {
     if (message.claims.some(({ ip }) => this.#overlaps.has(ip) || this.#host.ownClaim(ip) !== undefined))
       return;
@@ -237,7 +237,7 @@ export class OutgoingHandOvers {
     this.#host.send(to, { kind: 'released', from: this.#self, seq });
   }
 
-  /** Opens one offer per standby, so that a slow standby delays no other. */
+  /** Offers the queued VIPs, with one offer per standby, so that a slow standby delays no other. */
   #openOffers(lane: Lane, now: Instant): void {
     for (const [to, queue] of lane.queues) {
       if (lane.inFlight >= lane.limit) return;
@@ -285,7 +285,7 @@ export class OutgoingHandOvers {
     this.#host.send(offer.endpoint, { kind: 'offer', from: this.#self, seq: offer.seq, claims });
   }
 
-  /** Queues the VIP for the next standby, or abandons the hand-over if there is none or its kind allows no other. */
+  /** Queues the VIP for the next standby. Abandons the hand-over if none is left, or if it had one fixed recipient. */
   #tryNextStandby(move: PendingMove): void {
     this.forget(move.ip);
     move.triedMembers.add(move.to);

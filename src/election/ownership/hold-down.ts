@@ -11,18 +11,18 @@ import type { MemberName, SegmentKey } from '../types.ts';
  * - After a stall, until a peer has confirmed this host's claims.
  */
 
-/** The longest wait after an isolation for members that were alive before it. */
+/** After an isolation, the longest that this host waits for the other members to return before it acquires their VIPs. */
 const MAX_RECONNECT_HOLD_DOWN_MS = 10_000;
 const MAX_SEGMENT_STATES = 64;
 
-/** The state of a segment that is in hold-down or whose claims are unconfirmed. */
+/** A subnet in which this host may not acquire VIPs yet: it waits for other hosts, or for a peer to confirm its claims. */
 type SegmentHoldDown = {
   /** When this host may acquire other hosts' VIPs. */
   openAt: Instant;
   /** The latest time to which `openAt` may be postponed. */
   latestOpenAt: Instant;
   isOpen: boolean;
-  /** The segment is new to this process, which waits for the other hosts there. */
+  /** The subnet appeared after lbd started, and this host is still waiting for the other hosts there. */
   isNew: boolean;
   staleReason: StaleReason | undefined;
   staleSince: Instant;
@@ -34,29 +34,29 @@ export class HoldDown {
   readonly #settings: ElectionSettings;
   readonly #startupEndsAt: Instant;
   #isStartupOver = false;
-  /** The segments that this process has seen. Once the set is full, every segment counts as seen. */
+  /** The subnets that this host has had since lbd started. Once the set is full, no subnet counts as new. */
   readonly #seenSegments: Set<SegmentKey>;
-  /** A segment without an entry is open and confirmed. */
+  /** The subnets with a restriction. In all others, this host may acquire VIPs once the startup hold-down is over. */
   readonly #segments = new Map<SegmentKey, SegmentHoldDown>();
 
-  /** `segments`: those that the host has at startup. */
+  /** `segments`: this host's subnets at startup. */
   constructor(settings: ElectionSettings, segments: Iterable<SegmentKey>, startedAt: Instant) {
     this.#settings = settings;
     this.#seenSegments = new Set(segments);
     this.#startupEndsAt = after(startedAt, settings.settleMs);
   }
 
-  /** Whether the startup hold-down is over, so this host may add its own VIPs that the kernel lacks. */
+  /** Whether the wait for other hosts after startup is over, so that this host may add VIPs that are not in its kernel yet. */
   get isStartupOver(): boolean {
     return this.#isStartupOver;
   }
 
-  /** Whether the startup hold-down is over on at least one of these segments. */
+  /** Whether the wait for other hosts, after startup or on a new subnet, is over in at least one of these subnets. */
   isStartupOverOn(keys: readonly SegmentKey[]): boolean {
     return this.#isStartupOver && keys.some((key) => this.#segments.get(key)?.isNew !== true);
   }
 
-  /** Starts the hold-down if the segment is new to this process. */
+  /** Delays acquiring VIPs in a subnet that this host has for the first time since lbd started. */
   segmentAdded(key: SegmentKey, now: Instant): void {
     if (this.#seenSegments.has(key) || this.#seenSegments.size >= MAX_SEGMENT_STATES) return;
     this.#seenSegments.add(key);
@@ -69,7 +69,7 @@ export class HoldDown {
     segment.isNew = true;
   }
 
-  /** Whether this host's claims are confirmed on at least one of these segments. */
+  /** Whether, in at least one of these subnets, this host needs no peer to confirm its claims, as it does after a stall. */
   isConfirmed(keys: readonly SegmentKey[]): boolean {
     return keys.some((key) => this.#segments.get(key)?.staleReason === undefined);
   }
@@ -82,14 +82,14 @@ export class HoldDown {
     return keys.length === 0 ? NEVER : (Math.max(...since) as Instant);
   }
 
-  /** Whether this host may acquire unowned VIPs on one of these segments. `sawOwnerFail`: no need to wait for an owner at startup. */
+  /** Whether this host may acquire unowned VIPs in one of these subnets. `sawOwnerFail` skips the wait after startup. */
   mayAcquire(keys: readonly SegmentKey[], sawOwnerFail = false): boolean {
     return (
       (this.#isStartupOver || sawOwnerFail) && keys.some((key) => isUnrestricted(this.#segments.get(key)))
     );
   }
 
-  /** When the hold-down ends on the first of these segments. Rank delays count from this time. */
+  /** The earliest time at which this host may acquire VIPs in one of these subnets. Lower-ranked hosts add their delay to it. */
   openAt(keys: readonly SegmentKey[]): Instant {
     let earliestAt: Instant = NEVER;
     for (const key of keys)
@@ -106,7 +106,7 @@ export class HoldDown {
     return staleReasons.includes(undefined) ? 'returning' : staleReasons[0];
   }
 
-  /** Sets the segments on which this host's view is stale. Returns whether the set changed, and whether a segment recovered. */
+  /** Sets the subnets in which this host may have missed claims. Returns whether the set changed, and whether a subnet left it. */
   setStaleSegments(
     staleReasons: ReadonlyMap<SegmentKey, StaleReason>,
     now: Instant,
@@ -134,11 +134,11 @@ export class HoldDown {
     return { hasChanged, hasRecovered };
   }
 
-  /** This host receives nothing on the segment. `liveMembers`: those that were alive until now. */
+  /** Records that this host receives nothing in the subnet. It will wait for `liveMembers`, which were alive until now. */
   isolated(key: SegmentKey, liveMembers: Iterable<MemberName>, now: Instant): void {
     if (this.#segments.size >= MAX_SEGMENT_STATES && !this.#segments.has(key)) return;
     const segment = this.#segment(key);
-    // End the hold-down: `reconnected()` starts a new one.
+    // End any running hold-down in this subnet. `reconnected()` starts a new one when the isolation is over.
     segment.isOpen = true;
     segment.isNew = false;
     segment.staleReason = undefined;
@@ -146,7 +146,7 @@ export class HoldDown {
     if (now >= segment.openAt) this.#forgetIfIdle(key, segment);
   }
 
-  /** This host receives packets on the segment again, after `afterMs`. A running hold-down is never shortened. */
+  /** Starts a hold-down, because packets arrive in the subnet again after `afterMs`. A running one is never shortened. */
   reconnected(
     key: SegmentKey,
     isUnreachable: (name: MemberName) => boolean,
@@ -156,7 +156,7 @@ export class HoldDown {
     const segment = this.#segment(key);
     const { returnSettleMs } = this.#settings;
     for (const name of segment.awaitedMembers) if (!isUnreachable(name)) segment.awaitedMembers.delete(name);
-    // In so short an outage no host is declared failed, and no switch restarts. So wait only as long as the outage lasted.
+    // If the outage was too short for a host to be declared failed or a switch to restart, wait only as long as it lasted.
     const isBrief = afterMs < Math.min(detectionMs(this.#settings), returnSettleMs);
     const openAt = after(now, isBrief ? afterMs : returnSettleMs);
     segment.openAt = Math.max(segment.openAt, openAt) as Instant;
@@ -166,7 +166,7 @@ export class HoldDown {
     segment.isNew = false;
   }
 
-  /** Extends the hold-down on the segments for which `isIn` holds, so that a returning member can restore its own VIPs. */
+  /** Extends running hold-downs in the subnets of a returning member (`isIn`), so that it can restore its own VIPs first. */
   memberReturned(name: MemberName, isIn: (key: SegmentKey) => boolean, now: Instant): void {
     for (const [key, segment] of this.#segments) {
       if (!isIn(key)) continue;

@@ -10,14 +10,14 @@ import {
 } from './ineligibility.ts';
 import { allowsSome, excludingSelector, preferenceRank } from './node-choice.ts';
 
-/** The text for each ineligibility, used in status, `explain`, Events and problems. In these texts, "it" is the host. */
+/** The texts that say why a host may not serve a VIP, for status, `explain`, Events and problems. In them, "it" is the host. */
 
-/** The host and VIP that a text is about. */
+/** The host, VIP and Node data from which `ineligibilityText()` builds its message. */
 export type IneligibilityContext = {
   readonly host: Pick<HostState, 'node' | 'isStopping'>;
   readonly address: Pick<VipConstraints, 'ip' | 'nodes' | 'choice'>;
   readonly rules: Pick<NodeRules, 'unhealthyNodes' | 'labels'>;
-  /** For the reason `gone`: what happened to the host. */
+  /** What happened to a host that is `gone`, such as "its lbd was stopped". */
   readonly whyGone: string | undefined;
 };
 
@@ -65,7 +65,7 @@ function drainText({ isStopping }: Pick<HostState, 'isStopping'>): string {
   return isStopping === true ? 'its lbd is stopping' : 'it is drained';
 }
 
-/** Names the preferred selector that the host matches, or else the first one; undefined if the VIP has none. */
+/** Says which of the VIP's preferred node selectors the host matches, or that it misses the first; undefined without any. */
 export function preferenceText(
   { node }: IneligibilityContext['host'],
   { choice }: Pick<VipConstraints, 'choice'>,
@@ -105,7 +105,7 @@ export const OUTAGE_TEXTS: Readonly<Record<Outage, string>> = {
   'no-router': 'none of its BGP sessions is up',
 };
 
-/** `noHostText()` for a VIP that may have selectors. Unselected hosts are named only if there are no others and some node matches. */
+/** Why no host may serve a VIP with node selectors. Names the hosts that match them if there are any, and otherwise all hosts. */
 export function noSelectedHostText(
   hosts: readonly { readonly name: string; readonly node: string; readonly text: string }[],
   { choice }: Pick<VipConstraints, 'choice'>,

@@ -5,7 +5,7 @@ import { checkStateOf, isUnready, type MemberTags } from '../wire/member-tags.ts
 import { type SilenceSubject, wasSilent } from '../wire/silence-tags.ts';
 import { excludingSelector } from './node-choice.ts';
 
-/** The one decision, for the election, the plan and all messages, on whether a host may serve a VIP. Pure, and allocates no text. */
+/** Decides whether a host may serve a VIP. The election, the desired state and all messages share it. Pure, and builds no text. */
 
 /** Why a host may not serve a VIP. If several reasons apply, the first one is reported. */
 export type Ineligibility =
@@ -15,7 +15,7 @@ export type Ineligibility =
   | 'no-subnet'
   /** The `hosts` list of the VIP's [[address]] omits the host. */
   | 'not-listed'
-  /** The host's Node has no network, or has the exclusion label while `exclude_labelled_nodes` is true. */
+  /** The host's Node has no network, or has `exclude-from-external-load-balancers` while `exclude_labelled_nodes` is true. */
   | 'excluded'
   /** The host has no Node, or its Node does not match a selector of the pool or Service. */
   | 'not-selected'
@@ -25,13 +25,13 @@ export type Ineligibility =
   | 'not-ready'
   /** The host is drained, and an undrained host is eligible. */
   | 'drained'
-  /** The host has booted and cannot forward traffic yet, and a host that can is eligible, even if drained. */
+  /** The host has just booted and cannot forward traffic yet, and another eligible host can, even if that one is drained. */
   | 'booting'
-  /** The host's Node is deleted, not ready or has the exclusion label, and a host with a healthy Node is eligible. */
+  /** The host's Node is deleted, not ready or labelled out of load balancing, and a host with a healthy Node is eligible. */
   | 'yields'
-  /** The VIP's health check fails on the host, and passes on an eligible one. */
+  /** The VIP's health check fails on this host, and passes on another eligible host. */
   | 'check-fails'
-  /** A preferred host serves the routed VIP. In the election, preference only ranks the candidates. */
+  /** A host with preferred Node labels serves the routed VIP. Not used for layer 2 VIPs, where preference only ranks hosts. */
   | 'not-preferred';
 
 /** Priority tiers, best first. A host serves a VIP only if no host in a better tier may. */
@@ -40,23 +40,23 @@ export const TIER = {
   /** The host's Node is deleted, not ready, or labelled out of load balancing. */
   unhealthyNode: 1,
   drained: 2,
-  /** The host has booted and cannot forward traffic yet, or did not answer ARP for the VIP. Even a drained host ranks higher. */
+  /** The host is booting, or recently did not answer ARP for the VIP. Even a drained host ranks higher. */
   unproven: 3,
   unprovenAndDrained: 4,
-  /** The VIP's health check fails on the host. It acquires no VIP, but keeps its own until the check passes on another host. */
+  /** The VIP's health check fails on the host. It cannot acquire the VIP, but keeps it until the check passes on another host. */
   checkFailing: 5,
 } as const;
 
 export type PriorityTier = (typeof TIER)[keyof typeof TIER];
 
-/** By tier: why a host leaves a VIP to a host in a better tier. */
+/** The `Ineligibility` of a host in each priority tier, when a host in a better tier is eligible. */
 const TIER_REASONS = [undefined, 'yields', 'drained', 'booting', 'drained', 'check-fails'] as const;
 
 export type HostState = {
   readonly name: string;
   readonly node: string;
   readonly isUsable: boolean;
-  /** The host's lbd is down or starting, but routers still have its routes. For routed VIPs it counts as usable, with its last tags. */
+  /** The host's lbd is down or starting, but routers still have its routes, so for routed VIPs its last gossiped state applies. */
   readonly isAbsent?: boolean;
   /** Why the host is not usable, as text for people. */
   readonly whyGone?: string;
@@ -70,19 +70,19 @@ export type HostState = {
 export type VipConstraints = {
   readonly ip: Ip;
   readonly hash: number;
-  /** The nodes with a usable endpoint; undefined allows any node. */
+  /** For `externalTrafficPolicy: Local`, the nodes with a usable endpoint; undefined allows any node. */
   readonly nodes: ReadonlySet<string> | undefined;
   /** Active-active VIP: a host that is not a node may forward connections to the eligible nodes. */
   readonly isSpread?: boolean | undefined;
-  /** For the VIP of an [[address]]: replaces the rules on Nodes and endpoints. */
+  /** Which hosts may serve the VIP of an [[address]]. If set, Nodes and endpoints are ignored. */
   readonly rule?: HostRule | undefined;
   readonly choice?: NodeChoice | undefined;
 };
 
-/** A live host, with what is needed to rank it. `tier` applies to VIPs of Services. */
+/** A live host, with the fields that rank it. `tier` is its priority for VIPs of Services; `tierFor()` gives it for any VIP. */
 export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'tags'> & {
   readonly isExcluded: boolean;
-  /** Undefined if the host has no Node, or the Nodes are not known yet. */
+  /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
   readonly tier: PriorityTier;
 };
@@ -95,7 +95,10 @@ export type NodeRules = {
   readonly labels?: LabelsByName | undefined;
 };
 
-/** `isInSubnet`: always true for a routed VIP. `hasBetter`: whether a host in a better priority tier is eligible. */
+/**
+ * Why the host may not serve the VIP; undefined if it may. `isInSubnet` is always true for a routed VIP. `hasBetter`: whether a host
+ * in a better priority tier is eligible.
+ */
 export function ineligibilityOf(
   host: HostState,
   vip: VipConstraints,
@@ -113,11 +116,11 @@ export function ineligibilityOf(
   return TIER_REASONS[tier];
 }
 
-/** Why an eligible host neither adds nor removes a routed VIP. Only that host knows the reason. Layer 2 VIPs are probed instead. */
+/** Why an eligible host leaves a routed VIP as it is, neither adding nor removing it. Other hosts do not know the reason. */
 export type HoldReason =
-  /** The VIP is in no pool. Otherwise any client that can write a status could make all hosts blackhole any address. */
+  /** The VIP is in no pool. If hosts added it, anyone who can write a Service's status could blackhole any address. */
   | 'no-pool'
-  /** This host depends on a machine at that address, such as its router, which the allocator does not know. */
+  /** This host depends on a machine that has the VIP's address, such as its router. The allocator did not know that. */
   | 'needed-here'
   /** This host cannot tell yet whether the VIP is in another host's subnet, and so a layer 2 VIP. */
   | 'too-early';
@@ -174,7 +177,7 @@ export function mayAcquire(
   return rule === undefined || checkStateOf(host.tags, rule.hashes) === 'able';
 }
 
-/** Why a live host is ineligible regardless of the other hosts. The election calls this for each candidate. */
+/** Why a live host may not serve the VIP, whatever the state of the other hosts. The election calls this for each host. */
 export function ownIneligibilityOf(
   { nodes, hash, rule, isSpread, choice }: Omit<VipConstraints, 'ip'>,
   { name, node, tags, isExcluded, labels }: RankedHost,

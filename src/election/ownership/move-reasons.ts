@@ -17,10 +17,10 @@ import type { SilentVips } from './silent-vips.ts';
  *   inferred  from how the claim changed                            on all hosts, after waiting for such an update
  */
 
-/** Claims that arrive this soon after their hosts became reachable may have changed during a partition. */
+/** A claim that arrives this soon after the old or new owner became reachable may stem from a partition, not a planned move. */
 const CATCH_UP_MS = 1_000;
 
-/** A move whose reason is not known yet. */
+/** A change of a VIP's owner whose reason is not known yet. */
 export type ObservedMove = Omit<Move, 'why'> & {
   /** `direct`: the new claim has the next epoch. `released`: the VIP had no owner in between. `gap`: this host missed a claim. */
   readonly path: 'direct' | 'released' | 'gap';
@@ -43,16 +43,16 @@ export class MoveReasons {
     this.#sources = sources;
   }
 
-  /** The reason, if no later update would change it. `vip` is undefined for a VIP that this host does not know. */
+  /** Why the VIP moved, if no later gossip could change the answer. `vip` is undefined for a VIP that this host does not know. */
   certainReason(move: ObservedMove, vip: VipPlacement | undefined): MoveReason | undefined {
     const { ip, from, ownReason } = move;
     if (this.#sources.silentVips.hasMovedFrom(ip, from)) return 'no-answer';
-    // A host that requests a VIP may know its reason before the owner does.
+    // Look for a better reason than `requested`: the requesting host may have learned the cause before this host did.
     if (ownReason !== undefined && ownReason !== 'requested') return ownReason;
     return this.observedReason(from, vip);
   }
 
-  /** The likely reason for a move from an owner that is still eligible. */
+  /** Guesses why a VIP moved away from an owner that still seems eligible. */
   inferredReason(move: ObservedMove, vip: VipPlacement | undefined): MoveReason {
     const { host, eligibility } = this.#sources;
     const { from, to, path, ownReason } = move;
@@ -70,7 +70,7 @@ export class MoveReasons {
     const { eligibility } = this.#sources;
     const ineligibility = vip && eligibility.ineligibility(name, vip);
     const checkFailure = vip && eligibility.checkFailure(name, vip);
-    // This host may not know the better host to which a drained owner handed the VIP over.
+    // Count a drain even if the host seems eligible as a last resort: this host may not know the better host that got the VIP.
     const drainReason = this.isDrained(name) ? this.#drainReasonOf(name) : undefined;
     if (ineligibility === undefined) return checkFailure ?? this.goneReasonOf(name) ?? drainReason;
     return this.goneReasonOf(name) ?? this.reasonFor(ineligibility, name, vip);
@@ -107,7 +107,7 @@ export class MoveReasons {
     return this.#metaOf(name)?.drained === true;
   }
 
-  /** A stop is a drain followed by a farewell message. Report the same reason before and after the farewell. */
+  /** `left` if the member drains because its lbd is stopping, so that the reason is the same before and after it exits. */
   #drainReasonOf(name: MemberName): MoveReason {
     return isStopping(this.#metaOf(name)) ? 'left' : 'drained';
   }

@@ -5,27 +5,27 @@ import type { Move } from '../effects.ts';
 import type { VipPlacement } from './eligibility.ts';
 import type { MoveReasons, ObservedMove } from './move-reasons.ts';
 
-/** How long a move waits for its reason: the new claim may arrive before the update that explains it, such as a drain. */
+/** How long the report of a VIP's move waits for a reason. The new claim may arrive before its cause, such as a drain. */
 
 export const REASON_TIMEOUT_MS = 1_000;
-/** Flap damping counts the moves that health check timeouts cause (`src/health-checks/check-state.ts`), so wait longer for that reason. */
+/** The longer wait for a VIP with a health check, because `health-checks/check-state.ts` counts moves by their reason. */
 const CHECK_REASON_TIMEOUT_MS = 3_000;
 
-/** `inferredReason`: the likely reason at the time the claim arrived. */
+/** A VIP's move that waits for its reason. `inferredReason` is the best guess from when the new claim arrived. */
 type UnexplainedMove = {
   readonly move: ObservedMove;
   readonly inferredReason: MoveReason;
   readonly until: Instant;
 };
 
-/** Queues moves for reporting until their reason is known, and remembers each VIP's last move. */
+/** Delays the report of each VIP's move until its reason is known, and remembers each VIP's last move. */
 export class MoveReports {
   readonly #reasons: Pick<MoveReasons, 'certainReason' | 'inferredReason'>;
   readonly #vipOf: (ip: Ip) => VipPlacement | undefined;
   #readyMoves: Move[] = [];
-  /** Bounded by the claims. */
+  /** The moves that wait for their reason, at most one per claim in the claim table. */
   readonly #unexplained = new Map<Ip, UnexplainedMove>();
-  /** The last move of each VIP. Bounded by the wanted VIPs. */
+  /** The last move of each VIP that is in use. */
   readonly #lastMoves = new Map<Ip, Move>();
   #deadline: Instant = NEVER;
   #needsRecheck = false;
@@ -49,7 +49,7 @@ export class MoveReports {
     this.#deadline = earliest(this.#deadline, until);
   }
 
-  /** Call when members, Nodes or endpoints change. A rebalance leaves too many moves pending to check them in every step. */
+  /** Looks for the pending moves' reasons again. Call when members, Nodes or endpoints change: every step would cost too much. */
   recheck(): void {
     this.#needsRecheck = this.#unexplained.size > 0;
   }
@@ -65,7 +65,7 @@ export class MoveReports {
     return this.#deadline;
   }
 
-  /** The move that led to the claim with this epoch; `pending` while its reason is unknown. */
+  /** The VIP's move that led to the claim with this epoch; `pending` while its reason is unknown. */
   moveToEpoch(ip: Ip, epoch: number): Move | 'pending' | undefined {
     if (this.#unexplained.get(ip)?.move.epoch === epoch) return 'pending';
     const move = this.#lastMoves.get(ip);
@@ -87,7 +87,7 @@ export class MoveReports {
     this.#needsRecheck = false;
   }
 
-  /** The ranking that explains a move may have arrived late, or may have changed again since. */
+  /** Reports a move with the best known reason. Uses the guesses from then and now, as the hosts' ranking may have changed. */
   #reportBestReason({ move, inferredReason }: UnexplainedMove): void {
     const inferredReasons = [inferredReason, this.#inferredReason(move)];
     const byRank = (['not-preferred', 'rebalance'] as const).find((why) => inferredReasons.includes(why));

@@ -19,14 +19,14 @@ export function hasPreferences(choice: NodeChoice | undefined): boolean {
   return choice !== undefined && choice.preferred.length > 0;
 }
 
-/** The index of the first preference that the labels match, so 0 is best. Without a match, the number of preferences. */
+/** The index of the first preferred selector that the labels match, so 0 is best. Without a match, the number of selectors. */
 export function preferenceRank(choice: NodeChoice | undefined, labels: Labels | undefined): number {
   if (choice === undefined) return 0;
   const index = choice.preferred.findIndex((selector) => matches(selector, labels));
   return index < 0 ? choice.preferred.length : index;
 }
 
-/** Whether the required selectors allow at least one of `nodes`, or of all nodes if it is undefined. */
+/** Whether any of `nodes` matches all required selectors. If `nodes` is undefined, all known Nodes are tried. */
 export function allowsSome(
   choice: NodeChoice | undefined,
   labels: LabelsByName | undefined,

@@ -6,10 +6,10 @@ import type { ClaimUpdate } from '../wire/message.ts';
 import { Claims } from './claims.ts';
 import type { ObservedMove } from './move-reasons.ts';
 
-/** `isOwn`: this host has just made the claim. `releasedAt`: when the previous owner lost the VIP. */
+/** Called when a VIP changes its owner. `isOwn`: this host made the new claim. `releasedAt`: when the previous owner lost it. */
 type OnMove = (move: Omit<ObservedMove, 'ownReason'>, isOwn: boolean, releasedAt: Instant) => void;
 
-/** Holds the claims, this host's grants and the kernel state of its VIPs, and publishes each change. `ownership.ts` decides. */
+/** Stores all claims, this host's grants (the VIPs that it should hold) and their state on this host. `ownership.ts` decides. */
 export class OwnClaims {
   readonly claims: Claims;
   readonly #self: MemberName;
@@ -19,7 +19,7 @@ export class OwnClaims {
   readonly #grants = new Map<Ip, Grant>();
   /** VIPs that are failing over to this host and have not been added yet. */
   readonly #pendingFailovers = new Set<Ip>();
-  /** Granted VIPs that have not been added yet. */
+  /** VIPs that this host should hold, but has not added to its NIC yet. */
   readonly #notYetHeld = new Set<Ip>();
   /** The state of each VIP on this host, unless it is `absent`. */
   readonly #localStates = new Map<Ip, LocalState>();
@@ -42,18 +42,18 @@ export class OwnClaims {
     this.claims = new Claims(self, isWanted);
   }
 
-  /** The current claim, if this host is the owner. */
+  /** The VIP's current claim, if this host is the owner. */
   ownClaim(ip: Ip): Claim | undefined {
     const claim = this.claims.get(ip);
     return claim?.owner === this.#self ? claim : undefined;
   }
 
-  /** Returns a copy, because callers change claims while they iterate. */
+  /** The VIPs that this host claims. Returns a copy, because callers change claims while they iterate. */
   ownVips(): readonly Ip[] {
     return [...this.claims.ownedBy(this.#self)];
   }
 
-  /** Merges a claim; returns whether it was newer. */
+  /** Stores a claim if it is newer than the VIP's current one, and returns whether it was. `isOwn`: this host made the claim. */
   mergeClaim(claim: Claim, now: Instant, isOwn = false): boolean {
     const { owner: previousOwner, epoch: previousEpoch = 0 } = this.claims.get(claim.ip) ?? {};
     const lastOwner = this.claims.lastOwner(claim.ip);
@@ -88,7 +88,7 @@ export class OwnClaims {
     return this.claims.get(ip)?.epoch === claim.epoch;
   }
 
-  /** Claims or releases a port block for this host, without the report that a VIP would cause. */
+  /** Claims or releases a block of egress source ports, which `ip` stands for. Unlike a VIP's claim, this is not logged. */
   setPortBlock(ip: Ip, isOwn: boolean, now: Instant): void {
     this.#raiseEpoch(ip, isOwn ? this.#self : undefined, now);
   }
@@ -104,12 +104,12 @@ export class OwnClaims {
     return this.#grants;
   }
 
-  /** Whether a failover to this host is pending. */
+  /** Whether any VIP is failing over to this host and has not been added yet. */
   get hasPendingFailover(): boolean {
     return this.#pendingFailovers.size > 0;
   }
 
-  /** Whether this host has held the VIP since it was granted. */
+  /** Whether this host holds the VIP, or has held it at some time under its current grant. */
   isServed(ip: Ip): boolean {
     return this.local(ip) === 'held' || (this.#grants.has(ip) && !this.#notYetHeld.has(ip));
   }
@@ -122,7 +122,7 @@ export class OwnClaims {
     this.#grantsChanged = true;
   }
 
-  /** This host holds and owns the VIP, so it would reacquire it as `return`. Emits no `grants-changed`: the driver has nothing to do. */
+  /** Changes the grant of a held VIP to `return`, in case it must be re-added. Emits no `grants-changed`: nothing is to be done. */
   markOwned({ ip, epoch }: Claim): void {
     this.#grants.set(ip, { ip, epoch, acquisition: REACQUIRE });
     this.#pendingFailovers.delete(ip);
@@ -140,11 +140,12 @@ export class OwnClaims {
     if (state === 'held') this.#notYetHeld.delete(ip);
   }
 
+  /** The VIP's state on this host, such as being probed or held. */
   local(ip: Ip): LocalState {
     return this.#localStates.get(ip) ?? 'absent';
   }
 
-  /** Announces these VIPs again, because a machine may have missed the first announcement. */
+  /** Requests gratuitous ARP or NDP for these VIPs again, because a client may have missed the first announcement. */
   announce(ips: readonly Ip[]): void {
     if (ips.length > 0) this.#out.push({ kind: 'announce', ips });
   }
@@ -153,7 +154,7 @@ export class OwnClaims {
     this.#out.push({ kind: 'report', report });
   }
 
-  /** Emits the effects for all changes. Call at the end of a step. */
+  /** Emits the effects for all changes to claims and grants. Call at the end of each election step. */
   flush(): void {
     if (this.#claimsChanged) this.#out.push({ kind: 'persist' });
     if (this.#grantsChanged) this.#out.push({ kind: 'grants-changed' });

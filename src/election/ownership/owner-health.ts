@@ -16,18 +16,18 @@ export type MemberHealth = {
   readonly isGone: boolean;
   /** Whether this process has received a packet from the member. Updated only when the member changes. */
   readonly wasSeen: boolean;
-  /** The member's segments before their last change, at `segmentsChangedAt`. */
+  /** The member's subnets before they last changed, at `segmentsChangedAt`. */
   readonly formerSegments: readonly Segment[];
   readonly segmentsChangedAt: Instant;
-  /** When the member last returned or gained a subnet. */
+  /** When the member last joined, became reachable again or gained a subnet. */
   readonly returnedAt: Instant;
 };
 
 export type HealthChange = {
   readonly health: MemberHealth;
-  /** The member has returned, or gained a subnet. */
+  /** The member has just joined, become reachable again or gained a subnet. */
   readonly hasReturned: boolean;
-  /** The change may move the member's VIPs. */
+  /** Whether the member changed in a way that may move its VIPs. */
   readonly affectsClaims: boolean;
 };
 
@@ -35,7 +35,7 @@ export class OwnerHealth {
   readonly #members: () => ReadonlyMap<MemberName, Member>;
   readonly #failureOf: (name: MemberName) => MemberFailure | undefined;
   readonly #wasSeen: (name: MemberName) => boolean;
-  /** Bounded by the member table. */
+  /** One entry for each other member in the gossip member table. */
   readonly #byMember = new Map<MemberName, MemberHealth>();
 
   constructor(
@@ -52,19 +52,19 @@ export class OwnerHealth {
     return this.#byMember.get(name) ?? UNKNOWN_MEMBER;
   }
 
-  /** Whether a host is gone or no longer a member. False for this host. */
+  /** Whether a host is dead, has left, was reported as failed or is not a member. False for this host. */
   isGoneOrUnknown(name: MemberName): boolean {
     const member = this.#members().get(name);
     return member === undefined || this.of(name).isGone;
   }
 
-  /** Whether there is more evidence than missing heartbeats: the member announced its exit or isolation, or its TCP connection closed. */
+  /** Whether the member is known to be down, not just unreachable: it announced an exit or isolation, or closed its connection. */
   hasConfirmedExit(name: MemberName): boolean {
     const { member, failure } = this.of(name);
     return member?.state === 'left' || (failure !== undefined && failure.why !== 'silent');
   }
 
-  /** Live members that are in the subnet, or were until just now: all may have been isolated together with this host. */
+  /** Live members that are in the subnet, or were until just now. They may have been isolated together with this host. */
   *liveMembersIn(key: SegmentKey, now: Instant): Iterable<MemberName> {
     for (const [name, health] of this.#byMember) {
       const { isGone, formerSegments, segmentsChangedAt } = health;
@@ -116,7 +116,7 @@ export class OwnerHealth {
     return { health, hasReturned, affectsClaims };
   }
 
-  /** What a standby needs to know about a VIP's previous owner on one of these segments; undefined if it was on none of them. */
+  /** The MAC, IP and delays for a failover from the member `name`; undefined if it was in none of the subnets `keys`. */
   previousOwner(
     name: MemberName,
     keys: readonly SegmentKey[],
@@ -137,7 +137,7 @@ export class OwnerHealth {
       const notBefore = after(failure.lastSeenAt, minDelayMs);
       return { ...common, notBefore, lifetimeEndsAt: failure.lifetimeEndsAt };
     }
-    // Without a failure report, the member announced the change itself or has long been unreachable, so count from that update.
+    // No failure was reported: the member left, dropped the subnet or has long been dead. Count from when this host learned that.
     const notBefore = current === undefined ? health.segmentsChangedAt : member.since;
     const lifetimeEndsAt = lifetimeMs === 0 ? NEVER : after(notBefore, lifetimeMs);
     return { ...common, notBefore, lifetimeEndsAt };

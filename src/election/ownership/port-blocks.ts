@@ -13,7 +13,7 @@ const DISCARD_PREFIX = parseIp('100::');
 assert(DISCARD_PREFIX !== undefined, 'the prefix of RFC 6666');
 const DISCARD_BASE = ipToNumber(DISCARD_PREFIX);
 
-/** The claimable blocks, ascending. Excludes ports below 1,024 and NodePorts, which clients use at every address of a node, VIPs included. */
+/** The first port of each block. Excludes ports below 1,024 and NodePorts, which clients use at every IP of a node, even VIPs. */
 export const PORT_BLOCKS: readonly number[] = Array.from(
   { length: (LAST_PORT + 1) / PORTS_PER_BLOCK },
   (_, index) => index * PORTS_PER_BLOCK,
@@ -24,7 +24,7 @@ const CLAIM_IP_BY_BLOCK: ReadonlyMap<number, Ip> = new Map(
 );
 const CLAIM_IPS: ReadonlySet<Ip> = new Set(CLAIM_IP_BY_BLOCK.values());
 
-/** The address that stands for the block in the claim table. */
+/** The pseudo IPv6 address that stands for a block of egress source ports in the claim table. */
 export function claimIpOf(block: number): Ip {
   const ip = CLAIM_IP_BY_BLOCK.get(block);
   assert(ip !== undefined, `no block begins with port ${block}`);
@@ -35,7 +35,7 @@ export function isPortBlock(ip: Ip): boolean {
   return CLAIM_IPS.has(ip);
 }
 
-/** How many of these claimed addresses are port blocks. */
+/** How many of these claimed addresses stand for blocks of egress source ports, and not for VIPs. */
 export function countBlocks(claimed: ReadonlySet<Ip>): number {
   return claimed.size === 0 ? 0 : CLAIM_IPS.intersection(claimed).size;
 }

@@ -2,7 +2,7 @@ import { segmentKey } from '../segment-key.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import type { VipPlacement } from './eligibility.ts';
 
-/** This host's metadata, its isolation on each segment, and whether its view of the cluster is fresh. */
+/** This host's gossip metadata, the subnets in which it is isolated, and whether its data from the API server is current. */
 export class SelfState {
   readonly name: MemberName;
   /** Whether the data from the API server is current. */
@@ -29,7 +29,7 @@ export class SelfState {
     this.#segments = new Set(meta.segments.map(({ subnet }) => segmentKey(subnet)));
   }
 
-  /** Returns whether the state changed. */
+  /** Marks or unmarks a subnet in which this host is isolated and releases its VIPs. Returns whether the mark changed. */
   setIsolated(segment: SegmentKey, isIsolated: boolean): boolean {
     if (this.#isolated.has(segment) === isIsolated) return false;
     if (isIsolated) this.#isolated.add(segment);
@@ -37,7 +37,7 @@ export class SelfState {
     return true;
   }
 
-  /** Marks a segment on which this host is isolated but keeps its VIPs. Returns whether the state changed. */
+  /** Marks or unmarks a subnet in which this host is isolated but keeps its VIPs. Returns whether the mark changed. */
   setIsolatedHolding(segment: SegmentKey, isIsolated: boolean): boolean {
     if (this.#isolatedHolding.has(segment) === isIsolated) return false;
     if (isIsolated) this.#isolatedHolding.add(segment);
@@ -45,17 +45,17 @@ export class SelfState {
     return true;
   }
 
-  /** Whether this host's data on the VIP's eligible hosts is current. An [[address]] needs only gossip. */
+  /** Whether the Nodes and endpoints that decide who may own the VIP are current. Always true for an [[address]], which uses none. */
   isViewFresh({ rule }: VipPlacement): boolean {
     return this.isClusterFresh || rule !== undefined;
   }
 
-  /** Whether this host has known the VIP's eligible hosts at any time since lbd started. */
+  /** Like `isViewFresh()`, but also true if the data from the API server has become stale since it was loaded. */
   hasView({ rule }: VipPlacement): boolean {
     return this.isClusterKnown || rule !== undefined;
   }
 
-  /** Whether this host is isolated, but keeps its VIPs, in all its subnets that contain the VIP. */
+  /** Whether this host is isolated in all its subnets that contain the VIP, including those in which it keeps its VIPs. */
   isIsolatedFrom(vip: VipPlacement): boolean {
     return this.segmentsOf(vip).every((key) => this.#isolatedHolding.has(key));
   }
@@ -64,7 +64,7 @@ export class SelfState {
     return [...this.#segments].filter((key) => !this.#isolated.has(key));
   }
 
-  /** This host's segments that contain the VIP and are not isolated. */
+  /** This host's subnets that contain the VIP, except those in which it is isolated and releases its VIPs. */
   segmentsOf(vip: VipPlacement): readonly SegmentKey[] {
     const keys: SegmentKey[] = [];
     for (const { key } of vip.groups) if (this.#segments.has(key) && !this.#isolated.has(key)) keys.push(key);

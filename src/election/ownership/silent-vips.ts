@@ -18,33 +18,33 @@ import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
  */
 
 const DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 3_600_000, isExpiryExclusive: true };
-/** A report against the new owner within this many verification intervals means that the move did not help. */
+/** If a moved VIP is reported as not answering ARP again within this many `verifyIntervalMs()`, the move did not help. */
 const EXPIRY_INTERVALS = 8;
-/** Moved VIPs are verified one after another, so each one extends the expiry, up to a limit. */
+/** Intervals added to EXPIRY_INTERVALS for each further silent VIP, because hosts probe the moved VIPs one after another. */
 const INTERVALS_PER_VIP = 2;
 const MAX_EXPIRY_INTERVALS = 40;
 
-/** How often a host probes one VIP of each neighbour. Grows with the failure detection time. */
+/** How often a host checks by ARP or NDP that one VIP of each neighbour answers. Grows with the failure detection time. */
 export function verifyIntervalMs(settings: ElectionSettings): number {
   return Math.max(1_500, 2 * detectionMs(settings));
 }
 
 export type SilentVip = {
   readonly owner: MemberName;
-  /** Consecutive moves after which the VIP stayed silent. */
+  /** How many times in a row the VIP has moved and still did not answer ARP or NDP. */
   readonly moves: number;
-  /** When the first standby may acquire the VIP. */
+  /** When the top-ranked standby may acquire the VIP. Lower-ranked hosts wait longer. */
   readonly moveAt: Instant;
 };
 
-/** `damper.stableSince`: when the report ended or the VIP moved; NEVER while the VIP is silent. */
+/** A VIP that is or was silent. `damper.stableSince` is NEVER while it is, and then the time when it recovered or moved. */
 type Entry = SilentVip & { readonly damper: FlapDamper; hasMoved: boolean };
 
 export type SilentVipsOptions = {
   readonly settings: ElectionSettings;
   readonly self: MemberName;
   readonly ownedBy: (owner: MemberName) => Iterable<Ip>;
-  /** The segments on which the owner should answer for the VIP; none if it withholds the VIP on purpose. */
+  /** The subnets in which the owner should answer ARP or NDP for the VIP; none if it withholds the VIP on purpose. */
   readonly expectedOn: (ip: Ip, owner: MemberName) => readonly SegmentKey[];
 };
 
@@ -52,18 +52,18 @@ export class SilentVips {
   readonly #options: SilentVipsOptions;
   /** The live members, this host included. */
   readonly #members = new Map<MemberName, MemberMeta>();
-  /** The live members that report silent VIPs. */
+  /** The live members that report VIPs as not answering ARP or NDP. */
   readonly #reporters = new Map<MemberName, MemberMeta>();
-  /** Bounded by the wanted VIPs. */
+  /** The VIPs that are or recently were silent; at most one entry per VIP in use. */
   readonly #entries = new Map<Ip, Entry>();
-  /** Silent VIPs that have moved, and that this host has not verified since. */
+  /** VIPs that moved because they did not answer ARP or NDP, and that this host has not probed at their new owner yet. */
   readonly unverified = new Set<Ip>();
-  /** VIPs whose single report needs a second one. `unconfirmed`: those that this host has not probed yet. */
+  /** VIPs that only one member reports as not answering ARP. `unconfirmed` has those that this host has not probed itself yet. */
   #reportedOnce: ReadonlySet<Ip> = new Set();
   readonly unconfirmed = new Set<Ip>();
-  /** The owners of VIPs that a member reports as silent. */
+  /** The owners that any member reports as not answering ARP or NDP for a VIP. */
   reportedOwners: readonly MemberName[] = [];
-  /** Incremented when the set of silent VIPs changes. */
+  /** Incremented whenever a VIP is confirmed as not answering ARP or NDP, or recovers. */
   revision = 0;
   #isOutdated = false;
   readonly #damping: DamperPolicy;
@@ -85,7 +85,7 @@ export class SilentVips {
     return entry?.damper.stableSince === NEVER ? entry : undefined;
   }
 
-  /** Undefined unless the VIP is silent and its next move is delayed. */
+  /** The remaining delay before a VIP that does not answer ARP may move again, for status output; undefined without a delay. */
   damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
     const { moves: flaps = 0, moveAt = now } = this.get(ip) ?? {};
     return moveAt > now ? { kind: 'silent-vip', flaps, remainingMs: moveAt - now } : undefined;
@@ -95,7 +95,7 @@ export class SilentVips {
     return this.#entries.values().reduce((sum, { damper }) => sum + Number(damper.stableSince === NEVER), 0);
   }
 
-  /** Whether the VIP has just moved away from `owner` because it was silent there. */
+  /** Whether the VIP has just moved away from `owner` because that host did not answer ARP or NDP for it. */
   hasMovedFrom(ip: Ip, owner: MemberName): boolean {
     const entry = this.#entries.get(ip);
     return entry?.hasMoved === true && entry.owner === owner && this.unverified.has(ip);
@@ -105,7 +105,7 @@ export class SilentVips {
     return this.#members.values().some(({ version }) => isBefore030(version));
   }
 
-  /** The live hosts, drained or not, that can verify reports about `owner` on a segment. */
+  /** The live hosts, drained or not, that can send ARP or NDP probes for the VIPs of `owner` in this subnet. */
   probers(owner: MemberName, segment: SegmentKey): readonly MemberName[] {
     const canProbe = (meta: MemberMeta) =>
       segmentOf({ meta }, segment) !== undefined &&
@@ -114,9 +114,9 @@ export class SilentVips {
     return [...this.#members].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
   }
 
-  /** `meta` is undefined for a member that is gone, whose reports may be outdated. */
+  /** Updates a member's metadata. Pass undefined for a member that is gone, so that its reports of silent VIPs are dropped. */
   memberChanged(name: MemberName, meta: MemberMeta | undefined): void {
-    // Every member matters: an owner's tags can exempt its VIPs, and any host may be needed for a second report.
+    // Any member's change can matter: an owner may now withhold a VIP on purpose, or a host may become able to confirm a report.
     this.invalidate();
     if (meta === undefined) this.#members.delete(name);
     else this.#members.set(name, meta);
@@ -125,15 +125,15 @@ export class SilentVips {
     this.invalidate();
   }
 
-  /** Call when claims or wanted VIPs change. */
+  /** Makes the next `update()` evaluate the members' reports again. Call when claims or the VIPs in use change. */
   invalidate(): void {
     this.#isOutdated ||= this.#reporters.size > 0;
   }
 
-  /** The VIP has moved away from `from`. Its report may have ended already, because the new owner answers ARP. */
+  /** Records a VIP's move from `from`. The reports about it may have ended already, because the new owner answers ARP. */
   moved(ip: Ip, from: MemberName, now: Instant, to?: MemberName): void {
     const entry = this.#entries.get(ip);
-    // The VIP is back on the host where it was silent, perhaps after a report that we missed. The next move must be damped.
+    // The VIP is back on the host where it did not answer ARP. Keep its entry, so that the next move is delayed.
     if (entry?.hasMoved === true && entry.owner === to && !entry.damper.hasExpired(now)) return;
     if (entry?.owner !== from || entry.hasMoved || entry.damper.hasExpired(now)) return this.#forget(ip);
     entry.hasMoved = true;
@@ -141,7 +141,7 @@ export class SilentVips {
     this.unverified.add(ip);
   }
 
-  /** Applies the reports. Returns the VIPs that became silent, and those that recovered. */
+  /** Evaluates the members' reports. Returns the VIPs that stopped answering ARP or NDP, and those that recovered. */
   update(now: Instant): { readonly begun: readonly Ip[]; readonly ended: readonly Ip[] } | undefined {
     if (!this.#isOutdated) return undefined;
     this.#isOutdated = false;
@@ -163,7 +163,7 @@ export class SilentVips {
     return { begun, ended };
   }
 
-  /** The VIPs with enough reports, and their owners. Records the other reported VIPs as unconfirmed. */
+  /** The owner of each VIP that two members, or the only possible one, report as not answering. Updates `unconfirmed` too. */
   #confirmedReports(): ReadonlyMap<Ip, MemberName> {
     const { self, ownedBy, expectedOn } = this.#options;
     const isVerificationOff = tagsOf(this.#members.get(self) ?? {}).isVerificationOff;
@@ -203,7 +203,7 @@ function nextEntry(
   policy: DamperPolicy,
   now: Instant,
 ): Entry {
-  // A report that ends and comes back does not end the back-off.
+  // Delay the next move if the last one did not help, or if an earlier delay is still running for the same owner.
   const isDamped = previous?.hasMoved === true || (previous?.owner === owner && previous.moveAt > now);
   if (!isDamped) return { owner, moves: 0, moveAt: now, damper: new FlapDamper(policy), hasMoved: false };
   const { damper } = previous;
