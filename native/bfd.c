@@ -29,17 +29,17 @@
 /* The limit on packets that are read from one socket before the next socket is served. */
 #define MAX_READS 256
 
-/* A session's event that JavaScript has not fetched yet. A later event replaces it. */
+/* What happened in a BFD session since JavaScript last called takeBfdEvents(). A later event replaces an earlier one. */
 enum session_event { NO_EVENT, PACKET_RECEIVED, TIMED_OUT };
 
 struct session {
-  uint32_t discriminator; /* the local discriminator, in network order */
+  uint32_t discriminator; /* our BFD discriminator, in network order */
   int fd;                 /* the sending socket; a duplicate that this struct owns */
   struct sockaddr_storage address;
   socklen_t address_length;
   unsigned char packet[PACKET_BYTES];
-  double every_ms;  /* infinite if the peer wants no periodic packets */
-  double detect_ms; /* infinite while no packet is expected */
+  double every_ms;  /* send interval; infinite if the peer wants no periodic packets */
+  double detect_ms; /* detection time; infinite while no packet is expected */
   int min_ttl;
   double ready_ms, due_ms; /* earliest and latest time to send the next packet */
   double received_ms;
@@ -52,7 +52,7 @@ struct bfd {
   struct bfd *previous, *next;
   struct listener listener;
   uv_async_t async;
-  uv_timer_t loop_timer; /* proves that the event loop is running */
+  uv_timer_t loop_timer; /* updates loop_alive_ms, to show that the event loop is running */
   int open_handles;
   bool closing;
   pthread_t thread;
@@ -65,7 +65,7 @@ struct bfd {
   bool ending;
   struct session sessions[MAX_SESSIONS];
   uint32_t count;
-  int receivers[MAX_RECEIVERS]; /* duplicated descriptors that this struct owns */
+  int receivers[MAX_RECEIVERS]; /* receiving sockets; duplicates that this struct owns */
   uint32_t receivers_count;
 };
 
@@ -73,7 +73,7 @@ static const napi_type_tag BFD_TAG = {0x6c62642d62666400ULL, 0x9d41f7c2a86e5b13U
 
 /* ---- the BFD thread */
 
-/* Two routers may have the same link-local address on two interfaces. */
+/* Compares two IPs. Link-local ones must also have the same interface, because two routers may use the same address. */
 static bool same_address(const struct sockaddr_storage *left, const struct sockaddr_storage *right) {
   if (left->ss_family != right->ss_family) return false;
   if (left->ss_family == AF_INET) {
@@ -106,7 +106,7 @@ static int ttl_of(struct msghdr *message) {
   return ttl;
 }
 
-/* Reads at most `limit` packets. Returns whether to call JavaScript. */
+/* Reads at most `limit` BFD packets from one socket. Returns true if one differs from its predecessor or has the Poll bit. */
 static bool read_receiver(struct bfd *bfd, int fd, int limit) {
   bool has_event = false;
   for (int count = 0; count < limit; count++) {
@@ -147,7 +147,7 @@ static bool has_silent(const struct bfd *bfd, double now_ms) {
   return false;
 }
 
-/* When any packet is due, also sends all others whose minimum interval has passed, to save wake-ups. */
+/* Sends the BFD packets that are due. To save wake-ups, it then also sends those whose minimum interval has passed. */
 static void send_packets(struct bfd *bfd, double now_ms) {
   bool is_due = false;
   for (uint32_t at = 0; at < bfd->count; at++) is_due |= now_ms >= bfd->sessions[at].due_ms;
@@ -166,7 +166,7 @@ static void send_packets(struct bfd *bfd, double now_ms) {
   }
 }
 
-/* Marks the sessions whose detection time has expired. Returns whether to call JavaScript. */
+/* Marks the sessions whose detection time has expired. Returns true if there were any. */
 static bool mark_timeouts(struct bfd *bfd, double now_ms) {
   bool has_event = false;
   for (uint32_t at = 0; at < bfd->count; at++) {
@@ -295,7 +295,7 @@ void stop_bfd(struct bfd *bfd) {
 
 /* ---- functions called from JavaScript */
 
-/* Blocks all signals in the new thread, so that the event loop's thread receives them. */
+/* Starts the BFD thread with all signals blocked, so that the event loop's thread receives them. */
 static int start_thread(struct bfd *bfd) {
   sigset_t all, old_mask;
   sigfillset(&all);
@@ -305,7 +305,7 @@ static int start_thread(struct bfd *bfd) {
   return number;
 }
 
-/* startBfd(onEvent, onThrow): handle */
+/* startBfd(onEvent, onThrow): starts the BFD thread and returns its handle */
 napi_value start_bfd(napi_env env, napi_callback_info info) {
   struct call call;
   napi_value handle = NULL;
@@ -403,7 +403,7 @@ static bool read_session(napi_env env, napi_value element, struct session *sessi
   return session->fd >= 0;
 }
 
-/* Carries over the receive state of an existing session. If its packet has changed, the packet is sent at once. */
+/* Copies a session's receive state and timers from the entry that it replaces. A changed packet is sent at once. */
 static void keep_session(const struct bfd *bfd, struct session *session) {
   for (uint32_t at = 0; at < bfd->count; at++) {
     const struct session *existing = &bfd->sessions[at];

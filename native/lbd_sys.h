@@ -74,7 +74,7 @@ struct poller {
   struct instance *instance;
   struct lbd_socket *socket;
   struct listener listener;
-  size_t max_datagram_bytes; /* 0: only reports writability */
+  size_t max_datagram_bytes; /* 0: never read, and only report when the socket is writable */
   int active_events;
   bool wants_writable;
   bool closing;
@@ -107,7 +107,7 @@ struct call {
 
 /* Checks the status of a Node-API call, and throws on failure. Such calls fail during the environment's teardown. */
 bool napi_succeeded(napi_env env, napi_status status);
-/* Both functions return NULL, so that callers can write `return throw_...`. */
+/* throw_type throws a TypeError, and throw_system a system call's error. Both return NULL, for `return throw_...`. */
 napi_value throw_type(napi_env env, const char *text);
 napi_value throw_system(napi_env env, const char *syscall, const struct text *arguments, int number);
 /* Creates the Error for a failed system call; NULL if the environment is being torn down. */
@@ -118,11 +118,11 @@ bool read_integer(const struct call *call, size_t index, const char *name, doubl
 bool read_int(const struct call *call, size_t index, const char *name, int *value);
 bool read_function(const struct call *call, size_t index, const char *name);
 bool is_nullish(const struct call *call, size_t index);
-/* Returns a pointer into a Uint8Array, which is valid until JavaScript runs again. */
+/* Reads a Uint8Array argument without copying it. The pointer is valid only until JavaScript runs again. */
 bool read_bytes(const struct call *call, size_t index, const char *name, uint8_t **bytes, size_t *length);
 bool read_bytes_of(napi_env env, napi_value value, const char *name, uint8_t **bytes, size_t *length);
 bool read_address_of(napi_env env, napi_value value, struct sockaddr_storage *address, socklen_t *length);
-/* Unwraps the pointer from an object with this type tag. Throws a TypeError with the text `expected` for any other value. */
+/* Returns the C pointer behind a JavaScript handle. Throws a TypeError with the text `expected` if its type tag is not `tag`. */
 void *read_tagged(napi_env env, napi_value value, const napi_type_tag *tag, const char *expected);
 /* Returns the socket behind a handle, even if it is closed. */
 struct lbd_socket *read_handle_of(napi_env env, napi_value value);
@@ -130,11 +130,11 @@ struct lbd_socket *read_handle(const struct call *call, size_t index);
 /* As read_handle, but throws EBADF for a closed socket. */
 struct lbd_socket *read_open_handle(const struct call *call, size_t index, const char *syscall);
 
-/* Creates the references of a listener. Call drop_listener to release them, even when this function failed. */
+/* Takes strong references to a listener's JavaScript callbacks. Call drop_listener to release them, even after a failure. */
 bool keep_listener(napi_env env, struct listener *listener, napi_value receiver, napi_value on_event,
                    napi_value on_throw);
 void drop_listener(napi_env env, const struct listener *listener);
-/* Removes the wrapped pointer, so that later calls with the handle find nothing. */
+/* Detaches the C pointer from the listener's JavaScript handle, so that later calls cannot reach freed memory. */
 void forget_wrapped(napi_env env, const struct listener *listener);
 /* Calls on_event, and passes any exception to on_throw. If on_throw throws too, that is an uncaughtException. */
 void emit(napi_env env, const struct listener *listener, size_t count, const napi_value *arguments);
@@ -170,7 +170,7 @@ napi_value close_on_exec(napi_env env, napi_callback_info info);
 
 /* ---- receive.c */
 
-/* Does nothing if the socket is not being polled. */
+/* Stops polling the socket. Does nothing if it is not being polled. */
 void stop_poller(struct lbd_socket *socket);
 
 napi_value start_polling(napi_env env, napi_callback_info info);

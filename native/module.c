@@ -7,13 +7,13 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-/* bootTimeMs(): CLOCK_BOOTTIME, which also counts suspension */
+/* bootTimeMs(): returns CLOCK_BOOTTIME in ms, which keeps running while the host is suspended */
 static napi_value boot_time_ms(napi_env env, napi_callback_info info) {
   (void)info;
   return number_value(env, clock_ms(CLOCK_BOOTTIME));
 }
 
-/* realTimeMs(): CLOCK_REALTIME, the clock of SO_TIMESTAMPNS */
+/* realTimeMs(): returns CLOCK_REALTIME in ms, the clock of SO_TIMESTAMPNS */
 static napi_value real_time_ms(napi_env env, napi_callback_info info) {
   (void)info;
   return number_value(env, clock_ms(CLOCK_REALTIME));
@@ -31,7 +31,7 @@ static int drop_read_only_pages(struct dl_phdr_info *object, size_t size, void *
     const uintptr_t first = start & ~(page - 1);
     madvise((void *)first, start + segment->p_memsz - first, MADV_DONTNEED);
   }
-  /* Stop after the first object, which is the executable itself. */
+  /* Stop dl_iterate_phdr() after the first loaded object, which is the executable itself. */
   return 1;
 }
 
@@ -44,7 +44,7 @@ static napi_value trim_memory(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-/* ---- environment */
+/* ---- teardown and setup of a Node environment */
 
 static void on_environment_ending(napi_async_cleanup_hook_handle handle, void *data) {
   (void)handle;

@@ -35,15 +35,15 @@
 #define BEAT_SHIFT 25
 #define HAS_ACK (1ULL << 24)
 #define ACK_MASK (HAS_ACK - 1)
-/* Enough for a host with sixteen subnets and six neighbours in each. */
+/* The most heartbeat peers: enough for a host with sixteen subnets and six peers in each. */
 #define MAX_PEERS 128
-/* Datagrams per system call. Each peer sends one datagram per beat. */
+/* The number of datagrams per sendmmsg() or recvmmsg() call. */
 #define BATCH 16
-/* More batches than peers ever send. Further datagrams wait for the next beat, or overflow the socket's small buffer. */
+/* Limits the recvmmsg() calls per read of a socket, far above what peers send. The rest waits, or overflows the socket buffer. */
 #define MAX_BATCHES 64
-/* Tolerance for kernel timestamps, which are set a moment before the datagram can be read. */
+/* A datagram may be timestamped this much before the previous read, because the kernel stamps it before it can be read. */
 #define TIMESTAMP_SLACK_MS 5
-/* A libuv timer counts whole milliseconds, so it may fire this much early. Send anyway, because another wake-up would cost more. */
+/* Heartbeats are sent up to this much early: libuv timers count whole ms, and waking up again would cost more. */
 #define TIMER_ROUNDING_MS 1
 
 struct peer {
@@ -51,10 +51,10 @@ struct peer {
   struct sockaddr_storage address;
   socklen_t address_length;
   uint64_t key[2];
-  uint64_t subnet; /* the subnet's ID */
+  uint64_t subnet; /* ID of the subnet shared with this peer */
   bool has_key;    /* false until JavaScript knows the peer's key */
-  uint64_t number;    /* from the peer's last packet; 0 if none yet */
-  uint64_t from_beat; /* our beat counter when we began to monitor this peer */
+  uint64_t number;    /* sequence number of the peer's last packet; 0 if none */
+  uint64_t from_beat; /* our heartbeat counter when we began to monitor this peer */
   double since_ms; /* when we began to monitor this peer; CLOCK_BOOTTIME */
   double last_seen_ms; /* when the peer's last packet arrived; NaN if none has */
   double gap_ms;   /* longest gap between the peer's packets since the last readPulse */
@@ -66,15 +66,15 @@ struct pulse {
   struct instance *instance;
   struct pulse *previous, *next;
   struct listener listener;
-  napi_ref sockets; /* keeps the peers' sockets from being collected */
+  napi_ref sockets; /* keeps the peers' sockets from being garbage collected */
   unsigned char header[HEADER_BYTES];
   uint64_t key[2];
   uint64_t beat;
-  uint64_t max_ack_age; /* a packet is accepted if its acknowledgement is at most this many beats old */
+  uint64_t max_ack_age; /* accept a packet only if it acknowledges one of our last N heartbeats */
   double every_ms, silent_ms, late_ms;
-  double due_ms;      /* when the next beat is due */
+  double due_ms;      /* when the next heartbeats are due to be sent */
   double last_read_ms; /* when the sockets were last read */
-  double stall_end_ms;    /* end of our last stall; a peer's silence before this time does not count */
+  double stall_end_ms;    /* end of our last stall; peers time out from here at the earliest */
   double sent, received, refused, late;
   uint32_t count;
   struct peer peers[MAX_PEERS];
@@ -140,7 +140,7 @@ static void write_packet(const struct pulse *pulse, const struct peer *peer, uns
   memcpy(packet + SIGNED_BYTES, &signature, sizeof signature);
 }
 
-/* Sends one datagram to each peer. A datagram that the kernel rejects counts as lost on the network. */
+/* Sends one heartbeat to each peer. A datagram that the kernel rejects is treated as lost on the network. */
 static void send_beat(struct pulse *pulse) {
   unsigned char packets[BATCH][PULSE_BYTES];
   struct iovec vectors[BATCH];
@@ -168,8 +168,8 @@ static void send_beat(struct pulse *pulse) {
 }
 
 /*
- * Whether a packet acknowledges one of our recent beats. A peer that has not received any yet gets the same allowance from when we
- * began to monitor it. Beats that we missed during a stall do not count, because the peer had nothing to acknowledge.
+ * Whether a packet acknowledges one of our last max_ack_age heartbeats, which shows that it was not delayed. Without an
+ * acknowledgement, it is accepted for that many heartbeats after we began to monitor the peer. Our own stalls do not count.
  */
 static bool is_fresh(const struct pulse *pulse, const struct peer *peer, uint64_t number) {
   if ((number & ACK_FORMAT) == 0) return true;
@@ -202,21 +202,21 @@ static struct peer *sender_of(struct pulse *pulse, const struct lbd_socket *sock
   return NULL;
 }
 
-/* Handles one datagram. Returns true if a silent peer has recovered. */
+/* Verifies and records one received heartbeat. Returns true if its sender had timed out and is now back. */
 static bool handle_datagram(struct pulse *pulse, const struct lbd_socket *socket, struct msghdr *message, size_t length,
                  double now_ms) {
   const unsigned char *packet = message->msg_iov->iov_base;
   struct peer *peer = sender_of(pulse, socket, message);
   uint64_t number, signature;
   pulse->received++;
-  /* Neighbours learn of each other at different times, so packets that arrive before the peer's key do not count as rejected. */
+  /* Ignore a sender whose key gossip has not delivered yet. That is normal for a new peer, so do not count it as refused. */
   if (peer == NULL || !peer->has_key) return false;
   if (length == PULSE_BYTES && memcmp(packet, pulse->header, HEADER_BYTES) == 0) {
     memcpy(&number, packet + HEADER_BYTES, sizeof number);
     memcpy(&signature, packet + SIGNED_BYTES, sizeof signature);
     number = be64toh(number);
     if (number > peer->number && le64toh(signature) == sign(peer->key, packet)) {
-      /* Store the number even if the packet is stale: our next packet must acknowledge it, so that the peer accepts ours. */
+      /* Record the sequence number even if the packet is late: our next packet must acknowledge it, or the peer rejects ours. */
       peer->number = number;
       if (!is_fresh(pulse, peer, number)) {
         pulse->late++;
@@ -234,7 +234,7 @@ static bool handle_datagram(struct pulse *pulse, const struct lbd_socket *socket
   return false;
 }
 
-/* Reads all queued datagrams of one socket. Returns true if a silent peer has recovered. */
+/* Reads all queued heartbeats of one socket. Returns true if a peer that had timed out is back. */
 static bool read_socket(struct pulse *pulse, const struct lbd_socket *socket, double now_ms) {
   unsigned char packets[BATCH][PULSE_BYTES + 1]; /* the extra byte detects longer datagrams */
   struct sockaddr_storage senders[BATCH];
@@ -277,16 +277,16 @@ static bool read_all_sockets(struct pulse *pulse, double now_ms) {
 
 /* ---- timers */
 
-/* Whether the next beat is so overdue that this process must have stalled. */
+/* Whether sending the next heartbeats is so overdue that this process must have stalled. */
 static bool is_late(const struct pulse *pulse, double now_ms) { return now_ms - pulse->due_ms > pulse->late_ms; }
 
-/* Records the end of a stall, once JavaScript has been notified of it. */
+/* If this process has stalled, restarts the send timer and the peers' timeouts from now. Call it after JavaScript knows. */
 static void end_stall(struct pulse *pulse, double now_ms) {
   if (!is_late(pulse, now_ms)) return;
   pulse->due_ms = pulse->stall_end_ms = now_ms;
 }
 
-/* When the peer will count as silent unless a packet arrives; infinite if it is already silent or has no key. */
+/* When the peer times out unless a heartbeat arrives; infinite if it already has, or if its key is unknown. */
 static double silent_from_ms(const struct pulse *pulse, const struct peer *peer) {
   if (peer->silent || !peer->has_key) return INFINITY;
   const double last_seen_ms = isnan(peer->last_seen_ms) ? peer->since_ms : peer->last_seen_ms;
@@ -366,7 +366,7 @@ void stop_pulse(struct pulse *pulse) {
   uv_close((uv_handle_t *)&pulse->timer, on_pulse_closed);
 }
 
-/* startPulse(own, everyMs, silentMs, lateMs, onChange, onThrow): handle. `own` is the packet header followed by the key. */
+/* startPulse(own, everyMs, silentMs, lateMs, onChange, onThrow): starts heartbeats. `own` is the packet header and then the key. */
 napi_value start_pulse(napi_env env, napi_callback_info info) {
   struct call call;
   uint8_t *header_and_key = NULL;
@@ -391,7 +391,7 @@ napi_value start_pulse(napi_env env, napi_callback_info info) {
   pulse->every_ms = every_ms;
   pulse->silent_ms = silent_ms;
   pulse->late_ms = late_ms;
-  /* A peer counts as silent after `silent_ms`, so reject acknowledgements that are older than that. */
+  /* Treat a packet as late if the heartbeat that it acknowledges is older than the peer timeout, `silent_ms`. */
   pulse->max_ack_age = 1 + (uint64_t)ceil(silent_ms / every_ms);
   pulse->last_read_ms = clock_ms(CLOCK_BOOTTIME);
   pulse->due_ms = pulse->last_read_ms + every_ms;
@@ -456,7 +456,7 @@ static bool read_peer(napi_env env, napi_value element, napi_value sockets, uint
   return true;
 }
 
-/* Carries over the state of an existing peer with the same key, address and socket. */
+/* When the peer list is replaced, copies the state of the old entry with the same key, address and socket. */
 static void keep_peer_state(const struct pulse *pulse, struct peer *peer) {
   for (uint32_t at = 0; at < pulse->count; at++) {
     const struct peer *existing = &pulse->peers[at];
@@ -541,7 +541,7 @@ napi_value read_pulse(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-/* stopPulse(handle): may be called inside onChange */
+/* stopPulse(handle): stops the heartbeats; may be called inside onChange */
 napi_value stop_pulse_handle(napi_env env, napi_callback_info info) {
   struct call call;
   if (!read_call(env, info, &call)) return NULL;

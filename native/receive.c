@@ -7,9 +7,9 @@
 #include <string.h>
 #include <unistd.h>
 
-/* The limit on datagrams per wake-up, so that the event loop's other work can run. */
+/* The most datagrams to read from a socket per wake-up, so that the event loop's other work can run. */
 #define BATCH_DATAGRAMS 64
-/* The limit on bytes per wake-up. This much of a netlink dump is about 1,000 routes. */
+/* The most bytes to read from a socket per wake-up. This much of a netlink dump is about 1,000 routes. */
 #define BATCH_BYTES (64 * 1024)
 /* After this many wake-ups without data in one second, the descriptor counts as broken. Otherwise the event loop would spin. */
 #define MAX_IDLE_WAKES 1000
@@ -19,15 +19,15 @@
 /* First argument of the event callback; src/sys/native.ts has the same numbers. */
 enum event_kind { EVENT_DATAGRAMS = 0, EVENT_ERROR = 1, EVENT_WRITABLE = 2 };
 
-/* Describes one datagram of a batch for src/sys/sockets/socket.ts. A batch is an ArrayBuffer with all rows, followed by the data. */
+/* The metadata of one received datagram. JavaScript gets a batch as one ArrayBuffer: all rows, followed by the payloads. */
 struct row {
-  double offset;        /* of the datagram's bytes, from the start of the ArrayBuffer */
-  double length;        /* bytes delivered */
+  double offset;        /* where the payload starts in the ArrayBuffer */
+  double length;        /* payload bytes in the ArrayBuffer */
   double full_length;   /* bytes of the whole datagram; more than `length` when truncated */
-  double sender_offset; /* of the sender's sockaddr */
+  double sender_offset; /* where the sender's sockaddr starts in the ArrayBuffer */
   double sender_length;
   double flags;        /* msg_flags: MSG_TRUNC, MSG_CTRUNC, ... */
-  double timestamp_ms; /* SO_TIMESTAMPNS, CLOCK_REALTIME; NaN if absent */
+  double timestamp_ms; /* kernel receive time (SO_TIMESTAMPNS), CLOCK_REALTIME; NaN if absent */
   double hop_limit;    /* IPV6_HOPLIMIT or IP_TTL; NaN if absent */
   double received_ms;  /* when the datagram was read, CLOCK_BOOTTIME */
 };
@@ -49,7 +49,7 @@ static void emit_error(const struct poller *poller, const char *syscall, int num
   emit(env, &poller->listener, 2, values);
 }
 
-/* Passes one ArrayBuffer to JavaScript: the rows, then the bytes that they refer to. */
+/* Passes a batch of datagrams to JavaScript as one ArrayBuffer: their metadata rows, then their bytes. */
 static void emit_datagrams(const struct poller *poller, const struct row *rows, uint32_t count, size_t used) {
   const napi_env env = poller->instance->env;
   const size_t table_bytes = sizeof *rows * count;
@@ -105,14 +105,14 @@ static void read_control(struct msghdr *message, struct row *row) {
 
 static size_t align8(size_t value) { return (value + 7) & ~(size_t)7; }
 
-/* Receives one datagram into the arena at *used. Returns 0 or the errno (EAGAIN when there is none). */
+/* Receives one datagram into the batch buffer at offset *used. Returns 0 or the errno (EAGAIN when there is none). */
 static int receive_datagram(const struct poller *poller, struct row *row, size_t *used) {
   unsigned char *bytes = poller->instance->arena + *used;
   _Alignas(struct cmsghdr) char control[CONTROL_BYTES];
   struct sockaddr_storage sender;
   struct iovec vector = {.iov_base = bytes, .iov_len = poller->max_datagram_bytes};
   struct msghdr message;
-  /* Only AF_UNIX passes descriptors, and AF_PACKET rejects unknown flags (packet_recvmsg, af_packet.c). */
+  /* Use MSG_CMSG_CLOEXEC only for AF_UNIX, which can pass descriptors. AF_PACKET rejects it (packet_recvmsg, af_packet.c). */
   const int cloexec = poller->socket->domain == AF_UNIX ? MSG_CMSG_CLOEXEC : 0;
   ssize_t received;
   do {
@@ -154,7 +154,7 @@ static bool has_room(const struct poller *poller, uint32_t count, size_t used) {
   return count < BATCH_DATAGRAMS && used < BATCH_BYTES && used + max_needed <= ARENA_BYTES;
 }
 
-/* Receives at most one batch and returns the number of datagrams. Sets *more if further datagrams may be queued. */
+/* Reads one batch of datagrams, passes it to JavaScript and returns its size. Sets *more if further datagrams may be queued. */
 static uint32_t receive(struct poller *poller, bool poll_failed, bool *more) {
   struct row rows[BATCH_DATAGRAMS];
   uint32_t count = 0;
@@ -209,7 +209,7 @@ static void on_poll(uv_poll_t *poll, int status, int events) {
   const napi_env env = poller->instance->env;
   napi_handle_scope scope;
   if (poller->closing || napi_open_handle_scope(env, &scope) != napi_ok) return;
-  /* On EPOLLERR (an ENOBUFS of netlink, an ENETDOWN of a packet socket) libuv stops the watcher: start it again below. */
+  /* libuv stops polling a socket on EPOLLERR, such as netlink's ENOBUFS or ENETDOWN. update_poll() below restarts it. */
   const bool poll_failed = status < 0;
   if (poll_failed) poller->active_events = 0;
   bool progress = false, more = false;
@@ -244,7 +244,7 @@ static void on_poller_closed(uv_handle_t *handle) {
   release_instance(instance);
 }
 
-/* The poller itself is freed later, in on_poller_closed. */
+/* Stops polling the socket. The poller is freed later, in on_poller_closed. */
 void stop_poller(struct lbd_socket *socket) {
   struct poller *poller = socket->poller;
   if (poller == NULL) return;
@@ -298,7 +298,7 @@ napi_value start_polling(napi_env env, napi_callback_info info) {
   poller->socket = socket;
   poller->max_datagram_bytes = (size_t)max_datagram_bytes;
   socket->poller = poller;
-  /* From here on stop_poller undoes everything; it accepts missing references. */
+  /* On any failure from here on, stop_poller cleans up, even if some callback references were never created. */
   if (!keep_listener(env, &poller->listener, call.arguments[0], call.arguments[1], call.arguments[2])) {
     stop_poller(socket);
     return NULL;
@@ -311,7 +311,7 @@ napi_value start_polling(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-/* stopPolling(handle): does nothing when not polling */
+/* stopPolling(handle): stops the callbacks; does nothing if the socket is not being polled */
 napi_value stop_polling(napi_env env, napi_callback_info info) {
   struct call call;
   if (!read_call(env, info, &call)) return NULL;
@@ -320,7 +320,7 @@ napi_value stop_polling(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-/* watchWritable(handle): requests one onEvent(2), for when the socket accepts data again */
+/* watchWritable(handle): requests one EVENT_WRITABLE callback for when the socket accepts data again */
 napi_value watch_writable(napi_env env, napi_callback_info info) {
   struct call call;
   if (!read_call(env, info, &call)) return NULL;

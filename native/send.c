@@ -10,7 +10,7 @@
 #define MAX_TOTAL_BYTES (64 * 1024 * 1024)
 #define SEND_MANY_CHUNK 128
 
-/* Returns the bytes sent, -EAGAIN, or -ETIME after the CLOCK_BOOTTIME deadline, which is checked before every attempt. */
+/* Sends one datagram unless the CLOCK_BOOTTIME deadline has passed. Returns the bytes sent, -EAGAIN, or -ETIME if too late. */
 static napi_value send_datagram(const struct call *call, int flags, double deadline_ms) {
   struct lbd_socket *socket = read_open_handle(call, 0, "sendmsg");
   uint8_t *bytes = NULL;
@@ -41,7 +41,7 @@ static napi_value send_datagram(const struct call *call, int flags, double deadl
   return throw_system(call->env, "sendmsg", &arguments, number);
 }
 
-/* send(handle, bytes, address | undefined, flags): bytes sent or -EAGAIN */
+/* send(handle, bytes, address | undefined, flags): sends one datagram; returns the bytes sent or -EAGAIN */
 napi_value send_handle(napi_env env, napi_callback_info info) {
   struct call call;
   int flags = 0;
@@ -49,7 +49,7 @@ napi_value send_handle(napi_env env, napi_callback_info info) {
   return send_datagram(&call, flags, INFINITY);
 }
 
-/* sendBefore(handle, bytes, address | undefined, deadlineMs): bytes sent, -EAGAIN or -ETIME */
+/* sendBefore(handle, bytes, address | undefined, deadlineMs): like send(), but returns -ETIME once the deadline has passed */
 napi_value send_before(napi_env env, napi_callback_info info) {
   struct call call;
   napi_valuetype type;
@@ -110,7 +110,7 @@ napi_value close_on_exec(napi_env env, napi_callback_info info) {
   return throw_system(env, "fcntl", &arguments, number);
 }
 
-/* Copies of sendMany's datagrams. Reading a datagram from JavaScript may run a getter that frees the previous datagram's bytes. */
+/* Copies of sendMany's datagrams. Pointers would be unsafe: a JavaScript getter on one datagram could free an earlier one. */
 struct outgoing {
   uint32_t count;
   size_t used, capacity;
@@ -168,7 +168,7 @@ static bool append_outgoing(struct outgoing *outgoing, napi_env env, napi_value 
   return true;
 }
 
-/* Returns how many datagrams were sent, and sets *number to the errno of the first failure. */
+/* Sends the copied datagrams with sendmmsg(). Returns how many were sent, and sets *number to the errno of the first failure. */
 static uint32_t send_outgoing(int fd, const struct outgoing *outgoing, int *number) {
   uint32_t sent = 0;
   *number = 0;
@@ -189,7 +189,7 @@ static uint32_t send_outgoing(int fd, const struct outgoing *outgoing, int *numb
         messages[at].msg_hdr.msg_namelen = outgoing->items[item].address_length;
       }
     }
-    /* A partial send sets no errno. The next call starts at the failed datagram and returns its errno. */
+    /* If only some datagrams are sent, sendmmsg reports no error. The next iteration retries the failed one and gets its errno. */
     const int result = sendmmsg(fd, messages, chunk, MSG_NOSIGNAL | MSG_DONTWAIT);
     if (result >= 0) {
       sent += (uint32_t)result;
@@ -201,7 +201,7 @@ static uint32_t send_outgoing(int fd, const struct outgoing *outgoing, int *numb
   return sent;
 }
 
-/* sendMany(handle, [{ bytes, address }]): { sent, errno }; errno is 0, or the negative errno of the first one that failed */
+/* sendMany(handle, [{ bytes, address }]): sends until the first error; returns { sent, errno }, with errno 0 or negative */
 napi_value send_many(napi_env env, napi_callback_info info) {
   struct call call;
   bool is_array = false;
@@ -228,7 +228,7 @@ napi_value send_many(napi_env env, napi_callback_info info) {
     napi_close_handle_scope(env, scope);
     if (!appended) goto done;
   }
-  /* Look up the socket again, because a getter among the datagrams may have closed it. */
+  /* Look up the socket again, because reading the datagrams may have run a JavaScript getter that closed it. */
   struct lbd_socket *socket = read_open_handle(&call, 0, "sendmmsg");
   if (socket == NULL) goto done;
   const uint32_t sent = send_outgoing(socket->fd, &outgoing, &number);

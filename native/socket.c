@@ -11,7 +11,7 @@
 
 const napi_type_tag SOCKET_TAG = {0x6c62642d736f636bULL, 0x9d1f3c5a7e2b4860ULL};
 
-/* ---- lifetime */
+/* ---- opening, connecting and closing sockets */
 
 /* Takes the descriptor from the socket without closing it; -1 when there is none. */
 static int detach_descriptor(struct lbd_socket *socket) {
@@ -41,7 +41,7 @@ static void finalize_socket(napi_env env, void *data, void *hint) {
   free(socket);
 }
 
-/* openSocket(domain, type, protocol): handle */
+/* openSocket(domain, type, protocol): opens a non-blocking socket and returns its handle */
 napi_value open_socket(napi_env env, napi_callback_info info) {
   struct call call;
   int domain, type, protocol;
@@ -84,7 +84,7 @@ napi_value open_socket(napi_env env, napi_callback_info info) {
   return handle;
 }
 
-/* close(handle): may be called while polling, inside a callback, and twice */
+/* close(handle): closes the socket; safe while polling, inside a callback, and when already closed */
 napi_value close_handle(napi_env env, napi_callback_info info) {
   struct call call;
   if (!read_call(env, info, &call)) return NULL;
@@ -93,7 +93,7 @@ napi_value close_handle(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-/* release(handle): fd. The caller owns the descriptor from here on; the handle is closed. */
+/* release(handle): returns the socket's descriptor, which the caller now owns. The handle then counts as closed. */
 napi_value release(napi_env env, napi_callback_info info) {
   struct call call;
   if (!read_call(env, info, &call)) return NULL;
@@ -101,7 +101,7 @@ napi_value release(napi_env env, napi_callback_info info) {
   return socket == NULL ? NULL : number_value(env, detach_descriptor(socket));
 }
 
-/* bind(handle, address) */
+/* bind(handle, address): binds the socket to an address given as sockaddr bytes */
 napi_value bind_handle(napi_env env, napi_callback_info info) {
   struct call call;
   struct sockaddr_storage address;
@@ -140,7 +140,7 @@ napi_value connect_handle(napi_env env, napi_callback_info info) {
   return throw_system(env, "connect", &arguments, number);
 }
 
-/* getsockname(handle): sockaddr bytes */
+/* getsockname(handle): returns the socket's own address as sockaddr bytes */
 napi_value getsockname_handle(napi_env env, napi_callback_info info) {
   struct call call;
   if (!read_call(env, info, &call)) return NULL;
@@ -157,9 +157,9 @@ napi_value getsockname_handle(napi_env env, napi_callback_info info) {
   return bytes_value(env, &address, length < sizeof address ? length : sizeof address);
 }
 
-/* ---- options */
+/* ---- socket options */
 
-/* Reads the descriptor for a socket option call: from a handle or, with by_number, from the fd of one of Node's own sockets. */
+/* Reads the descriptor for a socket option call from the first argument: a handle or, with by_number, a plain fd. */
 static bool read_option_target(const struct call *call, bool by_number, const char *syscall, struct text *arguments,
                                int *fd) {
   if (by_number) {
@@ -206,7 +206,7 @@ static napi_value get_option(napi_env env, napi_callback_info info, bool by_numb
       !read_integer(&call, 3, "length", 1, MAX_OPTION_BYTES, &limit)) {
     return NULL;
   }
-  /* For SO_GET_FILTER the kernel measures the buffer in 8-byte instructions instead of bytes, and would overrun it. */
+  /* Reject SO_GET_FILTER: the kernel would take the buffer's length as a count of 8-byte instructions, and overrun it. */
   if (level == SOL_SOCKET && name == SO_GET_FILTER) return throw_type(env, "option: SO_GET_FILTER is not supported");
   uint8_t *bytes = calloc(1, (size_t)limit);
   socklen_t length = (socklen_t)limit;
@@ -223,13 +223,13 @@ static napi_value get_option(napi_env env, napi_callback_info info, bool by_numb
   return result;
 }
 
-/* setsockopt(handle, level, option, value) */
+/* setsockopt(handle, level, option, value): sets a socket option from bytes */
 napi_value setsockopt_handle(napi_env env, napi_callback_info info) { return set_option(env, info, false); }
-/* getsockopt(handle, level, option, length): bytes */
+/* getsockopt(handle, level, option, length): returns a socket option as at most `length` bytes */
 napi_value getsockopt_handle(napi_env env, napi_callback_info info) { return get_option(env, info, false); }
-/* setSocketOptionOnFd(fd, level, option, value) */
+/* setSocketOptionOnFd(fd, level, option, value): setsockopt on a socket that Node owns */
 napi_value setsockopt_fd(napi_env env, napi_callback_info info) { return set_option(env, info, true); }
-/* getSocketOptionOnFd(fd, level, option, length): bytes */
+/* getSocketOptionOnFd(fd, level, option, length): getsockopt on a socket that Node owns */
 napi_value getsockopt_fd(napi_env env, napi_callback_info info) { return get_option(env, info, true); }
 
 static napi_value attach(napi_env env, napi_callback_info info, int option, const char *name) {
@@ -254,7 +254,7 @@ static napi_value attach(napi_env env, napi_callback_info info, int option, cons
   return throw_system(env, "setsockopt", &arguments, number);
 }
 
-/* attachFilter(handle, program): a classic BPF program, 8 bytes an instruction (struct sock_filter, host order) */
+/* attachFilter(handle, program): attaches a classic BPF filter of 8-byte instructions (struct sock_filter, host order) */
 napi_value attach_filter(napi_env env, napi_callback_info info) {
   return attach(env, info, SO_ATTACH_FILTER, "SO_ATTACH_FILTER");
 }

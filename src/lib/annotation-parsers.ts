@@ -8,11 +8,11 @@ import { lookalikeIn } from './text/lookalikes.ts';
 import { quote } from './text/quote.ts';
 import { suggestAddress } from './text/suggest-address.ts';
 
-/** VIPs per Service. A longer request is invalid, and further entries in a status are removed. */
+/** The most VIPs per Service. A request for more is invalid, and lbd removes further entries from a Service's status. */
 export const MAX_SERVICE_VIPS = 16;
-/** Label requirements per annotation. Every host evaluates them for every node. */
+/** The most label requirements in one annotation's node selectors. Every host evaluates them for every node. */
 export const MAX_REQUIREMENTS = MAX_PREFERENCES;
-/** lbd truncates annotations that are slightly longer than this, and a truncated selector would match more nodes. */
+/** The longest selector annotation accepted. lbd truncates annotations slightly above this, and a cut selector would match more nodes. */
 const MAX_SELECTOR_LENGTH = 1_000;
 const SELECTOR_CACHE_SIZE = 4_096;
 
@@ -41,7 +41,7 @@ export function parseAddresses(text: string): Result<readonly Ip[], string> {
   return ok([...addresses]);
 }
 
-/** Names the likely typing error in an invalid IP address, or returns an empty string. */
+/** Returns a hint such as `; did you mean 192.0.2.1?` for an invalid IP address, or an empty string. */
 function addressHint(text: string): string {
   const lookalike = lookalikeIn(text);
   if (lookalike !== undefined) return `; ${lookalike}`;

@@ -1,4 +1,4 @@
-/** The table of Service annotations. Storing, reading, validation and the spelling check all derive from it. */
+/** Defines the Service annotations that lbd supports. Parsing, validation and "did you mean" hints all derive from this table. */
 
 import {
   parseAddresses,
@@ -16,9 +16,9 @@ import { closestMatch } from './text/suggest.ts';
 export type Annotation<Value> = {
   readonly name: `lbd.io/${string}`;
   readonly parse: (text: string) => Result<Value, string>;
-  /** Other projects' names for the annotation, newest first. lbd reads them if `compat` in `[kubernetes]` lists the project. */
+  /** Other load balancers' names for the annotation, newest first. lbd reads them if `kubernetes.compat` lists that load balancer. */
   readonly aliases?: Readonly<Partial<Record<Compat[number], readonly string[]>>>;
-  /** An invalid value blocks the allocation of VIPs. By default, lbd ignores an invalid value and warns. */
+  /** If true, a Service with an invalid value gets no VIPs allocated. By default, lbd ignores an invalid value and warns. */
   readonly blocksIfInvalid?: true;
 };
 
@@ -71,7 +71,7 @@ export const ANNOTATIONS = {
 const ALL_ANNOTATIONS: readonly Annotation<unknown>[] = Object.values(ANNOTATIONS);
 const LBD_NAMES = ALL_ANNOTATIONS.map(({ name }) => name);
 
-/** Includes the aliases of all projects, so that a change of `compat` does not require listing the Services again. */
+/** All annotation names that lbd knows. Includes every load balancer's aliases, so changing `compat` needs no new list of Services. */
 export const KNOWN_ANNOTATION_NAMES: ReadonlySet<string> = new Set([
   ...LBD_NAMES,
   ...ALL_ANNOTATIONS.flatMap(({ aliases = {} }) => Object.values(aliases).flat()),
@@ -81,10 +81,10 @@ export const KNOWN_ANNOTATION_NAMES: ReadonlySet<string> = new Set([
 
 type Annotated = { readonly annotations: Readonly<Record<string, string>> };
 
-/** An annotation as a Service has it. `source` is the name under which it is set: lbd's own, or an alias. */
+/** An annotation's unparsed value on a Service. `source` is the name that the Service uses: lbd's own, or another load balancer's. */
 export type AnnotationText = { readonly source: string; readonly text: string; readonly isAlias?: true };
 
-/** Looks for lbd's name first, then for the aliases in the order of `compat`. A blank value counts as absent. */
+/** Finds an annotation on a Service under lbd's name, or else under an alias in the order of `compat`. Blank values are skipped. */
 export function findAnnotation(
   { annotations }: Annotated,
   { name, aliases }: Annotation<unknown>,
@@ -127,7 +127,7 @@ export function annotationWarnings(service: Annotated, compat?: Compat): readonl
   return warnings;
 }
 
-/** Returns an error message if the name of an unknown annotation is close to a name in the table. */
+/** Returns a "did you mean" message if the Service has an unknown annotation whose name is close to one of lbd's. */
 export function misspeltAnnotation(service: Annotated): string | undefined {
   for (const name of unknownNames(service)) {
     const suggestion = suggestName(name);

@@ -60,7 +60,7 @@ export class ByteReader {
     return at < 0 ? 0 : this.#view.getInt32(at, true);
   }
 
-  /** `length` bytes as a view on the packet (not a copy); empty on overrun. */
+  /** Reads `length` bytes as a view of the packet, not a copy. Returns an empty array if fewer remain. */
   bytes(length: number): Uint8Array {
     const at = this.#advance(length);
     return at < 0 ? new Uint8Array(0) : this.#bytes.subarray(at, at + length);
@@ -183,7 +183,7 @@ export class ByteWriter {
     assert(offset >= 0 && offset + length <= this.#length, `patch outside of what was written: ${offset}`);
   }
 
-  /** May replace `#bytes` and `#view` with a larger buffer, so call this before reading either field. */
+  /** Reserves `count` bytes and returns their offset. It may replace `#bytes` and `#view`, so call it before reading either. */
   #reserve(count: number): number {
     const at = this.#length;
     if (at + count > this.#bytes.length) {

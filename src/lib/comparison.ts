@@ -1,4 +1,4 @@
-/** An equality function for each field of a type. A new field is a compile error until it has one, so no change is overlooked. */
+/** An equality function for each field of a type. Adding a field to the type is a compile error until it is compared too. */
 export type Comparison<Of> = {
   readonly [Field in keyof Of]-?: (left: Of[Field], right: Of[Field]) => boolean;
 };

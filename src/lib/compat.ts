@@ -1,23 +1,23 @@
-/** The load balancers whose annotations and classes lbd can honour, with `compat` in `[kubernetes]`. */
+/** The other load balancers whose annotations and classes lbd honours if `kubernetes.compat` lists them. */
 
 export const COMPAT_PROJECTS = ['metallb', 'purelb', 'openelb', 'kube-vip', 'cilium'] as const;
 
-/** The configured projects, in order of precedence. */
+/** The value of `kubernetes.compat`: other load balancers whose annotations lbd honours, in order of precedence. */
 export type Compat = readonly (typeof COMPAT_PROJECTS)[number][];
 
-/** How a project differs from lbd, apart from its names for lbd's annotations, which are in `annotations.ts`. */
+/** The behaviour of another load balancer that lbd imitates or must know about. Its annotation names are in `annotations.ts`. */
 type Dialect = {
-  /** Services that request the same VIP, by the project's annotation or `spec.loadBalancerIP`, share it without a sharing key. */
+  /** True if Services that request the same IP share it even without a sharing key, as they do with this load balancer. */
   readonly sharesRequestedVips?: true;
-  /** Values of `spec.loadBalancerClass` that the project serves. */
+  /** The values of `spec.loadBalancerClass` that this load balancer serves. */
   readonly classes?: readonly string[];
-  /** An annotation that leaves the Service to another load balancer if it is `true`. */
+  /** The name of the annotation that, if `true`, tells this load balancer to ignore a Service. */
   readonly ignore?: string;
-  /** The finalizer that the project adds to Services. It blocks their deletion once the project's controller is gone. */
+  /** The finalizer that this load balancer adds to Services. It blocks their deletion once its controller is uninstalled. */
   readonly finalizer?: string;
 };
 
-/** The current and the former host name annotation of external-dns. lbd records the first valid name in external IPAM. */
+/** The current and the old host name annotation of external-dns. lbd stores the first valid name with the VIP in an external IPAM. */
 export const HOST_NAME_ANNOTATIONS = [
   'external-dns.kubernetes.io/hostname',
   'external-dns.alpha.kubernetes.io/hostname',
@@ -72,13 +72,13 @@ export function unsupportedAnnotations(annotations: Readonly<Record<string, stri
   return `lbd ignores ${Array.from(groups, ([advice, group]) => `${group.join(', ')}: ${advice}`).join('; and ')}`;
 }
 
-/** Other projects' annotations that have no lbd equivalent, but that lbd obeys or warns about. */
+/** Other load balancers' annotations that have no lbd equivalent, but that lbd obeys or warns about. */
 export const FOREIGN_ANNOTATIONS: readonly string[] = [
   ...Object.values(DIALECTS).flatMap(({ ignore }) => ignore ?? []),
   ...Object.keys(UNSUPPORTED_ANNOTATIONS),
 ];
 
-/** Finalizers of other load balancers. Cloud controllers and k3s ServiceLB use kube-vip's; older ServiceLB versions had their own. */
+/** Finalizers that other load balancers leave on Services. Cloud controllers and current k3s ServiceLB use the same one as kube-vip. */
 export const FOREIGN_FINALIZERS: readonly string[] = [
   ...Object.values(DIALECTS).flatMap(({ finalizer }) => finalizer ?? []),
   'svccontroller.k3s.cattle.io/daemonset',
@@ -86,7 +86,7 @@ export const FOREIGN_FINALIZERS: readonly string[] = [
 
 /** The settings that decide which Services lbd serves. */
 export type ServedClasses = {
-  /** Undefined: lbd serves Services without a class. */
+  /** The `spec.loadBalancerClass` that lbd serves; undefined for Services without a class. */
   readonly loadBalancerClass: string | undefined;
   readonly compat?: Compat | undefined;
 };
@@ -105,7 +105,7 @@ type ServiceFields = {
   readonly annotations: Readonly<Record<string, string>>;
 };
 
-/** The only place that decides whether lbd serves a Service. */
+/** Whether lbd serves a Service, given its class and annotations. No other code may decide this. */
 export function isServed(service: ServiceFields, served: ServedClasses): boolean {
   return isServedClass(service, served) && ignoringAnnotation(service, served) === undefined;
 }
@@ -114,7 +114,7 @@ export function isServedClass({ loadBalancerClass }: ServiceFields, served: Serv
   return loadBalancerClass === served.loadBalancerClass || servedClasses(served).includes(loadBalancerClass);
 }
 
-/** Returns the name of the annotation that leaves the Service to another load balancer, if one is set. */
+/** Returns the name of the annotation, such as `kube-vip.io/ignore`, that tells lbd to ignore this Service; undefined if none does. */
 export function ignoringAnnotation(
   { annotations }: Pick<ServiceFields, 'annotations'>,
   { compat = [] }: ServedClasses,

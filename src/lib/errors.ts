@@ -1,4 +1,4 @@
-/** An operational failure of a file, a socket or the API server. Bugs are assertions, and bad remote input is a return value. */
+/** An error from a file, a socket or the API server. Bugs throw `AssertionFailure` instead, and bad remote input is a return value. */
 export class LbdError extends Error {
   /** A stable error code for programs and tests, such as `config.unknown-key`. */
   readonly code: string;
@@ -17,7 +17,7 @@ export class LbdError extends Error {
   }
 }
 
-/** The limit on nested `cause`s. A longer chain is circular or adds no information. */
+/** How many nested `cause`s an error text includes. A longer chain is circular or adds no information. */
 const MAX_CAUSES = 8;
 
 /** Formats any thrown value and its causes as one line. */

@@ -1,6 +1,9 @@
-/** Shares a limit between namespaces (safety rule 14). Each of n tenants gets at least 1/n, plus what the others leave free. */
+/**
+ * Shares a limit fairly between tenants, which are namespaces, so that one cannot starve the others (safety rule 14). Each of n
+ * tenants gets at least 1/n, plus what the others leave free.
+ */
 
-/** The tenant that is charged for these Services. Namespaces that share a VIP form a separate tenant, so neither uses the other's share. */
+/** The tenant whose share these Services use: their namespace. Services from several namespaces on one VIP form a tenant of their own. */
 export function tenantOf(keys: readonly string[]): string {
   const [firstKey = ''] = keys;
   return keys.length <= 1 ? namespaceOf(firstKey) : [...new Set(keys.map(namespaceOf))].sort().join();
@@ -11,7 +14,7 @@ export function namespaceOf(key: string): string {
   return key.slice(0, Math.max(0, key.indexOf('/')));
 }
 
-/** A stable sort by each tenant's cumulative cost, as in weighted fair queueing. Calls `costOf` once per item, in order. */
+/** Interleaves the items so that all tenants' total costs grow evenly (weighted fair queueing). Calls `costOf` once per item, in order. */
 export function fairOrder<Item>(
   items: Iterable<Item>,
   tenantOfItem: (item: Item) => string,
@@ -28,7 +31,7 @@ export function fairOrder<Item>(
   return ranked.map(({ item }) => item);
 }
 
-/** Returns the items that do not fit into `limit`. Within a tenant, earlier items have priority. */
+/** Shares `limit` fairly between tenants, and returns the items that do not fit. Within a tenant, earlier items have priority. */
 export function itemsOverLimit<Item>(
   items: readonly Item[],
   limit: number,

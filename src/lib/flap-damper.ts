@@ -1,22 +1,22 @@
 import { type Instant, NEVER } from './time.ts';
 
-/** Delays are in the caller's unit: milliseconds, or passed checks. */
+/** How a flap damper's delay grows and when it resets. Delays are in the caller's unit: ms, or a number of successful health checks. */
 export type DamperPolicy = {
   readonly firstDelay: number;
   readonly factor: number;
   readonly maxDelay: number;
-  /** Flaps expire once the subject has been stable this long. */
+  /** The flap count is reset after this long without a fault. */
   readonly expiryMs: number;
-  /** Flaps expire only after more than `expiryMs`. */
+  /** If true, the flap count is reset only after more than `expiryMs`, not at exactly `expiryMs`. */
   readonly isExpiryExclusive?: boolean;
 };
 
-/** A damper that currently delays a VIP, as `lbctl explain` shows it. */
+/** A flap damping delay that currently applies to a VIP, as `lbctl explain` shows it. */
 export type DamperStatus = {
   readonly kind: 'silent-vip' | 'kube-proxy' | 'health-check' | 'failback';
   readonly flaps: number;
   readonly remainingMs: number;
-  /** Checks that must still pass in a row. `remainingMs` then assumes that they all do. */
+  /** How many more health checks must pass in a row before the delay ends. `remainingMs` assumes that they all do. */
   readonly remainingPasses?: number;
 };
 
@@ -25,14 +25,14 @@ export class FlapDamper {
   readonly #policy: DamperPolicy;
   flaps = 0;
   #isSaturated = false;
-  /** When the stable period began; NEVER while the fault lasts. */
+  /** When the last fault ended; `NEVER` while it lasts. The caller sets this. */
   stableSince: Instant = NEVER;
 
   constructor(policy: DamperPolicy) {
     this.#policy = policy;
   }
 
-  /** The delay that the flaps so far have caused; 0 without any. */
+  /** The delay to apply for the flaps counted so far; 0 if there are none. */
   get delay(): number {
     return this.flaps === 0 ? 0 : this.#delayAfter(this.flaps);
   }
@@ -42,7 +42,7 @@ export class FlapDamper {
     return this.#delayAfter(this.flaps + 1);
   }
 
-  /** Counts a flap. `isSevere`: the delay jumps to the maximum. */
+  /** Counts a flap, which lengthens the delay. With `isSevere`, the delay jumps to the maximum. */
   recordFlap(isSevere = false): void {
     this.flaps += 1;
     this.#isSaturated ||= isSevere;

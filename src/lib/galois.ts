@@ -14,12 +14,12 @@ export function multiply(left: number, right: number): number {
   return product;
 }
 
-/** `divisor` must not be 0. */
+/** Divides in GF(2^16). `divisor` must not be 0. */
 export function divide(dividend: number, divisor: number): number {
   return multiply(dividend, invert(divisor));
 }
 
-/** The inverse is value^(2^16 - 2), by Fermat's little theorem. */
+/** Returns the multiplicative inverse, which in GF(2^16) is value^(2^16 - 2). */
 function invert(value: number): number {
   let inverse = 1;
   let square = multiply(value, value);

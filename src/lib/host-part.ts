@@ -24,7 +24,7 @@ export function networkOf(ip: Ip): Prefix {
   return prefixOf(ip, PREFIX_LENGTH);
 }
 
-/** Combines the host part of `ip` with another /64 prefix. */
+/** Replaces the first 64 bits of an IPv6 address with another /64 prefix. */
 export function withPrefix(ip: Ip, { network }: Prefix): Ip {
   return ipFromNumber('v6', ipToNumber(network) | BigInt.asUintN(HOST_BITS, ipToNumber(ip)));
 }

@@ -20,7 +20,7 @@ export const FAMILY_BITS: Readonly<Record<Family, number>> = { v4: 32, v6: 128 }
 
 const MAX_ADDRESS_LENGTH = 64;
 
-/** 0 to 255, without leading zeros. */
+/** Matches one IPv4 octet: 0 to 255, without leading zeros. */
 const OCTET = String.raw`(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)`;
 const DOTTED_DECIMAL = new RegExp(String.raw`^${OCTET}(?:\.${OCTET}){3}$`);
 
@@ -101,7 +101,7 @@ export function prefixOf(ip: Ip, length: number): Prefix {
   return { network: ipFromNumber('v6', (ipToNumber(ip) >> hostBits) << hostBits), length };
 }
 
-/** Avoids slow BigInt arithmetic, because lbd matches thousands of addresses against subnets in one event loop turn. */
+/** The IPv4 network address as a number. Avoids slow BigInts, because lbd matches thousands of addresses against subnets at once. */
 function v4Network(ip: Ip, length: number): number {
   return length === 0 ? 0 : (v4ToNumber(ip) & (-1 << (FAMILY_BITS.v4 - length))) >>> 0;
 }
@@ -156,7 +156,7 @@ export function prefixesOf({ first, last }: IpRange): readonly Prefix[] {
   return prefixes;
 }
 
-/** The special role of `ip` in its subnet, such as broadcast address (RFC 919; RFC 4291 2.6.1). Undefined when it has none. */
+/** Says if `ip` is the subnet's network, broadcast or subnet-router anycast address (RFC 919; RFC 4291 2.6.1); undefined otherwise. */
 export function specialRoleIn(prefix: Prefix, ip: Ip): string | undefined {
   if (broadcastOf(prefix) === ip) return 'broadcast address';
   if (prefix.network !== ip) return undefined;
@@ -208,7 +208,7 @@ export function rangesOverlap(left: IpRange, right: IpRange): boolean {
 /** Returns a function that tests in logarithmic time whether a range overlaps any of `ranges`. */
 export function overlapFinder(ranges: readonly IpRange[]): (range: IpRange) => boolean {
   const sorted = ranges.toSorted((left, right) => compareIps(left.first, right.first));
-  /** The running maximum of the sorted ranges' last addresses. */
+  /** `maxLastIps[i]` is the highest address in any of the sorted ranges 0 to i. */
   const maxLastIps: Ip[] = [];
   for (const { last } of sorted) {
     const previousMax = maxLastIps.at(-1);
@@ -262,7 +262,7 @@ function reserved(text: string, reason: string): UnusableRule {
   };
 }
 
-/** Special-purpose ranges (RFC 6890) that never contain a unicast address that neighbours can reach. */
+/** Special-purpose ranges (RFC 6890), such as loopback and multicast, whose addresses can never be VIPs. */
 const UNUSABLE_RANGES: Readonly<Record<Family, readonly UnusableRule[]>> = {
   v4: [
     reserved('0.0.0.0/8', 'it means "this network" (RFC 1122 3.2.1.3)'),
@@ -308,7 +308,7 @@ function writeV4(bytes: Uint8Array, first: number, ip: Ip): void {
   bytes[at] = value;
 }
 
-/** Relies on canonical text: only hexadecimal groups, and at most one `::`. */
+/** Converts an IPv6 address to 16 bytes. Relies on its canonical form: only hexadecimal groups, and at most one `::`. */
 function v6ToBytes(ip: Ip): Uint8Array {
   const bytes = new Uint8Array(16);
   let at = 0;
@@ -369,7 +369,7 @@ function joinHex(groups: readonly number[], from: number, to: number): string {
   return text;
 }
 
-/** `192.0.2.1:80`, `[2001:db8::1]:80` (RFC 3986 3.2.2). */
+/** Formats an IP and port as `192.0.2.1:80` or `[2001:db8::1]:80` (RFC 3986 3.2.2). */
 export function formatEndpoint(ip: Ip, port: number): string {
   return familyOf(ip) === 'v6' ? `[${ip}]:${port}` : `${ip}:${port}`;
 }

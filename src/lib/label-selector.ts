@@ -21,7 +21,7 @@ const LABEL_KEY =
   /^(?:(?=.{1,253}\/)[a-z0-9](?:[-.a-z0-9]*[a-z0-9])?\/)?(?=[^/]{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?$/;
 const LABEL_VALUE = /^(?:(?=.{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)?$/;
 
-/** The maximum length of a list of selectors for preferred nodes. */
+/** The most selectors in a pool's `prefer_nodes` list. */
 export const MAX_PREFERENCES = 16;
 
 const SYNTAX_ERROR =
@@ -38,7 +38,7 @@ export function parseLabelSelector(text: string): Result<LabelSelector, string> 
   return ok(requirements);
 }
 
-/** Splits at the commas outside parentheses, in linear time. */
+/** Splits a selector into its requirements, at the commas outside parentheses. Takes linear time. */
 function requirementTexts(text: string): readonly string[] {
   const parts: string[] = [];
   let [from, isInSet] = [0, false];
@@ -83,7 +83,7 @@ export function selects(selector: LabelSelector, labels: Labels): boolean {
   });
 }
 
-/** Suggests a fix for an invalid selector such as `app: web`, or returns undefined. The fix is never broader than the text. */
+/** Suggests a valid selector for an invalid one such as `app: web`, if it can. The suggestion never matches more than was meant. */
 export function suggestSelector(text: string): string | undefined {
   const suggestion = text
     .replaceAll(/["']/g, '')
@@ -102,7 +102,7 @@ export function suggestSelector(text: string): string | undefined {
   return suggestion !== text && !isAmbiguous && parseLabelSelector(suggestion).ok ? suggestion : undefined;
 }
 
-/** Matches `in` or `notin` and its values, in any brackets or none. Stops before the key of the next requirement. */
+/** Matches a loosely written `in` or `notin` clause, with any brackets or none. Stops before the key of the next requirement. */
 const SET_REQUIREMENT =
   /\s+(in|notin)\s*[[({]?((?:[\s,;]*[-\w.]+(?![-\w./]|[=!]|\s+(?:not)?in\b))+)\s*[\])}]?/gi;
 

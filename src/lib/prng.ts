@@ -1,4 +1,4 @@
-/** A seeded source of numbers in [0, 1). Pure state machines may use no other randomness. */
+/** Returns a random number in [0, 1). State machines use no other randomness, so that a seed reproduces their behaviour. */
 export type Random = () => number;
 
 /** Mulberry32, a deterministic generator with 32 bits of state. Good enough for jitter and shuffles. */

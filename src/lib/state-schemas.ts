@@ -21,10 +21,10 @@ export function converted<Stored, Value>(
 
 export const ipSchema = converted(z.string(), parseIp);
 
-/** Unlike `z.optional()`, this keeps the key of an absent field in the result. */
+/** Accepts any value or none. Unlike with `z.optional()`, an absent field still gets its key in the result. */
 const ANY_OR_ABSENT = z.prefault(z.unknown(), undefined);
 
-/** An optional field, which is present in the result as undefined. */
+/** The schema of an optional field. If it is absent, the result still has the key, with the value undefined. */
 export function orUndefined<Value>(schema: z.ZodMiniType<Value>): z.ZodMiniType<Value | undefined> {
   return z.pipe(ANY_OR_ABSENT, z.union([schema, z.undefined()]));
 }
@@ -34,10 +34,10 @@ export function lenient<Value>(read: (stored: unknown) => Value): z.ZodMiniType<
   return z.pipe(ANY_OR_ABSENT, z.transform(read));
 }
 
-/** Returns the valid items among the first `max`, so that one corrupt entry does not invalidate the file. A non-array yields no items. */
+/** Parses the first `max` items of a stored array and drops invalid ones, so that one corrupt item does not invalidate a state file. */
 export function validItems<Item>(schema: z.ZodMiniType<Item>, max: number, stored: unknown): readonly Item[] {
   if (!Array.isArray(stored)) return [];
-  // Parsing blocks the event loop, and a compiled schema is faster for thousands of items.
+  // Compile the schema, because parsing thousands of items blocks the event loop and this makes it faster.
   const compiled = z.compile(schema);
   const items: Item[] = [];
   for (const each of stored.slice(0, max)) {

@@ -1,7 +1,7 @@
 /** A long computation that can be suspended at each `yield` to let the event loop run. */
 export type Steps<Result> = Generator<void, Result>;
 
-/** Small enough that a step takes a few milliseconds at most. */
+/** How many items to process between two yields. Small enough that they take a few milliseconds at most. */
 const ITEMS_PER_STEP = 500;
 
 /** Runs all steps of `work` synchronously and returns the result. */

@@ -12,7 +12,7 @@ export function after(from: Instant, ms: number): Instant {
   return (from + ms) as Instant;
 }
 
-/** The earliest of up to eight instants, or `NEVER`. A rest parameter would allocate an array on each call. */
+/** The earliest of up to eight instants, or `NEVER`. The parameters are spelt out because `...rest` would allocate on each call. */
 export function earliest(
   first: Instant = NEVER,
   second: Instant = NEVER,

@@ -1,6 +1,6 @@
 import { after, type Instant, instant } from './time.ts';
 
-/** Tolerance for rounding errors, which add up over years. Without it, a token could be missing at the time that `readyAt()` returned. */
+/** A fraction of a token that is added before rounding down. Otherwise float errors could leave a token missing at `readyAt()`. */
 const ROUNDING_TOLERANCE = 1e-4;
 
 /** A token bucket rate limiter: `perSecond` tokens on average, and at most `burst` at once. */

@@ -1,4 +1,4 @@
-/** Set by the build (esbuild `define`); undefined when lbd runs from the sources. */
+/** lbd's version, set by the build (esbuild `define`); undefined when lbd runs from the sources. */
 declare const __LBD_VERSION__: string | undefined;
 declare const __LBD_COMMIT__: string | undefined;
 declare const __LBD_ADDON__: string | undefined;
@@ -11,7 +11,7 @@ export const COMMIT = typeof __LBD_COMMIT__ === 'string' ? __LBD_COMMIT__ : 'sou
 /** A prefix of the embedded native addon's SHA-256; `source` when lbd runs from the sources. */
 export const ADDON_HASH = typeof __LBD_ADDON__ === 'string' ? __LBD_ADDON__ : 'source';
 
-/** Versions before 0.3.0 ignore the gossip tags for `lbctl forget` and for reports of VIPs that do not answer ARP. */
+/** Whether a member runs lbd 0.1 or 0.2, which ignore `lbctl forget` and other hosts' reports that a VIP does not answer ARP. */
 export function isBefore030(version: string): boolean {
   return /^0\.[12]\./.test(version);
 }

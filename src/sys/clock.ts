@@ -6,7 +6,7 @@ export function bootTimeMs(): Instant {
   return instant(loadNative().bootTimeMs());
 }
 
-/** Wall-clock time in ms, from the same clock as `Datagram.timestampMs`. For output only. */
+/** Wall-clock time in ms, from the clock that the kernel uses for packet timestamps. Use it for output only, never for timers. */
 export function realTimeMs(): number {
   return loadNative().realTimeMs();
 }

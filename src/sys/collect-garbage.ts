@@ -2,12 +2,12 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { loadNative } from './native.ts';
 
-/** The function that `--expose-gc` adds (v8/src/extensions/gc-extension.cc). */
+/** The type of the global `gc()` function that V8's `--expose-gc` adds (v8/src/extensions/gc-extension.cc). */
 type Collect = (options: { readonly type: 'major' }) => void;
 
-/** V8's default: a function's bytecode is dropped if it has not run for this many garbage collections. */
+/** V8's default `--bytecode-old-age`: it drops the bytecode of functions that have not run for this many garbage collections. */
 const BYTECODE_AGE = 6;
-/** A full collection stalls for about 0.7 ms per MB, so a larger heap would delay heartbeats. V8 collects it incrementally instead. */
+/** lbd forces no garbage collection above this heap size: the pause, about 0.7 ms per MB, would delay heartbeats. */
 const MAX_HEAP_BYTES = 50e6;
 
 /**

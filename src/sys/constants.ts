@@ -66,7 +66,7 @@ export const IP_TOS = 1;
 export const IP_TTL = 2;
 export const IP_RECVTTL = 12;
 export const IP_TRANSPARENT = 19;
-/** RFC 5082: the kernel drops packets with a lower TTL than this option's value. */
+/** A socket option: the kernel drops packets whose TTL is below its value (TTL security, RFC 5082). */
 export const IP_MINTTL = 21;
 export const IPV6_UNICAST_HOPS = 16;
 export const IPV6_MULTICAST_IF = 17;
@@ -79,7 +79,7 @@ export const IPV6_TCLASS = 67;
 export const IPV6_MINHOPCOUNT = 73;
 export const IPV6_TRANSPARENT = 75;
 
-// linux/icmpv6.h: a struct icmp6_filter of 32 bytes, where a set bit blocks the type
+// linux/icmpv6.h: a socket option whose value is a 32-byte bitmap, in which a set bit blocks that ICMPv6 type
 export const ICMPV6_FILTER = 1;
 
 // linux/tcp.h

@@ -2,14 +2,14 @@ import { type Instant, NEVER } from '../lib/time.ts';
 import { bootTimeMs } from './clock.ts';
 import { pollWhileAwake } from './poll-every.ts';
 
-/** setTimeout's limit. For a later deadline the timer fires early, and the caller sets it again. */
+/** The longest delay that setTimeout supports. For a later deadline `onDue` is called early, and must set the timer again. */
 const MAX_TIMEOUT_MS = 0x7fff_ffff;
-/** Node's timers can fire up to 1 ms early. Without this margin, the caller would wake early and have to set the timer again. */
+/** Added to each delay, because Node's timers can fire up to 1 ms early and would then have to be set again. */
 const TIMER_ROUNDING_MS = 1;
 
 /**
- * Calls `onDue` at a CLOCK_BOOTTIME deadline, after libuv has read one batch of queued datagrams from each socket (native/receive.c).
- * The call can come early if the deadline is weeks away or the event loop was busy, so `onDue` must check the clock.
+ * A timer for an absolute CLOCK_BOOTTIME deadline. It calls `onDue` only after the event loop has read queued datagrams (one batch
+ * per socket). The call can come early if the deadline is weeks away or the loop was busy, so `onDue` must check the clock.
  */
 export class DeadlineTimer {
   readonly #onDue: (firedAt: Instant) => void;
@@ -18,7 +18,7 @@ export class DeadlineTimer {
   #immediate: NodeJS.Immediate | undefined;
   #isClosed = false;
 
-  /** `onDue` receives `firedAt`, a time after which the sockets have been read. */
+  /** `onDue` receives the time at which the timer fired. The sockets are read between that time and the call. */
   constructor(onDue: (firedAt: Instant) => void) {
     this.#onDue = onDue;
   }
@@ -28,7 +28,7 @@ export class DeadlineTimer {
     return this.#at;
   }
 
-  /** Replaces the deadline; `NEVER` stops the timer. A call of `onDue` that is already due in this event loop turn still happens. */
+  /** Replaces the deadline; `NEVER` stops the timer. If the old deadline fired in this event loop turn, `onDue` is still called. */
   set(at: Instant): void {
     if (this.#isClosed || (at === this.#at && this.#timer !== undefined)) return;
     this.#at = at;

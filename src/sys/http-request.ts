@@ -3,10 +3,10 @@ import { type RequestOptions, request as requestHttps } from 'node:https';
 
 export type HttpRequest = Pick<RequestOptions, 'method' | 'headers' | 'agent' | 'ca'> & {
   readonly body?: string | undefined;
-  /** From the start of the request to the end of the response body. */
+  /** The time limit for the whole exchange, from the start of the request to the end of the response body. */
   readonly timeoutMs: number;
   readonly maxBytes: number;
-  /** Return false to close the connection without reading the body. */
+  /** Called with the response's status code. Return false to close the connection without reading the body. */
   readonly shouldReadBody?: (status: number) => boolean;
   /** Receives the body as it arrives. The response's `text` then stays empty. */
   readonly onChunk?: (chunk: Buffer) => void;
@@ -16,7 +16,7 @@ export type HttpResponse = { readonly status: number; readonly text: string };
 export class HttpTimeoutError extends Error {}
 export class HttpSizeError extends Error {}
 
-/** Sends one HTTP or HTTPS request, on a new connection unless `agent` is set. Rejects with one of the errors above or a socket error. */
+/** Sends one HTTP(S) request, on a new connection unless `agent` is set. Rejects on a timeout, an oversized body or a socket error. */
 export function boundedRequest(url: string | URL, request: HttpRequest): Promise<HttpResponse> {
   const { body, timeoutMs, maxBytes, shouldReadBody, onChunk, ...options } = request;
   const { promise, resolve, reject } = Promise.withResolvers<HttpResponse>();

@@ -3,10 +3,10 @@ import { release } from 'node:os';
 import { join } from 'node:path';
 import { readOrEmpty } from './files/read-or-empty.ts';
 
-/** `present`: loaded or built in. `loadable`: the kernel loads it on demand. */
+/** Whether a kernel module is available. `present`: loaded or built in. `loadable`: the kernel loads it on demand. */
 export type ModuleState = 'present' | 'loadable' | 'missing';
 
-/** Whether the running kernel has the module. `root` overrides the root directory. */
+/** Looks a kernel module up in /sys/module and /lib/modules. `root` replaces `/` in these paths. */
 export function moduleState(name: string, root = '/'): ModuleState {
   // /sys/module also lists built-in modules if they have parameters or a version.
   if (exists(join(root, 'sys/module', name))) return 'present';

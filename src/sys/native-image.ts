@@ -13,13 +13,13 @@ import {
 import { join } from 'node:path';
 import { errorText, LbdError } from '../lib/errors.ts';
 
-/** The oldest glibc with all symbols that the addon uses. The packages depend on this version, and a test checks it. */
+/** The oldest glibc that the native addon runs on. lbd's packages depend on this version, and a test checks it. */
 export const MIN_GLIBC = '2.34';
 
-/** The shared object from the executable's assets, and how to load it. */
+/** The bytes of the native addon, a shared object embedded in lbd's executable, and how to load them. */
 export type AddonImage<Addon> = {
   readonly image: Uint8Array;
-  /** The image's expected hash in hex, from a separate asset. */
+  /** The expected SHA-256 of `image` in hex, which the executable stores separately. */
   readonly sha256: string;
   /** Directories to extract the image to, tried in order. */
   readonly directories: readonly string[];
@@ -35,7 +35,7 @@ export function extractionDirectories(environment: Readonly<Record<string, strin
     '/run/lbd',
     environment['STATE_DIRECTORY']?.split(':')[0],
     '/var/lib/lbd',
-    // A fallback for root when /tmp and /dev/shm are mounted noexec, because root does not trust the directories of user lbd.
+    // For root when /tmp and /dev/shm are noexec. Root refuses to use /run/lbd and /var/lib/lbd, which user lbd owns.
     '/var/lib',
     environment['TMPDIR'],
     '/tmp',
@@ -130,7 +130,7 @@ function oldGlibcError(cause: unknown): LbdError {
   );
 }
 
-/** Explains dlopen(3)'s message for a noexec mount, which says only that a segment could not be mapped. */
+/** Describes why loading the addon failed. Recognises a noexec mount, for which dlopen(3) says only "failed to map segment". */
 function reasonOf(cause: unknown): string {
   const text = errorText(cause);
   return text.includes('failed to map segment') ? `mounted noexec (${text})` : text;

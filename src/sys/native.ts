@@ -14,7 +14,7 @@ export type PulseHandle = { readonly __handle: 'lbd_sys pulse' };
 /** An opaque handle for the native BFD thread (`src/bgp/io/bfd-thread.ts`). */
 export type BfdHandle = { readonly __handle: 'lbd_sys bfd' };
 
-/** The first argument of `startPolling()`'s `onEvent` callback (enum event_kind in native/receive.c). */
+/** The kinds of event that `startPolling()` passes to its `onEvent` callback (enum event_kind in native/receive.c). */
 export const EVENT_DATAGRAMS = 0;
 export const EVENT_ERROR = 1;
 export const EVENT_WRITABLE = 2;
@@ -137,7 +137,7 @@ const FUNCTION_NAMES: readonly (keyof NativeAddon)[] = [
   'trimMemory',
 ];
 
-/** The assets of the single executable: the addon, and its SHA-256 in hex. */
+/** The names under which lbd's single executable embeds the native addon and its SHA-256. */
 export const ADDON_ASSET = 'lbd_sys.node';
 export const ADDON_HASH_ASSET = 'lbd_sys.sha256';
 
@@ -178,7 +178,7 @@ function load(path: string | undefined): NativeAddon {
   }
 }
 
-/** Binds all symbols at load time, so that a missing symbol fails here and not during a failover. */
+/** Loads the addon with RTLD_NOW, so that a missing symbol fails at startup and not during a failover. */
 function openAddon(file: string): NativeAddon {
   const module: { exports: unknown } = { exports: {} };
   process.dlopen(module, file, os.constants.dlopen.RTLD_NOW);

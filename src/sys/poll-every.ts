@@ -1,14 +1,14 @@
 type Poll = { readonly intervalS: number; readonly callback: () => void };
 
 const PERIOD_MS = 1_000;
-/** When the process wakes for another reason, it also runs the polls that are due within this time. */
+/** Periodic callbacks may run this much early if the process is awake anyway, which saves a wake-up. */
 const MAX_EARLY_MS = 100;
-/** Added to the poll timer's period, so that another timer with the same period fires first and the polls share its wake-up. */
+/** Added to this timer's 1 s period, so that any other 1 s timer fires first and the callbacks can run in its wake-up. */
 const SLACK_MS = 10;
-/** Replaces `SLACK_MS` after the polls have shared another timer's wake-up. Its period may be longer: routine probes use 1,055 ms. */
+/** The longer slack used after sharing another timer's wake-up, to catch its next one too. Gossip's routine probe period is 1,055 ms. */
 const SHARED_WAKE_SLACK_MS = 70;
 
-/** Global to the process, so that all polls share one timer. */
+/** All callbacks registered with `pollEvery()`. Global to the process, so that they share one timer. */
 const polls = new Set<Poll>();
 let timer: NodeJS.Timeout | undefined;
 let rounds = 0;
@@ -30,7 +30,7 @@ export function pollEvery(intervalS: number, callback: () => void): () => void {
   };
 }
 
-/** Runs the polls that are almost due, which saves a wake-up. Call it when JavaScript is running anyway. */
+/** Runs the `pollEvery()` callbacks now if they are almost due, which saves a wake-up. Call it when JavaScript is running anyway. */
 export function pollWhileAwake(): void {
   if (timer !== undefined && performance.now() - polledAtMs >= PERIOD_MS - MAX_EARLY_MS)
     poll(SHARED_WAKE_SLACK_MS);

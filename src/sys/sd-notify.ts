@@ -6,10 +6,10 @@ import { RawSocket } from './sockets/socket.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** The queue limit for when systemd does not read. On overflow the oldest message is dropped, because the newest matters most. */
+/** The most notifications to queue while systemd is not reading. Beyond that the oldest is dropped, because the newest matters most. */
 const MAX_PENDING_MESSAGES = 32;
 
-/** Sends sd_notify(3) datagrams if $NOTIFY_SOCKET is set. Failures go to `onError`, because lbd must outlive them. */
+/** Reports lbd's state to systemd (sd_notify(3)) if $NOTIFY_SOCKET is set. Send errors go to `onError`, so they cannot stop lbd. */
 export class ServiceNotifier {
   readonly #socket: RawSocket | undefined;
   readonly #onError: (error: unknown) => void;
@@ -47,10 +47,10 @@ export class ServiceNotifier {
     this.#notify('WATCHDOG=1');
   }
 
-  /** Puts a copy of `fd` in systemd's descriptor store (`name`: letters, digits, `-`). Returns whether it was sent; never queues. */
+  /** Gives systemd a copy of `fd` for the next lbd process. `name` may have letters, digits and `-`. False if it cannot be sent now. */
   keepDescriptor(name: string, fd: number): boolean {
     if (this.#socket === undefined || this.#pending.length > 0) return false;
-    // FDPOLL=0: systemd keeps the descriptor even after the peer closes the connection, so that the next start notices it.
+    // FDPOLL=0 makes systemd keep the socket even if its peer closes the connection, so that the next lbd process sees the close.
     const message = new TextEncoder().encode(`FDSTORE=1\nFDNAME=${name}\nFDPOLL=0`);
     const outcome = this.#socket.sendDescriptor(message, fd);
     if (typeof outcome !== 'string') this.#onError(outcome);
@@ -150,7 +150,7 @@ export function takeDescriptors(
   return descriptors;
 }
 
-/** Half of $WATCHDOG_USEC, as sd_watchdog_enabled(3) recommends; undefined if the watchdog is off or watches another process. */
+/** How often to notify systemd's watchdog: half of $WATCHDOG_USEC (sd_watchdog_enabled(3)). Undefined if it is off for this process. */
 export function watchdogIntervalMs(environment: Environment, pid: number = process.pid): number | undefined {
   const timeoutUs = Number(environment['WATCHDOG_USEC']);
   const watchedPid = environment['WATCHDOG_PID'];

@@ -12,7 +12,7 @@ export type InterfaceSysctl = {
 
 const PROC_SYS = '/proc/sys';
 
-/** The sysctl's file. A dotted sysctl name would not work, because an interface name such as `eth0.100` can contain a dot. */
+/** Returns the sysctl's path in /proc/sys. A dotted sysctl name would be ambiguous for an interface such as `eth0.100`. */
 export function sysctlPath(sysctl: InterfaceSysctl, root: string = PROC_SYS): string {
   for (const part of [sysctl.interface, sysctl.key]) {
     if (part === '' || part === '.' || part === '..' || part.includes('/') || part.includes('\0')) {
@@ -25,7 +25,7 @@ export function sysctlPath(sysctl: InterfaceSysctl, root: string = PROC_SYS): st
   return join(root, 'net', sysctl.family, 'conf', sysctl.interface, sysctl.key);
 }
 
-/** Returns the trimmed value. Throws LbdError `sysctl.absent` (no such interface or key) or `sysctl.unreadable`. */
+/** Reads an interface's sysctl as trimmed text. Throws LbdError `sysctl.absent` (no such interface or key) or `sysctl.unreadable`. */
 export function readSysctl(sysctl: InterfaceSysctl, root?: string): string {
   const path = sysctlPath(sysctl, root);
   try {
@@ -51,15 +51,15 @@ export function isIpv6Disabled(name: string, root: string = PROC_SYS): boolean {
       // The interface does not exist, so try the default.
     }
   }
-  // No IPv6 sysctls: the kernel was booted with ipv6.disable=1, unless all sysctls are hidden.
+  // There are no IPv6 sysctls. If IPv4 ones exist, the kernel was booted with ipv6.disable=1; otherwise /proc/sys is just hidden.
   return existsSync(join(root, 'net', 'ipv4'));
 }
 
-/** Throws LbdError `sysctl.absent`, `sysctl.forbidden` (no permission, or read-only /proc/sys) or `sysctl.unwritable`. */
+/** Sets an interface's sysctl. Throws LbdError `sysctl.absent`, `sysctl.forbidden` (also if read-only) or `sysctl.unwritable`. */
 export function writeSysctl(sysctl: InterfaceSysctl, value: string | number, root?: string): void {
   const path = sysctlPath(sysctl, root);
   try {
-    // One write(2), and no O_CREAT: a missing sysctl must give an error.
+    // Open with `r+`, not `w`, so that a missing sysctl fails instead of being created. The value goes in one write(2).
     writeFileSync(path, `${value}\n`, { flag: 'r+' });
   } catch (cause) {
     throw sysctlError(`write ${value} to`, path, cause);

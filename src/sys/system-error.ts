@@ -2,7 +2,7 @@
 export type SystemError = Error & {
   /** The errno's name, such as `EPERM`. */
   readonly code: string;
-  /** Negative, as in Node's own errors. */
+  /** The errno as a negative number, as in Node's own errors. */
   readonly errno: number;
   readonly syscall: string;
   /** The arguments of the call as text: `AF_NETLINK, groups=0x11`. */

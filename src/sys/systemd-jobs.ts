@@ -2,13 +2,14 @@ import { execFileSync } from 'node:child_process';
 import { errorText } from '../lib/errors.ts';
 
 /**
- * systemd replies within about 10 ms, or 1 s on a busy host. The timeout is generous, because without a reply lbd would release its
- * VIPs during a planned restart. It is finite so that a hung systemd cannot block a stop.
+ * The timeout for asking systemd whether lbd is being restarted or stopped. A reply takes 10 ms, or 1 s on a busy host. It is
+ * generous because without a reply lbd would release its VIPs during a restart, and finite so that a hung systemd cannot block a
+ * stop.
  */
 const QUERY_TIMEOUT_MS = 5_000;
 /**
- * Without `KillMode=mixed`, as in an older package's unit during a downgrade, systemd sends SIGTERM to every new process in the
- * cgroup (cg_kill() in src/basic/cgroup-util.c). That can kill systemctl too, so retry.
+ * How often to run systemctl if SIGTERM kills it. While stopping a unit without `KillMode=mixed`, as in a downgrade to an older
+ * package, systemd sends SIGTERM to every new process in the cgroup (cg_kill() in src/basic/cgroup-util.c).
  */
 const MAX_ATTEMPTS = 5;
 
@@ -17,7 +18,7 @@ export type QueuedJobs =
   | { readonly kind: 'known'; readonly types: readonly string[] }
   | { readonly kind: 'unknown'; readonly reason: string };
 
-/** Runs `systemctl list-jobs`, which needs the D-Bus system bus but no privileges. Never throws. */
+/** Returns the unit's pending systemd jobs from `systemctl list-jobs`, which needs D-Bus but no privileges. Never throws. */
 export function queuedJobs(unit: string, attempts = MAX_ATTEMPTS): QueuedJobs {
   try {
     const listing = execFileSync(

@@ -5,7 +5,10 @@ const TIMEOUT_MS = 5_000;
 /** How full a systemd unit's file descriptor store is. */
 export type StoreUsage = { readonly count: number; readonly max: number };
 
-/** Counts all descriptors sent so far, as systemd handles notifications before D-Bus. Undefined on failure or for another MainPID. */
+/**
+ * Asks systemd how many descriptors it stores for the unit. The count includes all that lbd has sent, because systemd handles
+ * notifications before D-Bus requests. Undefined on failure, or if this process is not the unit's main process.
+ */
 export function queryStoreUsage(unit: string): Promise<StoreUsage | undefined> {
   const args = ['show', '--property=MainPID,NFileDescriptorStore,FileDescriptorStoreMax', unit];
   return new Promise<StoreUsage | undefined>((resolve) => {

@@ -2,12 +2,12 @@
 
 /** How long a computation runs before it yields to the event loop. */
 const SLICE_MS = 10;
-/** An event loop turn counts as busy if timers and sockets used this much CPU time. */
+/** If timers and sockets used more CPU time than this in an event loop turn, the next queued job waits for the following turn. */
 const BUSY_TURN_CPU_MS = 15;
 
 /** Jobs that wait for their own event loop turn, in FIFO order. */
 const queuedJobs: (() => void)[] = [];
-/** The thread's CPU time when the next job began to wait; undefined once the job has skipped a busy turn. */
+/** The thread's CPU time when the first queued job began to wait; undefined once that job has been postponed for one turn. */
 let waitStartCpuMs: number | undefined;
 
 /** Calls `work` soon, in an event loop turn without other long jobs. Several jobs in one turn would add up and delay heartbeats. */
@@ -18,7 +18,7 @@ export function inOwnLoopTurn(work: () => void): void {
 }
 
 function runNextJob(): void {
-  // Skip at most one busy turn, so that the job does not starve.
+  // If this event loop turn was already busy, postpone the job to the next, but only once so that it cannot starve.
   if (waitStartCpuMs !== undefined && threadCpuMs() - waitStartCpuMs > BUSY_TURN_CPU_MS) {
     waitStartCpuMs = undefined;
     setImmediate(runNextJob);

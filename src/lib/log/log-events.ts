@@ -11,15 +11,15 @@ import { MOVE_REASONS } from '../text/move-reasons.ts';
 export type LogLevel = 'error' | 'warn' | 'info' | 'debug';
 
 export type LogEvent = {
-  /** `warn or info`: info if a cluster member caused the event on purpose, such as by a restart. */
+  /** The event's log level. `warn or info` is info if a host caused the event on purpose, such as by a restart, and warn otherwise. */
   readonly level: LogLevel | 'warn or info';
   readonly text: string;
-  /** Display texts for the values of enumerated fields. The key `''` applies to lines without the field. */
+  /** For each field, the words that replace its values in the sentence. The key `''` applies to lines without the field. */
   readonly valueTexts?: Readonly<Record<string, Readonly<Record<string, string>>>>;
   readonly remedy?: string;
-  /** The warnings that this event resolves (see `repeats.ts`). `X.recovered` resolves `X.failed` implicitly. */
+  /** The warning events that this event resolves, which resets their repeat suppression. `X.recovered` always resolves `X.failed`. */
   readonly ends?: readonly string[];
-  /** A stall of this host can cause the event. After a stall, the log line gets the field `pausedMs`. */
+  /** True if a pause of this host can cause the event. When logged just after a pause, the line gets the field `pausedMs`. */
   readonly mayFollowPause?: true;
 };
 
@@ -31,7 +31,7 @@ const CHECK_OPEN_FILES = 'check the open file limit (`LimitNOFILE`)';
 const FIND_MACHINE = 'find the machine with that MAC address and remove the IP from it';
 const CHECK_STATE_DISK = 'check free space and permissions in `/var/lib/lbd`';
 const STATE_IGNORED = 'none: lbd recreates the file';
-/** A template suffix that names the hosts that keep the VIPs which a returning host used to own. */
+/** The end of a message about a host that has come back: names the hosts that keep its former VIPs. */
 const KEPT_VIPS = '[; {address} stays on {owners}][; {addresses} VIPs stay on {owners}]';
 const CHECK_HOST =
   'run `systemctl status lbd` on that host; if gossip is rejected, compare `lbctl keys list` on both hosts';

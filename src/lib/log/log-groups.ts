@@ -2,18 +2,18 @@ import type { LogSubjects } from './log-subjects.ts';
 
 /** Merges log lines that differ only in the VIP into one event for display. A failover of 1,000 VIPs logs 1,000 such lines. */
 
-/** Only lines within this time of a group's first line can join the group. */
+/** Log lines are merged only if they are within this time of the first one. */
 const GROUP_WINDOW_MS = 1_000;
-/** Limits the addresses in a group, so that searching them stays cheap. */
+/** The most VIPs whose log lines are merged into one event, so that searching them stays cheap. */
 export const MAX_GROUP_SIZE = 100;
-/** The placeholder for the address in a pattern. It cannot occur in a sentence, because `sentenceOf()` removes control characters. */
+/** Stands for the VIP in a log sentence. It cannot occur otherwise, because `sentenceOf()` removes control characters. */
 const ADDRESS_SLOT = '\0';
 
 export type EventGroup<Severity extends string = string> = {
   readonly event: string;
   readonly severity: Severity;
   readonly atMs: number;
-  /** The event's sentence. If it has exactly one address, `ADDRESS_SLOT` replaces the address. */
+  /** The event's log sentence. If the event concerns exactly one VIP, `ADDRESS_SLOT` stands in for it. */
   readonly pattern: string;
   readonly subjects: { addresses?: string[]; services?: string[]; members?: string[] };
 };
@@ -34,7 +34,7 @@ export function newGroup<Severity extends string>(
   return { event, severity, atMs, pattern, subjects };
 }
 
-/** Merges `next` into `group` and returns true if they differ only in the address. */
+/** If the two log events differ only in their VIP, merges `next` into `group` and returns true. */
 export function tryMerge(group: EventGroup, next: EventGroup): boolean {
   const { addresses } = group.subjects;
   const ip = next.subjects.addresses?.[0];
@@ -59,7 +59,7 @@ function addNames({ subjects }: EventGroup, next: EventGroup, key: 'services' | 
   if (names.length > 0) subjects[key] = names;
 }
 
-/** Formats a group as the sentence for one address, preferably from `preferred`, plus a count of the other addresses. */
+/** Formats merged log lines as one VIP's sentence plus "the same for N other VIPs". Shows a VIP from `preferred` if possible. */
 export function groupText(
   { pattern, subjects: { addresses = [] } }: EventGroup,
   preferred: readonly string[] = [],

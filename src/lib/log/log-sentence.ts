@@ -3,11 +3,11 @@ import { type EventName, LOG_EVENTS, type LogEvent } from './log-events.ts';
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** A piece of a sentence template: literal text, or a list of field names, of which the first present field is inserted. */
+/** A piece of a log sentence template: literal text, or the field names in `{a|b}`, of which the first that is present is inserted. */
 type TemplatePiece = string | readonly string[];
 type TemplatePart = { readonly pieces: readonly TemplatePiece[]; readonly isOptional: boolean };
 
-/** A longer list is truncated and ends with "and N more". */
+/** The most list items that a log sentence shows. A longer list ends with "and N more". */
 const MAX_LIST_ITEMS = 10;
 /** Longer values are truncated in the sentence. The log line's field has the full value. */
 const MAX_VALUE_LENGTH = 500;
@@ -29,7 +29,7 @@ export function sentenceOf(event: string, fields: Fields): string {
   );
 }
 
-/** A suffix for the fields that the logger may add to any event: the repeat count and the duration of a stall. */
+/** The end of a log sentence that says how often it repeated, and whether a pause of this host may have caused it. */
 function suffixOf({ repeats, repeatsWithinMs, pausedMs }: Fields): string {
   const cause =
     typeof pausedMs === 'number' ? `; possible cause: this host was paused for ${pausedMs} ms` : '';

@@ -3,7 +3,7 @@ export type LogSubjects = {
   readonly addresses?: readonly string[];
   /** Service keys, as `namespace/name`. */
   readonly services?: readonly string[];
-  /** Host names. */
+  /** The names of the hosts that the event concerns. */
   readonly members?: readonly string[];
 };
 
@@ -12,7 +12,7 @@ type Fields = Readonly<Record<string, unknown>>;
 const NO_FIELDS: Fields = {};
 const NO_TEXTS: readonly string[] = [];
 
-/** Extracts the subjects from a log line's fields. */
+/** Extracts the addresses, Services and hosts that a log line concerns from its fields. */
 export function subjectsOf(event: string, fields: Fields): LogSubjects {
   const claim = isRecord(fields['claim']) ? fields['claim'] : NO_FIELDS;
   const addresses = [fields['ip'], claim['ip'], fields['addresses'], fields['before']].reduce(
@@ -42,7 +42,7 @@ function isRecord(value: unknown): value is Fields {
   return typeof value === 'object' && value !== null;
 }
 
-/** Filters events by subject. If a subject is a Service, omits the events of other Services that have or had its VIP. */
+/** Returns the events about any of the given VIPs, Services or hosts. For a Service, omits other Services' events about the same VIP. */
 export function eventsAbout<Event>(
   subjects: readonly string[],
   events: readonly Event[],

@@ -3,7 +3,7 @@ import type { LogSubjects } from './log-subjects.ts';
 
 type LogFields = Readonly<Record<string, unknown>>;
 
-/** The subset of a pino logger that lbd uses. The message is an event name. `about` adds subjects that the fields do not name. */
+/** The subset of a pino logger that lbd uses. `about` lists further VIPs, Services or hosts under which `lbctl events` finds the line. */
 export type Logger = {
   debug(fields: LogFields, event: EventName, about?: LogSubjects): void;
   info(fields: LogFields, event: EventName, about?: LogSubjects): void;
@@ -11,5 +11,5 @@ export type Logger = {
   error(fields: LogFields, event: EventName, about?: LogSubjects): void;
 };
 
-/** For tests and one-shot commands, which have no log. */
+/** A logger that discards everything, for tests and one-shot commands. */
 export const SILENT_LOGGER: Logger = { debug() {}, info() {}, warn() {}, error() {} };

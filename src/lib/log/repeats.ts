@@ -6,7 +6,7 @@ import type { LogSubjects } from './log-subjects.ts';
 /**
  * Summarises warnings and errors that repeat. Two lines count as the same if they differ only in numbers.
  *
- *   (unknown) ──line──► written ──more than BURST lines──► counted: one summary for each window
+ *   (unknown) ──line──► written ──over MAX_BURST lines───► counted: one summary for each window
  *       ▲                  │                                  │
  *       ├─ a quiet window ─┘                                  │
  *       └─ a quiet window, logged as `warning.ended` ─────────┘
@@ -16,7 +16,7 @@ import type { LogSubjects } from './log-subjects.ts';
  */
 export const MAX_BURST = 5;
 export const WINDOW_MS = 60_000;
-/** The limit on tracked warnings. Further warnings are never summarised. */
+/** The most distinct warnings whose repeats are counted. Any further warning is logged every time. */
 export const MAX_WARNINGS = 1_024;
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -29,10 +29,10 @@ export type LogLine = {
 };
 
 type RepeatedWarning = {
-  /** The latest log line, with each duration field at its maximum since the last summary. */
+  /** The latest occurrence of the warning. Each `…Ms` field holds its maximum since the last summary line. */
   line: LogLine;
   total: number;
-  /** The number of lines suppressed since the last summary. */
+  /** How many repeats were not logged since the last summary line. */
   suppressed: number;
   windowSince: Instant;
   lastAt: Instant;
@@ -41,7 +41,7 @@ type RepeatedWarning = {
 export class RepeatSuppressor {
   readonly #warnings = new Map<string, RepeatedWarning>();
 
-  /** Records a log line and returns the lines to write now. */
+  /** Returns the lines to write for this log call: none if it is a warning that repeats too often, and any summary that it triggers. */
   record(line: LogLine, now: Instant): readonly LogLine[] {
     if (line.level === 'debug') return [line];
     if (line.level === 'info') return [...this.#reset(line.event, now), line];
@@ -113,7 +113,7 @@ function warningsEndedBy(event: EventName): readonly string[] {
   return definition?.ends ?? [];
 }
 
-/** Returns the summary line and starts the next window. */
+/** Returns a log line that says how often the warning repeated, and restarts the count. */
 function summarise(warning: RepeatedWarning, now: Instant): LogLine {
   const { line, suppressed, windowSince } = warning;
   warning.suppressed = 0;

@@ -1,4 +1,4 @@
-/** A Unicode character that office software and web pages substitute for ASCII. It looks the same or is invisible, so errors name it. */
+/** A Unicode character that looks like an ASCII one or is invisible. Text pasted from documents has them, so error messages name them. */
 
 type Lookalike = {
   /** The character's Unicode name. */
@@ -85,7 +85,7 @@ const LOOKALIKES: ReadonlyMap<number, Lookalike> = new Map(
   ),
 );
 
-/** The characters of words that mix Greek or Cyrillic letters with Latin letters or digits. A word in one alphabet is not a typo. */
+/** Returns the characters of words that mix Greek or Cyrillic with Latin letters or digits. Only in such words are they likely typos. */
 function mixedScriptCharacters(text: string): ReadonlySet<string> {
   const words = text.match(/[\p{L}\d]+/gu) ?? [];
   return new Set(words.filter((word) => /[a-z\d]/i.test(word) && /[\u0370-\u04ff]/.test(word)).join(''));

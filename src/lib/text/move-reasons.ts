@@ -24,19 +24,19 @@ export const MOVE_REASONS = {
   'check-late': 'did not pass the health check in time',
   'not-preferred': 'was less preferred',
   rebalance: 'ranked lower in a rebalance',
-  // Only the previous owner knows the next four reasons.
+  // The next four reasons are reported only by the VIP's previous owner, because other hosts cannot know them.
   'kernel-refused': 'could not add the VIP: its kernel rejected it',
   unconfirmed: 'could not add the VIP again: no neighbour in the subnet confirmed its claim',
   requested: 'was asked for a hand-over',
   superseded: 'lost contact with the new owner, for example in a pause or a partition',
-  // What other hosts report when only the previous owner knows the reason.
+  // Other hosts report these two when only the VIP's previous owner knows the real reason.
   released: 'released its claim; its own log has the cause',
   unknown: 'may have logged the cause; this host does not know it',
 } as const;
 
 export type MoveReason = keyof typeof MOVE_REASONS;
 
-/** Returns a text such as `h1 was drained`. An unknown reason, from a newer daemon, is returned as it is. */
+/** Describes why a VIP left host `from`, as in `h1 was drained`. An unknown reason, from a newer daemon, is returned unchanged. */
 export function moveReasonText({ from, why }: { readonly from: string; readonly why: string }): string {
   return Object.hasOwn(MOVE_REASONS, why) ? `${from} ${MOVE_REASONS[why as MoveReason]}` : why;
 }

@@ -1,4 +1,4 @@
-/** Parsing this many characters takes a few milliseconds. */
+/** How much JSON to parse between two yields. It takes a few milliseconds. */
 const CHARS_PER_STEP = 1_048_576;
 
 /** `JSON.parse()` that yields between chunks of a long array of objects. Parses anything else in one step. Throws a SyntaxError. */
@@ -11,11 +11,11 @@ export function* parseInSteps(text: string, charsPerStep = CHARS_PER_STEP): Gene
   for (;;) {
     objectBoundary.lastIndex = from + size;
     const boundary = objectBoundary.exec(text);
-    // The last chunk includes the array's closing bracket.
+    // No further `},{` follows, so parse the rest, which already ends with the array's closing bracket.
     if (boundary === null) return [...lists, JSON.parse(`[${text.slice(from)}`)].flat();
     const list = parseList(text.slice(from, boundary.index + 1));
     if (list === undefined) {
-      // The `},{` was inside a nested object or a string, so try a longer chunk.
+      // The chunk is not valid JSON, as when it was cut at a `},{` inside a nested object or a string. Try a longer one.
       size *= 2;
     } else {
       lists.push(list);

@@ -4,7 +4,7 @@
  */
 export const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\u200b-\u200f\u202a-\u202e\u2066-\u2069\ufeff]/gu;
 
-/** A fast path: almost all texts are printable ASCII, and this test is much faster than `UNPRINTABLE`. */
+/** Matches text that is all printable ASCII, as almost all is. Testing this first is much faster than searching for `UNPRINTABLE`. */
 export const PRINTABLE_ASCII = /^[ -~]*$/;
 
 const NOT_PLAIN_JSON = /[^ -~\n]/;

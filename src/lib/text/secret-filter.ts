@@ -8,12 +8,12 @@ import { printableJson } from './printable.ts';
 /** The placeholder for a redacted secret. */
 export const REDACTED = '(removed)';
 
-/** Shorter secrets are not redacted: they occur in so many words that the gaps would reveal them. */
+/** Known secrets shorter than this are not redacted: they occur inside so many ordinary words that the redactions would reveal them. */
 export const MIN_SECRET_BYTES = 4;
-/** A shorter ASCII secret is redacted only where it is a whole word, because a text like "lbd1" is part of many other words. */
+/** A known secret shorter than this is redacted only as a whole word, because a text like "lbd1" is part of many other words. */
 const MIN_SUBSTRING_LENGTH = 8;
 
-/** Enough characters for the longest private key, including the journal's prefix on each line. */
+/** How far to search for the end of a PEM block: enough for the longest private key with a journal prefix on each line. */
 const MAX_PEM_LENGTH = 16_384;
 
 type Pattern = readonly [RegExp, string];
@@ -28,7 +28,7 @@ const PEM: Pattern = [
 ];
 
 const PATTERNS: readonly Pattern[] = [
-  // The last line of a PEM block whose beginning is missing. `MIN_OPAQUE_LENGTH` catches the earlier lines.
+  // Matches the last line of a PEM block whose BEGIN line is missing. Its full-length lines are redacted as long base64 words.
   [
     /(?<![A-Za-z0-9+/=])[A-Za-z0-9+/=]{1,76}(?=(?:\\+[nr])+-----END |\r?\n[^\n"']{0,200}-----END )/g,
     REDACTED,
@@ -39,7 +39,7 @@ const PATTERNS: readonly Pattern[] = [
   [/\b(bearer\s+)[^\s"'\\,;)]+/gi, `$1${REDACTED}`],
   // Credentials in a URL, including the user name, which many services use for a token.
   [/(?<=:\/\/)[^\s/"'<>\\]+@/g, `${REDACTED}@`],
-  // password=… and "token": "…", also in escaped JSON. Does not match file settings such as password_file.
+  // Matches the values in password=… and "token": "…", also in escaped JSON, but not in settings such as password_file.
   [
     /((?:passw(?:or)?d|passphrase|secret|token|(?:api|access|private)[_-]?key)(?:\\*["'])?\s*[:=]\s*)(\\*["'])(?:(?!\2)[^\n])+/gi,
     `$1$2${REDACTED}`,
@@ -65,7 +65,7 @@ export type RedactedText = {
   readonly removed: number;
 };
 
-/** The number of characters that `excerpt()` scans. */
+/** `excerpt()` redacts only this many characters of its input, and drops the rest. */
 const MAX_SCAN_LENGTH = 16_384;
 
 export class SecretFilter {
@@ -73,10 +73,10 @@ export class SecretFilter {
   /** An upper bound on the length of any encoding of a known secret. */
   readonly #maxFormLength: number;
 
-  /** Secrets shorter than `MIN_SECRET_BYTES` are ignored. */
+  /** `secrets` are known values to redact wherever they occur. Those shorter than `MIN_SECRET_BYTES` are ignored. */
   constructor(secrets: readonly Uint8Array[]) {
     const forms = new Set(secrets.filter(({ length }) => length >= MIN_SECRET_BYTES).flatMap(formsOf));
-    // Match the longest form first. A shorter form inside it would leave the rest unredacted.
+    // Try the longest encoding of a secret first. Matching a shorter one inside it would leave the rest unredacted.
     const longestFirst = [...forms].sort((left, right) => right.length - left.length);
     this.#maxFormLength = longestFirst[0]?.length ?? 0;
     const knownSecrets: readonly Pattern[] =
@@ -84,10 +84,10 @@ export class SecretFilter {
     this.#patterns = [PEM, ...knownSecrets, ...PATTERNS];
   }
 
-  /** Returns at most `length` characters from the start of the redacted text. */
+  /** Redacts the text and returns at most its first `length` characters. */
   excerpt(text: string, length: number): string {
     const { text: filtered } = this.apply(text.slice(0, MAX_SCAN_LENGTH));
-    // Truncation may have split a secret, which then is not recognised, so drop the tail too.
+    // If the input was cut at `MAX_SCAN_LENGTH`, its end may be part of a secret that no longer matches, so drop that end too.
     const end = text.length > MAX_SCAN_LENGTH ? Math.max(0, filtered.length - this.#maxFormLength) : length;
     return filtered.slice(0, Math.min(end, length));
   }
@@ -111,7 +111,7 @@ export class SecretFilter {
   }
 }
 
-/** Regular expressions for each encoding in which the secret may appear. */
+/** Returns regular expressions that match the secret as plain text, hex, base64, JSON or URL encoding. */
 function formsOf(secret: Uint8Array): readonly string[] {
   const bytes = Buffer.from(secret);
   const hex = bytes.toString('hex');
@@ -120,7 +120,7 @@ function formsOf(secret: Uint8Array): readonly string[] {
   if (!Buffer.from(text, 'utf8').equals(bytes)) return encoded;
   // The secret may appear verbatim, in JSON, in JSON within JSON, or in a URL.
   const quoted = jsonForm(text);
-  // lbd and lbctl escape more characters than JSON requires.
+  // Also match the JSON that lbd and lbctl print, which escapes more characters than JSON requires.
   const safe = printableJson(quoted);
   const url = encodeURIComponent(text.toWellFormed());
   const plain = [text, quoted, jsonForm(quoted), safe, jsonForm(safe), url].map((form) =>
@@ -134,7 +134,10 @@ function jsonForm(text: string): string {
   return JSON.stringify(text).slice(1, -1);
 }
 
-/** Matches the secret within base64 at byte `offset` modulo 3. Edge characters share bits with neighbours, so any matches. */
+/**
+ * A regular expression for the secret inside longer base64 data, where it starts at a byte position of `offset` modulo 3. Its first
+ * and last characters may share bits with the surrounding data, so they match anything.
+ */
 function base64Form(secret: Buffer, offset: number): string {
   const text = Buffer.concat([Buffer.alloc(offset), secret]).toString('base64');
   const [from, to] = [offset * 8, (offset + secret.length) * 8];
@@ -147,7 +150,7 @@ function base64Form(secret: Buffer, offset: number): string {
 function mayHideSecret(word: string): boolean {
   if (looksLikeBase64(word)) return true;
   const encoding = /^[0-9a-f]+$/i.test(word) ? 'hex' : 'base64';
-  // Try each base64 alignment, because the word may have a prefix, as in key/c2VjcmV0.
+  // Decode from each of the first four characters, because the base64 may follow a prefix, as in key/c2VjcmV0.
   return [0, 1, 2, 3].some((offset) => {
     const text = Buffer.from(word.slice(offset), encoding).toString('latin1');
     return SECRET_MARKERS.test(text) || (text.match(LONG_WORD) ?? []).some(looksLikeBase64);

@@ -1,6 +1,6 @@
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, parseIp, parseRange, prefixOf } from '../ip.ts';
 
-/** Guesses a "did you mean" hint for an invalid address, prefix or range, such as `192.0.2.010` or `192.0.2.10-50`. */
+/** Corrects a mistyped address, prefix or range such as `192.0.2.010` or `192.0.2.10-50`, for a "did you mean" hint. */
 export function suggestAddress(text: string): string | undefined {
   if (text.length > MAX_TEXT_LENGTH) return undefined;
   let suggestion = text

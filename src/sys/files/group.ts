@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { loadNative } from '../native.ts';
 
-/** The group of the daemon. Its members can read lbd's credentials. */
+/** The Unix group that the daemon runs as. Its members can read lbd's credentials. */
 export const SERVICE_GROUP = 'lbd';
 /** Members of this group can use lbctl without root. */
 export const OPERATORS_GROUP = 'lbctl';
@@ -20,7 +20,7 @@ export function groupId(name: string, file = '/etc/group'): number | undefined {
   }
 }
 
-// linux/posix_acl.h and linux/posix_acl_xattr.h
+// POSIX ACL constants from linux/posix_acl.h and linux/posix_acl_xattr.h.
 const ACL_VERSION = 2;
 const ACL_USER_OBJ = 0x01;
 const ACL_GROUP_OBJ = 0x04;

@@ -3,7 +3,7 @@ import { isAbsent, readStateFile } from './state-file.ts';
 import { StateFileWriter, type StateFileWriterOptions } from './state-file-writer.ts';
 
 export type PersistedFileOptions<Value> = StateFileWriterOptions & {
-  /** A larger file is ignored. */
+  /** The size limit for loading the file. A larger file is ignored. */
   readonly maxBytes: number;
   /** Parses the file's text. Throws if the file is unusable. */
   readonly read: (text: string) => Value;

@@ -7,13 +7,13 @@ const MAX_FILE_BYTES = 1_000;
 
 export type Environment = Readonly<Record<string, string | undefined>>;
 
-/** A path in $RUNTIME_DIRECTORY, which systemd keeps across a restart and removes on a stop. Undefined outside systemd. */
+/** Returns the path of `name` in $RUNTIME_DIRECTORY, which survives a systemd restart but not a stop. Undefined outside systemd. */
 export function runtimeFile(environment: Environment, name: string): string | undefined {
   const directory = environment['RUNTIME_DIRECTORY']?.split(':')[0];
   return directory === undefined || directory === '' ? undefined : join(directory, name);
 }
 
-/** Returns undefined if the file is unreadable or is not valid JSON. */
+/** Reads and parses a small JSON file. Returns undefined if it is unreadable or invalid. */
 export function readRuntimeFile(file: string): unknown {
   try {
     return JSON.parse(readStateFile(file, MAX_FILE_BYTES));
@@ -22,7 +22,7 @@ export function readRuntimeFile(file: string): unknown {
   }
 }
 
-/** Returns false if the write fails. */
+/** Atomically replaces the file with `content` as JSON. Returns false if the write fails. */
 export function writeRuntimeFile(file: string, content: unknown): boolean {
   try {
     replaceStateFileSync(file, JSON.stringify(content));

@@ -16,10 +16,10 @@ export type SecretKind = {
   readonly whenExposed: string;
 };
 
-/** Only the owner may write, and only the owner and the group may read. */
+/** Mode bits that a secret file must not have: write permission for the group, and any permission for others. */
 const FORBIDDEN_MODE = 0o027;
 
-/** Throws an `LbdError` that says what was expected. Its field `errno` is `EACCES` if this user may not read the file. */
+/** Reads a secret file after checking its type, mode and size. Throws `LbdError`, with `errno` `EACCES` if this user may not read it. */
 export function readSecretFile(file: string, kind: SecretKind): Buffer {
   let descriptor: number | undefined;
   try {
@@ -57,7 +57,7 @@ export function readSecretFile(file: string, kind: SecretKind): Buffer {
   }
 }
 
-/** `message` must not quote the secret. */
+/** Creates the error for an unusable secret file. `message` must not quote the secret. */
 export function badSecret(file: string, { code }: SecretKind, message: string, errno?: string): LbdError {
   const fields = errno === undefined ? { file } : { file, errno };
   return new LbdError(code, `${file}: ${message}`, { fields });

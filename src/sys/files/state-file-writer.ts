@@ -8,12 +8,12 @@ import { replaceStateFile } from './state-file.ts';
 
 /** After writing a large file, wait this many times the write's duration before the next write, to spare slow disks. */
 const COOLDOWN_FACTOR = 50;
-/** Smaller files get no cooldown: if their write is slow, the disk was busy with something else, and waiting only keeps them stale. */
+/** Only files above this size delay their next write by `COOLDOWN_FACTOR`. A slow write of a small file just means a busy disk. */
 const LARGE_FILE_CHARS = 64 * 1_024;
-/** The delay after a failed write, such as on a full disk. */
+/** The delay before retrying a failed write, as on a full disk. */
 const RETRY_MS = 30_000;
 
-/** The common prefix `x` of a pair of log events `x.failed` and `x.recovered`. */
+/** Names the log events of a state file: `state.nodes` stands for `state.nodes.failed` and `state.nodes.recovered`. */
 export type WriterEvent =
   Extract<EventName, `${string}.recovered`> extends infer Name
     ? Name extends `${infer Prefix}.recovered`
@@ -25,10 +25,10 @@ export type StateFileWriterOptions = {
   readonly path: string;
   /** Returns the text to write. Called right before each write. */
   readonly text: () => string | Promise<string>;
-  /** The delay between a change and the write, which batches changes. 0 also disables the cooldown after large writes. */
+  /** How long to collect changes before writing. With 0, each change is written at once, even right after a large, slow write. */
   readonly delayMs: number;
   readonly logger: Logger;
-  /** The prefix of the log events `….failed` and `….recovered`. */
+  /** Names the log events for a failed write and for the recovery: `EVENT.failed` and `EVENT.recovered`. */
   readonly event: WriterEvent;
 };
 
@@ -51,7 +51,7 @@ export class StateFileWriter {
     return this.#problem;
   }
 
-  /** Call this when the result of `text()` has changed. */
+  /** Schedules a write. Call it whenever the text that the file should contain has changed. */
   changed(): void {
     this.#isDirty = true;
     if (this.#timer !== undefined || this.#writing !== undefined) return;

@@ -21,7 +21,7 @@ import { type FileOwner, replaceFile } from './replace-file.ts';
 
 const MODE = 0o640;
 
-/** Throws the system's error (`ENOENT` if the file is absent), or an error if it is not a regular file or exceeds `maxBytes`. */
+/** Reads a state file as text. Throws if it is absent (`ENOENT`), unreadable, not a regular file, or larger than `maxBytes`. */
 export function readStateFile(path: string, maxBytes: number): string {
   const descriptor = openRegular(path, constants.O_RDONLY);
   try {
@@ -58,7 +58,7 @@ function notRegularError(path: string): Error {
   return new Error(`${path} is not a regular file: remove it`);
 }
 
-/** `replaceFile()` with the mode and owner for the state directory. */
+/** Atomically and durably replaces a state file. The new file has mode 0640 and, if root writes it, the directory's owner. */
 export function replaceStateFile(path: string, text: string): Promise<void> {
   return replaceFile(path, text, MODE, ownerFor(path));
 }
@@ -79,7 +79,7 @@ export function replaceStateFileSync(path: string, text: string): void {
     try {
       removeIfExists(tempPath);
     } catch {
-      // Report the original error, which is more informative.
+      // Ignore the failed cleanup, and throw the error of the write instead.
     }
     throw error;
   }
@@ -95,7 +95,7 @@ export function openPrivateStateFile(path: string): number {
   }
 }
 
-/** Throws `EEXIST` if anything is at `path`, even a dangling symlink or a file that user lbd has just put there. */
+/** Creates and opens a new file. Throws `EEXIST` if anything is at `path`, so user lbd cannot redirect root with a symlink. */
 function create(path: string, mode: number): number {
   const descriptor = openSync(path, 'wx+', mode);
   try {
@@ -117,7 +117,7 @@ function removeIfExists(path: string): void {
   }
 }
 
-/** Files that root writes get the owner of the directory, because the service runs as user lbd and has to read them. */
+/** The owner to give a new file when running as root: that of its directory, so that the service, as user lbd, can read it. */
 function ownerFor(path: string): FileOwner | undefined {
   if (process.geteuid?.() !== 0) return undefined;
   const owner = statSync(dirname(path));

@@ -3,14 +3,14 @@ import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { PersistedFile } from './persisted-file.ts';
 
-/** The format version of all records. A file with another version is ignored. */
+/** The value of the `format` field in each JSON state file. A file with another value is ignored. */
 const FORMAT = 1;
 const DELAY_MS = 1_000;
 
 /** The top-level JSON object of a state file. */
 export type StateDocument = Readonly<Record<string, unknown>>;
 
-/** The names that have a log event `state.NAME-ignored`, such as `nodes`. */
+/** The name of a JSON state file, such as `nodes`. Only names with a log event `state.NAME-ignored` are allowed. */
 type RecordName = EventName extends infer Name
   ? Name extends `state.${infer Record}-ignored`
     ? Record
@@ -19,9 +19,9 @@ type RecordName = EventName extends infer Name
 
 export type StateRecordOptions<Value> = {
   readonly directory: string;
-  /** `nodes` selects the file `nodes.json` and the log events `state.nodes-ignored`, `state.nodes.failed` and `state.nodes.recovered`. */
+  /** Names the file and its log events: `nodes` gives `nodes.json`, `state.nodes-ignored`, `state.nodes.failed` and so on. */
   readonly name: RecordName;
-  /** A larger file is ignored. */
+  /** The size limit for loading the file. A larger file is ignored. */
   readonly maxBytes: number;
   /** Converts the parsed JSON into the value. Throws if it is unusable. */
   readonly read: (document: StateDocument) => Value;

@@ -14,7 +14,7 @@ import { bootId } from '../boot-id.ts';
 
 /** 2023-01-01. An earlier timestamp means that the wall clock had not been set. */
 const MIN_VALID_WALL_MS = 1_672_531_200_000;
-/** A smaller change of the wall clock's offset is normal drift correction, not a jump. */
+/** The wall clock counts as having jumped if it moves more than this against CLOCK_BOOTTIME. Less is normal drift correction. */
 const MAX_DRIFT_MS = 10_000;
 
 /** The field `clock` of a state file. `boot` is the boot ID, and `zeroAt` the wall-clock time in ms at which CLOCK_BOOTTIME was 0. */
@@ -32,7 +32,7 @@ export type StoredTimesOptions = {
 export class StoredTimes {
   readonly #wallClock: () => number;
   readonly #boot: string;
-  /** The `zeroAt` of the last file that was written. */
+  /** The wall-clock time of this boot, as stored in the last write; undefined before the first write. */
   #zeroAt: number | undefined;
 
   constructor({ wallClock = Date.now, boot = bootId() }: StoredTimesOptions = {}) {
@@ -40,14 +40,14 @@ export class StoredTimes {
     this.#boot = boot;
   }
 
-  /** Returns the `clock` field for one write of a file, and a function that converts the file's timestamps to wall-clock time. */
+  /** Prepares one write of a state file: returns its `clock` field, and a function that converts an `Instant` to wall-clock time. */
   writer(now: Instant): { readonly clock: StoredClock; readonly wallOf: (at: Instant) => number } {
     const zeroAt = Math.round(this.#wallClock() - now);
     this.#zeroAt = zeroAt;
     return { clock: { boot: this.#boot, zeroAt }, wallOf: (at) => Math.round(at + zeroAt) };
   }
 
-  /** Returns a function that converts a file's timestamps, given its `clock` field. Files of older versions have no such field. */
+  /** Returns a function that converts a state file's wall-clock times to `Instant`s. `clock` is the file's field, absent in old files. */
   reader(clock: unknown, now: Instant): (wallMs: number) => Instant {
     const { boot, zeroAt } = (clock ?? {}) as Readonly<Record<string, unknown>>;
     if (boot === this.#boot && boot !== '' && typeof zeroAt === 'number')

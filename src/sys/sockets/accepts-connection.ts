@@ -14,7 +14,7 @@ import { isSystemError } from '../system-error.ts';
 import { sockaddrOf } from './sockaddr.ts';
 import { RawSocket } from './socket.ts';
 
-/** Shorter than TCP's first retransmission, so each attempt is one SYN. */
+/** The connect timeout. It is shorter than TCP's first retransmission (1 s), so each attempt sends one SYN. */
 const TIMEOUT_MS = 900;
 
 /** Tests a TCP port by connecting and closing at once. Uses `RawSocket`, because `node:net` cannot set the TTL of the SYN. */

@@ -10,11 +10,11 @@ import { join } from 'node:path';
 const PID_MASK = 0x3f_ffff;
 const NETLINK_ROUTE = '0';
 
-/** Returns a description such as `NetworkManager (pid 812)` or `pid 4711, which has exited`; undefined for port 0, the kernel. */
+/** Names the process with this netlink port ID, such as `NetworkManager (pid 812)`. Undefined for port 0, which is the kernel. */
 export function netlinkProcess(portId: number, proc = '/proc'): string | undefined {
   if (portId === 0) return undefined;
   const inode = socketInodeOf(portId, proc);
-  // Port IDs that the kernel picked itself (netlink_autobind) are negative as an int32.
+  // A port ID with the top bit set was picked by the kernel (netlink_autobind) and contains no pid.
   const pid = portId >>> 31 === 1 ? undefined : portId & PID_MASK;
   if (pid === undefined || pid === 0) return `netlink port ${portId}`;
   if (inode === undefined) return pid === portId ? `pid ${pid}, which has exited` : `netlink port ${portId}`;
@@ -23,7 +23,7 @@ export function netlinkProcess(portId: number, proc = '/proc'): string | undefin
   return pid === portId ? `pid ${pid}` : `netlink port ${portId}`;
 }
 
-/** The inode of the socket with this port; undefined when the socket is closed. */
+/** The inode of the rtnetlink socket with this port ID; undefined if the socket is closed. */
 function socketInodeOf(portId: number, proc: string): string | undefined {
   const lines = read(join(proc, 'net/netlink'))?.split('\n') ?? [];
   for (const line of lines.slice(1)) {

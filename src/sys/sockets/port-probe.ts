@@ -5,7 +5,7 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 /** A short timeout is enough, because a host replies to itself immediately. */
 const TIMEOUT_MS = 300;
 
-/** Whether a port on a local IP is open, or forwarded to a pod. For UDP, open means that an empty datagram gets no ICMP error. */
+/** Whether a port on one of this host's IPs is open, or forwarded to a pod. A UDP port is open if an empty datagram gets no ICMP error. */
 export async function isLocalPortOpen(ip: Ip, protocol: 'TCP' | 'UDP', port: number): Promise<boolean> {
   return protocol === 'TCP' ? (await tryConnect(ip, port)) === 'accepted' : isUdpPortOpen(ip, port);
 }
@@ -23,7 +23,7 @@ async function isUdpPortOpen(host: Ip, port: number): Promise<boolean> {
   return isOpen;
 }
 
-/** Connects and closes at once. Resolves with undefined if there is no reply: the host is down, or a firewall drops the packets. */
+/** Tests a TCP port by connecting and closing at once. Undefined means no reply: the host is down, or a firewall drops the packets. */
 export function tryConnect(host: string, port: number): Promise<'accepted' | 'refused' | undefined> {
   return new Promise((resolve) => {
     const socket = connect({ host, port });

@@ -2,46 +2,46 @@ import type { Instant } from '../../lib/time.ts';
 import { loadNative, type NativeAddon, type PulseHandle } from '../native.ts';
 import type { RawSocket } from './socket.ts';
 
-/** These values must match native/pulse.c. */
+/** The sizes and limits of heartbeat packets. They must match native/pulse.c. */
 export const PULSE_BYTES = 20;
 export const PULSE_KEY_BYTES = 16;
 export const MAX_PULSE_PEERS = 128;
 
-/** The layout of the array that `readPulse()` fills: a summary, then a row for each peer. */
+/** `readPulse()` fills a Float64Array with this many totals, followed by `PEER_DOUBLES` values for each peer. */
 const SUMMARY_DOUBLES = 5;
 const PEER_DOUBLES = 3;
 
 export type PulseOptions = {
-  /** The first bytes of each pulse packet. */
+  /** The first four bytes of each heartbeat packet: its type and a hash of the cluster's label. */
   readonly header: Uint8Array;
-  /** Authenticates this process's pulse packets. Peers receive the key through gossip. */
+  /** The key with which this process signs its heartbeat packets. Peers receive it through gossip. */
   readonly key: Uint8Array;
   readonly everyMs: number;
-  /** A peer counts as silent after this long without a pulse packet. */
+  /** A peer is reported as silent when no heartbeat packet has arrived from it for this long. */
   readonly silentMs: number;
-  /** If the send timer fires more than this late, the process counts as having stalled. */
+  /** If the timer that sends heartbeats fires more than this late, this process is reported as having stalled. */
   readonly lateMs: number;
-  /** Called after this process has stalled, or when a peer becomes silent or recovers. Call `read()` for the details. */
+  /** Called after this process has stalled, or when a peer's heartbeats stop or resume. Call `read()` for the details. */
   readonly onChange: () => void;
   readonly onThrow: (thrown: unknown) => void;
 };
 
 export type PulsePeer = {
-  /** The socket for pulse packets to and from the peer. It needs SO_TIMESTAMPNS. */
+  /** The socket for heartbeat packets to and from the peer. It needs SO_TIMESTAMPNS. */
   readonly socket: RawSocket;
   /** The peer's address, as sockaddr bytes. */
   readonly address: Uint8Array;
   /** A subnet ID of up to 2^24, equal on both hosts. It prevents a packet that is relayed from another subnet from being accepted. */
   readonly subnet: number;
-  /** The peer's key. While it is undefined, packets are sent to the peer but not accepted from it. */
+  /** The key that verifies the peer's heartbeats. While it is undefined, they are ignored, but this host still sends its own. */
   readonly key: Uint8Array | undefined;
 };
 
-/** The liveness state of one peer. */
+/** What the heartbeats from one peer show about its liveness. */
 export type PulseReading = {
-  /** When the peer's last pulse packet arrived; undefined if none has arrived yet. */
+  /** When the peer's last heartbeat packet arrived; undefined if none has arrived yet. */
   readonly heardAt: Instant | undefined;
-  /** The longest gap between the peer's pulse packets since the last `read()`. */
+  /** The longest gap between the peer's heartbeat packets since the last `read()`. */
   readonly gapMs: number;
   readonly isSilent: boolean;
 };
@@ -52,7 +52,7 @@ export type PulseReading = {
  */
 export class Pulse {
   readonly #native: NativeAddon;
-  /** Undefined after `stop()`. */
+  /** The addon's handle for the heartbeat sender; undefined after `stop()`. */
   #handle: PulseHandle | undefined;
   readonly #readings = new Float64Array(SUMMARY_DOUBLES + PEER_DOUBLES * MAX_PULSE_PEERS);
   #peerCount = 0;
@@ -64,7 +64,7 @@ export class Pulse {
     this.#handle = native.startPulse(headerAndKey, everyMs, silentMs, lateMs, onChange, onThrow);
   }
 
-  /** Replaces the list of peers, of at most `MAX_PULSE_PEERS`. Peers that remain keep their state. */
+  /** Replaces the peers to exchange heartbeats with, at most `MAX_PULSE_PEERS`. Peers that remain keep their state. */
   setPeers(peers: readonly PulsePeer[]): void {
     if (this.#handle === undefined) return;
     this.#native.setPulsePeers(
@@ -74,17 +74,17 @@ export class Pulse {
     this.#peerCount = peers.length;
   }
 
-  /** Reads the sockets and refreshes the getters and `peer()`. If the process has stalled, `dueAt` shows that instead of `onChange`. */
+  /** Reads queued heartbeats and updates `dueAt`, `counters` and `peer()`. A stall found here shows in `dueAt`, without `onChange`. */
   read(): void {
     if (this.#handle !== undefined) this.#native.readPulse(this.#handle, this.#readings);
   }
 
-  /** When the next packets are due to be sent. In the past if this process has stalled. */
+  /** When the next heartbeats are due to be sent, as of the last `read()`. In the past if this process has stalled. */
   get dueAt(): Instant {
     return this.#readingAt(0) as Instant;
   }
 
-  /** `late` counts authentic packets that were delayed in transit, or whose sender does not receive this host's packets. */
+  /** Heartbeat packet counts. `refused` ones are invalid or replayed. `late` ones were delayed, or their sender does not receive ours. */
   get counters(): Readonly<Record<'sent' | 'received' | 'refused' | 'late', number>> {
     const [sent, received, refused, late] = [
       this.#readingAt(1),
@@ -106,7 +106,7 @@ export class Pulse {
     };
   }
 
-  /** Stops sending and reporting. Afterwards all methods, including this one, do nothing. */
+  /** Stops sending and monitoring heartbeats. Afterwards all methods, including this one, do nothing. */
   stop(): void {
     if (this.#handle !== undefined) this.#native.stopPulse(this.#handle);
     this.#handle = undefined;

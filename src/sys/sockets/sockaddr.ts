@@ -3,17 +3,17 @@ import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { type Ip, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, AF_NETLINK, AF_PACKET, AF_UNIX } from '../constants.ts';
 
-/** sun_path of struct sockaddr_un (linux/un.h), in bytes. */
+/** The size of the path in a unix socket address (sun_path, linux/un.h). */
 const UNIX_PATH_MAX = 108;
-/** sll_addr of struct sockaddr_ll (linux/if_packet.h), in bytes. */
+/** The size of the hardware address in a packet socket address (sll_addr, linux/if_packet.h). */
 const MAX_LINK_ADDRESS_BYTES = 8;
 
-/** struct sockaddr_nl (netlink(7)). The defaults address the kernel. `groups` is the legacy bit mask of the first 32 groups. */
+/** Encodes a netlink address (sockaddr_nl), by default the kernel's. `groups` is a bit mask of the first 32 multicast groups. */
 export function sockaddrNetlink(pid = 0, groups = 0): Uint8Array {
   return new ByteWriter(12).u16Host(AF_NETLINK).u16(0).u32Host(pid).u32Host(groups).finish();
 }
 
-/** The sender of a netlink datagram; undefined when it is not a sockaddr_nl. Only pid 0 is the kernel. */
+/** Decodes a netlink sender address; undefined if it is not a sockaddr_nl. Only pid 0 is the kernel. */
 export function parseSockaddrNetlink(
   bytes: Uint8Array,
 ): { readonly pid: number; readonly groups: number } | undefined {
@@ -24,7 +24,7 @@ export function parseSockaddrNetlink(
   return reader.overrun || family !== AF_NETLINK ? undefined : parsed;
 }
 
-/** struct sockaddr_ll (packet(7)). `protocol` is an ETH_P_* number in host order. Only a SOCK_DGRAM send needs the `destination` MAC. */
+/** Encodes a packet socket address (sockaddr_ll). `protocol` is an ETH_P_* in host order. Only SOCK_DGRAM needs the `destination` MAC. */
 export function sockaddrPacket(
   ifIndex: number,
   protocol: number,
@@ -46,19 +46,19 @@ export function sockaddrPacket(
     .finish();
 }
 
-/** The sender of a packet(7) datagram. */
+/** The link-layer sender of a frame that was received on a packet(7) socket. */
 export type PacketSender = {
   readonly ifIndex: number;
-  /** An ETH_P_* number, in host byte order. */
+  /** The frame's EtherType (ETH_P_*), in host byte order. */
   readonly protocol: number;
-  /** An ARPHRD_* number. */
+  /** The NIC's link type (ARPHRD_*). */
   readonly hardwareType: number;
-  /** PACKET_HOST, PACKET_BROADCAST, PACKET_OUTGOING, ... */
+  /** How the frame was addressed: PACKET_HOST, PACKET_BROADCAST, PACKET_OUTGOING, ... */
   readonly packetType: number;
   readonly hardwareAddress: Uint8Array;
 };
 
-/** Undefined when the bytes are not a sockaddr_ll. */
+/** Decodes the sender address of a packet socket; undefined if the bytes are not a sockaddr_ll. */
 export function parseSockaddrPacket(bytes: Uint8Array): PacketSender | undefined {
   const reader = new ByteReader(bytes);
   const family = reader.u16Host();
@@ -71,13 +71,13 @@ export function parseSockaddrPacket(bytes: Uint8Array): PacketSender | undefined
   return { ifIndex, protocol, hardwareType, packetType, hardwareAddress };
 }
 
-/** struct sockaddr_in (ip(7)). `address` has 4 bytes in network order. */
+/** Encodes an IPv4 socket address (sockaddr_in). `address` has 4 bytes in network order. */
 export function sockaddrInet(address: Uint8Array, port: number): Uint8Array {
   assert(address.length === 4, `IPv4 address of ${address.length} bytes`);
   return new ByteWriter(16).u16Host(AF_INET).u16(port).bytes(address).zeros(8).finish();
 }
 
-/** struct sockaddr_in6 (ipv6(7)); `scopeId` is the interface index, needed for link-local addresses. */
+/** Encodes an IPv6 socket address (sockaddr_in6). `scopeId` is the interface index, needed for link-local addresses. */
 export function sockaddrInet6(address: Uint8Array, port: number, scopeId = 0): Uint8Array {
   assert(address.length === 16, `IPv6 address of ${address.length} bytes`);
   return new ByteWriter(28)
@@ -89,13 +89,13 @@ export function sockaddrInet6(address: Uint8Array, port: number, scopeId = 0): U
     .finish();
 }
 
-/** A sockaddr_in or sockaddr_in6, by the IP's family. */
+/** Encodes an IP and port as a sockaddr_in or sockaddr_in6. */
 export function sockaddrOf(ip: Ip, port: number, scopeId = 0): Uint8Array {
   const bytes = ipToBytes(ip);
   return bytes.length === 4 ? sockaddrInet(bytes, port) : sockaddrInet6(bytes, port, scopeId);
 }
 
-/** Undefined when the bytes are not a sockaddr_in6. */
+/** Decodes an IPv6 socket address; undefined if the bytes are not a sockaddr_in6. */
 export function parseSockaddrInet6(
   bytes: Uint8Array,
 ): { readonly address: Uint8Array; readonly port: number; readonly scopeId: number } | undefined {
@@ -108,7 +108,7 @@ export function parseSockaddrInet6(
   return reader.overrun || family !== AF_INET6 ? undefined : { address, port, scopeId };
 }
 
-/** struct sockaddr_un (unix(7)); a leading `@` means the abstract namespace. Undefined when the path is too long or empty. */
+/** Encodes a unix socket address (sockaddr_un); a leading `@` means the abstract namespace. Undefined if the path is empty or too long. */
 export function sockaddrUnix(path: string): Uint8Array | undefined {
   const isAbstract = path.startsWith('@');
   const name = new TextEncoder().encode(isAbstract ? path.slice(1) : path);

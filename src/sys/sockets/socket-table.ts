@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP } from '../constants.ts';
 
-/** The sock_diag(7) codec, which lists sockets. The kernel filters them: reading 100,000 from /proc/net/tcp would take over a second. */
+/** A query for listing sockets through sock_diag(7). The kernel filters them; reading 100,000 from /proc/net/tcp takes over a second. */
 
 export type SocketQuery =
   /** TCP connections to any of these remote addresses. */
@@ -46,7 +46,7 @@ const ADDRESS_BYTES = 16;
 const ID_BYTES = 2 + 2 + 2 * ADDRESS_BYTES + 4 + 8;
 const ALL_STATES = 0xffff_ffff;
 
-/** Encodes a dump request. `decodeSockets()` decodes the replies. */
+/** Encodes a sock_diag request to list the matching sockets. `decodeSockets()` decodes the replies. */
 export function encodeSocketQuery(query: SocketQuery): Uint8Array {
   const isTcp = query.protocol === 'tcp';
   const port = 'port' in query && query.port !== 'any' ? query.port : 0;
@@ -81,7 +81,7 @@ export function encodeSocketDestroy({ key: { family, id } }: Pick<SocketRow, 'ke
   });
 }
 
-/** struct inet_diag_req_v2, followed by a filter attribute. */
+/** The fields of a sock_diag request: struct inet_diag_req_v2, followed by an optional bytecode filter. */
 type Request = {
   readonly family: number;
   readonly protocol: number;
@@ -126,7 +126,7 @@ function anyAddressFilter(code: number, ips: readonly Ip[]): Uint8Array {
   return out.finish();
 }
 
-/** One address test. A match continues with the next instruction. A mismatch skips that jump, or passes the program's end, which rejects. */
+/** Encodes the filter instruction that tests one IP. On a mismatch it skips to the next IP's test, or past the end, which rejects. */
 function condition(code: number, ip: Ip): Uint8Array {
   const address = ipToBytes(ip);
   const length = CONDITION_BYTES + address.length;
@@ -142,7 +142,7 @@ function condition(code: number, ip: Ip): Uint8Array {
     .finish();
 }
 
-/** Decodes one datagram of the kernel's reply. */
+/** Decodes the sockets listed in one datagram of a sock_diag reply. */
 export function decodeSockets(datagram: Uint8Array): readonly SocketRow[] {
   const rows: SocketRow[] = [];
   for (let at = 0; at + HEADER_BYTES <= datagram.length; ) {

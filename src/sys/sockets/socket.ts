@@ -15,7 +15,7 @@ import { isSystemError, type SystemError } from '../system-error.ts';
 /** A received datagram. Up to 64 share one ArrayBuffer, so copy any bytes that you retain: each view keeps the whole buffer alive. */
 export type Datagram = {
   readonly bytes: Uint8Array;
-  /** The sender's sockaddr, for `parseSockaddr...`; empty from an unnamed unix socket. */
+  /** The sender's address as sockaddr bytes; empty if the sender is an unnamed unix socket. */
   readonly sender: Uint8Array;
   /** The datagram was longer than `maxDatagramBytes`: `bytes` is its beginning. */
   readonly isTruncated: boolean;
@@ -23,9 +23,9 @@ export type Datagram = {
   readonly fullLength: number;
   /** msg_flags of recvmsg(2). */
   readonly flags: number;
-  /** When the kernel received the datagram, in ms of CLOCK_REALTIME; only with SO_TIMESTAMPNS. */
+  /** When the kernel received the datagram, in ms of CLOCK_REALTIME. Undefined unless the socket has SO_TIMESTAMPNS. */
   readonly timestampMs: number | undefined;
-  /** IPV6_HOPLIMIT or IP_TTL of the packet; only with IPV6_RECVHOPLIMIT or IP_RECVTTL. */
+  /** The packet's TTL or hop limit. Undefined unless the socket has IP_RECVTTL or IPV6_RECVHOPLIMIT. */
   readonly hopLimit: number | undefined;
   /** When lbd read the datagram from the socket. */
   readonly receivedAt: Instant;
@@ -36,16 +36,16 @@ export type SocketListener = {
   onDatagrams?(datagrams: readonly Datagram[]): void;
   /** A receive failed, such as with ENOBUFS (netlink lost notifications) or ENETDOWN. If `stopped` is true, open a new socket. */
   onError?(error: SystemError & { readonly stopped: boolean }): void;
-  /** Called once after each `watchWritable()`. */
+  /** Called when the socket can accept data, once for each call of `watchWritable()`. */
   onWritable?(): void;
   /** Called when another callback of this listener throws. If `onThrow` throws too, that is an uncaughtException. */
   onThrow(thrown: unknown): void;
 };
 
-/** `blocked` is EAGAIN: retry after `onWritable`. Errors such as a firewall's EPERM are routine, so they are not thrown. */
+/** The result of a send. `blocked` is EAGAIN: retry after `onWritable`. Errors such as a firewall's EPERM are routine, so not thrown. */
 export type SendOutcome = 'sent' | 'blocked' | SystemError;
 
-/** `expired`: the deadline passed before the datagram was sent. */
+/** The result of `sendBefore()`. `expired` means that the deadline had passed, so nothing was sent. */
 export type SendBeforeOutcome = SendOutcome | 'expired';
 
 export type OutgoingDatagram = { readonly bytes: Uint8Array; readonly address?: Uint8Array | undefined };
@@ -53,10 +53,10 @@ export type OutgoingDatagram = { readonly bytes: Uint8Array; readonly address?: 
 /** Enough for any datagram: netlink sends at most 32 KiB at once, and an IP packet has at most 64 KiB. */
 const DEFAULT_DATAGRAM_BYTES = 65_536;
 
-/** How many batches of 64 datagrams one `deliverNow()` reads, so that a flood cannot block the event loop. */
+/** One `deliverNow()` reads at most this many batches of 64 datagrams, so that a packet flood cannot block the event loop. */
 const MAX_BATCHES = 1_024;
 
-/** Doubles per datagram in a batch, in the order of struct row in native/receive.c. */
+/** The addon describes each received datagram with this many Float64 values (struct row in native/receive.c). */
 const ROW_DOUBLES = 9;
 
 /** A non-blocking datagram or raw socket. The send methods return errors; all others throw (EBADF after `close()`). */
@@ -64,7 +64,7 @@ export class RawSocket {
   readonly #native: NativeAddon;
   readonly #handle: SocketHandle;
 
-  /** socket(2), close-on-exec and non-blocking. `protocol` of AF_PACKET is in network order: use `ethernetProtocol()`. */
+  /** Opens a non-blocking, close-on-exec socket. For AF_PACKET, `protocol` must be in network order: use `ethernetProtocol()`. */
   constructor(domain: number, type: number, protocol = 0, native: NativeAddon = loadNative()) {
     this.#native = native;
     this.#handle = native.openSocket(domain, type, protocol);
@@ -120,7 +120,7 @@ export class RawSocket {
     return outcomeOf(() => this.#native.sendDescriptor(this.#handle, bytes, fd));
   }
 
-  /** Like `send()`, but not after `deadline`. Native code checks the clock right before the system call, so a stall cannot make it late. */
+  /** Like `send()`, but sends nothing once `deadline` has passed. Native code checks the clock right before the system call. */
   sendBefore(bytes: Uint8Array, address: Uint8Array | undefined, deadline: Instant): SendBeforeOutcome {
     let isExpired = false;
     const outcome = outcomeOf(() => {
@@ -145,7 +145,7 @@ export class RawSocket {
     }
   }
 
-  /** Starts delivering datagrams, and keeps the process alive. Stream sockets need `maxDatagramBytes: 0`, which reports only writability. */
+  /** Starts passing received datagrams to `listener`, and keeps the process alive. For a stream socket, set `maxDatagramBytes: 0`. */
   startPolling(
     listener: SocketListener,
     options: { readonly maxDatagramBytes?: number | undefined } = {},
@@ -172,12 +172,12 @@ export class RawSocket {
     );
   }
 
-  /** Does nothing if the socket is not being polled. */
+  /** Stops calling the listener. Does nothing if the socket is not being polled. */
   stopPolling(): void {
     this.#native.stopPolling(this.#handle);
   }
 
-  /** Requests one call of `onWritable` while polling. An unconnected unix socket is writable even if the receiver is full. */
+  /** Requests one call of `onWritable` when the socket can accept data. For an unconnected unix socket, that ignores a full receiver. */
   watchWritable(): void {
     this.#native.watchWritable(this.#handle);
   }
@@ -187,7 +187,7 @@ export class RawSocket {
     for (let batch = 0; batch < batches && this.#native.deliverNow(this.#handle); batch++);
   }
 
-  /** For functions of the addon that use the socket directly. */
+  /** The addon's handle for this socket, for native code that uses it directly, such as heartbeats and BFD. */
   get handle(): SocketHandle {
     return this.#handle;
   }
@@ -197,13 +197,13 @@ export class RawSocket {
     return this.#native.release(this.#handle);
   }
 
-  /** Does nothing if the socket is already closed. */
+  /** Closes the socket. Does nothing if it is already closed. */
   close(): void {
     this.#native.close(this.#handle);
   }
 }
 
-/** `send` must return a negative number if the socket's buffer is full. */
+/** Calls `send` and converts its result: a negative number becomes `blocked`, and a thrown `SystemError` is returned. */
 function outcomeOf(send: () => number): SendOutcome {
   try {
     return send() < 0 ? 'blocked' : 'sent';
@@ -238,7 +238,7 @@ function optionBytes(value: number | Uint8Array): Uint8Array {
 }
 
 function readBatch(payload: ArrayBuffer): Datagram[] {
-  // The batch starts with a table of rows, which ends at the offset of the first datagram's bytes.
+  // A batch starts with a row of metadata per datagram. Its first number is the offset of the first payload, where the rows end.
   const tableBytes = cell(new Float64Array(payload, 0, 1), 0);
   const table = new Float64Array(payload, 0, tableBytes / Float64Array.BYTES_PER_ELEMENT);
   const datagrams: Datagram[] = [];
