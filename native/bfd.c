@@ -1,3 +1,9 @@
+/*
+ * The periodic part of BFD (RFC 5880), in its own thread so that a busy event loop does not make sessions fail. The thread resends
+ * each session's packet at its interval, and calls JavaScript when a received packet differs from the previous one, has the poll bit,
+ * or is overdue. It stops sending once the event loop has hung for MAX_LOOP_STALL_MS, so that routers notice a hung process.
+ */
+
 #include "lbd_sys.h"
 
 #include <errno.h>
@@ -11,12 +17,6 @@
 #include <string.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
-
-/*
- * The periodic part of BFD (RFC 5880), in its own thread so that a busy event loop does not make sessions fail. The thread resends
- * each session's packet at its interval, and calls JavaScript when a received packet differs from the previous one, has the poll bit,
- * or is overdue. It stops sending once the event loop has hung for MAX_LOOP_STALL_MS, so that routers notice a hung process.
- */
 
 #define PACKET_BYTES 24
 #define MAX_SESSIONS 128
@@ -106,7 +106,7 @@ static int ttl_of(struct msghdr *message) {
   return ttl;
 }
 
-/* Reads at most `limit` BFD packets from one socket. Returns true if one differs from its predecessor or has the Poll bit. */
+/* Reads at most `limit` BFD packets from a socket. Returns true if one has the Poll bit or differs from the last one. */
 static bool read_receiver(struct bfd *bfd, int fd, int limit) {
   bool has_event = false;
   for (int count = 0; count < limit; count++) {

@@ -1,11 +1,3 @@
-#include "lbd_sys.h"
-
-#include <endian.h>
-#include <math.h>
-#include <netinet/in.h>
-#include <stdlib.h>
-#include <string.h>
-
 /*
  * The pulse: a small heartbeat datagram that is exchanged with each peer every `every_ms`. One round of sending is a beat. JavaScript
  * is called only after this process has stalled, or when a peer becomes silent or recovers. All of this runs on the event loop, so
@@ -26,6 +18,14 @@
  *
  * Older lbd versions read these eight bytes as one counter. Their numbers lack ACK_FORMAT, and need no acknowledgement.
  */
+
+#include "lbd_sys.h"
+
+#include <endian.h>
+#include <math.h>
+#include <netinet/in.h>
+#include <stdlib.h>
+#include <string.h>
 
 #define HEADER_BYTES 4
 #define KEY_BYTES 16
@@ -70,7 +70,7 @@ struct pulse {
   unsigned char header[HEADER_BYTES];
   uint64_t key[2];
   uint64_t beat;
-  uint64_t max_ack_age; /* accept a packet only if it acknowledges one of our last N heartbeats */
+  uint64_t max_ack_age; /* accept a packet only if it acknowledges one of this many latest heartbeats */
   double every_ms, silent_ms, late_ms;
   double due_ms;      /* when the next heartbeats are due to be sent */
   double last_read_ms; /* when the sockets were last read */
@@ -209,7 +209,7 @@ static bool handle_datagram(struct pulse *pulse, const struct lbd_socket *socket
   struct peer *peer = sender_of(pulse, socket, message);
   uint64_t number, signature;
   pulse->received++;
-  /* Ignore a sender whose key gossip has not delivered yet. That is normal for a new peer, so do not count it as refused. */
+  /* Ignore the packet if its sender or the sender's key is unknown. That is normal for a new peer, so it is not counted as refused. */
   if (peer == NULL || !peer->has_key) return false;
   if (length == PULSE_BYTES && memcmp(packet, pulse->header, HEADER_BYTES) == 0) {
     memcpy(&number, packet + HEADER_BYTES, sizeof number);
@@ -280,7 +280,7 @@ static bool read_all_sockets(struct pulse *pulse, double now_ms) {
 /* Whether sending the next heartbeats is so overdue that this process must have stalled. */
 static bool is_late(const struct pulse *pulse, double now_ms) { return now_ms - pulse->due_ms > pulse->late_ms; }
 
-/* If this process has stalled, restarts the send timer and the peers' timeouts from now. Call it after JavaScript knows. */
+/* If this process has stalled, restarts the send timer and the peers' timeouts from now. Notify JavaScript first. */
 static void end_stall(struct pulse *pulse, double now_ms) {
   if (!is_late(pulse, now_ms)) return;
   pulse->due_ms = pulse->stall_end_ms = now_ms;

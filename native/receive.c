@@ -154,7 +154,7 @@ static bool has_room(const struct poller *poller, uint32_t count, size_t used) {
   return count < BATCH_DATAGRAMS && used < BATCH_BYTES && used + max_needed <= ARENA_BYTES;
 }
 
-/* Reads one batch of datagrams, passes it to JavaScript and returns its size. Sets *more if further datagrams may be queued. */
+/* Reads one batch of datagrams, passes it to JavaScript and returns their count. Sets *more if further datagrams may be queued. */
 static uint32_t receive(struct poller *poller, bool poll_failed, bool *more) {
   struct row rows[BATCH_DATAGRAMS];
   uint32_t count = 0;

@@ -1,3 +1,5 @@
+/** Encodes BGP path attributes (RFC 4271 4.3, 5), in type code order. update.ts encodes MP_REACH_NLRI and MP_UNREACH_NLRI. */
+
 import { ByteWriter } from '../lib/bytes.ts';
 import { type Ip, ipToBytes } from '../lib/ip.ts';
 import {
@@ -18,8 +20,6 @@ import {
   ORIGIN_IGP,
 } from './constants.ts';
 import type { RouteAttributes, Session } from './types.ts';
-
-/** Encodes BGP path attributes (RFC 4271 4.3, 5), in type code order. update.ts encodes MP_REACH_NLRI and MP_UNREACH_NLRI. */
 
 type AttributeContext = {
   readonly attributes: RouteAttributes;

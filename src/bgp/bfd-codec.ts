@@ -1,7 +1,7 @@
+/** BFD control packets (RFC 5880 4.1), without authentication. Intervals are in ms here and in µs on the wire. */
+
 import { ByteReader, ByteWriter } from '../lib/bytes.ts';
 import { fail, ok, type Result } from '../lib/result.ts';
-
-/** BFD control packets (RFC 5880 4.1), without authentication. Intervals are in ms here and in µs on the wire. */
 
 export const BFD_VERSION = 1;
 export const BFD_BYTES = 24;

@@ -1,6 +1,3 @@
-import { unreachable } from '../lib/assert.ts';
-import { type BfdPacket, type BfdStatus, encodeBfd } from './bfd-codec.ts';
-
 /**
  * A BFD session (RFC 5880 6.8) in asynchronous mode. This state machine decides which packet to send, how often, and the detection
  * time. A native thread (ADR 12) repeats the packet, and reports only timeouts and received packets that differ from the last.
@@ -10,6 +7,9 @@ import { type BfdPacket, type BfdStatus, encodeBfd } from './bfd-codec.ts';
  *            └──────────────── peer is Init ───────────────────────────┘
  *   init, up ──── silence, peer is Down or AdminDown ────► down
  */
+
+import { unreachable } from '../lib/assert.ts';
+import { type BfdPacket, type BfdStatus, encodeBfd } from './bfd-codec.ts';
 
 export const DETECT_MULTIPLIER = 3;
 /** The minimum packet interval while a session is not up (RFC 5880 6.8.3). */

@@ -1,3 +1,13 @@
+/**
+ * The BGP state machine for one peer (RFC 4271 8). lbd never listens, so there is no Active state and no connection collision.
+ *
+ *   idle ──due──► connect ──connected──► open-sent ──OPEN──► open-confirm ──KEEPALIVE──► established
+ *    ▲               │                       │                    │                          │
+ *    └───────────────┴── fault, NOTIFICATION, timer, closed, stopped ───────────────────────┘
+ *
+ * Each step returns effects for `PeerSession` to execute in order. `PeerSession` owns the connection and reports its events.
+ */
+
 import { unreachable } from '../lib/assert.ts';
 import type { Family } from '../lib/ip.ts';
 import type { Random } from '../lib/prng.ts';
@@ -29,16 +39,6 @@ import { decodeNotification, encodeNotification } from './notification.ts';
 import { decodeOpen, encodeOpen, negotiatedSession, type OwnOpen, type PeerOpen } from './open.ts';
 import type { Asn, BgpError, PeerSetting, Session } from './types.ts';
 import { updateProblem } from './update.ts';
-
-/**
- * The BGP state machine for one peer (RFC 4271 8). lbd never listens, so there is no Active state and no connection collision.
- *
- *   idle ──due──► connect ──connected──► open-sent ──OPEN──► open-confirm ──KEEPALIVE──► established
- *    ▲               │                       │                    │                          │
- *    └───────────────┴── fault, NOTIFICATION, timer, closed, stopped ───────────────────────┘
- *
- * Each step returns effects for `PeerSession` to execute in order. `PeerSession` owns the connection and reports its events.
- */
 
 const CONNECT_TIMEOUT_MS = 5_000;
 /** How long to wait for the peer's OPEN. RFC 4271 suggests minutes, for routers that start slowly. */
@@ -217,7 +217,10 @@ function whyClosed(state: SessionState, reason: string, context: StepContext): s
   return `${reason}: the router may not have this host configured as a neighbour${restartHint}`;
 }
 
-/** Estimates until when the router retains this host's routes for graceful restart. Assumes a session before lbd started, too. */
+/**
+ * Estimates until when the router retains this host's routes for graceful restart. Before lbd's first session this assumes that it
+ * does, because the previous lbd process may have been killed.
+ */
 function routesKeptUntil(
   { status, since, lastEnd }: SessionState,
   { now, settings: { own } }: StepContext,

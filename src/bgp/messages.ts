@@ -1,3 +1,5 @@
+/** BGP message framing (RFC 4271 4.1, 6.1): a marker, the length and the type. open.ts, update.ts and notification.ts decode the bodies. */
+
 import { assert } from '../lib/assert.ts';
 import { ByteWriter } from '../lib/bytes.ts';
 import { fail, ok, type Result } from '../lib/result.ts';
@@ -16,8 +18,6 @@ import {
   UPDATE,
 } from './constants.ts';
 import type { BgpError } from './types.ts';
-
-/** BGP message framing (RFC 4271 4.1, 6.1): a marker, the length and the type. open.ts, update.ts and notification.ts decode the bodies. */
 
 export type MessageType = 'open' | 'update' | 'notification' | 'keepalive' | 'route-refresh';
 

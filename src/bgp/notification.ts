@@ -1,3 +1,5 @@
+/** The codec for NOTIFICATION, which says why a BGP session is closed (RFC 4271 4.5, RFC 4486, RFC 9003). */
+
 import { ByteReader } from '../lib/bytes.ts';
 import { SecretFilter } from '../lib/text/secret-filter.ts';
 import {
@@ -17,8 +19,6 @@ import {
 } from './constants.ts';
 import { finishMessage, startMessage } from './messages.ts';
 import type { BgpError, PeerSetting } from './types.ts';
-
-/** The codec for NOTIFICATION, which says why a BGP session is closed (RFC 4271 4.5, RFC 4486, RFC 9003). */
 
 /** Decodes the body of a NOTIFICATION. `MessageStream` has checked that it includes the code and subcode. */
 export function decodeNotification(body: Uint8Array): BgpError {

@@ -1,3 +1,5 @@
+/** The codec for the BGP OPEN message (RFC 4271 4.2, 6.2) and its capabilities (RFC 5492). */
+
 import { ByteReader, ByteWriter } from '../lib/bytes.ts';
 import { type Family, type Ip, ipFromNumber, ipToBytes } from '../lib/ip.ts';
 import { fail, ok, type Result } from '../lib/result.ts';
@@ -28,8 +30,6 @@ import {
 } from './constants.ts';
 import { finishMessage, startMessage } from './messages.ts';
 import type { Asn, BgpError, PeerSetting, Session } from './types.ts';
-
-/** The codec for the BGP OPEN message (RFC 4271 4.2, 6.2) and its capabilities (RFC 5492). */
 
 /** The contents of the OPEN that this host sends to one peer. */
 export type OwnOpen = {

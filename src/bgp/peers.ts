@@ -1,9 +1,9 @@
+/** Resolves the `[[bgp.peer]]` entries of the shared configuration into the sessions that this host should have. */
+
 import type { BgpConfig, BgpPeerConfig } from '../config/types.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
 import { appliesTo, patternToRegExp } from '../lib/text/glob.ts';
 import { type OwnLabels, selectorText, selectsNode } from './selectors.ts';
-
-/** Resolves the `[[bgp.peer]]` entries of the shared configuration into the sessions that this host should have. */
 
 /** The host's state that determines its BGP peers. */
 export type BgpHostView = {

@@ -1,3 +1,8 @@
+/**
+ * The format of bgp.json, with which the next lbd process resumes the BGP sessions, or first re-announces the same routes if their
+ * connections broke. The file is valid for one boot, and systemd removes it on a stop that is not a restart.
+ */
+
 import * as z from 'zod/mini';
 import { type Family, formatPrefix, type Ip, parsePrefix } from '../lib/ip.ts';
 import { converted, ipSchema, lenient, orUndefined } from '../lib/state-schemas.ts';
@@ -6,11 +11,6 @@ import { type BfdPacket, decodeBfd, encodeBfd } from './bfd-codec.ts';
 import type { OwnOpen, PeerOpen } from './open.ts';
 import type { Gateway } from './peers.ts';
 import type { Asn, LargeCommunity, Route, RouteAttributes } from './types.ts';
-
-/**
- * The format of bgp.json, with which the next lbd process resumes the BGP sessions, or first re-announces the same routes if their
- * connections broke. The file is valid for one boot, and systemd removes it on a stop that is not a restart.
- */
 
 export type PeerRestartState = {
   /** Identifies the session by its addresses and OPEN parameters. The session is resumed only if the next process computes the same key. */

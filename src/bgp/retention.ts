@@ -1,6 +1,6 @@
-import { DETECT_MULTIPLIER } from './bfd.ts';
-
 /** Computes how long routers keep this host's routes after lbd has disappeared (ADR 13). */
+
+import { DETECT_MULTIPLIER } from './bfd.ts';
 
 /** The BFD interval during a restart of lbd, which gives a detection time of 3 s. */
 export const RESTART_BFD_MS = 1_000;

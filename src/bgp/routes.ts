@@ -1,12 +1,12 @@
-import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
-import type { Labels } from '../lib/label-selector.ts';
-
 /**
  * Lists every route that this host may advertise, and why it does or does not. BGP, `lbctl` and metrics all use this one list.
  *
  * A route is advertised while it covers a VIP that is in the kernel, belongs on this host, and has an endpoint somewhere. So it is
  * advertised after its first VIP is added, and withdrawn before its last VIP is removed. Unknown inputs change nothing.
  */
+
+import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
+import type { Labels } from '../lib/label-selector.ts';
 
 /** The properties of an aggregate route that the export rules need. */
 export type Aggregate = {

@@ -1,3 +1,8 @@
+/**
+ * Evaluates `[[bgp.advertise]]`. For each route and peer, the first matching rule applies. By default, routed VIPs are advertised and
+ * layer 2 VIPs are not. Services that share a VIP are matched separately: a withholding rule wins, otherwise the earliest rule.
+ */
+
 import type { BgpRuleConfig } from '../config/types.ts';
 import { familyOf } from '../lib/ip.ts';
 import { appliesTo } from '../lib/text/glob.ts';
@@ -10,11 +15,6 @@ import {
   splitsAggregate,
 } from './selectors.ts';
 import type { LargeCommunity, RouteAttributes } from './types.ts';
-
-/**
- * Evaluates `[[bgp.advertise]]`. For each route and peer, the first matching rule applies. By default, routed VIPs are advertised and
- * layer 2 VIPs are not. Services that share a VIP are matched separately: a withholding rule wins, otherwise the earliest rule.
- */
 
 /** The properties of a route that the export rules match on. */
 export type RuleInput = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'replacesAggregate' | 'labels'> & {

@@ -1,3 +1,5 @@
+/** Evaluates the label selectors of `[[bgp.peer]]` and `[[bgp.advertise]]`. */
+
 import type { BgpRuleConfig, PoolConfig } from '../config/types.ts';
 import { type Prefix, prefixRange, rangesOverlap } from '../lib/ip.ts';
 import {
@@ -8,8 +10,6 @@ import {
   selects,
 } from '../lib/label-selector.ts';
 import { appliesTo } from '../lib/text/glob.ts';
-
-/** Evaluates the label selectors of `[[bgp.peer]]` and `[[bgp.advertise]]`. */
 
 /** The labels of this host's Node; undefined if lbd has never listed the Nodes, in this run or an earlier run. */
 export type OwnLabels = Labels | 'not-a-node' | undefined;

@@ -1,3 +1,8 @@
+/**
+ * Encodes UPDATE messages (RFC 4271 4.3, RFC 4760). IPv4 routes with an IPv4 next hop go in the trailing NLRI field. All other routes
+ * go in MP_REACH_NLRI, which is the first attribute (RFC 7606 5.1).
+ */
+
 import { ByteReader, ByteWriter } from '../lib/bytes.ts';
 import { FAMILY_BITS, type Family, familyOf, type Ip, ipToBytes, type Prefix, writeIp } from '../lib/ip.ts';
 import { encodeAttributes, writeAttribute } from './attributes.ts';
@@ -15,11 +20,6 @@ import {
 } from './constants.ts';
 import { finishMessage, startMessage } from './messages.ts';
 import type { BgpError, RouteAttributes, Session } from './types.ts';
-
-/**
- * Encodes UPDATE messages (RFC 4271 4.3, RFC 4760). IPv4 routes with an IPv4 next hop go in the trailing NLRI field. All other routes
- * go in MP_REACH_NLRI, which is the first attribute (RFC 7606 5.1).
- */
 
 const AFIS: Readonly<Record<Family, number>> = { v4: AFI_IPV4, v6: AFI_IPV6 };
 /** The size of an UPDATE's two length fields: Withdrawn Routes Length and Total Path Attribute Length. */

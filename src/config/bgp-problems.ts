@@ -1,3 +1,5 @@
+/** Finds errors and likely mistakes in `[bgp]` that involve more than one value. */
+
 import { parseIp } from '../lib/ip.ts';
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
@@ -7,8 +9,6 @@ import type { Locations } from './pools.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';
 import { BGP_PORT, type BgpDocument, MAX_PEERS, peerSchema } from './schema/bgp-schema.ts';
 import type { WarningContext } from './warnings/types.ts';
-
-/** Finds errors and likely mistakes in `[bgp]` that involve more than one value. */
 
 type PeerDocument = BgpDocument['peer'][number];
 type RuleDocument = BgpDocument['advertise'][number];
@@ -233,7 +233,7 @@ function rulesWithinAggregates(
   });
 }
 
-/** Warns for each pool whose aggregate route a rule with `service_selector` would replace with one host route per VIP. */
+/** Warns if a rule's `service_selector` makes lbd advertise host routes instead of a pool's aggregate (see `splitsAggregate()`). */
 function splitAggregates(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],

@@ -9,7 +9,6 @@ import type { TomlTable } from './toml/syntax.ts';
  * The tables allowed in the ConfigMap (`kubernetes.config_map`), over which each host merges its own files. Whoever can edit the
  * ConfigMap must not gain access to a host's secrets, so other tables, and keys that name files, are rejected.
  */
-
 export const CONFIG_MAP_TABLES = ['pool', 'address', 'local', 'virtual', 'egress', 'bgp'] as const;
 const ALLOWED_TABLES: ReadonlySet<string> = new Set(CONFIG_MAP_TABLES);
 const EXPECTED = 'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';

@@ -1,3 +1,10 @@
+/**
+ * Converts a validated TOML document into the `Config` that the rest of lbd reads (see `types.ts`). The schema documents the keys.
+ *
+ * Hosts compare digests of their configurations across versions. The field names of pool rules and of static addresses are hashed
+ * (`config-digest.ts`), so do not rename them, and keep unset keys absent (`omitUndefined()`).
+ */
+
 import { assert } from '../lib/assert.ts';
 import type { Prefix } from '../lib/ip.ts';
 import {
@@ -19,13 +26,6 @@ import type { BgpDocument } from './schema/bgp-schema.ts';
 import { TIMING_KEYS } from './schema/gossip-schema.ts';
 import { type ConfigDocument, parseListen } from './schema/schema.ts';
 import { parseSeed } from './seed.ts';
-
-/**
- * Converts a validated TOML document into the `Config` that the rest of lbd reads (see `types.ts`). The schema documents the keys.
- *
- * Hosts compare digests of their configurations across versions. The field names of pool rules and of static addresses are hashed
- * (`config-digest.ts`), so do not rename them, and keep unset keys absent (`omitUndefined()`).
- */
 
 export type ConfigDefaults = { readonly hostName: string };
 

@@ -1,3 +1,5 @@
+/** Finds errors and likely mistakes in `[gossip]` that involve more than one value. */
+
 import type { Ip } from '../lib/ip.ts';
 import { addressBeforePort } from '../lib/text/suggest-address.ts';
 import { formatFineDuration, parseFineDuration } from './duration.ts';
@@ -6,8 +8,6 @@ import { DEFAULT_GOSSIP_PORT, TIMING_KEYS } from './schema/gossip-schema.ts';
 import type { ConfigDocument } from './schema/schema.ts';
 import { isTable } from './toml/merge.ts';
 import type { GossipConfig } from './types.ts';
-
-/** Finds errors and likely mistakes in `[gossip]` that involve more than one value. */
 
 /** The maximum length of a gossip member's name. Hosts without gossip may have longer names. */
 export const MAX_MEMBER_NAME_LENGTH = 63;

@@ -38,7 +38,7 @@ export type ConfigText = {
   readonly isConfigMap?: true;
 };
 
-/** Parses one TOML text into a configuration, or returns all its errors in line order. Never throws. `file` is used only in messages. */
+/** Parses TOML into a configuration, or returns all its errors in line order (safety rule 8). Never throws. `file` is for messages. */
 export function parseConfig(
   text: string,
   file: string,

@@ -1,6 +1,6 @@
-import { FAMILY_BITS, familyOf, type Ip, ipFromNumber, ipToNumber, type Prefix, prefixOf } from './ip.ts';
-
 /** Splits IPv6 addresses into a /64 prefix and a host part (interface identifier), which is written like `::1:7`. */
+
+import { FAMILY_BITS, familyOf, type Ip, ipFromNumber, ipToNumber, type Prefix, prefixOf } from './ip.ts';
 
 /** The prefix length of an IPv6 subnet (RFC 4291 2.5.4). */
 const PREFIX_LENGTH = 64;

@@ -1,7 +1,7 @@
+/** The zod schemas that several state files share. */
+
 import * as z from 'zod/mini';
 import { parseIp } from './ip.ts';
-
-/** The zod schemas that several state files share. */
 
 /** Extends `schema` with a conversion. Validation fails if `convert` returns undefined. */
 export function converted<Stored, Value>(

@@ -1,3 +1,5 @@
+/** Connects the BFD state machine (`bfd.ts`) to the native thread, which repeats each session's packet and detects timeouts. */
+
 import { errorText } from '../../lib/errors.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import {
@@ -22,8 +24,6 @@ import { type BfdEvent, type BfdState, bfdSchedule, initialBfd, stepBfd } from '
 import { BFD_BYTES, BFD_MULTIHOP_PORT, BFD_SINGLE_HOP_PORT, decodeBfd } from '../bfd-codec.ts';
 import type { BfdSessionRestartState } from '../restart-state.ts';
 import { udpPortHolder } from './other-programs.ts';
-
-/** Connects the BFD state machine (`bfd.ts`) to the native thread, which repeats each session's packet and detects timeouts. */
 
 /** RFC 5881 4: each BFD session has its own source port from this range. */
 const FIRST_SOURCE_PORT = 49_152;

@@ -1,3 +1,5 @@
+/** A TCP connection to a BGP router. lbd always connects and never listens. */
+
 import { fstatSync, readSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { getSystemErrorMessage } from 'node:util';
@@ -26,8 +28,6 @@ import {
 import { sockaddrOf } from '../../sys/sockets/sockaddr.ts';
 import { RawSocket, setSocketOptionOnFd } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
-
-/** A TCP connection to a BGP router. lbd always connects and never listens. */
 
 export type ConnectionTarget = {
   readonly ip: Ip;

@@ -1,10 +1,10 @@
+/** Finds other programs on this host, such as BIRD or FRR, whose BGP session or BFD port conflicts with lbd's. */
+
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
 import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import type { SocketRow } from '../../sys/sockets/socket-table.ts';
 import type { SessionEnd } from '../fsm.ts';
-
-/** Finds other programs on this host, such as BIRD or FRR, whose BGP session or BFD port conflicts with lbd's. */
 
 const BGP_PORT = 179;
 

@@ -1,8 +1,8 @@
+/** Reads a session's TCP MD5 password (RFC 2385) from a one-line secret file. */
+
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { TCP_MD5SIG_MAXKEYLEN } from '../../sys/constants.ts';
 import { badSecret, readSecretFile, type SecretKind } from '../../sys/files/secret-file.ts';
-
-/** Reads a session's TCP MD5 password (RFC 2385) from a one-line secret file. */
 
 const PASSWORD_FILE: SecretKind = {
   code: 'bgp.bad-password',

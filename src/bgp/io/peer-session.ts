@@ -1,3 +1,5 @@
+/** Drives one peer's BGP state machine, and sends UPDATEs as fast as its connection accepts them. A slow peer delays no other peer. */
+
 import type { Family, Ip, Prefix } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -20,8 +22,6 @@ import { KEEPALIVE_MESSAGE, MessageStream } from '../messages.ts';
 import type { PeerRestartState } from '../restart-state.ts';
 import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
-
-/** Drives one peer's BGP state machine, and sends UPDATEs as fast as its connection accepts them. A slow peer delays no other peer. */
 
 /** How long to generate UPDATEs before yielding to the event loop. */
 const SLICE_MS = 10;

@@ -137,7 +137,7 @@ export class SpeakerStatus {
     return retentionOf(sessions);
   }
 
-  /** A string that changes when a BGP or BFD session, or the Node's labels, change. Callers use it to cache `reachOf()` and `retention()`. */
+  /** Summarises the BGP and BFD sessions and the Node's labels as a string. When it changes, `reachOf()` and `retention()` may have too. */
   fingerprint(): string {
     const peers = Array.from(this.#table.peers, ([key, { target, session, endsAt }]) => [
       key,

@@ -253,7 +253,7 @@ export class Speaker {
     this.#advertiser.setRoutes(routes, isLeaving, isEarly);
   }
 
-  /** NICs that must stay in use for an unnumbered session with a previous default gateway, or with a peer that has a `node_selector`. */
+  /** NICs on which router discovery must continue while a session remains with a previous gateway or a peer with a `node_selector`. */
   formerNics(): readonly string[] {
     return this.#table
       .list()

@@ -1,3 +1,5 @@
+/** The schema of `[[address]]` in lbd.toml: a static VIP that belongs to no Service. */
+
 import * as z from 'zod/mini';
 import { familyOf, parseIp, unusableReason } from '../../lib/ip.ts';
 import { parseCheckUrl } from '../check-url.ts';
@@ -12,8 +14,6 @@ import {
   text,
   withDefault,
 } from './schema-text.ts';
-
-/** The keys of [[address]]. */
 
 export const MAX_STATIC_ADDRESSES = 1000;
 const MIN_TIMEOUT_MS = 1_000;

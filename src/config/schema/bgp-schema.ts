@@ -1,3 +1,5 @@
+/** The schema of `[bgp]`, `[[bgp.peer]]` and `[[bgp.advertise]]` in lbd.toml. */
+
 import * as z from 'zod/mini';
 import { familyOf, parseIp, parsePrefix } from '../../lib/ip.ts';
 import { communityProblem } from '../community.ts';
@@ -13,8 +15,6 @@ import {
   wholeNumber,
   withDefault,
 } from './schema-text.ts';
-
-/** The keys of [bgp], [[bgp.peer]] and [[bgp.advertise]]. */
 
 export type BgpDocument = z.output<ReturnType<typeof bgpSchema>>;
 

@@ -1,3 +1,5 @@
+/** The schema of `[[ipam]]` in lbd.toml: an external IPAM such as NetBox. */
+
 import * as z from 'zod/mini';
 import {
   absolutePath,
@@ -9,8 +11,6 @@ import {
   wholeNumber,
   withDefault,
 } from './schema-text.ts';
-
-/** The keys of [[ipam]]. */
 
 export const MAX_IPAMS = 10;
 const MAX_TAGS = 20;

@@ -1,3 +1,5 @@
+/** The schema of `[gossip]` and `[gossip.timing]` in lbd.toml. */
+
 import * as z from 'zod/mini';
 import { parseIp } from '../../lib/ip.ts';
 import { DEFAULT_KEY_FILE } from '../defaults.ts';
@@ -14,8 +16,6 @@ import {
   wholeNumber,
   withDefault,
 } from './schema-text.ts';
-
-/** The keys of [gossip] and [gossip.timing]. */
 
 export const DEFAULT_GOSSIP_PORT = 7946;
 const MAX_SEEDS = 100;

@@ -1,3 +1,5 @@
+/** The schema of `[[pool]]` in lbd.toml: an IP pool from which Services get VIPs. */
+
 import * as z from 'zod/mini';
 import { parseRange } from '../../lib/ip.ts';
 import { MAX_PREFERENCES } from '../../lib/label-selector.ts';
@@ -16,8 +18,6 @@ import {
   wholeNumber,
   withDefault,
 } from './schema-text.ts';
-
-/** The keys of [[pool]]. */
 
 const MAX_ADDRESSES_PER_POOL = 1000;
 const MAX_RESERVATIONS = 1000;

@@ -1,9 +1,9 @@
+/** Building blocks of the schema, with error messages that say what was expected. */
+
 import * as z from 'zod/mini';
 import { parseIp, parsePrefix } from '../../lib/ip.ts';
 import { parseLabelSelector } from '../../lib/label-selector.ts';
 import { DURATION_PATTERN } from '../duration.ts';
-
-/** Building blocks of the schema, with error messages that say what was expected. */
 
 const ABSOLUTE_PATH = /^\/[^\0\r\n]*$/;
 /** RFC 1123 label and subdomain, as Kubernetes checks names (apimachinery validation). */

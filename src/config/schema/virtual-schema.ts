@@ -1,7 +1,7 @@
+/** The schema of `[virtual]` in lbd.toml: the settings for routed VIPs. */
+
 import * as z from 'zod/mini';
 import { optional, text, wholeNumber, withDefault } from './schema-text.ts';
-
-/** The keys of [virtual]. */
 
 export const DEFAULT_VIRTUAL_INTERFACE = 'kube-lb0';
 /** Interface names that the kernel creates as written: at most 15 characters, without `/`, `:`, white space or `%d` (dev_valid_name). */

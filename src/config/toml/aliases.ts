@@ -1,6 +1,6 @@
-import { foldKey } from '../../lib/text/suggest.ts';
-
 /** Maps table, key and value names from MetalLB, kube-vip and routers to lbd's equivalents, for "did you mean" hints. */
+
+import { foldKey } from '../../lib/text/suggest.ts';
 
 /** Space-separated names that other tools use for a key, and the hint to print for them. Matching ignores case, `-` and `_`. */
 type AliasRow = readonly [names: string, advice: string];

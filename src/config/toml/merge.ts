@@ -1,12 +1,12 @@
-import type { KeyPath } from '../problem.ts';
-import type { Locator } from './locate.ts';
-import type { TomlTable } from './syntax.ts';
-
 /**
  * Merges the main file and its drop-ins into one configuration and records where each value was written. Later files take
  * precedence: tables merge key by key, arrays of tables such as [[pool]] are appended, and any other value replaces the
  * earlier one.
  */
+
+import type { KeyPath } from '../problem.ts';
+import type { Locator } from './locate.ts';
+import type { TomlTable } from './syntax.ts';
 
 export type Layer = {
   readonly file: string;

@@ -1,9 +1,9 @@
-import type { ConfigProblem } from '../types.ts';
-
 /**
  * The packaged lbd.toml has its `[[pool]]` header commented out, because lbd's first release rejects an empty pool. Users and scripts
  * often uncomment only the keys below it, which worked with other releases' files. lbd then treats the header as uncommented.
  */
+
+import type { ConfigProblem } from '../types.ts';
 
 const SHIPPED_HEADER = /^(# The addresses for Services\..*\r?\n)#(?=\[\[pool\]\]\r?\n)/m;
 const KEY_OR_HEADER = /^[ \t]*(?:#?\[|[^\s#])/m;

@@ -1,8 +1,8 @@
+/** Builds error messages for unknown configuration keys, with a guess at what the user meant. */
+
 import { closestMatch } from '../../lib/text/suggest.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from '../problem.ts';
 import { adviceForKey } from './aliases.ts';
-
-/** Builds error messages for unknown configuration keys, with a guess at what the user meant. */
 
 /** The schema's tables by dotted name, such as `gossip.timing`. The root table has the empty name. */
 export type KnownTables = ReadonlyMap<string, KnownTable>;

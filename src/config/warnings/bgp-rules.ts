@@ -1,3 +1,5 @@
+/** Warnings about [[bgp.advertise]] rules and peer keys that have no effect. `src/bgp/rules.ts` applies the rules. */
+
 import { FAMILY_NAMES } from '../../lib/ip.ts';
 import { isPattern, nameMatcher } from '../../lib/text/glob.ts';
 import { peerName } from '../bgp-problems.ts';
@@ -6,8 +8,6 @@ import { type KeyPath, quote } from '../problem.ts';
 import type { BgpDocument } from '../schema/bgp-schema.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
-
-/** Warnings about [[bgp.advertise]] rules and peer keys that have no effect. `src/bgp/rules.ts` applies the rules. */
 
 export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
   attributesOfWithheld,

@@ -1,3 +1,5 @@
+/** Warnings about interface, host and file names that are valid but probably mistyped, and so match nothing. */
+
 import { parseIp, parseRange } from '../../lib/ip.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
 import { lookalikeIn } from '../../lib/text/lookalikes.ts';
@@ -5,8 +7,6 @@ import { type KeyPath, quote } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { separatorHint } from '../schema/shape.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
-
-/** Warnings about interface, host and file names that are valid but probably mistyped, and so match nothing. */
 
 export const NAME_CHECKS: readonly WarningCheck[] = [
   interfaceNames,

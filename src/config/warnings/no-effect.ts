@@ -1,3 +1,5 @@
+/** Warnings about settings that have no effect, given the rest of the configuration. */
+
 import { type Ip, parseIp, parseRange, rangeContains, rangeSize } from '../../lib/ip.ts';
 import { matchesAny } from '../../lib/text/glob.ts';
 import { durationMs, toRange, usesDhcp } from '../config.ts';
@@ -7,8 +9,6 @@ import type { ConfigDocument } from '../schema/schema.ts';
 import { parseSeed } from '../seed.ts';
 import { isWritten } from '../values.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
-
-/** Warnings about settings that have no effect, given the rest of the configuration. */
 
 export const NO_EFFECT_CHECKS: readonly WarningCheck[] = [
   withoutPrerequisite,

@@ -1,6 +1,6 @@
-import type { LogSubjects } from './log-subjects.ts';
-
 /** Merges log lines that differ only in the VIP into one event for display. A failover of 1,000 VIPs logs 1,000 such lines. */
+
+import type { LogSubjects } from './log-subjects.ts';
 
 /** Log lines are merged only if they are within this time of the first one. */
 const GROUP_WINDOW_MS = 1_000;

@@ -1,8 +1,3 @@
-import { after, earliest, type Instant, NEVER } from '../time.ts';
-import { type EventName, LOG_EVENTS, type LogEvent, type LogLevel } from './log-events.ts';
-import { sentenceOf } from './log-sentence.ts';
-import type { LogSubjects } from './log-subjects.ts';
-
 /**
  * Summarises warnings and errors that repeat. Two lines count as the same if they differ only in numbers.
  *
@@ -14,6 +9,12 @@ import type { LogSubjects } from './log-subjects.ts';
  * A summary is the last line plus the fields `repeats` and `repeatsWithinMs`, so filters for the event still match. An event that
  * `ends` the warning resets it. Otherwise the log could say that a session is up while the next "down" is only counted.
  */
+
+import { after, earliest, type Instant, NEVER } from '../time.ts';
+import { type EventName, LOG_EVENTS, type LogEvent, type LogLevel } from './log-events.ts';
+import { sentenceOf } from './log-sentence.ts';
+import type { LogSubjects } from './log-subjects.ts';
+
 export const MAX_BURST = 5;
 export const WINDOW_MS = 60_000;
 /** The most distinct warnings whose repeats are counted. Any further warning is logged every time. */

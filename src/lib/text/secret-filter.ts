@@ -1,9 +1,9 @@
-import { printableJson } from './printable.ts';
-
 /**
  * Redacts known secrets, and anything that looks like a secret, from support bundles and from the output of other machines and
  * programs (an HTTP response may echo lbd's token). It errs towards redacting, because a leak means a new key on every host.
  */
+
+import { printableJson } from './printable.ts';
 
 /** The placeholder for a redacted secret. */
 export const REDACTED = '(removed)';

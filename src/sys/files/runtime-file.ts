@@ -1,7 +1,7 @@
+/** Small JSON files that pass state from one lbd process to the next across a restart. */
+
 import { join } from 'node:path';
 import { readStateFile, replaceStateFileSync } from './state-file.ts';
-
-/** Small JSON files that pass state from one lbd process to the next across a restart. */
 
 const MAX_FILE_BYTES = 1_000;
 

@@ -1,7 +1,7 @@
+/** Reads files that hold a secret, such as gossip keys. Error messages never quote the content. */
+
 import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
 import { LbdError } from '../../lib/errors.ts';
-
-/** Reads files that hold a secret, such as gossip keys. Error messages never quote the content. */
 
 /** Describes a kind of secret file for error messages. */
 export type SecretKind = {

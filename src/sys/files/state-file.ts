@@ -1,3 +1,8 @@
+/**
+ * Safe access to the state and runtime directories. User lbd owns them, but root uses them too, in `lbd run` and `lbd cleanup`. So
+ * that user lbd cannot redirect or block root, symlinks are never followed and only regular files are read.
+ */
+
 import {
   closeSync,
   constants,
@@ -13,11 +18,6 @@ import {
 } from 'node:fs';
 import { dirname } from 'node:path';
 import { type FileOwner, replaceFile } from './replace-file.ts';
-
-/**
- * Safe access to the state and runtime directories. User lbd owns them, but root uses them too, in `lbd run` and `lbd cleanup`. So
- * that user lbd cannot redirect or block root, symlinks are never followed and only regular files are read.
- */
 
 const MODE = 0o640;
 

@@ -1,6 +1,3 @@
-import { after, earliest, type Instant, instant } from '../../lib/time.ts';
-import { bootId } from '../boot-id.ts';
-
 /**
  * Converts timestamps for state files. An `Instant` is valid for only one boot, so files store wall-clock time. But the wall clock
  * can jump: a host without an RTC battery starts in 1970, or at its last shutdown, until NTP sets the time. So a file also stores the
@@ -11,6 +8,9 @@ import { bootId } from '../boot-id.ts';
  *   from another boot    by the wall clock, or as `now` if it was written before the clock was set
  *   in the future        as `now`
  */
+
+import { after, earliest, type Instant, instant } from '../../lib/time.ts';
+import { bootId } from '../boot-id.ts';
 
 /** 2023-01-01. An earlier timestamp means that the wall clock had not been set. */
 const MIN_VALID_WALL_MS = 1_672_531_200_000;

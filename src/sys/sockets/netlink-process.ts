@@ -1,11 +1,11 @@
-import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
-import { join } from 'node:path';
-
 /**
  * Finds the process behind a netlink port ID, from /proc. A process's first netlink socket gets the pid as its port ID
  * (netlink_autobind in net/netlink/af_netlink.c, in the process's pid namespace), and libnl puts the pid in the lower 22 bits. Other
  * port IDs reveal nothing. A short-lived program such as `ip` has usually exited before the lookup.
  */
+
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
+import { join } from 'node:path';
 
 const PID_MASK = 0x3f_ffff;
 const NETLINK_ROUTE = '0';

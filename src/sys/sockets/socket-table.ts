@@ -1,8 +1,8 @@
+/** The codec for sock_diag(7), with which the kernel lists matching sockets. Reading 100,000 from /proc/net/tcp takes over a second. */
+
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP } from '../constants.ts';
-
-/** A query for listing sockets through sock_diag(7). The kernel filters them; reading 100,000 from /proc/net/tcp takes over a second. */
 
 export type SocketQuery =
   /** TCP connections to any of these remote addresses. */
