@@ -1,6 +1,6 @@
-import { type Ip, parseIp } from '../lib/ip.ts';
+/** Finds what clients of a VIP would reject in the TLS certificate of the server behind it. Pure. */
 
-/** Finds what clients of a VIP would reject in the certificate of the server behind it. Pure. */
+import { type Ip, parseIp } from '../lib/ip.ts';
 
 export type ServerCertificate = {
   /** The subject alternative names, as OpenSSL prints them: `DNS:kubernetes, IP Address:10.0.0.1`. */
@@ -13,7 +13,7 @@ const DAY_MS = 86_400_000;
 /** Warn this long before the certificate expires. kubeadm renews certificates only on upgrades. */
 const EXPIRY_WARNING_MS = 14 * DAY_MS;
 
-/** The IPs that are not among the certificate's names. */
+/** Those of `ips` that the certificate's subject alternative names do not include. */
 export function missingIps({ names }: ServerCertificate, ips: readonly Ip[]): readonly Ip[] {
   const certifiedIps = names.split(', ').flatMap((name) => parseIp(name.replace(/^IP Address:/, '')) ?? []);
   return ips.filter((ip) => !certifiedIps.includes(ip));

@@ -15,18 +15,18 @@ import { after, type Instant, instant, latest, NEVER } from '../lib/time.ts';
  * timeout.
  */
 
-/** Consecutive passes before a host may acquire a VIP. */
+/** How many health checks in a row must pass before a host may acquire the VIP. */
 export const RISE_COUNT = 3;
 const MAX_DAMPED_TIMEOUT_MS = 300_000;
 const MIN_INTERVAL_MS = 200;
 const MAX_INTERVAL_MS = 1_000;
-/** A failed check reaches the other hosts by gossip within this time. */
+/** The time that gossip needs to bring a failed health check to the other hosts. */
 const GOSSIP_DELAY_MS = 300;
-/** After lbd stalled, the check gets this much more time to pass. */
+/** After lbd has stalled, the health check gets this much more time to pass before it times out. */
 const STALL_GRACE_MS = 2_000;
 /** A timer that is later than this means that lbd or the host stalled. */
 const STALL_THRESHOLD_MS = 250;
-/** After passing for this long, the damped timeout returns to its configured value. */
+/** A health check timeout that flap damping has lengthened returns to its configured value after passing for this long. */
 export const FLAP_EXPIRY_MS = 600_000;
 const DAMPING = {
   factor: 2,
@@ -35,37 +35,37 @@ const DAMPING = {
   isExpiryExclusive: true,
 };
 
-/** `ending`: the server is shutting down, or the port is closed. `bad`: any other failure, which may be transient. */
+/** A health check's outcome. `ending`: the server is shutting down, or its port is closed. `bad`: any other, maybe transient, failure. */
 export type CheckOutcome = 'good' | 'bad' | 'ending';
 
 export type CheckResult = {
   readonly outcome: CheckOutcome;
   /** The request and how it failed, as text for people; undefined if the check passed. */
   readonly reason: string | undefined;
-  /** Why a passed check shows only that the server is running, not that it is healthy. */
+  /** Set if the check passed, but showed only that the server is running and not that it is healthy. Says why. */
   readonly weakness?: string;
 };
 
-/** The interval between checks: one second, or a fifth of a short timeout. */
+/** The interval between health checks: a fifth of the timeout, but between 200 ms and one second. */
 export function checkIntervalMs(timeoutMs: number): number {
   return Math.min(MAX_INTERVAL_MS, Math.max(MIN_INTERVAL_MS, timeoutMs / 5));
 }
 
 export class CheckState {
-  /** `firstDelay` is the configured timeout. */
+  /** How the health check timeout grows when the VIP keeps moving. `firstDelay` is the configured timeout. */
   readonly #damping = { ...DAMPING, firstDelay: 0 };
-  /** A flap: any host lost the VIP because its check timed out. Each failed check restarts the stable period. */
+  /** Counts the VIP's moves caused by check timeouts on any host, and lengthens the timeout. Each failed check delays the reset. */
   readonly #damper = new FlapDamper(this.#damping);
   /** How many VIPs of the [[address]] this host holds. */
   #heldCount = 0;
   #state: AddressCheckState;
   #passesInRow = 0;
   #lastPassAt: Instant;
-  /** When the timeout started: at the last pass, or when this host last acquired a VIP. */
+  /** When the health check timeout started: at the last pass, or when this host last acquired a VIP. */
   #timeoutStartedAt: Instant;
   #wasStallExcused = false;
   #lostAt = instant(Number.NEGATIVE_INFINITY);
-  /** The last failure since the check last passed. */
+  /** The text of the last failure since the health check last passed. */
   #reason: string | undefined;
 
   /** `isPassing`: start as passing, as on a host that still holds the VIP after a restart of lbd. */
@@ -82,8 +82,9 @@ export class CheckState {
   }
 
   /**
-   * Call before `recordResult()` and `checkDeadline()`. A new VIP restarts the timeout, or hosts whose checks failed together would
-   * each lose it at once. Returns whether this host has lost its last VIP because the check timed out.
+   * Sets how many of the [[address]]'s VIPs this host holds; returns whether it lost the last one to a check timeout. Call before
+   * `recordResult()` and `checkDeadline()`. A new VIP restarts the timeout, or hosts whose checks failed together would each lose it
+   * at once.
    */
   setHeldCount(count: number, now: Instant): boolean {
     const hasLost = count === 0 && this.#heldCount > 0 && this.#state === 'late';
@@ -101,7 +102,7 @@ export class CheckState {
       this.#timeoutStartedAt = now;
       this.#wasStallExcused = false;
       if (this.#passesInRow >= RISE_COUNT) this.#state = 'able';
-      // One pass lets the owner keep its VIPs, because other hosts' checks may have recovered a moment earlier.
+      // A failing owner keeps its VIPs after a single pass. Otherwise a host whose check recovered a moment earlier would get them.
       else if (!this.isPassing && this.#heldCount > 0) this.#state = 'keeps';
       if (this.isPassing) this.#reason = undefined;
       this.#damper.resetIfExpired(now);
@@ -113,7 +114,7 @@ export class CheckState {
     if (outcome === 'ending' && this.isPassing) this.#state = 'unable';
   }
 
-  /** Call at `deadline()`. A much later call means that lbd stalled, which is excused once per pass, so a slow host still fails. */
+  /** Applies the health check timeout; call at `deadline()`. A stall of lbd extends it once per pass, so a slow host still fails. */
   checkDeadline(now: Instant): void {
     if (now < this.deadline()) return;
     const failsAt = after(this.#timeoutStartedAt, this.failAfterMs);
@@ -135,21 +136,21 @@ export class CheckState {
     this.#reason ??= `no response for ${Math.round((now - this.#lastPassAt) / 100) / 10} s`;
   }
 
-  /** A host lost the VIP because its check timed out. All hosts count this, so that the next owner has a longer timeout. */
+  /** Records that a host lost the VIP because its check timed out. All hosts count this, so that the next owner waits longer. */
   recordTimeoutMove(now: Instant): void {
     this.#damper.stableSince = latest(this.#damper.stableSince, now);
-    // The IPv4 and IPv6 VIPs move together and count as one flap.
+    // Ignore a second move within one timeout: the IPv4 and IPv6 VIPs move together, and count as one flap.
     if (now < after(this.#lostAt, this.#timeoutMs)) return;
     this.#lostAt = now;
     this.#damper.recordFlap();
   }
 
-  /** Whether this host may keep its VIPs, regardless of the other hosts. */
+  /** Whether the health check lets this host keep its VIPs, whatever the other hosts' checks say. */
   get isPassing(): boolean {
     return this.#state === 'able' || this.#state === 'keeps';
   }
 
-  /** The state to gossip. */
+  /** The health check state that this host gossips to the other hosts. */
   get advertised(): AddressCheckState {
     return this.#state;
   }
@@ -162,12 +163,12 @@ export class CheckState {
     return this.#reason === undefined ? `${progress} so far` : `${this.#reason}; since then ${progress}`;
   }
 
-  /** The current timeout: how long the check may go without a pass. */
+  /** How long the health check may go without a pass before it fails. For a VIP's owner, flap damping may lengthen it. */
   get failAfterMs(): number {
     return this.#heldCount === 0 ? this.#readyMs : this.#damper.nextDelay;
   }
 
-  /** The passes that this host still needs to be eligible, or the rest of a damped timeout during which it keeps its VIPs. */
+  /** For status output: how many passes this host still needs to be eligible, or how long flap damping lets it keep its VIPs. */
   damperStatus(now: Instant): DamperStatus | undefined {
     if (this.#state === 'able') return undefined;
     const status = { kind: 'health-check', flaps: this.#damper.flaps } as const;
@@ -182,12 +183,12 @@ export class CheckState {
     return this.#damping.firstDelay;
   }
 
-  /** How long this host stays eligible without a pass. The last passes of servers that fail together are up to one interval apart. */
+  /** How long this host may acquire VIPs without a pass. Below the timeout, so servers that fail together do not pass the VIP around. */
   get #readyMs(): number {
     return this.#timeoutMs - checkIntervalMs(this.#timeoutMs) - GOSSIP_DELAY_MS;
   }
 
-  /** When the state changes unless the check passes. */
+  /** When this host's health check state gets worse, unless the check passes before. */
   deadline(): Instant {
     if (!this.isPassing) return NEVER;
     return this.#state === 'able'

@@ -1,24 +1,24 @@
+/** Turns responses and errors into health check results. Each reason says what lbd sent and what it received. Pure. */
+
 import { errorText } from '../lib/errors.ts';
 import type { CheckResult } from './check-state.ts';
-
-/** Turns responses and errors into health check results. Each reason says what lbd sent and what it received. Pure. */
 
 export const PASSED: CheckResult = { outcome: 'good', reason: undefined };
 
 export type CheckResponse = {
-  /** Such as `GET /readyz at 127.0.0.1:6443`. */
+  /** The request, as text for messages, such as `GET /readyz at 127.0.0.1:6443`. */
   readonly request: string;
   readonly status: number;
   readonly body: string;
 };
 
-/** Matches a failed check in an API server's response. Nothing else of a body is quoted, because it may echo credentials. */
+/** Matches a failed item such as `[-]etcd` in an API server's response. Messages quote nothing else, as a body may echo credentials. */
 const FAILED_CHECK = /^\[-\][\w./-]{1,80}/gm;
 const MAX_FAILED_CHECKS = 5;
-/** An API server reports this during its shutdown delay, while it still serves. */
+/** The line in an API server's `/readyz` response during its shutdown delay, while it still serves requests. */
 const SHUTDOWN = '[-]shutdown';
 
-/** Evaluates a response with any status except 401. An API server returns 403 in its first seconds. */
+/** Turns an HTTP response other than 401 into a check result. 403 fails too: an API server returns it in its first seconds. */
 export function resultOfResponse({ request, status, body }: CheckResponse): CheckResult {
   if (status >= 200 && status < 400) return PASSED;
   const failedChecks = body.match(FAILED_CHECK) ?? [];
@@ -33,14 +33,14 @@ export function resultOfResponse({ request, status, body }: CheckResponse): Chec
 }
 
 /**
- * A final 401 passes, though it shows only that the server runs: k3s and RKE2 return it without credentials, and the VIP must exist
- * before lbd can get any. `cause`: why lbd could not authenticate.
+ * The result when a check still gets 401 because of `cause`. It passes, though it shows only that the server runs: k3s and RKE2
+ * return 401 without credentials, and the VIP must exist before lbd can get any.
  */
 export function resultOfUnauthorized({ request }: CheckResponse, cause: string): CheckResult {
   return { ...PASSED, weakness: `${request} returned 401, and ${cause}` };
 }
 
-/** `request` describes what lbd sent. A connection that was tried at several addresses has an error for each. */
+/** Turns a failed `request` into a check result. If several IPs were tried, the reason lists each one's error. */
 export function resultOfError(request: string, error: unknown): CheckResult {
   const errors: readonly NodeJS.ErrnoException[] = error instanceof AggregateError ? error.errors : [error];
   const [first] = errors;

@@ -2,21 +2,21 @@ import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { DetectorTiming } from './detector-timing.ts';
 
 /**
- * After a stall or isolation, this host's VIPs may have failed over. It renews none until a peer acknowledges a new heartbeat and
- * agrees on our claims.
+ * After a stall or isolation, this host's VIPs may have failed over. It renews none until a peer confirms its claims: the peer
+ * acknowledges a new heartbeat, and agrees on which VIPs this host owns.
  *
  *   confirmed ──stall, isolation──► pending ──matching reply──► confirmed
  *                                     └──other reply──► push/pull, then probe again
  */
 
-/** Minimum interval between push/pulls while the claims differ. */
+/** Minimum interval between full state exchanges with a peer that disagrees on which VIPs this host owns. */
 const MIN_EXCHANGE_INTERVAL_MS = 100;
 
 export class Confirmation {
   readonly #timing: DetectorTiming;
   #isPending = false;
   #startedAt: Instant = NEVER;
-  /** The first heartbeat whose acknowledgement counts. */
+  /** The sequence number of the first heartbeat whose acknowledgement can confirm this host's claims. */
   #firstSeq = 0;
   #probeAt: Instant = NEVER;
   #exchangeAt: Instant = NEVER;
@@ -29,7 +29,7 @@ export class Confirmation {
     return this.#isPending;
   }
 
-  /** `seq` is the next heartbeat's number: acknowledgements of earlier ones prove nothing. */
+  /** Starts waiting for a peer to confirm our claims. `seq` is the next heartbeat's number; earlier ones may predate the stall. */
   start(seq: number, now: Instant): void {
     this.#isPending = true;
     this.#startedAt = now;
@@ -48,14 +48,14 @@ export class Confirmation {
     return seq >= this.#firstSeq;
   }
 
-  /** Rate-limits the push/pulls that differing claims cause. */
+  /** Whether the rate limit allows a full state exchange now, with a peer that disagrees on our claims. Counts it if so. */
   mayExchange(now: Instant): boolean {
     if (now < this.#exchangeAt) return false;
     this.#exchangeAt = after(now, MIN_EXCHANGE_INTERVAL_MS);
     return true;
   }
 
-  /** Returns whether to probe the peers now: often at first, then at the heartbeat interval. */
+  /** Whether to request a confirmation from the peers again now. That happens often at first, then at the heartbeat interval. */
   advance(now: Instant): boolean {
     if (!this.#isPending || now < this.#probeAt) return false;
     const isRecent = now - this.#startedAt < this.#timing.isolationMs;

@@ -8,8 +8,9 @@ import type { ElectionSettings } from '../settings.ts';
  *   segment     0 ··50··100────────150
  *                        └ probes ──┴ isolated
  *
- * A direct round is PROBES_PER_ROUND urgent heartbeats, every `inquiryEveryMs`. An indirect round adds TCP and `indirect` relays. On
- * a silent segment, this host also sends SEGMENT_PROBES urgent heartbeats to other members, and probes the gateways.
+ * A direct round is PROBES_PER_ROUND urgent heartbeats (which request a reply), every `inquiryEveryMs`. An indirect round adds TCP
+ * and `indirect` relays. On a silent segment, this host also sends SEGMENT_PROBES urgent heartbeats to other members, and probes the
+ * gateways.
  *
  * With packet loss p, a probe or its reply is lost with a = 1 - (1-p)^2, and a relayed one with b = 1 - (1-p)^4. With m missed
  * heartbeats, s direct rounds, i indirect rounds, k relays and n neighbours, the odds for each heartbeat received are:
@@ -26,13 +27,13 @@ export type DetectorTiming = {
   readonly indirectProbeAfterMs: number;
   readonly indirectProbeMs: number;
   readonly detectionMs: number;
-  /** Minimum number of indirect probe rounds, however late the timer is, so that our own stall cannot fail a neighbour. */
+  /** Rounds of probes through other members before a neighbour can be declared failed, so that our own stall cannot fail it. */
   readonly minIndirectRounds: number;
   readonly isolationMs: number;
   readonly isolationProbeAfterMs: number;
-  /** A host that waits this long for its first expected peer counts as isolated. */
+  /** A host that expects peers in a subnet, but receives nothing there for this long, considers itself isolated. */
   readonly firstPeerTimeoutMs: number;
-  /** How long a neighbour must report isolation before it counts as failed, because our reply may be about to reach it. */
+  /** How long a neighbour must keep reporting that it is isolated before it counts as failed. Our reply may be about to reach it. */
   readonly isolatedGraceMs: number;
   readonly stallMs: number;
   readonly indirect: number;
@@ -49,13 +50,13 @@ export function detectionMs(settings: ElectionSettings): number {
   return heartbeatMs * missedHeartbeats + heartbeatSlackMs + inquiryMs;
 }
 
-/** The interval of pulse packets, the timeout for a neighbour's (`silentMs`), and the delay of ours that means a stall (`lateMs`). */
+/** Pulse (liveness) packet timing. A neighbour is probed after `silentMs` without one. Sending ours `lateMs` late means a stall. */
 export type PulseTiming = { readonly everyMs: number; readonly silentMs: number; readonly lateMs: number };
 
 export function pulseTiming(settings: ElectionSettings): PulseTiming | undefined {
   const { heartbeatMs, overrunMs } = settings;
   const silentMs = detectorTiming(settings).directProbeAfterMs;
-  // Without this margin, a neighbour would always be probed before its next pulse packet is due, so send none.
+  // Use pulse packets only if their timeout exceeds their interval. Otherwise a neighbour would be probed before each packet.
   return silentMs > heartbeatMs ? { everyMs: heartbeatMs, silentMs, lateMs: overrunMs } : undefined;
 }
 

@@ -6,13 +6,13 @@ import type { MemberFailure, MemberName, PulseKey, SegmentKey } from '../types.t
 
 /** The options, events and views of the failure detector. */
 
-/** 32-bit digests of claims, each computed in O(1). */
+/** 32-bit hashes of sets of VIP claims, each computed in O(1). Heartbeats carry them, so that neighbours notice disagreements. */
 export type Digests = {
-  /** The digest of this host's own claims. */
+  /** The hash of this host's own VIP claims. */
   readonly own: () => number;
-  /** The digest of all claims known here. */
+  /** The hash of all VIP claims known here. */
   readonly table: () => number;
-  /** The digest of the claims of `member`, as known here. */
+  /** The hash of the VIP claims of `member`, as known here. */
   readonly of: (member: MemberName) => number;
 };
 
@@ -20,17 +20,17 @@ export type DetectorOptions = {
   readonly name: MemberName;
   readonly settings: ElectionSettings;
   readonly random: Random;
-  /** The failure detector appends its effects here, and the caller drains them. */
+  /** The failure detector appends its I/O requests here, and the caller removes and performs them. */
   readonly out: Effect[];
   readonly digests: Digests;
   /** How long this host's VIPs stay in the kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: (now: Instant) => number | undefined;
-  /** Kernel lifetime of this host's VIPs, as gossiped in its metadata; 0 is permanent. */
+  /** The address lifetime (`valid_lft`) with which this host adds its VIPs, as gossiped; 0 is permanent. */
   readonly lifetimeMs: () => number;
   readonly incarnation: () => number;
-  /** Whether a failover to this host is pending. */
+  /** Whether any VIP is failing over to this host and has not been added yet. */
   readonly hasPendingFailover: () => boolean;
-  /** Signs this process's pulse packets; undefined if it sends only heartbeats. */
+  /** The key that signs this process's pulse (liveness) packets; undefined if it sends only heartbeats. */
   readonly pulseKey?: PulseKey | undefined;
 };
 
@@ -47,12 +47,12 @@ export type DetectorOptions = {
  * to hold its VIPs renews them, and acquires those that no unreachable member can still have.
  */
 export type SegmentState = 'trusted' | StaleReason | 'isolated';
-/** Why this host's view of a segment may be stale: it has seen no peer there yet, or it stalled or was isolated. */
+/** Why this host may have missed VIP claims in a subnet. `unheard`: it has seen no peer yet. `paused`: it stalled or was isolated. */
 export type StaleReason = 'unheard' | 'paused';
 
 /** What the failure detector reports to the election, in order. */
 export type DetectorEvent =
-  /** A failure report: a neighbour no longer serves its VIPs on the segment. Valid until `revived`. */
+  /** This host has declared a neighbour failed, so its VIPs in this subnet may fail over. Valid until `revived`. */
   | {
       readonly kind: 'verdict';
       readonly name: MemberName;
@@ -67,53 +67,53 @@ export type DetectorEvent =
       readonly incarnation: number;
       readonly segment: SegmentKey;
     }
-  /** Packets arrive from a neighbour that SWIM suspects. At most once per VOUCH_INTERVAL_MS. */
+  /** Packets arrive from a neighbour that SWIM suspects, so it is alive. Emitted at most once per VOUCH_INTERVAL_MS. */
   | { readonly kind: 'vouched'; readonly name: MemberName; readonly segment: SegmentKey }
-  /** This host receives nothing on the segment. Unless it is set to hold its VIPs, it releases them at once. */
+  /** This host receives nothing in the subnet. Unless it is configured to hold its VIPs, it releases them at once. */
   | { readonly kind: 'isolated'; readonly segment: SegmentKey }
-  /** The first expected peer was seen on the segment, or there turned out to be none. */
+  /** The wait for a first peer in the subnet is over: a packet has arrived, or there turned out to be no peer. */
   | { readonly kind: 'found'; readonly segment: SegmentKey }
-  /** Packets arrive again after `afterMs` of silence. An `unconfirmed` event follows. */
+  /** This host's isolation has ended: packets arrive again after `afterMs` of silence. An `unconfirmed` event follows. */
   | { readonly kind: 'returned'; readonly segment: SegmentKey; readonly afterMs: number }
-  /** This host stalled for `forMs`, or was isolated (0). Its VIPs may have failed over, so it renews none until `confirmed`. */
+  /** This host's VIPs may have failed over during a stall of `forMs`, or an isolation (0). It renews none until `confirmed`. */
   | { readonly kind: 'unconfirmed'; readonly segment: SegmentKey; readonly forMs: number }
-  /** A peer agrees on this host's claims, or no peer is left that could disagree. */
+  /** A peer agrees on which VIPs this host owns, or no peer is left that could disagree. */
   | { readonly kind: 'confirmed'; readonly segment: SegmentKey };
 
-/** The native pulse code's update on one neighbour. */
+/** What the native addon reports about one neighbour's pulse (liveness) packets. */
 export type PulseUpdate = {
   readonly name: MemberName;
   readonly segment: SegmentKey;
-  /** When the last pulse packet arrived; undefined if none has from this process and address. */
+  /** When the neighbour's last pulse packet arrived; undefined if none has come from its current process and address. */
   readonly at: Instant | undefined;
-  /** The longest gap between two pulse packets. */
+  /** The longest gap between two of the neighbour's pulse (liveness) packets. */
   readonly gapMs: number;
-  /** No pulse packet has arrived for `directProbeAfterMs`. */
+  /** No pulse (liveness) packet has arrived from the neighbour for `directProbeAfterMs`. */
   readonly isLost: boolean;
 };
 
-/** When a member was last seen, directly or through a relay. */
+/** When this host last saw a member, directly or by a ping through another member. */
 export type SignOfLife = {
   readonly segment: SegmentKey;
   readonly lastSeenAt: Instant;
-  /** When the member's VIPs expire, from its heartbeats; undefined unless it is a neighbour. */
+  /** When the member's VIPs expire in its kernel; undefined unless it is a neighbour, whose heartbeats say so. */
   readonly lifetimeEndsAt: Instant | undefined;
 };
 
 /** How a neighbour's TCP connection closed: by the peer, refused or reset, or timed out. */
 export type CloseReason = 'fin' | 'rst' | 'timeout';
 
-/** One neighbour for `lbctl members`. */
+/** A neighbour (a member that this host monitors by heartbeats), as `lbctl members` shows it. */
 export type PeerView = {
   readonly name: MemberName;
   readonly segment: SegmentKey;
-  /** Smoothed round-trip time of urgent heartbeats; undefined before the first reply. */
+  /** Smoothed round-trip time of the heartbeats that request an immediate reply; undefined before the first reply. */
   readonly rttMs: number | undefined;
   readonly lastSeenAt: Instant;
-  /** Whether the neighbour has sent a heartbeat since it became a neighbour. */
+  /** Whether the member has sent a heartbeat since it became a neighbour. Until then, it cannot be declared failed. */
   readonly armed: boolean;
   readonly connected: boolean;
-  /** Whether only the neighbour's TCP packets arrive. */
+  /** Whether the neighbour's UDP packets are lost while its TCP packets arrive. */
   readonly udpLost: boolean;
   /** Whether the neighbour has announced a restart or stop since its last heartbeat. */
   readonly isExcused: boolean;

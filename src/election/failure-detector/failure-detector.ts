@@ -26,35 +26,35 @@ import { HeartbeatSender } from './heartbeat-sender.ts';
 import { type SegmentContext, SegmentDetector } from './segment-detector.ts';
 
 /**
- * Fast failure detection between neighbours on a segment. They exchange heartbeats every few tens of milliseconds, and keep a TCP
- * connection that closes when the process exits. Before declaring a neighbour failed, a host probes it through other members and
- * checks its own health.
+ * Fast failure detection between neighbours: members that are adjacent on the hash ring of a segment (a shared subnet). They exchange
+ * heartbeats every few tens of milliseconds, and keep a TCP connection that closes when the process exits. Before declaring a
+ * neighbour failed, a host probes it through other members and checks its own health.
  *
- *   segment-detector.ts      one segment: neighbours and failure reports
+ *   segment-detector.ts   one segment: neighbours and failure reports
  *   ring.ts               which members are neighbours
  *   neighbour-session.ts  one neighbour
  *   watch-connections.ts  the TCP connections
  *   segment-health.ts     this host's own health: isolation.ts, two-way-check.ts and confirmation.ts
- *   detector-timing.ts       the timers, and the odds of a false positive
+ *   detector-timing.ts    the timers, and the odds of a false positive
  *
- * All segments share one tick, whose phase is random on each host. Mutable; time and randomness are arguments.
+ * All segments share one heartbeat timer, whose phase is random on each host. Mutable; time and randomness are arguments.
  */
 export class FailureDetector {
   readonly #settings: ElectionSettings;
   readonly #context: SegmentContext;
   readonly #segments = new Map<SegmentKey, SegmentDetector>();
-  /** The segments as an array, with this host's own address on each, for fast iteration at every tick. */
+  /** Each subnet's detector with this host's address there, as an array for fast iteration at every heartbeat interval. */
   #segmentList: readonly { readonly own: Segment; readonly detector: SegmentDetector }[] = [];
-  /** Segments that this host lost while it had peers there. True if it was still waiting for the first one. */
+  /** Subnets in which this host had peers, but has no working NIC now. The value is true if no peer had been seen yet. */
   readonly #lostSegments = new Map<SegmentKey, boolean>();
   #events: DetectorEvent[] = [];
   #releasesVips: boolean;
-  /** When the last heartbeats were sent or due; NEVER without a segment. */
+  /** When the last round of heartbeats was sent or due; NEVER while this host has no subnet. */
   #tickedAt: Instant = NEVER;
   #measuredAt: Instant = instant(0);
-  /** When our next pulse packet is due; undefined if we send none. Unlike heartbeats, pulse packets never slow down. */
+  /** When our next pulse (liveness) packet is due; undefined if we send none. Unlike heartbeats, they keep their rate when idle. */
   #pulseDueAt: Instant | undefined;
-  /** The time of the last event. */
+  /** The time of the last event that the failure detector handled. */
   #now: Instant = instant(0);
 
   constructor(options: DetectorOptions) {
@@ -76,7 +76,7 @@ export class FailureDetector {
     this.#releasesVips = releasesVips;
   }
 
-  /** `own`: this host's current segments. `members`: all known members, with or without this host. */
+  /** Starts and stops failure detection to match this host's subnets (`own`). `members` may or may not include this host. */
   segmentsChanged(own: readonly Segment[], members: ReadonlyMap<MemberName, Member>, now: Instant): void {
     const previous = this.#segmentList;
     const list = own.map((segment) => {
@@ -96,7 +96,7 @@ export class FailureDetector {
       detector.closeAll();
       this.#segments.delete(detector.key);
       if (!detector.hadPeers) continue;
-      // A NIC without carrier counts as isolated until it is back up and receives a packet.
+      // Remember a subnet whose NIC went down: this host is isolated there until the NIC is back up and receives a packet.
       if (this.#lostSegments.size < MAX_LOST_SEGMENTS)
         this.#lostSegments.set(detector.key, detector.isAwaitingFirstPeer);
       if (!detector.isIsolated) this.#events.push({ kind: 'isolated', segment: detector.key });
@@ -108,7 +108,7 @@ export class FailureDetector {
     this.membersChanged(members.keys(), members, now);
   }
 
-  /** `names`: the members that may have changed. One that is missing from `members` is forgotten. */
+  /** Updates each subnet's neighbours after the members in `names` changed. A name that is not in `members` is forgotten. */
   membersChanged(names: Iterable<MemberName>, members: ReadonlyMap<MemberName, Member>, now: Instant): void {
     const touched = new Set<SegmentDetector>();
     for (const name of names) {
@@ -120,7 +120,7 @@ export class FailureDetector {
     for (const detector of touched) detector.syncSessions(now);
   }
 
-  /** Handles a heartbeat sent to our address on `segment`. `connection` is undefined for UDP. */
+  /** Handles a heartbeat that arrived at our IP in the subnet `segment`. `connection` is the TCP connection; undefined for UDP. */
   receiveHeartbeat(
     beat: Heartbeat,
     from: Endpoint,
@@ -139,7 +139,7 @@ export class FailureDetector {
     if (segment !== undefined) this.#segments.get(segment)?.receivePulseKey(notice);
   }
 
-  /** Records any other authenticated packet. It proves liveness only on the segment where it arrived. */
+  /** Records an authenticated packet other than a heartbeat. It proves that `name` is alive only in the subnet where it arrived. */
   recordPacket(name: MemberName, segment: SegmentKey | undefined, now: Instant): void {
     if (segment === undefined) return;
     const detector = this.#segments.get(segment);
@@ -148,17 +148,17 @@ export class FailureDetector {
     detector.recordPacket(name, now);
   }
 
-  /** Applies an update from the native pulse code, which reports lost pulse packets at once and so replaces a timer. */
+  /** Applies the native addon's report on a neighbour's pulse (liveness) packets. The addon reports their loss, so no timer does. */
   recordPulse(pulse: PulseUpdate): void {
     this.#segments.get(pulse.segment)?.recordPulse(pulse);
   }
 
-  /** Records when our next pulse packet is due. A late one shows that this host stalled. */
+  /** Records when our next pulse (liveness) packet is due. If that time is long past, this host has stalled. */
   setPulseDue(at: Instant): void {
     this.#pulseDueAt = at;
   }
 
-  /** Handles an ack. Returns whether it belongs to one of the failure detector's ping-requests. */
+  /** Handles a SWIM ack. Returns whether it answers a ping that the failure detector sent through another member. */
   receiveAck(seq: number, now: Instant): boolean {
     if (!this.#context.heartbeatSender.isPing(seq)) return false;
     this.detectStall(now);
@@ -181,21 +181,21 @@ export class FailureDetector {
     this.#segments.get(segment)?.watchClosed(peer, how, now);
   }
 
-  /** Starts a confirmation of this host's claims on every segment. */
+  /** In every subnet, stops renewing VIPs until a peer has confirmed that this host still owns them. */
   startConfirmations(now: Instant): void {
     for (const { detector } of this.#segmentList) detector.startConfirmation(now);
   }
 
-  /** Peers are expected on the segment, so it is trusted only after a packet has arrived. */
+  /** Makes this host wait for a first packet in the subnet before it adds or renews VIPs there. */
   expectPeers(segment: SegmentKey, now: Instant): void {
     this.#segments.get(segment)?.expectPeers(now);
   }
 
-  /** Stops waiting for peers on silent segments that no other member has. */
+  /** Stops waiting for packets in subnets that, according to gossip, no other member is in. */
   stopWaitingWhereAlone(members: ReadonlyMap<MemberName, Member>): void {
     const silentSegments = this.#segmentList.filter(({ detector }) => detector.isSilent);
     if (silentSegments.length === 0) return;
-    // With 1,000 members this runs for each change, so stop at the first match.
+    // Search the members lazily and stop at the first match, because this runs for every change among up to 1,000 members.
     const { name: self } = this.#context.heartbeatSender;
     const hasMember = (matches: (member: Member) => boolean): boolean =>
       members.values().some((member) => member.name !== self && matches(member));
@@ -208,7 +208,7 @@ export class FailureDetector {
     }
   }
 
-  /** Call after the ARP or NDP probes for a failover: checks that our packets arrive. */
+  /** Call after sending ARP or NDP probes for a failover. Checks that our packets get through, or no reply would prove nothing. */
   failoverProbed(now: Instant): void {
     if (this.#context.hasPendingFailover())
       for (const { detector } of this.#segmentList) detector.checkTwoWay(now);
@@ -249,7 +249,7 @@ export class FailureDetector {
     return earliestAt;
   }
 
-  /** Returns whether this host stalled for over `overrunMs`. Every event checks, as queued packets are read before the timer fires. */
+  /** Detects and handles a stall of this process of over `overrunMs`. Every event calls this, as packets are read before timers fire. */
   detectStall(now: Instant): boolean {
     this.#now = now;
     const lateMs = now - (this.#pulseDueAt ?? this.#tickAt());
@@ -268,13 +268,13 @@ export class FailureDetector {
     return this.#events.length === 0 ? NO_EVENTS : this.#events.splice(0);
   }
 
-  /** Whether this host may renew VIPs on the segment. */
+  /** Whether this host may renew the kernel lifetime of its VIPs in the subnet. */
   mayRenew(segment: SegmentKey): boolean {
     const state = this.#segments.get(segment)?.state;
     return state === 'trusted' || (state === 'isolated' && !this.#releasesVips);
   }
 
-  /** The segments on which this host's view may be stale, and why. */
+  /** The subnets in which this host may have missed changes of VIP ownership, and why. */
   staleSegments(): ReadonlyMap<SegmentKey, StaleReason> {
     const staleSegments = new Map<SegmentKey, StaleReason>();
     for (const { detector } of this.#segmentList) {
@@ -284,7 +284,7 @@ export class FailureDetector {
     return staleSegments;
   }
 
-  /** Whether heartbeats can slow down on every segment, because pulse packets suffice. */
+  /** Whether heartbeats can slow down in every subnet, because the cheaper pulse packets prove liveness and nothing has changed. */
   get isIdle(): boolean {
     if (this.#pulseDueAt === undefined) return false;
     for (const { detector } of this.#segmentList) if (!detector.isIdle(this.#now)) return false;
@@ -295,7 +295,7 @@ export class FailureDetector {
     return this.#segments.get(segment)?.hadPeers === true;
   }
 
-  /** Also true for a segment that this host lost while it had peers there. */
+  /** Whether this host receives nothing in the subnet, or had peers there and has lost its NIC. */
   isIsolated(segment: SegmentKey): boolean {
     return this.#segments.get(segment)?.isIsolated ?? this.#lostSegments.has(segment);
   }
@@ -304,23 +304,23 @@ export class FailureDetector {
     return this.#lostSegments.size > 0 || this.#segmentList.some(({ detector }) => detector.isIsolated);
   }
 
-  /** Segments on which this host had peers, and now has no NIC that is up. */
+  /** Subnets in which this host had peers, and now has no NIC that is up. */
   lostSegments(): IteratorObject<SegmentKey> {
     return this.#lostSegments.keys();
   }
 
-  /** Whether peers are expected on the segment, but no packet has arrived yet. */
+  /** Whether this host expects peers in the subnet, but has received no packet there yet. */
   isAwaitingFirstPeer(segment: SegmentKey): boolean {
     return this.#segments.get(segment)?.isAwaitingFirstPeer === true;
   }
 
-  /** Evidence that our packets arrive on the segment; undefined if this host is alone there. */
+  /** Until when our packets are known to have reached other machines in the subnet; undefined if this host is alone there. */
   replyEvidence(segment: SegmentKey): ReplyEvidence | undefined {
     const until = this.#segments.get(segment)?.repliedUntil;
     return until === undefined ? undefined : { until, isExpected: this.#releasesVips };
   }
 
-  /** Whether this host receives packets on the segment, and its claims are confirmed. */
+  /** Whether this host receives packets in the subnet, and is not waiting for a peer to confirm which VIPs it owns. */
   isConfirmed(segment: SegmentKey): boolean {
     return this.#segments.get(segment)?.isConfirmed === true;
   }
@@ -329,7 +329,7 @@ export class FailureDetector {
     return this.#segments.get(segment)?.neighbours() ?? [];
   }
 
-  /** The member's last sign of life that this host observed itself, ignoring gossip. */
+  /** When this host itself last saw the member, ignoring what others gossip about it. */
   lastSeen(name: MemberName): SignOfLife | undefined {
     let last: SignOfLife | undefined;
     for (const { detector } of this.#segmentList) {
@@ -339,7 +339,7 @@ export class FailureDetector {
     return last;
   }
 
-  /** This host's current failure report about a neighbour. */
+  /** Why and since when this host considers a neighbour failed; undefined if it does not. */
   failure(name: MemberName, segment: SegmentKey): MemberFailure | undefined {
     return this.#segments.get(segment)?.failure(name);
   }
@@ -356,12 +356,12 @@ export class FailureDetector {
 const NO_EVENTS: readonly DetectorEvent[] = [];
 /** Every this many heartbeat intervals, a heartbeat requests an immediate reply to measure the round trip. */
 const RTT_INTERVALS = 64;
-/** Heartbeat intervals between two heartbeats while `isIdle`. */
+/** While all is healthy and pulse packets prove liveness (`isIdle`), only one heartbeat is sent in this many intervals. */
 const IDLE_INTERVALS = 200;
-/** Bounds the lost segments of a host whose subnets keep changing. */
+/** The most subnets that are remembered after their NIC went down, in case a host's subnets keep changing. */
 const MAX_LOST_SEGMENTS = 64;
 
-/** Adds, updates or removes a member in a segment's ring. Returns whether the neighbours may have changed. */
+/** Adds, updates or removes a member in a subnet's hash ring. Returns whether this host's neighbours may have changed. */
 function updateRing(
   detector: SegmentDetector,
   own: Segment,

@@ -5,10 +5,10 @@ import { type AdvertisedLifetime, isAsAdvertised } from '../wire/lifetime.ts';
 import type { Heartbeat, PingRequest } from '../wire/message.ts';
 import type { DetectorOptions, Digests } from './detector-types.ts';
 
-/** The failure detector numbers its ping-requests from here, so they never collide with SWIM's, which start at 1. */
+/** The first sequence number of the failure detector's ping-requests. It is above all of SWIM's, so that acks are unambiguous. */
 export const FIRST_PING_SEQ = 2 ** 40;
 
-/** Builds and sends this host's heartbeats, with one sequence number space for all segments. */
+/** Builds and sends this host's heartbeats, with one sequence number space for all subnets. */
 export class HeartbeatSender {
   readonly name: MemberName;
   readonly #out: Effect[];
@@ -17,10 +17,10 @@ export class HeartbeatSender {
   readonly #lifetimeMs: () => number;
   readonly #incarnation: () => number;
   readonly #pulseKey: PulseKey | undefined;
-  /** Starts at random, so that a reply to an earlier process is not mistaken for a reply to this one. */
+  /** The last heartbeat's sequence number. Starts at random, so that replies to an earlier lbd process do not match. */
   #seq: number;
   #pingSeq = FIRST_PING_SEQ;
-  /** The incarnation and VIP lifetime in the last heartbeat, and the first heartbeat that carried both. No lifetime means no VIPs. */
+  /** This host's incarnation and VIP expiry (undefined: no VIPs) as last sent, and the first heartbeat that carried these values. */
   #advertisedIncarnation = 0;
   #advertisedLifetime: AdvertisedLifetime | undefined;
   #advertisedSinceSeq = 0;
@@ -41,7 +41,7 @@ export class HeartbeatSender {
     return this.#seq;
   }
 
-  /** Digest of all claims known here. */
+  /** The hash of all VIP claims known here, which heartbeats carry. */
   get tableDigest(): number {
     return this.#digests.table();
   }
@@ -57,7 +57,7 @@ export class HeartbeatSender {
     return this.#pingSeq;
   }
 
-  /** Whether a peer that has acknowledged heartbeat `seq` knows this host's current incarnation and lifetime. */
+  /** Whether a peer that has acknowledged heartbeat `seq` knows this host's current incarnation, and when its VIPs expire. */
   hasAdvertised(seq: number, now: Instant): boolean {
     this.#detectChanges(now);
     return seq >= this.#advertisedSinceSeq;
@@ -79,7 +79,7 @@ export class HeartbeatSender {
     return leftMs === 0 ? undefined : after(now, leftMs ?? NEVER);
   }
 
-  /** Builds the next heartbeat to `peer`. `peerSeq`, `gapMs` and `theirDigest` describe the last heartbeat received from it. */
+  /** Builds the next heartbeat to `peer`. `peerSeq`, `gapMs` and `theirDigest` describe the peer's last heartbeat to this host. */
   build(
     segment: SegmentKey,
     peer: MemberName,
@@ -116,7 +116,7 @@ export class HeartbeatSender {
     this.#out.push({ kind: 'send', to, message, segment });
   }
 
-  /** Sends the key that signs our pulse packets, if there is one. `wantsReply` requests the peer's key. */
+  /** Sends the key that signs our pulse (liveness) packets, if there is one. `wantsReply` requests the peer's key in return. */
   sendPulseKey(to: Endpoint, segment: SegmentKey, wantsReply: boolean): void {
     if (this.#pulseKey === undefined) return;
     const message = { kind: 'pulse-key', from: this.name, key: this.#pulseKey, wantsReply } as const;

@@ -18,16 +18,16 @@ const GATEWAY_PROBE_INTERVAL_MS = 200;
 export class Isolation {
   readonly #timing: DetectorTiming;
   #lastSeenAt: Instant;
-  /** When the silence began, including this host's own stalls; undefined if it predates this object. */
+  /** When this host last received a packet in the subnet. Unlike `#lastSeenAt`, a stall does not reset it. Undefined if unknown. */
   #silentSince: Instant | undefined;
   #hadPeers = false;
   #isIsolated = false;
-  /** Since when this host has waited for its first peer. Kept if that wait ends in isolation. */
+  /** Since when this host has waited for its first peer in the subnet. Stays set if the wait times out and ends in isolation. */
   #expectedSince: Instant | undefined;
   #gatewayProbeAt: Instant = NEVER;
   #probeAt: Instant = NEVER;
   #probeRounds = 0;
-  /** Whether the decision for isolation has been postponed, which happens once per silence. */
+  /** Whether this host has delayed declaring itself isolated because its timer fired late. It does so once per silence. */
   #wasPostponed = false;
   #seekAt: Instant = NEVER;
 
@@ -54,7 +54,7 @@ export class Isolation {
     return this.#lastSeenAt;
   }
 
-  /** Records a packet. If it ends an isolation, returns the length of the silence in ms; infinite if that is unknown. */
+  /** Records a received packet. If it ends an isolation, returns how long this host received nothing, in ms; infinite if unknown. */
   recordPacket(isFromPeer: boolean, now: Instant): number | undefined {
     const silentMs = this.#silentSince === undefined ? Number.POSITIVE_INFINITY : now - this.#silentSince;
     this.#lastSeenAt = now;
@@ -67,34 +67,34 @@ export class Isolation {
     return silentMs;
   }
 
-  /** Enters the isolated state at once, as when the NIC had no carrier. */
+  /** Marks this host as isolated at once, without probing, as when its NIC has had no carrier. */
   enterIsolation(): void {
     this.#hadPeers = true;
     this.#isIsolated = true;
     this.#silentSince = undefined;
   }
 
-  /** Makes `advance()` return `probe-gateways` until the first packet arrives. */
+  /** Starts waiting for a first peer. This host probes its gateways until a packet arrives or `firstPeerTimeoutMs` has passed. */
   expectPeers(now: Instant): void {
     this.#expectedSince = now;
     this.#gatewayProbeAt = now;
   }
 
-  /** This host stalled, so restart the silence timer. */
+  /** Call after this host has stalled. Restarts the isolation timeout, because the host could not read packets meanwhile. */
   resumed(now: Instant): void {
     if (this.#isIsolated) return;
     this.#lastSeenAt = now;
     this.#stopProbing();
   }
 
-  /** The last peer has left, so silence is normal from now on. */
+  /** Call when the last peer has left the subnet. From now on, receiving nothing does not mean isolation. */
   lastPeerLeft(): void {
     this.#expectedSince = undefined;
     this.#hadPeers = false;
     this.#isIsolated = false;
   }
 
-  /** Makes `advance()` return `probe-lost` once at that time, if this host is still isolated. */
+  /** Schedules one extra round of probes for peers (`probe-lost`) at `at`, if this host is still isolated then. */
   seekAt(at: Instant): void {
     this.#seekAt = at;
   }
@@ -130,7 +130,7 @@ export class Isolation {
     return 'probe-all';
   }
 
-  /** The deadline while this host is probing; NEVER otherwise. */
+  /** Like `deadline()`, but NEVER unless this host is already probing for isolation or waiting for its first peer. */
   get probingDeadline(): Instant {
     return this.#probeRounds === 0 && this.#expectedSince === undefined ? NEVER : this.deadline();
   }
@@ -145,7 +145,7 @@ export class Isolation {
       : this.#probeAt;
   }
 
-  /** When the silence counts as isolation, provided that MIN_ISOLATION_ROUNDS rounds of probes were sent. */
+  /** When this host declares itself isolated unless a packet arrives, once it has sent MIN_ISOLATION_ROUNDS rounds of probes. */
   get #isolatedAt(): Instant {
     return this.#wasPostponed ? this.#probeAt : after(this.#lastSeenAt, this.#timing.isolationMs);
   }

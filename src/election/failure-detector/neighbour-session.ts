@@ -16,14 +16,16 @@ import type { RingMember } from './ring.ts';
 export type SessionPhase = 'quiet' | 'probing' | 'probing-indirectly' | 'failed';
 
 /**
+ * The state of the TCP connection to a neighbour. After it closes, this host verifies whether the neighbour's lbd still runs.
+ *
  *   closed ──open──► opening ──opened──► open ──fin, rst──► verifying ──opened, or it answers──► open, closed
  *     ▲ ◄──────────────┘ failed                                 └──refused, or VERIFY_TIMEOUT_MS──► failed
  */
 export type Connection = 'closed' | 'opening' | 'open' | 'verifying';
 
-/** The longest planned restart. After it, this host probes the neighbour, and the standbys send ARP or NDP probes. */
+/** The longest wait for a neighbour that announced a restart. Then it is probed, and can be declared failed as usual. */
 const MAX_RESTART_MS = 300;
-/** How far heartbeats may be reordered. An older sequence number means that the sender has restarted. */
+/** A heartbeat whose sequence number is more than this below the last one was not reordered: its sender has restarted. */
 const MAX_REORDERING = 64;
 
 type SentHeartbeat = { readonly seq: number; readonly at: Instant };
@@ -33,39 +35,39 @@ export class NeighbourSession {
   incarnation: number;
   phase: SessionPhase = 'quiet';
   hasHeartbeat = false;
-  /** When the neighbour was last seen, directly or through a relay, or when its silence timer was restarted. */
+  /** When the neighbour was last seen, directly or through another member. Also reset when this host stalls or stops probing. */
   lastSeenAt: Instant;
   udpSeenAt: Instant;
-  /** When the neighbour's last direct packet arrived; below, the longest gap between packets since its last heartbeat. */
+  /** When the neighbour's last direct packet arrived. `#widestGapMs` is the longest gap between its packets since its last heartbeat. */
   #directAt: Instant;
   #widestGapMs = 0;
-  /** When to send the next probe, in all phases except `quiet`. */
+  /** When to probe the neighbour next; NEVER while it is healthy (`quiet`). */
   probeAt: Instant = NEVER;
   indirectSince: Instant = NEVER;
   indirectRounds = 0;
   pingSeq = 0;
 
-  /** The sequence number of the neighbour's last heartbeat; below, the silence before it. */
+  /** The sequence number of the neighbour's last heartbeat. `gapMs` is the longest gap in its packets before that heartbeat. */
   peerSeq = 0;
   gapMs = 0;
   /** The sequence numbers of the last heartbeat sent to the neighbour, and of the last one that it acknowledged. */
   #sentSeq = 0;
   ackedSeq = 0;
-  /** Two sent heartbeats at least `maxDelayMs` apart, with which `isLate()` compares. */
+  /** Two heartbeats sent to the neighbour at least `maxDelayMs` apart. `isLate()` expects the older one to have arrived. */
   #recentHeartbeat: SentHeartbeat;
   #olderHeartbeat: SentHeartbeat;
   readonly #maxDelayMs: number;
   theirDigest: number | undefined;
-  /** The digest of the neighbour's claim table. */
+  /** The hash of all VIP claims that the neighbour knows, from its last heartbeat. */
   theirTableDigest: number | undefined;
   #advertisedLifetime: AdvertisedLifetime;
-  /** Whether the neighbour was still renewing its VIPs when it advertised their lifetime. */
+  /** Whether the neighbour keeps renewing the kernel lifetime of VIPs. False if it has none, or has announced its exit. */
   #isRenewing = false;
   /** When the neighbour's last direct packet arrived. Unlike `#directAt`, a stall of this host does not reset it. */
   #lastPacketAt: Instant;
   isolatedSince: Instant | undefined;
 
-  /** The last heartbeat that requested an immediate reply, to measure the round trip. */
+  /** The sequence number of our last heartbeat that requested an immediate reply, to measure the round trip. */
   urgentSeq = 0;
   urgentAt: Instant;
   rttMs: number | undefined;
@@ -79,9 +81,9 @@ export class NeighbourSession {
   udpLost = false;
 
   pulseKey: PulseKey | undefined;
-  /** When to request the neighbour's pulse key again, while none of its pulse packets arrive. */
+  /** When to request the neighbour's key for pulse (liveness) packets again, while none of its pulse packets arrive. */
   requestKeyAt: Instant;
-  /** The neighbour's pulse packets arrive. The native pulse code reports their loss at once, so no timer is needed. */
+  /** Whether the neighbour's pulse (liveness) packets arrive. If so, no timer is needed: the native addon reports when they stop. */
   isPulsing = false;
 
   failure: MemberFailure | undefined;
@@ -106,26 +108,26 @@ export class NeighbourSession {
     this.requestKeyAt = now;
   }
 
-  /** When the neighbour's VIPs expire, assuming that it renewed them just before its last packet. */
+  /** When the neighbour's VIPs expire in its kernel, assuming that it renewed them on schedule until its last packet. */
   get lifetimeEndsAt(): Instant {
     if (!this.#isRenewing) return this.#advertisedLifetime.endsAt;
     return lifetimeEndBy(this.#lastPacketAt, this.#advertisedLifetime, this.member.lifetimeMs);
   }
 
-  /** `leftMs`: how long the neighbour's VIPs stay if it stops renewing now; undefined is permanent, and 0 means that it has none. */
+  /** Records how long the neighbour's VIPs stay in its kernel without renewal. Undefined is permanent; 0 means that it has none. */
   recordLifetime(leftMs: number | undefined, now: Instant): void {
     this.#advertisedLifetime = { endsAt: after(now, leftMs ?? NEVER), at: now };
     this.#isRenewing = leftMs !== 0;
   }
 
-  /** Whether the neighbour's pulse packets arrive, and this host neither probes it nor waits for it. */
+  /** Whether the neighbour needs no frequent heartbeats: its pulse packets arrive, and it is neither being probed nor restarting. */
   isIdle(now: Instant): boolean {
     const { hasHeartbeat, phase, restartUntil, connection, member, tcpUntil } = this;
     const isHealthy = hasHeartbeat && member.isAlive && phase === 'quiet' && restartUntil === undefined;
     return isHealthy && this.isPulsing && connection !== 'verifying' && now >= tcpUntil;
   }
 
-  /** When to open the TCP connection; NEVER if there is one, or if the neighbour is unresponsive. */
+  /** When to open the TCP connection to the neighbour; NEVER if there is one, or if the neighbour is unresponsive. */
   get connectAt(): Instant {
     return this.connection === 'closed' && this.hasHeartbeat && this.phase !== 'failed' ? this.openAt : NEVER;
   }
@@ -143,8 +145,8 @@ export class NeighbourSession {
   }
 
   /**
-   * Whether a heartbeat that acknowledges `ackSeq` was delayed on the path, and so does not prove that its sender is alive: the
-   * sender should have received a later number by now. 0 is never late: it comes from a new process or neighbour.
+   * Whether a received heartbeat was delayed in the network, and so does not prove that its sender is alive. It was if `ackSeq` is
+   * below a heartbeat of ours that must have arrived by now. 0 is never late: it comes from a new process or neighbour.
    */
   isLate(ackSeq: number, now: Instant): boolean {
     const { seq } =
@@ -152,7 +154,7 @@ export class NeighbourSession {
     return ackSeq > 0 && ackSeq < seq;
   }
 
-  /** Whether heartbeat `seq` is new, and has not been overtaken by a later one. */
+  /** Whether the neighbour's heartbeat `seq` is its newest, and not a duplicate or one that arrived out of order. */
   isNewSeq(seq: number): boolean {
     return seq > this.peerSeq || this.peerSeq - seq > MAX_REORDERING;
   }
@@ -168,7 +170,7 @@ export class NeighbourSession {
     if (this.phase !== 'quiet' && this.phase !== 'failed') this.stopProbing(now);
   }
 
-  /** Records pulse packets up to `at`, with gaps of at most `gapMs`. Returns how long no packet of any kind had arrived. */
+  /** Records the neighbour's pulse packets up to the time `at`. Returns its longest silence in ms, which is at most `gapMs`. */
   recordPulse(at: Instant, gapMs: number): number {
     if (at > this.#lastPacketAt) this.#lastPacketAt = at;
     if (at > this.udpSeenAt) {
@@ -183,25 +185,25 @@ export class NeighbourSession {
     return silentMs;
   }
 
-  /** Returns and resets the longest silence before the current heartbeat; 0 for the first one. */
+  /** Returns and resets the longest gap in the neighbour's packets since its previous heartbeat; 0 at its first heartbeat. */
   takeGap(): number {
     const gapMs = this.hasHeartbeat ? this.#widestGapMs : 0;
     this.#widestGapMs = 0;
     return gapMs;
   }
 
-  /** The neighbour announced a restart or stop, so its silence is expected. */
+  /** Records that the neighbour announced a restart or stop, so that its silence is not taken for a failure at once. */
   recordFarewell({ why, lifetimeLeftMs }: Farewell, takeoverFloorMs: number, now: Instant): void {
     this.recordLifetime(lifetimeLeftMs, now);
     this.#isRenewing = false;
-    // The neighbour may have stopped instead of restarting, so its standbys must start probing before its VIPs expire.
+    // Wait less if the neighbour's VIPs expire soon: it may not come back, and the standbys must start probing before the expiry.
     const remainingMs = lifetimeLeftMs ?? Number.POSITIVE_INFINITY;
     const backInMs = Math.min(MAX_RESTART_MS, Math.max(0, remainingMs - takeoverFloorMs));
     this.restartUntil = why === 'leaving' ? NEVER : after(now, backInMs);
     if (this.phase !== 'failed') this.stopProbing(now);
   }
 
-  /** Stops probing and restarts the silence timer. */
+  /** Stops probing the neighbour, and restarts the timeout for its next packet. */
   stopProbing(now: Instant): void {
     this.lastSeenAt = now;
     this.phase = 'quiet';
@@ -210,7 +212,7 @@ export class NeighbourSession {
     this.indirectRounds = 0;
   }
 
-  /** This host stalled, so the silence does not count against the neighbour. */
+  /** Call after this host has stalled. Restarts the timeouts, because the missing packets are not the neighbour's fault. */
   resumed(now: Instant): void {
     this.#directAt = now;
     this.udpSeenAt = now;
@@ -218,7 +220,7 @@ export class NeighbourSession {
     if (this.phase !== 'failed') this.stopProbing(now);
   }
 
-  /** Like `resumed()`, and the neighbour cannot fail before its next heartbeat. */
+  /** Restarts the timeouts, and keeps the neighbour from being declared failed until it has sent another heartbeat. */
   awaitHeartbeat(now: Instant): void {
     this.resumed(now);
     this.hasHeartbeat = false;
@@ -226,13 +228,12 @@ export class NeighbourSession {
 
   recordRtt(sampleMs: number): void {
     const smoothedMs = this.rttMs;
-    // If a reply is lost, the next heartbeat acknowledges instead and inflates the sample. So follow smaller samples at once, larger
-    // ones slowly.
+    // Follow a smaller sample at once, and a larger one slowly: if a reply is lost, the next heartbeat acks and inflates the sample.
     this.rttMs =
       smoothedMs === undefined || sampleMs < smoothedMs ? sampleMs : smoothedMs + (sampleMs - smoothedMs) / 8;
   }
 
-  /** The session's next deadline. Probing starts after `directProbeAfterMs` of silence. */
+  /** When this neighbour next needs a probe or a TCP connection attempt. Probing starts after `directProbeAfterMs` of silence. */
   deadline(directProbeAfterMs: number): Instant {
     let at = earliest(this.verifyUntil, this.connectAt);
     if (this.phase === 'quiet' && this.isPulsing && this.restartUntil === undefined) return at;

@@ -8,9 +8,9 @@ import type { Isolation } from './isolation.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
 import type { Ring } from './ring.ts';
 
-/** How many dead members this host probes during and after an isolation. Overflow: the oldest is dropped. */
+/** How many dead members this host remembers, to probe them during and after its own isolation. The oldest is dropped first. */
 const MAX_LOST_MEMBERS = 16;
-/** How often to request the pulse key of a neighbour whose pulse packets do not arrive. It may be new, or send none. */
+/** How often to request the signing key of a neighbour whose pulse (liveness) packets do not arrive. It may be new, or send none. */
 const KEY_REQUEST_INTERVAL_MS = 1_000;
 /** Minimum interval between gateway probes while isolated: switches count ARP frames, and may disable a busy port. */
 const ISOLATED_GATEWAY_PROBE_MS = 250;
@@ -26,7 +26,7 @@ export type ProbeEscalationOptions = {
   readonly releasesVips: () => boolean;
 };
 
-/** Sends this host's heartbeats, replies and probes on one segment. The longer the silence, the more paths it tries. */
+/** Sends this host's heartbeats, replies and probes in one subnet. The longer a neighbour is silent, the more paths it tries. */
 export class ProbeEscalation {
   readonly #key: SegmentKey;
   readonly #heartbeatSender: HeartbeatSender;
@@ -63,7 +63,7 @@ export class ProbeEscalation {
       session.requestKeyAt = after(now, KEY_REQUEST_INTERVAL_MS);
       this.#heartbeatSender.sendPulseKey(member.to, this.#key, true);
     }
-    // Request TCP only while the neighbour's UDP packets are lost. Otherwise two hosts would keep each other on TCP for ever.
+    // Copy an urgent heartbeat to TCP only while the neighbour's UDP is lost. Otherwise two hosts would keep each other on TCP for ever.
     const requestsTcp = urgent && session.udpLost;
     if ((now >= session.tcpUntil && !requestsTcp) || session.connection !== 'open') return;
     const copy = urgent && !requestsTcp ? { ...message, urgent: false } : message;
@@ -117,7 +117,7 @@ export class ProbeEscalation {
     }
   }
 
-  /** Probes hosts other than the unresponsive neighbour. A reply proves that this host can send and receive. */
+  /** Probes the gateways and members other than the unresponsive neighbour. A reply proves that this host can send and receive. */
   probeWitnesses(
     session: NeighbourSession | undefined,
     sessions: readonly NeighbourSession[],
@@ -142,7 +142,7 @@ export class ProbeEscalation {
     this.#probeGateways();
   }
 
-  /** Runs at each tick while isolated: probes the gateways, a random member, and a member that seems dead. */
+  /** Probes the gateways, a random member, and a member that seems dead. Runs at each heartbeat interval while this host is isolated. */
   probeWhileIsolated(sessions: readonly NeighbourSession[], now: Instant): void {
     if (now >= this.#gatewayProbeAt) {
       this.#gatewayProbeAt = after(now, ISOLATED_GATEWAY_PROBE_MS);
@@ -153,18 +153,18 @@ export class ProbeEscalation {
     if (lostMember !== undefined) this.#sendUrgent(lostMember, now);
   }
 
-  /** Sends an urgent heartbeat to each member that died or became isolated. */
+  /** Requests an immediate heartbeat from each member that seems to have died or become isolated. */
   probeLostMembers(now: Instant): void {
     for (const lostMember of this.#lostMembers) this.#sendUrgent(lostMember, now);
   }
 
-  /** Probes between two ticks while this host is isolated. */
+  /** Sends an extra round of probes between two heartbeat intervals, while this host is isolated. */
   probeBetweenTicks(sessions: readonly NeighbourSession[], now: Instant): void {
     this.sendAll(sessions, true, now);
     this.probeWhileIsolated(sessions, now);
   }
 
-  /** Sends an urgent heartbeat to up to `count` random members, if the segment has more than the neighbours. */
+  /** Requests an immediate heartbeat from up to `count` random members, if the subnet has members besides our neighbours. */
   probeRandomMembers(count: number, sessions: readonly NeighbourSession[], now: Instant): void {
     if (this.#ring.size <= sessions.length) return;
     for (let sent = 0; sent < count; sent++) {
@@ -176,7 +176,7 @@ export class ProbeEscalation {
     }
   }
 
-  /** Remembers a dead or isolated member, which may be the first to return after our own isolation. */
+  /** Remembers a dead or isolated member for probing. If this host is the isolated one, that member may be the first to reply. */
   rememberLost(name: MemberName, to: Endpoint | undefined): void {
     if (to === undefined || this.#lostMembers.some((one) => one.name === name && one.to.ip === to.ip)) return;
     if (this.#lostMembers.push({ name, to }) > MAX_LOST_MEMBERS) this.#lostMembers.shift();

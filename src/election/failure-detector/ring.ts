@@ -2,31 +2,31 @@ import type { Random } from '../../lib/prng.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../types.ts';
 
-/** Orders a segment's members in a ring by hash. Each monitors its two neighbours, mutually, as all hosts compute the same order. */
+/** Orders a subnet's members in a ring by hash. Each monitors the two next to it, its neighbours; all hosts compute the same order. */
 
-/** What the ring needs from a member's SWIM record. */
+/** The fields of a member's SWIM record that the ring of neighbours needs. */
 export type RingUpdate = {
   readonly name: MemberName;
-  /** The member's endpoint on this segment. */
+  /** The member's IP and port in this subnet, to which heartbeats go. */
   readonly to: Endpoint;
-  /** The member's endpoint for all other gossip. */
+  /** The member's endpoint for all gossip other than heartbeats. */
   readonly gossipEndpoint: Endpoint;
   readonly incarnation: number;
   /** The member is alive and not suspect. */
   readonly isAlive: boolean;
-  /** Kernel lifetime of the member's VIPs; 0 is permanent. */
+  /** The address lifetime (`valid_lft`) with which the member adds its VIPs; 0 is permanent. */
   readonly lifetimeMs: number;
 };
 
 export type RingMember = RingUpdate & {
   readonly position: number;
-  /** This host has declared the member failed. Stays true when it is no longer a neighbour. */
+  /** Whether this host has declared the member failed. Stays true when the member is no longer a neighbour. */
   hasFailed: boolean;
-  /** When the member was last seen on this segment, directly or through a relay. */
+  /** When the member was last seen in this subnet, directly or by a ping through another member. */
   lastSeenAt: Instant | undefined;
 };
 
-/** How many suspect or failed neighbours are still monitored on each side. */
+/** On each side of the ring, how many suspect or failed members this host monitors besides the nearest healthy one. */
 const MAX_SKIPPED = 2;
 export const MAX_NEIGHBOURS = 2 * (MAX_SKIPPED + 1);
 
@@ -79,7 +79,7 @@ export class Ring {
     return true;
   }
 
-  /** The nearest healthy member on each side, and up to MAX_SKIPPED suspect or failed ones before it, without duplicates. */
+  /** The members to monitor: on each side of the ring, the nearest healthy one and up to MAX_SKIPPED unhealthy ones before it. */
   neighbours(): readonly RingMember[] {
     const found: RingMember[] = [];
     const start = this.#indexOf(this.#self);
@@ -120,7 +120,7 @@ export class Ring {
     }
   }
 
-  /** The index of the first member that does not come before `member`. */
+  /** The index in ring order at which `member` is, or would be inserted. */
   #indexOf(member: { readonly name: MemberName; readonly position: number }): number {
     let low = 0;
     let high = this.#order.length;
@@ -134,7 +134,7 @@ export class Ring {
   }
 }
 
-/** How many members to consider as a relay, including skipped suspect and failed ones. */
+/** The most members that are examined to find healthy ones that can relay a ping. */
 const MAX_RELAY_CANDIDATES = 16;
 
 function addRelay(found: RingMember[], member: RingMember | undefined, target: MemberName, count: number) {
@@ -148,7 +148,7 @@ function comesBefore(left: RingPosition, right: RingPosition): boolean {
   return left.position === right.position ? left.name < right.name : left.position < right.position;
 }
 
-/** FNV-1a over UTF-16 units, then mixed, because FNV keeps names that differ in the last letter close together. */
+/** A member's position on the ring: FNV-1a, then mixed, because FNV keeps names that differ in the last letter close together. */
 function positionOf(segment: SegmentKey, name: MemberName): number {
   let hash = 0x811c9dc5;
   for (const text of [segment, ' ', name]) {

@@ -20,14 +20,14 @@ import { SegmentHealth } from './segment-health.ts';
 import { WatchConnections } from './watch-connections.ts';
 
 /**
- * Failure detection on one segment. Hot path: each packet touches one `NeighbourSession` and allocates nothing. A neighbour is
- * declared failed only if this host is neither isolated nor unconfirmed, and another host has replied since indirect probing began.
- * If no host replies for long, this host's own claims become unconfirmed.
+ * Failure detection in one subnet. Hot path: each packet touches one `NeighbourSession` and allocates nothing. This host declares a
+ * neighbour failed only if another machine has replied meanwhile, and its own claims need no confirmation. If its heartbeats go
+ * unacknowledged for long, it stops renewing its VIPs until a peer confirms its claims.
  */
 
-/** Delay before connecting to a new neighbour, because the ring may still change. */
+/** Delay before opening the TCP connection to a new neighbour, because membership changes may replace that neighbour soon. */
 const OPEN_DELAY_MS = 200;
-/** After a neighbour's request over TCP, it also gets heartbeats over TCP for this long. */
+/** After a neighbour has probed this host over TCP, it gets our heartbeats over TCP as well as UDP for this long. */
 const TCP_HOLD_MS = 5_000;
 /** How often a failed neighbour is probed. */
 const RECHECK_MS = 1_000;
@@ -42,7 +42,7 @@ export type SegmentContext = {
   readonly random: Random;
   readonly events: DetectorEvent[];
   readonly releasesVips: () => boolean;
-  /** Whether a failover to this host is pending. */
+  /** Whether any VIP is failing over to this host and has not been added yet. */
   readonly hasPendingFailover: () => boolean;
 };
 
@@ -57,7 +57,7 @@ export class SegmentDetector {
   readonly #probeEscalation: ProbeEscalation;
   readonly #connections: WatchConnections;
   #sessions: readonly NeighbourSession[] = [];
-  /** Whether the last removed member left the segment gracefully. */
+  /** Whether the member that was most recently removed from this subnet left gracefully, and did not die. */
   #didLastMemberLeave = false;
   #resumedAt: Instant = instant(0);
 
@@ -113,7 +113,7 @@ export class SegmentDetector {
     return this.#segmentHealth.isolation.hadPeers;
   }
 
-  /** Whether heartbeats can slow down: every neighbour's pulse packets arrive, and a heartbeat would carry nothing new. */
+  /** Whether heartbeats can slow down: every neighbour's pulse (liveness) packets arrive, and a heartbeat would carry nothing new. */
   isIdle(now: Instant): boolean {
     if (!this.isConfirmed || this.#context.hasPendingFailover() || this.#segmentHealth.twoWayCheck.isWaiting)
       return false;
@@ -133,13 +133,13 @@ export class SegmentDetector {
     );
   }
 
-  /** The NIC is back up. This host counts as isolated until a packet arrives. `isAwaitingFirstPeer`: none ever has. */
+  /** Starts as isolated until a packet arrives, for a NIC that is back up. `isAwaitingFirstPeer`: no peer was seen before either. */
   beginIsolated(isAwaitingFirstPeer: boolean, now: Instant): void {
     if (isAwaitingFirstPeer) this.expectPeers(now);
     this.#segmentHealth.isolation.enterIsolation();
   }
 
-  /** Peers are expected here, so the segment is trusted only after a packet has arrived. */
+  /** Makes this host wait for a first packet in this subnet before it adds or renews VIPs here. */
   expectPeers(now: Instant): void {
     this.#segmentHealth.isolation.expectPeers(now);
   }
@@ -169,7 +169,7 @@ export class SegmentDetector {
       if (session.phase === 'failed') this.#revive(session, now);
       if (!session.member.isAlive) this.#vouch(session, now);
     }
-    // After a long gap the neighbour may have stalled without noticing. Reply at once, because the reply reports the gap.
+    // Reply at once on request, or after a long gap: the neighbour may have stalled without noticing, and the reply reports the gap.
     if (beat.urgent || gapMs > this.#timing.isolationMs)
       this.#probeEscalation.reply(session, connection, now);
   }
@@ -202,7 +202,7 @@ export class SegmentDetector {
     session.isPulsing = !isLost;
     if (isLost || at === undefined) return;
     if (!session.member.isAlive && session.isolatedSince === undefined) this.#vouch(session, at);
-    // The neighbour may not know that it stalled or was declared failed. An urgent heartbeat notifies it and forces a reply.
+    // If the neighbour stalled or was declared failed, it may not know. A heartbeat reports that to it, and requests a reply.
     const mayNotKnow = session.phase === 'failed' || silentMs > this.#timing.isolationMs;
     if (mayNotKnow && at - session.urgentAt >= this.#timing.heartbeatMs)
       this.#probeEscalation.send(session, true, at);
@@ -213,7 +213,7 @@ export class SegmentDetector {
     this.#onPacket(false, now);
   }
 
-  /** A relay reached the target of ping-request `pingSeq`. Ignored if the request belongs to another segment. */
+  /** Handles the ack of a ping that another member relayed to a neighbour. Ignored if `pingSeq` belongs to another subnet. */
   receiveAck(pingSeq: number, now: Instant): void {
     for (const session of this.#sessions) {
       if (session.pingSeq !== pingSeq) continue;
@@ -226,10 +226,10 @@ export class SegmentDetector {
 
   receiveFarewell(message: Farewell, now: Instant): void {
     const session = this.#session(message.from);
-    // A farewell from an older incarnation may be delayed or replayed, and does not excuse the current silence.
+    // Ignore an exit announcement from an older incarnation: it may be delayed or replayed, and not explain the current silence.
     if (session === undefined || message.incarnation < session.incarnation) return;
     session.recordFarewell(message, this.#context.takeoverFloorMs, now);
-    // The TCP close arrives on another socket, and may have been read before the farewell.
+    // The announced exit explains the closed TCP connection, which may have been noticed first. Stop checking for a crash.
     if (session.connection === 'verifying') this.#connections.closeUntilRetry(session, now);
   }
 
@@ -292,20 +292,20 @@ export class SegmentDetector {
   #onPacket(isPeer: boolean, now: Instant): void {
     const afterMs = this.#segmentHealth.recordPacket(isPeer, now);
     if (afterMs === undefined) return;
-    // After an isolation shorter than the detection time, keep monitoring the neighbours. After a longer one, wait for their next heartbeat.
+    // After an isolation longer than the detection time, a neighbour cannot be declared failed until it has sent another heartbeat.
     const isBrief = afterMs < this.#timing.detectionMs;
     for (const session of this.#sessions) isBrief ? session.resumed(now) : session.awaitHeartbeat(now);
     this.#segmentHealth.reconnected(afterMs, now);
   }
 
-  /** This host stalled for `forMs`, by its own clock. */
+  /** Call when this host's own clock shows that it stalled for `forMs`. */
   resumed(forMs: number, now: Instant): void {
     this.#resumedAt = now;
     for (const session of this.#sessions) session.resumed(now);
     this.#segmentHealth.resumed(forMs, now);
   }
 
-  /** Starts a confirmation of this host's claims, unless one is running or the segment never had peers. */
+  /** Stops renewing VIPs until a peer confirms this host's claims. Does nothing if it waits already, or never had peers here. */
   startConfirmation(now: Instant): void {
     if (this.isConfirmed && this.hadPeers) this.#segmentHealth.startConfirmation(0, now);
   }
@@ -313,7 +313,7 @@ export class SegmentDetector {
   #probeForConfirmation(now: Instant): void {
     this.#probeEscalation.sendAll(this.#sessions, true, now);
     this.#probeEscalation.probeRandomMembers(1, this.#sessions, now);
-    // After a long isolation all peers seem dead, but one of them may own our VIPs by now.
+    // Without neighbours, probe the members that seem dead: after a long isolation all do, but one may own our VIPs by now.
     if (this.#sessions.length === 0) this.#probeEscalation.probeLostMembers(now);
   }
 
@@ -323,7 +323,7 @@ export class SegmentDetector {
     this.#segmentHealth.reportIsolated();
   }
 
-  /** Opens and closes sessions to match the current neighbours. Call after `ring` changes. */
+  /** Starts and stops monitoring members, to match this host's current neighbours. Call after `ring` changes. */
   syncSessions(now: Instant): void {
     const neighbours = this.ring.neighbours();
     const current = this.#sessions;
@@ -347,18 +347,18 @@ export class SegmentDetector {
     this.#heartbeatSender.emit({ kind: 'pulse', segment: this.key, neighbours });
   }
 
-  /** Returns whether the member was on the ring. Unless it left, it is still probed at `to`: an isolated host sees all peers die. */
+  /** Removes a member from the ring; returns whether it was there. Unless it left, it is still probed at `to`, as we may be isolated. */
   remove(name: MemberName, hasLeft: boolean, to: Endpoint | undefined): boolean {
     const member = this.ring.get(name);
     if (!hasLeft) this.#probeEscalation.rememberLost(name, member?.to ?? to);
     if (member === undefined) return false;
     this.ring.remove(name);
-    // An isolated host cannot tell whether it is alone, because members that seem dead may only be unreachable.
+    // Only a host that still receives packets may conclude that it is alone. To an isolated one, live members seem dead.
     this.#didLastMemberLeave = hasLeft && !this.isSilent;
     return true;
   }
 
-  /** The last peer has left gracefully, so silence is normal from now on. */
+  /** If no other member is left in the subnet, stops treating the lack of packets as isolation. */
   lastPeerLeft(): void {
     this.#didLastMemberLeave = false;
     if (this.ring.size === 0) this.#segmentHealth.lastPeerLeft();
@@ -388,7 +388,7 @@ export class SegmentDetector {
       this.#segmentHealth.isolation.seekAt(after(now, this.#timing.heartbeatMs / 2));
   }
 
-  /** Checks that our packets arrive. Otherwise an unanswered ARP or NDP probe does not prove that a VIP is free. */
+  /** Probes peers and gateways to check that our packets get through. Without that, an unanswered ARP or NDP probe proves nothing. */
   checkTwoWay(now: Instant): void {
     this.#segmentHealth.twoWayCheck.recordProbe(this.#heartbeatSender.seq, now);
     this.#probeEscalation.probeWitnesses(undefined, this.#sessions, now);
@@ -398,13 +398,13 @@ export class SegmentDetector {
     const maxUnackedMs = MAX_UNACKED_HEARTBEATS * this.#timing.heartbeatMs;
     const { unansweredMs } = this.#segmentHealth.twoWayCheck;
     if (unansweredMs < maxUnackedMs / 2) return;
-    // The neighbours may be gone, or may have declared this host failed, so probe other members too.
+    // Our heartbeats get no acks. The neighbours may be gone, or may have declared this host failed, so probe another member too.
     this.#probeEscalation.probeRandomMembers(1, this.#sessions, now);
     if (unansweredMs >= maxUnackedMs && this.isConfirmed) this.#segmentHealth.startConfirmation(0, now);
   }
 
   advance(now: Instant): void {
-    // Not in `remove()`, and not in the step that noticed a stall: a queued message may name another member on this segment.
+    // Conclude only now that this host is alone, and not right after a stall: a queued message may name another member here.
     if (this.#didLastMemberLeave && now > this.#resumedAt) this.lastPeerLeft();
     for (const session of this.#sessions) this.#connections.maintain(session, now);
     if (!this.isIsolated) for (const session of this.#sessions) this.#advanceSession(session, now);
@@ -459,7 +459,7 @@ export class SegmentDetector {
     const failAt = after(session.indirectSince, indirectProbeMs);
     if (now < failAt && failAt < session.probeAt) session.probeAt = failAt;
     this.#probeEscalation.probeIndirectly(session, now);
-    // Declare the neighbour failed only if another peer has replied. Otherwise our own link may be down.
+    // Until another machine has replied, keep probing those too. If none replies, our own link is down, not the neighbour.
     if (this.#segmentHealth.twoWayCheck.until < session.indirectSince)
       this.#probeEscalation.probeWitnesses(session, this.#sessions, now);
   }

@@ -10,7 +10,7 @@ import { Isolation } from './isolation.ts';
 import type { RingMember } from './ring.ts';
 import { TwoWayCheck } from './two-way-check.ts';
 
-/** This host's own health on a segment: whether it receives, whether its packets arrive, and whether its claims are confirmed. */
+/** This host's own health in a subnet: whether it receives, whether its packets arrive, and whether peers agree on its VIP claims. */
 
 export type SegmentHealthOptions = {
   readonly key: SegmentKey;
@@ -18,7 +18,7 @@ export type SegmentHealthOptions = {
   readonly timing: DetectorTiming;
   readonly events: DetectorEvent[];
   readonly releasesVips: () => boolean;
-  /** Probes the peers on the segment, to learn whether they agree on this host's claims. */
+  /** Probes the peers in the subnet, to learn whether they agree on which VIPs this host owns. */
   readonly probePeers: (now: Instant) => void;
 };
 
@@ -28,7 +28,7 @@ export class SegmentHealth {
   readonly #confirmation: Confirmation;
   readonly #options: SegmentHealthOptions;
   readonly #timing: DetectorTiming;
-  /** Since when no peer's packet has arrived during this confirmation, not counting this host's own stalls. */
+  /** While this host waits for a peer to confirm its claims: since when no peer has sent a packet, not counting our own stalls. */
   #peersSilentSince: Instant;
   /** Whether a gateway's packet has arrived since `#peersSilentSince`. */
   #hasSeenGateway = false;
@@ -52,20 +52,20 @@ export class SegmentHealth {
     return !this.isolation.isIsolated && !this.#confirmation.isPending;
   }
 
-  /** Until when this host's packets are known to have arrived; undefined if the segment never had peers. */
+  /** Until when this host's packets are known to have reached other machines; undefined if the subnet never had peers. */
   get repliedUntil(): Instant | undefined {
     return this.isolation.hadPeers ? this.twoWayCheck.until : undefined;
   }
 
-  /** Records a packet from a peer or gateway. If it ends an isolation, returns the silence in ms; call `reconnected()` next. */
+  /** Records a packet from a peer or gateway. If it ends an isolation, returns the silence in ms, to be passed to `reconnected()`. */
   recordPacket(isPeer: boolean, now: Instant): number | undefined {
-    // Count from the last packet of any peer, because that peer may have died before it could reply.
+    // Restart the silence at every peer's packet, so that a peer that dies before it confirms our claims is eventually given up.
     if (isPeer) this.#restartSilence(now);
     else this.#hasSeenGateway = true;
     const isFirst = this.state === 'unheard';
     const silentMs = this.isolation.recordPacket(isPeer, now);
     if (isFirst) {
-      // Another host may now own VIPs that an earlier process left in the kernel, or that this host claimed before.
+      // The first packet has arrived. Confirm our claims: another host may now own VIPs that this host had before.
       this.#options.events.push({ kind: 'found', segment: this.#options.key });
       this.startConfirmation(0, now);
     }
@@ -86,7 +86,7 @@ export class SegmentHealth {
     heartbeatSender.emit({ kind: 'report', report: { kind: 'isolated', segment: key } });
   }
 
-  /** The last peer has left gracefully, so silence is normal from now on. */
+  /** Call when the last peer has left gracefully. Ends any isolation, and any wait for a peer to confirm this host's claims. */
   lastPeerLeft(): void {
     const { state } = this;
     const wasIsolated = state === 'isolated';
@@ -97,25 +97,25 @@ export class SegmentHealth {
     if (wasIsolated || this.#confirmation.isPending) this.#confirm();
   }
 
-  /** This host stalled for `forMs`, by its own clock. */
+  /** Call when this host's own clock shows that it stalled for `forMs`. A peer must then confirm its claims. */
   resumed(forMs: number, now: Instant): void {
     this.isolation.resumed(now);
     this.twoWayCheck.resumed();
     this.#peersSilentSince = earliest(now, after(this.#peersSilentSince, forMs));
-    // Do not restart a running confirmation, or hosts that share a CPU would never finish one. A reply from before the stall is safe,
-    // because ARP or NDP probes follow every stall.
+    // If this host already waits for a peer to confirm its claims, keep waiting: hosts that share a CPU would restart for ever. A
+    // reply from before the stall is safe, because ARP or NDP probes follow every stall.
     if (this.#confirmation.isPending) {
-      // This host may never run long enough at a time for `isolation` to send probes.
+      // Probe the gateways from here: a host that keeps stalling may never run long enough for `isolation` to send its probes.
       const { key, heartbeatSender } = this.#options;
       if (!this.#hasSeenGateway) heartbeatSender.emit({ kind: 'ask-reference', segment: key });
       this.advance(now);
     } else if (this.isolation.hadPeers && !this.isolation.isIsolated) this.startConfirmation(forMs, now);
   }
 
-  /** A neighbour acknowledged our heartbeat `beat.ackSeq`. `previousAckSeq` is its acknowledgement before that. */
+  /** Handles a neighbour's ack, which may confirm our claims or reveal that we stalled. `previousAckSeq` is its ack before that. */
   acknowledged(beat: Heartbeat, previousAckSeq: number, peer: RingMember, now: Instant): void {
     if (!this.#confirmation.covers(beat.ackSeq)) return;
-    // The first reply in a confirmation reports the gap that caused it. Only a gap in a later reply is a new stall.
+    // A neighbour's first ack after a stall reports the gap of that known stall. Only a gap in a later ack is a new stall.
     const isGapReported = !this.#confirmation.covers(previousAckSeq);
     if (beat.gapMs <= this.#timing.isolationMs || isGapReported) return this.#onReply(beat, peer, now);
     this.#options.heartbeatSender.emit({
@@ -125,7 +125,7 @@ export class SegmentHealth {
     this.startConfirmation(beat.gapMs, now);
   }
 
-  /** A host that is not a neighbour acknowledged our heartbeat `beat.ackSeq`. */
+  /** Handles the ack in a heartbeat from a member that is not a neighbour, which may also confirm this host's claims. */
   acknowledgedByNonNeighbour(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     const { ackSeq } = beat;
     if (ackSeq === 0 || ackSeq > this.#options.heartbeatSender.seq || !this.#confirmation.covers(ackSeq))
@@ -133,7 +133,7 @@ export class SegmentHealth {
     this.#onReply(beat, peer, now);
   }
 
-  /** Starts a confirmation of this host's claims. Do not call while isolated: no peer could reply. */
+  /** Stops renewing VIPs until a peer confirms this host's claims. Do not call while isolated: no peer could reply. */
   startConfirmation(forMs: number, now: Instant): void {
     const { key, heartbeatSender, events } = this.#options;
     if (!this.#confirmation.isPending) events.push({ kind: 'unconfirmed', segment: key, forMs });
@@ -142,7 +142,7 @@ export class SegmentHealth {
     this.advance(now);
   }
 
-  /** A peer acknowledged a heartbeat that was sent since the confirmation began. */
+  /** Handles a peer's ack of a new heartbeat. Confirms our claims if the peer agrees, and otherwise exchanges full state with it. */
   #onReply(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     if (!this.#confirmation.isPending) return;
     if (beat.claimsMatch) return this.#confirm();
@@ -161,22 +161,22 @@ export class SegmentHealth {
     else this.#options.probePeers(now);
   }
 
-  /** True if a gateway replies but no peer does, so no host is left that could have conflicting claims. */
+  /** Whether to stop waiting for a peer to confirm our claims, because no peer is left: a gateway replies, but no peer does. */
   #hasNoPeerLeft(now: Instant): boolean {
     const { detectionMs, isolationMs } = this.#timing;
     const silentMs = now - this.#peersSilentSince;
     if (this.#hasSeenGateway) return silentMs >= detectionMs;
-    // A host that keeps its VIPs would renew them once it is isolated, but each stall restarts the isolation timer.
+    // A host that holds its VIPs when isolated needs no gateway. It must not wait for the isolation timer, which each stall restarts.
     return !this.#options.releasesVips() && silentMs >= Math.max(detectionMs, isolationMs);
   }
 
   #restartSilence(now: Instant): void {
-    // A pulse packet may be reported after later events.
+    // Never move this time back: the native addon may report a pulse packet after later events.
     this.#peersSilentSince = latest(this.#peersSilentSince, now);
     this.#hasSeenGateway = false;
   }
 
-  /** `isPulsing`: a neighbour's pulse packets arrive. The native pulse code reports their loss, so no isolation timer is needed until then. */
+  /** The next timer. While pulse packets arrive (`isPulsing`), the native addon reports their loss, so no isolation timer is needed. */
   deadline(isPulsing: boolean): Instant {
     const { isolation } = this;
     const isolatedAt = isPulsing && !isolation.isIsolated ? isolation.probingDeadline : isolation.deadline();

@@ -1,16 +1,16 @@
 import type { Instant } from '../../lib/time.ts';
 
-/** Checks by acks and gateway replies that our packets arrive. To a host that can only receive, every VIP would seem free. */
+/** Checks by acks and gateway replies that our packets arrive. A host that cannot send would get no ARP reply, and think any VIP free. */
 
-/** Overflow: the oldest probe is dropped, because a reply to a later one proves more. */
+/** The most unanswered probes that are tracked. The oldest is dropped first, because a reply to a later one proves more. */
 const MAX_PENDING_PROBES = 16;
 
 export class TwoWayCheck {
-  /** Our last heartbeat that any peer has acknowledged. */
+  /** The sequence number of our last heartbeat that any peer has acknowledged. */
   #ackedSeq = 0;
-  /** The span in which peers' heartbeats have acknowledged nothing new. Pulse packets carry no acknowledgement and do not count. */
+  /** The period in which peers' heartbeats arrived but acknowledged none of our newer ones. Pulse packets carry no acks. */
   #unanswered: { readonly since: Instant; until: Instant } | undefined;
-  /** Unanswered probes: the last heartbeat sent before each, and its time. */
+  /** Unanswered probes, each with its time and the number of the last heartbeat before it. An ack of a later heartbeat answers it. */
   readonly #pendingProbes: { readonly seq: number; readonly at: Instant }[] = [];
   #repliedUntil: Instant;
 
@@ -23,24 +23,24 @@ export class TwoWayCheck {
     return this.#repliedUntil;
   }
 
-  /** Whether the peers' latest heartbeats have acknowledged nothing new. */
+  /** Whether the peers' latest heartbeats have acknowledged none of our newer heartbeats. */
   get isWaiting(): boolean {
     return this.#unanswered !== undefined;
   }
 
-  /** How long the peers' heartbeats have acknowledged nothing new. */
+  /** For how long the peers' heartbeats have acknowledged none of our newer heartbeats. */
   get unansweredMs(): number {
     return this.#unanswered === undefined ? 0 : this.#unanswered.until - this.#unanswered.since;
   }
 
-  /** Records a probe. `sentSeq` is the last heartbeat sent before it. */
+  /** Records the start of a check that our packets arrive. An ack of any heartbeat after `sentSeq` completes it. */
   recordProbe(sentSeq: number, now: Instant): void {
     if (this.#pendingProbes.push({ seq: sentSeq, at: now }) > MAX_PENDING_PROBES) this.#pendingProbes.shift();
   }
 
-  /** A heartbeat acknowledged `ackSeq`. `sentSeq` is our last heartbeat to any peer, `sentToPeerSeq` the last to that sender. */
+  /** Handles a peer's ack of our heartbeat `ackSeq`. `sentSeq` is our last heartbeat to any peer, `sentToPeerSeq` to this peer. */
   acknowledged(ackSeq: number, sentSeq: number, sentToPeerSeq: number | undefined, now: Instant): void {
-    // A sender that has acknowledged our last heartbeat to it has missed nothing, however old that heartbeat is.
+    // Our packets arrive if the ack is new, or is for our last heartbeat to this peer, however old that heartbeat is.
     if (ackSeq <= sentSeq && (ackSeq > this.#ackedSeq || ackSeq === sentToPeerSeq))
       this.#unanswered = undefined;
     else if (this.#unanswered === undefined) this.#unanswered = { since: now, until: now };
@@ -60,7 +60,7 @@ export class TwoWayCheck {
     this.#unanswered = undefined;
   }
 
-  /** Call after this host has stalled. */
+  /** Call after this host has stalled, so that the missing acks do not count as packet loss. */
   resumed(): void {
     this.#unanswered = undefined;
   }

@@ -1,11 +1,11 @@
+/** Keeps a TCP connection to each neighbour, to notice at once when its lbd exits. After a close, checks whether lbd still runs. */
+
 import type { Random } from '../../lib/prng.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { SegmentKey } from '../types.ts';
 import type { CloseReason } from './detector-types.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
-
-/** Keeps a TCP connection to each neighbour, which closes when its lbd exits, and then checks whether that process is alive. */
 
 const OPEN_RETRY_MS = 1_000;
 /** How long a neighbour has to reply after its TCP connection closed. */
@@ -22,23 +22,22 @@ export class WatchConnections {
     this.#random = random;
   }
 
-  /** closed → opening, once the retry delay is over. */
+  /** Opens the TCP connection to the neighbour once the retry delay is over: closed → opening. */
   maintain(session: NeighbourSession, now: Instant): void {
     if (now < session.connectAt) return;
     session.connection = 'opening';
     this.#connect(session);
   }
 
-  /** opening, verifying → open. */
+  /** Records that the TCP connection is up, which also proves that the neighbour's lbd runs: opening or verifying → open. */
   opened(session: NeighbourSession): void {
     session.verifyUntil = NEVER;
     session.connection = 'open';
   }
 
   /**
-   * open → verifying, or closed. A new connection, or a reply to a new heartbeat, proves that the process is still alive. Returns
-   * `verify` to probe the neighbour now, and `gone` if it refused the new connection. `isTrusted` is false while this host is
-   * isolated.
+   * Handles a closed TCP connection, and reconnects to learn whether the neighbour's lbd has exited: open → verifying, or closed.
+   * Returns `verify` to also probe the neighbour now, and `gone` if it refused the reconnection. `isTrusted`: we are not isolated.
    */
   closedByPeer(
     session: NeighbourSession,
@@ -65,12 +64,12 @@ export class WatchConnections {
     return 'verify';
   }
 
-  /** verifying → closed, until the next connection attempt. */
+  /** Stops checking whether the neighbour's lbd has exited, and reconnects later: verifying → closed. */
   closeUntilRetry(session: NeighbourSession, now: Instant): void {
     this.close(session, after(now, OPEN_RETRY_MS));
   }
 
-  /** Any state → closed, until `openAt`. */
+  /** Closes the TCP connection to the neighbour, in any state, and does not reopen it before `openAt`. */
   close(session: NeighbourSession, openAt: Instant): void {
     session.verifyUntil = NEVER;
     session.openAt = openAt;

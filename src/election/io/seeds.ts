@@ -12,7 +12,7 @@ const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 30_000;
 /** The random variation of the lookup delays, so that a thousand hosts do not query at once. */
 const JITTER = 0.2;
-/** Enough for a headless Service with an endpoint on every host of the largest cluster. */
+/** The most IPs used per seed name. Enough for a headless Service with an endpoint on every host of the largest cluster. */
 const MAX_ADDRESSES_PER_NAME = 1_024;
 
 /** A gossip seed: an IP address or DNS name, and a port. */
@@ -22,7 +22,7 @@ export type SeedResolverOptions = {
   readonly seeds: readonly Seed[];
   readonly random: Random;
   readonly logger: Logger;
-  /** Called with all endpoints, at startup and after each change. A name that fails to resolve keeps its last addresses. */
+  /** Called with all seeds' endpoints, at startup and after each change. A name that fails to resolve keeps its last addresses. */
   readonly onEndpoints: (endpoints: readonly Endpoint[]) => void;
   /** Returns all addresses of a name. The default is the system's resolver, which includes /etc/hosts. */
   readonly resolve?: (name: string) => Promise<readonly string[]>;

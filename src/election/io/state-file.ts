@@ -7,7 +7,7 @@ import { readRecord, recordText } from '../../sys/files/state-record.ts';
 import type { MemberName, PersistentState } from '../types.ts';
 import { MAX_NAME_BYTES } from '../wire/codec-fields.ts';
 
-/** Enough for the maximum number of claims and members. */
+/** The size limit of `gossip.json`. Enough for the maximum number of VIP claims and members. */
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
 const MAX_PEERS = 4_096;
 const MAX_CLAIMS = 65_536;
@@ -66,6 +66,6 @@ export function parseState(text: string): PersistentState {
 
 const COUNT = z.int().check(z.gte(0));
 const NAME = z.string().check(z.regex(new RegExp(`^[!-~]{1,${MAX_NAME_BYTES}}$`)));
-// The tuples accept extra elements, which a later version may add.
+// A saved member's IP and port. This tuple and `CLAIM` accept extra elements, which a later version may add.
 const PEER = z.tuple([ipSchema, z.int().check(z.gte(1), z.lte(65_535))], z.unknown());
 const CLAIM = z.tuple([ipSchema, z.nullable(NAME), z.int().check(z.gte(1))], z.unknown());

@@ -5,14 +5,14 @@ import { updateBytes } from '../wire/codec-updates.ts';
 import { toFailureUpdate } from '../wire/failure.ts';
 import type { ClaimUpdate, MemberUpdate, Update } from '../wire/message.ts';
 
-/** Overflow: the most retransmitted update is dropped. Members that missed it get it by push/pull. */
+/** The most queued member updates. Beyond it, the most retransmitted one is dropped; a full state exchange delivers it later. */
 export const MAX_QUEUED_MEMBERS = 4_096;
 export const MAX_QUEUED_CLAIMS = 16_384;
-/** Member updates get this share of a packet first, so that the thousands of claims after a failure cannot delay them. */
+/** The share of a packet that member updates may fill before VIP claims, so that thousands of claims cannot delay them. */
 const MEMBERS_SHARE = 0.6;
 /** The codec stores a packet's update count in one byte. */
 const MAX_UPDATES_PER_PACKET = 255;
-/** A packet counts as full after this many updates did not fit. */
+/** Stop filling a packet after this many queued updates were too large for its remaining room. */
 const MAX_MISFITS = 8;
 
 const NO_UPDATES: readonly Update[] = [];
@@ -27,7 +27,7 @@ type Item<K, U> = {
 
 type Batch = { readonly updates: Update[]; bytesLeft: number };
 
-/** The gossip queue. Updates are retransmitted a limited number of times, least sent first. A newer one replaces its key's older one. */
+/** The queue of updates to gossip. Each is sent a limited number of times, least sent first, or until a newer one replaces it. */
 export class BroadcastQueue {
   readonly #members = new UpdateQueue<MemberName, MemberUpdate>(MAX_QUEUED_MEMBERS);
   readonly #claims = new UpdateQueue<Ip, ClaimUpdate>(MAX_QUEUED_CLAIMS);
@@ -36,7 +36,7 @@ export class BroadcastQueue {
     return this.#members.size + this.#claims.size;
   }
 
-  /** `failure` overrides the update's own, so that its ages are computed at send time. */
+  /** Queues a member update. Its failure report is passed separately, so that the durations in it are computed at send time. */
   putMember(update: MemberUpdate, failure: MemberFailure | undefined): void {
     this.#members.put(update.name, update, failure);
   }
@@ -49,7 +49,7 @@ export class BroadcastQueue {
     this.#members.drop(name);
   }
 
-  /** Drops the queued suspect and dead updates that `by` originated. */
+  /** Drops the queued updates in which the member `by` declares others suspect or dead. */
   dropAccusations(by: MemberName): void {
     this.#members.dropWhere((update) => update.by === by && update.state !== 'alive');
   }

@@ -1,27 +1,27 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { Endpoint } from '../types.ts';
 
-/** Overflow: further ping-requests are ignored. Their senders use other relays too. */
+/** The most pings that this host relays at a time. Further ping-requests are ignored; their senders use other relays too. */
 export const MAX_RELAYED_PINGS = 256;
 
 export type Requester = { readonly to: Endpoint; readonly seq: number };
 
 type Relay = Requester & { readonly dueAt: Instant };
 
-/** Tracks the pings that this host relays for ping-requests, by its own sequence number, until they are acked or expire. */
+/** Tracks the pings that this host sends on behalf of other members (SWIM ping-requests), until they are acked or expire. */
 export class IndirectProbes {
-  /** Ordered by `dueAt`, because entries are only appended. */
+  /** Relayed pings that await an ack, by our sequence number. Ordered by `dueAt`, because entries are only appended. */
   readonly #waiting = new Map<number, Relay>();
   readonly #nacked = new Map<number, Relay>();
 
-  /** Returns false if the table is full. Without an ack by `nackAt`, the requester gets a nack. */
+  /** Tracks a relayed ping; returns false if there are too many. Without an ack by `nackAt`, the requester gets a nack. */
   add(ownSeq: number, requester: Requester, nackAt: Instant): boolean {
     if (this.#waiting.size >= MAX_RELAYED_PINGS) return false;
     this.#waiting.set(ownSeq, { ...requester, dueAt: nackAt });
     return true;
   }
 
-  /** Returns the requester that waits for this ack. */
+  /** Handles the ack of a relayed ping. Returns the member to forward it to, if any. */
   acked(ownSeq: number): Requester | undefined {
     const relay = this.#waiting.get(ownSeq) ?? this.#nacked.get(ownSeq);
     this.#waiting.delete(ownSeq);
@@ -34,7 +34,7 @@ export class IndirectProbes {
     return first.done === true ? NEVER : first.value.dueAt;
   }
 
-  /** Returns the next requester to nack; call until undefined. A late ack is still forwarded for `keepMs`. */
+  /** Returns the next member whose ping-request timed out and needs a nack, if any. A late ack is still forwarded for `keepMs`. */
   takeOverdue(now: Instant, keepMs: number): Requester | undefined {
     for (const [seq, relay] of this.#nacked) {
       if (relay.dueAt > now) break;

@@ -1,4 +1,4 @@
-/** The worst score. An even slower host could not detect failures reliably anyway. */
+/** The worst Lifeguard health score, which stretches timeouts ninefold. A slower host could not detect failures reliably anyway. */
 const MAX_HEALTH_SCORE = 8;
 
 /** Lifeguard's local health multiplier; 0 is healthy. Missed acks stretch the timeouts, so a slow host does not suspect others. */
@@ -17,7 +17,7 @@ export class LocalHealth {
     this.#score = Math.max(0, this.#score - 1);
   }
 
-  /** Scales a timeout or interval by the score. */
+  /** Stretches a timeout or interval according to this host's health score; unchanged while the host is healthy. */
   scale(ms: number): number {
     return ms * (this.#score + 1);
   }

@@ -4,17 +4,17 @@ import type { Member, MemberFailure, MemberMeta, MemberName, MemberState } from 
 import type { MemberUpdate } from '../wire/message.ts';
 import { ProbeSchedule } from './probe-schedule.ts';
 
-/** Overflow: a long-dead member that is not in use is evicted. If there is none, the new member is rejected. */
+/** The size of the member table. When it is full, a long-dead member is evicted; if there is none, a new member is rejected. */
 export const MAX_MEMBERS = 4_096;
-/** How long a dead member is kept and pinged, unless this host still forwards packets to it. */
+/** How long a dead member is remembered and pinged. It stays longer while this host still forwards connections to it. */
 const DEAD_RETENTION_MS = 24 * 3_600_000;
 /** How many dead members are sampled to choose one to evict. */
 const EVICTION_SAMPLE = 16;
 
-/** At equal incarnations the higher rank wins. This is a total order, so all members converge in whatever order updates arrive. */
+/** Of two updates with the same incarnation, the state with the higher number wins, so members converge in any order of arrival. */
 export const STATE_RANK: Readonly<Record<MemberState, number>> = { alive: 0, suspect: 1, dead: 2, left: 3 };
 
-/** `position` (in the probe schedule) and `rttMicros` outlive a record. `update` caches a live member's push/pull entry. */
+/** A member, with its index in the probe schedule, its last round-trip time, and its cached entry for full state exchanges. */
 type Row = Member & { position: number; rttMicros: number; update: MemberUpdate | undefined };
 
 export function isLive(state: MemberState): boolean {
@@ -31,7 +31,7 @@ export class MemberTable {
   readonly #dead: ProbeSchedule<Row>;
   readonly #failures = new Map<MemberName, MemberFailure>();
 
-  /** `onForget` is called for each record that is removed. */
+  /** `onForget` is called for each member that is removed from the table. */
   constructor(
     self: MemberName,
     random: Random,
@@ -58,7 +58,7 @@ export class MemberTable {
     return this.#dead.size;
   }
 
-  /** All members as updates for a push/pull, converted by `toUpdate`. Those of live members are cached. */
+  /** All members as gossip updates, for a full state exchange. The result of `toUpdate` is cached for members that are alive. */
   updates(toUpdate: (member: Member) => MemberUpdate): MemberUpdate[] {
     const updates: MemberUpdate[] = [];
     for (const row of this.#rows.values()) {

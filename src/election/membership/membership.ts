@@ -15,32 +15,32 @@ import { CONFLICT_WINDOW_MS, NameConflicts, sameEndpoint } from './name-conflict
 import { Suspicion } from './suspicion.ts';
 import { SuspicionTimers } from './suspicion-timers.ts';
 
-/** Applies SWIM updates: the higher incarnation wins, then dead over suspect over alive. So only a member itself can refute. */
+/** Applies SWIM updates: the higher incarnation wins, then dead over suspect over alive. Only a member itself raises its incarnation. */
 
-/** An update that raises an incarnation by more than this is ignored: no member refutes that often between two updates. */
+/** An update that raises a member's incarnation by more than this is ignored as bogus: no member raises its own that fast. */
 export const MAX_INCARNATION_JUMP = 2 ** 20;
 const MAX_INCARNATION = Number.MAX_SAFE_INTEGER - 2 * MAX_INCARNATION_JUMP;
-/** How often a host raises its incarnation against another host that uses its name. */
+/** If another host uses this host's name, this host raises its incarnation above that host's at most once in this time. */
 const OUTBID_INTERVAL_MS = 5_000;
-/** For this long after joining, updates may describe the past: this host's earlier process, and members that are gone. */
+/** For this long after joining, gossip may still describe this host's earlier process, or members that are long gone. */
 const JOIN_WINDOW_MS = 10_000;
 
 /**
- * `outdated`: the sender thinks that a member is alive in an incarnation that is suspect or gone here, which only that member can
- * refute. Or the sender thinks that this host is suspect or gone, in an earlier incarnation.
+ * The result of a member update. `outdated`: the sender has old state, so the member concerned should restate or refute it. Either
+ * the sender considers a suspect or dead member alive, or it suspects an earlier incarnation of this host.
  */
 export type UpdateOutcome = 'nothing' | 'changed' | 'outdated';
 
 export type SwimOptions = {
   readonly name: MemberName;
   readonly meta: MemberMeta;
-  /** The saved incarnation of this host's last process. If it is too low, gossip corrects it. */
+  /** The SWIM incarnation that the previous lbd process saved. If it is too low, gossip corrects it. */
   readonly incarnation: number;
   readonly settings: ElectionSettings;
   readonly random: Random;
   readonly out: Effect[];
   readonly now: Instant;
-  /** When the failure detector last saw a member, directly or through a relay; undefined if never. */
+  /** When the failure detector last saw a member, directly or by a ping through another member; undefined if never. */
   readonly lastSeenAt?: (name: MemberName) => Instant | undefined;
   readonly isForwardedTo?: ElectionOptions['isForwardedTo'];
 };
@@ -130,7 +130,7 @@ export class Membership {
     };
   }
 
-  /** Applies an update. By push/pull, a death is only a suspicion, as it may be outdated. `rebroadcast`: also gossip the update. */
+  /** Applies a member update, and gossips it on if `rebroadcast`. A death from a full state exchange may be old, so it is a suspicion. */
   apply(
     update: MemberUpdate,
     options: { readonly isPushPull: boolean; readonly rebroadcast: boolean },
@@ -156,7 +156,7 @@ export class Membership {
     }
   }
 
-  /** The member `by`, which may be this host, cannot reach `name`. Returns whether anything changed. */
+  /** Marks `name` as suspect, because `accuser` (possibly this host) cannot reach it. Returns whether anything changed. */
   suspect(
     name: MemberName,
     incarnation: number,
@@ -184,7 +184,7 @@ export class Membership {
     this.#applyDeadOrLeft(current, update, true, now);
   }
 
-  /** Retracts a suspicion that only this host had, without gossiping the retraction. */
+  /** Marks a member that only this host suspected as alive again, without gossiping that. */
   retractSuspicion(name: MemberName, now: Instant): void {
     const current = this.table.get(name);
     if (current?.state !== 'suspect') return;
@@ -194,14 +194,14 @@ export class Membership {
     this.#store(name, current.incarnation, 'alive', current.meta, now);
   }
 
-  /** Gossips that a dead member has left, which all lbd versions accept. If it is alive after all, it refutes that as usual. */
+  /** Gossips that a dead member has left for good, which all lbd versions accept. If it is alive after all, it refutes that as usual. */
   declareLeft(name: MemberName, now: Instant): void {
     const current = this.table.get(name);
     if (current?.state === 'dead')
       this.#applyDeadOrLeft(current, { ...this.toUpdate(current, now), state: 'left' }, true, now);
   }
 
-  /** Forgets a member whose real incarnation is implausibly far from the recorded one. */
+  /** Removes all state about a member. Used when its recorded incarnation is implausibly far from its real one. */
   forget(name: MemberName): void {
     this.suspicions.delete(name);
     this.queue.dropMember(name);
@@ -209,15 +209,15 @@ export class Membership {
     this.#markChanged(name);
   }
 
-  /** Resets the timer of a suspicion that has changed. */
+  /** Starts or resets the timer of a member's suspicion, after its timeout has changed. */
   reschedule(name: MemberName, suspicion: Suspicion): void {
     this.suspicions.set(name, suspicion, this.#settings.probeTimeoutMs);
   }
 
   #addMember(update: MemberUpdate, rebroadcast: boolean, now: Instant): UpdateOutcome {
-    // A member without metadata cannot be reached.
+    // Ignore an unknown member without metadata, because this host would have no address for it.
     if (update.meta === undefined) return 'nothing';
-    // Hosts forget a dead member at different times, and would otherwise keep reintroducing it to each other.
+    // Ignore an unknown dead member, except soon after joining. Hosts forget it at different times, and would keep reintroducing it.
     if (!isLive(update.state) && this.#isPastJoinWindow(now)) return 'nothing';
     const state = update.state === 'suspect' ? 'alive' : update.state;
     const member = this.table.put(update.name, update.incarnation, state, update.meta, now);
@@ -251,7 +251,7 @@ export class Membership {
 
   #applySuspect(current: Member, update: MemberUpdate, now: Instant): UpdateOutcome {
     const { name, incarnation, by: accuser } = update;
-    // The update names this host as the accuser, but this host has retracted that suspicion.
+    // Ignore this host's own suspicion when gossip brings it back after this host has retracted it.
     if (accuser === this.#name && this.suspicions.get(name) === undefined) return 'outdated';
     const failure = update.failure === undefined ? undefined : fromFailureUpdate(update.failure, now);
     return this.#suspect(current, incarnation, accuser, failure, now) ? 'changed' : 'nothing';
@@ -308,7 +308,7 @@ export class Membership {
     return 'changed';
   }
 
-  /** Records a failure report about a suspect or dead member; returns whether it is the first. Standbys need later ones too. */
+  /** Merges a neighbour's report that a member has failed. Returns whether it is the first; later ones only adjust the failover time. */
   #recordFailure(
     member: Member,
     incarnation: number,
@@ -316,7 +316,7 @@ export class Membership {
     now: Instant,
   ): boolean {
     const { name } = member;
-    // A new incarnation means that the member has been alive since the last failure report.
+    // Drop the previous failure report if the incarnation has changed, because the member has been alive since.
     if (incarnation !== member.incarnation) this.table.clearFailure(name);
     if (failure === undefined) return false;
     const previous = this.table.failure(name);
@@ -347,7 +347,7 @@ export class Membership {
     });
   }
 
-  /** The suspicion timeout after a failure report: long enough for a refutation, or for an announced restart. */
+  /** How long a member that was reported as failed stays suspect before it is dead: enough to refute, or for an announced restart. */
   #timeoutAfterReportMs(failure: MemberFailure): number {
     const { suspicionMinMs, suspicionMaxMs } = this.#settings;
     return failure.why === 'restarting' ? suspicionMaxMs : suspicionMinMs;
@@ -373,7 +373,7 @@ export class Membership {
     return 'changed';
   }
 
-  /** Whether to outbid another endpoint that uses our name. Unless that may be our earlier process, also reports a name conflict. */
+  /** Whether to raise our incarnation above another host with our name. Reports a name conflict unless that may be our old process. */
   #outbid(endpoint: Endpoint, now: Instant): boolean {
     if (!this.#outbids.allows(this.#name, now)) return false;
     const ownEndpoint = this.#self.meta.endpoint;
@@ -387,7 +387,7 @@ export class Membership {
     return true;
   }
 
-  /** Whether this host joined long enough ago to have received all updates about the past. */
+  /** Whether this host joined long enough ago that gossip about its earlier process and about long-dead members has ended. */
   #isPastJoinWindow(now: Instant): boolean {
     return this.#joinedAt !== undefined && now > after(this.#joinedAt, JOIN_WINDOW_MS);
   }

@@ -1,9 +1,9 @@
 import { after, type Instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName } from '../types.ts';
 
-/** A name that returns to its previous endpoint within this time is used by two hosts. A host that moves does not move back. */
+/** If a member name returns to its previous endpoint within this time, two hosts use it. A host whose IP changed would not go back. */
 export const CONFLICT_WINDOW_MS = 60_000;
-/** Overflow: the oldest endpoint change is forgotten. */
+/** The most members whose last endpoint change is remembered. The oldest change is forgotten first. */
 const MAX_MOVES = 256;
 
 type EndpointChange = { readonly from: Endpoint; readonly at: Instant; reportedAt: Instant | undefined };

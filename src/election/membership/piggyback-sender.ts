@@ -8,22 +8,22 @@ import { MAX_UPDATES_BYTES, type Message, type Update } from '../wire/message.ts
 import { KeyedRateLimit } from './keyed-rate-limit.ts';
 import type { Membership } from './membership.ts';
 
-/** Maximum gossip packets per target and tick, while the queue does not fit into one. */
+/** The most rounds of gossip packets in one gossip interval, when the queued updates do not fit into one packet. */
 const PACKETS_PER_TICK = 8;
-/** Minimum retransmission factor: even among three members, one lost packet must not lose an update. */
+/** The lowest factor by which `retransmitMult` is multiplied. Even among three members, one lost packet must not lose an update. */
 const MIN_ROUNDS = 2;
 /** After this many probe intervals without receiving a packet, this host stops gossiping queued updates. */
 const ISOLATED_PROBE_INTERVALS = 4;
-/** Rate limit, per member and in total, for sending a member its own record so that it can refute it. */
+/** Rate limits, per member and in total, for notifying a member that it is suspect or dead here, so that it can refute that. */
 const NOTIFY_INTERVAL_MS = 100;
 const NOTIFICATIONS_PER_S = 512;
 
-/** A ping-request also names the target and its endpoint, which leaves less room for updates. */
+/** Room for updates in a ping-request. It is less than in other packets, because the request also names its target and endpoint. */
 const REQUEST_UPDATES_BYTES = MAX_UPDATES_BYTES - 32;
 
 const NO_UPDATES: readonly Update[] = [];
 
-/** Sends SWIM packets and piggybacks updates on them: first what the receiver must refute, then the queue. */
+/** Sends SWIM packets and piggybacks gossip updates on them: first any suspicion of the receiver itself, then the queued updates. */
 export class PiggybackSender {
   readonly #name: MemberName;
   readonly #settings: ElectionSettings;
@@ -48,7 +48,7 @@ export class PiggybackSender {
     this.#receivedAt = now;
   }
 
-  /** Records a received packet. Suspicions from a time of isolation are unreliable: they are not gossiped, and get more time. */
+  /** Records a received packet. If it ends an isolation, this host's suspicions are unreliable: they are not gossiped, and get more time. */
   recordPacket(now: Instant): void {
     if (this.#isIsolated(now)) {
       this.#membership.queue.dropAccusations(this.#name);
@@ -57,12 +57,12 @@ export class PiggybackSender {
     this.#receivedAt = now;
   }
 
-  /** This host stalled, so the time without packets does not count as isolation. */
+  /** Call after this host has stalled, so that the time without packets does not count as isolation. */
   resumed(now: Instant): void {
     this.#receivedAt = now;
   }
 
-  /** Starts the timer if updates are queued. After an idle period the first tick is immediate, so that updates spread without delay. */
+  /** Starts the gossip timer if updates are queued. After an idle period it fires at once, so that updates spread without delay. */
   startTimer(now: Instant): void {
     const { queue, table } = this.#membership;
     if (queue.size === 0 || this.#gossipAt !== NEVER || table.liveCount === 0) return;
@@ -100,12 +100,12 @@ export class PiggybackSender {
     return updates.length;
   }
 
-  /** Sends `name` this host's record of it, so that it can refute. Rate-limited. */
+  /** Sends the member `name` the state that this host has for it, so that the member can refute a suspicion. Rate-limited. */
   notify(name: MemberName, now: Instant): void {
     if (this.#notifications.allows(name, now)) this.notifyNow(name, now);
   }
 
-  /** `notify()` without the rate limit, for a member that has just been seen and may have missed earlier notifications. */
+  /** Like `notify()`, without the rate limit. For a suspected member that has just been seen, and may have missed earlier packets. */
   notifyNow(name: MemberName, now: Instant): void {
     const member = this.#membership.table.get(name);
     if (member === undefined) return;
@@ -142,7 +142,7 @@ export class PiggybackSender {
     this.#out.push({ kind: 'send', to, message, segment: undefined });
   }
 
-  /** The updates to piggyback. A receiver that is not alive in our table first gets its own record, so that it can refute it. */
+  /** The updates to piggyback on a packet. A receiver that is suspect or dead here learns that first, so that it can refute it. */
   #updatesFor(
     receiver: MemberName | undefined,
     now: Instant,

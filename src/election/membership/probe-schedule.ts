@@ -1,9 +1,9 @@
 import type { Random } from '../../lib/prng.ts';
 
-/** An item's index in its schedule, which keeps it current so that removal needs no search. */
+/** An item that stores its own index in a `ProbeSchedule`, so that it can be removed without a search. */
 export type Positioned = { position: number };
 
-/** Round-robin probe order, reshuffled each round (SWIM 4.3). New members join after `#next`, so none waits over two rounds. */
+/** Round-robin probe order, reshuffled each round (SWIM 4.3). A new member joins the current round, so none waits over two rounds. */
 export class ProbeSchedule<T extends Positioned> {
   readonly #items: T[] = [];
   readonly #random: Random;
@@ -18,7 +18,7 @@ export class ProbeSchedule<T extends Positioned> {
     return this.#items.length;
   }
 
-  /** How often the list has been shuffled. */
+  /** The number of the current round. Each round shuffles the items, and returns each one once. */
   get round(): number {
     return this.#round;
   }
@@ -60,7 +60,7 @@ export class ProbeSchedule<T extends Positioned> {
     const found: T[] = [];
     const size = this.#items.length;
     if (size <= 2 * count) {
-      // Walk a short list from a random index.
+      // The list is short, so walk it from a random index instead of drawing items at random.
       const start = this.#randomBelow(size);
       for (let step = 0; step < size && found.length < count; step++) {
         const item = this.#items[(start + step) % size];

@@ -17,7 +17,7 @@ export type ProbeStep =
   /** The probe was skipped, because the member's heartbeats show that it is alive. */
   | { readonly kind: 'skipped' }
   | { readonly kind: 'ping'; readonly target: Member; readonly seq: number }
-  /** Ping the target again, and have the relays ping it. */
+  /** The direct ping got no ack. Ping the target again, and have the members in `relays` ping it too. */
   | {
       readonly kind: 'ping-indirectly';
       readonly target: Member;
@@ -27,7 +27,7 @@ export type ProbeStep =
   | { readonly kind: 'connect'; readonly target: Member }
   | { readonly kind: 'failed'; readonly target: MemberName; readonly incarnation: number };
 
-/** A member whose heartbeats arrive is probed only once in this many rounds, to measure the round trip and test its gossip endpoint. */
+/** A member whose heartbeats arrive gets a SWIM probe only once in this many rounds, to measure latency and test its gossip endpoint. */
 const SEEN_MEMBER_ROUNDS = 4;
 
 type Probe = {
@@ -94,7 +94,7 @@ export class Prober {
     return now >= this.#nextAt ? this.#startProbe(now) : undefined;
   }
 
-  /** Handles an ack from the target or a relay. Returns whether it belongs to the current probe. */
+  /** Handles an ack, from the probed member or through another one. Returns whether it answers the current probe. */
   acked(seq: number, from: MemberName, now: Instant): boolean {
     const probe = this.#probe;
     if (probe === undefined || probe.seq !== seq) return false;
@@ -110,7 +110,7 @@ export class Prober {
     if (this.#probe?.seq === seq) this.#probe.nacks += 1;
   }
 
-  /** Cancels the probe of a member that was reached by other means. */
+  /** Cancels the current probe if it is for `name`, which has proved by other means that it is alive. */
   reached(name: MemberName): void {
     if (this.#probe?.target === name) this.#probe = undefined;
   }
@@ -148,7 +148,7 @@ export class Prober {
     return { kind: 'ping', target, seq };
   }
 
-  /** Whether to skip the probe of a member that was just seen. An unhealthy host skips none, because only acks improve its score. */
+  /** Whether to skip probing a member that was just seen. Never while our Lifeguard health score is bad, as only acks improve it. */
   #canSkip(name: MemberName, now: Instant): boolean {
     if (this.#health.score > 0 || this.#table.probeRound % SEEN_MEMBER_ROUNDS === 0) return false;
     const lastSeenAt = this.#lastSeenAt(name);
@@ -175,7 +175,7 @@ export class Prober {
     return { kind: 'ping-indirectly', target, seq: probe.seq, relays: probe.relays };
   }
 
-  /** Ends an unanswered probe. A relay that sent neither ack nor nack suggests local packet loss, and worsens our health (Lifeguard). */
+  /** Ends an unanswered probe. Each relay that sent neither ack nor nack suggests packet loss here, and worsens our Lifeguard score. */
   #fail(probe: Probe): ProbeStep {
     this.#probe = undefined;
     const silentRelays = probe.relays.length - probe.nacks;

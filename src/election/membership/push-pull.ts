@@ -7,12 +7,12 @@ import { KeyedRateLimit } from './keyed-rate-limit.ts';
 import type { MemberTable } from './member-table.ts';
 import { Seeds } from './seeds.ts';
 
-/** How long push/pulls and pings to dead members are accelerated, after a burst of updates or the return of a dead member. */
+/** How long state exchanges and pings to dead members run more often, after a burst of updates or the return of a dead member. */
 const EAGER_MS = 3_000;
 const EAGER_PUSH_PULL_MS = 1_000;
-/** Up to this many members, the push/pull interval is `pushPullMs`. Each doubling adds another `pushPullMs`. */
+/** Up to this many members, full state is exchanged every `pushPullMs`. Each doubling of the cluster adds another `pushPullMs`. */
 const PUSH_PULL_SCALE_FROM = 32;
-/** Rate limit, per member and in total, for push/pulls that an event triggers. */
+/** Rate limits, per member and in total, for full state exchanges that an event triggers. */
 const MIN_EXCHANGE_INTERVAL_MS = 1_000;
 const EXCHANGES_PER_S = 4;
 
@@ -50,7 +50,7 @@ export class PushPull {
     this.#nextAt = NEVER;
   }
 
-  /** Starts a push/pull now, subject to the rate limit. */
+  /** Exchanges full state with this endpoint now, unless the rate limit forbids it. */
   request(endpoint: Endpoint, now: Instant): void {
     if (!this.#isStopped && this.#keyedRateLimit.allows(endpointKey(endpoint), now))
       this.exchangeWith(endpoint);
@@ -69,7 +69,7 @@ export class PushPull {
     if (!this.#isStopped) this.#nextAt = earliest(this.#nextAt, after(now, this.#intervalMs(now)));
   }
 
-  /** Starts the timer if there is another member. */
+  /** Schedules the next periodic state exchange, if there is another live member. */
   startTimer(now: Instant): void {
     if (this.#nextAt === NEVER && this.#table.liveCount > 0 && !this.#isStopped) {
       this.#nextAt = after(now, this.#intervalMs(now));

@@ -2,21 +2,21 @@ import type { Random } from '../../lib/prng.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { Endpoint } from '../types.ts';
 
-/** Overflow: further seeds are ignored. */
+/** The most seed endpoints that are used. Further ones are ignored. */
 const MAX_SEEDS = 4_096;
-/** How many seeds this host contacts at a time while it is alone. */
+/** How many seeds this host contacts at a time while it knows no other live member. */
 const SEEDS_AT_ONCE = 3;
-/** First retry delay while alone. Short enough to try a dozen seeds during the startup hold-down, because half may be unreachable. */
+/** The first retry delay while no other member is known. Short enough to try a dozen seeds before this host claims VIPs at startup. */
 const ALONE_RETRY_MS = 250;
-/** Maximum retry delay while alone, so that 1,000 hosts that start before the network do not flood it. */
+/** The longest retry delay while no other member is known, so that 1,000 hosts that start before the network do not flood it. */
 const MAX_ALONE_RETRY_MS = 8_000;
 /** Retry interval for seeds that are not members. They may be in another partition that has never seen this one. */
 const NON_MEMBER_RETRY_MS = 10_000;
 
-/** Schedules push/pulls with the seeds indefinitely: often while this host is alone, and occasionally with seeds that are not members. */
+/** Decides when to contact which seeds, for ever: often while this host is alone, and later occasionally those that are not members. */
 export class Seeds {
   readonly #random: Random;
-  /** In the order in which they are contacted. */
+  /** The seeds' endpoints, in the order in which they are contacted. */
   #endpoints: readonly Endpoint[] = [];
   #nextAt: Instant = NEVER;
   #contactedAt: Instant | undefined;
@@ -37,7 +37,7 @@ export class Seeds {
     this.#nextAt = NEVER;
   }
 
-  /** An unknown host appeared and may be a seed. Restarts the backoff, but keeps the first delay since the last attempt. */
+  /** Resets the backoff, because an unknown host has appeared and may be a seed. Attempts stay at least ALONE_RETRY_MS apart. */
   contactSoon(now: Instant): void {
     if (this.#nextAt === NEVER) return;
     this.#backoffMs = ALONE_RETRY_MS;

@@ -4,7 +4,7 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { MemberName } from '../types.ts';
 import type { Suspicion } from './suspicion.ts';
 
-/** How often a suspect is pinged, directly and through relays, in the last probe timeout before it is declared dead. */
+/** How many last-chance pings a suspect gets, directly and through other members, just before it is declared dead. */
 const LAST_CHANCE_PINGS = 2;
 
 export type SuspicionStep =
@@ -25,14 +25,14 @@ export class SuspicionTimers {
     return this.#suspicions.get(name);
   }
 
-  /** The suspect whose last-chance ping has this sequence number. */
+  /** Finds the suspect member that this host pinged with the sequence number `seq`, just before declaring it dead. */
   suspectOfPing(seq: number): { readonly name: MemberName; readonly suspicion: Suspicion } | undefined {
     for (const [name, suspicion] of this.#suspicions)
       if (suspicion.pingSeq === seq) return { name, suspicion };
     return undefined;
   }
 
-  /** Starts the suspicion of `name`, or resets its timer. */
+  /** Starts or reschedules the suspicion of `name`. The last pings to the member begin `chanceMs` before the suspicion times out. */
   set(name: MemberName, suspicion: Suspicion, chanceMs: number): void {
     this.#suspicions.set(name, suspicion);
     if (suspicion.pingCount === 0) this.#due.set(name, after(suspicion.endsAt(), -chanceMs));
@@ -58,7 +58,7 @@ export class SuspicionTimers {
     return this.#due.first();
   }
 
-  /** Returns the next step that is due; call until undefined. `over` removes the suspicion. */
+  /** Returns the next due step of any suspicion: a last ping, or its timeout (`over`), which removes it. Call until undefined. */
   step(now: Instant, chanceMs: number): SuspicionStep | undefined {
     const name = this.#due.peekDue(now);
     if (name === undefined) return undefined;

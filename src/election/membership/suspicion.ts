@@ -1,7 +1,7 @@
 import { after, type Instant } from '../../lib/time.ts';
 import type { MemberName } from '../types.ts';
 
-/** How many independent confirmations reduce a suspicion timeout to its minimum. */
+/** How many other members must also suspect a member for its suspicion timeout to drop to the minimum. */
 export const SUSPICION_CONFIRMATIONS = 3;
 
 /** Lifeguard's dynamic suspicion timeout: falls logarithmically from `maxMs` without confirmations to `minMs` with `needed` of them. */
@@ -19,7 +19,7 @@ export class Suspicion {
   #startedAt: Instant;
   #minMs: number;
   readonly #maxMs: number;
-  /** How many last-chance pings were sent; below, their sequence number. */
+  /** How many pings the suspect got shortly before the timeout. They all use the sequence number `pingSeq`. */
   pingCount = 0;
   pingSeq: number | undefined;
 
@@ -48,12 +48,12 @@ export class Suspicion {
     return this.#accusers.includes(name);
   }
 
-  /** Whether `accuser` is the only accuser. */
+  /** Whether no member other than `accuser` suspects this member. */
   isOnlyAccuser(accuser: MemberName): boolean {
     return this.#accusers.length === 1 && this.#accusers[0] === accuser;
   }
 
-  /** Counts a confirmation from `accuser`. Returns whether it is independent and shortens the timeout. */
+  /** Records that `accuser` also suspects the member. Returns whether that is a new accuser, which shortens the timeout. */
   confirm(accuser: MemberName | undefined): boolean {
     if (
       this.#confirmations >= this.#requiredConfirmations ||
@@ -66,7 +66,7 @@ export class Suspicion {
     return true;
   }
 
-  /** After a failure report, times out at most `minMs` from now. Returns whether that is sooner than before. */
+  /** Makes the suspicion time out at most `minMs` from now, after a failure report. Returns whether that is sooner than before. */
   shorten(minMs: number, now: Instant): boolean {
     if (after(now, minMs) >= this.endsAt()) return false;
     this.#startedAt = now;
@@ -82,7 +82,7 @@ export class Suspicion {
     this.pingSeq = undefined;
   }
 
-  /** Extends the timeout by a stall of this host, which must not count against the suspect. */
+  /** Extends the timeout by `ms`, because this host stalled or was isolated, which must not count against the suspect. */
   postpone(ms: number): void {
     this.#startedAt = after(this.#startedAt, ms);
   }

@@ -28,12 +28,12 @@ import type { Suspicion } from './suspicion.ts';
  * This file handles packets and timers; `membership.ts` applies updates. The state is mutable; time and randomness are arguments.
  */
 
-/** At most this many updates from one push/pull are rebroadcast, because the other hosts do push/pulls too. */
+/** At most this many updates from one full state exchange are gossiped on, because the other hosts exchange state too. */
 const MAX_REBROADCASTS = 32;
-/** How many dead members are pinged at a time; below, the interval while `PushPull` is eager. */
+/** How many dead members are pinged at a time. EAGER_RETRY_MS is the interval while a partition may be healing. */
 const DEAD_PINGS_PER_ROUND = 4;
 const EAGER_RETRY_MS = 100;
-/** A leaving host notifies this many times the usual fanout directly. */
+/** A leaving host announces its departure directly to this many times `gossipFanout` members. */
 const LEAVE_FANOUT = 4;
 
 const NO_CLAIMS: readonly ClaimUpdate[] = [];
@@ -84,7 +84,7 @@ export class Swim {
     return this.#membership.version;
   }
 
-  /** 0 is healthy, 8 the worst (`LocalHealth`). */
+  /** This host's Lifeguard health score: 0 is healthy, and 8 the worst (`LocalHealth`). */
   get healthScore(): number {
     return this.#health.score;
   }
@@ -113,7 +113,7 @@ export class Swim {
     return this.#membership.table.sampleAlive(count, except);
   }
 
-  /** The failure report about a suspect or dead member, if there is one. */
+  /** Why and since when a suspect or dead member has failed, if a neighbour has reported that. */
   failure(name: MemberName): MemberFailure | undefined {
     return this.#membership.table.failure(name);
   }
@@ -128,17 +128,17 @@ export class Swim {
     return this.#membership.takeChanged();
   }
 
-  /** Whether a member has declared this host dead since the last call. Its VIPs may have failed over. */
+  /** Whether a member has declared this host dead since the last call, so that this host's VIPs may have failed over. */
   takeDeclaredDead(): boolean {
     return this.#membership.takeDeclaredDead();
   }
 
-  /** All members as updates for a push/pull. */
+  /** All members as gossip updates, for a full state exchange (push/pull). */
   state(now: Instant): MemberUpdate[] {
     return this.#membership.table.updates((member) => this.#membership.toUpdate(member, now));
   }
 
-  /** Handles one packet. Returns its claims, which SWIM only transports. */
+  /** Handles one SWIM packet. Returns the VIP claims piggybacked on it, which SWIM transports but does not interpret. */
   receive(message: SwimMessage, from: Endpoint, now: Instant): readonly ClaimUpdate[] {
     this.#piggybackSender.recordPacket(now);
     if (message.from === this.#name) return NO_CLAIMS;
@@ -167,7 +167,7 @@ export class Swim {
     return claims;
   }
 
-  /** Merges the members of a push/pull. The TCP exchange counts as an ack from the sender `from`, if it is known. */
+  /** Merges the member list of a full state exchange. The exchange also proves that its sender `from` is alive. */
   merge(members: readonly MemberUpdate[], now: Instant, from?: MemberName): void {
     this.#piggybackSender.recordPacket(now);
     if (from !== undefined) {
@@ -189,7 +189,7 @@ export class Swim {
     this.#startTimers(now);
   }
 
-  /** Applies a failure report from `by`, which may be this host. The member is suspect at once, with just enough time to refute. */
+  /** Applies the report of `by` (possibly this host) that `name` has failed. It is suspect at once, with just enough time to refute. */
   applyFailureReport(
     name: MemberName,
     incarnation: number,
@@ -202,12 +202,12 @@ export class Swim {
     this.#startTimers(now);
   }
 
-  /** The failure detector or a push/pull shows that the member is alive. */
+  /** Handles proof that a suspect or dead member is alive, from the failure detector or a full state exchange. */
   vouch(name: MemberName, now: Instant): void {
     this.#piggybackSender.recordPacket(now);
     const member = this.#membership.table.get(name);
     if (member === undefined || member.state === 'alive' || name === this.#name) return;
-    // Notify the member before retracting: the suspicion may have spread, and only the member's refutation ends it everywhere.
+    // Notify the member even if this host retracts: the suspicion may have spread, and only the member can refute it everywhere.
     this.#piggybackSender.notifyNow(name, now);
     if (this.#membership.suspicions.get(name)?.isOnlyAccuser(this.#name) === true) {
       this.#membership.retractSuspicion(name, now);
@@ -215,7 +215,7 @@ export class Swim {
     this.#startTimers(now);
   }
 
-  /** If a packet's incarnation differs from our record, lets the member refute or starts a push/pull. `from`: for unknown members. */
+  /** Compares a sender's incarnation with our record. On a mismatch, notifies the sender or exchanges full state with it at `from`. */
   checkIncarnation(name: MemberName, incarnation: number, now: Instant, from?: Endpoint): void {
     this.#piggybackSender.recordPacket(now);
     const member = this.#membership.table.get(name);
@@ -225,7 +225,7 @@ export class Swim {
     } else if (incarnation > member.incarnation) {
       this.#pushPull.request(from ?? member.meta.endpoint, now);
     } else if (member.incarnation - incarnation > MAX_INCARNATION_JUMP) {
-      // The member could never refute the recorded incarnation, so that cannot be its own. Forget the record.
+      // The recorded incarnation is too far above the member's for it to refute, so it must be bogus. Forget the member and relearn it.
       this.#membership.forget(name);
       this.#pushPull.request(member.meta.endpoint, now);
     } else {
@@ -235,13 +235,13 @@ export class Swim {
     this.#startTimers(now);
   }
 
-  /** See `Membership.declareLeft()`. */
+  /** Gossips that a dead member has left for good. If it is alive after all, it refutes that. */
   declareLeft(name: MemberName, now: Instant): void {
     this.#membership.declareLeft(name, now);
     this.#startTimers(now);
   }
 
-  /** See `MemberTable.forgetLeft()`. */
+  /** Forgets a member that has left, unless this host still forwards connections to it. */
   forgetLeft(name: MemberName): void {
     this.#membership.table.forgetLeft(name);
   }
@@ -251,7 +251,7 @@ export class Swim {
     this.#pushPull.setSeeds(endpoints, now);
   }
 
-  /** Call when an unknown host appears, which may be a seed. */
+  /** Contacts the seeds again soon. Call when an unknown host appears, which may be a seed. */
   contactSeedsSoon(now: Instant): void {
     this.#pushPull.contactSeedsSoon(now);
   }
@@ -261,7 +261,7 @@ export class Swim {
     this.#startTimers(now);
   }
 
-  /** Queues a claim for gossip. A newer claim for the same VIP replaces it. */
+  /** Queues a VIP's claim for gossip. A newer claim for the same VIP replaces it. */
   broadcast(update: ClaimUpdate, now: Instant): void {
     this.#membership.queue.putClaim(update);
     this.#startTimers(now);
@@ -278,14 +278,14 @@ export class Swim {
     this.#startTimers(now);
   }
 
-  /** This host received nothing for `forMs`, so it fetches the missed updates from a random member. */
+  /** Exchanges full state with a random member, to fetch the updates that this host missed during a stall of `forMs`. */
   catchUp(forMs: number, now: Instant): void {
     if (forMs < this.#settings.gossipIntervalMs) return;
     const [member] = this.#membership.table.sampleAlive(1, undefined);
     if (member !== undefined) this.#pushPull.request(member.meta.endpoint, now);
   }
 
-  /** This host stalled for `lateMs`. That counts against its own health, not against other members. */
+  /** Call when this host has stalled for `lateMs`. Worsens its own health score, and gives suspected members that much more time. */
   resumed(lateMs: number, now: Instant): void {
     this.#health.worsen();
     this.#prober.abandon(now);
@@ -317,7 +317,7 @@ export class Swim {
     this.#piggybackSender.advance(now);
   }
 
-  /** Starts the timers that have work to do. */
+  /** Starts the gossip, probe and state exchange timers that are stopped and now have work to do. */
   #startTimers(now: Instant): void {
     const { table, isLeaving } = this.#membership;
     this.#piggybackSender.startTimer(now);
@@ -334,7 +334,7 @@ export class Swim {
     this.#piggybackSender.ack(ping.from, from, ping.seq, now);
   }
 
-  /** Starts a push/pull with an unknown sender. A sender that is dead in our table is notified, so that it can refute. */
+  /** Exchanges full state with an unknown sender. Notifies a sender that is considered dead here, so that it can refute that. */
   #checkSender(name: MemberName, from: Endpoint, now: Instant): void {
     const sender = this.#membership.table.get(name);
     if (sender === undefined) this.#pushPull.request(from, now);
@@ -363,7 +363,7 @@ export class Swim {
     suspect.suspicion.restart(now);
     this.#membership.reschedule(suspect.name, suspect.suspicion);
     const relay = ack.from === suspect.name ? undefined : this.#membership.table.get(ack.from);
-    // This host has missed the refutation, which the relay may have.
+    // The ack came through another member, which may have the refutation that this host missed. Exchange full state with it.
     if (relay !== undefined) this.#pushPull.request(relay.meta.endpoint, now);
   }
 
@@ -427,14 +427,14 @@ export class Swim {
     }
   }
 
-  /** Chooses relays that do not suspect the member, because its accusers cannot reach it. The last ping uses more relays. */
+  /** Chooses members to ping a suspect for us, excluding its accusers, which cannot reach it. The second ping uses twice as many. */
   #relaysFor(suspect: MemberName, suspicion: Suspicion): readonly Member[] {
     const { table } = this.#membership;
     const count = this.#settings.indirect * suspicion.pingCount;
     return table.sampleAlive(count, suspect, (name) => !suspicion.hasAccuser(name));
   }
 
-  /** Pings some of the dead members. The ping carries this host's record of the member, so that it can refute. */
+  /** Pings some of the dead members. Each ping says that the member is considered dead, so that it can refute that. */
   #pingDeadMembers(now: Instant): void {
     this.#retryAt = NEVER;
     for (let count = Math.min(DEAD_PINGS_PER_ROUND, this.#membership.table.deadCount); count > 0; count--) {
@@ -471,7 +471,7 @@ export class Swim {
     return claims ?? NO_CLAIMS;
   }
 
-  /** Handles a member's update about itself. If it was dead in our table, a partition may have healed, and it knows other such members. */
+  /** Exchanges state with a dead member that reports itself alive: a partition may have healed, and it may know more such members. */
   #onSelfUpdate(previous: Member | undefined, update: MemberUpdate, now: Instant): void {
     if (previous === undefined || isLive(previous.state) || update.state !== 'alive') return;
     this.#pushPull.request(previous.meta.endpoint, now);

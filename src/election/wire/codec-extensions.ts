@@ -28,7 +28,7 @@ export function writeExtensions(out: ByteWriter, extensions: readonly MetaExtens
   }
 }
 
-/** The caller checks that the whole metadata is within MAX_META_BYTES. */
+/** Reads the extension fields of a member's metadata. The caller checks that the whole metadata is within MAX_META_BYTES. */
 export function readExtensions(reader: FieldReader): readonly MetaExtension[] {
   const count = reader.u8();
   if (count < 1 || count > MAX_EXTENSIONS)

@@ -16,16 +16,16 @@ export const MAX_NAME_BYTES = 63;
 /** The longest name of a Node object (RFC 1123 subdomain). */
 export const MAX_NODE_BYTES = 253;
 export const MAX_VERSION_BYTES = 63;
-/** 2^53 - 1 takes eight groups of seven bits. */
+/** The longest varint. The largest safe integer, 2^53 - 1, takes eight groups of seven bits. */
 const MAX_VARINT_BYTES = 8;
 const MAX_U32 = 0xffff_ffff;
-/** Limits received incarnations, epochs and sequence numbers, far below 2^53, so that a host can always go above a bogus one. */
+/** The highest accepted incarnation, epoch or sequence number. Far below 2^53, so that a host can always outbid a bogus one. */
 export const MAX_COUNTER = 2 ** 48 - 1;
 const MAC_BYTES = 6;
-/** In the prefix length byte, IPv6 lengths follow the 33 IPv4 lengths. */
+/** Added to an IPv6 prefix length, so that one byte also gives the address family: 0 to 32 are IPv4 lengths. */
 const V6_LENGTH_OFFSET = 33;
 
-/** Reads fields and records the first malformed one. Later reads return empty values, so check `malformed` in loops and at the end. */
+/** Reads a message's fields and records the first error. Later reads return empty values, so check `malformed` in loops and at the end. */
 export class FieldReader {
   readonly #reader: ByteReader;
   #malformed: Malformed | undefined;
@@ -80,7 +80,7 @@ export class FieldReader {
     return 0;
   }
 
-  /** Reads a required duration. Rejects MAX_U32, which means none. */
+  /** Reads a required 32-bit duration in ms. Rejects MAX_U32, which encodes a missing duration. */
   ms(fieldName: string): number {
     const value = this.u32();
     if (value === MAX_U32) this.reject('value', `${fieldName} beyond every limit`);
@@ -114,7 +114,7 @@ export class FieldReader {
     return text;
   }
 
-  /** Returns a copy: a view would keep the whole message in memory, and change when its buffer is reused. */
+  /** Reads `length` bytes as a copy. A view would keep the whole message in memory, and change when its buffer is reused. */
   bytes(length: number): Uint8Array {
     const raw = this.#reader.bytes(length);
     this.#checked(0);
@@ -140,7 +140,7 @@ export class FieldReader {
     return { ip, port };
   }
 
-  /** Reads a prefix, which has only as many bytes as its length needs. Its host bits must be zero. */
+  /** Reads an IP prefix: a length byte, then only as many address bytes as the length needs. Its host bits must be zero. */
   prefix(): Prefix {
     const start = this.u8();
     const isIpv6 = start >= V6_LENGTH_OFFSET;
@@ -179,7 +179,7 @@ export class FieldReader {
   }
 }
 
-/** Returned in place of rejected fields; never part of a message. */
+/** The placeholder that `FieldReader` returns for a malformed IP. The message is then rejected as a whole. */
 const EMPTY_IP = '0.0.0.0' as Ip;
 const EMPTY_PREFIX: Prefix = { network: EMPTY_IP, length: 0 };
 

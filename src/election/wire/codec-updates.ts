@@ -36,12 +36,12 @@ import {
 } from './message.ts';
 
 /**
- * Codec of gossip updates: a tag byte, then the fields. A claim list names each owner once, in order of first use, and refers to it
+ * Codec of gossip updates: a type byte, then the fields. A claim list names each owner once, in order of first use, and refers to it
  * by number.
  *
- *   member   0 0 0 S B M s s    s: state, M: with meta, B: with by, S: with silence
- *            name, incarnation, [meta], [by], [silence]
- *   claim    1 0 0 0 0 0 O 6    6: v6, O: with owner
+ *   member   0 0 0 F B M s s    s: state, M: has metadata, B: has an accuser (`by`), F: has a failure report
+ *            name, incarnation, [meta], [by], [failure]
+ *   claim    1 0 0 0 0 0 O 6    6: IPv6, O: has an owner
  *            address, epoch, [owner]
  *
  * Newer metadata is embedded in older fields, which older versions forward unchanged:
@@ -49,8 +49,8 @@ import {
  *   `0.1.0#89abcdef`, `0.2.0@1a2b3c4d=default,public#89abcdef`.
  * - A booting member sends the weight 1, so older versions give it few VIPs. Its real weight precedes the `unready` hashes, and looks
  *   like an unused VIP. If it is unready for all VIPs, the list is 0 and the weight; older versions consider it ready until it has booted.
- * - Its isolated segments, which affect no other member, are followed by its protected addresses, each as a host prefix with the
- *   member's own IP, and then by its other IPs, each as its own host prefix.
+ * - The list of a member's isolated subnets, which affect no other member, also carries the addresses that it depends on (each as a
+ *   host prefix with the member's own IP), and then its other IPs (each as its own host prefix).
  */
 
 const TAG_CLAIM = 0x80;
@@ -67,20 +67,20 @@ const STATES: readonly MemberState[] = ['alive', 'suspect', 'dead', 'left'];
 const FAILURE_REASONS: readonly MemberFailure['why'][] = ['silent', 'process-gone', 'restarting', 'isolated'];
 const META_DRAINED = 0x01;
 const META_UNREADY_ALL = 0x02;
-/** Flag: a count and that many hashes follow the lifetime. */
+/** Metadata flag: the `unready` list, a count and that many hashes, follows the VIP lifetime field. */
 const META_UNREADY = 0x04;
 const META_UNREADY_BITS = META_UNREADY_ALL | META_UNREADY;
-/** Flag: extension fields end the metadata (`codec-extensions.ts`). Older builds, such as 4329bb10, reject such a message. */
+/** Metadata flag: extension fields follow (`codec-extensions.ts`). Older builds, such as 4329bb10, reject such a message. */
 const META_EXTENSIONS = 0x08;
 const META_FLAGS = META_DRAINED | META_UNREADY_BITS | META_EXTENSIONS;
-/** A failure report has a reason, an age, and the remaining VIP lifetime. */
+/** The size of an encoded failure report: its reason, the time since the member was seen, and the remaining VIP lifetime. */
 const FAILURE_BYTES = 1 + 4 + 4;
 const DIGEST_BYTES = 4;
 const DIGEST_DIGITS = 2 * DIGEST_BYTES;
 const VERSION_WITH_DIGEST = /^(.*?)(?:@([0-9a-f]{8}))?(?:=([a-z0-9.,-]+))?#([0-9a-f]{8})$/;
 const MAX_WEIGHT = 1000;
 const BOOTING_WEIGHT = 1;
-/** Precedes the weight of a booting member that is unready for all VIPs. */
+/** As the first `unready` entry, this says that the member is booting and unready for all VIPs. Its real weight follows. */
 const ALL_WHILE_BOOTING = 0;
 
 export function writeUpdate(out: ByteWriter, update: Update): void {
@@ -93,7 +93,7 @@ export function readUpdate(reader: FieldReader): Update {
   return (tag & TAG_CLAIM) === 0 ? readMemberAfter(tag, reader) : readClaimAfter(tag, reader);
 }
 
-/** Exactly how many bytes `writeUpdate()` writes, whatever the age of its failure report. */
+/** The exact number of bytes that `writeUpdate()` writes for this update. */
 export function updateBytes(update: Update): number {
   if (update.kind === 'claim') {
     const { ip, epoch, owner } = update;
@@ -141,7 +141,7 @@ function readMemberAfter(tag: number, reader: FieldReader): MemberUpdate {
   };
 }
 
-/** Whether both have the same encoding, and so look the same to other members. */
+/** Whether two versions of a member's metadata have the same encoding, and so look the same to other members. */
 export function hasSameEncoding(one: MemberMeta, other: MemberMeta): boolean {
   return one === other || Buffer.compare(encodeMeta(one), encodeMeta(other)) === 0;
 }
@@ -189,11 +189,11 @@ function writeMeta(out: ByteWriter, meta: MemberMeta): void {
 function unreadyOnWire({ unready = [], isBooting, weight }: MemberMeta): readonly number[] | 'all' {
   if (isBooting !== true) return unready;
   if (unready === 'all' || unready.length === MAX_UNREADY) return [ALL_WHILE_BOOTING, weight];
-  // The list is ascending, so only greater numbers can follow the weight. Hardly any hash is that small.
+  // The list must ascend, so drop hashes that could be mistaken for a weight. Hardly any hash is that small.
   return [weight, ...unready.filter((hash) => hash > MAX_WEIGHT)];
 }
 
-/** Decodes the `unready` list of a booting member; undefined for any other list. */
+/** Splits a booting member's `unready` list into its real weight and its hashes; undefined if the list has no weight. */
 function decodeBooting(hashes: readonly number[]): Pick<MemberMeta, 'weight' | 'unready'> | undefined {
   const [first = 0, second = MAX_WEIGHT + 1] = hashes;
   if (first === ALL_WHILE_BOOTING)
@@ -201,7 +201,7 @@ function decodeBooting(hashes: readonly number[]): Pick<MemberMeta, 'weight' | '
   return first <= MAX_WEIGHT && second > MAX_WEIGHT ? { weight: first, unready: hashes.slice(1) } : undefined;
 }
 
-/** The member's isolated segments, followed by its protected addresses and other IPs, each encoded as a segment. */
+/** The member's isolated subnets, then the addresses that it depends on and its other IPs, each disguised as a /32 or /128 subnet. */
 function withHostPrefixes({
   segments,
   isolatedSegments = [],
@@ -230,7 +230,7 @@ function hostPrefix(ip: Ip): Prefix {
   return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
 }
 
-/** Which metadata field `withHostPrefixes()` encoded in this segment. */
+/** The metadata field that an entry of `withHostPrefixes()` came from: `isolatedSegments` (`cut-off`), `needed` or `others`. */
 function originOf({ subnet, ip }: Segment): 'cut-off' | 'needed' | 'other' {
   if (subnet.length < hostPrefix(ip).length) return 'cut-off';
   return subnet.network === ip ? 'other' : 'needed';
@@ -343,7 +343,7 @@ function readSegments(reader: FieldReader): readonly Segment[] {
 
 export function writeFailure(out: ByteWriter, { why, silentMs, lifetimeLeftMs }: FailureUpdate): void {
   out.u8(FAILURE_REASONS.indexOf(why));
-  // Round so that the receiver waits longer.
+  // Round the member's silence down, so that the receiver waits longer before a failover.
   writeMs(out, silentMs, 'down');
   writeOptionalMs(out, lifetimeLeftMs);
 }

@@ -46,12 +46,12 @@ import {
 
 /** Raised when a message changes its meaning. Members with different versions reject each other's packets. */
 export const CODEC_VERSION = 1;
-/** These equal the limits of the member table and the claim table. */
+/** The most members and claims in a full state message, equal to the sizes of the member table and the claim table. */
 export const MAX_STATE_MEMBERS = 4_096;
 export const MAX_STATE_CLAIMS = 65_536;
 const MAX_UPDATES = 255;
 
-/** A kind's index is its code on the wire, so only append. */
+/** The kinds of gossip message. A kind's index is its code on the wire, so only append. */
 const KINDS = [
   'heartbeat',
   'ping',
@@ -79,7 +79,7 @@ const HEARTBEAT_FLAGS = 0x07;
 const PULSE_KEY_BYTES = 16;
 const FAREWELL_REASONS: readonly Farewell['why'][] = ['restarting', 'leaving'];
 
-/** Asserts that the message is within its limits, as every message that lbd builds is. */
+/** Encodes a gossip message. Asserts that it is within the size limits, as every message that lbd builds is. */
 export function encodeMessage(message: Message): Uint8Array {
   const out = new ByteWriter(message.kind === 'heartbeat' ? 128 : 1_400);
   out.u8(CODEC_VERSION).u8(KIND_CODES.get(message.kind) ?? KINDS.length);

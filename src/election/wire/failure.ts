@@ -12,7 +12,7 @@ export const FAILURE_TEXTS: Readonly<Record<MemberFailure['why'] | KeyMismatch, 
   refused: 'its gossip is rejected here',
 };
 
-/** Converts a failure report for sending: instants become ages, because the receiver has another clock. */
+/** Converts a failure report for sending: its timestamps become durations, because the receiver has another clock. */
 export function toFailureUpdate(failure: MemberFailure, now: Instant): FailureUpdate {
   const { why, lastSeenAt, lifetimeEndsAt } = failure;
   return {
@@ -22,14 +22,14 @@ export function toFailureUpdate(failure: MemberFailure, now: Instant): FailureUp
   };
 }
 
-/** Converts a received failure report. Network delay makes the silence look shorter, never longer. */
+/** Converts a received failure report to this host's clock. Network delay can only postpone the failover, never advance it. */
 export function fromFailureUpdate(update: FailureUpdate, now: Instant): MemberFailure {
   const { why, silentMs, lifetimeLeftMs } = update;
   const lifetimeEndsAt = lifetimeLeftMs === undefined ? NEVER : after(now, lifetimeLeftMs);
   return { why, lastSeenAt: after(now, -silentMs), lifetimeEndsAt };
 }
 
-/** The better informed reason wins: what a host announced itself, then what its TCP connection showed. */
+/** When reports of one failure differ, the higher reason wins: the host's own announcement, then a closed connection, then silence. */
 const REASON_RANK: Readonly<Record<MemberFailure['why'], number>> = {
   silent: 0,
   'process-gone': 1,
@@ -37,7 +37,7 @@ const REASON_RANK: Readonly<Record<MemberFailure['why'], number>> = {
   restarting: 3,
 };
 
-/** Two neighbours measure the same failure slightly differently. A difference up to this does not change grants. */
+/** Two neighbours time the same failure slightly differently. Reports that differ by at most this much count as equal. */
 export const FAILURE_TOLERANCE_MS = 20;
 
 export function isSameFailure(left: MemberFailure | undefined, right: MemberFailure | undefined): boolean {
@@ -53,7 +53,7 @@ function isWithinTolerance(left: Instant, right: Instant): boolean {
   return left === right || Math.abs(left - right) <= FAILURE_TOLERANCE_MS;
 }
 
-/** Merges two reports of one failure, in any order. The later times win, because a host saw the member then. */
+/** Merges two reports of a member's failure, in any order. The later times win, because some host saw the member until then. */
 export function mergeFailures(
   current: MemberFailure | undefined,
   received: MemberFailure,
@@ -62,7 +62,7 @@ export function mergeFailures(
   if (current === undefined) return received;
   const why = REASON_RANK[current.why] >= REASON_RANK[received.why] ? current.why : received.why;
   const lastSeenAt = current.lastSeenAt > received.lastSeenAt ? current.lastSeenAt : received.lastSeenAt;
-  // A report of an expired lifetime does not say when it expired.
+  // Ignore a received VIP expiry that is already past: it is sent as "0 ms left", which does not say when the VIPs expired.
   const isLater = received.lifetimeEndsAt > now && received.lifetimeEndsAt > current.lifetimeEndsAt;
   const lifetimeEndsAt = isLater ? received.lifetimeEndsAt : current.lifetimeEndsAt;
   return { why, lastSeenAt, lifetimeEndsAt };

@@ -1,12 +1,12 @@
 import { hashText } from './rank.ts';
 
-/** Gossip tags that relay `lbctl forget` to the other members. Versions before 0.3.0 ignore them. */
+/** Gossip tags (hashes in a member's metadata) that relay `lbctl forget` to the other members. Versions before 0.3.0 ignore them. */
 
-/** Marks a member that has forget tags, so that readers need not hash anything for other members. */
+/** Gossip tag: the member relays at least one `lbctl forget`. Receivers skip the search for `forgetTag()` in other members. */
 export const HAS_FORGET = hashText('forgets');
 
-/** `subject`: a member name, a Node name or an IP. */
+/** The gossip tag that requests `lbctl forget` for `subject`: a member name, a Node name or an IP. */
 export const forgetTag = (subject: string): number => hashText(`forget ${subject}`);
 
-/** Overflow: the oldest requests are no longer repeated. */
+/** The most `lbctl forget` requests that a host gossips at a time. Beyond that, the oldest are dropped. */
 export const MAX_FORGET_TAGS = 32;

@@ -1,11 +1,11 @@
 import { RENEWALS_PER_LIFETIME } from '../../iface/types.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 
-/** Predicts when another host's VIPs expire. All hosts know the renewal interval, so a host advertises only deviations from it. */
+/** Predicts when another host's VIPs expire in its kernel. Hosts renew on a known schedule, and advertise only deviations from it. */
 
 /**
- * The kernel checks address lifetimes every 1 s to 2 min (ADDR_CHECK_FREQUENCY in include/net/addrconf.h), and its timers are late by
- * up to an eighth (kernel/time/timer.c).
+ * Base delay until the kernel removes an expired address. It checks lifetimes every 1 s to 2 min (ADDR_CHECK_FREQUENCY in
+ * include/net/addrconf.h), and its timers are late by up to an eighth (kernel/time/timer.c).
  */
 const REMOVAL_DELAY_MS = 1_500;
 const MAX_KERNEL_TIMER_MS = 120_000;
@@ -19,12 +19,12 @@ export function removalLateMs(lifetimeMs: number): number {
 /** A host's report, made at the time `at`, that its VIPs expire at `endsAt` unless they are renewed. */
 export type AdvertisedLifetime = { readonly endsAt: Instant; readonly at: Instant };
 
-/** Two readings of the same expiry time differ by less than this. */
+/** A predicted VIP expiry time counts as correct if it is within this of the real one. */
 const TOLERANCE_MS = 20;
-/** How long a renewal takes on a busy host. */
+/** How much later than scheduled a busy host may renew its VIPs' kernel lifetime. */
 const RENEWAL_DELAY_MS = 50;
 
-/** When the VIPs of a host that was last seen at `lastSeenAt` expire, including the renewals that were due since its report. */
+/** When a host's VIPs expire, assuming that it renewed them on schedule from its `advertised` report until `lastSeenAt`. */
 export function lifetimeEndBy(
   lastSeenAt: Instant,
   advertised: AdvertisedLifetime,
@@ -39,7 +39,7 @@ export function lifetimeEndBy(
   );
 }
 
-/** Whether a peer that received `advertised` still predicts the real expiry `endsAt`. Undefined means that there are no VIPs. */
+/** Whether peers can still predict our VIPs' real expiry `endsAt` from what we `advertised`. Undefined means that there are no VIPs. */
 export function isAsAdvertised(
   endsAt: Instant | undefined,
   advertised: AdvertisedLifetime | undefined,

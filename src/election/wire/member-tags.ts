@@ -7,12 +7,12 @@ import { EXTERNAL_ROUTING, HAS_PEERS, RETIRED, STARTING } from './route-tags.ts'
 import { HAS_SILENCE_REPORTS, VERIFICATION_OFF } from './silence-tags.ts';
 
 /**
- * Codec of `MemberMeta.unready`. It lists the hashes of the VIPs for which the member's kube-proxy is not ready, and tags: hashes of
- * fixed texts. lbd gossips the list unchanged, and takes an unknown tag for a VIP that no Service has. Only the `*-tags.ts` files and a
- * feature's `tags.ts` search the list.
+ * Codec of `MemberMeta.unready`, a list of hashes. It has the VIPs for which the member's kube-proxy is not ready, and gossip tags:
+ * hashes of fixed texts, which act as flags. Any lbd version forwards the list unchanged, and ignores an unknown tag as if it were an
+ * unused VIP. Only the `*-tags.ts` files and a feature's `tags.ts` search the list.
  */
 
-/** A member's decoded tags. A hash cannot be inverted, so tags that name a VIP or a host are looked up by functions such as `checkStateOf()`. */
+/** The flags in a member's gossip metadata. Those that name a VIP or host are hashes, and need a lookup such as `checkStateOf()`. */
 export type MemberTags = Readonly<ReturnType<typeof decodeTags>>;
 
 export function decodeTags(list: MemberMeta['unready']) {
@@ -35,7 +35,7 @@ export function decodeTags(list: MemberMeta['unready']) {
   };
 }
 
-/** Lists are immutable, so each is decoded once. */
+/** Caches the decoded form of each member's `unready` list. The lists are immutable, so each is decoded once. */
 const decodedLists = new WeakMap<readonly number[], MemberTags>();
 
 export function tagsOf({ unready: list }: Pick<MemberMeta, 'unready'>): MemberTags {
@@ -49,7 +49,7 @@ export function tagsOf({ unready: list }: Pick<MemberMeta, 'unready'>): MemberTa
   return tags;
 }
 
-/** The union of several members' tags. */
+/** Combines several members' gossip tags: a tag is set if any of the members has it. */
 export function mergeTags(members: readonly MemberTags[]): MemberTags {
   return decodeTags(members.flatMap(({ hashes }) => [...hashes]));
 }
@@ -59,7 +59,7 @@ export function isUnready({ isUnreadyForAll, hashes }: MemberTags, hash: number)
   return isUnreadyForAll || hashes.has(hash);
 }
 
-/** The member's check state for an [[address]]. A member that does not know the [[address]] is `unable`. */
+/** The member's health check state for one [[address]]. A member that does not have this [[address]] is `unable`. */
 export function checkStateOf({ hashes }: MemberTags, { able, unable, late }: CheckTags): AddressCheckState {
   const isAble = hashes.has(able) || (hashes.has(ABLE_BY_DEFAULT) && !hashes.has(unable));
   if (hashes.has(late)) return isAble ? 'keeps' : 'late';
@@ -77,7 +77,7 @@ export function sameUnready(one: MemberMeta['unready'], other: MemberMeta['unrea
   return one.length === other.length && one.every((hash, index) => hash === other[index]);
 }
 
-/** The tags for the health check states of the [[address]] with this name. */
+/** The hashes (tags) by which a host gossips the health check state of the [[address]] with this name. */
 export function checkTagsOf(name: string): CheckTags {
   return {
     able: hashText(`able ${name}`),
@@ -86,21 +86,21 @@ export function checkTagsOf(name: string): CheckTags {
   };
 }
 
-/** Replaces the hashes of unready Service VIPs when they do not fit. */
+/** Gossip tag: kube-proxy is unready for all Service VIPs. Sent when the individual VIPs' hashes do not fit in the metadata. */
 const ALL_VIPS = hashText('all addresses');
-/** Tag: the host is `able` for every [[address]] that it does not list. */
+/** Gossip tag: the host passes the health check of every [[address]] that it does not list as `unable`. */
 const ABLE_BY_DEFAULT = hashText('all others');
 const MAX_STATE_TAGS = MAX_UNREADY / 2;
 
-/** An active-active tag that the election reads too: the member is not a node, and may own spread VIPs without a local endpoint. */
+/** Gossip tag: the member is not a node, but may own active-active VIPs and forward their connections to nodes. */
 export const OWNS_FOR_NODES = hashText('spread owns for nodes');
 
-/** For the codec of a feature (`tags.ts`), whose tags the election does not know. */
+/** Whether the member's metadata lists this tag. For features, which define their own gossip tags in a `tags.ts`. */
 export function hasTag(meta: Pick<MemberMeta, 'unready'>, hash: number): boolean {
   return tagsOf(meta).hashes.has(hash);
 }
 
-/** Tag: the member is drained only because its lbd is stopping. It affects only messages. */
+/** Gossip tag: the member is drained only because its lbd is stopping. It affects only messages for people. */
 export const STOPPING = hashText('stopping');
 
 /** Whether the member hands its VIPs over because its lbd is stopping, and not because an operator drained it. */
@@ -108,21 +108,21 @@ export function isStopping(meta: Pick<MemberMeta, 'drained' | 'unready'> | undef
   return meta?.drained === true && tagsOf(meta).isStopping;
 }
 
-/** Tag: Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
+/** Gossip tag: Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
 export const CILIUM_PROXY = hashText('cilium proxy');
 
-/** The tags that the egress IP feature adds to the list. */
+/** The gossip tags that the egress IP feature adds to this host's metadata. */
 export type EgressTags = {
   readonly always: readonly number[];
-  /** Tags of Services that cannot use their egress IP. They get the room that other tags leave, and at least one entry. */
+  /** One tag for each Service that cannot use its egress IP. They get the entries that other tags leave free, and at least one. */
   readonly refused: readonly number[];
-  /** The tag that replaces `refused` if that does not fit. */
+  /** The single tag that is gossiped instead of the `refused` tags if those do not fit in the metadata. */
   readonly overflow: number;
 };
 
 /**
- * Encodes [[address]] check states as tags: the passing ones, or if those are too many, the failing ones. If both are, some failing
- * ones look `able`, and the host declines them. Egress and spread tags come first, as released versions expect in a full list.
+ * Builds the gossip tags for [[address]] health checks: lists the passing ones or, if too many, the failing ones. If those do not fit
+ * either, some look passing, and the host declines their VIPs. Egress and active-active tags go first, as released versions expect.
  */
 export function advertisedStates(
   states: Iterable<readonly [name: string, state: AddressCheckState]>,
@@ -146,7 +146,7 @@ export function advertisedStates(
   return [...refused, ...advertised].slice(0, MAX_STATE_TAGS);
 }
 
-/** Encodes unready VIPs and check state tags as `MemberMeta.unready`. With more than `room`, the host is unready for all Service VIPs. */
+/** Builds `MemberMeta.unready` from unready VIPs and tags. If they exceed `room` entries, it marks all Service VIPs as unready. */
 export function advertisedUnready(
   ips: Iterable<Ip>,
   states: readonly number[] = [],
@@ -167,14 +167,14 @@ const OUTAGES = (['no-link', 'no-router', 'no-ipv6'] as const).map(
 
 const NO_TAGS = decodeTags(undefined);
 const UNREADY_FOR_ALL = decodeTags('all');
-/** The assumed tags of a host that is not known through gossip: it may serve any VIP. */
+/** The tags assumed for a host that is not a gossip member. With them, it may serve any VIP. */
 export const UNKNOWN_HOST_TAGS = decodeTags([ABLE_BY_DEFAULT]);
 
 export function advertisedOutage(outage: Outage | undefined): readonly number[] {
   return outage === undefined ? [] : [outageTag(outage)];
 }
 
-/** Adds the member's outage tag, if it fits. */
+/** Adds the gossip tag that says why no traffic for routed VIPs reaches this host, if the tag fits. */
 export function withOutage(
   unready: MemberMeta['unready'],
   outage: Outage | undefined,
@@ -182,34 +182,34 @@ export function withOutage(
   return withTags(unready, advertisedOutage(outage));
 }
 
-/** Adds all of these tags to the list, or none if they do not fit. */
+/** Adds all of these gossip tags to a member's `unready` list, or none if they do not fit. */
 export function withTags(unready: MemberMeta['unready'], tags: readonly number[]): MemberMeta['unready'] {
-  // Reserve one entry for the weight of a booting member.
+  // Keep one entry of the list free, because a booting member sends its weight there.
   if (tags.length === 0 || unready === 'all' || (unready?.length ?? 0) + tags.length >= MAX_UNREADY)
     return unready;
   return [...new Set([...(unready ?? []), ...tags])].sort((left, right) => left - right);
 }
 
-/** The member's outage, if it affects routed VIPs of that family. */
+/** Why no traffic for routed VIPs of this address family reaches the member; undefined if it does. */
 export function outageOf({ outage }: MemberTags, family: Family): Outage | undefined {
   return outage === 'no-ipv6' && family === 'v4' ? undefined : outage;
 }
 
-/** Marks a member that has conflict tags, so that readers need not hash each VIP of other members. */
+/** Gossip tag: the member has an address conflict on some VIP. Receivers skip the search per VIP in members without this tag. */
 const HAS_CONFLICTS = hashText('conflicts');
 const conflictTag = (ip: Ip): number => hashText(`conflict ${ip}`);
 const defenceTag = (ip: Ip): number => hashText(`defends ${ip}`);
-/** Overflow: other hosts show the remaining VIPs as announced. */
+/** The most VIPs with address conflicts that a host gossips. Other hosts show its remaining VIPs as announced normally. */
 export const MAX_CONFLICTS = 16;
 
-/** Adds tags, as far as they fit, for VIPs in conflict with other machines: the member withholds `ips`, and holds `defended`. */
+/** Adds gossip tags for VIPs that other machines also use, as far as they fit. This host withholds `ips`, and keeps `defended`. */
 export function withConflicts(
   unready: MemberMeta['unready'],
   ips: readonly Ip[],
   defended: readonly Ip[],
 ): MemberMeta['unready'] {
   if (unready === 'all') return unready;
-  // Reserve one entry for HAS_CONFLICTS, and one for the weight of a booting member.
+  // Keep two entries of the list free: one for HAS_CONFLICTS, and one in which a booting member sends its weight.
   const room = Math.min(MAX_CONFLICTS, MAX_UNREADY - 2 - (unready?.length ?? 0));
   if (room <= 0 || ips.length + defended.length === 0) return unready;
   const tags = [...ips.map(conflictTag), ...defended.map(defenceTag)];

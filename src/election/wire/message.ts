@@ -1,3 +1,5 @@
+/** The gossip messages. `io/` authenticates them, and `codec.ts` decodes them. They carry durations, as hosts share no clock. */
+
 import type {
   Claim,
   Endpoint,
@@ -9,18 +11,16 @@ import type {
   SegmentKey,
 } from '../types.ts';
 
-/** The gossip messages. `io/` authenticates them, and `codec.ts` decodes them. They carry durations, because hosts do not share a clock. */
-
 export type MemberUpdate = {
   readonly kind: 'member';
   readonly name: MemberName;
   readonly incarnation: number;
   readonly state: MemberState;
-  /** Undefined in a suspect or dead update; the receiver keeps its copy. */
+  /** The member's metadata. May be omitted in a suspect or dead update; the receiver then keeps the metadata that it has. */
   readonly meta: MemberMeta | undefined;
-  /** The accuser. Independent accusers shorten the suspicion timeout. */
+  /** The member that raised the suspicion. Suspicions from several members shorten the suspicion timeout. */
   readonly by: MemberName | undefined;
-  /** The failure report about a suspect or dead member, if there is one. */
+  /** Why and since when a suspect or dead member has failed, if a neighbour has reported that. */
   readonly failure: FailureUpdate | undefined;
 };
 
@@ -37,8 +37,8 @@ export type ClaimUpdate = { readonly kind: 'claim' } & Claim;
 export type Update = MemberUpdate | ClaimUpdate;
 
 /**
- * Sent between neighbours on a segment when its content changes, and every 50 ms during trouble; pulse packets prove liveness in
- * between. It is small and carries no piggybacked updates, because its timing matters.
+ * Sent between neighbours in a subnet when its content changes, and every 50 ms while a failure is suspected. In between, smaller
+ * pulse packets prove liveness. It carries no piggybacked updates, because its timing matters.
  */
 export type Heartbeat = {
   readonly kind: 'heartbeat';
@@ -48,22 +48,22 @@ export type Heartbeat = {
   readonly seq: number;
   /** The last `seq` received from the recipient; 0 for none. */
   readonly ackSeq: number;
-  /** How long the recipient was silent before `ackSeq`. It reveals a stall that the recipient's own clock may not show. */
+  /** The longest gap in the recipient's packets before its heartbeat `ackSeq`. It reveals a stall that the recipient may have missed. */
   readonly gapMs: number;
   /** Requests an immediate reply. */
   readonly urgent: boolean;
   /** The sender is isolated and has released its VIPs on this segment. */
   readonly isolated: boolean;
-  /** The sender's copy of the recipient's claims matches the recipient's last `ownDigest`. */
+  /** Whether the sender agrees on which VIPs the recipient owns, judged by the recipient's last `ownDigest`. */
   readonly claimsMatch: boolean;
-  /** Digests of the sender's own claims and of its whole claim table (`claims.ts`). */
+  /** A hash of the sender's own VIP claims. `tableDigest` is a hash of all claims that it knows (`ownership/claims.ts`). */
   readonly ownDigest: number;
   readonly tableDigest: number;
   /** How long the sender's VIPs stay in its kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: number | undefined;
 };
 
-/** Gives a neighbour the key that signs the sender's pulse packets. Not in heartbeats: older versions reject unknown fields. */
+/** Gives a neighbour the key that signs the sender's pulse (liveness) packets. Not a heartbeat field, which older versions would reject. */
 export type PulseKeyNotice = {
   readonly kind: 'pulse-key';
   readonly from: MemberName;
@@ -72,12 +72,12 @@ export type PulseKeyNotice = {
   readonly wantsReply: boolean;
 };
 
-/** SWIM's probe. */
+/** SWIM's direct probe of a member, which replies with an `Ack`. */
 export type Ping = {
   readonly kind: 'ping';
   readonly from: MemberName;
   readonly seq: number;
-  /** The member that should ack. Another member that now has its IP must not. */
+  /** The member that should ack. If another member now has the destination IP, it must not reply. */
   readonly target: MemberName;
   readonly updates: readonly Update[];
 };
@@ -98,7 +98,7 @@ export type Ack = {
   readonly updates: readonly Update[];
 };
 
-/** A relay's notice that the target has not acked yet. It shows that the requester's own link works. */
+/** The reply to a ping-request whose target has not acked in time. It shows the requester that its own link works. */
 export type Nack = { readonly kind: 'nack'; readonly from: MemberName; readonly seq: number };
 
 export type Gossip = {
@@ -107,7 +107,7 @@ export type Gossip = {
   readonly updates: readonly Update[];
 };
 
-/** A neighbour's report that `target` has failed, sent directly to the members that may have to act. */
+/** A host's report that its neighbour `target` has failed, sent directly to the members that may have to acquire its VIPs. */
 export type FailureReportMessage = {
   readonly kind: 'verdict';
   readonly from: MemberName;
@@ -117,19 +117,19 @@ export type FailureReportMessage = {
   readonly failure: FailureUpdate;
 };
 
-/** The owner sends `offer`. The standby adds and announces the VIP, and sends `taken`. The owner then removes the VIP. */
+/** A message of a planned VIP move: the owner sends `offer`, the standby adds the VIP and sends `taken`, and the owner removes it. */
 export type HandOver = {
   readonly kind: 'offer' | 'taken' | 'declined' | 'request';
   readonly from: MemberName;
   /** Identifies the hand-over. The message is repeated until it gets a reply. */
   readonly seq: number;
-  /** At most MAX_HANDOVER_CLAIMS. `taken` has the new owner and epoch, the others have the current claims. */
+  /** The VIPs, at most MAX_HANDOVER_CLAIMS. In `taken`, the claims name the new owner; in other messages, the current one. */
   readonly claims: readonly Claim[];
 };
 
 export type HandOverDone = { readonly kind: 'released'; readonly from: MemberName; readonly seq: number };
 
-/** Either direction of a push/pull. TCP only, up to MAX_STATE_BYTES. */
+/** All of a host's members and claims: the request or reply of a full state exchange (push/pull). TCP only, up to MAX_STATE_BYTES. */
 export type StateMessage = {
   readonly kind: 'state';
   readonly from: MemberName;
@@ -168,13 +168,16 @@ export type Message =
 
 /** With all headers, a packet of this size passes every path without fragmentation. */
 export const MAX_PACKET_BYTES = 1_400;
-/** Room for the updates in one packet, after the overhead and the message's own fields. */
+/** Room for gossip updates in one packet, after the encryption overhead and the message's own fields. */
 export const MAX_UPDATES_BYTES = 1_200;
-/** Fits MAX_SEGMENTS IPv6 segments and the longest host and Node names. Includes extension fields, so that every update fits a packet. */
+/**
+ * The limit on a member's encoded metadata, extensions included, so that it fits a packet. Allows MAX_SEGMENTS IPv6 subnets and the
+ * longest names.
+ */
 export const MAX_META_BYTES = 1_024;
 export const MAX_EXTENSIONS = 16;
 export const MAX_SEGMENTS = 16;
-/** Limits `MemberMeta.unready`. A host with more unready VIPs reports that it is unready for all. */
+/** The most hashes in `MemberMeta.unready`. A host whose kube-proxy is unready for more VIPs reports that it is unready for all. */
 export const MAX_UNREADY = 64;
 export const MAX_HANDOVER_CLAIMS = 64;
 export const MAX_STATE_BYTES = 12 * 1024 * 1024;

@@ -1,9 +1,11 @@
 import type { MemberName } from '../types.ts';
 
 /**
- * Weighted rendezvous hashing (Thaler and Ravishankar 1998; weights after Schindelhauer and Schomaker 2005). Each member has a
- * pseudo-random draw for each VIP, and the best draw wins. All hosts agree without communicating, and a member's loss spreads only
- * its own VIPs over the rest. Names and VIPs are hashed once, to 32 bits, because 10,000 VIPs and 100 members make a million draws.
+ * Ranks hosts for a VIP by weighted rendezvous hashing (Thaler and Ravishankar 1998; weights after Schindelhauer and Schomaker 2005).
+ * Each member has a pseudo-random draw for each VIP, and the best draw wins. All hosts agree without communicating, and a member's
+ * loss spreads only its own VIPs over the rest. Names and VIPs are hashed once, as 10,000 VIPs and 100 members make a million draws.
+ *
+ * This is in `wire/` because it is part of the protocol: all lbd versions must rank alike, and gossip carries `hashText()` values.
  */
 
 /** FNV-1a with MurmurHash3's finalizer, so that texts that differ in one digit hash far apart. */
@@ -24,19 +26,19 @@ export function mix(value: number): number {
   return (mixed ^ (mixed >>> 16)) >>> 0;
 }
 
-/** A member's 32-bit rendezvous hash for a VIP. Both arguments come from `hashText()`. */
+/** A member's pseudo-random 32-bit score for a VIP (its rendezvous hash). Both arguments come from `hashText()`. */
 export function draw(vipHash: number, nameHash: number): number {
   return mix(Math.imul(vipHash, 0x9e3779b1) + mix(nameHash ^ vipHash));
 }
 
-/** The weighted score of a draw: negative, and higher is better. A member with twice the weight wins twice as many VIPs. */
+/** Weights a member's rendezvous hash: the result is negative, and higher is better. Twice the weight wins twice as many VIPs. */
 function score(draw: number, weight: number): number {
   return Math.log((draw + 0.5) / 4_294_967_296) / weight;
 }
 
 type WeightedMember = { readonly name: MemberName; readonly weight: number };
 
-/** Whether `left` outranks `right`. Equal weights need no logarithm. Names break ties, which happen once in 2^32. */
+/** Whether member `left` outranks `right` for a VIP, given their hashes from `draw()`. Names break ties, which are 1 in 2^32. */
 export function ranksBefore(
   left: WeightedMember,
   leftDraw: number,
@@ -50,7 +52,7 @@ export function ranksBefore(
   return difference > 0 || (difference === 0 && left.name < right.name);
 }
 
-/** Whether the claim of `left` beats that of `right` at equal epochs. Ignores weights, which hosts may briefly see differently. */
+/** Whether `left` wins when both members claim the VIP with the same epoch. Ignores weights, which hosts may briefly see differently. */
 export function winsTie(ip: string, left: MemberName, right: MemberName): boolean {
   const vipHash = hashText(ip);
   const difference = draw(vipHash, hashText(left)) - draw(vipHash, hashText(right));

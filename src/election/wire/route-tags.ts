@@ -3,9 +3,9 @@ import type { TagSet } from '../types.ts';
 import { hashText, mix } from './rank.ts';
 
 /**
- * Gossip tags that say whether routers learn a routed VIP from a host, and how long they keep its routes without lbd. Only the host
- * knows its own BGP peers, sessions and rules. A host without these tags, such as an older version, is assumed to advertise
- * everything.
+ * Gossip tags (hashes in a member's metadata) that say whether routers learn a routed VIP from a host, and how long they keep its
+ * routes without lbd. Only the host knows its own BGP peers, sessions and rules. A host without these tags, such as an older version,
+ * is assumed to advertise everything.
  */
 
 /**
@@ -18,22 +18,22 @@ export type Reach = (typeof REACHES)[number];
 /** Hashes of the groups that contain a VIP, widest first: its family, its pool, and the VIPs that match the same BGP rules. */
 export type Scopes = readonly number[];
 
-/** Overflow: the tags describe wider groups, each by its worst VIP, so other hosts keep more routes, never fewer. */
+/** The most gossip tags about which BGP peers get a host's routes. Beyond it, each tag covers more VIPs and reports their worst case. */
 export const MAX_REACH_TAGS = 12;
 
-/** Tag: the host has BGP peers. */
+/** Gossip tag: the host has BGP peers. */
 export const HAS_PEERS = hashText('has bgp peers');
-/** Tag: the host's lbd is starting, so the tags of its previous process may still apply. */
+/** Gossip tag: the host's lbd is starting, so what its previous process gossiped about its routes may still apply. */
 export const STARTING = hashText('routes starting');
-/** Tag: the host's Node was deleted, and the host has no routed VIP. */
+/** Gossip tag: the host's Node was deleted, and the host has no routed VIP. */
 export const RETIRED = hashText('retired');
-/** Tag: the host has `[virtual] external_routing` set. */
+/** Gossip tag: the host has `[virtual] external_routing` set. */
 export const EXTERNAL_ROUTING = hashText('external routing');
 
-/** Tag: the host's rules allow the routes of the narrowest scope, but no BGP session can carry their address family. */
+/** Gossip tag: the host's BGP rules allow the routes of this group of VIPs, but no session can carry their address family. */
 export const blockedTag = (scopes: Scopes): number => hashText(`blocked ${scopes.at(-1)}`);
 export const isBlockedIn = ({ hashes }: TagSet, scopes: Scopes): boolean => hashes.has(blockedTag(scopes));
-/** Overflow: other hosts consider the remaining routes withheld, which only causes a warning. */
+/** The most `blockedTag()` tags per host. Other hosts assume that its rules withhold further routes, which only causes a warning. */
 export const MAX_BLOCKED_TAGS = 4;
 
 export const familyScope = (family: Family): number => hashText(`routes ${family}`);
@@ -45,7 +45,7 @@ export function reachTag(scope: number, reach: Reach): number {
   return mix(scope + REACHES.indexOf(reach));
 }
 
-/** Whether the tags include a reach tag for the scope. */
+/** Whether the member gossips that not all BGP peers get its routes for the group of VIPs with the hash `scope`. */
 export function hasReachTag({ hashes }: TagSet, scope: number): boolean {
   return TAGGED_REACHES.some((reach) => hashes.has(reachTag(scope, reach)));
 }
@@ -56,7 +56,7 @@ export function reachOf({ hashes }: TagSet, scopes: Scopes): Reach {
 
 export type ScopedReach = { readonly scopes: Scopes; readonly reach: Reach };
 
-/** Returns one tag for each widest group whose VIPs have the same reach. `all` needs no tag. */
+/** Encodes which BGP peers get each VIP's route, as one gossip tag per largest group of equal VIPs. `all` needs no tag. */
 export function reachTags(routes: readonly ScopedReach[]): readonly number[] {
   let depth = routes.reduce((deepest, { scopes }) => Math.max(deepest, scopes.length), 0);
   let tags = reachTagsAt(routes, 0, depth);
@@ -79,10 +79,10 @@ function reachTagsAt(routes: readonly ScopedReach[], level: number, depth: numbe
 const EXIT_KINDS = ['restart', 'crash', 'silence'] as const;
 export type ExitKind = (typeof EXIT_KINDS)[number];
 
-/** For each kind of exit, how many ms other hosts may wait for this host's lbd to return. */
+/** For each kind of exit, how many ms other hosts may wait for this host's lbd to return before they replace its routes. */
 export type ExitWaits = Readonly<Record<ExitKind, number>>;
 
-/** Tags are hashes, so a wait is rounded down to one of these values. The longest covers systemd's watchdog and the restart. */
+/** The waits for a returning lbd that gossip tags can express; others are rounded down. The longest covers a watchdog restart. */
 const WAITS_MS = [12_000, 7_000, 4_000, 2_000, 1_000, 700, 400, 200, 100, 0];
 
 const waitTag = (exit: ExitKind, waitMs: number): number => mix(hashText(exit) + waitMs);
@@ -95,7 +95,7 @@ export function waitTags(waits: ExitWaits): readonly number[] {
   return EXIT_KINDS.map((exit) => waitTag(exit, roundedWait(waits[exit])));
 }
 
-/** The wait in ms that a host advertises for this kind of exit, if it advertises one. */
+/** How many ms other hosts may wait for the member's lbd to return after this kind of exit; undefined if it gossips no wait. */
 export function waitOf({ hashes }: TagSet, exit: ExitKind): number | undefined {
   return WAITS_MS.find((waitMs) => hashes.has(waitTag(exit, waitMs)));
 }

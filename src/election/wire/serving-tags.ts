@@ -6,13 +6,13 @@ import { hashText } from './rank.ts';
  * different labels or configuration, so a host leaves such a VIP to another only after that host's confirmation.
  */
 
-/** Tag: the host's serving tags for pools (below: Services) are complete. Without it, a host is assumed to serve every VIP that it may. */
+/** Gossip tag: the host lists all pool selectors whose routed VIPs it serves. Without it, the host is assumed to serve all that it may. */
 const LISTS_POOLS = hashText('lists node choices of pools');
 const LISTS_SERVICES = hashText('lists node choices of services');
-/** Applies to pools and to Services separately, so that annotations cannot displace pools. Overflow: the host omits that list. */
+/** The most selector sets that a host lists as served, for pools and for Services separately. A longer list is omitted entirely. */
 export const MAX_SERVING_TAGS = 12;
 
-/** A host's preference rank by its own labels. `unranked`: it serves the VIPs, but no host should withdraw in its favour. */
+/** The index of the preferred selector that a host matches. `unranked`: it serves the VIPs, but no host should withdraw in its favour. */
 export type ServingRank = number | 'unranked';
 
 function servingTag({ key }: NodeChoice, rank: ServingRank): number {
@@ -29,7 +29,7 @@ export function advertisedServing(
   return [...listOf(LISTS_POOLS, false), ...listOf(LISTS_SERVICES, true)].sort((left, right) => left - right);
 }
 
-/** Whether the member confirms that it serves VIPs with these selectors at this rank; undefined if it sends no such tags. */
+/** Whether the member gossips that it serves routed VIPs with these selectors, at this preference; undefined if it lists none. */
 export function confirmsServing(
   { hashes }: TagSet,
   choice: NodeChoice,

@@ -3,9 +3,9 @@ import type { MemberMeta, MemberName, SegmentKey, TagSet } from '../types.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
 
-/** Gossip tags by which a member reports silent VIPs: those for which a live owner does not answer ARP or NDP. */
+/** Gossip tags (hashes in a member's metadata) that report silent VIPs: those whose live owner does not answer ARP or NDP. */
 
-/** The silent VIPs of one owner on a segment: all of them if `isAll`, otherwise `ips`. */
+/** The VIPs in one subnet for which an owner does not answer ARP or NDP: all of its VIPs if `isAll`, otherwise `ips`. */
 export type SilenceReport = {
   readonly owner: MemberName;
   readonly segment: SegmentKey;
@@ -13,49 +13,49 @@ export type SilenceReport = {
   readonly ips: ReadonlySet<Ip>;
 };
 
-/** Marks a member that reports silent VIPs, so that readers need not hash anything for other members. */
+/** Gossip tag: the member reports VIPs that do not answer ARP or NDP. Receivers skip the search per VIP in other members. */
 export const HAS_SILENCE_REPORTS = hashText('silence');
-/** Names an owner with silent VIPs, so that readers hash only that owner's VIPs. */
+/** Gossip tag: `owner` does not answer ARP or NDP for some VIP. Receivers then search only that owner's VIPs. */
 export const ownerTag = (owner: MemberName): number => hashText(`silence of ${owner}`);
 export const segmentTag = (owner: MemberName, key: SegmentKey): number =>
   hashText(`silence of ${owner} on ${key}`);
 export const vipTag = (owner: MemberName, ip: Ip): number => hashText(`silence of ${owner} at ${ip}`);
 
-/** Tag: the member has `verify_vips = false`. */
+/** Gossip tag: the member has `verify_vips = false`, so it does not probe other hosts' VIPs. */
 export const VERIFICATION_OFF = hashText('verifies nothing');
-/** Tag: the member's ARP or NDP probes on the segment get no reply, not even from a gateway or another member. */
+/** Gossip tag: the member's ARP or NDP probes in this subnet get no reply, not even from a gateway or another member. */
 export const cannotVerifyTag = (key: SegmentKey): number => hashText(`cannot verify ${key}`);
 
-/** Marks a member that recently failed to answer for its own VIPs (`failover/silence-history.ts`). */
+/** Gossip tag: the member recently failed to answer ARP or NDP for its own VIPs (`failover/silence-history.ts`). */
 export const WAS_SILENT = hashText('was silent');
 export const wasSilentTag = (subject: Ip | SegmentKey): number => hashText(`was silent for ${subject}`);
 
-/** A layer 2 VIP and its segments. A routed VIP has none. */
+/** A layer 2 VIP and the subnets that contain it, as input to `wasSilent()`. A routed VIP has no such subnets. */
 export type SilenceSubject = { readonly ip?: Ip; readonly groups?: readonly { readonly key: SegmentKey }[] };
 
-/** Whether the member reports that it recently failed to answer for this VIP, or for all its VIPs on the segment. */
+/** Whether the member gossips that it recently failed to answer ARP or NDP for this VIP, or for all its VIPs in that subnet. */
 export function wasSilent({ hashes }: TagSet, { ip, groups }: SilenceSubject): boolean {
   if (!hashes.has(WAS_SILENT) || ip === undefined || groups === undefined) return false;
   return [ip, ...groups.map(({ key }) => key)].some((subject) => hashes.has(wasSilentTag(subject)));
 }
 
-/** Whether the member reports any VIP of `owner` as silent. */
+/** Whether the member reports that `owner` does not answer ARP or NDP for at least one VIP. */
 export function reportsOwner({ hashes }: TagSet, owner: MemberName): boolean {
   return hashes.has(ownerTag(owner));
 }
 
-/** Returns a predicate: whether a member reports that `owner` does not answer for the VIP on this segment. */
+/** Returns a test for whether a member reports that `owner` does not answer ARP or NDP for the VIP in this subnet. */
 export function reportsVip(owner: MemberName, key: SegmentKey, ip: Ip): (tags: TagSet) => boolean {
   const [ofSegment, ofVip] = [segmentTag(owner, key), vipTag(owner, ip)];
   return ({ hashes }) => hashes.has(ofSegment) || hashes.has(ofVip);
 }
 
-/** Whether the member can probe VIPs on the segment. With the list `all` it has no room for reports. */
+/** Whether the member can probe VIPs in the subnet and report the result. It has no room for reports if its `unready` is `all`. */
 export function canVerify({ list, hashes }: TagSet & { readonly list: unknown }, key: SegmentKey): boolean {
   return list !== 'all' && !hashes.has(VERIFICATION_OFF) && !hashes.has(cannotVerifyTag(key));
 }
 
-/** Encodes reports as tags, the most important first. */
+/** Encodes reports of VIPs that do not answer ARP or NDP as gossip tags. Whole subnets come first, in case not all tags fit. */
 export function silenceTags(reports: readonly SilenceReport[]): readonly number[] {
   if (reports.length === 0) return [];
   const segmentReports = reports.filter(({ isAll }) => isAll);
@@ -70,13 +70,13 @@ export function silenceTags(reports: readonly SilenceReport[]): readonly number[
   ];
 }
 
-/** Adds as many of the tags as fit into the free room. */
+/** Adds as many of these gossip tags to a member's `unready` list as fit. */
 export function withSilenceTags(
   unready: MemberMeta['unready'],
   tags: readonly number[],
 ): MemberMeta['unready'] {
   if (unready === 'all') return unready;
-  // Reserve one entry for the weight of a booting member.
+  // Keep one entry of the list free, because a booting member sends its weight there.
   const fitting = tags.slice(0, Math.max(0, MAX_UNREADY - 1 - (unready?.length ?? 0)));
   if (fitting.length === 0) return unready;
   return [...new Set([...(unready ?? []), ...fitting])].sort((left, right) => left - right);

@@ -15,28 +15,28 @@ import {
   resultOfUnauthorized,
 } from '../responses.ts';
 
-/** A kubeconfig exec plugin may hang. */
+/** How long to wait for lbd's Kubernetes credentials, because a kubeconfig exec plugin may hang. */
 const CREDENTIALS_TIMEOUT_MS = 1_000;
 const MAX_BODY_BYTES = 64 * 1_024;
 const HEADERS = { accept: '*/*', 'user-agent': 'lbd' };
 
-/** lbd's credentials. The agent connects only to an API server of the same cluster. */
+/** lbd's Kubernetes credentials for a health check. The HTTPS agent connects only to an API server of the same cluster. */
 export type Identity = { readonly headers: Readonly<Record<string, string>>; readonly agent: Agent };
 /** Returns lbd's credentials, or why it has none. */
 export type Identify = () => Promise<Result<Identity, string>>;
 
 export type AttemptOptions = {
   readonly check: CheckConfig;
-  /** Undefined for a TCP check. */
+  /** The HTTP or HTTPS agent for requests without credentials; undefined for a TCP check. */
   readonly agent: Agent | undefined;
   /** Provides the credentials for a second request after a 401. */
   readonly identify: Identify;
   readonly deadlineMs: number;
-  /** Called when the server responds on a connection without credentials, which may stay open after the attempt. */
+  /** Receives the socket when the server responds to a request without credentials. It may stay open after the attempt. */
   readonly onResponding: (socket: Socket) => void;
 };
 
-/** One run of a health check, from connecting to the end of the body. It has one result, and one deadline that no socket event extends. */
+/** One run of a health check, from connecting to the end of the response body. Its deadline is fixed, however slowly data arrives. */
 export class Attempt {
   readonly #options: AttemptOptions;
   readonly #result = Promise.withResolvers<CheckResult>();
@@ -59,7 +59,7 @@ export class Attempt {
     );
   }
 
-  /** Never rejects. */
+  /** The result of this run of the health check. The promise never rejects. */
   get result(): Promise<CheckResult> {
     return this.#result.promise;
   }
@@ -72,7 +72,7 @@ export class Attempt {
     this.#finish({ outcome: 'bad', reason: `${this.#request} ${this.#progress} ${when}` });
   }
 
-  /** Only the first call sets the result. */
+  /** Ends the attempt and closes any request in progress. Only the first call sets the result. */
   #finish(result: CheckResult): void {
     this.#isFinished = true;
     clearTimeout(this.#timer);
@@ -182,7 +182,7 @@ async function bodyOf(response: IncomingMessage): Promise<string> {
   return body;
 }
 
-/** Resolves to both loopback addresses, whatever /etc/hosts says. */
+/** A DNS lookup that resolves any name to the IPv4 and IPv6 loopback addresses, whatever /etc/hosts says. */
 const lookupLoopback: LookupFunction = (_host, { all }, callback) => {
   if (all === true)
     callback(null, [

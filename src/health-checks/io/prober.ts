@@ -12,20 +12,20 @@ let tlsContext: SecureContext | undefined;
 
 export type ProberOptions = {
   readonly check: CheckConfig;
-  /** The interval between attempts. Default: one second. */
+  /** The interval between runs of the health check. Default: one second. */
   readonly everyMs?: () => number;
-  /** The delay before the first attempt. */
+  /** The delay before the first run of the health check. */
   readonly delayMs?: number;
-  /** An attempt fails after this long, and the next one uses a new connection. Default: 10 s. */
+  /** A run of the health check fails after this long, and the next one uses a new connection. Default: 10 s. */
   readonly deadlineMs?: number;
-  /** Called once for each attempt. */
+  /** Called with the result of each run of the health check. */
   readonly onResult: (result: CheckResult) => void;
   /** Called when the server's certificate changes. */
   readonly onCertificate?: (certificate: ServerCertificate) => void;
   readonly identify: Identify;
 };
 
-/** What triggered an attempt: the interval, with the last connection `open` or `closed`; or the server closing the connection. */
+/** Why a check runs. `open`, `closed`: the interval is over, with the connection in that state. `just-closed`: the server closed it. */
 type Trigger = 'open' | 'closed' | 'just-closed';
 
 /** Repeats a health check, one attempt at a time. It keeps a connection open, and checks again at once when an exiting server closes it. */
@@ -36,7 +36,7 @@ export class Prober {
   #attempt: Attempt | undefined;
   /** Whether a closed connection suggests that the server exited. Some servers close each connection after the response. */
   #isCloseMeaningful = true;
-  /** The connection of the last response. */
+  /** The connection on which the server last responded, kept open to notice when the server exits. */
   #socket: Socket | undefined;
   #fingerprint: string | undefined;
   #isClosed = false;
@@ -46,9 +46,9 @@ export class Prober {
     const { scheme } = options.check;
     const settings = { keepAlive: true, maxSockets: 1 };
     if (scheme === 'http') this.#agent = new HttpAgent(settings);
-    // Do not verify the certificate: whatever listens on this port gets the clients anyway.
+    // Do not verify the server's certificate: whatever listens on this port gets the VIP's clients anyway.
     if (scheme === 'https') {
-      // All checks share one TLS context, because it holds all CA certificates.
+      // All health checks share one TLS context, to save memory: each context holds all CA certificates.
       tlsContext ??= createSecureContext();
       this.#agent = new HttpsAgent({ ...settings, secureContext: tlsContext, rejectUnauthorized: false });
     }
@@ -71,7 +71,7 @@ export class Prober {
     const result = await this.#attempt.result;
     this.#attempt = undefined;
     if (this.#isClosed) return;
-    // Do this for failures too: a failing server that closes each connection must not be checked in a tight loop.
+    // Learn whether the server keeps connections open, even from a failed check. One that does not must not be checked in a tight loop.
     if (trigger !== 'closed') this.#isCloseMeaningful = trigger === 'open';
     const delayMs = Math.max(0, startedAt + (everyMs?.() ?? 1_000) - performance.now());
     this.#timer = setTimeout(
@@ -81,7 +81,7 @@ export class Prober {
     onResult(result);
   }
 
-  /** Checks again at once when the server closes this connection. */
+  /** Keeps this connection, and runs the health check again at once when the server closes it. */
   #watchSocket(socket: Socket): void {
     if (this.#socket === socket) return;
     this.#socket?.destroy();

@@ -34,7 +34,7 @@ const NONCE_BYTES = 12;
 const FORMAT_ENCRYPTED = 0x10;
 const FORMAT_PLAINTEXT = 0x20;
 
-/** A `pulse` packet is a heartbeat with its own header and signature (native/pulse.c). */
+/** The type of a gossip packet. `pulse` is a small liveness packet with its own header and signature (native/pulse.c). */
 export type PacketKind = 'data' | 'challenge' | 'echo' | 'stream' | 'pulse';
 /** Packet kinds, indexed by the low nibble of the first byte. Append only. Value 4 was never sent by a release. */
 const KINDS: readonly (PacketKind | undefined)[] = [
@@ -63,9 +63,9 @@ export type RejectReason =
   /** This host sent the packet itself. */
   | 'own'
   | 'replayed'
-  /** The packet answers a challenge that this host is not waiting for. */
+  /** The packet is an echo (the reply to an anti-replay challenge) that this host is not waiting for. */
   | 'unasked'
-  /** Challenges arrive faster than the rate limit allows. */
+  /** Anti-replay challenges, each of which needs a reply, arrive faster than the rate limit allows. */
   | 'flood';
 
 /** The subkeys that are derived from one gossip key and the cluster label. */
@@ -109,14 +109,14 @@ export class Envelope {
     return bytes;
   }
 
-  /** Writes a packet header at the start of `out`, except for the check field. */
+  /** Writes a packet header at the start of `out`, except for the keyed checksum, which `writeCheck()` adds. */
   writeHeader(out: Buffer, kind: PacketKind, session: Buffer, number: number): void {
     this.headerPrefix(kind).copy(out);
     session.copy(out, SESSION_OFFSET);
     out.writeUInt32BE(number, NUMBER_OFFSET);
   }
 
-  /** Writes the check field. Call this last, because the check covers the rest of the packet. */
+  /** Writes the header's keyed checksum. Call this last, because it covers the rest of the packet. */
   writeCheck(packet: Buffer): void {
     const [first] = this.#keys;
     const view = viewOf(packet);
@@ -141,7 +141,7 @@ export class Envelope {
     return hasKnownKey ? { kind, number: packet.readUInt32BE(NUMBER_OFFSET) } : 'key';
   }
 
-  /** The index of the key that matches the packet's check field; undefined if the packet was altered. */
+  /** The index of the gossip key that produces the packet's keyed checksum; undefined if the packet was altered. */
   keyIndexOf(packet: Buffer): number | undefined {
     if (!this.#isEncrypted) return 0;
     const check = packet.readUInt32BE(CHECK_OFFSET);
@@ -153,7 +153,7 @@ export class Envelope {
     return key < 0 ? undefined : key;
   }
 
-  /** Encrypts `plain` with the first key, and returns the ciphertext and the tag. */
+  /** Encrypts `plain` with the first key, and returns the ciphertext and the authentication tag. */
   encrypt(nonce: Buffer, additionalData: Buffer, plain: readonly Uint8Array[]): readonly Uint8Array[] {
     const [first] = this.#keys;
     if (first === undefined) return plain;
@@ -167,7 +167,7 @@ export class Envelope {
 
   /** Decrypts with the key at index `key`; undefined if the packet is not authentic. */
   decrypt(key: number, nonce: Buffer, additionalData: Buffer, sealed: Buffer): Buffer | undefined {
-    // Copy the payload, as decryption would, so that a queued packet does not keep the receive buffer alive.
+    // Without encryption, still copy the payload, so that a queued packet does not keep the receive buffer alive.
     if (!this.#isEncrypted) return Buffer.from(sealed);
     const derived = this.#keys[key];
     if (derived === undefined || sealed.length < TAG_BYTES) return undefined;
@@ -184,7 +184,7 @@ export class Envelope {
   }
 }
 
-/** The additional authenticated data of a packet: its header without the check field, which is written last. */
+/** A packet's additional authenticated data for AES-GCM: its header without the keyed checksum, which is written last. */
 export function additionalDataOf(header: Buffer): Buffer {
   return header.subarray(0, CHECK_OFFSET);
 }
@@ -210,7 +210,7 @@ function deriveKey({ secret }: GossipKey, label: string): DerivedKey {
   };
 }
 
-/** The check field: 16 bits of the header's hash, then 16 bits of a payload hash that is keyed with the header's hash. */
+/** A packet's keyed checksum: 16 bits of the header's hash, then 16 bits of a payload hash that is keyed with the header's hash. */
 function checkOf(packet: DataView, header: number, [k0, k1]: DerivedKey['check']): number {
   const rest = halfSipHash(k0 ^ header, k1, packet, HEADER_BYTES, packet.byteLength);
   return ((header & 0xffff_0000) | (rest >>> 16)) >>> 0;

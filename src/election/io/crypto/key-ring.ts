@@ -12,7 +12,7 @@ export type GossipKey = {
 };
 
 export const KEY_BYTES = 32;
-/** A key rotation needs only two keys. More than this many means that old keys were never removed. */
+/** The most keys in a key file. A rotation needs only two, so more than this means that old keys were never removed. */
 export const MAX_KEYS = 8;
 
 function secretKindOf(file: string): SecretKind {
@@ -44,7 +44,7 @@ export function parseKeys(text: string): Result<readonly GossipKey[], string> {
     const content = line.replace(/#.*/, '').trim();
     if (content === '') continue;
     const secret = Buffer.from(content, 'base64');
-    // Node skips invalid base64 characters, so re-encode the key and compare it with the line.
+    // Node.js skips invalid base64 characters, so re-encode the key and compare it with the line.
     if (secret.length !== KEY_BYTES || secret.toString('base64') !== content) {
       return fail(
         `line ${index + 1}: expected a key of ${KEY_BYTES} bytes in base64, got ${content.length} characters that are not a valid key`,
@@ -68,7 +68,7 @@ export function loadKeys(file: string): readonly GossipKey[] {
   return parsed.value;
 }
 
-/** Falls back to UTF-8 for an unknown encoding such as Latin-1. That damages only comments, because keys are ASCII. */
+/** Decodes a key file. An unknown encoding such as Latin-1 is read as UTF-8, which damages only comments, as keys are ASCII. */
 export function keyFileText(bytes: Buffer): string {
   return decodeText(bytes) ?? bytes.toString('utf8');
 }

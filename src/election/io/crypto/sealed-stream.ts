@@ -16,7 +16,7 @@ import {
  * encrypted: a flag for whether the message continues in the next record, and a part of the message. Records are numbered from 1.
  */
 
-/** Limits how much an unauthenticated peer can make this host buffer. */
+/** The largest encrypted record on a TCP connection. It limits how much an unauthenticated peer can make this host buffer. */
 export const MAX_RECORD_BYTES = 65_536;
 const LENGTH_BYTES = 4;
 const LAST_RECORD = 0;
@@ -42,7 +42,7 @@ export class SealedStream {
     this.#envelope = envelope;
   }
 
-  /** The header that each side must send first. */
+  /** The preamble that each side sends first on a TCP connection: a packet header with this side's session ID. */
   preamble(): Buffer {
     const header = Buffer.alloc(HEADER_BYTES);
     this.#envelope.writeHeader(header, 'stream', this.#session, 0);
@@ -50,7 +50,7 @@ export class SealedStream {
     return header;
   }
 
-  /** Whether the peer's preamble has arrived. No message can be encrypted before that. */
+  /** Whether the peer's preamble, with its session ID, has arrived. No message can be encrypted before that. */
   get isOpen(): boolean {
     return this.#peerSession !== undefined;
   }
@@ -60,7 +60,7 @@ export class SealedStream {
     return this.isOpen && this.#peerKeyIndex === 0;
   }
 
-  /** Encrypts a message into records. The stream must be open. */
+  /** Encrypts a message into one or more length-prefixed records. `isOpen` must be true. */
   seal(message: Uint8Array): Buffer {
     assert(this.#peerSession !== undefined, 'a record before the preamble of the peer');
     const additionalData = additionalDataFor(this.#session, this.#peerSession);
@@ -116,7 +116,7 @@ export class SealedStream {
     return undefined;
   }
 
-  /** The next record; undefined until all of it has arrived. */
+  /** Removes the next encrypted record from the receive buffer; undefined until all of it has arrived. */
   #nextRecord(): Buffer | StreamFailure | undefined {
     if (this.#recordBytes === undefined) {
       if (this.#inputBytes < LENGTH_BYTES) return undefined;
@@ -147,7 +147,7 @@ export class SealedStream {
     return message;
   }
 
-  /** Tries the previous record's key first, then the other keys, because the peer may have rotated its key. */
+  /** Decrypts a record. Tries the previous record's key first, then the others, because the peer may have rotated its key. */
   #decrypt(record: Buffer, peerSession: Buffer): Buffer | undefined {
     const nonce = nonceFor(peerSession, ++this.#receivedRecords);
     const additionalData = additionalDataFor(peerSession, this.#session);

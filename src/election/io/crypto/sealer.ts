@@ -1,3 +1,8 @@
+/**
+ * Encrypts (seals) and decrypts (opens) gossip datagrams. The payload is the sender's session time (4 bytes, ms) and the message. An
+ * anti-replay challenge instead has 8 random bytes and a session ID, and its echo returns the random bytes. See `Sessions`.
+ */
+
 import { randomBytes } from 'node:crypto';
 import { RecentSet } from '../../../lib/recent-set.ts';
 import {
@@ -13,32 +18,27 @@ import {
 } from './envelope.ts';
 import { Sessions } from './sessions.ts';
 
-/**
- * Encrypts (seals) and decrypts (opens) gossip datagrams. The payload is the sender's session time (4 bytes, ms) and the message. A
- * challenge instead has 8 random bytes and the challenged session's ID, and its echo returns the random bytes. See `Sessions`.
- */
-
 const TIME_BYTES = 4;
-/** The bytes that a packet adds to its message. */
+/** The bytes that encryption adds to a gossip message: header, timestamp and authentication tag. */
 export const PACKET_OVERHEAD_BYTES = HEADER_BYTES + TIME_BYTES + TAG_BYTES;
 /** The longest payload that fits into one UDP datagram. */
 const MAX_PACKET_BYTES = 65_507;
 const ECHO_BYTES = 8;
-/** A new session starts before the packet number or the time field overflows. */
+/** This host switches to a new session ID before its 32-bit packet number or timestamp overflows. */
 const MAX_PACKET_NUMBER = 0xffff_fff0;
 const MAX_SESSION_MS = 2 ** 31;
-/** The rate limit for replies to challenges. It allows all members to start at once. */
+/** The rate limit for replies (echoes) to anti-replay challenges. It allows all members to start at once. */
 const MAX_ECHOES_PER_SECOND = 2_000;
-/** Challenges are cached to reject replays before decryption. This is twice as many as all members can send in a second. */
+/** How many received challenges are remembered, to reject replays of them. Twice as many as all members can send in a second. */
 const MAX_CACHED_CHALLENGES = 4_096;
 
 export type OpenResult<Context> =
   | { readonly kind: 'fresh'; readonly body: Uint8Array }
-  /** The packet is queued until its sender proves that its session is live. `reply` is the challenge to send. */
+  /** The packet could be a replay, so it is queued until its sender echoes a random challenge. `reply` is that challenge. */
   | { readonly kind: 'queued'; readonly reply: Uint8Array | undefined }
-  /** The sender has challenged this host. `reply` is the echo to send. */
+  /** The sender asks this host to prove that its packets are not replays. `reply` is the echo of the challenge, to send back. */
   | { readonly kind: 'challenged'; readonly reply: Uint8Array }
-  /** The sender has proven its session. `queued` has its queued packets, in order. */
+  /** The sender has echoed our challenge, so its packets are not replays. `queued` has those that were waiting, in order. */
   | { readonly kind: 'proven'; readonly queued: readonly QueuedMessage<Context>[] }
   | { readonly kind: 'refused'; readonly why: RejectReason };
 
@@ -65,7 +65,7 @@ export class Sealer<Context> {
   #sessionId = idOf(this.#session, 0);
   #sessionStartMs: number;
   #packetNumber = 0;
-  /** Recently received authentic challenges, by session ID and packet number. */
+  /** Recently received anti-replay challenges, by session ID and packet number, so that each gets only one reply. */
   readonly #challenges = new RecentSet<string>(MAX_CACHED_CHALLENGES);
   #echoesSinceMs = 0;
   #echoCount = 0;
@@ -91,7 +91,7 @@ export class Sealer<Context> {
     return this.#seal('data', body);
   }
 
-  /** Decrypts a packet. If its message must be queued, `context` is returned with the message later. Never throws. */
+  /** Decrypts a packet. If it must wait for an anti-replay challenge, `context` is returned with its message later. Never throws. */
   open(packet: Buffer, context: Context): OpenResult<Context> {
     if (packet.length > MAX_PACKET_BYTES) return REFUSED.size;
     const header = this.#envelope.readHeader(packet);
@@ -120,7 +120,7 @@ export class Sealer<Context> {
   /** Rejects replays before decryption, so that they cost almost nothing. Returns undefined if the packet should be decrypted. */
   #checkBeforeDecrypting(kind: PacketKind, id: string, number: number): RejectReason | undefined {
     if (kind === 'challenge') {
-      // A long-lived session sends more challenges than the cache holds, so also reject numbers that have left the replay window.
+      // A replayed challenge may have dropped out of the cache, so also reject packet numbers that are older than the replay window.
       const isReplay =
         this.#challenges.has(challengeKey(id, number)) || this.#sessions.isOutdated(id, number);
       return isReplay ? 'replayed' : undefined;
@@ -145,7 +145,7 @@ export class Sealer<Context> {
     }
   }
 
-  /** Echoes a challenge if it names this host's current session. Records the challenge, so that a replay gets no second echo. */
+  /** Replies to an anti-replay challenge that names this host's current session. Records it, so that a replay gets no second reply. */
   #echoChallenge(key: string, body: Buffer): OpenResult<Context> {
     if (body.length !== ECHO_BYTES + SESSION_BYTES) return REFUSED.size;
     this.#challenges.add(key);

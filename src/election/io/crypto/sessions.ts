@@ -14,23 +14,23 @@
  */
 
 export const REPLAY_WINDOW = 1_024;
-/** A packet that may be older than this is not evidence of the sender's current state. */
+/** A packet that may be older than this could misstate the sender's current state, so it is not delivered. */
 export const MAX_PACKET_AGE_MS = 500;
-/** In this time, clocks that differ by 800 ppm drift by less than `MAX_PACKET_AGE_MS`. Worse clocks are challenged more often. */
+/** A session is challenged again after this long. Meanwhile, clocks that differ by 800 ppm drift by less than `MAX_PACKET_AGE_MS`. */
 export const PROOF_VALID_MS = 600_000;
-/** A slower echo is useless, because all of the session's packets would count as too old. A new challenge is sent instead. */
+/** The timeout for the echo of a challenge. After a slower one, all of the sender's packets would count as too old. */
 const CHALLENGE_VALID_MS = MAX_PACKET_AGE_MS;
 const MIN_CHALLENGE_INTERVAL_MS = 50;
-/** One session for each member of the largest cluster. */
+/** The most sessions that have echoed a challenge: one for each member of the largest cluster. */
 export const MAX_PROVEN_SESSIONS = 4_096;
 export const MAX_UNPROVEN_SESSIONS = 1_024;
-/** Limits on packets that await a proof. The per-session limit drops the oldest packet, and the global limit the newest. */
+/** Limits on packets that wait for a challenge to be echoed. The per-session limit drops the oldest, and the global one the newest. */
 export const MAX_QUEUED_PER_SESSION = 8;
 export const MAX_QUEUED_PACKETS = 2_048;
 
 export type Arrival =
   | { readonly kind: 'fresh' | 'replayed' }
-  /** The packet is queued until its session is proven. `challenge` must be sent, and is undefined if one was sent recently. */
+  /** The packet is queued until its sender echoes a challenge. Send `challenge`, which is undefined if one was sent recently. */
   | { readonly kind: 'queued'; readonly challenge: Uint8Array | undefined };
 
 type Session<Item> = {
@@ -69,7 +69,7 @@ export class Sessions<Item> {
     return { proven: this.#proven.size, unproven: this.#unproven.size, held: this.#queuedCount };
   }
 
-  /** The number of queued packets that were dropped as too old or on overflow. */
+  /** The number of packets that waited for a challenge's echo, and were dropped as too old or because the queue was full. */
   get lateCount(): number {
     return this.#lateCount;
   }
@@ -80,19 +80,19 @@ export class Sessions<Item> {
     return session !== undefined && isSeen(session, number);
   }
 
-  /** Whether the packet number has left the replay window, so that a replay can no longer be detected. */
+  /** Whether the packet number is older than the replay window, so that this host cannot tell whether it is a replay. */
   isOutdated(id: string, number: number): boolean {
     const session = this.#find(id);
     return session !== undefined && number <= session.highestNumber - REPLAY_WINDOW;
   }
 
-  /** Whether an echo from the session is expected: for a pending challenge, or as a duplicate of the last echo. */
+  /** Whether this host expects a challenge's echo from the session: for a pending challenge, or as a duplicate of the last echo. */
   isChallenged(id: string): boolean {
     const session = this.#find(id);
     return session?.challenge !== undefined || session?.lastEchoed !== undefined;
   }
 
-  /** Records an authentic packet, and marks its number as used. */
+  /** Records an authentic packet's number, and decides whether the packet is fresh, a replay, or must wait for a challenge. */
   recordPacket(id: string, number: number, sentAtMs: number, item: Item, nowMs: number): Arrival {
     const session = this.#find(id) ?? this.#add(id, number);
     if (isSeen(session, number)) return REPLAYED;
@@ -105,7 +105,7 @@ export class Sessions<Item> {
     return { kind: 'queued', challenge: this.#challenge(session, nowMs) };
   }
 
-  /** Handles an echo. Returns the queued packets that are still recent, in order; undefined if the echo is invalid. */
+  /** Handles the echo of a challenge. Returns the session's queued packets that are still recent; undefined if the echo is invalid. */
   prove(id: string, number: number, sentAtMs: number, echo: Uint8Array, nowMs: number): Item[] | undefined {
     const session = this.#find(id);
     if (session === undefined || isSeen(session, number)) return undefined;
@@ -134,7 +134,7 @@ export class Sessions<Item> {
       proven: false,
       lastSeenMs: 0,
       highestNumber: number - 1,
-      // Mark all earlier numbers as used, because this host may have seen the session before and evicted it.
+      // Treat all earlier packet numbers as received, because this host may have seen the session before and evicted it.
       window: new Uint32Array(REPLAY_WINDOW / 32).fill(0xffff_ffff),
       provenAtMs: 0,
       clockOffsetMs: Number.POSITIVE_INFINITY,
@@ -195,7 +195,7 @@ export class Sessions<Item> {
     this.#queuedCount++;
   }
 
-  /** Repeats the same challenge while it is valid, so that a slow echo of an earlier copy still counts. */
+  /** The challenge to send now, if any. It stays the same while it is valid, so that a slow echo of an earlier copy still counts. */
   #challenge(session: Session<Item>, nowMs: number): Uint8Array | undefined {
     if (session.challenge === undefined || nowMs - session.challengedAtMs > CHALLENGE_VALID_MS) {
       session.challenge = this.#randomBytes();
@@ -218,7 +218,7 @@ export class Sessions<Item> {
 /** An upper bound on the packet's age. */
 function maxAgeMs<Item>(session: Session<Item>, sentAtMs: number, nowMs: number): number {
   const clockOffsetMs = nowMs - sentAtMs;
-  // An offset below the lower bound means that the clocks have drifted, so lower the bound.
+  // If this packet seems to have a negative age, the clocks have drifted. Lower the offset so that its age is 0.
   session.clockOffsetMs = Math.min(session.clockOffsetMs, clockOffsetMs);
   return clockOffsetMs - session.clockOffsetMs;
 }

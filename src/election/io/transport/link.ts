@@ -4,19 +4,19 @@ import { MAX_STATE_BYTES } from '../../wire/message.ts';
 import type { Envelope } from '../crypto/envelope.ts';
 import { SealedStream, type StreamFailure } from '../crypto/sealed-stream.ts';
 
-/** The connection is closed if the peer leaves more than this unread: one full state and a few messages. */
+/** The connection is closed if the peer leaves more than this unread. It allows one full gossip state and a few messages. */
 const MAX_UNREAD_BYTES = MAX_STATE_BYTES + 65_536;
-/** The limit on messages that are queued until the peer's preamble arrives. */
+/** The most outgoing messages that are queued until the peer's handshake (its preamble) arrives. */
 const MAX_QUEUED_MESSAGES = 16;
 
 /** How a connection ended: the peer closed it (`fin`), it was refused or reset (`rst`), or anything else (`timeout`). */
 export type LinkEnd = 'fin' | 'rst' | 'timeout';
 
 export type LinkEvents = {
-  /** The peer's preamble has arrived, so its process is running. */
+  /** Called when the peer's handshake (its preamble) has arrived, which shows that its process is running. */
   readonly onOpen: () => void;
   readonly onBytes: (message: Uint8Array) => void;
-  /** Called once, unless `close()` was called. `failure` describes the error, if there was one. */
+  /** Called once when the connection ends, unless `close()` ended it. `failure` describes the error, if there was one. */
   readonly onEnd: (how: LinkEnd, failure: string | undefined) => void;
 };
 
@@ -68,7 +68,7 @@ export class Link {
     return this.#socket.localAddress as Ip | undefined;
   }
 
-  /** Sends a message, or queues it until the peer's preamble arrives. Returns false if the peer is too slow or the connection has ended. */
+  /** Sends a message, or queues it until the peer's handshake arrives. Returns false if the peer is too slow or the connection has ended. */
   send(message: Uint8Array): boolean {
     if (this.#isDone) return false;
     if (!this.#stream.isOpen) {
@@ -84,7 +84,7 @@ export class Link {
     return true;
   }
 
-  /** Sets a timeout that ends the connection, replacing any earlier timeout. Undefined cancels it. */
+  /** Ends the connection in `ms`, unless called again before. `expected` names the awaited event for the error. Undefined cancels. */
   expectWithin(ms: number | undefined, expected: string): void {
     clearTimeout(this.#timer);
     if (ms !== undefined) this.#timer = setTimeout(() => this.#fail(`no ${expected} in ${ms} ms`), ms);
@@ -100,7 +100,7 @@ export class Link {
     if (this.#isDone) return;
     this.#isDone = true;
     clearTimeout(this.#timer);
-    // A connection attempt to a dead host would otherwise linger until the kernel times out.
+    // Abort a connection attempt at once. If the host is dead, it would otherwise linger until the kernel times out.
     if (this.#socket.connecting) this.#socket.destroy();
     else this.#socket.destroySoon();
   }

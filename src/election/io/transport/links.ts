@@ -11,15 +11,15 @@ import { Link, type LinkEnd } from './link.ts';
 import { Listeners } from './listeners.ts';
 import type { SourceFilter } from './source-filter.ts';
 
-/** Limits on inbound connections, in total and per IP. They allow two watch connections per subnet, and all hosts joining at once. */
+/** Limits on inbound connections, in total and per IP. They allow two neighbours' connections per subnet, and all hosts joining at once. */
 const MAX_ACCEPTED = 1_024;
 const MAX_ACCEPTED_PER_IP = 32;
 const MAX_EXCHANGES = 32;
-/** The timeout for the peer's preamble or, on an inbound connection, for its first authenticated message. */
+/** The timeout for the peer's handshake or, on an inbound connection, for its first authenticated message. */
 const HANDSHAKE_TIMEOUT_MS = 2_000;
-/** The maximum lifetime of any connection except a watch connection. */
+/** The maximum lifetime of a TCP connection, except the idle ones that neighbours keep open to notice each other's exit. */
 const EXCHANGE_TIMEOUT_MS = 10_000;
-/** The TCP keep-alive delay, which cleans up inbound watch connections from dead hosts. */
+/** The TCP keep-alive delay, which cleans up idle inbound connections from neighbours that have died. */
 const KEEP_ALIVE_MS = 60_000;
 const BACKLOG = 256;
 
@@ -31,7 +31,7 @@ export type LinksOptions = {
   readonly filter: SourceFilter;
   readonly logger: Logger;
   readonly nowMs: () => Instant;
-  /** `state` returns the first message of a push/pull, and `hello` the first message of a watch connection. */
+  /** Returns this host's full gossip state, which opens a state exchange. `hello` opens a neighbour's idle connection instead. */
   readonly state: () => StateMessage;
   readonly hello: () => Hello;
   readonly onMessage: (message: Message, link: Link) => void;
@@ -59,9 +59,9 @@ export class Links {
   readonly #links = new Map<number, Link>();
   readonly #accepted = new Set<Link>();
   readonly #acceptedPerIp = new Map<string, number>();
-  /** Inbound connections without an authenticated message yet, oldest first. A preamble proves nothing, because it can be replayed. */
+  /** Inbound connections without an authenticated message yet, oldest first. A handshake proves nothing, because it can be replayed. */
   readonly #unauthenticated = new Set<Link>();
-  /** Inbound watch connections, by the peer's name and the local IP. */
+  /** The idle connections that neighbours keep open to notice this host's exit, by the neighbour's name and our IP. */
   readonly #inboundWatches = new Map<string, Link>();
   readonly #exchanges = new Map<string, Link>();
   readonly #outboundWatches = new Map<string, Watch>();
@@ -89,7 +89,7 @@ export class Links {
     return { ...this.#counters, open: this.#links.size };
   }
 
-  /** Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host does not have. */
+  /** Starts listening for TCP. Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host lacks. */
   start(): Promise<void> {
     const { bind } = this.#options;
     return bind.length === 0 ? this.#listeners.startOnWildcards() : this.#listeners.start(bind);
@@ -131,7 +131,7 @@ export class Links {
     link.close();
   }
 
-  /** Opens a watch connection to a neighbour from the IP `from`. `onWatchOpened` and `onWatchClosed` report its state. */
+  /** Opens an idle connection from our IP `from`, to notice when the neighbour exits. Calls `onWatchOpened` and `onWatchClosed`. */
   openWatch(peer: MemberName, segment: SegmentKey, to: Endpoint, from: Ip | undefined): void {
     const key = watchKey(peer, segment);
     this.closeWatch(peer, segment);
@@ -166,7 +166,7 @@ export class Links {
     watch.link.close();
   }
 
-  /** Sends a message over the peer's watch connection, or drops it if that is not open. */
+  /** Sends a message over the connection that `openWatch()` made to this neighbour, or drops it if that is not open. */
   sendToWatched(peer: MemberName, segment: SegmentKey, message: Message): void {
     const watch = this.#outboundWatches.get(watchKey(peer, segment));
     const sent = watch?.isOpened === true && watch.link.send(encodeMessage(message));
@@ -221,9 +221,9 @@ export class Links {
       },
       onEnd: (how, failure) => {
         logger.debug({ to: to.ip, how, failure }, 'gossip.connection.ended');
-        // A host that lacks our key sends its preamble and closes at once. A later close may be its timeout, because a host stalled.
+        // Detect a rejected key: such a host sends its handshake and closes at once. A later close may be a timeout after a stall.
         const isImmediate = nowMs() - startedAt < HANDSHAKE_TIMEOUT_MS / 2;
-        // A peer that exits right after its preamble looks the same, so exclude peers whose preamble uses our key.
+        // A peer that exits right after its handshake looks like one that rejects our key, so exclude peers whose handshake uses our key.
         if (!hasReply) onKeyResult(to.ip, isOpen && how !== 'timeout' && isImmediate && !link.sharesKey);
         events.onEnd(how);
       },
@@ -302,7 +302,7 @@ export class Links {
     else this.#acceptedPerIp.delete(link.remoteIp);
   }
 
-  /** Replies to a watch connection's hello with this host's name, and closes any older watch connection from the same peer. */
+  /** Accepts a neighbour's idle connection: replies with this host's name, and closes an older one from the same neighbour. */
   #acceptWatch(message: Hello, link: Link): string {
     const watcher = `${message.from} ${link.localIp ?? ''}`;
     const olderLink = this.#inboundWatches.get(watcher);

@@ -2,7 +2,7 @@ import { errorText, LbdError } from '../../../lib/errors.ts';
 import { formatEndpoint, type Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 
-/** The errors which mean that the host lacks an address family or cannot use it. */
+/** The bind errors which mean that the host lacks an address family, such as IPv6, or cannot use it. */
 const NO_FAMILY_ERRORS: ReadonlySet<unknown> = new Set(['EAFNOSUPPORT', 'EADDRNOTAVAIL']);
 
 /** The delay before retrying a bind. An address that is missing or still tentative can usually be bound soon. */
@@ -25,7 +25,7 @@ type Slot<Socket> = {
   readonly ip: Ip;
   socket: Socket | undefined;
   retry: NodeJS.Timeout | undefined;
-  /** The last error that was logged, so that retries do not repeat it. */
+  /** The last bind error that was logged for this IP, so that retries do not log it again. */
   failure: string | undefined;
 };
 

@@ -9,20 +9,20 @@ import type { PulseTiming } from '../../failure-detector/detector-timing.ts';
 import type { PulseUpdate } from '../../failure-detector/detector-types.ts';
 import type { Endpoint, PulseKey, SegmentKey } from '../../types.ts';
 
-/** Generates the key that signs this process's pulse packets for as long as it runs. */
+/** Generates the key that signs this process's pulse (liveness) packets for as long as it runs. */
 export function newPulseKey(): PulseKey {
   return randomBytes(PULSE_KEY_BYTES).toString('hex') as PulseKey;
 }
 
 export type PulsesOptions = PulseTiming & {
   readonly key: PulseKey;
-  /** The first bytes of each pulse packet. */
+  /** The first bytes of each pulse (liveness) packet: its kind and the hash of the cluster label. */
   readonly header: Uint8Array;
   /** Returns this host's IP in a subnet. */
   readonly addressIn: (segment: SegmentKey) => Ip | undefined;
   readonly socketOf: (ip: Ip) => RawSocket | undefined;
   readonly addressOf: (to: Endpoint) => Uint8Array;
-  /** Called when `poll()` has an urgent change to report. */
+  /** Called when `poll()` has an urgent change to report, such as a neighbour whose packets have stopped. */
   readonly onChange: () => void;
 };
 
@@ -31,12 +31,12 @@ type MonitoredNeighbour = Pick<PulseUpdate, 'name' | 'segment'> & {
   isLost: boolean;
 };
 
-/** Exchanges pulse packets (native heartbeats) with the neighbours in every subnet, and reports their liveness to the election. */
+/** Exchanges pulse packets (small liveness packets, sent by the native addon) with the neighbours, and reports to the election. */
 export class Pulses {
   readonly #options: PulsesOptions;
   readonly #pulse: Pulse;
   #neighbours: ReadonlyMap<SegmentKey, readonly PulseNeighbour[]> = new Map();
-  /** The monitored neighbours, in the order of the peers of `#pulse`. */
+  /** The monitored neighbours, at the same indices as in the native addon (`#pulse`). */
   #monitored: readonly MonitoredNeighbour[] = [];
   /** Neighbours that can no longer be monitored because their socket was closed. The next `poll()` reports them as lost. */
   #unmonitored: readonly MonitoredNeighbour[] = [];
@@ -65,7 +65,7 @@ export class Pulses {
     this.refresh();
   }
 
-  /** Rebuilds the peer list after sockets or addresses changed. Skips neighbours without a pulse key, which do not support pulse packets. */
+  /** Gives the native addon the current neighbours and sockets. Skips neighbours that have sent no key for their pulse packets. */
   refresh(): void {
     const { addressIn, socketOf, addressOf } = this.#options;
     const peers: PulsePeer[] = [];
@@ -86,7 +86,7 @@ export class Pulses {
       (one) => this.#isNeighbour(one) && !monitored.some((other) => isSameNeighbour(one, other)),
     );
     this.#monitored = monitored;
-    // Defer the callback, because the caller may be in the middle of a state machine step.
+    // Report the lost neighbours on a later event loop turn, because the caller may be in the middle of an election step.
     if (this.#unmonitored.length > 0) setImmediate(() => this.#isClosed || this.#options.onChange());
   }
 
@@ -95,8 +95,8 @@ export class Pulses {
   }
 
   /**
-   * Returns the neighbours' changes since the last call, and when this host's next packets are due; undefined if nothing changed. A
-   * `dueAt` well before `readAt` means that this process stalled. Each stall is reported only once.
+   * Returns changes in the neighbours' liveness since the last call, and when our next pulse packets are due; undefined if nothing
+   * changed. A `dueAt` well before `readAt` means that this process stalled. Each stall is reported only once.
    */
   poll():
     | { readonly readAt: Instant; readonly dueAt: Instant; readonly updates: readonly PulseUpdate[] }
@@ -129,7 +129,7 @@ export class Pulses {
     return { readAt, dueAt, updates };
   }
 
-  /** The packet counters as of the last `poll()`. */
+  /** The counts of sent, received and rejected pulse (liveness) packets, as of the last `poll()`. */
   get counters(): Pulse['counters'] {
     return this.#pulse.counters;
   }

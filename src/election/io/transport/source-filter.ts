@@ -1,7 +1,7 @@
 import { BlockList } from 'node:net';
 import { familyOf, type Prefix } from '../../../lib/ip.ts';
 
-/** The size of the result cache: one entry per member of the largest cluster. More senders only cause it to be cleared. */
+/** How many source IPs have their allow-list result cached: one per member of the largest cluster. A full cache is cleared. */
 const MAX_CACHE_ENTRIES = 4_096;
 
 /** Filters gossip by source IP. An empty allow list accepts every sender that has the key. */
@@ -15,7 +15,7 @@ export class SourceFilter {
     for (const { network, length } of allow) this.#allowList.addSubnet(network, length, familyName(network));
   }
 
-  /** `address` must not have a zone suffix. */
+  /** Whether the allow list accepts this source IP, which must not have an IPv6 zone suffix. */
   allows(address: string): boolean {
     if (this.#allowList === undefined) return true;
     const cached = this.#cache.get(address);

@@ -23,7 +23,7 @@ import { type PacketSource, UdpSockets } from './udp-sockets.ts';
 const REJECT_LOG_INTERVAL_MS = 60_000;
 /** The limit on senders that are recorded for each reject reason. The least recently rejected sender is evicted. */
 const MAX_REFUSED_SENDERS = 64;
-/** The limit on recorded hosts that reject this host's key, equal to the maximum number of members. */
+/** The most hosts that are remembered as rejecting this host's gossip key, equal to the maximum number of members. */
 const MAX_KEY_REJECTERS = 4_096;
 
 export type TransportOptions = {
@@ -31,22 +31,22 @@ export type TransportOptions = {
   /** The IPs to listen on initially. If empty, this host always listens on all addresses. */
   readonly bind: readonly Ip[];
   readonly label: string;
-  /** Undefined with `insecure = true`, which disables encryption. */
+  /** The gossip encryption keys; undefined with `insecure = true`, which disables encryption. */
   readonly keys: readonly GossipKey[] | undefined;
   /** The source prefixes to accept; empty accepts all. */
   readonly allow: readonly Prefix[];
   readonly logger: Logger;
-  /** Returns this host's state, as the request of a push/pull. */
+  /** Returns all members and claims that this host knows, to start a full state exchange (push/pull). */
   readonly state: () => StateMessage;
   readonly hello: () => Hello;
   /** Returns all IPs of the member that has this IP. */
   readonly addressesWith?: (ip: Ip) => readonly Ip[];
   readonly onMessage: (message: Message, arrival: Arrival, at: Instant) => void;
-  /** The settings for pulse packets (native heartbeats); undefined disables them. */
+  /** The settings for pulse packets, the small liveness packets that the native addon sends; undefined disables them. */
   readonly pulse?: PulseOptions | undefined;
-  /** Called when the peer has replied on a watch connection with the expected name. */
+  /** Called when the idle TCP connection to a neighbour is up, and the neighbour has replied with the expected name. */
   readonly onWatchOpened: (peer: MemberName, segment: SegmentKey) => void;
-  /** Called when a watch connection ends or fails to open, but not after a `watch-close` effect. */
+  /** Called when the idle TCP connection to a neighbour ends or fails to open, unless this host closed it (`watch-close`). */
   readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: LinkEnd) => void;
   /** A monotonic clock; `bootTimeMs()` by default. */
   readonly nowMs?: () => Instant;
@@ -58,19 +58,19 @@ export type PulseOptions = PulseTiming & Pick<PulsesOptions, 'key' | 'onChange'>
 export type Arrival = {
   /** The sender. For TCP, the port is this host's gossip port, because the peer does not listen on its source port. */
   readonly from: Endpoint;
-  /** The subnet of the local IP on which the message arrived. */
+  /** This host's subnet that contains the message's destination IP, if there is one. */
   readonly segment: SegmentKey | undefined;
   /** The ID of the TCP connection, for a reply; undefined for UDP. */
   readonly connection: number | undefined;
 };
 
-/** The election's effects that use the network. */
+/** The I/O requests of the election that `Transport` performs. */
 export type NetworkEffect = Extract<
   Effect,
   { readonly kind: 'send' | 'pulse' | 'exchange' | 'reply' | 'watch-open' | 'watch-close' | 'watch-send' }
 >;
 
-/** Where an authentic packet came from. It is kept with the packet while that is queued for its session's proof. */
+/** Where and when a packet arrived. Stored with the packet while it waits for its sender to echo an anti-replay challenge. */
 type Origin = {
   readonly ip: Ip;
   readonly port: number;
@@ -91,9 +91,9 @@ export class Transport {
   #addresses: ReadonlyMap<SegmentKey, Ip> = new Map();
   #segmentOf: ReadonlyMap<Ip, SegmentKey> = new Map();
   readonly #rejectCounts = new Map<string, number>();
-  /** When each sender was last rejected, by reason. */
+  /** For each reject reason, when a packet or connection from each source IP was last rejected. */
   readonly #rejectedSenders = new Map<string, Map<string, number>>();
-  /** Hosts that rejected this host's key on its last connection to them. */
+  /** The IPs of hosts that rejected this host's gossip key on its last connection to them. */
   readonly #keyRejecters = new Set<Ip>();
   readonly #refusalLoggedAtMs = new Map<string, number>();
   #sent = 0;
@@ -136,7 +136,7 @@ export class Transport {
     });
   }
 
-  /** Rejects with an `LbdError` if the port cannot be bound. */
+  /** Opens the UDP and TCP sockets. Rejects with an `LbdError` if the gossip port cannot be bound. */
   async start(): Promise<void> {
     try {
       await this.#udp.start();
@@ -163,7 +163,7 @@ export class Transport {
     this.#envelope.setKeys(keys);
   }
 
-  /** Returns the changes in the neighbours' pulse packets since the last call, if any. */
+  /** Returns changes in the neighbours' liveness since the last call, as their pulse packets show it; undefined without any. */
   pollPulses(): ReturnType<Pulses['poll']> {
     return this.#pulses?.poll();
   }
@@ -199,7 +199,7 @@ export class Transport {
     );
   }
 
-  /** The hosts that rejected this host's key on its last connection to them. */
+  /** The IPs of hosts that rejected this host's gossip key on its last connection to them. */
   get keyRejecters(): ReadonlySet<Ip> {
     return this.#keyRejecters;
   }
@@ -247,7 +247,7 @@ export class Transport {
   #receive(packet: Buffer, { address, port, localIp, at }: PacketSource): void {
     this.#received++;
     this.#receivedBytes += packet.length;
-    // Drop link-local sources, whose zone no message can carry. Do not log: members use them while their global IP is tentative.
+    // Drop link-local sources, as gossip cannot carry their zone. Do not log: members use them while their global IP is tentative.
     if (address.includes('%')) return void this.#countRejection('source');
     if (!this.#filter.allows(address)) return this.#refuse('source', address);
     const origin = { ip: address as Ip, port, localIp, at };
@@ -262,7 +262,7 @@ export class Transport {
         if (opened.reply !== undefined) this.#sendPacket(opened.reply, origin, localIp);
         return;
       case 'proven':
-        // Packets that were queued until the proof count as received now.
+        // The sender has echoed our anti-replay challenge. Deliver its queued packets as if they had been received now.
         for (const { body, context } of opened.queued) this.#deliver(body, { ...context, at });
     }
   }
@@ -270,7 +270,7 @@ export class Transport {
   #deliver(body: Uint8Array, { ip, port, localIp, at }: Origin): void {
     const decoded = decodeMessage(body);
     if (!decoded.ok) return this.#refuse(`malformed-${decoded.error.code}`, ip);
-    // The sender now has a valid key, so clear its key warning, including for its other IPs, from which it rarely sends.
+    // The sender's key is valid now, so clear the wrong-key warning for all its IPs, including those from which it rarely sends.
     const refused = this.#rejectedSenders.get('key');
     if (refused?.delete(ip))
       for (const other of this.#options.addressesWith?.(ip) ?? []) refused.delete(other);
@@ -293,7 +293,7 @@ export class Transport {
 
   #refuse(why: StreamFailure | 'source' | `malformed-${string}`, address: string): void {
     const count = this.#countRejection(why);
-    // Do not log these reasons. Most are duplicates or floods, and an echo is `unasked` after an outage or a stall delayed it.
+    // Do not log these harmless reasons: duplicates, our own packets, and replies to challenges that an outage or stall delayed.
     if (why === 'replayed' || why === 'own' || why === 'unasked') return;
     const nowMs = this.#nowMs();
     this.#recordRejection(why, address, nowMs);

@@ -23,7 +23,7 @@ import { Listeners, WILDCARD_ADDRESSES } from './listeners.ts';
 
 /** Enough for half a second of traffic from a thousand members. The kernel caps it at net.core.rmem_max. */
 const RECEIVE_BUFFER_BYTES = 1 << 20;
-/** Enough for one or two pulse packets from each possible neighbour. Older pulse packets are not worth reading. */
+/** The receive buffer for pulse (liveness) packets: one or two from each possible neighbour. Older ones are not worth reading. */
 const PULSE_BUFFER_BYTES = 1 << 17;
 /** Enough for one message to each of a thousand members. The kernel caps it at net.core.wmem_max. */
 const SEND_BUFFER_BYTES = 1 << 20;
@@ -42,12 +42,12 @@ const SCOPE_OFFSET = 24;
 
 export type UdpOptions = {
   readonly port: number;
-  /** The first byte of a pulse packet (native heartbeat), by which the kernel steers it to a separate socket. */
+  /** The first byte of a pulse (liveness) packet, by which the kernel steers it to a separate socket. */
   readonly pulseByte: number;
   /** The IPs to listen on; empty for all. */
   readonly bind: readonly Ip[];
   readonly logger: Logger;
-  /** `packet` is valid only during the call. A link-local `address` has a zone suffix, and `localIp` is undefined on a wildcard socket. */
+  /** Called for each packet, which is valid only during the call. In `from`, `localIp` is undefined on a wildcard socket. */
   readonly onPacket: (packet: Buffer, from: PacketSource) => void;
   /** Called when `pulseSocket()` may return a different socket. */
   readonly onSocketsChanged: () => void;
@@ -60,7 +60,7 @@ export type PacketSource = {
   readonly at: Instant;
 };
 
-/** The two sockets that share the port on one IP. The kernel steers pulse packets to `pulse`, if it exists. */
+/** The two sockets that share the gossip port on one IP. The kernel steers liveness packets to `pulse`, if it exists. */
 type SocketPair = { readonly main: RawSocket; readonly pulse: RawSocket | undefined };
 
 /**
@@ -95,7 +95,7 @@ export class UdpSockets {
     return { send: this.#sendFailures, overflow: this.#overflows };
   }
 
-  /** Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host does not have. */
+  /** Binds the UDP sockets. Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host lacks. */
   start(): Promise<void> {
     const { bind } = this.#options;
     return bind.length === 0 ? this.#listeners.startOnWildcards() : this.#listeners.start(bind);
@@ -124,7 +124,7 @@ export class UdpSockets {
     else if (outcome !== 'sent') this.#sendFailures++;
   }
 
-  /** The socket for sending and receiving pulse packets on this IP; undefined if there is none. */
+  /** The socket for sending and receiving pulse (liveness) packets on this IP; undefined if there is none. */
   pulseSocket(ip: Ip): RawSocket | undefined {
     return this.#listeners.get(ip)?.pulse;
   }
@@ -138,7 +138,7 @@ export class UdpSockets {
     const pair = { main, pulse: this.#bindPulse(ip) };
     main.startPolling({
       onDatagrams: (datagrams) => {
-        // Handling one packet may close the socket.
+        // Check before each packet that the socket is still in use, because handling the previous packet may have closed it.
         for (const datagram of datagrams) if (this.#listeners.get(ip) === pair) this.#receive(ip, datagram);
       },
       onError: (error) => {
@@ -169,8 +169,8 @@ export class UdpSockets {
   }
 
   /**
-   * Call this after binding the main socket: the filter steers pulse packets to the second socket in bind order. Returns undefined if
-   * the kernel lacks such filters, and for wildcard addresses, because pulse packets always go to an IP in a shared subnet.
+   * Binds the socket for pulse (liveness) packets. Call after binding the main socket: the filter selects the second one bound.
+   * Returns undefined if the kernel lacks such filters, and for wildcard addresses, as pulse packets go to an IP in a shared subnet.
    */
   #bindPulse(ip: Ip): RawSocket | undefined {
     if (WILDCARD_ADDRESSES.includes(ip)) return undefined;
@@ -189,7 +189,7 @@ export class UdpSockets {
   }
 
   #receive(ip: Ip, { bytes, sender, receivedAt: at }: Datagram): void {
-    // Pulse packets arrive here while their own socket is missing or unsupported. Drop them.
+    // Drop pulse (liveness) packets. They arrive on the main socket only while their own socket is missing or unsupported.
     if (bytes[0] === this.#options.pulseByte) return;
     this.#options.onPacket(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length), {
       address: this.#senderText(sender),
