@@ -59,7 +59,7 @@ function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: nu
   });
 }
 
-/** Rejects a `heartbeat` so slow that hosts would always be testing for isolation, which starts after `isolation` - `inquiry` of silence. */
+/** Rejects a `heartbeat` so slow that hosts would keep testing for isolation, which starts after `isolation` - `inquiry` of silence. */
 function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   const keys = ['heartbeat', 'inquiry', 'isolation'] as const;
   const setKey = keys.find((key) => key in timing);

@@ -17,7 +17,7 @@ export type SessionEndpoints = {
   readonly ownInode: number | undefined;
 };
 
-/** Finds other programs on this host that have a BGP session with one of lbd's peers. Scanning all sockets is slow, so results are cached. */
+/** Finds other programs on this host that have a BGP session with one of lbd's peers. The socket scan is slow, so results are cached. */
 export class OtherSpeakers {
   readonly #adviceCache = new WeakMap<SessionEnd, string | undefined>();
 

@@ -33,7 +33,7 @@ export type Peer = {
   bfd: BfdTarget | undefined;
 };
 
-/** The current BGP peers, with the configuration and host state that they come from. `Speaker` writes it, and its helper classes read it. */
+/** The current BGP peers, with the configuration and host state that they come from. `Speaker` writes it, and its components read it. */
 export class PeerTable {
   readonly peers = new Map<string, Peer>();
   config: BgpConfig | undefined;

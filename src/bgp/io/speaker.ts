@@ -292,7 +292,7 @@ export class Speaker {
     return { peers, bfd: this.#bfd.sessions.restartState(), ...routerState };
   }
 
-  /** Detaches from all sessions so that the next lbd process can resume them. Passes each socket to `keep`, and returns the state to save. */
+  /** Detaches from all sessions so that the next lbd process can resume them. Passes each socket to `keep`; returns the state to save. */
   async handOver(keep: (name: string, fd: number) => void): Promise<RestartState> {
     this.#closeTimers();
     const routerState = this.#routerState();

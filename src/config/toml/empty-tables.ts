@@ -3,7 +3,6 @@
  * own. So lbd ignores the header of an empty table if the same header appears again later.
  */
 
-
 const HEADER = /^\s*\[\s*([\w.-]+)\s*\]\s*(?:#.*)?$/;
 const BLANK_OR_COMMENT = /^\s*(?:#.*)?$/;
 
