@@ -1,9 +1,3 @@
-import { type Family, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
-import { nicMatcher } from './host/nic-rules.ts';
-import { type HostView, type Nic, toMatchable } from './host/nic-selection.ts';
-import { RT_TABLE_MAIN } from './netlink/netlink-constants.ts';
-import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from './types.ts';
-
 /**
  * Source routing makes replies from a NIC's addresses leave through that NIC instead of the host's default route. Each such NIC gets
  * a table with its own default route, and two rules per subnet:
@@ -15,11 +9,17 @@ import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from '.
  * recognises its rules and routes by protocol, priority and table.
  */
 
+import { type Family, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
+import { nicMatcher } from './host/nic-rules.ts';
+import { type HostView, type Nic, toMatchable } from './host/nic-selection.ts';
+import { RT_TABLE_MAIN } from './netlink/netlink-constants.ts';
+import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from './types.ts';
+
 /** A NIC's routing table is this number plus its index, far from the numbers that operators and programs choose. */
 export const FIRST_TABLE = 108_000_000;
 /** The size of lbd's range of routing tables. No host has an interface index this high. */
 const TABLE_COUNT = 10_000_000;
-/** Before the kernel's default rules (32766 and 32767), and after the rules that other programs put first. */
+/** The priority of lbd's first source routing rule: after those that other programs put first, before the kernel's default rules. */
 export const MAIN_FIRST_PRIORITY = 10_800;
 export const TABLE_PRIORITY = 10_801;
 
@@ -29,7 +29,7 @@ export type SourceRoute = {
   readonly table: number;
   readonly ifIndex: IfIndex;
   readonly gateway: Ip | undefined;
-  /** If absent, this is the default route of the gateway's family. */
+  /** The route's destination. If absent, this is the default route of the gateway's family. */
   readonly destination?: Prefix;
   /** The route's preferred source address (`src`), if any. */
   readonly source?: Ip;
@@ -45,7 +45,7 @@ export type SourceRoutes = {
 export type SourceRoutingSettings = {
   /** Selects NICs: a name with `*` and `?` wildcards, or a CIDR prefix. */
   readonly name: string;
-  /** At most one per family. Defaults to the gateway of the NIC's own default route. */
+  /** The NIC's gateways, at most one per family. Defaults to the gateway of the NIC's own default route. */
   readonly gateways: readonly Ip[];
 };
 

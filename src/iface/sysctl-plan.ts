@@ -38,7 +38,7 @@ export type SysctlWrite = SysctlId & { readonly value: number };
 /** The state of one NIC's sysctl before the planned writes. */
 export type SysctlFinding = SysctlId & {
   readonly expected: string;
-  /** The value in effect; undefined when it could not be read. */
+  /** The value in effect: the greater of `conf.all` and the NIC's own. Undefined if it could not be read. */
   readonly effective: number | undefined;
   readonly error: string | undefined;
 };
@@ -73,7 +73,7 @@ export function isAsExpected(finding: SysctlFinding): boolean {
 /** The arp_ignore value that disables all ARP replies. */
 const ARP_IGNORE_EVERYTHING = 8;
 
-/** For example `net.ipv4.conf.eth0.arp_ignore`. As in sysctl(8), a dot in the NIC's name becomes a slash: `eth0/100`. */
+/** The sysctl's name, such as `net.ipv4.conf.eth0.arp_ignore`. As in sysctl(8), a dot in the NIC's name becomes a slash. */
 export function sysctlName(sysctl: SysctlId): string {
   return `net.ipv4.conf.${sysctl.interface.replaceAll('.', '/')}.${sysctl.key}`;
 }
@@ -101,7 +101,7 @@ export function planSysctls(
   return { findings, writes };
 }
 
-/** Whether this `conf.all` value overrides every per-NIC value with a wrong one. lbd leaves arp_ignore = 8 alone, as it is deliberate. */
+/** Whether this `conf.all` value forces a wrong value on every NIC. False for arp_ignore = 8, which must have been set on purpose. */
 function isHarmfulForAll(key: ArpKey, value: number): boolean {
   return value > 2 && !disablesArpReplies(key, value);
 }

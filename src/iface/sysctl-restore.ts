@@ -1,9 +1,9 @@
 import { ARP_KEYS, DESIRED, type SysctlId, type SysctlReading, type SysctlWrite } from './sysctl-plan.ts';
 
 /**
- * Returns the writes that restore the sysctl values from before lbd, which `originals` has by `sysctlName()`. A value that has
- * changed since lbd set it is left alone. `originals` is untrusted, because the restoring user may be more privileged than its
- * author.
+ * Returns the writes that restore the sysctls that lbd changed. `originals` has their earlier values, by name. A value that has
+ * changed since lbd set it is left alone. `originals` is validated, because the caller may be more privileged than the daemon that
+ * saved it.
  */
 export function planRestore(
   originals: ReadonlyMap<string, string>,

@@ -5,7 +5,7 @@ import type { Instant } from '../lib/time.ts';
 
 export type IfIndex = number & { readonly __brand: 'IfIndex' };
 
-/** IFA_PROTO (if_addr.h, Linux 5.18) of every address lbd adds, and the route protocol of every route. Unassigned upstream. */
+/** The protocol number that marks lbd's addresses (IFA_PROTO, Linux 5.18) and routes. The kernel has not assigned it to anything. */
 export const LBD_PROTOCOL = 108;
 
 /** How many times lbd renews a layer 2 VIP within one kernel lifetime. */
@@ -15,9 +15,9 @@ export const RENEWALS_PER_LIFETIME = 4;
 export type Link = {
   readonly index: IfIndex;
   readonly name: string;
-  /** IFF_* of if.h. */
+  /** The interface flags (IFF_* in linux/if.h). */
   readonly flags: number;
-  /** ARPHRD_*: 1 is Ethernet. */
+  /** The hardware type (ARPHRD_*); 1 is Ethernet. */
   readonly type: number;
   readonly mac: Mac | undefined;
   /** Set on lbd's dummy link if another program replaced the MAC that identifies it. `mac` keeps the original value. */
@@ -35,17 +35,17 @@ export type KernelAddress = {
   readonly prefixLength: number;
   /** The point-to-point peer (IFA_ADDRESS, if it differs from IFA_LOCAL). The prefix length applies to the peer. */
   readonly peer?: Ip;
-  /** RT_SCOPE_*. */
+  /** The address scope (RT_SCOPE_*). */
   readonly scope: number;
-  /** IFA_F_*, from IFA_FLAGS when present. */
+  /** The address flags (IFA_F_*), from IFA_FLAGS if the kernel sends it. */
   readonly flags: number;
-  /** IFA_PROTO; undefined if none is set, or before Linux 5.18. */
+  /** Which program added the address (IFA_PROTO); undefined if none is set, or before Linux 5.18. */
   readonly protocol: number | undefined;
   /** Set if the kernel cleared lbd's IFA_PROTO tag because another program changed the address. `protocol` keeps the original value. */
   readonly hasLostTag?: true;
   /** Set if another program deleted the address's route from the local table. The host then does not answer for the address. */
   readonly hasLostRoute?: true;
-  /** IFA_CACHEINFO; seconds, Infinity for permanent. */
+  /** The remaining preferred lifetime (IFA_CACHEINFO); Infinity if permanent. */
   readonly preferredSeconds: number;
   readonly validSeconds: number;
   /** Creation time in centiseconds since boot (IFA_CACHEINFO). Later changes to the address do not update it. */
@@ -61,15 +61,15 @@ export type AddressRequest =
       readonly ip: Ip;
       readonly prefixLength: number;
       readonly peer?: Ip;
-      /** RT_SCOPE_*. */
+      /** The address scope (RT_SCOPE_*). */
       readonly scope: number;
-      /** IFA_F_*. */
+      /** The address flags (IFA_F_*). */
       readonly flags: number;
-      /** Whole seconds from 0 to `validSeconds`; Infinity for permanent. */
+      /** The preferred lifetime, in whole seconds from 0 to `validSeconds`; Infinity for permanent. */
       readonly preferredSeconds: number;
-      /** Whole seconds from 1; Infinity for permanent. */
+      /** The valid lifetime, in whole seconds from 1; Infinity for permanent. */
       readonly validSeconds: number;
-      /** IFA_PROTO. */
+      /** The number that marks the address as lbd's (IFA_PROTO). */
       readonly protocol: number;
     }
   | {
@@ -82,7 +82,7 @@ export type AddressRequest =
 
 /** A request to the kernel to change lbd's dummy link. */
 export type LinkRequest =
-  /** Fails with EEXIST if the name is taken, or with EOPNOTSUPP if the kernel does not support the link type. */
+  /** Creates the link. Fails with EEXIST if the name is taken, or with EOPNOTSUPP if the kernel does not support the link type. */
   | { readonly kind: 'create-link'; readonly name: string; readonly type: string; readonly mac: Mac }
   /**
    * Sets `promote_secondaries` (IPv4) or disables the link-local address (IPv6) while the link is still down. One request per family,
@@ -104,9 +104,9 @@ export type RouteRequest = {
   readonly protocol: number;
   /** The route's preferred source address (`src`), if any. */
   readonly source?: Ip;
-  /** Absent: the kernel's default, which is 0 for IPv4 and 1024 for IPv6. */
+  /** The route's metric. If absent, the kernel's default applies: 0 for IPv4 and 1024 for IPv6. */
   readonly metric?: number;
-  /** An IPv4 route of type `local`. It is prepended to other routes to the destination, so only an identical route causes EEXIST. */
+  /** Set for an IPv4 route of type `local`. It is prepended to other routes to the destination, so only a duplicate causes EEXIST. */
   readonly isLocal?: true;
 };
 
@@ -132,7 +132,7 @@ export type Neighbour = {
   readonly ip: Ip;
   /** Undefined while the kernel resolves the address, or if resolution failed. */
   readonly mac: Mac | undefined;
-  /** For IPv6 neighbours only. */
+  /** Whether the neighbour is a router. Always false for IPv4. */
   readonly isRouter: boolean;
 };
 
@@ -151,18 +151,18 @@ export type KernelRule = {
   readonly suppressPrefixLength: number | undefined;
 };
 
-/** A VIP that this host should hold. The plan always lists all such VIPs, and lbd compares them with the kernel's addresses. */
+/** A desired address: a layer 2 VIP that this host should hold. lbd compares the full list with the kernel's addresses. */
 export type DesiredAddress = {
   readonly ip: Ip;
   /** The Services that use the VIP, as `namespace/name`, for messages. */
   readonly services: readonly string[];
-  /** How this host acquires the VIP, which decides how it is probed. Defaults to `first`, and is ignored once the VIP is held. */
+  /** How this host acquires the VIP, which decides how it is probed. If absent, the VIP had no owner. Ignored once it is held. */
   readonly acquisition?: Acquisition;
-  /** Set if the VIP's DHCP lease is lost. This host then releases the VIP as soon as another machine claims it. */
+  /** Set if the VIP's DHCP lease is lost. This host then releases the VIP as soon as another machine sends ARP or NDP for it. */
   readonly isLeaseLost?: true;
 };
 
-/** A free address that a Service might get next. lbd probes it ahead of time. */
+/** A free IP that a Service might get next. lbd probes it ahead of time, so that the Service need not wait for probes. */
 export type Candidate = {
   readonly ip: Ip;
   /** `now`: a Service is waiting for the probe result. `next`: the lowest free address of its pool. `later`: any other. */
@@ -180,7 +180,7 @@ export type ProbeResult =
       readonly mac: Mac;
       readonly at: Instant;
       readonly retryAt: Instant;
-      /** Set if a cluster member still answers for an address that no Service has: the time of its first such reply. */
+      /** When a cluster member first answered for this IP although no Service has it. That member is expected to release it soon. */
       readonly releasingSince?: Instant;
     };
 
@@ -199,7 +199,7 @@ export type AddressStatus = {
     | 'removing'
     /** A routed VIP that only other hosts serve. */
     | 'elsewhere'
-    /** No host is eligible for this routed VIP, or for this layer 2 VIP on a single host. */
+    /** No host is eligible to serve this VIP. For a layer 2 VIP, this is used only when lbd runs on a single host. */
     | 'unserved';
   /** `local`: a layer 2 VIP, on one host's NIC. `virtual`: a routed VIP, on the dummy link of every eligible host. */
   readonly kind: 'local' | 'virtual';

@@ -17,12 +17,12 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
  */
 export class ChosenNics {
   readonly #choice = new Map<Family, readonly string[]>();
-  /** When the host was first seen with addresses of the family but no default route. */
+  /** When the host was first seen with addresses but no default route, by address family. */
   readonly #noRouteSince = new Map<Family, Instant>();
-  /** When the first default route appeared, and the lowest metric seen since. */
+  /** When the first default route appeared, and the lowest metric seen since, by address family. */
   readonly #firstRoutes = new Map<Family, { readonly choiceAt: Instant; readonly metric: number }>();
 
-  /** Restores the selection saved by an earlier run. Call before the first `update()`. */
+  /** Restores the NICs that an earlier lbd process chose for layer 2 VIPs. Call before the first `update()`. */
   restore(choice: NicChoice): void {
     for (const family of FAMILIES) {
       const names = choice[family] ?? [];
@@ -37,7 +37,7 @@ export class ChosenNics {
     return Object.fromEntries(this.#choice);
   }
 
-  /** Updates the selection from the current default routes. Returns true if it added NICs that the given `HostView` does not select yet. */
+  /** Chooses NICs from the current default routes. Returns true if it added a NIC, so that the `HostView` must be rebuilt. */
   update({ nics, selected }: HostView, routes: readonly KernelRoute[], now: Instant): boolean {
     let hasAddedNics = false;
     for (const family of FAMILIES) {
@@ -53,7 +53,7 @@ export class ChosenNics {
       const names = nics.flatMap(({ ifIndex, name, formerName = name }) =>
         selected[family].has(ifIndex) || added.has(ifIndex) ? [formerName] : [],
       );
-      // Keep the newest names last, so that the names of long-gone NICs are evicted first.
+      // Skip if all these NICs are already chosen. Otherwise append them, and evict the oldest names above the limit.
       if (chosenNames.includes(EVERY_NIC) || names.every((name) => chosenNames.includes(name))) continue;
       this.#choice.set(family, [...new Set([...chosenNames, ...names])].slice(-MAX_NAMES));
       hasAddedNics ||= added.size > 0;
@@ -61,11 +61,11 @@ export class ChosenNics {
     return hasAddedNics;
   }
 
-  /** Whether a default route with this metric is at least as good as the best so far, and appeared soon after the first. */
+  /** Whether a default route should add its NIC: its metric is the lowest so far, and it appeared soon after the first default route. */
   #isBetter(family: Family, metric: number, now: Instant): boolean {
     const first = this.#firstRoutes.get(family);
     if (first === undefined) {
-      // A selection restored from an earlier run is final.
+      // Watch for better default routes only if no NICs were restored from an earlier run, because a restored choice is final.
       if (!this.#choice.has(family)) this.#firstRoutes.set(family, { choiceAt: now, metric });
       return false;
     }

@@ -3,7 +3,7 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { IfIndex, KernelRoute, Link } from '../types.ts';
 import { isLinkUp } from './link-damping.ts';
 
-/** Network managers restore a default route within this time, even if they need DHCP. */
+/** How long a default route may be missing before lbd reports it. Network managers restore one within this time, even with DHCP. */
 const RESTORED_WITHIN_MS = 10_000;
 
 /** A default route that is missing although its NIC is up. */
@@ -17,7 +17,7 @@ export type LostRoute = {
 type RouteHistory = {
   /** The host's last known default routes via a gateway, best first. */
   readonly routes: readonly Omit<LostRoute, 'since'>[];
-  /** Undefined while the host has a default route, or while none of the NICs in `routes` is up. */
+  /** The missing default route. Undefined while the host has one, or while none of the NICs that had one is up. */
   readonly lost: LostRoute | undefined;
 };
 
@@ -25,7 +25,7 @@ type RouteHistory = {
 export class DefaultRouteMemory {
   readonly #histories = new Map<Family, RouteHistory>();
 
-  /** Call whenever links or routes have changed. */
+  /** Records the current default routes, or notes that they are gone. Call whenever links or routes have changed. */
   update(
     allRoutes: readonly Pick<KernelRoute, 'family' | 'destination' | 'gateway' | 'ifIndex'>[],
     links: ReadonlyMap<IfIndex, Pick<Link, 'flags'>>,

@@ -6,7 +6,7 @@
  */
 export class HostRoutes<Key> {
   #routes = new Set<Key>();
-  /** Notifications received since the dump began. Each may be older or newer than the dump's contents. */
+  /** Whether each route exists, according to notifications received during a route dump. They override the dump's contents. */
   #notifications: Map<Key, boolean> | undefined;
 
   get all(): ReadonlySet<Key> {

@@ -41,7 +41,7 @@ export class HostSubnets {
       .map(([, subnet]) => subnet);
   }
 
-  /** The IPv4 subnets in which the host's own address is secondary to an address that is not the host's. IPv6 has no secondaries. */
+  /** The link's IPv4 subnets in which the host's own address has become secondary to another one, such as a VIP. */
   displaced(ifIndex: IfIndex): readonly Prefix[] {
     return this.of(ifIndex).filter(
       (subnet) =>

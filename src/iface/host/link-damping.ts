@@ -1,7 +1,3 @@
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { IFF_LOWER_UP, IFF_UP } from '../netlink/netlink-constants.ts';
-import type { IfIndex, Link } from '../types.ts';
-
 /**
  * Damps flapping links. A link's first transitions, up or down, take effect at once, because a failover may depend on them. While it
  * keeps flapping, a transition takes effect only once it lasts. Otherwise lbd would repeatedly remove and add thousands of VIPs.
@@ -9,9 +5,16 @@ import type { IfIndex, Link } from '../types.ts';
  *   steady ──the fifth transition within a second──► flapping ──30 ms without a transition──► steady
  */
 
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { IFF_LOWER_UP, IFF_UP } from '../netlink/netlink-constants.ts';
+import type { IfIndex, Link } from '../types.ts';
+
 export const FLAPPING_TRANSITIONS = 5;
 export const FLAPPING_WITHIN_MS = 1_000;
-/** A third of the time within which VIPs must be correct again after a link's last transition. */
+/**
+ * A flapping link counts as steady after this long without a transition. Short, because its VIPs are corrected only then.
+ * It is a third of the time within which lbd must have corrected them after the link's last transition.
+ */
 export const STEADY_AFTER_MS = 30;
 
 /** Whether the link is administratively up and has a carrier. */
@@ -23,7 +26,7 @@ type LinkHistory = {
   isUp: boolean;
   /** The damped link state, which the rest of lbd sees. */
   isDampedUp: boolean;
-  /** The time of the last transition before which the damped state was up. */
+  /** When the link was last reported as up to the rest of lbd, as of its latest transition. */
   upUntil: Instant;
   /** The times of the last `FLAPPING_TRANSITIONS` transitions. */
   changedAt: readonly Instant[];
@@ -33,7 +36,7 @@ type LinkHistory = {
 export class LinkDamping {
   readonly #links = new Map<IfIndex, LinkHistory>();
 
-  /** Records a link's up and down transitions. Returns true if it bounced: it is up as before, so nothing else shows the outage. */
+  /** Records that a link went up or down `transitions` times. Returns true if it went down and came back without being reported down. */
   recordTransitions(link: Link, transitions: number, now: Instant): boolean {
     const isUp = isLinkUp(link);
     const history = this.#links.get(link.index);
@@ -43,7 +46,7 @@ export class LinkDamping {
     const since = changedAt.length < FLAPPING_TRANSITIONS ? undefined : changedAt[0];
     const isFlapping = since !== undefined && now < after(since, FLAPPING_WITHIN_MS);
     const upUntil = isDampedUp ? now : (history?.upUntil ?? (Number.NEGATIVE_INFINITY as Instant));
-    // While a link flaps, it counts as up if it was up recently, even if the previous transition took effect. So it keeps its VIPs.
+    // A link that starts to flap counts as up if it was up within the last second, so that it keeps its VIPs.
     const wasUp = now < after(upUntil, FLAPPING_WITHIN_MS);
     const dampedState = isFlapping && (history?.isFlapping === true ? isDampedUp : wasUp);
     this.#links.set(link.index, {
@@ -56,7 +59,7 @@ export class LinkDamping {
     return !isFlapping && isUp && isDampedUp;
   }
 
-  /** Ends the damping of links that have become steady. Returns those that bounced: they are up, and were reported as up throughout. */
+  /** Ends the damping of links that have stopped flapping. Returns those that are up and were never reported as down meanwhile. */
   takeSteady(now: Instant): readonly IfIndex[] {
     const bounced: IfIndex[] = [];
     for (const [ifIndex, link] of this.#links) {

@@ -35,15 +35,15 @@ const DAEMON_PROTOCOLS: ReadonlySet<number> = new Set([
   RTPROT_ZSTATIC,
 ]);
 
-/** The maximum number of configured routes whose gateway is tracked. Further routes are ignored until the next dump. */
+/** The most static or DHCP routes whose gateway is tracked. Further routes are ignored until the next dump. */
 export const MAX_NEXT_HOPS = 256;
-/** High because Calico makes BIRD install a route to every other node. */
+/** The most next hops of routing daemons' routes that lbd tracks. High, because Calico's BIRD installs a route to every node. */
 export const MAX_DAEMON_NEXT_HOPS = 4_096;
 
 /** The next hop of a routing daemon's route: a router or another node. */
 export type NextHop = { readonly gateway: Ip; readonly ifIndex: IfIndex };
 
-/** Tracks the gateways of the host's routes. The gateway of a replaced route, or of a routing daemon's route, stays until the next dump. */
+/** Tracks the gateways of the host's routes. Those of replaced routes and of routing daemons' routes are dropped only by a dump. */
 export class NextHops {
   readonly #gatewayByRoute = new Map<string, Ip>();
   #daemonHops = new Map<string, NextHop>();
@@ -52,7 +52,7 @@ export class NextHops {
     return this.#gatewayByRoute.size + this.#daemonHops.size;
   }
 
-  /** The gateways of the host's configured routes, including non-default routes. */
+  /** The gateways of the host's static, DHCP and router advertisement routes, including non-default routes. */
   get all(): ReadonlySet<Ip> {
     return new Set(this.#gatewayByRoute.values());
   }

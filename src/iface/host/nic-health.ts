@@ -8,14 +8,14 @@ export type NicFault = {
   readonly kind: 'down' | 'no-address';
   readonly ifIndex: IfIndex;
   readonly name: string;
-  /** The subnets that this host cannot serve as a result. Empty if the NIC has had no address since lbd started. */
+  /** The subnets whose VIPs this host cannot serve because of the fault. Empty if the NIC has had no address since lbd started. */
   readonly subnets: readonly Prefix[];
   /** The host's missing address with its prefix length, if lbd has seen it. */
   readonly lostAddress?: string;
 };
 
 type NicHistory = {
-  /** Whether this host needs the NIC. `before`: it did in an earlier run, and the NIC has not worked since. */
+  /** Whether this host needs the NIC for VIPs. `before`: it did in an earlier run, and the NIC has not worked since. */
   readonly need: 'yes' | 'no' | 'before';
   /** The NIC's last known subnets and host address, by family. */
   readonly lastAddresses: Partial<Readonly<Record<Family, NicAddresses>>>;
@@ -30,12 +30,12 @@ export class NicHealth {
   readonly #usedBefore: ReadonlySet<string>;
   #histories: ReadonlyMap<IfIndex, NicHistory> = new Map();
 
-  /** `usedBefore` has the names of the NICs that carried VIPs in an earlier run. */
+  /** `usedBefore` has the names of the NICs that carried VIPs before lbd restarted. */
   constructor(usedBefore: ReadonlySet<string>) {
     this.#usedBefore = usedBefore;
   }
 
-  /** Call whenever the host's network changes. `isNeeded` is called for NICs with an address; undefined keeps the previous value. */
+  /** Records each NIC's addresses, and whether VIPs need it. `isNeeded` returns undefined to keep the previous answer. */
   update(host: HostView, isNeeded: (nic: Nic) => boolean | undefined): void {
     this.#histories = new Map(
       host.nics.map((nic) => {
@@ -49,11 +49,11 @@ export class NicHealth {
     this.#histories = new Map();
   }
 
-  /** The faults of the needed NICs. `host` must be the view last passed to `update()`. */
+  /** The faults of the NICs that this host needs for VIPs. `host` must be the value last passed to `update()`. */
   faults(host: HostView): readonly NicFault[] {
     const needOf = ({ ifIndex }: Nic) => this.#histories.get(ifIndex)?.need ?? 'no';
     const needed = host.nics.filter((nic) => needOf(nic) === 'yes');
-    // A NIC that was needed only in an earlier run may be unused on purpose. It counts only while no needed NIC works.
+    // Report a NIC that only an earlier run needed only if no other needed NIC works, because it may now be unused on purpose.
     const used = needed.some(isHealthy) ? needed : host.nics.filter((nic) => needOf(nic) !== 'no');
     return used.flatMap((nic) => this.#faultsOf(nic, host));
   }
@@ -64,11 +64,11 @@ export class NicHealth {
     for (const family of FAMILIES) {
       const subnets = subnetsOf(nic, family);
       if (subnets.length === 0) continue;
-      // The kernel reports the removal of an IPv6 address before the removal of its subnet route.
+      // Fall back to the last known address, because the kernel reports an IPv6 address as removed before its subnet route.
       const ownAddress = ownAddressIn(subnets, nic.name, ownAddresses) ?? lastAddresses[family]?.ownAddress;
       lastAddresses[family] = { subnets, ownAddress };
     }
-    // A NIC that has lost the addresses of one family may wrongly look unneeded.
+    // Decide whether the NIC is needed only while it has all its address families. After losing one, it may wrongly look unneeded.
     const hasAllFamilies = FAMILIES.every(
       (family) => lastAddresses[family] === undefined || subnetsOf(nic, family).length > 0,
     );

@@ -9,7 +9,7 @@ export class NicNames {
     return this.#names;
   }
 
-  /** Records newly selected NICs, and forgets removed ones, because another NIC may reuse the index. */
+  /** Records the names of newly selected NICs, and forgets removed NICs, because another NIC may reuse the index. */
   update(host: HostView): void {
     const inUse = interfacesInUse(host).filter(({ up }) => up);
     const entries = host.nics.flatMap(({ ifIndex }) => {
@@ -19,7 +19,7 @@ export class NicNames {
     this.#names = new Map(entries);
   }
 
-  /** Call after a configuration reload, because the new configuration refers to the current names. */
+  /** Forgets the NICs' former names. Call after a configuration reload, because the new configuration refers to the current names. */
   forget(): void {
     this.#names = new Map();
   }

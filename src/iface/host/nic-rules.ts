@@ -1,13 +1,13 @@
+/** The configured rules that select which NICs may carry layer 2 VIPs. */
+
 import { type Family, type IpRange, type Prefix, parsePrefix, prefixContains } from '../../lib/ip.ts';
 import { patternToRegExp } from '../../lib/text/glob.ts';
-
-/** The configured rules that select which NICs may carry layer 2 VIPs. */
 
 /** A NIC name with `*` and `?` wildcards, or a CIDR prefix, which selects the NICs with a subnet inside it. */
 export type NicRule = string;
 
 export type NicRules = {
-  /** `[local] interfaces`. If empty, lbd uses the NICs in `chosen`, or else those with the default route. */
+  /** The rules from `[local] interfaces`. If empty, lbd uses the NICs that first had the default route. */
   readonly interfaces: readonly NicRule[];
   readonly chosen?: NicChoice;
   /** True if Cilium's link was seen on this host earlier. After a boot, the link is missing until Cilium's agent starts. */
@@ -28,7 +28,7 @@ export type PoolNicRules = {
   readonly interfaces: readonly NicRule[];
 };
 
-/** The properties of a NIC that rules match against. */
+/** The properties of a NIC that the patterns in an `interfaces` setting are matched against. */
 export type MatchableNic = { readonly names: readonly string[]; readonly subnets: readonly Prefix[] };
 
 /** Returns a predicate for the NICs that any of the `rules` selects. */

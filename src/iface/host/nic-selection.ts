@@ -1,3 +1,5 @@
+/** Selects the NIC whose subnet contains a layer 2 VIP. The `HostView` is rebuilt when the host changes, not when lbd changes VIPs. */
+
 import {
   type Family,
   familyOf,
@@ -28,8 +30,6 @@ import {
 import { isProxyAddress } from './proxy-links.ts';
 import { isSourceLink } from './source-link.ts';
 
-/** Selects the NIC whose subnet contains a layer 2 VIP. The `HostView` is rebuilt when the host changes, not when lbd changes VIPs. */
-
 const ARPHRD_ETHER = 1;
 
 /** A NIC that may carry layer 2 VIPs, with the subnets of the host's own addresses on it. */
@@ -46,14 +46,14 @@ export type Nic = {
   readonly displacedSubnets?: readonly Prefix[];
 };
 
-/** The host's network state that decides which NIC each VIP goes on. Views with the same `signature` give the same decisions. */
+/** A snapshot of the host's network, which decides each VIP's NIC. Snapshots with the same `signature` give the same decisions. */
 export type HostView = {
   readonly nics: readonly Nic[];
   /** The NICs that may carry VIPs, by family: those that are configured, or else those that first had the default route. */
   readonly selected: SelectedNics;
   /** Whether `[local] interfaces` is set. */
   readonly isConfigured?: boolean;
-  /** Overrides `selected` for the VIPs of pools that configure their own interfaces. */
+  /** The NICs for the VIPs of each pool that configures its own interfaces. These override `selected`. */
   readonly pools?: readonly PoolSelection[];
   /** Links that have subnets but cannot carry VIPs, with the reason for messages. */
   readonly unusable?: readonly UnusableLink[];
@@ -61,7 +61,7 @@ export type HostView = {
   readonly ownAddresses: ReadonlyMap<Ip, string>;
   readonly gateways: ReadonlySet<Ip>;
   readonly macs: ReadonlySet<Mac>;
-  /** True if Cilium is this host's CNI, even while its agent is down. IPv4 VIPs then get no link-local anchor address (ADR 11). */
+  /** True if Cilium is this host's CNI, even while its agent is down. IPv4 VIPs then use the subnet's prefix length, not /32 (ADR 11). */
   readonly isCiliumNode?: boolean;
   readonly signature: string;
 };
@@ -87,7 +87,7 @@ export type NicSelection =
   | { readonly kind: 'nic'; readonly nic: Nic; readonly subnet: Prefix }
   /** This host cannot hold the VIP: no selected NIC has its subnet, or that NIC is down. */
   | { readonly kind: 'none'; readonly reason: string }
-  /** No Service may use the address: it is this host's, a gateway's, or reserved in its subnet. */
+  /** No Service may use the address: it is this host's own, a gateway's, or a special one such as its subnet's broadcast address. */
   | { readonly kind: 'blocked'; readonly reason: string };
 
 export type HostNetwork = {
@@ -218,7 +218,7 @@ function unusableReason(link: Link, links: ReadonlyMap<IfIndex, Link>): string |
   return link.type !== ARPHRD_ETHER || (link.flags & IFF_LOOPBACK) !== 0 ? 'it is not Ethernet' : undefined;
 }
 
-/** The names and subnets that interface rules match against. */
+/** A NIC's names and subnets, which the patterns in an `interfaces` setting are matched against. */
 export function toMatchable({ name, formerName, subnets }: Nic): MatchableNic {
   return { names: formerName === undefined ? [name] : [name, formerName], subnets };
 }
@@ -240,7 +240,7 @@ function selectedBy(
   return { v4: selected, v6: selected };
 }
 
-/** The NICs that first had the default route, or its current NICs if those have no subnet any more, as when `eth0` joined a bridge. */
+/** The NICs that first had the default route. If they have lost their subnets, as when `eth0` joins a bridge, its current NICs. */
 function selectedByRoute(
   family: Family,
   nics: readonly Nic[],
@@ -268,10 +268,10 @@ export function nicsWithDefaultRoute(
   routes: readonly KernelRoute[],
 ): ReadonlySet<IfIndex> {
   const defaults = routes
-    // A default route through a tunnel says nothing about this host's layer 2 segment.
+    // Ignore default routes through links such as tunnels, which cannot carry layer 2 VIPs.
     .filter((route) => route.family === family && route.destination.length === 0 && isOnNic(route, nics))
     .sort((left, right) => left.metric - right.metric);
-  // Equal metrics form a multipath default route, so all of their NICs count.
+  // Return every NIC with the lowest metric, because routes with equal metrics form a multipath default route.
   return new Set(
     defaults.flatMap((route) =>
       route.metric === defaults[0]?.metric && route.ifIndex !== undefined ? [route.ifIndex] : [],
@@ -283,7 +283,7 @@ function isOnNic(route: KernelRoute, nics: readonly Nic[]): boolean {
   return nics.some((nic) => nic.ifIndex === route.ifIndex);
 }
 
-/** This host's layer 2 subnets, whether or not it can serve them. Their addresses are never routed VIPs. */
+/** This host's directly connected subnets, including those of NICs that may not carry VIPs. A VIP in one is never a routed VIP. */
 export function layer2Subnets(host: HostView): readonly Prefix[] {
   return [...host.nics, ...memberLinks(host)].flatMap(({ subnets }) => subnets);
 }
@@ -311,7 +311,7 @@ export function selectNic(ip: Ip, host: HostView): NicSelection {
   return { kind: 'nic', ...match };
 }
 
-/** Keeps a held VIP on its NIC unless `chosen` is a longer match, so a recovering NIC in the same subnet takes no VIPs from a working one. */
+/** Keeps a held VIP on its current NIC unless `chosen` has a longer matching subnet, so a recovering NIC does not pull VIPs back. */
 export function stayOnNic(ip: Ip, host: HostView, ifIndex: IfIndex, chosen: NicSelection): NicSelection {
   if (chosen.kind !== 'nic' || chosen.nic.ifIndex === ifIndex) return chosen;
   const currentNic = host.nics.filter((nic) => nic.ifIndex === ifIndex && nic.up);
@@ -332,7 +332,7 @@ function poolOf(ip: Ip, { pools }: HostView): PoolSelection | undefined {
   return pools?.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
 }
 
-/** Advice on how to allow `ip` on this NIC. A new `interfaces` list must also include the NICs that are selected now. */
+/** Tells the operator which setting would allow `ip` on this NIC. A suggested new list keeps the NICs that are selected now. */
 export function howToSelect({ name }: Nic, ip: Ip, host: HostView): string {
   const pool = poolOf(ip, host);
   if (pool !== undefined) return `add "${name}" to the interfaces of the pool "${pool.name}"`;
@@ -385,7 +385,7 @@ function missingReason(ip: Ip, host: HostView): string {
   return `no NIC of this host has a subnet that contains ${ip} (${where})`;
 }
 
-/** The NICs that carry VIPs or may have to. lbd listens for ARP and NDP on them. */
+/** The NICs that are selected for layer 2 VIPs and have a subnet. lbd listens for ARP and NDP on them. */
 export function interfacesInUse(host: HostView): readonly Nic[] {
   return host.nics.filter((nic) => isInUse(nic, 'v4', host) || isInUse(nic, 'v6', host));
 }

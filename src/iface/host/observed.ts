@@ -1,3 +1,10 @@
+/**
+ * A mirror of the kernel's links, addresses and routes. Links and addresses are updated from notifications. Routes are not, except
+ * those in `host-routes.ts`, because the kernel drops IPv4 routes silently when a link goes down or a source address is removed
+ * (fib_sync_down_dev, fib_sync_down_addr in net/ipv4/fib_semantics.c). A possible route change only sets `routesStale`, which
+ * triggers a new dump. The state is mutable, because a host may hold 10,000 addresses.
+ */
+
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix, prefixOf } from '../../lib/ip.ts';
 import type { NetlinkMessage } from '../netlink/netlink-codec.ts';
 import {
@@ -18,14 +25,7 @@ import { isLinkUp } from './link-damping.ts';
 import { type NextHop, NextHops } from './next-hops.ts';
 import { isProxyLink } from './proxy-links.ts';
 
-/**
- * A mirror of the kernel's links, addresses and routes. Links and addresses are updated from notifications. Routes are not, except
- * those in `host-routes.ts`, because the kernel drops IPv4 routes silently when a link goes down or a source address is removed
- * (fib_sync_down_dev, fib_sync_down_addr in net/ipv4/fib_semantics.c). A possible route change only sets `routesStale`, which
- * triggers a new dump. The state is mutable, because a host may hold 10,000 addresses.
- */
-
-/** For example `2 192.0.2.10/24`. A NIC can have the same IP several times, with different prefix lengths or peers. */
+/** Identifies an address, as in `2 192.0.2.10/24`. A NIC can have one IP several times, with different prefix lengths or peers. */
 export type AddressKey = string & { readonly __brand: 'AddressKey' };
 
 export function addressKey({
@@ -41,7 +41,7 @@ export function addressKey({
 /** What a netlink notification is about: one address, one link, or the routes as a whole. */
 export type ChangeSubject = AddressKey | `link ${number}` | 'routes';
 
-/** What a notification may have changed. Removing a link also removes its addresses and routes. */
+/** The links, addresses or routes that a notification may affect. Link and address changes may also remove routes. */
 export function subjectsOf(message: NetlinkMessage): readonly ChangeSubject[] {
   if (message.kind === 'link') return [linkSubject(message.link), 'routes'];
   if (message.kind === 'address') return [addressKey(message.address), 'routes'];
@@ -59,11 +59,11 @@ export type Observed = {
   readonly v6Count: number;
   /** The main table's default and on-link unicast routes, one entry per next hop. Excludes the many routes on lbd's dummy link. */
   readonly routes: readonly KernelRoute[];
-  /** The gateways of the host's configured routes, including non-default routes. */
+  /** The gateways of the host's static, DHCP and router advertisement routes, including non-default routes. */
   readonly nextHops?: ReadonlySet<Ip>;
   /** The next hops of routing daemons' routes: routers and other nodes. */
   readonly daemonNextHops?: readonly NextHop[];
-  /** The main table's unicast routes that cover a whole aggregate (`trackAggregates()`), except those on lbd's dummy link. */
+  /** The main table's routes that contain a whole aggregate prefix of routed VIPs, except those on lbd's dummy link. */
   readonly coveringRoutes?: readonly KernelRoute[];
   /** The routes that lbd itself creates on its dummy link. */
   readonly ownRoutes: readonly KernelRoute[];
@@ -78,12 +78,12 @@ export type ObservedChanges = {
   readonly links: { readonly present: readonly Link[]; readonly gone: readonly Link[] };
   /** How often each link went up or down, even if it ended in its previous state. */
   readonly linkTransitions?: ReadonlyMap<IfIndex, number>;
-  /** `present` has the addresses that were added or changed, or renewed by another program. */
+  /** The changed addresses: `present` if added, changed or renewed by another program, and `gone` if removed. */
   readonly addresses: { readonly present: readonly KernelAddress[]; readonly gone: readonly KernelAddress[] };
   readonly routesChanged: boolean;
   /** Set if another program deleted one of lbd's routes from the local table. */
   readonly hasLostLocalRoute?: true;
-  /** The netlink port of the other program that changed each link, address, or route on lbd's dummy link, if the kernel reports it. */
+  /** Which other program changed each link, address or route, as its netlink port, if the kernel reports it. */
   readonly changedBy?: ReadonlyMap<ChangeSubject, number>;
 };
 
@@ -102,7 +102,7 @@ export class ObservedState implements Observed {
   #routes: readonly KernelRoute[] = [];
   #ownRoutes: readonly KernelRoute[] = [];
   #coveringRoutes: readonly KernelRoute[] = [];
-  /** All prefixes that cover a whole aggregate, as text. */
+  /** Every prefix that contains a whole aggregate prefix of routed VIPs, as text. Routes to these prefixes are cached. */
   #coveringPrefixes: ReadonlySet<string> = new Set();
   #connectedRoutes: readonly KernelRoute[] = [];
   #connectedPrefixes: ReadonlySet<string> = new Set();
@@ -113,7 +113,7 @@ export class ObservedState implements Observed {
   /** A fingerprint of the last route dump. Undefined forces the next dump to count as a change. */
   #routesSignature: string | undefined = '';
   #routesStale = false;
-  /** Like `#routesStale`, but only for routes on lbd's dummy link, because the host's other routes may change constantly. */
+  /** True if the routes on lbd's dummy link may have changed. Tracked separately, as the host's other routes may change constantly. */
   #ownRoutesStale = false;
   #hasLostRoute = false;
   #hasLostLocalRoute = false;
@@ -125,7 +125,7 @@ export class ObservedState implements Observed {
   #linkTransitions = new Map<IfIndex, number>();
   readonly #isOwnPort: (portId: number) => boolean;
 
-  /** `ownRoutes` is the table and protocol of the routes that lbd creates, if any. `isOwnPort` recognises lbd's own netlink ports. */
+  /** `ownRoutes` selects the routes that lbd creates, if any. `isOwnPort` recognises lbd's own netlink sockets in notifications. */
   constructor(ownRoutes?: RouteFilter, isOwnPort: (portId: number) => boolean = () => false) {
     this.#ownRouteFilter = ownRoutes;
     this.#isOwnPort = isOwnPort;
@@ -171,13 +171,13 @@ export class ObservedState implements Observed {
     return this.#hostRoutes.all;
   }
 
-  /** Sets the aggregates for `coveringRoutes`. Returns whether the routes must be dumped again. */
+  /** Starts caching the routes that contain these aggregate prefixes. Returns whether the routes must be dumped again. */
   trackAggregates(aggregates: Iterable<Prefix>): boolean {
     const covering = coveringPrefixes(aggregates);
     if (covering.size === this.#coveringPrefixes.size && covering.isSubsetOf(this.#coveringPrefixes))
       return false;
     this.#coveringPrefixes = covering;
-    // Even an identical dump may now give a different result.
+    // Make the next route dump count as a change, because other routes in it may now be relevant.
     this.#routesSignature = undefined;
     return true;
   }
@@ -192,7 +192,7 @@ export class ObservedState implements Observed {
     return this.#hasLostRoute;
   }
 
-  /** Call when a route dump starts. Any later change makes the routes stale again. */
+  /** Marks the routes as fresh because a route dump is starting. Any later change makes them stale again. */
   beginRouteDump(): void {
     this.#markRoutesFresh();
     this.#hostRoutes.beginDump();
@@ -234,7 +234,7 @@ export class ObservedState implements Observed {
     if (this.#nextHops.applyNotification(route, exists)) this.#routesChanged = true;
     if (this.#isHostRoute(route)) {
       const key = hostRouteKey(route);
-      // A route that is removed together with its address is not a separate change.
+      // Report a change of a /128 route only while its VIP exists. Otherwise the route just comes or goes with the address.
       const hasChanged = this.#hostRoutes.applyNotification(key, exists) && this.#addresses.has(key);
       if (!hasChanged) return;
       this.#routesChanged = true;
@@ -245,7 +245,7 @@ export class ObservedState implements Observed {
     if (this.#isOnOwnLink(route)) this.#recordAuthor('routes', portId);
   }
 
-  /** Handles the deletion of a route from the local table. The kernel reports only deletions that a program requested, which are rare. */
+  /** Records that a program deleted a route from the local table: one of lbd's own, or the kernel's route for a VIP. */
   #onLocalRouteDeleted({ ifIndex, destination, protocol }: KernelRoute, portId: number): void {
     if (protocol === LBD_PROTOCOL) {
       if (this.#isOwnPort(portId)) return;
@@ -253,7 +253,7 @@ export class ObservedState implements Observed {
       this.#routesChanged = true;
       return;
     }
-    // kube-router deletes all other routes to an IPv6 VIP at each sync. That is harmless, because it has its own local route for the VIP.
+    // Ignore the deletion if a service proxy also has the VIP. kube-router deletes other routes to an IPv6 VIP, but keeps its own.
     const ipWithPeer = { ip: destination.network, prefixLength: destination.length };
     const proxyLinks = this.#links.values().filter(isProxyLink);
     if (proxyLinks.some(({ index }) => this.#addresses.has(addressKey({ ifIndex: index, ...ipWithPeer }))))
@@ -271,7 +271,7 @@ export class ObservedState implements Observed {
     if (portId !== 0 && !this.#isOwnPort(portId)) this.#changedBy.set(subject, portId);
   }
 
-  /** Replaces the state with a full dump, and returns what differs. With `allowCountdown`, a shorter lifetime is not a difference. */
+  /** Replaces the cache with a full dump, and returns what differs. With `allowCountdown`, a shorter address lifetime is ignored. */
   replaceAll(dump: KernelDump, allowCountdown = false): ReadonlySet<ChangeSubject> {
     const differing = new Set<ChangeSubject>();
     const links = new Set(dump.links.map((link) => link.index));
@@ -289,11 +289,11 @@ export class ObservedState implements Observed {
     }
     for (const dumped of dump.addresses) {
       const cached = this.#addresses.get(addressKey(dumped));
-      // An address that lost lbd's tag is still lbd's only if it was never removed, which its creation time shows.
+      // An address that lost lbd's IFA_PROTO tag is still lbd's only if it was never removed, which its creation time shows.
       const isSame = cached?.addedCs !== undefined && cached.addedCs === dumped.addedCs;
       const address = isSame ? recogniseAddress(dumped, cached) : dumped;
       if (cached !== undefined && sameAddress(cached, address, allowCountdown)) continue;
-      // The kernel reports an autoconfigured address only after duplicate address detection (addrconf_dad_completed).
+      // A tentative address is not a missed notification, because the kernel reports it only after DAD (addrconf_dad_completed).
       if ((address.flags & IFA_F_TENTATIVE) === 0) differing.add(addressKey(address));
       this.#setAddress(address);
     }
@@ -302,7 +302,7 @@ export class ObservedState implements Observed {
     return differing;
   }
 
-  /** Returns a filter for the routes that `replaceRoutes()` needs. A router may have a million, nearly all via the same few gateways. */
+  /** Returns a filter that keeps only the dumped routes that lbd caches. A router may have a million, nearly all via a few gateways. */
   routeDumpFilter(): (route: KernelRoute) => boolean {
     const nextHops = new NextHops();
     return (route) => {
@@ -317,7 +317,7 @@ export class ObservedState implements Observed {
   /** Replaces the routes with a dump. Returns whether they differ from the cached ones. */
   replaceRoutes(routes: readonly KernelRoute[]): boolean {
     if (this.#nextHops.replace(routes)) this.#routesChanged = true;
-    // Notify callers that are waiting for current routes, even if the dump is unchanged.
+    // Report a change when the dummy link's routes become known again, even if the dump is unchanged, because callers wait for that.
     if (!this.#routesCurrent && !this.#ownRoutesStale) this.#routesChanged = true;
     this.#routesCurrent = !this.#ownRoutesStale;
     const hostRouteKeys = routes.filter((route) => this.#isHostRoute(route)).map(hostRouteKey);
@@ -349,7 +349,7 @@ export class ObservedState implements Observed {
     const changedBy = this.#changedBy;
     this.#touchedAddresses = new Map();
     this.#changedBy = new Map();
-    // Keep the author of a route change until the routes have been dumped and the change itself is reported.
+    // Keep the netlink port of the program that changed a route until the routes have been dumped and the change is reported.
     const routesAuthor = routesChanged ? undefined : changedBy.get('routes');
     if (routesAuthor !== undefined) this.#changedBy.set('routes', routesAuthor);
     this.#routesChanged = false;
@@ -392,7 +392,7 @@ export class ObservedState implements Observed {
     return isDefaultOrOnLink(route) && this.#isOnOwnLink(route);
   }
 
-  /** Marks the routes as stale. `includesOwn` extends this to the routes on lbd's dummy link. */
+  /** Marks the cached routes as needing a new dump. `includesOwn` means that the routes on lbd's dummy link may have changed too. */
   #markRoutesStale(includesOwn: boolean): void {
     this.#routesStale = true;
     if (!includesOwn) return;
@@ -458,8 +458,8 @@ export class ObservedState implements Observed {
   }
 
   /**
-   * Whether the address may be the source of an aggregate's route, which the kernel then removes silently with the address
-   * (fib_sync_down_addr in net/ipv4/fib_semantics.c). lbd's thousands of other addresses are never a route's source.
+   * Whether the address may be the source IP of a route on lbd's dummy link. The kernel removes such a route silently with the
+   * address (fib_sync_down_addr in net/ipv4/fib_semantics.c). lbd's thousands of other addresses are never a route's source.
    */
   #mayBeSource({ ifIndex, ip, prefixLength }: KernelAddress): boolean {
     return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4 && this.#isOnOwnLink({ ifIndex });
@@ -475,20 +475,21 @@ export class ObservedState implements Observed {
   }
 }
 
-/** Keeps recognising lbd's dummy link after another program changes its MAC, so lbd can restore it. A recreated link has a new index. */
+/** Returns the link with its original MAC if it is lbd's dummy link and another program changed the MAC, so that lbd can restore it. */
 function recogniseLink(link: Link, cached: Link | undefined): Link {
   if (cached === undefined || !isRoutedLink(cached) || isRoutedLink(link)) return link;
   return link.kind === cached.kind ? { ...link, mac: cached.mac, hasLostMark: true } : link;
 }
 
 /**
- * Keeps recognising lbd's address after `ip addr change` clears its tag (inet_rtm_newaddr in net/ipv4/devinet.c, inet6_addr_modify in
- * net/ipv6/addrconf.c), so lbd can repair it. If another program replaces the address, the kernel first reports a removal.
+ * Keeps recognising lbd's address after `ip addr change` clears its IFA_PROTO tag (inet_rtm_newaddr in net/ipv4/devinet.c,
+ * inet6_addr_modify in net/ipv6/addrconf.c), so lbd can repair it. If another program replaces the address, the kernel first reports
+ * a removal.
  */
 function recogniseAddress(address: KernelAddress, cached: KernelAddress | undefined): KernelAddress {
   if (cached?.protocol !== LBD_PROTOCOL || (address.protocol ?? LBD_PROTOCOL) !== LBD_PROTOCOL)
     return address;
-  // Renewing an address does not restore its lost local route.
+  // Carry over `hasLostRoute`, because renewing an address does not restore its deleted local route.
   const reported = cached.hasLostRoute === true ? { ...address, hasLostRoute: true as const } : address;
   return reported.protocol === undefined
     ? { ...reported, protocol: LBD_PROTOCOL, hasLostTag: true }

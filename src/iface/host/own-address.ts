@@ -3,7 +3,7 @@ import { prefixContains } from '../../lib/ip.ts';
 import { LINK_LOCAL } from './host-subnets.ts';
 import type { HostView, Nic } from './nic-selection.ts';
 
-/** The host's source address on `nic` for ARP or NDP requests to `target`: one in the same subnet, if the host has one. */
+/** The host's own address on `nic` in the subnet of `target`, as the source of ARP or NDP requests; undefined if it has none. */
 export function sourceAddressFor(host: HostView, nic: Nic, target: Ip): Ip | undefined {
   for (const subnet of [...nic.subnets, LINK_LOCAL]) {
     if (!prefixContains(subnet, target)) continue;

@@ -5,8 +5,8 @@ import type { KernelAddress, Link } from '../types.ts';
 export const KUBE_ROUTER_LINK = 'kube-dummy-if';
 
 /**
- * IPVS accepts only packets to the host's addresses, so these service proxies put every Service IP on a dummy link of every node. An
- * address on such a link is not one of the host's own, and does not mean that the host answers ARP for it.
+ * The dummy links of IPVS service proxies. IPVS accepts only packets to the host's addresses, so they put every Service IP there on
+ * every node. Such an address is not one of the host's own, and does not mean that the host answers ARP for it.
  */
 const PROXY_LINKS: ReadonlyMap<string, string> = new Map([
   ['kube-ipvs0', 'kube-proxy in mode ipvs'],

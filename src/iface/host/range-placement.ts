@@ -26,7 +26,7 @@ import {
 
 /** A part of an address range, with the NIC on this host that it belongs to. Computed without iterating over the addresses. */
 export type RangePart =
-  /** The range is in a subnet of a selected NIC. */
+  /** The range is in the subnet of a NIC that may carry VIPs, so its VIPs are layer 2. */
   | { readonly kind: 'local'; readonly range: IpRange; readonly nic: Nic; readonly subnet: Prefix }
   /** The range is in a subnet of a NIC that the configuration does not select. */
   | {
@@ -47,7 +47,7 @@ export type RangePart =
   /** The range is outside all of this host's subnets, so its VIPs are routed. */
   | { readonly kind: 'virtual'; readonly range: IpRange };
 
-/** The first selected NIC that is up and whose subnet overlaps these ranges. */
+/** The first NIC that is up, may carry VIPs, and has a subnet that overlaps the pool's `ranges`. */
 export function nicOfPool(ranges: readonly IpRange[], host: HostView): Nic | undefined {
   for (const part of ranges.flatMap((range) => placeRange(range, host)))
     if (part.kind === 'local' && part.nic.up) return part.nic;
@@ -83,7 +83,7 @@ export function placeRange(range: IpRange, host: HostView): readonly RangePart[]
   return parts;
 }
 
-/** The addresses in `range` that no Service may get, because they are the host's, a gateway's, or reserved in their subnet. */
+/** The addresses in `range` that no Service may get: the host's own, gateways, and network or broadcast addresses. */
 export function blockedAddresses(
   range: IpRange,
   host: HostView,
@@ -100,7 +100,7 @@ export function blockedAddresses(
   });
 }
 
-/** Splits the range at every subnet boundary, so that each part has a single placement. */
+/** Splits the range at every subnet boundary, so that each part lies in one subnet or in none. */
 function splitAtSubnets(range: IpRange, host: HostView): readonly IpRange[] {
   const family = familyOf(range.first);
   const [first, last] = [ipToNumber(range.first), ipToNumber(range.last)];

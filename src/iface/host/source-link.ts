@@ -5,7 +5,7 @@ import type { Link } from '../types.ts';
 export const SOURCE_LINK = 'lbd-source';
 /** The MAC by which lbd recognises the `lbd-source` link: locally administered, then "lbsrc" in ASCII. */
 export const SOURCE_LINK_MAC = '02:6c:62:73:72:63' as Mac;
-/** A bridge is preferred, because Cilium treats the addresses of every dummy link as the node's own. */
+/** The link types to try for `lbd-source`. A bridge comes first, because Cilium treats every dummy link's addresses as the node's. */
 export const SOURCE_LINK_TYPES = ['bridge', 'dummy'] as const;
 
 export function isSourceLink({ mac, kind }: Pick<Link, 'mac' | 'kind'>): boolean {

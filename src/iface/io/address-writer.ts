@@ -5,8 +5,8 @@ import type { ManagedAddresses } from './managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
 /**
- * Sends kernel requests and keeps the record of lbd's addresses in sync (safety rule 5). An address that cannot be recorded as lbd's
- * is not added, but existing addresses are still renewed and removed.
+ * Sends netlink requests, and records the added addresses in `ManagedAddresses`, so that lbd never changes another program's (safety
+ * rule 5). An address that cannot be recorded is not added, but existing addresses are still renewed and removed.
  */
 export class AddressWriter {
   readonly #rtnetlink: Pick<Rtnetlink, 'apply'>;
@@ -17,14 +17,14 @@ export class AddressWriter {
     this.#ownership = ownership;
   }
 
-  /** Returns one outcome per request, in the same order. */
+  /** Sends the requests to the kernel. Returns one outcome per request, in the same order. */
   async write<Request extends KernelRequest>(
     requests: readonly Request[],
     options: { readonly deadline?: Instant } = {},
   ): Promise<readonly RequestOutcome<Request>[]> {
     const additions = (requests as readonly KernelRequest[]).filter(isAddition);
     const error = this.#ownership.claim(additions);
-    // Decide before sending, because the record may change while the requests are in flight.
+    // Skip addresses that could not be recorded as lbd's. Compute the set now, as the records may change while requests are in flight.
     const unrecorded = new Set<KernelRequest>(
       error === undefined ? [] : additions.filter((request) => !this.#ownership.isRecorded(request)),
     );

@@ -4,12 +4,12 @@ import { LinkDamping } from '../host/link-damping.ts';
 import type { ObservedChanges } from '../host/observed.ts';
 import type { IfIndex, Link } from '../types.ts';
 
-/** Limits how often the host view is rebuilt while a link flaps, because each transition also changes addresses and routes. */
+/** While a link flaps, lbd rebuilds its snapshot of the host's network at most this often. Each flap changes addresses and routes. */
 const UPDATE_INTERVAL_MS = 50;
 /** A timer may fire up to 1 ms early because of rounding. */
 const TIMER_ROUNDING_MS = 1;
 
-/** Runs `LinkDamping` with a real clock and timer, so that the rest of lbd sees stable link states. */
+/** Damps flapping links (`LinkDamping`) with a real clock and timer, so that the rest of lbd sees stable link states. */
 export class DampedLinks {
   readonly #damping = new LinkDamping();
   readonly #onUpdate: (bounced: readonly IfIndex[]) => void;
@@ -17,12 +17,12 @@ export class DampedLinks {
   #updatedAt: Instant | undefined;
   #isUpdateDue = false;
 
-  /** `onUpdate` must rebuild the host view. `bounced` lists the links that stopped flapping and were reported as up throughout. */
+  /** `onUpdate` must rebuild the `HostView`. Its argument lists links that stopped flapping without ever being reported as down. */
   constructor(onUpdate: (bounced: readonly IfIndex[]) => void) {
     this.#onUpdate = onUpdate;
   }
 
-  /** Whether the caller may rebuild the host view now. If not, `onUpdate` is called later. */
+  /** Whether the caller may rebuild the `HostView` now, which is rate limited while a link flaps. If not, `onUpdate` is called later. */
   mayUpdate(): boolean {
     const now = bootTimeMs();
     const isTooSoon = this.#updatedAt !== undefined && now < after(this.#updatedAt, UPDATE_INTERVAL_MS);

@@ -1,3 +1,10 @@
+/**
+ * Sends and receives raw Ethernet frames, with one packet socket per NIC and protocol. Packet sockets see all frames from neighbours,
+ * not only those that the kernel acts on, and can send frames that the kernel would not.
+ *
+ * The sockets survive a NIC going down and up (packet(7)), but not its removal. lbd then keeps trying to reopen them until `unwatch()`.
+ */
+
 import { close } from 'node:fs';
 import { errorText } from '../../lib/errors.ts';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -30,24 +37,17 @@ import { type Datagram, type OutgoingDatagram, RawSocket } from '../../sys/socke
 import { isSystemError } from '../../sys/system-error.ts';
 import type { IfIndex } from '../types.ts';
 
-/**
- * Sends and receives raw Ethernet frames, with one packet socket per NIC and protocol. Packet sockets see all frames from neighbours,
- * not only those that the kernel acts on, and can send frames that the kernel would not.
- *
- * The sockets survive a NIC going down and up (packet(7)), but not its removal. lbd then keeps trying to reopen them until `unwatch()`.
- */
-
 /** Longer frames are truncated and rejected. An ARP frame has 42 bytes, and a neighbour advertisement 86 plus options. */
 const MAX_FRAME_BYTES = 1518;
-/** During a broadcast storm, the kernel drops the frames that do not fit in this buffer. */
+/** The packet socket's receive buffer. During a broadcast storm, the kernel drops the frames that do not fit. */
 const RECEIVE_BUFFER_BYTES = 512 * 1024;
 const REOPEN_INTERVAL_MS = 1_000;
-/** Low-priority frames that arrive closer together than this queue for `READ_DELAY_MS`, because wake-ups cost more than frames. */
+/** If low-priority frames arrive closer together than this, lbd reads them only every `READ_DELAY_MS`, to save wake-ups. */
 const BURST_GAP_MS = 5;
 const READ_DELAY_MS = 20;
 /** The most frames that a socket delivers at once (native/receive.c). A full batch means that more are queued. */
 const BATCH_FRAMES = 64;
-/** Enough batches to drain a full buffer: the kernel doubles the buffer size, and charges more than 512 bytes per frame. */
+/** The number of reads that drain a full receive buffer. The kernel doubles the buffer size, and charges over 512 bytes per frame. */
 const BACKLOG_BATCHES = (2 * RECEIVE_BUFFER_BYTES) / 512 / BATCH_FRAMES;
 const ETHERTYPE_OFFSET = 12;
 
@@ -56,7 +56,7 @@ export type FrameProtocol<Message> = {
   /** The protocol's name in messages for the operator. */
   readonly name: string;
   readonly etherType: number;
-  /** A BPF program from `assemble()`, which must start with `DROP_OTHER_HOST`. */
+  /** The socket's BPF filter, which must start with `DROP_OTHER_HOST`. */
   readonly filter: Uint8Array;
   readonly decode: (frame: Uint8Array) => Result<Message, { readonly code: string }>;
   /** Set for a low-priority, receive-only socket, whose frames may be read up to `READ_DELAY_MS` late. */
@@ -65,9 +65,9 @@ export type FrameProtocol<Message> = {
 
 export type FrameSocketsOptions<Message> = {
   readonly logger: Logger;
-  /** At most one protocol per EtherType may send, and no frame may pass the filters of two protocols. */
+  /** The sockets to open on each NIC. At most one per EtherType may send, and no frame may pass the filters of two. */
   readonly protocols: readonly FrameProtocol<Message>[];
-  /** Called for each valid frame from a neighbour, with the time it was read. If `wasDelayed`, it may be up to `READ_DELAY_MS` old. */
+  /** Called for each valid frame from another machine, with the time it was read. If `wasDelayed`, it may be `READ_DELAY_MS` older. */
   readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant, wasDelayed: boolean) => void;
 };
 
@@ -92,7 +92,7 @@ type WatchedNic<Message> = {
   readonly ifIndex: IfIndex;
   mac: Mac;
   readonly sockets: Map<FrameProtocol<Message>, RawSocket>;
-  /** The error that keeps a socket from being open. It is logged once. */
+  /** Why one of the NIC's sockets could not be opened. It is stored so that the same error is logged only once. */
   failure: string | undefined;
 };
 
@@ -101,7 +101,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   readonly #protocols: readonly FrameProtocol<Message>[];
   readonly #onFrame: FrameSocketsOptions<Message>['onFrame'];
   readonly #nics = new Map<IfIndex, WatchedNic<Message>>();
-  /** Sockets whose last batch was full, so that more frames may be queued. */
+  /** Sockets whose last read returned the maximum number of frames, so that more may be queued. */
   readonly #backlogged = new WeakSet<RawSocket>();
   #reopenTimer: NodeJS.Timeout | undefined;
   #receivedCount = 0;
@@ -153,7 +153,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     return { sent, unsent, error: nic?.failure ?? error ?? `interface ${ifIndex} is not watched` };
   }
 
-  /** Delivers all queued frames, not just one batch per event loop turn, so that no reply is mistaken for silence (safety rule 3). */
+  /** Reads all queued frames now, so that a reply that is still in a socket buffer is not mistaken for an unanswered probe. */
   readBacklog(): void {
     for (const { sockets } of this.#nics.values())
       for (const [{ isLowPriority }, socket] of sockets)
@@ -211,7 +211,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   ): void {
     let lastAt = Number.NEGATIVE_INFINITY;
     let wasDelayed = wasPaused;
-    // Queued frames are read before this callback runs. If there were none, the next frame was not delayed.
+    // After a pause, frames count as delayed only if they were already queued. Those are read before this callback runs.
     if (wasPaused) setImmediate(() => (wasDelayed &&= lastAt !== Number.NEGATIVE_INFINITY));
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const at = bootTimeMs();
@@ -257,14 +257,14 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     wasDelayed: boolean,
   ): void {
     for (const { bytes } of datagrams) {
-      // `onFrame` may have called `unwatch()` for this NIC.
+      // Stop if `onFrame` has called `unwatch()` for this NIC.
       if (this.#nics.get(nic.ifIndex) !== nic) return;
       const decoded = protocol.decode(bytes);
       if (!decoded.ok) {
         this.#rejectedCounts[decoded.error.code] = (this.#rejectedCounts[decoded.error.code] ?? 0) + 1;
         continue;
       }
-      // A loop in the network can return this NIC's own frames. They say nothing about other machines.
+      // Ignore this NIC's own frames, which a loop in the network can return.
       if (decoded.value.ethernetSource === nic.mac) {
         this.#rejectedCounts['own'] = (this.#rejectedCounts['own'] ?? 0) + 1;
         continue;

@@ -40,12 +40,12 @@ import { allowPromotions } from './promotion.ts';
 import type { SourceRouteDriver } from './source-route-driver.ts';
 import type { Wire } from './wire.ts';
 
-/** A report about a VIP, with names for the NIC, machine and program involved. */
+/** An event for the log about a VIP, with the names of the NIC, machine and program involved. */
 export type NamedReport = AddressReport & {
   readonly interface: string | undefined;
   /** The conflicting machine: its MAC, and its IP if known. */
   readonly other?: string;
-  /** The program whose change made a repair necessary, if the kernel reports it. */
+  /** The program that removed or changed the VIP, if the kernel reports it. */
   readonly by?: string;
 };
 
@@ -53,13 +53,13 @@ export type Layer2DriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly wire: Wire;
   readonly ownership: ManagedAddresses;
-  /** Writes VIPs together with their source routes. If absent, VIPs are written without them. */
+  /** Writes VIPs together with the routes that set their source IP. The daemon always passes it; `AddressWriter` is only a fallback. */
   readonly writer?: SourceRouteDriver;
   readonly rules: NicRules;
   readonly logger: Logger;
-  /** The state machine. The driver only reads it, and changes it through `dispatch`. */
+  /** The layer 2 VIP state machine. The driver only reads it, and changes it through `dispatch`. */
   readonly machine: Layer2Vips;
-  /** Sends an event to the state machine. If a step is in progress, the event is queued. */
+  /** Sends an event to the layer 2 VIP state machine. If that is still handling another event, this one is queued. */
   readonly dispatch: (event: HostEvent) => void;
   /** Called when the host's network has changed, which may affect allocation. */
   readonly onChange: () => void;
@@ -81,7 +81,7 @@ export class Layer2Driver {
     this.#reportBounces(bounced);
   });
   #nics: readonly Nic[] = [];
-  /** NICs used for reachability probes since the host last changed. lbd listens on them even if they carry no VIPs. */
+  /** NICs on which lbd has probed other hosts since the network last changed. It listens for replies even if they carry no VIPs. */
   readonly #probedNics = new Set<IfIndex>();
   readonly #machineNames = new MachineNames();
   /** The host's number of IPv6 addresses, as last reported to the state machine. */
@@ -94,7 +94,7 @@ export class Layer2Driver {
   #gateways:
     | { readonly routes: readonly KernelRoute[]; readonly byNic: ReadonlyMap<IfIndex, readonly Ip[]> }
     | undefined;
-  /** Stays true if Cilium's link disappears, so that VIPs do not change their prefix length back and forth while Cilium is reinstalled. */
+  /** Whether Cilium was ever seen here. It stays true, so that VIPs do not change their prefix length while Cilium is reinstalled. */
   #hadCilium = false;
   #isClosed = false;
 
@@ -105,7 +105,7 @@ export class Layer2Driver {
     this.#rules = options.rules;
   }
 
-  /** Adopts the VIPs that are already in the kernel. Call once, after `Rtnetlink.start()`. For `hadCilium`, see `NicRules`. */
+  /** Adopts the VIPs that are already in the kernel. Call once, after `Rtnetlink.start()`. `hadCilium`: an earlier run saw Cilium. */
   start(hadCilium = false): void {
     this.#hadCilium = hadCilium;
     const addresses = [...this.#options.rtnetlink.observed().addresses.values()];
@@ -135,7 +135,7 @@ export class Layer2Driver {
     if (mayHostDiffer && this.#dampedLinks.mayUpdate()) this.#updateHostView();
     this.#reportBounces(bounced);
     this.#recordAuthors([...present, ...gone], changes.changedBy);
-    // An address that is no longer lbd's counts as removed.
+    // For the state machine, an address that now belongs to another program counts as removed.
     const layer2Addresses = present.filter((address) => this.#isLayer2(address));
     const lost = [...gone, ...foreign].filter((address) => this.#isLayer2(address));
     this.#addressesChanged(layer2Addresses, lost);
@@ -166,7 +166,7 @@ export class Layer2Driver {
     return this.#machine.lifetimes.lifetimeMs;
   }
 
-  /** When lbd sent the last renewal or addition that the kernel confirmed. */
+  /** When lbd last sent a request to add or renew a VIP that the kernel then accepted. */
   lastRenewedAt(): Instant | undefined {
     return this.#machine.lifetimes.lastRenewedAt;
   }
@@ -186,7 +186,7 @@ export class Layer2Driver {
     return this.#gateways.byNic.get(ifIndex) ?? [];
   }
 
-  /** Sends an ordinary ARP request or neighbour solicitation for each address. Returns the number sent. Replies arrive as `WireClaim`s. */
+  /** Sends an ordinary ARP request or neighbour solicitation for each address, without waiting for replies. Returns the number sent. */
   sendRequests(ifIndex: IfIndex, ips: readonly Ip[]): number {
     const nic = this.#nics.find((candidate) => candidate.ifIndex === ifIndex);
     if (nic === undefined || this.#isClosed) return 0;
@@ -204,7 +204,7 @@ export class Layer2Driver {
     this.#dispatch({ kind: 'settings-changed', settings });
   }
 
-  /** Sends confirmation probes for free addresses that are being written to Service statuses. */
+  /** Probes newly allocated IPs once more while their Service status is written, in case a machine has started to use one. */
   confirmAllocated(ips: readonly Ip[]): void {
     this.#dispatch({ kind: 'allocated', ips });
   }
@@ -220,7 +220,7 @@ export class Layer2Driver {
     return servedSince !== undefined && proxyDeadline === undefined;
   }
 
-  /** The time that the conflict scan takes to probe each held VIP once. */
+  /** The time that the periodic conflict probes take to cover each held VIP once. */
   scanPeriodMs(): number {
     return this.#machine.lifetimes.scanPeriodMs;
   }
@@ -233,12 +233,12 @@ export class Layer2Driver {
     return addressStatuses(this.#machine, bootTimeMs(), (mac) => this.#machineNames.nameOf(mac));
   }
 
-  /** The number of VIPs in `statuses()`, and how many of them are `held`. */
+  /** The number of layer 2 VIPs that this host should hold, and how many of them it holds without a conflict. */
   counts(): { readonly all: number; readonly held: number } {
     return { all: this.#machine.entries().size, held: heldCount(this.#machine) };
   }
 
-  /** The NICs that carry layer 2 VIPs, or may have to. */
+  /** The NICs that are selected for layer 2 VIPs, whether or not they have any yet. */
   nics(): readonly Nic[] {
     return this.#nics;
   }
@@ -250,7 +250,7 @@ export class Layer2Driver {
     await this.#options.writer?.removeAll();
   }
 
-  /** Stops renewing. The VIPs stay in the kernel until their lifetime expires. */
+  /** Stops renewing VIPs. They stay in the kernel until their lifetime expires. */
   close(): void {
     this.#isClosed = true;
     this.#dampedLinks.close();
@@ -272,7 +272,7 @@ export class Layer2Driver {
     return link !== undefined && isRoutedLink(link);
   }
 
-  /** Whether the address has the form and the link of a layer 2 VIP. */
+  /** Whether the address can be a layer 2 VIP: it has the peer address that lbd sets, and is not on the link for routed VIPs. */
   #isLayer2(address: KernelAddress): boolean {
     return hasExpectedPeer(address) && !this.#isVirtual(address);
   }
@@ -317,7 +317,7 @@ export class Layer2Driver {
       this.#dispatch({ kind: 'announcements-unsent', frames: unsent.announcements });
   }
 
-  /** Sends a reachability probe. A send failure needs no report, because the witness's probe fails too, so nothing is concluded. */
+  /** Sends a reachability probe. Send failures are ignored: the probe that tests this host's link fails too, so nothing is concluded. */
   #sendRequest({ ifIndex, ip, to }: Frame): void {
     const { wire } = this.#options;
     const host = this.#machine.host();
@@ -340,7 +340,7 @@ export class Layer2Driver {
     batches.probe(nic, ip, isRoutine ? routineProbeFrame(nic.mac, ip, frame) : frame);
   }
 
-  /** Adds the names of the NIC, the conflicting machine and the offending program to a report. `names` caches programs by netlink port. */
+  /** Adds the names of the NIC, the conflicting machine and the interfering program to a VIP's log event. `names` caches programs. */
   withNames({ report, services, entry }: AddressReport, names: Map<number, string | undefined>): NamedReport {
     const name = 'ifIndex' in report ? interfaceName(this.#machine, report.ifIndex) : undefined;
     const port = report.kind === 'repaired' ? this.#changedBy.get(report.ip) : undefined;
@@ -358,7 +358,7 @@ export class Layer2Driver {
     };
   }
 
-  /** Sends one batch of requests to the kernel. The responses are dispatched as a `programmed` event. */
+  /** Writes one batch of VIP changes to the kernel by netlink. The responses are dispatched as a `programmed` event. */
   program(operations: readonly VipRequest[], deadline: Instant | undefined): void {
     this.#isProgramming = true;
     const sentAt = bootTimeMs();
@@ -387,7 +387,7 @@ export class Layer2Driver {
         this.#finish([...pairOutcomes(requests, outcomes.slice(anchors.length)), ...failures], sentAt),
       )
       .catch((error: unknown) => {
-        // Kernel errors are returned as outcomes, so a rejection is a bug. It is still no reason to stop renewing.
+        // Kernel errors arrive as outcomes, so a rejected promise is a bug. Log it and fail the batch, but keep renewing VIPs.
         this.#options.logger.error({ error: errorText(error) }, 'address.program-failed');
         this.#finish(
           operations.map((request) => failedOutcome(request, 'EIO', errorText(error))),
@@ -396,6 +396,7 @@ export class Layer2Driver {
       });
   }
 
+  /** The requests for the link-local addresses to which /32 VIPs are secondary (`programming/anchor.ts`). */
   #anchorsFor(requests: readonly VipRequest[]): readonly AddressRequest[] {
     return anchorsFor(requests).filter((anchor) => !this.#isForeign(addressKey(anchor)));
   }
@@ -415,7 +416,7 @@ export class Layer2Driver {
 
   #finish(outcomes: readonly VipOutcome[], sentAt: Instant): void {
     this.#isProgramming = false;
-    // This may start the next batch synchronously.
+    // This event may call `program()` again synchronously, for the next batch.
     this.#dispatch({ kind: 'programmed', outcomes, sentAt });
     const { broken, gone } = findBrokenAddresses(outcomes, this.#options.rtnetlink.observed().addresses);
     this.#addressesChanged(

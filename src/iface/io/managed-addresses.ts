@@ -12,7 +12,7 @@ import type { RequestOutcome } from './netlink/rtnetlink.ts';
 
 /** The first Linux version that supports the IFA_PROTO tag on addresses (commit 47f0bd503210). */
 const MIN_KERNEL = { major: 5, minor: 18 };
-/** More than the record of a fully loaded host needs, so a larger file is not lbd's. */
+/** The size limit of the file that lists lbd's addresses. A fully loaded host needs less, so a larger file is not lbd's. */
 const MAX_FILE_BYTES = 4 << 20;
 const RECORD_SCHEMA = z.object({ bootId: z.string(), addresses: z.array(z.string()) });
 
@@ -65,7 +65,7 @@ export class ManagedAddresses {
     return hasLbdTag(address) || this.#recorded.has(keyOf(address));
   }
 
-  /** Records `addresses` before they are added or renewed. Returns an error if that fails, in which case new ones must not be added. */
+  /** Records `addresses` as lbd's before they are added or renewed. Returns an error if that fails; new ones must then not be added. */
   claim(addresses: readonly AddressId[]): string | undefined {
     if (this.hasProtocolTags) return undefined;
     const keys = addresses.map(keyOf);
@@ -78,12 +78,12 @@ export class ManagedAddresses {
     return problem;
   }
 
-  /** Whether the address is in the file, which is the only proof that it is lbd's on a kernel without IFA_PROTO. */
+  /** Whether the address is recorded as lbd's, which is the only way to recognise it on a kernel without IFA_PROTO. */
   isRecorded(address: AddressId): boolean {
     return this.#recorded.has(keyOf(address));
   }
 
-  /** Applies the kernel's responses to one batch. The last response for each address counts, because a batch may remove and re-add it. */
+  /** Drops the records of addresses that the kernel rejected or removed. The last response counts, as a batch may remove and re-add. */
   onResponses(outcomes: readonly RequestOutcome<KernelRequest>[]): void {
     if (this.hasProtocolTags) return;
     const removedByKey = new Map<AddressKey, AddressId>();
@@ -100,17 +100,17 @@ export class ManagedAddresses {
     this.onRemoved([...removedByKey.values()]);
   }
 
-  /** Confirms pending addresses that the kernel has reported. */
+  /** Notes that the kernel has reported these addresses, so that a later removal notification drops their records. */
   onPresent(addresses: readonly AddressId[]): void {
     for (const address of addresses) this.#pending.delete(keyOf(address));
   }
 
-  /** Forgets addresses that the kernel reported as removed, unless they are pending. */
+  /** Forgets addresses that the kernel reported as removed, unless lbd has just requested to add them again. */
   onAbsent(addresses: readonly AddressId[]): void {
     this.#forget(addresses.map(keyOf).filter((key) => !this.#pending.has(key)));
   }
 
-  /** Forgets newly recorded addresses that the kernel rejected. An identical existing address is not lbd's. */
+  /** Forgets newly recorded addresses that the kernel refused to add, because an identical existing address is not lbd's. */
   onRejected(addresses: readonly AddressId[]): void {
     this.#forget(addresses.map(keyOf).filter((key) => this.#pending.get(key) === 'new'));
   }
@@ -120,7 +120,7 @@ export class ManagedAddresses {
     this.#forget(addresses.map(keyOf));
   }
 
-  /** Drops stale records. Call at startup, with all of the kernel's addresses. */
+  /** Drops the records of addresses that no longer exist. Call at startup, with all of the kernel's addresses. */
   forgetAllBut(kernelAddresses: Iterable<AddressId>): void {
     const keys = new Set([...kernelAddresses].map(keyOf));
     this.#forget([...this.#recorded].filter((key) => !keys.has(key)));
@@ -132,7 +132,7 @@ export class ManagedAddresses {
     if (problem !== undefined) this.#options.logger.warn({ error: problem }, 'address.record-failed');
   }
 
-  /** Drops records from memory, and returns whether any existed. */
+  /** Forgets these addresses without writing the file. Returns whether any of them was recorded. */
   #drop(keys: readonly AddressKey[]): boolean {
     let dropped = false;
     for (const key of keys) {
@@ -142,7 +142,7 @@ export class ManagedAddresses {
     return dropped;
   }
 
-  /** Writes the file, and returns any error. No fsync is needed, because a power failure also removes the addresses. */
+  /** Saves the list of lbd's addresses, and returns any error. No fsync is needed, as a power failure also removes the addresses. */
   #save(): string | undefined {
     const { file } = this.#options;
     try {
@@ -167,7 +167,7 @@ export class ManagedAddresses {
   }
 }
 
-/** The key omits the peer address, which lbd 0.1.0 did not set, so that both versions can read each other's file. */
+/** An address's key in the state file. It omits the peer address, which lbd 0.1.0 did not set, so both versions can read the file. */
 function keyOf({ ifIndex, ip, prefixLength }: AddressId): AddressKey {
   return addressKey({ ifIndex, ip, prefixLength });
 }

@@ -6,13 +6,13 @@ import { isRoutedLink } from '../routed/routed-link.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import { Rtnetlink } from './netlink/rtnetlink.ts';
 
-/** VIPs that are not migrated after this many attempts are left to expire. One attempt is enough for a few thousand. */
+/** The most attempts to migrate lbd 0.1.0's VIPs; the rest are left to expire. One attempt is enough for a few thousand. */
 const MAX_ATTEMPTS = 10;
 
 export type MoveOptions = {
   readonly ownership: ManagedAddresses;
   readonly logger: Logger;
-  /** `open` and `now` are for tests. */
+  /** Replaces the netlink client, for tests. `now` replaces the clock. */
   readonly open?: () => Pick<Rtnetlink, 'start' | 'apply' | 'close'>;
   readonly now?: () => Instant;
 };
@@ -31,7 +31,7 @@ export async function moveToAnchor(options: MoveOptions): Promise<void> {
   if (moved > 0) options.logger.info({ addresses: moved }, 'address.moved');
 }
 
-/** One migration attempt. `isLate`: the process stalled, so VIPs may have failed over, and a new dump is needed (safety rule 2). */
+/** One attempt to migrate lbd 0.1.0's VIPs. `isLate`: it missed its deadline, so VIPs may have failed over and must be read again. */
 async function moveOnce({
   ownership,
   logger,

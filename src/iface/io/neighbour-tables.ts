@@ -1,17 +1,17 @@
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
-import type { Logger } from '../../lib/log/logger.ts';
-import { after, type Instant } from '../../lib/time.ts';
-import { pollEvery } from '../../sys/poll-every.ts';
-
 /**
  * Detects overflows of the kernel's ARP and NDP neighbour tables. The kernel creates an entry for each machine that sends a request,
  * and does not reply if the table is full (arp_process in net/ipv4/arp.c, ndisc_recv_ns in net/ipv6/ndisc.c). New clients then cannot
  * reach the VIPs. The tables are machine-wide, and are not visible in a network namespace.
  */
 
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Logger } from '../../lib/log/logger.ts';
+import { after, type Instant } from '../../lib/time.ts';
+import { pollEvery } from '../../sys/poll-every.ts';
+
 const POLL_EVERY_S = 5;
-/** A table counts as full for this long after it rejected an entry, although expiring entries may make room in between. */
+/** A kernel neighbour table is reported as full for this long after it rejected an entry, even if it has room in between. */
 const FULL_HOLD_MS = 60_000;
 
 const TABLES = [
@@ -21,7 +21,7 @@ const TABLES = [
 
 type Table = (typeof TABLES)[number];
 
-/** `overflows` counts rejected entries since boot. `baseline` is that count before the current episode. */
+/** `overflows` counts the entries that a neighbour table has rejected since boot; `baseline` is the count before it last filled up. */
 type OverflowState = { readonly overflows: number; readonly baseline: number; readonly fullUntil: Instant };
 
 export type NeighbourTablesOptions = {
@@ -54,7 +54,7 @@ export class NeighbourTables {
     }
   }
 
-  /** A problem message for each table that is full. */
+  /** A message for the operator for each kernel neighbour table (ARP or NDP) that is full. */
   problems(): readonly string[] {
     const now = this.#now();
     return [...this.#states].flatMap(([{ family, limit }, { overflows, baseline, fullUntil }]) => {
@@ -87,7 +87,7 @@ export class NeighbourTables {
     try {
       return readFileSync(join(this.#root, path), 'utf8');
     } catch {
-      // The table does not exist in a network namespace, or without IPv6.
+      // The neighbour table's files do not exist in a network namespace, or without IPv6.
       return undefined;
     }
   }

@@ -1,10 +1,10 @@
+/** Interprets the kernel's responses to requests for layer 2 VIPs. */
+
 import type { Observed } from '../host/observed.ts';
 import type { VipOutcome, VipRequest } from '../layer2/layer2-types.ts';
 import { kernelKey, mustBeReadded } from '../programming/address-request.ts';
 import type { KernelAddress } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';
-
-/** Interprets the kernel's responses to requests for layer 2 VIPs. */
 
 /** Pairs each of the state machine's requests with the kernel's response. */
 export function pairOutcomes(

@@ -7,7 +7,7 @@ import type { VipRequest } from '../layer2/layer2-types.ts';
 const SYSCTL_KEY = 'promote_secondaries';
 
 export type Promotion =
-  /** Call `restore` after the addresses have been removed, to reset the sysctl. */
+  /** `promote_secondaries` is on. Call `restore` after removing the addresses, to reset the sysctl. */
   { readonly ok: true; readonly restore: () => void } | { readonly ok: false; readonly error: string };
 
 /**
@@ -16,7 +16,7 @@ export type Promotion =
  */
 export function allowPromotion(nic: string, root?: string): Promotion {
   try {
-    // The kernel ORs both values (IN_DEV_PROMOTE_SECONDARIES).
+    // Nothing to do if the sysctl is on for this NIC or for `all`, because the kernel ORs both (IN_DEV_PROMOTE_SECONDARIES).
     if (read('all', root) !== 0 || read(nic, root) !== 0) return { ok: true, restore: () => {} };
     write(nic, 1, root);
   } catch (error) {
@@ -35,8 +35,9 @@ export function allowPromotion(nic: string, root?: string): Promotion {
 }
 
 /**
- * Calls `allowPromotion()` for each NIC where `requests` remove a VIP with a subnet's prefix length. Any such VIP may be primary by
- * the time it is removed. If the sysctl cannot be set, this fails only where a VIP is known to be ahead of the host's own address.
+ * Temporarily enables `promote_secondaries` on each NIC where `requests` remove a VIP with a subnet's prefix length. Any such VIP may
+ * be primary by the time it is removed. If the sysctl cannot be set, this fails only where a VIP is known to be ahead of the host's
+ * own address.
  */
 export function allowPromotions(
   requests: readonly VipRequest[],

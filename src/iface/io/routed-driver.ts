@@ -28,11 +28,11 @@ export type RoutedDriverOptions = {
   readonly logger: Logger;
   /** Returns false while routers may still send traffic for the VIP to this host. Call `removalAllowed()` when that changes. */
   readonly mayRemove?: ((ip: Ip) => boolean) | undefined;
-  /** Called after the kernel has responded to a batch of requests, so its addresses may have changed. */
+  /** Called after the kernel has responded to a batch of netlink writes, so the routed VIPs in the kernel may have changed. */
   readonly onProgrammed?: (() => void) | undefined;
 };
 
-/** The maximum size of a batch of kernel requests. Requests for layer 2 VIPs wait for at most one batch. */
+/** The most netlink requests per batch. Small, because a layer 2 VIP's request may have to wait for one batch. */
 const MAX_BATCH_REQUESTS = 64;
 const MAX_TIMER_MS = 0x7fff_ffff;
 
@@ -41,7 +41,7 @@ export class RoutedDriver {
   readonly #options: RoutedDriverOptions;
   readonly #machine: RoutedVips;
   readonly #writer: AddressWriter;
-  /** True if the desired state has changed since the current requests were computed. */
+  /** True if the VIPs that this host should serve have changed since the netlink requests in progress were computed. */
   #isOutdated = false;
   #running: Promise<void> | undefined;
   #timer: NodeJS.Timeout | undefined;
@@ -61,10 +61,10 @@ export class RoutedDriver {
     });
   }
 
-  /** Call when `mayRemove` allows the removal of VIPs that it had blocked. */
+  /** Reconciles again, because routers have stopped sending traffic for VIPs that were waiting to be removed. */
   removalAllowed(): void {
     this.#isOutdated = true;
-    // Use another event loop turn, because this one may already have withdrawn thousands of routes.
+    // Reconcile in a later event loop turn, because this one may already have spent a long time withdrawing thousands of routes.
     inOwnLoopTurn(() => {
       if (!this.#isStopped()) this.#reconcile();
     });
@@ -79,7 +79,7 @@ export class RoutedDriver {
     return this.#machine.interface;
   }
 
-  /** Sets the desired VIPs, and reconciles if they changed. */
+  /** Sets the routed VIPs and whether this host should serve each, and reconciles if that changed. */
   plan(...wanted: Parameters<RoutedVips['setDesired']>): void {
     if (!this.#machine.setDesired(...wanted)) return;
     this.#isOutdated = true;
@@ -183,7 +183,7 @@ export class RoutedDriver {
       }
     }
     if (totals.added + totals.removed > 0) this.#report([{ kind: 'programmed', ...totals }]);
-    // The cache already reflects these requests. Let the `kernelChanged()` call that they cause pass first, because it has nothing new.
+    // Stay busy for one more event loop turn, so that the notifications for lbd's own changes trigger no extra reconciliation.
     await nextTurn();
   }
 
@@ -191,7 +191,7 @@ export class RoutedDriver {
     try {
       return await this.#writer.write(requests);
     } catch (error) {
-      // Kernel errors are returned as outcomes, so a rejection is a bug. It is still no reason to stop.
+      // Kernel errors arrive as outcomes, so an exception is a bug. Log it and fail the batch, but keep reconciling.
       const message = errorText(error);
       this.#options.logger.error({ error: message }, 'virtual.program-failed');
       return requests.map((request) => ({ ok: false, request, errno: 'EIO', message }));
@@ -217,7 +217,7 @@ export class RoutedDriver {
     }
   }
 
-  /** The netlink port of the program that made a repair necessary. A removed link comes first, as it takes addresses and routes with it. */
+  /** The netlink port of the program that caused a repair. A link change is checked first, as it also removes addresses and routes. */
   #authorOf({ link, example, routes }: Extract<RoutedReport, { kind: 'repaired' }>): number | undefined {
     return (
       (link ? this.#changedBy.get('link') : undefined) ??

@@ -1,3 +1,9 @@
+/**
+ * Discovers the directly connected router on each NIC that is configured for unnumbered BGP, and sends it router advertisements,
+ * because FRR accepts a session only from a neighbour that has advertised. `neighbour-router.ts` has the state machine. The
+ * advertisements offer no default router and no prefix, and the kernel's own settings (accept_ra, forwarding) are left unchanged.
+ */
+
 import { isDeepStrictEqual } from 'node:util';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { errorText } from '../../lib/errors.ts';
@@ -33,12 +39,6 @@ import {
   V6_ALL_ROUTERS,
 } from '../wire/router-codec.ts';
 import { type FrameProtocol, FrameSockets, icmpv6Filter } from './frame-sockets.ts';
-
-/**
- * Discovers the directly connected router on each NIC that is configured for unnumbered BGP, and sends it router advertisements,
- * because FRR accepts a session only from a neighbour that has advertised. `neighbour-router.ts` has the state machine. The
- * advertisements offer no default router and no prefix, and the kernel's own settings (accept_ra, forwarding) are left unchanged.
- */
 
 export type RouterDiscoveryOptions = {
   readonly logger: Logger;
@@ -143,7 +143,7 @@ export class RouterDiscovery {
     let socket: RawSocket | undefined;
     try {
       socket = new RawSocket(AF_INET6, SOCK_DGRAM);
-      // struct ipv6_mreq (linux/in6.h).
+      // The argument is a struct ipv6_mreq (linux/in6.h): the group address, then the interface index.
       const request = new ByteWriter(20).bytes(ipToBytes(V6_ALL_ROUTERS)).u32Host(index).finish();
       socket.setOption(IPPROTO_IPV6, IPV6_JOIN_GROUP, request);
       return socket;
@@ -212,7 +212,7 @@ function hasMac(link: Link): link is EthernetLink {
   return link.mac !== undefined;
 }
 
-/** The NIC's link-local source for BGP, if valid. Advertisements must use it too, because the router identifies its neighbour by it. */
+/** The link-local address from which BGP connects on this NIC. Advertisements must use it too, as the router matches peers by it. */
 function linkLocalSource({ link, neighbour }: DiscoveryNic): Ip | undefined {
   const source = sourceTowards(neighbour.router ?? V6_ALL_ROUTERS, link.index);
   return source !== undefined && prefixContains(LINK_LOCAL, source) ? source : undefined;

@@ -22,7 +22,7 @@ import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
 /** The minimum time between repairs, so that a program that keeps removing the routes costs little CPU time. */
 const MIN_REPAIR_GAP_MS = 100;
-/** The retry delay after the kernel has rejected the link or a route. */
+/** The retry delay after the kernel has refused to create `lbd-source` or a route on it. */
 const RETRY_MS = 10_000;
 
 export type SourceRouteOptions = {
@@ -36,19 +36,19 @@ export type SourceRouteOptions = {
 type WriteOptions = { readonly deadline?: Instant };
 
 /**
- * Writes layer 2 VIPs in one batch with their source routes (`source-routes.ts`), so that no connection can start in between. Also
- * repairs the routes at startup, when the host's address changes, and after another program removes them.
+ * Adds each layer 2 VIP together with its source route, which sets the source IP of the host's own connections to the VIP
+ * (`source-routes.ts`). Repairs these routes at startup, when the host's address changes, and after another program removes them.
  */
 export class SourceRouteDriver {
   readonly #options: SourceRouteOptions;
   readonly #writer: AddressWriter;
-  /** The source addresses of the kernel's routes to each VIP. A VIP has two only while one replaces the other. */
+  /** The source IP (`src`) of lbd's local route to each VIP. A VIP has two only while one route replaces the other. */
   readonly #routes = new Map<Ip, readonly Ip[]>();
   /** True if `#routes` may differ from the kernel's routes, so they must be read again. */
   #areRoutesStale = true;
-  /** The host's own addresses that can be sources. Cached until one of them changes. */
+  /** The host's own primary IPv4 addresses, from which lbd picks each route's source IP. Cached until one of them changes. */
   #primaries: readonly KernelAddress[] | undefined;
-  /** The last queued job. Writes and repairs run one at a time, because each depends on the previous outcome. */
+  /** Resolves when the last queued write or repair is done. They run one at a time, because each depends on the previous outcome. */
   #running: Promise<unknown> | undefined;
   #timer: NodeJS.Timeout | undefined;
   #repairAt = instant(0);
@@ -60,14 +60,14 @@ export class SourceRouteDriver {
     this.#writer = new AddressWriter(options.rtnetlink, options.ownership);
   }
 
-  /** Call after `Rtnetlink.start()`. */
+  /** Schedules the first check of the VIPs' source routes. Call after `Rtnetlink.start()`. */
   start(): void {
     this.#repairSoon();
   }
 
   kernelChanged({ addresses, hasLostLocalRoute }: ObservedChanges): void {
     const changed = [...addresses.present, ...addresses.gone].filter(({ ip }) => familyOf(ip) === 'v4');
-    // The routes vanish silently with the link's address. A renewal may have restored that address already, so any change to it counts.
+    // The kernel silently drops the source routes if the address of `lbd-source` expires, so any change to that address is suspect.
     const mayHaveLostRoutes = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR);
     const hasHostChanged = changed.some((address) => !this.#options.ownership.isOurs(address));
     const isOutOfSync =
@@ -78,7 +78,7 @@ export class SourceRouteDriver {
     if (mayHaveLostRoutes || hasHostChanged || isOutOfSync) this.#repairSoon();
   }
 
-  /** Like `AddressWriter.write()`, but also adds and deletes the VIPs' source routes. */
+  /** Sends address requests to the kernel, and in the same batch adds or deletes the route that sets each VIP's source IP. */
   write(requests: readonly AddressRequest[], options: WriteOptions): Promise<readonly RequestOutcome[]> {
     return this.#serialised(async () => {
       const addsOrRenewsVips = requests.some(({ kind, peer }) => peer === ANCHOR && kind !== 'delete');
@@ -92,14 +92,14 @@ export class SourceRouteDriver {
       });
       const keepalive = addsOrRenewsVips ? [keepaliveRequest(link, this.#options.lifetimeMs())] : [];
       const outcomes = await this.#send([...keepalive, ...batch], options);
-      // Remove the source route of any VIP that the kernel rejected.
+      // Schedule a repair, which removes the source routes of VIPs that the kernel rejected, or cleans up after the last VIP.
       if (outcomes.some(({ ok }) => !ok) || this.#routes.size === 0) this.#repairSoon();
       const callerRequests = new Set<KernelRequest>(requests);
       return outcomes.filter((outcome): outcome is RequestOutcome => callerRequests.has(outcome.request));
     });
   }
 
-  /** Removes the `lbd-source` link, which also removes the routes. */
+  /** Removes the `lbd-source` link, and with it all VIPs' source routes. */
   async removeAll(): Promise<void> {
     this.close();
     await this.#serialised(async () => {
@@ -108,7 +108,7 @@ export class SourceRouteDriver {
     });
   }
 
-  /** Stops repairing. The routes stay in the kernel until their link's address expires. */
+  /** Stops repairing the VIPs' source routes. They stay in the kernel until the address of `lbd-source` expires. */
   close(): void {
     this.#isClosed = true;
     clearTimeout(this.#timer);
@@ -156,14 +156,14 @@ export class SourceRouteDriver {
     return sourceOf(vip, this.#primaries);
   }
 
-  /** Returns a predicate for VIPs whose source route kube-router manages. It logs an error at each sync if another route precedes its own. */
+  /** Returns a predicate for VIPs that kube-router routes itself. lbd adds no route for them, as kube-router would log an error. */
   #isLeftToKubeRouter(): (vip: Ip) => boolean {
     const { addresses, links } = this.#options.rtnetlink.observed();
     const ifIndex = links.values().find(({ name }) => name === KUBE_ROUTER_LINK)?.index;
     return (ip) => ifIndex !== undefined && addresses.has(addressKey({ ifIndex, ip, prefixLength: 32 }));
   }
 
-  /** The requests that leave the VIP with exactly one route from `source`, or with none if `source` is undefined. */
+  /** The requests that leave the VIP with exactly one local route, with `source` as its source IP, or none if that is undefined. */
   #routeChanges(
     link: IfIndex,
     vip: Ip,
@@ -207,7 +207,7 @@ export class SourceRouteDriver {
     this.#repairSoon(RETRY_MS);
   }
 
-  /** Schedules a repair, replacing any that is already scheduled. */
+  /** Schedules a check and repair of the VIPs' source routes, replacing any that is already scheduled. */
   #repairSoon(delayMs = 0): void {
     if (this.#isClosed) return;
     clearTimeout(this.#timer);

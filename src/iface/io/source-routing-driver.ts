@@ -26,38 +26,38 @@ export type SourceRoutingDriverOptions = {
   readonly host: () => HostView;
   /** The host's own routes in the main table. */
   readonly routes: () => readonly KernelRoute[];
-  /** The desired bypass rules and routes for aggregates, and an error message if there are too many aggregates. */
+  /** Supplies the rules that keep other machines in an aggregate prefix reachable, and an error if there are too many aggregates. */
   readonly bypass?: { wanted(): Bypass | undefined; readonly inability: string | undefined };
-  /** Drops packets to unallocated addresses in aggregates. If absent, they are not dropped. */
+  /** Drops packets to unallocated IPs in an advertised aggregate prefix, which would loop. If absent, they are not dropped. */
   readonly freeAddresses?: Pick<FreeAddressDriver, 'update' | 'failure' | 'close'>;
   readonly logger: Logger;
   /** Replaces the kernel, for tests. */
   readonly kernel?: Pick<SourceRoutingKernel, 'subscribe' | 'read' | 'apply' | 'close'>;
 };
 
-/** The delay before the next sync after a failure. After a success, `COMPARE_MS` applies. */
+/** The delay before lbd retries after failing to write its routing rules or routes. */
 const RETRY_MS = 1_000;
 const COMPARE_MS = 60_000;
-/** The delay between a notification and the sync, because changes come in bursts, and other programs may change their rules constantly. */
+/** The delay between a rule or route notification and the next sync, because other programs may change their rules constantly. */
 const DEBOUNCE_MS = 10;
 
 type DesiredState = {
   readonly states: readonly SourceRoutingStatus[];
-  /** If undefined, the existing bypass rules and routes are left unchanged. */
+  /** The rules and routes that keep other machines in an aggregate prefix reachable. If undefined, existing ones are left unchanged. */
   readonly bypass: Bypass | undefined;
 };
 
 const NO_BYPASS: Bypass = { rules: [], routes: [] };
 
-/** Reconciles lbd's policy routing rules and tables, both for source routing and for bypassing aggregates. */
+/** Reconciles lbd's policy routing: source routing per NIC, and the rules that keep machines in an aggregate prefix reachable. */
 export class SourceRoutingDriver {
   readonly problemCode = 'source-routing';
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
-  /** The desired state at the last sync, as JSON; undefined before the first sync. */
+  /** The rules and routes that lbd last tried to put in the kernel, as JSON of their inputs; undefined before the first attempt. */
   #desiredJson: string | undefined;
   #desired: DesiredState = { states: [], bypass: NO_BYPASS };
-  /** The desired state at the last successful sync. While that is current, any difference in the kernel was caused by another program. */
+  /** The desired state that was last applied successfully, as JSON. If it is unchanged, another program caused any kernel difference. */
   #syncedJson: string | undefined;
   readonly #repairBackoff = new RepairBackoff();
   #nextRepairAt: Instant = NEVER;
@@ -81,11 +81,11 @@ export class SourceRoutingDriver {
   /** Call when the host or the configuration may have changed. Syncs only if the desired state has changed. */
   hostChanged(): void {
     const desiredJson = JSON.stringify(this.#computeDesired());
-    // The first sync also removes the leftovers of an earlier configuration.
+    // The first call always syncs, which also removes the rules that an earlier configuration left in the kernel.
     if (desiredJson !== this.#desiredJson) this.#schedule();
   }
 
-  /** Like `hostChanged()`, but resolves when the kernel has responded. Returns undefined if there is nothing to do. */
+  /** Updates the kernel's rules and routes if the desired state has changed, and resolves when done. Undefined if nothing is to do. */
   syncNow(): Promise<void> | undefined {
     this.hostChanged();
     return this.#running;
@@ -96,7 +96,7 @@ export class SourceRoutingDriver {
     this.#running ??= this.#run();
   }
 
-  /** The aggregates for which the kernel rejected a rule at the last sync. */
+  /** The aggregate prefixes for which the kernel rejected a routing rule at the last sync. */
   get refused(): readonly Prefix[] {
     return this.#refused;
   }
@@ -114,7 +114,7 @@ export class SourceRoutingDriver {
     }, DEBOUNCE_MS);
   }
 
-  /** Messages for status about what does not work as configured. */
+  /** Messages for `lbctl status` about routing rules that do not work as configured, such as a NIC without a gateway. */
   problems(): readonly string[] {
     const withoutGateway = this.#desired.states.filter(({ gateway }) => gateway === undefined);
     const { bypass, freeAddresses } = this.#options;
@@ -171,7 +171,7 @@ export class SourceRoutingDriver {
         this.#failure = failure;
       }
     } finally {
-      // Reset synchronously after the last check of `#isDue`, so that a later `#schedule()` starts a new run.
+      // Clear `#running` here, with no `await` since the loop's last check, so that a later `#schedule()` starts a new run.
       this.#running = undefined;
     }
     if (this.#isStopped || this.#isRemovingAll) return;
@@ -193,7 +193,7 @@ export class SourceRoutingDriver {
     const present = await this.#kernel.read();
     if (!present.ok) return `read rules and routes: ${present.error}`;
     const { states, bypass } = this.#desired;
-    // Install the drops before the rules, which would otherwise send packets for unallocated addresses back to the router.
+    // Install the nftables drop rules first. Otherwise the routing rules would send packets for unallocated IPs back to the router.
     if (bypass !== undefined) await this.#options.freeAddresses?.update(bypass.drops ?? NO_DROPS);
     const bySource = wantedSourceRoutes(states);
     const forAggregates = bypass ?? {
@@ -240,7 +240,7 @@ export class SourceRoutingDriver {
 
 export type SourceRoutingCleanup = {
   readonly removed: readonly string[];
-  /** The number of removed bypass rules and routes for aggregates, which are not listed in `removed`. */
+  /** The number of removed rules and routes that belonged to aggregate prefixes. They are not listed in `removed`. */
   readonly bypasses: number;
   readonly failures: readonly string[];
 };

@@ -21,10 +21,10 @@ import { isFromKernel, openRuleSocket } from './netlink/netlink-socket.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
 
 const FAMILIES = ['v4', 'v6'] as const;
-/** Small, because a notification only triggers a sync, so losing some does not matter. */
+/** The notification socket's receive buffer. Small, because any notification makes lbd reread all rules, so losses do not matter. */
 const NOTIFICATION_BUFFER_BYTES = 64 * 1024;
 
-/** Reads and changes lbd's routing rules and their routes in the kernel, for source routing and aggregate bypasses. One request at a time. */
+/** Reads and changes lbd's policy routing rules, and the routes in their tables, by netlink. Sends one request at a time. */
 export class SourceRoutingKernel {
   readonly #requests = new RequestSocket();
   #notifications: RawSocket | undefined;

@@ -1,3 +1,9 @@
+/**
+ * Enforces the ARP sysctls from `sysctl-plan.ts` on the watched NICs. rtnetlink does not report their changes (RTM_NEWNETCONF does
+ * not cover ARP). `SysctlWatch` detects most writes, and lbd polls every second for the rest. lbd does not restore the original
+ * values when it stops; see docs/internals/repairs.md.
+ */
+
 import { errorText } from '../../lib/errors.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
@@ -15,24 +21,19 @@ import {
 import type { SysctlState } from '../types.ts';
 import { SysctlWatch } from './sysctl-watch.ts';
 
-/**
- * Enforces the ARP sysctls from `sysctl-plan.ts` on the watched NICs. rtnetlink does not report their changes (RTM_NEWNETCONF does
- * not cover ARP). `SysctlWatch` detects most writes, and lbd polls every second for the rest. lbd does not restore the original
- * values when it stops; see docs/internals/repairs.md.
- */
 const POLL_EVERY_S = 1;
-/** After this many polls without a change, lbd runs a full `check()`, because the files may have new inodes that are not watched yet. */
+/** After this many polls without a change, lbd sets up its inotify watches again, because the sysctl files may have new inodes. */
 const POLLS_PER_FULL_CHECK = 30;
-/** The minimum time between checks that writes trigger, so that a program that keeps changing a value cannot exhaust the CPU. */
+/** The minimum time between checks triggered by a sysctl write, so that a program that keeps changing one cannot exhaust the CPU. */
 const CHECK_SOON_INTERVAL_MS = 50;
 
 export type SysctlGuardOptions = {
   readonly logger: Logger;
-  /** The original values that an earlier lbd process saved before it changed them, by sysctl name. */
+  /** The values that the sysctls had before an earlier lbd process changed them, by sysctl name. */
   readonly originals?: ReadonlyMap<string, string>;
-  /** If false, lbd only reports the values and never writes them. */
+  /** If false, lbd only reports wrong ARP sysctls, and never writes them. */
   readonly enforce: boolean;
-  /** Called when `originals()` has a new value that must be saved. */
+  /** Called when lbd changes a sysctl for the first time, so that the caller can save its original value (`originals()`). */
   readonly onOriginalsChanged?: () => void;
   /** Replaces /proc/sys, for tests. */
   readonly root?: string;
@@ -44,13 +45,13 @@ export class SysctlGuard {
   readonly #root: string | undefined;
   readonly #originals: Map<string, string>;
   #isEnforcing: boolean;
-  /** The sysctls that were correct at the last check. A wrong value in one of them is a drift. */
+  /** The sysctls that were correct at the last check. If one is wrong now, another program changed it, which is logged as a drift. */
   #correctKeys: ReadonlySet<string> = new Set();
   readonly #drifts = new Map<string, number>();
   readonly #writeErrors = new Map<string, string>();
   #interfaces: readonly string[] = [];
   #findings: readonly SysctlFinding[] = [];
-  /** The values that `check()` last read, by path; undefined if unreadable. The map itself is undefined while a value needs correcting. */
+  /** Each sysctl's last value by path, so that polls can detect changes. Undefined while any sysctl needs correcting. */
   #lastValues: ReadonlyMap<string, number | undefined> | undefined;
   #stopPolling: () => void = () => {};
   readonly #watch: SysctlWatch;
@@ -79,7 +80,7 @@ export class SysctlGuard {
     if (wanted.length > 0) this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
-  /** A rate limited `check()`, for frequent events such as a sysctl write or a link change. */
+  /** Checks and corrects the sysctls, with a rate limit. For frequent events such as a sysctl write or a link change. */
   checkSoon(): void {
     if (this.#checkTimer !== undefined) return;
     const delayMs = this.#checkedAtMs + CHECK_SOON_INTERVAL_MS - performance.now();
@@ -99,7 +100,7 @@ export class SysctlGuard {
     this.#checkTimer = undefined;
     this.#checkedAtMs = performance.now();
     this.#pollsSinceCheck = 0;
-    // Watch before reading, so that no write is missed.
+    // Set up the inotify watches before reading the sysctls, so that no write is missed.
     this.#watch.setPaths(this.#sysctls().map((sysctl) => this.#pathOf(sysctl)));
     const plan = this.#plan();
     const writes = this.#isEnforcing ? plan.writes : [];
@@ -110,7 +111,7 @@ export class SysctlGuard {
 
   #updateCorrectKeys(written: ReadonlySet<string>, leftWrong: readonly SysctlWrite[]): void {
     for (const key of this.#writeErrors.keys()) if (!written.has(key)) this.#writeErrors.delete(key);
-    // A NIC that is removed and recreated has the kernel's defaults again, which is not a drift.
+    // Treat unreadable sysctls as not correct, so that a recreated NIC's default values are not logged as another program's change.
     const unreadable = this.#findings.filter((finding) => finding.effective === undefined);
     const incorrectKeys = new Set([...unreadable, ...leftWrong].map(sysctlName));
     for (const key of this.#writeErrors.keys()) incorrectKeys.add(key);
@@ -125,7 +126,7 @@ export class SysctlGuard {
 
   states(): readonly SysctlState[] {
     const rows = this.#findings.map((finding) => this.#state(finding));
-    // A `conf.all` sysctl gets its own row only if lbd has had to write it.
+    // List a `conf.all` sysctl in the status only if lbd has had to write it.
     for (const sysctl of this.#sysctls().filter((each) => each.interface === ALL_INTERFACES)) {
       const key = sysctlName(sysctl);
       if (!this.#originals.has(key) && !this.#writeErrors.has(key)) continue;
@@ -137,7 +138,7 @@ export class SysctlGuard {
     return rows;
   }
 
-  /** Keeps the current values, because on a host with kube-ipvs0 the original ones would make several hosts answer for a VIP. */
+  /** Stops watching. Does not restore the sysctls, because with kube-ipvs0 the original values make several hosts answer for a VIP. */
   close(): void {
     this.#stopPolling();
     clearTimeout(this.#checkTimer);
@@ -155,7 +156,7 @@ export class SysctlGuard {
     return plan;
   }
 
-  /** Compares the values with the last ones read, which is cheaper than a full `check()`. */
+  /** Checks whether a sysctl has changed since it was last read, and only then runs the more expensive `check()`. */
   #poll(): void {
     this.#pollsSinceCheck += 1;
     if (this.#pollsSinceCheck >= POLLS_PER_FULL_CHECK || !this.#isUnchanged()) this.check();

@@ -39,7 +39,7 @@ export class SysctlWatch {
       const length = readSync(file.fd, READ_BUFFER, 0, READ_BUFFER.length, 0);
       return Number.parseInt(READ_BUFFER.toString('latin1', 0, length), 10);
     } catch {
-      // The caller will read the file by path, and report the error. A recreated NIC has new files, so drop the watch.
+      // The file is unreadable, probably because its NIC was removed. Drop the watch, as a recreated NIC has new files.
       this.#forget(path);
       return undefined;
     }

@@ -1,3 +1,5 @@
+/** Packet sockets for ARP and NDP on the NICs that carry layer 2 VIPs. */
+
 import { ETH_P_ARP, ETH_P_IPV6 } from '../../sys/constants.ts';
 import {
   assemble,
@@ -23,8 +25,6 @@ import {
   icmpv6Filter,
 } from './frame-sockets.ts';
 
-/** Packet sockets for ARP and NDP on the NICs that carry layer 2 VIPs. */
-
 export type WireOptions = Omit<FrameSocketsOptions<ArpMessage | NdMessage>, 'protocols'>;
 
 export class Wire extends FrameSockets<ArpMessage | NdMessage> {
@@ -41,7 +41,7 @@ const ARP: FrameProtocol<ArpMessage> = {
 };
 
 /**
- * Ordinary ARP requests, which are most of a large segment's ARP traffic and never urgent for lbd. They get their own low-priority
+ * Ordinary ARP requests, which are most of a large subnet's ARP traffic and never urgent for lbd. They get their own low-priority
  * socket, so that a storm of them cannot displace replies and announcements.
  */
 const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
@@ -51,8 +51,8 @@ const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
 };
 
 /**
- * A BPF filter that separates lookups from other ARP frames. A lookup is a request that is neither a probe nor an announcement. Other
- * hosts' routine probes are dropped. Replies and announcements never are, because their padding may copy a probe's mark.
+ * A BPF filter with one action for ordinary ARP requests (`lookups`), and one for probes, announcements and replies. It drops
+ * requests that carry `ROUTINE_MARK`, but never replies or announcements, whose padding may be a copy of a marked probe's.
  */
 function arpFilter(actions: { readonly lookups: number; readonly others: number }): Uint8Array {
   const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];

@@ -2,29 +2,29 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { ConflictingMachine, HeldVip } from './layer2-types.ts';
 
-/** Advice for the operator when a machine outside the cluster claims a VIP. */
+/** Advice for the operator when a machine outside the cluster also answers ARP or NDP for a VIP. */
 export const CONFLICT_ADVICE =
   'remove the address from that machine; if it is a host of another cluster with the same pool, separate the pools, ' +
   'then request a different VIP for the Service (annotation lbd.io/addresses)';
 
 /** RFC 5227 2.4 (b): an address is defended at most once in DEFEND_INTERVAL. */
 export const DEFEND_INTERVAL_MS = 10_000;
-/** A conflicting machine is reported again if it returns after this much silence. */
+/** A machine that conflicts with a held VIP is reported again if its last ARP or NDP frame for the VIP is older than this. */
 const CONFLICT_REPORT_AGAIN_MS = 60_000;
-/** lbd probes a conflicting machine after this much silence, because a host that still has an address defends it only when challenged. */
+/** lbd probes a conflicting machine that has sent nothing for this long, because it may still have the address without showing it. */
 export const CONFLICT_RECHECK_MS = 20_000;
 /** The delay before an unanswered probe to a conflicting machine is repeated. */
 const CONFLICT_PROBE_TIMEOUT_MS = 1_000;
 /** After this many unanswered probes, a conflicting machine is assumed to have released the address. */
 const MAX_CONFLICT_PROBES = 3;
 
-/** A member's claim counts as ongoing for this long after its last frame. A single frame is normal in a hand-over or a host's return. */
+/** Another member counts as still answering for a held VIP until this long after its last ARP or NDP frame for it. */
 export const MEMBER_CLAIM_VALID_MS = 2_000;
 
-/** The interval for reporting a member that keeps claiming a held VIP, because the election's response may get lost. */
+/** A member's ARP or NDP frame for a held VIP is reported again after this gap, because the election's response may get lost. */
 const MEMBER_REPORT_MS = 200;
 
-/** Records that a machine outside the cluster claims a held VIP. Returns whether to defend the VIP, and whether to report the conflict. */
+/** Records that a machine outside the cluster uses a held VIP. Returns whether to announce the VIP in defence, and whether to report. */
 export function defendAddress(
   entry: HeldVip,
   mac: Mac,
@@ -34,7 +34,7 @@ export function defendAddress(
   const defendedAt = conflict?.defendedAt;
   const isRateLimited = defendedAt !== undefined && now < after(defendedAt, DEFEND_INTERVAL_MS);
   const isNewConflict = conflict?.mac !== mac || now > after(conflict.lastSeenAt, CONFLICT_REPORT_AGAIN_MS);
-  // Forged claims must not flood the log, so lbd reports a new conflicting MAC no more often than it defends the VIP.
+  // Forged ARP or NDP frames must not flood the log, so lbd reports a new conflicting MAC no more often than it defends the VIP.
   const reportedMac = isRateLimited ? (conflict?.mac ?? mac) : mac;
   entry.conflict = {
     mac: reportedMac,
@@ -50,14 +50,14 @@ export function hasConflict({ conflict }: HeldVip): boolean {
   return conflict !== undefined && conflict.misses <= MAX_CONFLICT_PROBES;
 }
 
-/** The next action for a machine outside the cluster that has claimed a held VIP. */
+/** What to do next about a machine outside the cluster that uses a held VIP: wait, probe it (`ask`), or consider it gone. */
 export type ConflictAction =
   | { readonly kind: 'wait'; readonly until: Instant }
   | { readonly kind: 'ask'; readonly to: Mac; readonly until: Instant }
   /** The machine has released the address. Clients may still have its MAC cached, and routers keep it for hours. */
   | { readonly kind: 'gone' };
 
-/** Checks whether a conflicting machine that went quiet still uses the VIP. A probe that `takeProbe` has no budget for does not count. */
+/** Decides whether to probe a conflicting machine that went quiet. `takeProbe` returns false if the probe rate limit is reached. */
 export function recheckConflict(
   entry: HeldVip,
   conflict: ConflictingMachine,
@@ -75,7 +75,7 @@ export function recheckConflict(
   return { kind: 'ask', to: conflict.mac, until: after(now, CONFLICT_PROBE_TIMEOUT_MS) };
 }
 
-/** Records that another cluster member claims a held VIP. Returns whether to report it. */
+/** Records that another member sent an ARP or NDP frame for a VIP that this host holds. Returns whether to report the conflict. */
 export function recordMemberClaim(entry: HeldVip, mac: Mac, now: Instant): boolean {
   const { memberClaim } = entry;
   const isOngoing = memberClaim?.mac === mac && now <= after(memberClaim.lastSeenAt, MEMBER_CLAIM_VALID_MS);

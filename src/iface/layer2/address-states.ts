@@ -9,9 +9,9 @@ export class AddressStates {
   #heldCount = 0;
   #heldV6Count = 0;
   readonly #dirty = new Set<Ip>();
-  /** VIPs that are held but not yet announced. They are reported as `taking`, because `held` makes the previous owner release them. */
+  /** VIPs in a hand-over that are added but not yet announced. Reported as `taking`, as `held` makes the previous owner release them. */
   readonly #unannounced = new Set<Ip>();
-  /** The last reported state of each VIP, except those that are `absent`. */
+  /** The state of each VIP as last reported to the election. VIPs that are `absent` are omitted. */
   readonly #reportedStates = new Map<Ip, LocalState>();
 
   get all(): ReadonlyMap<Ip, VipState> {
@@ -30,7 +30,7 @@ export class AddressStates {
     return this.#entries.get(ip);
   }
 
-  /** The state of `ip`, if it has or is getting this NIC and prefix length. */
+  /** The state of `ip`, or undefined unless the VIP is assigned to this NIC and prefix length. */
   getAt(ip: Ip, target: Target): VipState | undefined {
     const entry = this.#entries.get(ip);
     return entry !== undefined && 'target' in entry && isSameTarget(entry.target, target) ? entry : undefined;
@@ -55,7 +55,7 @@ export class AddressStates {
     if (familyOf(ip) === 'v6') this.#heldV6Count += delta;
   }
 
-  /** Keeps reporting a newly held VIP as `taking` until it is announced, so that clients learn the new MAC first. */
+  /** Reports a newly held VIP to the election as `taking` until it is announced, so clients switch before the old owner releases it. */
   deferUntilAnnounced(ip: Ip): void {
     this.#unannounced.add(ip);
   }
@@ -80,7 +80,7 @@ export class AddressStates {
   }
 }
 
-/** Maps a VIP's state to the election's states. An address that the host uses for something else is `failed`. */
+/** Maps a VIP's state to the coarser state that the election uses. An IP that the host uses for something else counts as `failed`. */
 export function electionStateOf(entry: VipState | undefined): LocalState {
   if (entry === undefined) return 'absent';
   switch (entry.status) {

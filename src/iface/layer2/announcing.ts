@@ -1,3 +1,13 @@
+/**
+ * Schedules VIP announcements: gratuitous ARP in two forms, a request and a reply (RFC 5227 3), or an unsolicited neighbour
+ * advertisement (RFC 4861 7.2.6). A series repeats them for a few seconds, because frames get lost and some hosts accept only one ARP
+ * form. With `announce_interval`, they continue periodically.
+ *
+ * Announcements that clients are waiting for are sent at once. Others wait for the switch port's ARP rate limit
+ * (`frame-rate-limit.ts`). If a large failover exceeds that limit anyway, only `FRAMES_PER_S` applies. All ARP requests are sent
+ * before any ARP reply.
+ */
+
 import { Alarms } from '../../lib/alarms.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
@@ -5,39 +15,31 @@ import { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex } from '../types.ts';
 import { type FrameClass, FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 
-/**
- * Schedules VIP announcements: gratuitous ARP in two forms, a request and a reply (RFC 5227 3), or an unsolicited neighbour
- * advertisement (RFC 4861 7.2.6). A series repeats them for a few seconds, because frames get lost and some hosts accept only one ARP
- * form. With `announce_interval`, they continue periodically.
- *
- * Announcements that clients are waiting for are sent at once. Others wait for the switch port's ARP rate limit
- * (`frame-rate-limit.ts`). If a large failover exceeds that limit anyway, only `FRAMES_PER_S` applies. All first forms are sent
- * before any second form.
- */
+/** When each announcement of a VIP is sent, in ms after the first one. */
 export const ANNOUNCE_AT_MS: Readonly<Record<Family, readonly number[]>> = {
   v4: [0, 100, 500, 1_500, 3_000],
-  // MAX_NEIGHBOR_ADVERTISEMENT, RetransTimer apart.
+  // Three advertisements, one second apart (MAX_NEIGHBOR_ADVERTISEMENT and RetransTimer in RFC 4861).
   v6: [0, 1_000, 2_000],
 };
 
 const FRAMES_PER_S = { first: 5_000, correction: 2_000, repeat: 1_000 } as const;
 const BURST_FRAMES = 256;
-/** If `announce_interval` needs more frames per second than this, reminders bypass the port's rate limit and use the rate for repeats. */
+/** If periodic announcements need more frames per second than this, they bypass the switch port's ARP rate limit. */
 const MAX_REMINDERS_PER_S = 4;
 
 /**
- * The priority queue of an announcement.
+ * The priority class of an announcement. Each class has its own queue.
  *
- *   first        the VIP has moved here, and clients are waiting
- *   correction   clients have just seen another MAC
+ *   first        the first announcement of a VIP that has moved here, so clients are waiting
+ *   correction   clients have just seen another MAC for the VIP
  *   newVip       the VIP is new, so clients resolve it themselves
- *   second       the second ARP form of the three above
- *   repeat       the rest of a series
+ *   second       the gratuitous ARP reply that follows the request of one of the three classes above
+ *   repeat       the later announcements of a series
  *   reminder     clients most likely have the right MAC already
  */
 type Lane = 'first' | 'correction' | 'newVip' | 'second' | 'repeat' | 'reminder';
 
-/** Each lane's class for the port's rate limit. Undefined means urgent: the frame never waits. */
+/** Maps each announcement priority to its class in the switch port's ARP rate limit. Undefined means that the frame never waits. */
 const FRAME_CLASSES: Readonly<Record<Lane, FrameClass | undefined>> = {
   first: undefined,
   correction: undefined,
@@ -53,13 +55,13 @@ type Schedule = {
   readonly nextIndex: number | undefined;
   readonly at: Instant;
   readonly lane: Lane;
-  /** The token bucket that applies when the frame bypasses the port's rate limit. */
+  /** Selects the token bucket that limits this announcement if it bypasses the switch port's ARP rate limit. */
   readonly rate: keyof typeof FRAMES_PER_S;
   /** IPv4 only: true if the ARP request was sent, and the ARP reply is due. */
   readonly isSecondForm: boolean;
 };
 
-/** The frames to send for one VIP. `both` means two ARP frames, or one neighbour advertisement. */
+/** A VIP to announce. `form`: `first` is a gratuitous ARP request, `second` a reply, `both` the two or one IPv6 advertisement. */
 export type Announcement = {
   readonly ifIndex: IfIndex;
   readonly ip: Ip;
@@ -70,11 +72,11 @@ export function frameCount({ ip, form }: Pick<Announcement, 'ip' | 'form'>): num
   return familyOf(ip) === 'v4' && form === 'both' ? FORMS.length : 1;
 }
 
-/** Ordered by priority, most urgent first. */
+/** The priority classes of announcements, most urgent first. */
 const LANES = ['first', 'correction', 'newVip', 'second', 'repeat', 'reminder'] as const;
-/** Gratuitous ARP is sent in two forms: first a request, then a reply. */
+/** The two forms of gratuitous ARP, in sending order: `first` is a request, and `second` is a reply. */
 const FORMS = ['first', 'second'] as const;
-/** If the NIC fails to send a frame, lbd announces the VIP again after this delay, unless a series is in progress. */
+/** If the NIC fails to send an announcement, lbd repeats it after this delay, unless more announcements are scheduled anyway. */
 const UNSENT_RETRY_MS = 1_000;
 
 export class Announcing {
@@ -88,7 +90,7 @@ export class Announcing {
     repeat: new Alarms(),
     reminder: new Alarms(),
   };
-  /** One token bucket per rate, so that one kind of announcement cannot delay another. */
+  /** Rate limits for urgent, corrective and repeated announcements. They are separate, so that one kind cannot delay another. */
   readonly #budgets = {
     first: new TokenBucket(FRAMES_PER_S.first, BURST_FRAMES),
     correction: new TokenBucket(FRAMES_PER_S.correction, BURST_FRAMES),
@@ -117,7 +119,7 @@ export class Announcing {
     this.#schedule(ip, { ifIndex, nextIndex: 0, at, lane: 'newVip', rate: 'first', isSecondForm: false });
   }
 
-  /** Announces `ip` once, at `at`, unless a series is in progress. */
+  /** Announces `ip` once, at `at`, unless a series of announcements is already in progress for it. */
   announceOnce(ip: Ip, ifIndex: IfIndex, at: Instant): void {
     this.#scheduleOnce(ip, ifIndex, at, 'correction');
   }
@@ -134,14 +136,14 @@ export class Announcing {
     this.#schedule(ip, { ifIndex, nextIndex, at, lane, rate, isSecondForm: false });
   }
 
-  /** Restarts the series of announcements for `ip`, because clients have seen another MAC. */
+  /** Restarts the series of announcements for `ip`, because clients have seen another MAC for it. */
   restart(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     if (this.#schedules.get(ip)?.lane === 'first') return;
     const lane = 'correction';
     this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, lane, rate: lane, isSecondForm: false });
   }
 
-  /** Cancels the remaining announcements of a series, unless the first one is still unsent. */
+  /** Cancels the remaining announcements of `ip`, unless the VIP has not been announced at all yet. */
   cancelSeries(ip: Ip): void {
     const schedule = this.#schedules.get(ip);
     if (schedule === undefined || !this.#isInSeries(ip)) return;
@@ -176,12 +178,12 @@ export class Announcing {
     return this.#unsentCounts.get(ip) ?? 0;
   }
 
-  /** Corrects the count when the caller did not send an announcement that `advance()` returned. */
+  /** Decrements a VIP's announcement count, because the caller did not send an announcement that `advance()` returned. */
   onSkipped({ ip, form }: Pick<Announcement, 'ip' | 'form'>): void {
     if (form !== 'second') this.#sentCounts.set(ip, Math.max(0, this.count(ip) - 1));
   }
 
-  /** Handles a frame that the NIC failed to send: announces `ip` once more, unless a series is in progress. */
+  /** Handles an announcement frame that the NIC failed to send: announces `ip` once more, unless more are scheduled anyway. */
   onUnsent(ip: Ip, ifIndex: IfIndex, form: 'first' | 'second', now: Instant): void {
     this.onSkipped({ ip, form });
     this.#unsentCounts.set(ip, this.unsentCount(ip) + 1);
@@ -193,7 +195,7 @@ export class Announcing {
     this.#advancedAt = now;
     const announcements = new Map<Ip, Announcement>();
     const finished: (readonly [Ip, Schedule])[] = [];
-    // Two passes, because the first pass schedules the second ARP forms.
+    // Two passes, because sending a gratuitous ARP request in the first pass schedules the gratuitous ARP reply.
     for (const _ of FORMS) {
       for (const [ip, schedule] of this.#takeAll(now)) {
         const { ifIndex, isSecondForm } = schedule;
@@ -206,7 +208,7 @@ export class Announcing {
         else finished.push([ip, schedule]);
       }
     }
-    // Schedule follow-ups last, so that a late call sends one announcement per VIP instead of all the missed ones.
+    // Schedule the next announcements last, so that a late call sends one per VIP instead of all the missed ones.
     for (const [ip, schedule] of finished) this.#scheduleNext(ip, schedule, now);
     return [...announcements.values()];
   }
@@ -220,7 +222,7 @@ export class Announcing {
     return earliestAt;
   }
 
-  /** When the rate limits allow the lane's next announcement. */
+  /** When the rate limits allow the next announcement of this priority class. */
   #readyAt(lane: Lane): Instant {
     const ip = this.#lanes[lane].peekDue(NEVER);
     const schedule = ip === undefined ? undefined : this.#schedules.get(ip);
@@ -230,7 +232,7 @@ export class Announcing {
     return this.#rateLimiter.readyAt(frameClass, schedule.ifIndex, ip);
   }
 
-  /** Takes one frame from the port's rate limit, or from the token bucket if the frame bypasses that limit. Returns whether to send. */
+  /** Returns whether an announcement frame may be sent now, and if so counts it against the rate limits. */
   #admitFrame(ip: Ip, schedule: Schedule, now: Instant): boolean {
     const frameClass = this.#frameClassOf(ip, schedule, now);
     if (frameClass !== undefined) return this.#rateLimiter.take(frameClass, schedule.ifIndex, ip, now);
@@ -239,7 +241,7 @@ export class Announcing {
     return true;
   }
 
-  /** The frame's class for the port's rate limit, or undefined if it bypasses the limit. */
+  /** The announcement's class in the switch port's ARP rate limit, or undefined if it bypasses that limit. */
   #frameClassOf(ip: Ip, { lane, ifIndex }: Schedule, now: Instant): FrameClass | undefined {
     if (lane === 'reminder' && this.#intervalMs > 0) {
       const neededPerS = (FORMS.length * this.#lanes.reminder.size * 1_000) / this.#intervalMs;
@@ -253,7 +255,7 @@ export class Announcing {
     return schedule?.nextIndex !== undefined;
   }
 
-  /** Schedules the next announcement of the series, or the next periodic one. */
+  /** Schedules the VIP's next announcement: the next of its series, or a periodic one once the series has ended. */
   #scheduleNext(ip: Ip, schedule: Schedule, now: Instant): void {
     const series = ANNOUNCE_AT_MS[familyOf(ip)];
     const nextIndex = (schedule.nextIndex ?? series.length) + 1;
@@ -300,7 +302,7 @@ export class Announcing {
   }
 }
 
-/** The lane of the second ARP form. Repeats and reminders keep their lane, so that both forms are sent together. */
+/** The priority of the gratuitous ARP reply that follows a request. Repeats and reminders keep theirs, so both frames go together. */
 function laneOfSecond({ lane }: Schedule): Lane {
   return lane === 'repeat' || lane === 'reminder' ? lane : 'second';
 }

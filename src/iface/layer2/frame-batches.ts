@@ -26,7 +26,7 @@ export class FrameBatches {
     this.#add(ifIndex, frame, { kind: 'probe', ip });
   }
 
-  /** Adds the frames of an announcement. If `nic` is undefined, the announcement counts as unsent. */
+  /** Queues the ARP or NDP frames that announce `ip`. If `nic` is undefined, the announcement is reported as unsent. */
   announce(nic: Nic | undefined, ip: Ip, form: 'first' | 'second' | 'both' | undefined): void {
     if (nic === undefined) {
       this.#unsentAnnouncements.push({ ip, form: form === 'second' ? 'second' : 'first' });

@@ -38,7 +38,7 @@ export type HeldAddressesOptions = {
   readonly announcing: Announcing;
   /** When to reconcile each VIP again. */
   readonly wakeAt: Alarms<Ip>;
-  /** The token bucket that all of the host's probes share. */
+  /** The rate limit that all of this host's ARP and NDP probes share. */
   readonly probeBudget: TokenBucket;
   readonly rateLimiter: FrameRateLimiter;
   readonly report: (report: Report) => void;
@@ -56,7 +56,7 @@ export class HeldAddresses {
   #configuredMs: number;
   #lifetimeMs: number;
   readonly #conflictScan: ConflictScan;
-  /** When to probe each conflicting machine again, by VIP. */
+  /** When to check again whether a machine outside the cluster still uses a held VIP, by VIP. */
   readonly #conflictRechecks = new Alarms<Ip>();
   /** VIPs whose announcement was deferred because this host might no longer be their owner. */
   readonly #deferredAnnouncements = new Set<Ip>();
@@ -69,18 +69,18 @@ export class HeldAddresses {
     this.#lifetimeMs = configuredMs;
   }
 
-  /** The kernel lifetime of each VIP; 0 is permanent. It grows with the number of VIPs at once, but shrinks only when all are renewed. */
+  /** The kernel lifetime to give each VIP; 0 is permanent. It grows as VIPs are added, but shrinks only at the next renewal of all. */
   get lifetimeMs(): number {
     this.#lifetimeMs = Math.max(this.#lifetimeMs, this.#requiredLifetimeMs());
     return this.#lifetimeMs;
   }
 
-  /** Time until the kernel removes the last VIP, if none is renewed. 0 if there are no VIPs; undefined if one is permanent. */
+  /** Time until the last VIP's kernel lifetime expires if lbd stops renewing. 0 without VIPs; undefined if a VIP is permanent. */
   lifetimeLeftMs(now: Instant): number | undefined {
     return this.#options.entries.heldCount === 0 ? 0 : this.renewals.lifetimeLeftMs(now);
   }
 
-  /** When lbd sent the last renewal or addition that the kernel confirmed. */
+  /** When lbd last sent a request to add or renew a VIP that the kernel then accepted. */
   get lastRenewedAt(): Instant | undefined {
     return this.renewals.lastRenewedAt;
   }
@@ -99,12 +99,12 @@ export class HeldAddresses {
     });
   }
 
-  /** Whether lbd may renew and announce a held VIP: renewals are allowed in its subnet, and no resume check is pending. */
+  /** Whether lbd may renew and announce a held VIP. False after a stall or isolation, until ownership is confirmed and probes have run. */
   mayRenew(ip: Ip, { target: { ifIndex }, since }: HeldVip): boolean {
     return this.renewals.isAllowed(ifIndex, ip) && !this.#resumeChecks.covers(ifIndex, ip, since);
   }
 
-  /** Allows or forbids renewals in `scope`. Returns true if they have just become allowed; lbd then probes the VIPs before it renews. */
+  /** Allows or forbids renewing the VIPs of a NIC or subnet. Returns true if newly allowed; lbd then probes the VIPs before renewing. */
   allow(allowed: boolean, scope: Scope, now: Instant): boolean {
     if (!this.renewals.allow(allowed, scope)) return false;
     if (!allowed) this.#resumeChecks.interrupt(scope);
@@ -112,7 +112,7 @@ export class HeldAddresses {
     return allowed;
   }
 
-  /** Returns the probes of resume checks and to conflicting machines that are due. Resumes renewals where a check has ended. */
+  /** Returns the due probes for held VIPs: after a stall or isolation, and to conflicting machines. Resumes renewals once probed. */
   takeUrgentProbes(now: Instant): readonly ProbeFrame[] {
     const { entries, wakeAt } = this.#options;
     const { frames, endedScopes } = this.#resumeChecks.advance(now);
@@ -138,27 +138,27 @@ export class HeldAddresses {
     });
   }
 
-  /** Removes a released VIP from the conflict scan. */
+  /** Stops the periodic conflict probes for a VIP that this host has released. */
   forget(ip: Ip): void {
     this.#conflictScan.leave(ip);
   }
 
-  /** The earliest time at which `scanForConflicts()` returns probes. It may be before `nextProbeAt`. */
+  /** The earliest time at which `scanForConflicts()` can return probes. They may be sent before they are due, to save a wake-up. */
   get scanReadyAt(): Instant {
     return this.#conflictScan.readyAt;
   }
 
-  /** The time that the conflict scan takes to probe each held VIP once. */
+  /** The time that the periodic conflict probes take to cover each held VIP once. */
   get scanPeriodMs(): number {
     return this.#conflictScan.longestPeriodMs;
   }
 
-  /** False if `defended()` is certainly empty. Cheap enough to call on every event. */
+  /** Whether a machine outside the cluster may be using a held VIP. A cheap check before `defended()`; it has false positives. */
   get hasConflicts(): boolean {
     return this.#conflictRechecks.size > 0;
   }
 
-  /** The held VIPs that a machine outside the cluster also claims. */
+  /** The held VIPs that a machine outside the cluster also answers ARP or NDP for. */
   defended(): IteratorObject<Ip> {
     return this.#conflictRechecks.keys().filter((ip) => {
       const entry = this.#options.entries.get(ip);
@@ -166,7 +166,7 @@ export class HeldAddresses {
     });
   }
 
-  /** Probes each conflicting machine by unicast, and announces the VIP again once that machine has released it. */
+  /** Returns unicast probes for the machines that also use a held VIP. Announces the VIP again once such a machine has released it. */
   #recheckConflicts(now: Instant): readonly ProbeFrame[] {
     const { entries, probeBudget, announcing } = this.#options;
     const frames: ProbeFrame[] = [];
@@ -193,7 +193,6 @@ export class HeldAddresses {
     );
   }
 
-  /** Handles probes that the NIC failed to send. */
   onProbesUnsent(ips: readonly Ip[], now: Instant): void {
     this.#resumeChecks.onUnsent(ips, now);
   }
@@ -206,7 +205,7 @@ export class HeldAddresses {
     });
   }
 
-  /** Starts holding a VIP that lbd has added (`taken`) or found in the kernel (`adopted`). `announceFrom` is set only for a new VIP. */
+  /** Starts holding a VIP that lbd has added (`taken`) or found in the kernel (`adopted`). `announceFrom` delays announcing a new VIP. */
   begin(
     ip: Ip,
     target: Target,
@@ -239,7 +238,7 @@ export class HeldAddresses {
     if (action.kind === 'nothing') return;
     if (action.kind === 'lost') return onExpired(ip, entry, now);
     if (action.kind === 'wait') return wakeAt.set(ip, action.until);
-    // The VIP is reconciled again when renewals are allowed.
+    // This host may have lost the VIP, so leave it alone. It is reconciled again when renewals are allowed.
     if (!this.mayRenew(ip, entry)) return;
     if (action.kind === 'renew') {
       kernel.onAdded({ ip, ...target, validUntil: entry.validUntil });
@@ -275,7 +274,7 @@ export class HeldAddresses {
       return;
     }
     if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
-    // The VIP is reconciled again when renewals are allowed.
+    // This host may have lost the VIP, so do not add it. It is reconciled again when renewals are allowed.
     if (!this.mayRenew(ip, entry)) return;
     if (entry.prefixChange === undefined || now >= entry.prefixChange.retryAt) {
       const attempts = (entry.prefixChange?.attempts ?? 0) + 1;
@@ -285,7 +284,7 @@ export class HeldAddresses {
     wakeAt.set(ip, entry.prefixChange.retryAt);
   }
 
-  /** Adds a suspended VIP back to the kernel, because the host's own address has returned to the NIC. */
+  /** Adds a VIP back to the kernel that lbd had removed while the host's own address was missing from the NIC. */
   resume(ip: Ip, entry: HeldVip, now: Instant): void {
     const { kernel, announcing, onExpired } = this.#options;
     const { target } = entry;
@@ -297,7 +296,7 @@ export class HeldAddresses {
     announcing.start(ip, target.ifIndex, now);
   }
 
-  /** Renews all VIPs that may be renewed in one batch, and releases those that are past their renewal deadline. */
+  /** Renews the kernel lifetimes of the held VIPs in one batch. A VIP that is past its renewal deadline is released instead. */
   renewAll(now: Instant): void {
     const { entries, kernel, onExpired } = this.#options;
     this.renewals.forgetLifetime();
@@ -314,7 +313,7 @@ export class HeldAddresses {
     this.renewals.onBatchSent(now, this.lifetimeMs, entries.heldCount > 0);
   }
 
-  /** Handles a successful renewal or repair. The new lifetime counts from `sentAt`. */
+  /** Records that the kernel accepted the renewal or repair of a held VIP. Its new lifetime counts from `sentAt`. */
   onRenewed(entry: HeldVip, validUntil: Instant, sentAt: Instant, now: Instant): void {
     recordKernelAck(entry, now);
     entry.validUntil = validUntil;
@@ -322,7 +321,7 @@ export class HeldAddresses {
     entry.renewError = undefined;
   }
 
-  /** Handles a failed renewal or repair. */
+  /** Handles a renewal or repair that the kernel rejected: schedules a retry, or releases the VIP if it is too late to renew. */
   onRenewFailed(ip: Ip, entry: HeldVip, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {
     const { wakeAt, report, onExpired } = this.#options;
     if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
@@ -336,8 +335,9 @@ export class HeldAddresses {
   }
 
   /**
-   * Handles another machine's ARP or NDP claim on a held VIP. lbd defends the VIP only against machines outside the cluster. Between
-   * members the election decides, because the VIP may be in a hand-over, or may have failed over while this host was isolated.
+   * Handles an ARP or NDP frame in which another machine uses a held VIP. lbd defends the VIP only against machines outside the
+   * cluster. Between members the election decides, because the VIP may be in a hand-over, or may have failed over while this host was
+   * isolated.
    */
   onConflictingClaim(
     ip: Ip,
@@ -349,7 +349,7 @@ export class HeldAddresses {
     const { mac, isMember, isPreviousOwner } = sender;
     const { announcing } = this.#options;
     if (isMember) {
-      // The previous owner's announcement crossed this host's, and clients keep the last one that they receive.
+      // The previous owner announced the VIP after this host did. Announce again, because clients keep the last MAC that they see.
       if (isPreviousOwner) announcing.restart(ip, ifIndex, now);
       else announcing.cancelSeries(ip);
       this.#resumeChecks.onMemberClaim(ifIndex, ip, now);
@@ -399,7 +399,6 @@ export class HeldAddresses {
     }
   }
 
-  /** Handles announcement frames that the NIC failed to send. */
   onAnnouncementsUnsent(frames: readonly AnnouncementFrame[], now: Instant): void {
     const { entries, announcing } = this.#options;
     for (const { ip, form } of frames) {

@@ -1,3 +1,5 @@
+/** Read-only views of the layer 2 VIPs, for status and for the allocator. */
+
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
@@ -6,8 +8,6 @@ import type { AddressStatus, IfIndex } from '../types.ts';
 import { CONFLICT_ADVICE, hasConflict, MEMBER_CLAIM_VALID_MS } from './address-defence.ts';
 import type { AddressAvailability, HeldVip, VipState } from './layer2-types.ts';
 import type { Layer2Vips } from './layer2-vips.ts';
-
-/** Read-only views of the layer 2 VIPs, for status and for the allocator. */
 
 /**
  * Whether a Service may get `ip`, according to this host's probes. It is `usable` if the probes got no reply, or if no NIC here can
@@ -48,7 +48,7 @@ export function heldCount(vips: Layer2Vips): number {
 /** Returns a display name for the machine with this MAC. */
 type NameOf = (mac: Mac) => string;
 
-/** Two members that answer for a VIP for less than this are not reported. That is normal during a hand-over or a host's return. */
+/** Two members must answer for one VIP this long before status reports it. A brief overlap is normal, as in a hand-over. */
 const MIN_DISPUTE_MS = 500;
 
 function addressStatus(

@@ -1,3 +1,5 @@
+/** Events, effects and states of the layer 2 VIP state machine in `layer2-vips.ts`. */
+
 import type { Acquisition, LocalState, MemberName } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
@@ -9,15 +11,13 @@ import type { WireClaim } from '../wire/wire-claims.ts';
 import type { Announcement } from './announcing.ts';
 import type { LastRepair } from './repair-backoff.ts';
 
-/** Events, effects and states of the layer 2 VIP state machine in `layer2-vips.ts`. */
-
 export type Layer2Settings = {
   readonly prefix: 'host' | 'subnet';
   /** The minimum kernel lifetime of a VIP; 0 is permanent. The actual lifetime grows with the number of VIPs (`lifetime.ts`). */
   readonly lifetimeMs: number;
   /** The interval for periodic announcements of held VIPs; 0 or absent disables them. */
   readonly announceIntervalMs?: number;
-  /** True if the configuration has `verify_vips = false`. */
+  /** True if `verify_vips = false`, so this host does not check whether other hosts' VIPs answer ARP or NDP. */
   readonly skipsVerification?: boolean;
 };
 
@@ -27,20 +27,20 @@ export type Target = { readonly ifIndex: IfIndex; readonly prefixLength: number 
 /** An address with its NIC and prefix length. */
 export type PlacedAddress = Target & { readonly ip: Ip };
 
-/** One frame of an announcement. IPv4 has two forms, an ARP request and an ARP reply; IPv6 has only the first. */
+/** One frame of a VIP's announcement. `first` is a gratuitous ARP request or an IPv6 advertisement; `second` is the ARP reply. */
 export type AnnouncementFrame = { readonly ip: Ip; readonly form: 'first' | 'second' };
 
 export type Event =
-  /** The VIPs that this host should hold, and the free addresses that a Service might get next. */
+  /** The desired state: the VIPs that this host should hold, and the free IPs to probe because a Service might get them next. */
   | {
       readonly kind: 'desired-changed';
       readonly addresses: readonly DesiredAddress[];
       readonly candidates: readonly Candidate[];
     }
   | { readonly kind: 'host-changed'; readonly host: HostView }
-  /** The link went down and is stable again, without a `host-changed` event in between. */
+  /** A link went down and came back up so quickly that no `host-changed` event reported it. */
   | { readonly kind: 'link-bounced'; readonly ifIndex: IfIndex }
-  /** Kernel notifications about addresses with lbd's protocol tag. `hostV6Count` is the total number of IPv6 addresses on the host. */
+  /** The kernel reported lbd's addresses as added, changed or removed. `hostV6Count` counts all IPv6 addresses on the host. */
   | {
       readonly kind: 'addresses-changed';
       readonly present: readonly KernelAddress[];
@@ -51,13 +51,13 @@ export type Event =
   | { readonly kind: 'withdraw'; readonly ips: readonly Ip[] }
   /** Announces these VIPs, if they are held, because another machine has stopped answering for them. */
   | { readonly kind: 'announce'; readonly ips: readonly Ip[] }
-  /** Other members have released these VIPs. lbd probes again those that a member had answered for. */
+  /** Other members have released these VIPs, so lbd discards their cached probe replies and probes the IPs again. */
   | { readonly kind: 'released'; readonly ips: readonly Ip[] }
-  /** The allocator is writing these addresses to Service statuses, because their probes got no reply. */
+  /** The allocator is writing these IPs to Service statuses. lbd probes each once more, in case a machine has started to use it. */
   | { readonly kind: 'allocated'; readonly ips: readonly Ip[] }
   /** Allows or forbids adding and renewing VIPs on a NIC or subnet. */
   | ({ readonly kind: 'renewals'; readonly allowed: boolean } & Scope)
-  /** An ARP or NDP frame claimed an address. `member` is set if the sender is a cluster member, so the election resolves any conflict. */
+  /** An ARP or NDP frame shows that another machine uses or probes an IP. `member` is set if the sender is a cluster member. */
   | {
       readonly kind: 'claim-heard';
       readonly ifIndex: IfIndex;
@@ -67,14 +67,14 @@ export type Event =
   /** The NIC failed to send the probes for these addresses. */
   | { readonly kind: 'probes-unsent'; readonly ips: readonly Ip[] }
   | { readonly kind: 'announcements-unsent'; readonly frames: readonly AnnouncementFrame[] }
-  /** The kernel's responses to one `program` effect. Lifetimes count from `sentAt`. */
+  /** The kernel's responses to one batch of netlink writes (a `program` effect). Address lifetimes count from `sentAt`. */
   | { readonly kind: 'programmed'; readonly outcomes: readonly VipOutcome[]; readonly sentAt: Instant }
   | { readonly kind: 'settings-changed'; readonly settings: Layer2Settings }
   /** The daemon is stopping, not restarting, so all VIPs must be removed. */
   | { readonly kind: 'stopped' }
   | { readonly kind: 'time-passed' };
 
-/** The events that come from the host: its NICs, its kernel and its configuration. */
+/** The events that `Layer2Driver` sends to the state machine, as opposed to those from the election. */
 export type HostEvent = Extract<
   Event,
   {
@@ -92,7 +92,7 @@ export type HostEvent = Extract<
 >;
 
 export type VipRequest = Target & {
-  /** `add` fails if the address exists. `renew` would recreate an expired address, which is why it has a deadline. */
+  /** `add` fails if the address exists. `renew` extends its lifetime, but would also recreate an expired VIP, so it has a deadline. */
   readonly op: 'add' | 'renew' | 'remove';
   readonly ip: Ip;
   readonly lifetimeMs: number;
@@ -100,7 +100,7 @@ export type VipRequest = Target & {
 
 export type VipOutcome =
   | { readonly ok: true; readonly request: VipRequest }
-  /** `errno` is ETIME when the deadline had passed and nothing was sent. */
+  /** A failed request. `errno` is ETIME if its deadline had passed, so that it was never sent. */
   | {
       readonly ok: false;
       readonly request: VipRequest;
@@ -109,7 +109,7 @@ export type VipOutcome =
     };
 
 export type Effect =
-  /** One batch of kernel requests. The driver does not send it after `deadline` (safety rule 2). */
+  /** Writes one batch of address changes to the kernel by netlink. Not sent after `deadline`, as the VIPs may have a new owner. */
   | {
       readonly kind: 'program';
       readonly requests: readonly VipRequest[];
@@ -124,11 +124,11 @@ export type Effect =
       readonly to: Mac | undefined;
       /** Set if this host is not trying to acquire the address, so lbd on other hosts can ignore the probe. */
       readonly isRoutine?: true;
-      /** Which gratuitous ARP frames to send. For announcements only. */
+      /** Which gratuitous ARP frames an announcement sends: the request (`first`), the reply (`second`) or both. */
       readonly form?: Announcement['form'];
     }
   | { readonly kind: 'state-changed'; readonly ip: Ip; readonly state: LocalState }
-  /** A candidate address has a new probe result, so the allocation may change. `isSilence` is set if the probes got no reply. */
+  /** The probe result of an IP that a Service may get has changed, so allocation must run again. `isSilence`: there was no reply. */
   | { readonly kind: 'evidence-changed'; readonly isSilence?: true }
   | { readonly kind: 'report'; readonly report: Report };
 
@@ -137,7 +137,7 @@ export type Frame = Omit<Extract<Effect, { kind: 'send' }>, 'kind' | 'frame'> & 
   readonly frame: 'probe' | 'request' | 'announce';
 };
 
-/** A report about a VIP, with its context at the time of the report. */
+/** An event for the log about one VIP, with the VIP's Services and acquisition at that time. */
 export type AddressReport = {
   readonly report: Report;
   /** The Services that use the VIP. */
@@ -178,7 +178,7 @@ export type Report =
       readonly was: 'removed' | 'changed';
       readonly repairs: number;
     }
-  /** The VIP's kernel lifetime expired, or lbd missed the renewal deadline. */
+  /** This host lost the VIP, because its kernel lifetime expired or lbd missed the renewal deadline. */
   | { readonly kind: 'lost'; readonly ip: Ip; readonly ifIndex: IfIndex }
   | { readonly kind: 'dropped'; readonly ip: Ip; readonly wasHeld: boolean };
 
@@ -186,7 +186,7 @@ export type ConflictingMachine = {
   readonly mac: Mac;
   readonly lastSeenAt: Instant;
   readonly defendedAt: Instant | undefined;
-  /** The number of unanswered probes since the machine's last frame. */
+  /** The number of unanswered probes since the conflicting machine's last ARP or NDP frame. */
   readonly misses: number;
 };
 
@@ -198,26 +198,27 @@ export type HeldVip = {
   readonly since: Instant;
   /** When the kernel removes the VIP unless it is renewed; `NEVER` if it is permanent. */
   validUntil: Instant;
-  /** When the current lifetime began, or when lbd found the VIP in the kernel. */
+  /** When the VIP's current kernel lifetime began, or when lbd found the VIP in the kernel. */
   renewedAt: Instant;
-  /** How long to keep the VIP while the host's own address in its subnet is missing from the NIC. */
+  /** Set while the host's own address in the VIP's subnet is missing from the NIC: when lbd releases the VIP unless that returns. */
   graceUntil: Instant | undefined;
-  /** Set while the VIP is kept out of the kernel during the grace period, where it would displace the host's own address as primary. */
+  /** Why the VIP is temporarily out of the kernel: the host's own address is missing, and the VIP would become the subnet's primary. */
   suspendReason: string | undefined;
-  /** A machine outside the cluster that claims this VIP. */
+  /** A machine outside the cluster that also answers ARP or NDP for this VIP. */
   conflict: ConflictingMachine | undefined;
-  /** Another cluster member that claims this VIP, with the times of the first and last frame of its ongoing claim. */
+  /** Another cluster member that also answers ARP or NDP for this VIP, with the times of its first and latest frame. */
   memberClaim: { readonly mac: Mac; readonly since: Instant; readonly lastSeenAt: Instant } | undefined;
-  /** Why the last renewal failed. */
+  /** Why the last renewal of the VIP's kernel lifetime failed. */
   renewError: string | undefined;
   repairs: number;
   /** When lbd first noticed that something else had removed the VIP from the kernel. */
   missingSince: Instant | undefined;
   lastRepair: LastRepair | undefined;
-  /** True while the kernel's response to the last repair is outstanding. */
+  /** True from when lbd requests a repair of the VIP until the kernel accepts it. */
   isRepairing: boolean;
 };
 
+/** The state of a layer 2 VIP on this host. `layer2-vips.ts` has the transitions. */
 export type VipState =
   | { readonly status: 'waiting'; readonly why: 'no-interface' | 'foreign'; readonly reason: string }
   | { readonly status: 'probing'; readonly target: Target; readonly attempts: number }

@@ -1,3 +1,17 @@
+/**
+ * The state machine for one host's layer 2 VIPs. For each VIP it selects the NIC, probes the subnet, adds the address with a kernel
+ * lifetime, and then renews and announces it. It is level-triggered: an event only says which VIPs to pass to `#reconcile()`.
+ *
+ *   waiting ──NIC found──► probing ──no reply──► adding ──done──► held ──renewed too late──► probing
+ *                             └──reply──► conflict   └──error──► failed
+ *
+ * `conflict` and `failed` are retried. Any state goes to `waiting` if the NIC disappears, or if the host uses the address for
+ * something else. If only the subnet disappears, a held VIP first waits for `SUBNET_GRACE_MS`. At startup, lbd adopts the VIPs that
+ * it finds in the kernel, without probing. A VIP that is no longer wanted is removed in any state.
+ *
+ * The state is mutable, because a host may hold 10,000 VIPs. It is still deterministic: the same events and times give the same effects.
+ */
+
 import type { LocalState } from '../../election/types.ts';
 import { Alarms } from '../../lib/alarms.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -37,20 +51,6 @@ import type {
 } from './layer2-types.ts';
 import { canOverlap, isSecondary, NicAssignment } from './nic-assignment.ts';
 
-/**
- * The state machine for one host's layer 2 VIPs. For each VIP it selects the NIC, probes the segment, adds the address with a kernel
- * lifetime, and then renews and announces it. It is level-triggered: an event only says which VIPs to pass to `#reconcile()`.
- *
- *   waiting ──NIC found──► probing ──no reply──► adding ──done──► held ──renewed too late──► probing
- *                             └──reply──► conflict   └──error──► failed
- *
- * `conflict` and `failed` are retried. Any state goes to `waiting` if the NIC disappears, or if the host uses the address for
- * something else. If only the subnet disappears, a held VIP first waits for `SUBNET_GRACE_MS`. At startup, lbd adopts the VIPs that
- * it finds in the kernel, without probing. A VIP that is no longer wanted is removed in any state.
- *
- * The state is mutable, because a host may hold 10,000 VIPs. It is still deterministic: the same events and times give the same effects.
- */
-
 /** How long lbd keeps a VIP while its NIC is up but has no host address in the subnet, for example while a DHCP client restarts. */
 export const SUBNET_GRACE_MS = 5_000;
 
@@ -64,7 +64,7 @@ export class Layer2Vips {
   /** Counts all outgoing frames, to keep each NIC below 15 ARP frames per second. */
   readonly #rateLimiter = new FrameRateLimiter();
   readonly #announcing = new Announcing(this.#rateLimiter);
-  /** Undefined until the Services are known. Until then, lbd keeps renewing all the VIPs that it finds in the kernel. */
+  /** The VIPs that this host should hold. Undefined until the Services are known; lbd renews the VIPs in the kernel meanwhile. */
   #desired: Map<Ip, DesiredAddress> | undefined;
   readonly #probeAhead: ProbeAhead;
   /** When to reconcile each VIP again, for retries, grace periods and repairs. */
@@ -125,7 +125,7 @@ export class Layer2Vips {
     return this.#addressStates.all;
   }
 
-  /** The state of `ip` as the election sees it. */
+  /** The state of the VIP `ip` on this host, in the coarser form that the election uses. */
   state(ip: Ip): LocalState {
     return electionStateOf(this.#addressStates.get(ip));
   }
@@ -134,22 +134,22 @@ export class Layer2Vips {
     return this.#held;
   }
 
-  /** Exposed so that other senders of ARP and NDP frames share the same rate limit. */
+  /** The ARP and NDP rate limit of each NIC, exposed so that lbd's other senders share it. */
   get rateLimiter(): FrameRateLimiter {
     return this.#rateLimiter;
   }
 
-  /** The kernel lifetimes of the VIPs, and the period of the conflict scan. */
+  /** The VIPs' kernel lifetimes, and the time that the periodic conflict probes take to cover all VIPs. */
   get lifetimes(): Pick<HeldAddresses, 'lifetimeMs' | 'lifetimeLeftMs' | 'lastRenewedAt' | 'scanPeriodMs'> {
     return this.#held;
   }
 
-  /** Whether a `time-passed` event could do optional work now, and so save a later wake-up. */
+  /** Whether conflict probes could be sent now, ahead of schedule. Sending them while lbd is awake anyway saves a wake-up. */
   hasEarlyWork(now: Instant): boolean {
     return this.#held.scanReadyAt <= now;
   }
 
-  /** Whether a queued kernel request is still valid. A stale one must not reach the kernel (safety rule 4). */
+  /** Whether a queued kernel request still matches the VIP's state. A stale add or renewal could restore a released VIP (safety rule 4). */
   isStillValid(request: VipRequest): boolean {
     if (request.op === 'remove') return true;
     const entry = this.#addressStates.get(request.ip);
@@ -172,7 +172,7 @@ export class Layer2Vips {
     return { announcements: this.#announcing.count(ip), unsentFrames: this.#announcing.unsentCount(ip) };
   }
 
-  /** Whether an ARP or NDP claim on `ip`, received on this NIC, could change any state. */
+  /** Whether an ARP or NDP frame about `ip`, received on this NIC, matters to the state machine. */
   isInterestedIn(ip: Ip, ifIndex: IfIndex): boolean {
     if (this.#probes.isInterestedIn(ip, ifIndex)) return true;
     const entry = this.#addressStates.get(ip);
@@ -186,12 +186,12 @@ export class Layer2Vips {
     return this.#probes.probing.resultOf(ip, now);
   }
 
-  /** Whether `ip` may already be written to a Service's status, although lbd is still waiting for late replies. */
+  /** Whether probes for `ip` have been unanswered long enough to write it to a Service's status, although a reply may still come. */
   isPresumedFree(ip: Ip): boolean {
     return this.#probes.probing.isPresumedFree(ip);
   }
 
-  /** Whether another machine uses a VIP being acquired or allocated. Members count only for new VIPs, and never with `ignoreMembers`. */
+  /** Whether another machine answers for a VIP that this host is acquiring or allocating. A member counts only if the VIP is new. */
   isTakenByOther(ip: Ip, { ignoreMembers = false } = {}): boolean {
     const entry = this.#addressStates.get(ip);
     if (entry === undefined) return this.#probes.probing.isRefuted(ip);
@@ -250,8 +250,6 @@ export class Layer2Vips {
     }
   }
 
-  // --- events -------------------------------------------------------------------------------------------------
-
   #onDesired(addresses: readonly DesiredAddress[], candidates: readonly Candidate[], now: Instant): void {
     const previous = this.#desired;
     this.#desired = new Map(addresses.map((address) => [address.ip, address]));
@@ -266,7 +264,7 @@ export class Layer2Vips {
     if (previous === undefined) this.#removeOrphans(this.#kernel.all());
   }
 
-  /** Removes the VIPs and discards their probe results, because another host may hold them now. */
+  /** Removes VIPs that this host must no longer hold, and discards their probe results, because another host may hold them now. */
   #onWithdraw(ips: readonly Ip[], now: Instant): void {
     for (const ip of ips) {
       this.#desired?.delete(ip);
@@ -280,7 +278,7 @@ export class Layer2Vips {
     this.#effects.push({ kind: 'evidence-changed' });
   }
 
-  /** Sends confirmation probes during the status write, because a machine may have appeared since the addresses were probed. */
+  /** Probes newly allocated IPs once more while their Service status is written, because a machine may have started to use them. */
   #onAllocated(ips: readonly Ip[], now: Instant): void {
     for (const ip of ips) {
       const selection = this.#addressStates.get(ip) === undefined ? this.selectNic(ip) : undefined;
@@ -347,7 +345,7 @@ export class Layer2Vips {
       );
     }
     const { probing } = this.#probes;
-    // A machine outside the cluster has answered the confirmation probe. The owner's announcement, earlier or later, does not override that.
+    // Ignore a member's frame if a machine outside the cluster has just answered for this IP, so that the conflict stays visible.
     if (member !== undefined && probing.isRefuted(ip)) return;
     if (member === undefined && claim.isReply && probing.refute(ip) && entry === undefined) {
       probing.recordReply(ip, ifIndex, mac, now, CONFLICT_RETRY_MS);
@@ -383,7 +381,7 @@ export class Layer2Vips {
       const address = { ip, ifIndex, prefixLength, validUntil };
       if (request.op === 'add') this.#kernel.onAdded(address);
       else this.#kernel.onRenewed(address);
-      // Finish a prefix length change first, so that its add request counts as a renewal.
+      // If this request changed a held VIP's prefix length, switch the VIP to the new length now, so the code below sees a renewal.
       if (isPrefixChange(this.#addressStates.get(ip), request)) this.#reconcile(ip, now);
       const entry = this.#addressStates.getAt(ip, request);
       if (entry === undefined) {
@@ -411,7 +409,7 @@ export class Layer2Vips {
     this.#report({ kind: 'remove-failed', ip, ifIndex, reason: outcome.message });
   }
 
-  /** Reports a failed prefix length change. The old address still answers, and `HeldAddresses.changePrefix()` retries. */
+  /** Reports that the kernel rejected a VIP's new prefix length. The VIP still works with the old one, and the change is retried. */
   #onPrefixChangeFailed({ request, errno, message }: Extract<VipOutcome, { ok: false }>): void {
     const { ip, ifIndex } = request;
     if (errno === 'ETIME' || errno === 'EEXIST' || !isPrefixChange(this.#addressStates.get(ip), request))
@@ -428,7 +426,7 @@ export class Layer2Vips {
       return this.#probe(ip, entry.target, entry.attempts, now);
     }
     if (outcome.errno === 'EEXIST') {
-      // Another program added the address first. Treat it as foreign until the netlink notification shows whose it is.
+      // Another program added the address first. Treat it as not lbd's until the netlink notification shows whose it is.
       this.#wait(ip, 'foreign', `${ip} is already on this NIC and was not added by lbd`);
       this.#wakeAt.set(ip, after(now, RETRY_FIRST_MS));
       return;
@@ -439,8 +437,6 @@ export class Layer2Vips {
     this.#wakeAt.set(ip, retryAt);
     this.#report({ kind: 'add-failed', ip, ifIndex, reason: outcome.message });
   }
-
-  // --- one VIP ------------------------------------------------------------------------------------------------
 
   /** Compares one VIP's desired state with the host and the kernel, and takes the next step. Safe to call at any time. */
   #reconcile(ip: Ip, now: Instant): void {
@@ -463,13 +459,13 @@ export class Layer2Vips {
     if (inKernel !== undefined) return this.#hold(ip, target, inKernel.validUntil, now, 'adopted');
     const oldAddress = this.#kernel.addressesOf(ip).find((placement) => canOverlap(ip, placement, target));
     if (oldAddress === undefined) return this.#acquire(ip, target, now);
-    // An earlier lbd process left the VIP with a different prefix length.
+    // An earlier lbd process left the VIP with a different prefix length. Adopt it as it is, and then change the length.
     const { ifIndex, prefixLength, validUntil } = oldAddress;
     this.#hold(ip, { ifIndex, prefixLength }, validUntil, now, 'adopted');
     this.#reconcile(ip, now);
   }
 
-  /** Keeps a held VIP at `target`, or moves it there. Returns false if the VIP must be removed and probed first. */
+  /** Maintains a held VIP, or changes its prefix length to that of `target`. Returns false if it must be removed and probed again. */
   #reconcileHeld(ip: Ip, entry: HeldVip, target: Target, now: Instant): boolean {
     entry.graceUntil = undefined;
     if (isSameTarget(entry.target, target)) {
@@ -571,7 +567,7 @@ export class Layer2Vips {
     const entry = this.#addressStates.get(ip);
     if (entry === undefined) return;
     this.#forget(ip);
-    // While holding the VIP, this host would have seen any other machine's claim. So a Service can get it again without a probe.
+    // This host would have seen a conflict while it held the VIP. It saw none, so a Service can get the IP again without a probe.
     if (entry.status === 'held' && entry.conflict === undefined && entry.memberClaim === undefined)
       this.#probes.probing.markFree(ip, entry.target.ifIndex, now);
     this.#report({ kind: 'dropped', ip, wasHeld: entry.status === 'held' });
@@ -585,9 +581,7 @@ export class Layer2Vips {
     this.#probes.forget(ip);
   }
 
-  // --- the kernel ---------------------------------------------------------------------------------------------
-
-  /** Removes lbd's addresses that match no VIP's NIC and prefix length: leftovers of an earlier configuration or process. */
+  /** Removes lbd's kernel addresses that match no VIP by IP, NIC and prefix length, such as leftovers of an earlier process. */
   #removeOrphans(addresses: readonly PlacedAddress[]): void {
     for (const address of addresses)
       if (this.#addressStates.getAt(address.ip, address) === undefined)
@@ -601,8 +595,6 @@ export class Layer2Vips {
     this.#probeAhead.replace([]);
     this.#held.renewals.onBatchSent(now, 0, false);
   }
-
-  // --- time ---------------------------------------------------------------------------------------------------
 
   #advance(now: Instant): void {
     const urgentProbes = this.#held.takeUrgentProbes(now);

@@ -1,20 +1,22 @@
-import { after, type Instant, NEVER } from '../../lib/time.ts';
-import { RENEWALS_PER_LIFETIME } from '../types.ts';
-import type { HeldVip, Target } from './layer2-types.ts';
-
 /**
  * Kernel lifetimes are a dead man's switch (safety rule 2): the kernel removes a VIP that lbd stops renewing. lbd renews after a
  * quarter of the lifetime, and retries on failure. It never renews after half of the lifetime, because RTM_NEWADDR with NLM_F_REPLACE
  * recreates a missing address (inet_rtm_newaddr in net/ipv4/devinet.c), and an expired VIP may have a new owner.
  */
+
+import { after, type Instant, NEVER } from '../../lib/time.ts';
+import { RENEWALS_PER_LIFETIME } from '../types.ts';
+import type { HeldVip, Target } from './layer2-types.ts';
+
+/** A VIP is renewed when this fraction of its kernel lifetime has passed. */
 const RENEW_FRACTION = 1 / RENEWALS_PER_LIFETIME;
 /** The fraction of a CPU core that renewals may use. With more VIPs, the lifetime grows beyond the configured one (ADR 8). */
 const MAX_RENEWAL_CPU_SHARE = 0.04;
 /** CPU time of one renewal, in the kernel and in lbd. */
 const RENEWAL_CPU_MS = 0.05;
-/** For each IPv6 renewal, the kernel walks all IPv6 addresses of the host (addrconf_verify_rtnl in net/ipv6/addrconf.c). */
+/** CPU time per IPv6 address on the host that each IPv6 renewal costs, as the kernel walks them all (addrconf_verify_rtnl). */
 const V6_WALK_MS = 0.0004;
-/** Caps the lifetime's growth, so that a dead daemon's VIPs do not stay for a day. */
+/** The longest kernel lifetime that a large number of VIPs can cause, so that a dead daemon's VIPs do not stay for a day. */
 const MAX_GROWN_LIFETIME_MS = 3_600_000;
 const DEADLINE_FRACTION = 0.5;
 const RETRY_FRACTION = 1 / 32;
@@ -28,7 +30,7 @@ export function renewalCostMs({ v4, v6, hostV6Count }: RenewalLoad): number {
   return (v4 + v6) * RENEWAL_CPU_MS + v6 * hostV6Count * V6_WALK_MS;
 }
 
-/** Returns the smallest multiple of `configuredMs` that keeps renewals within `MAX_RENEWAL_CPU_SHARE`. 0 (permanent) stays 0. */
+/** The kernel lifetime for VIPs: the smallest multiple of `configuredMs` at which renewing them fits the CPU limit. 0 stays 0. */
 export function lifetimeFor(configuredMs: number, load: RenewalLoad): number {
   if (configuredMs === 0) return 0;
   const neededMs = renewalCostMs(load) / (MAX_RENEWAL_CPU_SHARE * RENEW_FRACTION);
@@ -57,12 +59,12 @@ export function newHeldVip(target: Target, validUntil: Instant, now: Instant): H
   };
 }
 
-/** When a batch that was renewed at `now` is due again; `NEVER` for permanent VIPs. */
+/** When VIPs that were renewed at `now` must be renewed again; `NEVER` for permanent VIPs. */
 export function nextRenewalAt(now: Instant, lifetimeMs: number): Instant {
   return lifetimeMs === 0 ? NEVER : after(now, lifetimeMs * RENEW_FRACTION);
 }
 
-/** When to first renew an adopted VIP. Immediate only if half of its lifetime is over, so that a restart usually writes nothing. */
+/** When to first renew a VIP that lbd found in the kernel. At once only if half its lifetime is over, so restarts rarely write. */
 export function adoptedRenewalAt(now: Instant, validUntil: Instant, lifetimeMs: number): Instant {
   const remainingMs = validUntil - now;
   const isFresh = remainingMs >= lifetimeMs / 2 && validUntil !== NEVER;

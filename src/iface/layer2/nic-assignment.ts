@@ -26,7 +26,7 @@ export class NicAssignment {
     return this.#host;
   }
 
-  /** Updates the host view. Returns the NICs that came up or changed their MAC, or undefined if nothing relevant changed. */
+  /** Stores a new snapshot of the host's network. Returns the NICs that came up or changed MAC; undefined if the snapshot is the same. */
   replace(host: HostView): readonly IfIndex[] | undefined {
     if (host.signature === this.#host.signature) return undefined;
     const resetNics = this.#host.nics.flatMap(({ ifIndex, up, mac }) => {
@@ -50,7 +50,7 @@ export class NicAssignment {
     return nicOf(this.select(ip));
   }
 
-  /** Evicts the cached selections of addresses that are no longer wanted. */
+  /** Evicts the cached NIC selection of each address for which `isWanted` returns false. */
   keepOnly(isWanted: (ip: Ip) => boolean): void {
     for (const ip of this.#selections.keys()) if (!isWanted(ip)) this.#selections.delete(ip);
   }
@@ -60,7 +60,7 @@ export class NicAssignment {
     const bestSelection = this.select(ip);
     const selection = heldOn === undefined ? bestSelection : stayOnNic(ip, this.#host, heldOn, bestSelection);
     if (selection.kind !== 'nic') return selection;
-    // A /32 VIP needs a link-local anchor address, which Cilium would pick as its SNAT source (ADR 11).
+    // With Cilium, use the subnet's prefix length: a /32 VIP needs a link-local helper address that Cilium would SNAT to (ADR 11).
     const usesSubnetPrefix =
       prefix === 'subnet' || (this.#host.isCiliumNode === true && familyOf(ip) === 'v4');
     if (usesSubnetPrefix && selection.nic.displacedSubnets?.includes(selection.subnet) === true) {
@@ -91,7 +91,7 @@ export function isSecondary(ip: Ip, { prefixLength }: Target): boolean {
   return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4;
 }
 
-/** Whether the VIP changes between /32 and the subnet's prefix length on one NIC. The kernel allows both at once, but only for IPv4. */
+/** Whether a VIP can have both placements at once during a change: true only for IPv4, between /32 and subnet length on one NIC. */
 export function canOverlap(ip: Ip, from: Target, to: Target): boolean {
   return from.ifIndex === to.ifIndex && isSecondary(ip, from) !== isSecondary(ip, to);
 }

@@ -10,7 +10,7 @@ import { backoffAfterRepair, nextRepairAt } from './repair-backoff.ts';
  */
 const SECONDARY_READD_DELAY_MS = 20;
 
-/** The tolerance when comparing lifetimes. The kernel counts whole seconds, and lbd reads notifications slightly late. */
+/** The tolerance when comparing address lifetimes. The kernel counts whole seconds, and lbd reads notifications slightly late. */
 const LIFETIME_SLACK_MS = 2_000;
 
 /** What a held VIP needs before its next regular renewal. `lost` means that it is too late to renew, so the VIP must be reacquired. */
@@ -51,7 +51,7 @@ export function recordRepair(entry: HeldVip, now: Instant): void {
   entry.repairs += 1;
 }
 
-/** Starts a repair's backoff when the kernel confirms it, which in a batch of thousands is long after the request was made. */
+/** Restarts the repair backoff when the kernel accepts a repair, which in a batch of thousands is long after the request. */
 export function recordKernelAck(entry: HeldVip, now: Instant): void {
   if (entry.isRepairing && entry.lastRepair !== undefined)
     entry.lastRepair = { ...entry.lastRepair, at: now };
@@ -63,8 +63,8 @@ function isChanged(entry: HeldVip, inKernel: KernelVip, lifetimeMs: number, now:
   const expectedUntil = entry.validUntil;
   if (inKernel.validUntil === NEVER) return expectedUntil !== NEVER && lifetimeMs !== 0;
   if (expectedUntil === NEVER) return lifetimeMs === 0;
-  // A longer lifetime would outlive a dead daemon, and a shorter one would expire before its renewal. The accepted range also covers
-  // a renewal in flight, whose lifetime may differ from the last one.
+  // Detect a changed lifetime: if longer, the VIP would outlive a dead daemon; if shorter, it would expire before its renewal. The
+  // accepted range also covers a renewal in flight, whose lifetime may differ from the last one.
   const earliest = Math.min(expectedUntil, after(now, lifetimeMs));
   const latest = Math.max(expectedUntil, after(now, lifetimeMs));
   return (

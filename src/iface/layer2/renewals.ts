@@ -4,7 +4,7 @@ import { isInScope, type Scope, scopeKey } from '../probing/resume-checks.ts';
 import type { IfIndex } from '../types.ts';
 import { nextRenewalAt } from './lifetime.ts';
 
-/** A renewal that is at most this late keeps the fixed schedule. After a later one, the schedule restarts from that time. */
+/** A batch of renewals that is at most this late does not shift the schedule. After a later one, the schedule restarts. */
 const MAX_LATENESS_MS = 20;
 
 /**
@@ -18,7 +18,7 @@ export class Renewals {
   #lifetimeEndsAt: Instant | undefined;
   #renewedAt: Instant | undefined;
 
-  /** Allows or forbids renewals in `scope`. Returns whether that changes anything. */
+  /** Allows or forbids renewing the VIPs of the NIC or subnet in `scope`. Returns whether that is a change. */
   allow(allowed: boolean, scope: Scope): boolean {
     const wasAllowedEverywhere = this.#isAllowed && this.#forbiddenScopes.size === 0;
     if (scope.ifIndex === undefined) {
@@ -44,35 +44,35 @@ export class Renewals {
     return this.#nextAt;
   }
 
-  /** Moves the next renewal forward to the given time, unless it is already earlier. */
+  /** Makes the next batch of renewals run no later than `nextAt`. */
   scheduleBy(nextAt: Instant): void {
     this.#nextAt = earliest(this.#nextAt, nextAt);
   }
 
-  /** Schedules the next batch of renewals. Small delays do not accumulate, because other hosts rely on the fixed schedule. */
+  /** Schedules the next batch of renewals on a fixed grid, because other hosts predict from it when this host's VIPs expire. */
   onBatchSent(now: Instant, lifetimeMs: number, hasVips: boolean): void {
     const isOnTime = now >= this.#nextAt && now <= after(this.#nextAt, MAX_LATENESS_MS);
     this.#nextAt = hasVips ? nextRenewalAt(isOnTime ? this.#nextAt : now, lifetimeMs) : NEVER;
   }
 
-  /** Records a lifetime that lbd requested at `sentAt`, and the kernel confirmed. */
+  /** Records that the kernel accepted a request, sent at `sentAt`, to add or renew a VIP until `validUntil`. */
   onConfirmed(validUntil: Instant, sentAt: Instant): void {
     this.#renewedAt = sentAt;
     this.recordExpiry(validUntil);
   }
 
-  /** Records that the kernel keeps some VIP until `validUntil`. */
+  /** Records a VIP's kernel expiry time, to track the latest one among all VIPs. */
   recordExpiry(validUntil: Instant): void {
     if (this.#lifetimeEndsAt === undefined || validUntil > this.#lifetimeEndsAt)
       this.#lifetimeEndsAt = validUntil;
   }
 
-  /** Forgets the latest expiry time, because all VIPs are about to get new lifetimes, or none is held. */
+  /** Forgets when the last VIP expires, because all VIPs are about to get new lifetimes, or none is held. */
   forgetLifetime(): void {
     this.#lifetimeEndsAt = undefined;
   }
 
-  /** Time until the kernel removes the last VIP, if none is renewed; undefined if one is permanent. */
+  /** Time until the last VIP's kernel lifetime expires if lbd stops renewing; undefined if a VIP is permanent. */
   lifetimeLeftMs(now: Instant): number | undefined {
     const endsAt = this.#lifetimeEndsAt ?? now;
     return endsAt === NEVER ? undefined : Math.max(0, endsAt - now);

@@ -1,16 +1,16 @@
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-
 /**
  * Backoff for repairs of kernel state that another program changes. The first repair is immediate. The delay doubles each time a
  * repair is undone at once, so that two competing programs do not exhaust the CPU. It resets after a repair that lasts.
  */
 
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+
 const MIN_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 1_000;
-/** A repair has lasted if it survives for twice its backoff delay plus this margin. */
+/** The repair backoff resets if no further repair is needed within twice the current delay plus this margin. */
 const STABLE_MARGIN_MS = 100;
 
-/** The time of an object's last repair, and the minimum delay before the next one. */
+/** When lbd last repaired an address, route or rule, and the minimum delay before the next repair. */
 export type LastRepair = { readonly at: Instant; readonly backoffMs: number };
 
 /** Returns the backoff state after another repair. `last` is the state after the previous repair, if any. */
@@ -27,7 +27,7 @@ function hasLasted({ at, backoffMs }: LastRepair, now: Instant): boolean {
   return now > after(at, 2 * backoffMs + STABLE_MARGIN_MS);
 }
 
-/** Repair backoff for several objects, by key. Bounded by the objects that were repaired in about the last two seconds. */
+/** Repair backoff for several kernel objects, such as routes, by key. Only those repaired in the last two seconds use memory. */
 export class RepairBackoff {
   readonly #lastRepairs = new Map<string, LastRepair>();
 
@@ -36,7 +36,6 @@ export class RepairBackoff {
     return last === undefined ? undefined : nextRepairAt(last);
   }
 
-  /** Records a repair of the object `key`. */
   recordRepair(key: string, now: Instant): void {
     this.#lastRepairs.set(key, backoffAfterRepair(this.#lastRepairs.get(key), now));
     for (const [each, repaired] of this.#lastRepairs)

@@ -1,3 +1,11 @@
+/**
+ * The nftables table `inet lbd-api` keeps this host's API server reachable when a Service on the host's own IP has taken its port. It
+ * exempts loopback connections to that port from conntrack: lbd's, and kube-proxy's, which must learn that lbd revoked the VIP.
+ * kube-proxy's rules then neither redirect nor reject them, as NAT needs conntrack and its filter matches only `ct state new`.
+ *
+ * Replies are matched by these clients' source ports, because replies to clients of the clusterIP must stay tracked for NAT.
+ */
+
 import { ByteWriter } from '../../lib/bytes.ts';
 import { IPPROTO_TCP } from '../../sys/constants.ts';
 import {
@@ -15,27 +23,19 @@ import { compare, lookup, noTracking, payload, renewInSet } from './nft-expressi
 import { NftTable, TYPE } from './nft-table.ts';
 import { byLoopback, ofProtocol } from './passing-rules.ts';
 
-/**
- * The nftables table `inet lbd-api` exempts loopback connections to this host's API server from conntrack: lbd's own, and those of
- * kube-proxy, which must learn that the Service lost the address. kube-proxy's rules then neither redirect nor reject them, because
- * NAT needs conntrack and its filter matches only `ct state new`.
- *
- * Replies are matched by these clients' source ports, because replies to clients of the clusterIP must stay tracked for NAT.
- */
-
-/** NF_INET_LOCAL_OUT and NF_IP_PRI_RAW. */
+/** The output hook at raw priority, which runs before conntrack (NF_INET_LOCAL_OUT, NF_IP_PRI_RAW). */
 const BEFORE_CONNTRACK = { number: 3, priority: -300 };
 
 const TABLE = new NftTable(NFPROTO_INET, 'lbd-api');
 const CHAIN = 'output';
 const PORT_SET = 'own-ports';
-/** How long a client's port stays in the set. An idle connection to the API server sends a keepalive every 10 s. */
+/** How long replies to a client's source port bypass conntrack after its last packet. Idle API connections send one every 10 s. */
 const CLIENT_PORT_TIMEOUT_MS = 30_000;
 
 const SOURCE_PORT = payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 2 }, NFT_REG_1);
 const DESTINATION_PORT = payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, NFT_REG_1);
 
-/** The requests that create or replace the table. `port` is the API server's port. */
+/** The requests that create or replace the nftables table that exempts loopback connections to the API server from conntrack. */
 export function replaceApiPathTable(port: number): readonly NetfilterRequest[] {
   const equals = (value: Uint8Array) => compare(NFT_REG_1, NFT_CMP_EQ, value);
   const isLocalTcp = [...byLoopback(NFT_META_OIF), ...ofProtocol(IPPROTO_TCP)];

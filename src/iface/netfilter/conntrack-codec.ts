@@ -34,14 +34,14 @@ import { attributeAt, type NetfilterMessage, type NetfilterRequest } from './net
 import { u32Host } from './nft-expressions.ts';
 import { FAMILIES } from './passing-rules.ts';
 
-/** An entry and its two tuples, still encoded. These are views of the receive buffer, which the next part of the dump overwrites. */
+/** A conntrack entry and its two tuples, still encoded. They point into the receive buffer, which the next read overwrites. */
 export type ConntrackEntry = {
   readonly attributes: Uint8Array;
   readonly original: Uint8Array;
   readonly reply: Uint8Array;
 };
 
-/** Identifies an entry in a delete request. The ID protects a newer connection that reuses the tuple. */
+/** Identifies a conntrack entry to delete. The ID keeps a newer connection with the same tuple from being deleted instead. */
 export type ConntrackKey = { readonly id: Uint8Array; readonly original: Uint8Array };
 
 type Endpoint = 'source' | 'destination';
@@ -51,11 +51,11 @@ const ENDPOINT_ATTRIBUTES = {
   destination: { v4: CTA_IP_V4_DST, v6: CTA_IP_V6_DST, port: CTA_PROTO_DST_PORT },
 } as const;
 
-/** These two filter flags are not in the UAPI headers, only in net/netfilter/nf_internals.h. */
+/** Flags that filter a conntrack dump by source or destination IP. Not in the UAPI headers, only in net/netfilter/nf_internals.h. */
 const CTA_FILTER_F_CTA_IP_SRC = 1 << 0;
 const CTA_FILTER_F_CTA_IP_DST = 1 << 1;
 
-/** Returns undefined if the message is not a conntrack entry with both tuples. */
+/** Decodes a conntrack entry. Returns undefined for any other message, or if a tuple is missing. */
 export function decodeEntry(message: NetfilterMessage): ConntrackEntry | undefined {
   if (message.kind !== 'object') return undefined;
   const { attributes } = message;
@@ -71,7 +71,7 @@ export function tupleIp(tuple: Uint8Array, endpoint: Endpoint): Ip | undefined {
   return bytes && ipFromBytes(bytes);
 }
 
-/** Returns 0 for a protocol without ports, such as ICMP. */
+/** The source or destination port of a conntrack tuple; 0 for a protocol without ports, such as ICMP. */
 export function tuplePort(tuple: Uint8Array, endpoint: Endpoint): number {
   const [high = 0, low = 0] = attributeAt(tuple, CTA_TUPLE_PROTO, ENDPOINT_ATTRIBUTES[endpoint].port) ?? [];
   return high * 256 + low;
@@ -90,7 +90,7 @@ export function isTcpEstablished({ attributes }: ConntrackEntry): boolean {
   return state?.[0] === TCP_CONNTRACK_ESTABLISHED;
 }
 
-/** Copies the key out of the receive buffer, so that it is still valid after the dump. */
+/** Copies a conntrack entry's ID and original tuple out of the receive buffer, so that it can be deleted after the dump. */
 export function copyKey({ attributes, original }: ConntrackEntry): ConntrackKey | undefined {
   const id = attributeAt(attributes, CTA_ID);
   return id && { id: id.slice(), original: original.slice() };
@@ -113,7 +113,7 @@ const DUMP_FILTERS = {
   'reply-destination': [CTA_TUPLE_REPLY, 'destination', CTA_FILTER_REPLY_FLAGS, CTA_FILTER_F_CTA_IP_DST],
 } as const;
 
-/** Dumps the entries that have `ip` in the given field. The reply's destination is the connection's source IP after SNAT. */
+/** The request that lists the conntrack entries with `ip` in `field`. `reply-destination` is the source IP after SNAT. */
 export function dumpEntriesBy(field: keyof typeof DUMP_FILTERS, ip: Ip): NetfilterRequest {
   const [tuple, endpoint, flagsAttribute, flag] = DUMP_FILTERS[field];
   const family = familyOf(ip);
@@ -127,7 +127,7 @@ export function dumpEntriesBy(field: keyof typeof DUMP_FILTERS, ip: Ip): Netfilt
   };
 }
 
-/** After the entry is deleted, the kernel treats the flow's next packet as a new connection and applies NAT rules again. */
+/** The request that deletes a conntrack entry. The flow's next packet then counts as a new connection, so NAT rules apply again. */
 export function deleteEntry(family: Family, { id, original }: ConntrackKey): NetfilterRequest {
   return {
     subsystem: NFNL_SUBSYS_CTNETLINK,

@@ -1,3 +1,15 @@
+/**
+ * The nftables tables `ip lbd-aggregates` and `ip6 lbd-aggregates` prevent routing loops (RFC 4632 5.1). They drop a packet from a
+ * router to an unallocated address in an aggregate, if the host would forward it back to a router.
+ *
+ * A packet counts as coming from a router if its NIC, or the route to its source, leads to one. So lbd need not know every router, as
+ * a routing daemon may have a session on a NIC without a route. Packets from pods, and from machines that route via this host, pass.
+ *
+ * The rules run after kube-proxy's DNAT, so packets to `externalIPs` or another load balancer's addresses already have a pod's
+ * address. Established connections pass, because the client may be inside the aggregate, and replies from other nodes' pods come
+ * through here.
+ */
+
 import { type Family, familyOf, ipToBytes, type Prefix } from '../../lib/ip.ts';
 import {
   NF_DROP,
@@ -24,18 +36,6 @@ import {
 import { NftTable } from './nft-table.ts';
 import { destination, FAMILIES } from './passing-rules.ts';
 
-/**
- * The nftables tables `ip lbd-aggregates` and `ip6 lbd-aggregates` prevent routing loops (RFC 4632 5.1). They drop a packet from a
- * router to an unallocated address in an aggregate, if the host would forward it back to a router.
- *
- * A packet counts as coming from a router if its NIC, or the route to its source, leads to one. So lbd need not know every router, as
- * a routing daemon may have a session on a NIC without a route. Packets from pods, and from machines that route via this host, pass.
- *
- * The rules run after kube-proxy's DNAT, so packets to `externalIPs` or another load balancer's addresses already have a pod's
- * address. Established connections pass, because the client may be inside the aggregate, and replies from other nodes' pods come
- * through here.
- */
-
 export type FreeAddressDrops = {
   readonly aggregates: readonly Prefix[];
   /** The names of the NICs that lead to a router. */
@@ -50,14 +50,14 @@ const TABLE = 'lbd-aggregates';
 const HOOK_CHAIN = 'prerouting';
 const TO_AGGREGATE_CHAIN = 'to-aggregate';
 const TO_ROUTER_CHAIN = 'to-router';
-/** NF_INET_PRE_ROUTING, just after NF_IP_PRI_NAT_DST (linux/netfilter.h, netfilter_ipv4.h). */
+/** The prerouting hook, just after DNAT (NF_INET_PRE_ROUTING, and NF_IP_PRI_NAT_DST + 1). */
 const AFTER_DNAT = { number: 0, priority: -99 };
-/** `ct state`: IP_CT_ESTABLISHED and IP_CT_RELATED as NF_CT_STATE_BIT (net/netfilter/nf_conntrack.h). */
+/** The bit mask for `ct state established,related` (NF_CT_STATE_BIT in net/netfilter/nf_conntrack.h). */
 const ESTABLISHED_OR_RELATED = 2 | 4;
-/** IFNAMSIZ. An nftables register holds the whole zero-padded name. */
+/** The size of an interface name in a rule, which is zero-padded to IFNAMSIZ. */
 const NAME_BYTES = 16;
 
-/** The requests that replace the tables of both families. A family without aggregates gets no table. */
+/** The requests that replace the nftables tables which drop packets to unallocated IPs. A family without aggregates gets no table. */
 export function replaceFreeAddressTables(drops: FreeAddressDrops): readonly NetfilterRequest[] {
   return (['v4', 'v6'] as const).flatMap((family) => {
     const table = new NftTable(FAMILIES[family].family, TABLE);
@@ -72,7 +72,8 @@ function chainsOf(
   family: Family,
   { aggregates, routerNics, link }: FreeAddressDrops,
 ): readonly NetfilterRequest[] {
-  // For IPv6, `fib` in Linux 7.3 ignores `suppress_prefixlength`, so it returns lbd's dummy link for packets that take the default route.
+  // For IPv6, count lbd's dummy link as leading to a router, because `fib` returns it instead of the default route's NIC (Linux 7.3
+  // ignores `suppress_prefixlength` there).
   const names = family === 'v6' ? [...routerNics, link] : routerNics;
   const isRouterNic = (nic: Attribute) =>
     names.map((name) => [nic, compare(NFT_REG_1, NFT_CMP_EQ, nameBytes(name))]);

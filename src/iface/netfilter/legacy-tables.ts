@@ -1,3 +1,8 @@
+/**
+ * Older versions of lbd name their nftables tables without the trailing space (`NAME_SUFFIX`). After an upgrade, such a legacy table
+ * stays in the inherited socket, and receives all requests until its replacement is created. So exactly one of the two exists.
+ */
+
 import { ByteReader } from '../../lib/bytes.ts';
 import { NLM_F_DUMP } from '../netlink/netlink-constants.ts';
 import {
@@ -12,13 +17,7 @@ import {
 import { attributeAt, type NetfilterMessage, type NetfilterRequest, textAt } from './netfilter-message.ts';
 import { NAME_SUFFIX } from './nft-table.ts';
 
-/**
- * Older versions of lbd name their nftables tables without `NAME_SUFFIX`. After an upgrade, such a legacy table stays in the
- * inherited socket, and receives all requests until its replacement is created. So exactly one of the two tables exists at any
- * moment.
- */
-
-/** The legacy tables that exist, each as its family and the name of its replacement. */
+/** The nftables tables that an older lbd version left, each as its family and the name that this version uses for it. */
 export type LegacyTables = Set<string>;
 
 export const DUMP_TABLES: NetfilterRequest = {
@@ -29,7 +28,7 @@ export const DUMP_TABLES: NetfilterRequest = {
   attributes: [],
 };
 
-/** Returns the `LegacyTables` entry for a message of a `DUMP_TABLES` response, if it describes a legacy table that this socket owns. */
+/** If a message of a table dump describes a table that an older lbd version created on this socket, returns its `LegacyTables` key. */
 export function legacyTableIn(message: NetfilterMessage): string | undefined {
   if (message.kind !== 'object' || message.header === undefined) return undefined;
   const name = textAt(message.attributes, NFTA_TABLE_NAME);
@@ -38,14 +37,14 @@ export function legacyTableIn(message: NetfilterMessage): string | undefined {
   return isOwn && !name.endsWith(NAME_SUFFIX) ? `${message.header.family} ${name}${NAME_SUFFIX}` : undefined;
 }
 
-/** Redirects a request to the corresponding legacy table, if one exists. */
+/** Rewrites a request to use the table's old name, if the table that an older lbd version created still exists. */
 export function toLegacyTable(request: NetfilterRequest, legacy: LegacyTables): NetfilterRequest {
   if (!legacy.has(tableOf(request))) return request;
   const name = nameIn(request).slice(0, -NAME_SUFFIX.length);
   return { ...request, attributes: [[NFTA_TABLE_NAME, name], ...request.attributes.slice(1)] };
 }
 
-/** Deletes each legacy table just before its replacement is created, and removes it from `legacy`. Earlier requests are redirected to it. */
+/** Rewrites a batch so that it deletes each older version's table just before creating its replacement. Updates `legacy`. */
 export function* replacingLegacyTables(
   requests: Iterable<NetfilterRequest>,
   legacy: LegacyTables,
@@ -64,7 +63,7 @@ function tableOf(request: NetfilterRequest): string {
   return `${request.family} ${nameIn(request)}`;
 }
 
-/** The table name in a request, which is the first attribute of every `NftTable` request, always with the same type number. */
+/** The name of the nftables table that a request is for. It is always the request's first attribute. */
 function nameIn({ attributes: [first] }: NetfilterRequest): string {
   return typeof first?.[1] === 'string' ? first[1] : '';
 }

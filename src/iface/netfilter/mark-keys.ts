@@ -1,13 +1,13 @@
-import { NFT_META_MARK, NFT_REG_4 } from './netfilter-constants.ts';
-import type { Attribute } from './netfilter-message.ts';
-import { bitwise, type Field, meta, payload, setMeta } from './nft-expressions.ts';
-
 /**
  * Builds set keys that nft has no type for: hashes, random numbers, and raw packet bytes. nft 1.0.2 cannot list or load sets with
  * such keys, so the value is passed through the packet mark, and the set declares it as `TYPE.mark` (ADR 21).
  */
 
-/** Makes nft treat the value in `register` as a mark. The value and the packet's mark end up unchanged. Overwrites NFT_REG_4. */
+import { NFT_META_MARK, NFT_REG_4 } from './netfilter-constants.ts';
+import type { Attribute } from './netfilter-message.ts';
+import { bitwise, type Field, meta, payload, setMeta } from './nft-expressions.ts';
+
+/** Passes the value in `register` through the packet mark, so that nft sees a mark type. Changes neither; overwrites NFT_REG_4. */
 export function asMark(register: number): readonly Attribute[] {
   return [
     meta(NFT_META_MARK, NFT_REG_4),
@@ -17,7 +17,7 @@ export function asMark(register: number): readonly Attribute[] {
   ];
 }
 
-/** Loads one masked packet byte as a mark. Three more bytes must follow, as nft sets marks only from 32 bits. Overwrites NFT_REG_4. */
+/** Loads one masked packet byte, typed as a packet mark. It reads four bytes, as nft needs 32 bits. Overwrites NFT_REG_4. */
 export function byteAsMark(
   { header, offset }: Omit<Field, 'length'>,
   register: number,

@@ -5,13 +5,13 @@
 
 export const NLA_F_NESTED = 0x8000;
 
-// nfnetlink: the upper byte of a message's type is the subsystem
+// nfnetlink subsystems, which are the upper byte of a message's type.
 export const NFNL_SUBSYS_CTNETLINK = 1;
 export const NFNL_SUBSYS_NFTABLES = 10;
 export const NFNL_MSG_BATCH_BEGIN = 0x10;
 export const NFNL_MSG_BATCH_END = 0x11;
 
-// nf_tables
+// nf_tables message types and attributes.
 export const NFT_MSG_NEWTABLE = 0;
 export const NFT_MSG_GETTABLE = 1;
 export const NFT_MSG_DELTABLE = 2;
@@ -83,7 +83,7 @@ export const NFTA_RULE_CHAIN = 2;
 export const NFTA_RULE_EXPRESSIONS = 4;
 export const NFTA_RULE_USERDATA = 7;
 
-// expressions
+// nftables registers, and the attributes of expressions.
 export const NFTA_EXPR_NAME = 1;
 export const NFTA_EXPR_DATA = 2;
 export const NFT_REG_VERDICT = 0;
@@ -199,7 +199,7 @@ export const NFT_REJECT_TCP_RST = 1;
 export const NFTA_COUNTER_BYTES = 1;
 export const NFTA_COUNTER_PACKETS = 2;
 
-// conntrack
+// conntrack message types and attributes.
 export const IPCTNL_MSG_CT_NEW = 0;
 export const IPCTNL_MSG_CT_GET = 1;
 export const IPCTNL_MSG_CT_DELETE = 2;

@@ -1,3 +1,8 @@
+/**
+ * Encodes and decodes netfilter netlink (nfnetlink) messages. Unlike in rtnetlink, numbers in attributes are in network byte order.
+ * Attributes are written as plain data, so that a rule reads like the output of `nft --debug=netlink list ruleset`.
+ */
+
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { NetlinkAttributes, padding } from '../netlink/netlink-attributes.ts';
 import {
@@ -15,11 +20,6 @@ import {
   NLA_F_NESTED,
 } from './netfilter-constants.ts';
 
-/**
- * Encodes and decodes netfilter netlink (nfnetlink) messages. Unlike in rtnetlink, numbers in attributes are in network byte order.
- * Attributes are written as plain data, so that a rule reads like the output of `nft --debug=netlink list ruleset`.
- */
-
 /** A netlink attribute. A number is encoded as a u32, a string is zero-terminated, and a list becomes nested attributes. */
 export type Attribute = readonly [type: number, value: number | string | Uint8Array | readonly Attribute[]];
 
@@ -27,7 +27,7 @@ export type NetfilterRequest = {
   readonly subsystem: number;
   readonly type: number;
   readonly flags: number;
-  /** AF_INET or AF_INET6. */
+  /** The protocol family, such as AF_INET, AF_INET6 or NFPROTO_INET. */
   readonly family: number;
   readonly attributes: readonly Attribute[];
 };
@@ -39,12 +39,12 @@ export type NetfilterMessage = { readonly sequence: number } & (
       readonly kind: 'object';
       readonly type: number;
       readonly attributes: Uint8Array;
-      /** `portId` is the netlink port of the socket that sent the request. */
+      /** `portId` is the netlink port of the socket that sent the request, and `family` is the object's protocol family. */
       readonly header?: { readonly portId: number; readonly family: number };
     }
 );
 
-/** struct nfgenmsg. */
+/** The size of struct nfgenmsg, which follows the netlink header in every netfilter message. */
 const NFGENMSG_BYTES = 4;
 
 export function encodeRequest(request: NetfilterRequest, sequence: number): Uint8Array {

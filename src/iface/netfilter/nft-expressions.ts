@@ -1,3 +1,8 @@
+/**
+ * Builders for the nf_tables expressions that lbd uses. An expression reads and writes nftables registers, and a failed match ends
+ * the rule. `nft --debug=netlink list ruleset` shows a host's rules in the same form.
+ */
+
 import {
   NF_NAT_RANGE_PROTO_RANDOM_FULLY,
   NFT_CMP_EQ,
@@ -84,11 +89,6 @@ import {
 } from './netfilter-constants.ts';
 import type { Attribute } from './netfilter-message.ts';
 
-/**
- * Builders for the nf_tables expressions that lbd uses. An expression reads and writes nftables registers, and a failed match ends
- * the rule. `nft --debug=netlink list ruleset` shows a host's rules in the same form.
- */
-
 /** The position of a field in a packet, for `payload()`. */
 export type Field = {
   readonly header: number;
@@ -157,7 +157,7 @@ export function payload({ header, offset, length }: Field, register: number): At
   );
 }
 
-/** Writes an IP header field. `checksumAt` is the header checksum's offset, if any. `isAddress` also updates the TCP or UDP checksum. */
+/** Writes an IP header field. `checksumAt` is the header checksum's offset, if any. With `isAddress`, updates the L4 checksum too. */
 export function setPayload(
   { offset, length }: Field,
   register: number,
@@ -176,7 +176,7 @@ export function setPayload(
   );
 }
 
-/** register = (register & mask) ^ xor */
+/** The expression that computes `register = (register & mask) ^ xor`. */
 export function bitwise(register: number, mask: Uint8Array, xor: Uint8Array): Attribute {
   return expression(
     'bitwise',
@@ -257,7 +257,7 @@ export function destinationNat(address: number, family: number, port?: number): 
   return nat(NFT_NAT_DNAT, address, family, port);
 }
 
-/** Registers `first` and `last` hold the port range. Without `last`, it is a single port. */
+/** The expression for SNAT or DNAT. Registers `first` and `last` hold the port range; without `last`, it is a single port. */
 function nat(type: number, address: number, family: number, first?: number, last?: number): Attribute {
   return expression(
     'nat',
@@ -346,7 +346,7 @@ export function u32Host(value: number): Uint8Array {
   return new Uint8Array(Uint32Array.of(value).buffer);
 }
 
-/** An expression without its list wrapper, as it is attached to each element of a set or map. */
+/** Encodes an nftables expression without the list element around it, as needed to attach it to set elements. */
 export function expressionBody(name: string, ...data: readonly Attribute[]): readonly Attribute[] {
   return [
     [NFTA_EXPR_NAME, name],

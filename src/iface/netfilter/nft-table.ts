@@ -1,3 +1,12 @@
+/**
+ * Builds the requests for one nftables table. The socket that creates the table owns it: other programs cannot change it, and the
+ * kernel removes it when the last copy of that socket is closed.
+ *
+ * Administrators save the output of `nft list ruleset` and reload it, at boot and while lbd runs. nft rejects the whole file if one
+ * line fails, so it must be able to parse everything that it prints (ADR 21). test/netns/kernel/saved-firewall.test.ts checks each
+ * rule.
+ */
+
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { NetlinkAttributes } from '../netlink/netlink-attributes.ts';
 import { NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP } from '../netlink/netlink-constants.ts';
@@ -63,34 +72,25 @@ import {
 import { commentData, type DataType, setUserData, TYPE, typeId } from './nft-types.ts';
 
 /**
- * Builds the requests for one nftables table. The socket that creates the table owns it: other programs cannot change it, and the
- * kernel removes it when the last copy of that socket is closed.
- *
- * Administrators save the output of `nft list ruleset` and reload it, at boot and while lbd runs. nft rejects the whole file if one
- * line fails, so it must be able to parse everything that it prints (ADR 21). test/netns/kernel/saved-firewall.test.ts checks each
- * rule.
- */
-
-/**
  * A trailing space in table names, which nft prints but ignores when parsing. So a saved copy loads as a different table, instead of
  * failing with EPERM on the live one. The copy also has `flags owner`, so the kernel removes it when nft exits.
  */
 export const NAME_SUFFIX = ' ';
 /** The table comment by which `lbd check` recognises a saved copy of lbd's tables. */
 export const MANAGED_BY_LBD = 'managed by lbd';
-/** nft prints comments unescaped, so this makes a saved copy dormant, and its outdated rules see no packets while nft loads it. */
+/** The table's comment. nft prints it unescaped, so a saved ruleset gets `flags dormant`, and its outdated rules see no packets. */
 const TABLE_COMMENT = `${MANAGED_BY_LBD}"; flags dormant # applies only to a saved copy`;
 
 export { TYPE };
 
-/** Keeps the element list within netlink's limit of 64 KiB per attribute. */
+/** The most set elements per netlink message, to stay within netlink's limit of 64 KiB per attribute. */
 const ELEMENTS_PER_MESSAGE = 500;
 
 export type Hook = {
   readonly number: number;
   readonly priority: number;
   readonly device?: string;
-  /** Default: `filter`. */
+  /** The chain type; `filter` if absent. */
   readonly type?: 'nat';
 };
 
@@ -109,7 +109,7 @@ export type SetElement = {
   /** The element's value, or the name of the chain to continue in. */
   readonly value?: Uint8Array | string;
   readonly timeoutMs?: number;
-  /** Marks the first key after the end of an interval. */
+  /** In an interval set, marks this element as the first key after the end of an interval. */
   readonly isEnd?: true;
 };
 

@@ -1,9 +1,9 @@
-import { u32Host } from './nft-expressions.ts';
-
 /**
  * The metadata that nft needs to print a set in a form that it can parse again; the kernel only stores it. nft rejects a rule whose
  * lookup key has a different type than the set declares. The numbers are from nft's include/datatype.h and libnftnl/udata.h.
  */
+
+import { u32Host } from './nft-expressions.ts';
 
 /**
  * The data types of set keys and values, which can be concatenated. There is no plain integer, because nft 1.0.2 aborts on one in a
@@ -15,7 +15,7 @@ export const TYPE = {
   mac: 9,
   protocol: 12,
   port: 13,
-  /** Any 32 bits in host order. Load it with `asMark()` or `byteAsMark()`. */
+  /** The packet mark type, used for any 32-bit value in host order. Load it with `asMark()` or `byteAsMark()`. */
   mark: 19,
   /** An interface index. Encode it with `nicBytes()`, and load it with `nicKey()`. */
   nic: 20,
@@ -29,12 +29,12 @@ const UDATA_COMMENT = 0;
 const UDATA_SET_KEYBYTEORDER = 0;
 const BYTEORDER_HOST_ENDIAN = 1;
 
-/** The value of NFTA_SET_KEY_TYPE and NFTA_SET_DATA_TYPE. */
+/** nft's type ID for a concatenation of data types, as used in NFTA_SET_KEY_TYPE and NFTA_SET_DATA_TYPE. */
 export function typeId(parts: readonly DataType[]): number {
   return parts.reduce<number>((type, part) => (type << TYPE_BITS) | part, 0);
 }
 
-/** The value of NFTA_SET_USERDATA; undefined if the set needs none. */
+/** The user data that tells nft that a set's key is in host byte order (NFTA_SET_USERDATA); undefined if the set needs none. */
 export function setUserData(key: readonly DataType[]): Uint8Array | undefined {
   const isHostOrder = key.length === 1 && key[0] === TYPE.mark;
   return isHostOrder ? userData(UDATA_SET_KEYBYTEORDER, u32Host(BYTEORDER_HOST_ENDIAN)) : undefined;

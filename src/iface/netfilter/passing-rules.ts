@@ -1,3 +1,11 @@
+/**
+ * Building blocks for nftables rules that forward packets of TCP connections that began on another host, and so are unknown to this
+ * host's conntrack. The rules forward them by MAC, before kube-proxy treats them as new connections.
+ *
+ * A forwarded packet gets a TTL of at most `MAX_FORWARDED_TTL`, and each host decrements it. Forwarding stops below
+ * `MIN_FORWARDED_TTL`, which rules out loops.
+ */
+
 import { ByteReader } from '../../lib/bytes.ts';
 import { type Family, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_TCP } from '../../sys/constants.ts';
@@ -38,25 +46,17 @@ import {
 } from './nft-expressions.ts';
 import { type DumpedElement, type SetOptions, TYPE } from './nft-table.ts';
 
-/**
- * Building blocks for nftables rules that forward packets of TCP connections that began on another host, and so are unknown to this
- * host's conntrack. The rules forward them by MAC, before kube-proxy treats them as new connections.
- *
- * A forwarded packet gets a TTL of at most `MAX_FORWARDED_TTL`, and each host decrements it. Forwarding stops below
- * `MIN_FORWARDED_TTL`, which rules out loops.
- */
-
-/** NF_INET_PRE_ROUTING and NF_IP_PRI_MANGLE (linux/netfilter.h, netfilter_ipv4.h): after conntrack, before kube-proxy's DNAT. */
+/** The prerouting hook at mangle priority: after conntrack, but before kube-proxy's DNAT (NF_INET_PRE_ROUTING, NF_IP_PRI_MANGLE). */
 export const AFTER_CONNTRACK = { number: 0, priority: -150 };
 
 export const MAX_FORWARDED_TTL = 15;
-/** The lowest TTL of a forwarded packet. Enough to get from the last host to a pod. */
+/** Hosts stop forwarding a packet to each other below this TTL, which is still enough to get from the last host to a pod. */
 export const MIN_FORWARDED_TTL = 8;
 
-/** `ct state`: NF_CT_STATE_INVALID_BIT and NF_CT_STATE_BIT(IP_CT_NEW) (net/netfilter/nf_conntrack.h). */
+/** The `ct state` bits for `invalid` and `new` (net/netfilter/nf_conntrack.h). */
 export const STATE_INVALID = 1;
 export const STATE_NEW = 8;
-/** NF_CT_STATE_UNTRACKED_BIT. */
+/** The `ct state` bit for `untracked` (NF_CT_STATE_UNTRACKED_BIT). */
 export const STATE_UNTRACKED = 64;
 const TCP_FLAGS_OFFSET = 13;
 export const TCP_SYN = 0x02;
@@ -112,17 +112,17 @@ export function nicBytes(ifIndex: IfIndex): Uint8Array {
   return u32Host(ifIndex ^ NIC_INDEX_XOR);
 }
 
-/** The reverse of `nicBytes()`. */
+/** Decodes an interface index from its XORed form in nftables rules and sets. */
 export function nicFromBytes(bytes: Uint8Array): IfIndex {
   return (new ByteReader(bytes).u32Host() ^ NIC_INDEX_XOR) as IfIndex;
 }
 
-/** Converts the interface index in `register` to its `nicBytes()` form, or back. */
+/** XORs the interface index in `register` with `NIC_INDEX_XOR`, which converts it to its form in sets, or back. */
 function convertNic(register: number): Attribute {
   return bitwise(register, u32Host(~0), u32Host(NIC_INDEX_XOR));
 }
 
-/** Loads a constant interface index. nft would print an `immediate()` as a NIC name, and cannot parse its print of a converted one. */
+/** Loads a constant interface index by arithmetic, because nft would print a plain constant as a NIC name, which may not reload. */
 export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute[] {
   return [
     meta(NFT_META_IIF, register),
@@ -132,19 +132,19 @@ export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute
 }
 
 /**
- * Loads a key of a NIC (NFT_META_IIF or NFT_META_OIF) and a packet field, starting at NFT_REG_1. The NIC comes first, because after
- * `dup to` and `snat to`, nft parses an operator only in the first part of a key.
+ * Loads a set key, starting at NFT_REG_1: the packet's input or output NIC (NFT_META_IIF or NFT_META_OIF), then a packet field. The
+ * NIC comes first, because after `dup to` and `snat to`, nft parses an operator only in the first part of a key.
  */
 export function nicKey(nic: number, field: Field): readonly Attribute[] {
   return [...loadNic(nic), payload(field, NFT_REG32_01)];
 }
 
-/** Loads the packet's input or output NIC into NFT_REG_1, in its `nicBytes()` form. */
+/** Loads the index of the packet's input or output NIC into NFT_REG_1, XORed as in set keys. */
 export function loadNic(nic: number): readonly Attribute[] {
   return [meta(nic, NFT_REG_1), convertNic(NFT_REG_1)];
 }
 
-/** Loads the packet's input NIC and destination address as an `addressOnNic()` key, starting at NFT_REG_1. */
+/** Loads the packet's input NIC and destination address as a set key, starting at NFT_REG_1. */
 export function destinationAndNic(family: Family): readonly Attribute[] {
   return nicKey(NFT_META_IIF, destination(family));
 }
@@ -155,20 +155,20 @@ export function addressOnNic({ ip, ifIndex }: AddressOnNic): Uint8Array {
   return Uint8Array.of(...nicBytes(ifIndex), ...ipToBytes(ip));
 }
 
-/** The key declaration of a set with `addressOnNic()` keys. */
+/** The key type and size of an nftables set whose keys are an interface index followed by an IP. */
 export function byAddressOnNic(family: Family): Pick<SetOptions, 'key' | 'keyBytes'> {
   const { type, bytes } = FAMILIES[family];
   return { key: [TYPE.nic, type], keyBytes: 4 + bytes };
 }
 
-/** Decodes an `addressOnNic()` key; undefined if it is malformed. Legacy tables have the address first, and then the plain index. */
+/** Decodes a set key of an interface index and an IP; undefined if malformed. Older lbd versions put the IP first, without XOR. */
 export function addressOnNicOf({ key, isLegacy }: DumpedElement): AddressOnNic | undefined {
   const ip = ipFromBytes(isLegacy ? key.subarray(0, -4) : key.subarray(4));
   const ifIndex = isLegacy ? (new ByteReader(key.subarray(-4)).u32Host() as IfIndex) : nicFromBytes(key);
   return ip === undefined ? undefined : { ip, ifIndex };
 }
 
-/** Matches for the kinds of packet that can belong to a connection that began on another host. */
+/** The nftables match expressions for each kind of packet that can belong to a connection that began on another host. */
 export function foreignConnectionMatches(family: Family): readonly {
   readonly comment: string;
   readonly isError: boolean;
@@ -181,8 +181,8 @@ export function foreignConnectionMatches(family: Family): readonly {
       isError: false,
       expressions: [...inState(STATE_NEW), ...isUnconfirmed(), ...isNotSyn()],
     },
-    // conntrack marks a FIN or RST as invalid if it knows no connection. Other packets are invalid if their sequence numbers do not
-    // fit: a client reuses a port after 60 s, but conntrack remembers the closed connection for 120 s.
+    // Also match invalid packets. conntrack marks a FIN or RST as invalid if it knows no connection. Other packets are invalid if
+    // their sequence numbers do not fit: a client reuses a port after 60 s, but conntrack remembers the closed connection for 120 s.
     {
       comment: 'the same, to conntrack at the end of a connection or after it',
       isError: false,
@@ -247,7 +247,7 @@ export function setDestination(family: Family, register: number): Attribute {
   return setPayload(destination(family), register, family === 'v4' ? IPV4_CHECKSUM_OFFSET : undefined, true);
 }
 
-/** Matches the first packet of a connection, which conntrack confirms only after it has passed all hooks. */
+/** Matches the first packet that conntrack sees of a connection, whose entry is not confirmed yet (IPS_CONFIRMED). */
 export function isUnconfirmed(): readonly Attribute[] {
   return [conntrack(NFT_CT_STATUS, NFT_REG_1), ...hasBits(NFT_REG_1, u32Host(IPS_CONFIRMED), false)];
 }
@@ -258,8 +258,8 @@ export function forwardToHost(): readonly Attribute[] {
 }
 
 /**
- * Relays a TCP reset to its client. With bridge-nf-call-iptables, the kernel sends a `reject` rule's reset to the packet's source MAC
- * (nf_send_reset), which is the forwarding host. `isVip` looks up an `addressOnNic()` key.
+ * Relays to the client a TCP reset that another host sent for a forwarded packet. With bridge-nf-call-iptables, a `reject` rule's
+ * reset goes to the packet's source MAC (nf_send_reset), which is this host. `isVip` matches the reset's source address.
  */
 export function relayReset(family: Family, isVip: Attribute): readonly Attribute[] {
   return [
@@ -301,7 +301,7 @@ export function portKey(ip: Ip, protocol: number, port: number): Uint8Array {
   return Uint8Array.of(...ipToBytes(ip), protocol, 0, 0, 0, port >> 8, port & 0xff, 0, 0);
 }
 
-/** The 32-bit register for a further part of a key that starts with an address in NFT_REG_1. */
+/** The 32-bit nftables register for the first or second field after the IP, in a set key that starts in NFT_REG_1. */
 export function keyRegister(family: Family, part: 0 | 1): number {
   // NFT_REG_1 spans four 32-bit registers, and an IPv4 address fills only the first.
   return (family === 'v4' ? NFT_REG32_01 : NFT_REG32_01 + 3) + part;

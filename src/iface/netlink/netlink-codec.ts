@@ -1,3 +1,8 @@
+/**
+ * Decodes the kernel's rtnetlink responses and notifications; `netlink-requests.ts` encodes requests. A datagram holds several
+ * messages in host byte order, each with a header, a fixed body and attributes (type, length, value).
+ */
+
 import { ByteReader } from '../../lib/bytes.ts';
 import { FAMILY_BITS, familyOf, type Ip, ipFromBytes, prefixOf } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
@@ -70,16 +75,11 @@ import {
   RTM_NEWRULE,
 } from './netlink-constants.ts';
 
-/**
- * Decodes the kernel's rtnetlink responses and notifications; `netlink-requests.ts` encodes requests. A datagram holds several
- * messages in host byte order, each with a header, a fixed body and attributes (type, length, value).
- */
-
 /** The netlink header fields that every message has. */
 type Header = {
   /** The sequence number of the request that this responds to, or that caused this notification, from any program. */
   readonly sequence: number;
-  /** nlmsg_pid: the socket that sent the request. 0 in a notification if no request caused it, or if the kernel omits it (IPv6 addresses). */
+  /** The netlink port of the program whose request caused this (nlmsg_pid). 0 if there was none, and for IPv6 address notifications. */
   readonly portId: number;
   /** NLM_F_DUMP_INTR: the kernel's tables changed during this dump, so it may lack or repeat entries. */
   readonly interrupted: boolean;
@@ -98,7 +98,7 @@ export type NetlinkStatus = {
 export type NetlinkMessage =
   | (Header & { readonly kind: 'link'; readonly event: 'new' | 'del'; readonly link: Link })
   | (Header & { readonly kind: 'address'; readonly event: 'new' | 'del'; readonly address: KernelAddress })
-  /** `routes` has one entry per next hop. */
+  /** A route message. `routes` has one entry per next hop. */
   | (Header & {
       readonly kind: 'route';
       readonly event: 'new' | 'del';
@@ -196,7 +196,7 @@ function decodeLink(event: 'new' | 'del', header: Header, reader: ByteReader): B
   const flags = reader.u32Host();
   reader.skip(4);
   if (reader.overrun) return 'bad-body';
-  // AF_BRIDGE messages describe bridge ports. Their RTM_DELLINK means that the link left the bridge, not that it was removed.
+  // Ignore AF_BRIDGE messages, which describe bridge ports. Their RTM_DELLINK means only that the link left the bridge.
   if (family !== AF_UNSPEC) return undefined;
   let name = '';
   let mac: Mac | undefined;
@@ -208,7 +208,7 @@ function decodeLink(event: 'new' | 'del', header: Header, reader: ByteReader): B
     else if (attributes.type === IFLA_ADDRESS) mac = macFromBytes(attributes.value());
     else if (attributes.type === IFLA_MASTER) master = attributes.u32() as IfIndex;
     else if (attributes.type === IFLA_LINKINFO) kind = decodeLinkKind(attributes.value());
-    // A wireless event (net/wireless/wext-core.c) is a link message that lacks most link attributes.
+    // Ignore wireless events (net/wireless/wext-core.c), which are link messages that lack most link attributes.
     else if (attributes.type === IFLA_WIRELESS) return undefined;
   }
   if (attributes.malformed) return 'bad-attribute';
@@ -245,11 +245,11 @@ function decodeAddress(event: 'new' | 'del', header: Header, reader: ByteReader)
     else if (attributes.type === IFA_CACHEINFO && attributes.length >= 8) {
       preferredSeconds = lifetimeFromWire(reader.u32Host());
       validSeconds = lifetimeFromWire(reader.u32Host());
-      // The creation time is 0 in requests.
+      // Treat a creation time of 0, which requests carry, as unknown.
       if (attributes.length >= 12) addedCs = reader.u32Host() || undefined;
     }
   }
-  // With a peer, IFA_ADDRESS is the peer's address. IPv6 has IFA_LOCAL only in that case, and IPv4 always has it.
+  // Prefer IFA_LOCAL, because IFA_ADDRESS is the peer's address if there is a peer. IPv6 omits IFA_LOCAL otherwise.
   const localIp = local ?? ip;
   if (attributes.malformed || localIp === undefined) return 'bad-attribute';
   const ownFamily = familyOf(localIp);
@@ -382,7 +382,7 @@ function decodeRule(event: 'new' | 'del', header: Header, reader: ByteReader): B
   if (familyOf(source) !== ipFamily || length > bits) return 'bad-body';
   if (familyOf(destination) !== ipFamily || destinationLength > bits) return 'bad-body';
   const network = length === 0 ? source : prefixOf(source, length).network;
-  // Without suppression the kernel sends 2^32 - 1.
+  // The kernel sends 2^32 - 1 for a rule without `suppress_prefixlength`.
   const suppressPrefixLength = suppressed === 0xffff_ffff ? undefined : suppressed;
   const rule: KernelRule = {
     priority,
@@ -443,7 +443,7 @@ function decodeAck(flags: number, header: Header, reader: ByteReader): Body {
 }
 
 function decodeDone(flags: number, header: Header, reader: ByteReader): Body {
-  // A kernel before 2.6.33 may send the header alone.
+  // NLMSG_DONE carries an errno, except on kernels before 2.6.33, which may send only the header.
   const errno = reader.remaining >= 4 ? -reader.i32Host() : 0;
   // Some dumps end with a positive message count instead of an errno.
   return { ...header, kind: 'done', status: readStatus(Math.max(0, errno), flags, reader) };

@@ -3,7 +3,7 @@
  * if.h). Socket constants are in `src/sys/constants.ts`.
  */
 
-// multicast groups
+// The multicast groups for notifications.
 export const RTNLGRP_LINK = 1;
 export const RTNLGRP_IPV4_IFADDR = 5;
 export const RTNLGRP_IPV4_ROUTE = 7;
@@ -12,7 +12,7 @@ export const RTNLGRP_IPV6_ROUTE = 11;
 export const RTNLGRP_IPV4_RULE = 8;
 export const RTNLGRP_IPV6_RULE = 19;
 
-// nlmsghdr
+// Constants for the netlink message header (struct nlmsghdr).
 export const AF_UNSPEC = 0;
 export const NLMSG_HDRLEN = 16;
 export const NLMSG_ERROR = 2;
@@ -56,7 +56,7 @@ export const NLMSGERR_ATTR_OFFS = 2;
 /** The upper two bits of an attribute's type are flags (NLA_F_NESTED, NLA_F_NET_BYTEORDER). */
 export const NLA_TYPE_MASK = 0x3fff;
 
-// ifinfomsg attributes
+// The attributes of link messages (struct ifinfomsg).
 export const IFLA_ADDRESS = 1;
 export const IFLA_IFNAME = 3;
 export const IFLA_MASTER = 10;
@@ -65,16 +65,16 @@ export const IFLA_LINKINFO = 18;
 export const IFLA_AF_SPEC = 26;
 export const IFLA_EXT_MASK = 29;
 export const IFLA_INFO_KIND = 1;
-/** In IFLA_AF_SPEC for AF_INET: the link's sysctls by number (linux/ip.h). */
+/** The attribute that holds a link's IPv4 sysctls by number, nested in IFLA_AF_SPEC (linux/ip.h). */
 export const IFLA_INET_CONF = 1;
 export const IPV4_DEVCONF_PROMOTE_SECONDARIES = 20;
-/** In IFLA_AF_SPEC for AF_INET6. */
+/** The attribute that sets how a link's IPv6 link-local address is generated, nested in IFLA_AF_SPEC. */
 export const IFLA_INET6_ADDR_GEN_MODE = 8;
 export const IN6_ADDR_GEN_MODE_NONE = 1;
 /** Omits the statistics from a link dump, where they are most of the bytes. */
 export const RTEXT_FILTER_SKIP_STATS = 1 << 3;
 
-// ifaddrmsg attributes
+// The attributes of address messages (struct ifaddrmsg).
 export const IFA_ADDRESS = 1;
 export const IFA_LOCAL = 2;
 export const IFA_CACHEINFO = 6;
@@ -95,7 +95,7 @@ export const IFA_F_NOPREFIXROUTE = 0x200;
 /** An infinite lifetime in struct ifa_cacheinfo. */
 export const INFINITY_LIFE_TIME = 0xffff_ffff;
 
-// rtmsg attributes
+// The attributes of route messages (struct rtmsg).
 export const RTA_DST = 1;
 export const RTA_OIF = 4;
 export const RTA_GATEWAY = 5;
@@ -105,13 +105,13 @@ export const RTA_MULTIPATH = 9;
 export const RTA_TABLE = 15;
 export const RTA_VIA = 18;
 
-// ndmsg and its attributes (linux/neighbour.h)
+// The attributes of neighbour table messages (struct ndmsg in linux/neighbour.h).
 export const NDA_DST = 1;
 export const NDA_LLADDR = 2;
 /** The IPv6 neighbour is a router. */
 export const NTF_ROUTER = 0x80;
 
-// fib_rule_hdr and its attributes (linux/fib_rules.h)
+// The actions and attributes of routing rule messages (struct fib_rule_hdr in linux/fib_rules.h).
 export const FR_ACT_TO_TBL = 1;
 export const FR_ACT_BLACKHOLE = 6;
 export const FRA_DST = 1;
@@ -120,7 +120,7 @@ export const FRA_IIFNAME = 3;
 export const FRA_PRIORITY = 6;
 export const FRA_SUPPRESS_PREFIXLEN = 14;
 export const FRA_TABLE = 15;
-/** Since Linux 4.17. */
+/** The attribute that records which program added a rule (since Linux 4.17). */
 export const FRA_PROTOCOL = 21;
 
 export const RT_TABLE_UNSPEC = 0;
@@ -129,7 +129,7 @@ export const RT_TABLE_MAIN = 254;
 export const RT_TABLE_LOCAL = 255;
 export const RTPROT_UNSPEC = 0;
 export const RTPROT_KERNEL = 2;
-/** Also the default protocol of `ip route add`. */
+/** The protocol of routes installed during boot, and the default of `ip route add`. */
 export const RTPROT_BOOT = 3;
 export const RTPROT_STATIC = 4;
 export const RTPROT_RA = 9;

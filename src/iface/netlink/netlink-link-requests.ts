@@ -1,3 +1,5 @@
+/** Encodes the rtnetlink requests for lbd's own links, and for routes on them. */
+
 import { assert } from '../../lib/assert.ts';
 import type { ByteWriter } from '../../lib/bytes.ts';
 import { type Family, familyOf, ipToBytes } from '../../lib/ip.ts';
@@ -43,8 +45,6 @@ import {
   writeU32Attribute,
 } from './netlink-message.ts';
 
-/** Encodes the rtnetlink requests for lbd's own links, and for routes on them. */
-
 /** The maximum length of an interface name, including its final NUL (linux/if.h). */
 const IFNAMSIZ = 16;
 
@@ -60,7 +60,7 @@ export function linkRequestFlags(request: LinkRequest): number {
   return request.kind === 'create-link' ? NLM_F_CREATE | NLM_F_EXCL : 0;
 }
 
-/** `flags` are the netlink header's flags (NLM_F_*). */
+/** Encodes a request to create, change or delete a link. `flags` are the netlink header's flags (NLM_F_*). */
 export function writeLinkRequest(
   writer: ByteWriter,
   sequence: number,

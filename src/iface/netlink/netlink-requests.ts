@@ -1,3 +1,5 @@
+/** Encodes lbd's rtnetlink requests. `netlink-codec.ts` decodes the kernel's messages. */
+
 import { assert } from '../../lib/assert.ts';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { FAMILY_BITS, familyOf, ipToBytes } from '../../lib/ip.ts';
@@ -41,11 +43,9 @@ import {
   writeU32Attribute,
 } from './netlink-message.ts';
 
-/** Encodes lbd's rtnetlink requests. `netlink-codec.ts` decodes the kernel's messages. */
-
 const DUMP_FLAGS = NLM_F_REQUEST | NLM_F_DUMP;
 
-/** RTM_GETLINK for all links, without their statistics. */
+/** Encodes the request that lists all links, without their statistics (RTM_GETLINK). */
 export function encodeDumpLinks(sequence: number): Uint8Array {
   const writer = new ByteWriter(48);
   const start = beginMessage(writer, RTM_GETLINK, DUMP_FLAGS, sequence);
@@ -54,7 +54,7 @@ export function encodeDumpLinks(sequence: number): Uint8Array {
   return endMessage(writer, start).finish();
 }
 
-/** RTM_GETADDR for all addresses of one family. */
+/** Encodes the request that lists all addresses of one family (RTM_GETADDR). */
 export function encodeDumpAddresses(sequence: number, family: 'v4' | 'v6'): Uint8Array {
   const writer = new ByteWriter(32);
   const start = beginMessage(writer, RTM_GETADDR, DUMP_FLAGS, sequence);
@@ -62,7 +62,7 @@ export function encodeDumpAddresses(sequence: number, family: 'v4' | 'v6'): Uint
   return endMessage(writer, start).finish();
 }
 
-/** RTM_GETNEIGH for all neighbours of one family. */
+/** Encodes the request that lists the ARP or NDP neighbour table (RTM_GETNEIGH). */
 export function encodeDumpNeighbours(sequence: number, family: 'v4' | 'v6'): Uint8Array {
   const writer = new ByteWriter(32);
   const start = beginMessage(writer, RTM_GETNEIGH, DUMP_FLAGS, sequence);
@@ -70,15 +70,15 @@ export function encodeDumpNeighbours(sequence: number, family: 'v4' | 'v6'): Uin
   return endMessage(writer, start).finish();
 }
 
-/** Selects the routes to dump. The kernel applies both fields if NETLINK_GET_STRICT_CHK is set. */
+/** Selects routes by table and protocol. In a dump, the kernel applies the filter if NETLINK_GET_STRICT_CHK is set. */
 export type RouteFilter = { readonly table: number; readonly protocol: number };
 
-/** RT_TABLE_UNSPEC: as `RouteFilter.table`, selects all tables. */
+/** The table number that selects all routing tables in a `RouteFilter` (RT_TABLE_UNSPEC). */
 export const ALL_TABLES = 0;
 
 export const MAIN_ROUTES: RouteFilter = { table: RT_TABLE_MAIN, protocol: RTPROT_UNSPEC };
 
-/** RTM_GETROUTE for one family. */
+/** Encodes the request that lists one family's routes that match `filter` (RTM_GETROUTE). */
 export function encodeDumpRoutes(sequence: number, family: 'v4' | 'v6', filter: RouteFilter): Uint8Array {
   const writer = new ByteWriter(48);
   const start = beginMessage(writer, RTM_GETROUTE, DUMP_FLAGS, sequence);
@@ -142,7 +142,7 @@ function writeRequest(writer: ByteWriter, sequence: number, request: KernelReque
   else writeLinkRequest(writer, sequence, flags, request);
 }
 
-/** Never sets IFA_BROADCAST, because a /32 has no broadcast address, and lbd's other addresses need none. */
+/** Encodes a request to add, renew or delete an address. It never sets IFA_BROADCAST, because lbd's addresses need none. */
 function writeAddressRequest(writer: ByteWriter, sequence: number, request: AddressRequest): void {
   const family = familyOf(request.ip);
   const { kind, prefixLength } = request;

@@ -1,3 +1,5 @@
+/** Encodes the requests for routing rules and their routes, one request per datagram. */
+
 import { ByteWriter } from '../../lib/bytes.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../lib/ip.ts';
 import { routeFamily, type SourceRequest, type SourceRoute, type SourceRule } from '../source-routing.ts';
@@ -44,11 +46,9 @@ import {
   writeU32Attribute,
 } from './netlink-message.ts';
 
-/** Encodes the requests for routing rules and their routes, one request per datagram. */
-
 const DATAGRAM_BYTES = 192;
 
-/** RTM_GETRULE for one family. */
+/** Encodes the request that lists one family's routing rules (RTM_GETRULE). */
 export function encodeDumpRules(sequence: number, family: Family): Uint8Array {
   const writer = new ByteWriter(32);
   const start = beginMessage(writer, RTM_GETRULE, NLM_F_REQUEST | NLM_F_DUMP, sequence);
@@ -71,7 +71,7 @@ export function encodeSourceRequest(sequence: number, request: SourceRequest): U
   }
 }
 
-/** Encodes struct fib_rule_hdr (linux/fib_rules.h). The kernel deletes a rule only if all attributes match, including the protocol. */
+/** Encodes a request to add or delete a routing rule. The kernel deletes one only if all attributes match, including the protocol. */
 function encodeRule(type: number, flags: number, sequence: number, rule: SourceRule): Uint8Array {
   const { from, to, incoming, isBlackhole, priority, table, suppressPrefixLength } = rule;
   const writer = new ByteWriter(DATAGRAM_BYTES);

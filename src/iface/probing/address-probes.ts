@@ -1,3 +1,15 @@
+/**
+ * Decides whether lbd may add a VIP (safety rule 3). The probe result that it requires depends on the kind of `Acquisition`:
+ *
+ *   `first`       the VIP had no owner: no reply. A cached result (`probing.ts`) counts, unless a machine has used the IP since
+ *   `return`      this host had released the VIP: no reply to a new, fast probe series. Cached results do not count
+ *   `hand-over`   no probe, because the owner agreed and still answers. After the owner's deadline, the same as `return`
+ *   `take-over`   failover: no reply from the failed owner (`failover-probes.ts`). Once this host has held the VIP, as `return`
+ *
+ * A reply from any other machine is a conflict. lbd probes again with exponential backoff, or, if the reply came from a cluster
+ * member's NIC, as soon as that NIC stops answering (`nic-polls.ts`).
+ */
+
 import type { Acquisition } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
@@ -26,48 +38,38 @@ import {
   uniformTiming,
 } from './probing.ts';
 
-/**
- * Decides whether lbd may add a VIP (safety rule 3). The probe result that it requires depends on how this host acquires the VIP:
- *
- *   `first`       no reply. A result cached ahead of time (`probing.ts`) counts, unless another machine has claimed the VIP since
- *   `return`      no reply to a new, fast probe series. Cached results do not count
- *   `hand-over`   none, because the owner agreed and still answers. After the owner's deadline, the same as `return`
- *   `take-over`   no reply from the failed owner (`failover-probes.ts`). Once this host has held the VIP, the same as `return`
- *
- * A reply from any other machine is a conflict. lbd probes again with exponential backoff, or, if the reply came from a cluster
- * member's NIC, as soon as that NIC stops answering (`nic-polls.ts`).
- */
+/** The probe timing for a VIP that recently had an owner. */
 
 const REACQUIRE_TIMING = uniformTiming(20);
 /** How long a "no reply" result stays valid for a VIP that recently had an owner. */
 const REACQUIRE_RESULT_VALID_MS = 300;
 const CONFLICT_FIRST_RETRY_MS = 1_000;
-/** Enough time for a kernel to remove hundreds of addresses. */
+/** How long to wait before probing a previous owner again: enough for its kernel to remove hundreds of addresses. */
 const KERNEL_REMOVAL_MS = 100;
 /** lbd must add a VIP within this time after deciding to, or probe it again. Adding 10,000 at once takes 2 s. */
 const ADD_WITHIN_MS = 5_000;
-/** Replaces `ADD_WITHIN_MS` for a VIP that other hosts may also try to acquire. */
+/** lbd must add a VIP that other hosts may also try to acquire within this time after deciding to, or probe it again. */
 const CONTESTED_ADD_WITHIN_MS = 300;
 
 export const FIRST_USE: Acquisition = { kind: 'first' };
 
 type AcquisitionState = {
   readonly acquisition: Acquisition;
-  /** True once this host has held the VIP, or has missed the hand-over deadline. The VIP is then probed as for `return`. */
+  /** True if the hand-over or failover no longer justifies adding the VIP: this host has already held it, or missed the deadline. */
   isUsed: boolean;
-  /** True if the failover group's samples did not clear this VIP. It is probed as for `return`, until the previous owner replies for it. */
+  /** True if this failover VIP needs its own probes, because probing a sample of the previous owner's VIPs did not prove it free. */
   isProbedAlone: boolean;
-  /** When to probe once more, after the previous owner replied to an individual probe. */
+  /** When to probe the VIP once more, because its previous owner still replied during the failover. */
   reprobeAt: Instant | undefined;
   /** The number of consecutive probe series that another machine answered. */
   conflictCount: number;
-  /** How often this host has yielded to another host that probed the same VIP. */
+  /** How often this host has restarted its probes to give way to another host that probed the same VIP. */
   yieldCount: number;
-  /** When this host added the VIP. Set only for a `first` acquisition. */
+  /** When this host added the VIP, to recognise late probe replies. Set only if the VIP had no earlier owner. */
   addedAt: Instant | undefined;
 };
 
-/** `probing`: no result yet. `answered`: another machine has the address, and lbd probes again at `retryAt`. */
+/** Whether lbd may add a VIP. `probing`: not known yet. `answered`: another machine has it, and lbd probes again at `retryAt`. */
 export type ProbeOutcome =
   | { readonly kind: 'free' }
   | { readonly kind: 'probing' }
@@ -75,7 +77,7 @@ export type ProbeOutcome =
 
 export type AddressProbeOutput = {
   readonly frames: readonly ProbeFrame[];
-  /** Addresses that are newly presumed free: a Service's status may list them, but no host may add them yet. */
+  /** IPs whose probes have now been unanswered long enough to write them to a Service's status, but not yet to add them. */
   readonly presumedFree: readonly Ip[];
   /** Addresses with a new probe result, which the caller must reconcile. */
   readonly concluded: readonly Ip[];
@@ -91,7 +93,7 @@ export class AddressProbes {
   readonly #nicPolls = new NicPolls();
   readonly #segmentView: SegmentView | undefined;
   readonly #rateLimiter: FrameRateLimiter;
-  /** One entry for each VIP that this host should hold. */
+  /** How this host acquires each VIP that it should hold, and how far probing has got. */
   readonly #acquisitions = new Map<Ip, AcquisitionState>();
 
   constructor(budget = probeBudget(), segmentView?: SegmentView, rateLimiter = new FrameRateLimiter()) {
@@ -103,7 +105,7 @@ export class AddressProbes {
 
   /**
    * The probe timing for a free address that a Service is waiting for. Uses the slow timing if a machine outside the cluster recently
-   * claimed the address, because that machine may reply late, for example with a sleeping radio.
+   * used the address, because that machine may reply late, for example with a sleeping radio.
    */
   timingFor(ip: Ip, ifIndex: IfIndex, now: Instant): ProbeTiming {
     const result = this.probing.resultOf(ip, now);
@@ -141,13 +143,13 @@ export class AddressProbes {
     this.#failoverProbes.leave(ip);
   }
 
-  /** Handles a kernel add that missed its deadline: `ip` must be probed, even if its owner had agreed to a hand-over. */
+  /** Handles a request to add `ip` that missed its deadline. The VIP must now be probed, even if its owner agreed to a hand-over. */
   onAddTimedOut(ip: Ip): void {
     if (this.#acquisitions.get(ip)?.acquisition.kind === 'hand-over') this.markUsed(ip);
     else this.forget(ip);
   }
 
-  /** Marks the acquisition of `ip` as used, so that the same hand-over or failover cannot justify adding the VIP twice. */
+  /** Requires new probes before `ip` is added again, so that one hand-over or failover cannot justify adding the VIP twice. */
   markUsed(ip: Ip): void {
     const state = this.#acquisitions.get(ip);
     if (state !== undefined) {
@@ -173,7 +175,7 @@ export class AddressProbes {
     return true;
   }
 
-  /** Whether a machine outside the cluster answered the confirmation probe for `ip`, which a cached result had shown as free. */
+  /** Whether a machine outside the cluster answered the last-minute probe for a new VIP, which a cached result had shown as free. */
   isFoundInUse(ip: Ip, now: Instant): boolean {
     if (effectiveKindOf(this.#acquisitions.get(ip), now) !== 'first') return false;
     const result = this.probing.isConfirming(ip) ? this.probing.resultOf(ip, now) : undefined;
@@ -233,7 +235,7 @@ export class AddressProbes {
     return after(now, acquisition.kind === 'first' ? ADD_WITHIN_MS : CONTESTED_ADD_WITHIN_MS);
   }
 
-  /** Drops the probe state of addresses whose NIC changed. Failover groups are updated later, when each VIP is reconciled. */
+  /** Drops the probes and results of addresses whose NIC changed. Failover probes are updated later, when each VIP is reconciled. */
   keepOnly(nicOf: (ip: Ip) => IfIndex | undefined): void {
     this.probing.keepOnly(nicOf);
   }
@@ -251,7 +253,7 @@ export class AddressProbes {
   }
 
   /**
-   * Handles an ARP or NDP claim on an address that this host does not hold. Returns whether the address must be reconciled.
+   * Handles an ARP or NDP frame about an address that this host does not hold. Returns whether the address must be reconciled.
    * `hasSenderExited` is true if the sender is a member whose lbd has exited.
    */
   onClaim(
@@ -279,8 +281,8 @@ export class AddressProbes {
   }
 
   /**
-   * Handles a previous owner that has dropped other VIPs but still answers for `ip`. Its kernel may be busy removing them, so lbd
-   * probes once more, slowly. After another reply, `ip` rejoins the failover group. Returns whether `ip` must be reconciled.
+   * Handles a reply for `ip` from a previous owner that has dropped its other VIPs. Its kernel may be busy removing them, so lbd
+   * probes once more, slowly. After a second reply, `ip` waits for that owner again. Returns whether `ip` must be reconciled.
    */
   #rejoinGroup(ip: Ip, state: AcquisitionState, now: Instant): boolean {
     if (state.reprobeAt === undefined && this.probing.isProbing(ip)) {
@@ -294,8 +296,8 @@ export class AddressProbes {
   }
 
   /**
-   * Whether `ip` has had another owner since the host with `mac`. If lbd has exited on that host, nothing can make it release `ip`.
-   * Waiting for its kernel lifetime to expire would be an outage for the clients of the later owner.
+   * Whether `ip` has had another owner since the host with `mac`. If so, and lbd has exited on that host, its replies are ignored:
+   * nothing can make it release `ip`, and waiting for the kernel lifetime to expire would be an outage for clients.
    */
   #hadLaterOwner(ip: Ip, mac: Mac): boolean {
     const { acquisition } = this.#acquisitions.get(ip) ?? { acquisition: FIRST_USE };
@@ -324,7 +326,7 @@ export class AddressProbes {
     const polls = this.#nicPolls.advance(now);
     for (const { ifIndex, ip } of [...failovers.frames, ...polls.frames])
       this.#rateLimiter.recordUrgent(ifIndex, ip, now);
-    // The polled NIC stopped answering, so its cached replies are stale. Reconciling these VIPs probes them again.
+    // A member's NIC stopped answering for these VIPs. Discard its cached replies, so that the VIPs are probed again.
     for (const ip of polls.silent) this.probing.forget(ip);
     return {
       frames: [...failovers.frames, ...polls.frames, ...probes.frames],

@@ -1,9 +1,3 @@
-import { familyOf, type Ip } from '../../lib/ip.ts';
-import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
-import type { IfIndex } from '../types.ts';
-import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
-import type { ProbeFrame } from './probing.ts';
-
 /**
  * Probes each held VIP periodically, to detect a machine that has started to use the address without announcing it.
  *
@@ -11,27 +5,33 @@ import type { ProbeFrame } from './probing.ts';
  * sends half as many frames per second, preferably when lbd is already awake for other work.
  */
 
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
+import type { IfIndex } from '../types.ts';
+import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
+import type { ProbeFrame } from './probing.ts';
+
 /**
  * The minimum time between bursts of probes, unless a scan is catching up. Probes are batched because a wake-up costs an idle host
  * more than the frames do. `FrameRateLimiter` allows at most one full burst per second.
  */
 const STEP_MS = 1_055;
-/** Leaves one second for delays, so that a conflict is detected within 10 s. */
+/** The time in which each held VIP is probed once. It leaves a second for delays, so that a conflict is detected within 10 s. */
 const SCAN_PERIOD_MS = 8 * STEP_MS;
-/** Per NIC and address family. Leaves room for nine urgent frames under a switch port's ARP rate limit. */
+/** The most conflict probes sent at once per NIC and family. Leaves nine urgent frames under a switch port's ARP rate limit. */
 const MAX_PROBES_PER_BURST = 5;
-/** The time between bursts in a long scan. A burst may be sent up to `STEP_MS` early. */
+/** The time between bursts of probes if a NIC has too many VIPs to probe within `SCAN_PERIOD_MS`. A burst may be `STEP_MS` early. */
 const LONG_STEP_MS = 2 * STEP_MS;
-/** A delayed scan catches up by at most this much. */
+/** The most lost time that a delayed scan makes up for by probing faster. */
 const MAX_CATCH_UP_MS = 2_000;
 
 type Scan = {
   readonly ifIndex: IfIndex;
   /** The VIPs to scan, starting with the next one to probe. */
   readonly ips: Set<Ip>;
-  /** When the next burst is due. May be in the past if the rate limit delayed the scan. */
+  /** When the next burst of probes is due. May be in the past if the rate limit delayed the scan. */
   dueAt: Instant;
-  /** The earliest time for the next burst, even if it is overdue. */
+  /** The earliest time for the next burst of probes, even if it is overdue. */
   notBefore: Instant;
   /** The number of probes already sent in the current burst. */
   sentInBurst: number;
@@ -47,7 +47,7 @@ export class ConflictScan {
     this.#rateLimiter = rateLimiter;
   }
 
-  /** Adds a newly held VIP to the end of its NIC's scan. */
+  /** Starts probing a newly held VIP for conflicts. It goes last in its NIC's rotation. */
   join(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const key = keyOf(ip, ifIndex);
     const firstAt = after(now, SCAN_PERIOD_MS);
@@ -68,7 +68,7 @@ export class ConflictScan {
     for (const { ips } of this.#scans.values()) ips.delete(ip);
   }
 
-  /** The time that the slowest scan takes to probe each of its VIPs once. */
+  /** The time to probe each held VIP once, on the NIC and address family where that takes longest. */
   get longestPeriodMs(): number {
     let longestMs = SCAN_PERIOD_MS;
     for (const scan of this.#scans.values())
@@ -118,7 +118,7 @@ export class ConflictScan {
     return earliestAt;
   }
 
-  /** The earliest time at which `advance()` can send probes. It may be before `deadline()`. */
+  /** The earliest time at which `advance()` can send probes. It may be before they are due, so they can share another wake-up. */
   get readyAt(): Instant {
     let earliestAt: Instant = NEVER;
     for (const scan of this.#scans.values()) earliestAt = earliest(earliestAt, earliestBurstAt(scan));

@@ -1,41 +1,47 @@
+/** State and timers of a failover group: the VIPs of one previous owner on one NIC. `failover-probes.ts` has the state machine. */
+
 import type { PreviousOwner } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { IfIndex } from '../types.ts';
 
-/** State and timers of a failover group: the VIPs of one previous owner on one NIC. `failover-probes.ts` has the state machine. */
+/** The number of unanswered probes that a failover needs. */
 
 export const FAILOVER_PROBES = 3;
 export const FAILOVER_PROBE_INTERVAL_MS = 15;
 /** The duration of a whole failover probe series. */
 export const FAILOVER_PROBING_MS = FAILOVER_PROBES * FAILOVER_PROBE_INTERVAL_MS;
 const POLL_INTERVAL_MS = 50;
-/** The poll interval while the previous owner's kernel lifetime runs out. Heartbeats give the expiry time to within a few ms. */
+/** How often to probe a previous owner just as its VIPs' kernel lifetime ends. Its heartbeats give that time to within a few ms. */
 const EXPIRY_POLL_INTERVAL_MS = 5;
 export const EXPIRY_MARGIN_MS = 100;
 /**
- * The reply timeout of a poll. Near the lifetime's expiry, a late reply only costs one broadcast, which the kernel also answers. The
- * outage that clients see is one poll interval, plus this timeout, plus `EXPIRY_RECHECK_MS`.
+ * The reply timeout of a poll: a unicast probe to a previous owner that still answers. A false timeout only costs a broadcast probe.
+ * When the owner's VIPs expire, clients see an outage of one poll interval, plus the timeout, plus `EXPIRY_RECHECK_MS`.
  */
 export const POLL_TIMEOUT_MS = 10;
 const EXPIRY_POLL_TIMEOUT_MS = 5;
 /**
- * After a missed poll near the lifetime's expiry, lbd repeats the poll with a broadcast probe, then sends another broadcast. If there
- * is no reply within this time, the previous owner has dropped the VIP.
+ * How long to wait for a reply to two broadcast probes before concluding that the previous owner has dropped a VIP. Applies after an
+ * unanswered unicast probe, around the time that the VIP's kernel lifetime ends.
  */
 const EXPIRY_RECHECK_MS = 16;
 const EXPIRY_RECHECK_PROBES = 2;
 /**
- * How many VIPs to sample near the lifetime's expiry. The kernel takes a few ms to remove hundreds of addresses. Those renewed more
- * than 20 ms after the first may be removed a second later (ADDRCONF_TIMER_FUZZ_MINUS in include/net/addrconf.h).
+ * How many of a previous owner's VIPs to probe when their kernel lifetime ends. More than usual, because VIPs renewed over 20 ms
+ * after the first may be removed a second later (ADDRCONF_TIMER_FUZZ_MINUS in include/net/addrconf.h).
+ * The kernel also takes a few ms to remove hundreds of addresses.
  */
 export const EXPIRY_SAMPLES = 64;
 /** If the previous owner still answers for some VIPs this long after dropping another, lbd probes each VIP individually. */
 const PARTIAL_EXPIRY_MS = 50;
-/** The number of probes after a missed poll. Enough that packet loss during 30 s of polling is not mistaken for silence. */
+/** Broadcast probes to send when a previous owner stops replying. Enough that packet loss within 30 s cannot cause a failover. */
 const RECHECK_PROBES = 5;
 const HOST_POLL_INTERVAL_MS = 50;
-/** As high as `RECHECK_PROBES`, so that lost frames do not look like a switch that answers for a dead host. */
+/**
+ * Unanswered probes for the previous owner's node IP before lbd concludes that a switch is answering for a dead host's VIPs.
+ * As high as `RECHECK_PROBES`, so that packet loss does not lead to that conclusion.
+ */
 const MAX_HOST_MISSES = 5;
 const PROXY_POLL_INTERVAL_MS = 250;
 /** While no machine replies at all, the delay between probes is this fraction of the time spent probing so far. */
@@ -50,27 +56,28 @@ export type Phase =
       readonly intervalMs: number;
       /** When the first probe was sent. A reply to any frame sent since then proves that this host has connectivity. */
       startedAt: Instant | undefined;
-      /** True if this host's connectivity was proven before the last probe, or if no other host on the segment could prove it. */
+      /** True once a peer's reply has shown that this host is not isolated, or if the subnet has no peer that could reply. */
       hasConnectivity: boolean;
-      /** The number of extra probes sent because connectivity was not proven. */
+      /** The number of probes added to the series because no peer has replied, so that this host may be isolated. */
       extraProbes: number;
       sentCount: number;
       nextAt: Instant;
     }
-  /** `sentAt` is when the outstanding poll for `sample` was sent, if there is one. */
+  /** The previous owner still answers, so lbd probes it by unicast. `sentAt` is set while a probe for the VIP `sample` is unanswered. */
   | { readonly status: 'polling'; sample: Ip; sentAt: Instant | undefined; nextAt: Instant }
   | { readonly status: 'yielding'; readonly until: Instant };
 
 export type ProbingPhase = Extract<Phase, { status: 'probing' }>;
 export type PollingPhase = Extract<Phase, { status: 'polling' }>;
 
+/** The VIPs of one previous owner on one NIC, which fail over together. */
 export type Group = {
   readonly key: string;
   readonly ifIndex: IfIndex;
   previousOwner: PreviousOwner;
-  /** The waiting VIPs, and when each joined. `NEVER` marks a VIP that a third machine has claimed, which the samples cannot clear. */
+  /** The VIPs waiting to fail over, and when each began to wait. `NEVER`: a third machine used the VIP, so it needs its own probes. */
   readonly waiting: Map<Ip, Instant>;
-  /** The waiting VIPs that lbd probes on behalf of the whole group. */
+  /** The few waiting VIPs that lbd probes, to represent all VIPs of this previous owner. */
   readonly samples: Set<Ip>;
   phase: Phase;
   /** When the previous owner first replied for one of the VIPs. */
@@ -79,12 +86,12 @@ export type Group = {
   readonly hostPoll: { isPending: boolean; misses: number; nextAt: Instant };
   /** When the previous owner last replied, for a VIP or for its node IP. */
   lastReplyAt: Instant | undefined;
-  /** When the previous owner last missed a poll for a VIP. */
+  /** When a unicast probe to the previous owner for one of its VIPs last timed out. */
   lastMissAt: Instant | undefined;
   /** The first VIP that the previous owner stopped answering for while it still answered for others. */
   firstExpired: { readonly ip: Ip; readonly at: Instant } | undefined;
   yieldCount: number;
-  /** True if a third machine claimed one of the VIPs, or only some of them expired. Each VIP must then be probed individually. */
+  /** True if each VIP needs its own probes, because a third machine answered for one of them, or only some of them expired. */
   isMixed: boolean;
 };
 
@@ -103,8 +110,8 @@ export function startProbing(from: Instant, startedAt?: Instant): ProbingPhase {
 }
 
 /**
- * The phase after a missed poll, with the first broadcast already sent. Before the lifetime's expiry, either a frame was lost or the
- * previous owner released the VIP, and it takes several probes to tell which.
+ * Returns the broadcast probing phase that follows an unanswered unicast probe, with its first probe counted as sent. Unless the VIPs
+ * are about to expire, it takes several probes to distinguish a lost frame from a released VIP.
  */
 export function startRecheck(group: Group, now: Instant): ProbingPhase {
   const [probeCount, intervalMs] = isNearExpiry(group, now)
@@ -113,12 +120,12 @@ export function startRecheck(group: Group, now: Instant): ProbingPhase {
   return { ...startProbing(after(now, intervalMs), now), probeCount, intervalMs, sentCount: 1 };
 }
 
-/** When a poll that is sent now times out. */
+/** When a unicast probe that is sent to the previous owner now times out. */
 export function pollTimeoutAt(group: Group, now: Instant): Instant {
   return after(now, isNearExpiry(group, now) ? EXPIRY_POLL_TIMEOUT_MS : POLL_TIMEOUT_MS);
 }
 
-/** Schedules the last probes just before the earliest failover time, because a host that was only paused may answer again by then. */
+/** Schedules the last probes just before `failoverAt`, because a previous owner that was only stalled may answer again by then. */
 export function probeUntil(
   failoverAt: Instant,
   now: Instant,
@@ -147,19 +154,19 @@ export function isNearExpiry({ previousOwner }: Group, now: Instant): boolean {
   return now >= after(lifetimeEndsAt, -EXPIRY_MARGIN_MS) && now <= after(lifetimeEndsAt, lifetimeLateMs);
 }
 
-/** The VIP that has been silent for `PARTIAL_EXPIRY_MS` while the previous owner keeps answering for other VIPs, if any. */
+/** A VIP that the previous owner stopped answering for over `PARTIAL_EXPIRY_MS` ago, while it still answers for others. */
 export function earlyExpiredVip({ firstExpired }: Group, now: Instant): Ip | undefined {
   return firstExpired !== undefined && now > after(firstExpired.at, PARTIAL_EXPIRY_MS)
     ? firstExpired.ip
     : undefined;
 }
 
-/** Whether the previous owner has replied to anything since the outstanding poll was sent. */
+/** Whether the previous owner has replied, for any VIP or its node IP, since the pending unicast probe was sent. */
 export function hasRepliedSincePoll({ lastReplyAt }: Group, { sentAt }: PollingPhase): boolean {
   return lastReplyAt !== undefined && sentAt !== undefined && lastReplyAt >= sentAt;
 }
 
-/** Whether the previous owner has replied, and its kernel lifetime has not expired. It may then still hold VIPs other than the samples. */
+/** Whether the previous owner may still hold VIPs that lbd has not probed: it has replied, and their lifetime has not ended. */
 export function mayHoldOtherVips(
   { lastReplyAt, previousOwner: { lifetimeEndsAt } }: Group,
   now: Instant,
@@ -181,7 +188,7 @@ export function earliestFailoverAt({
   return latest(notBefore, after(lastMissAt, minDelayMs));
 }
 
-/** Handles a reply for the previous owner's node IP. That host is not isolated and has released the VIPs, so the delay is skipped. */
+/** Handles a reply for the previous owner's node IP. That host is not isolated, so the failover need not wait for it to notice. */
 export function onNodeIpReply(group: Group, now: Instant): void {
   group.lastReplyAt = now;
   const { phase, lastMissAt } = group;
@@ -189,7 +196,7 @@ export function onNodeIpReply(group: Group, now: Instant): void {
   if (isWaiting && lastMissAt !== undefined) group.phase = startProbing(now);
 }
 
-/** When to probe again while no machine replies at all. Never later than the lifetime's expiry, which may allow the failover. */
+/** When to probe again while no machine replies at all. No later than when the previous owner's VIPs have certainly expired. */
 export function nextIsolatedProbeAt(
   group: Group,
   { startedAt = NEVER }: ProbingPhase,
@@ -210,12 +217,12 @@ export function isProxied({ phase, hostPoll }: Group): boolean {
   return phase.status === 'polling' && hostPoll.misses >= MAX_HOST_MISSES;
 }
 
-/** When lbd starts to ignore a switch's proxy replies. `NEVER` for permanent VIPs, which the previous owner may still hold. */
+/** When the previous owner's VIPs have certainly expired, so later replies are a switch's proxy ARP. `NEVER` for permanent VIPs. */
 export function proxyDeadline({ previousOwner: { lifetimeEndsAt, notBefore } }: Group): Instant {
   return latest(notBefore, after(lifetimeEndsAt, PROXY_GRACE_MS));
 }
 
-/** Whether the previous owner's kernel lifetime has definitely expired. A reply after the expiry time means that it still renews its VIPs. */
+/** Whether the previous owner's VIPs have certainly expired in its kernel. False if it replied later, as it then still renews them. */
 export function hasLifetimeExpired(group: Group, now: Instant): boolean {
   const endsAt = proxyDeadline(group);
   return now >= endsAt && (group.lastReplyAt === undefined || group.lastReplyAt < endsAt);

@@ -1,3 +1,24 @@
+/**
+ * Decides when a standby may add the VIPs of a failed owner: only after ARP or NDP probes get no reply (safety rule 3). The VIPs of
+ * one previous owner on one NIC form a group, and lbd probes a few samples on behalf of the group. If some VIPs expire while others
+ * still answer, lbd probes each individually, because a kernel may keep the last renewed ones longer.
+ *
+ *   probing ──no reply, and the minimum delay has passed──► free: the standby may add all waiting VIPs
+ *     │ ▲ └──a standby with a lower MAC probes too──► yielding ──YIELD_MS──► probing
+ *     │ └──a poll times out── polling: the previous owner still answers; its VIPs get unicast probes (polls) in rotation
+ *     └──the previous owner replies──►┘
+ *
+ * - A switch with ARP suppression (RFC 9161) keeps answering with the MAC of a host that is off. So if the previous owner's node IP
+ *   is silent, lbd ignores replies for its VIPs from `PROXY_GRACE_MS` after their kernel lifetime has expired.
+ * - Silence counts only if this host has connectivity: a peer, or the previous owner's node IP, must answer a frame that was sent
+ *   between the first and the last probe (`ConnectivityOf`). Until then lbd keeps probing. With only two hosts, the expiry of the
+ *   kernel lifetime is enough.
+ * - A previous owner that stops answering altogether may be isolated, and gets time to release its VIPs (`earliestFailoverAt()`).
+ * - A reply from any other MAC is a conflict. That VIP leaves the group, and the others are probed individually.
+ *
+ * Memory is bounded by the waiting VIPs, and frames by the host's shared probe budget.
+ */
+
 import type { MemberName, PreviousOwner, ReplyEvidence } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
@@ -33,38 +54,17 @@ import {
 } from './failover-probe-group.ts';
 import { type ProbeFrame, probeBudget, STALL_THRESHOLD_MS } from './probing.ts';
 
-/**
- * Decides when a standby may add the VIPs of a failed owner: only after ARP or NDP probes get no reply (safety rule 3). The VIPs of
- * one previous owner on one NIC form a group, and lbd probes a few samples on behalf of the group. If some VIPs expire while others
- * still answer, lbd probes each individually, because a kernel may keep the last renewed ones longer.
- *
- *   probing ──no reply, and the minimum delay has passed──► free: the standby may add all waiting VIPs
- *     │ ▲ └──a standby with a lower MAC probes too──► yielding ──YIELD_MS──► probing
- *     │ └──a poll times out── polling: the previous owner still answers; its VIPs get unicast probes (polls) in rotation
- *     └──the previous owner replies──►┘
- *
- * - A switch with ARP suppression (RFC 9161) keeps answering with the MAC of a host that is off. So if the previous owner's node IP
- *   is silent, lbd ignores replies for its VIPs from `PROXY_GRACE_MS` after their kernel lifetime has expired.
- * - Silence counts only if this host has connectivity: a peer, or the previous owner's node IP, must answer a frame that was sent
- *   between the first and the last probe (`ConnectivityOf`). Until then lbd keeps probing. With only two hosts, the expiry of the
- *   kernel lifetime is enough.
- * - A previous owner that stops answering altogether may be isolated, and gets time to release its VIPs (`earliestFailoverAt()`).
- * - A reply from any other MAC is a conflict. That VIP leaves the group, and the others are probed individually.
- *
- * Memory is bounded by the waiting VIPs, and frames by the host's shared probe budget.
- */
-
 export const SAMPLES = 3;
-/** Includes the samples that are added because another standby probes them. */
+/** The most VIPs of one previous owner that lbd probes, including those that it adds because another standby probes them. */
 const MAX_SAMPLES = EXPIRY_SAMPLES + SAMPLES;
-/** lbd backs off after this many extra probes without proof of connectivity. Once there is proof, it sends several probes again. */
+/** After this many extra probes with no reply from any peer, lbd probes less often. When a peer replies, it repeats the series. */
 const BACKOFF_AFTER_PROBES = 3;
 export const YIELD_MS = 100;
-/** Limits yielding, so that a machine that keeps probing an address without ever using it cannot block a failover. */
+/** How often lbd gives way to another machine that probes the same VIP. Limited, so that endless probes cannot block a failover. */
 export const MAX_YIELDS = 3;
-/** How long the result stays valid after a VIP was found free. */
+/** How long lbd may add a VIP after its failover probes got no reply. */
 export const FREE_VALID_MS = 200;
-/** Multiples of the golden ratio, modulo 1, are evenly distributed, which spreads the samples over the VIPs. */
+/** Used to pick VIPs to probe evenly from a list: multiples of the golden ratio, modulo 1, are evenly distributed. */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
 export type StillServed = {
@@ -78,29 +78,29 @@ export type StillServed = {
 
 export type FailoverProbeOutput = {
   readonly frames: readonly ProbeFrame[];
-  /** VIPs that stopped waiting. `free`: lbd may add the VIP. `unverified`: lbd must first probe it individually. */
+  /** VIPs that no longer wait for their previous owner. `free`: lbd may add the VIP. `unverified`: it needs its own probes first. */
   readonly concluded: readonly { readonly ip: Ip; readonly result: 'free' | 'unverified' }[];
-  /** One entry for each group whose previous owner was just found to be still answering. */
+  /** The previous owners that were just found to be still answering for their VIPs, for the log. */
   readonly stillServed: readonly StillServed[];
 };
 
 /** The state of a VIP that is waiting to fail over to this host. */
 export type FailoverState = {
   readonly previousOwner: PreviousOwner;
-  /** When the previous owner first replied for a VIP of the group; undefined if it has not. */
+  /** When the previous owner first replied for one of its VIPs during this failover; undefined if it has not. */
   readonly servedSince: Instant | undefined;
-  /** When lbd starts to ignore the replies. Set only if the previous owner's node IP is silent, so a switch must be sending them. */
+  /** When lbd starts to ignore replies for the VIP. Set only if the previous owner's node IP is silent, so a switch is sending them. */
   readonly proxyDeadline: Instant | undefined;
 };
 
-/** Returns this host's connectivity on the segment of `ip`. Undefined if the segment has no peer, so silent probes alone decide. */
+/** Returns the latest proof that this host's packets reach a peer in the subnet of `ip`. Undefined if the subnet has no peer. */
 export type ConnectivityOf = (ifIndex: IfIndex, ip: Ip) => ReplyEvidence | undefined;
 
-/** Information about the network that does not come from this host's own probes. */
+/** What lbd knows about other machines without probing: from gossip, and from overheard ARP and NDP frames. */
 export type SegmentView = {
   readonly connectivityOf?: ConnectivityOf | undefined;
   readonly recentClaims?: RecentClaims;
-  /** Returns undefined unless `mac` belongs to another cluster member. */
+  /** Returns whether lbd runs or has exited on the member with this MAC; undefined if the MAC is not another member's. */
   readonly memberOf?: ((mac: Mac) => MemberDaemonState | undefined) | undefined;
 };
 
@@ -134,7 +134,7 @@ export class FailoverProbes {
     if (group.samples.size < SAMPLES) this.#addSample(group, ip, now);
   }
 
-  /** Removes `ip` from its group, and discards its probe result. */
+  /** Stops the failover probes for `ip`, and discards its result. */
   leave(ip: Ip): void {
     this.#foundFreeAt.delete(ip);
     const group = this.#groupOf.get(ip);
@@ -147,7 +147,7 @@ export class FailoverProbes {
     else if (group.samples.delete(ip) || isPolled) this.#replaceSample(group);
   }
 
-  /** Whether `ip` was found free within the last `FREE_VALID_MS`. */
+  /** Whether the failover probes for `ip` ended without a reply within the last `FREE_VALID_MS`. */
   isFree(ip: Ip, now: Instant): boolean {
     const at = this.#foundFreeAt.get(ip);
     return at !== undefined && now <= after(at, FREE_VALID_MS);
@@ -160,7 +160,7 @@ export class FailoverProbes {
     return { previousOwner, servedSince, proxyDeadline: isProxied(group) ? proxyDeadline(group) : undefined };
   }
 
-  /** Whether `ip` is a waiting VIP or a previous owner's node IP on this NIC. */
+  /** Whether `ip` is a VIP that waits to fail over on this NIC, or the node IP of its previous owner. */
   isInterestedIn(ip: Ip, ifIndex: IfIndex): boolean {
     if (this.#groupOf.get(ip)?.ifIndex === ifIndex) return true;
     for (const group of this.#groups.values())
@@ -169,8 +169,8 @@ export class FailoverProbes {
   }
 
   /**
-   * Handles an ARP or NDP claim on `ip`, and returns who sent it. With `other`, the VIP leaves its group. `isLeftOver` is true if the
-   * sender's lbd has exited; the claim then counts only if the sender is the previous owner.
+   * Handles an ARP or NDP frame in which a machine uses `ip`, and returns who sent it. With `other`, the VIP's failover stops.
+   * `isLeftOver` is true if the sender's lbd has exited; the frame then counts only if the sender is the previous owner.
    */
   onClaim(
     { ip, mac, isReply }: WireClaim,
@@ -200,7 +200,7 @@ export class FailoverProbes {
 
   /**
    * Breaks the tie when another standby, with a different view of the members, also probes `ip`. The host with the higher MAC waits
-   * for `YIELD_MS`. The other host adds `ip` to its samples, so that the waiting host sees its probes.
+   * for `YIELD_MS`. The other host starts probing `ip` itself, so that the waiting host sees its probes.
    */
   onCompetingProbe(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
     const group = this.#groupOf.get(ip);
@@ -234,7 +234,7 @@ export class FailoverProbes {
     }
   }
 
-  /** Returns the probes that are due and within the budget, and the VIPs that now have a result. */
+  /** Returns the probes that are due and within the rate limit, and the VIPs that now have a result. */
   advance(now: Instant): FailoverProbeOutput {
     const output: PendingOutput = { frames: [], concluded: [] };
     for (const group of this.#groups.values()) this.#advanceGroup(group, now, output);
@@ -272,7 +272,7 @@ export class FailoverProbes {
     else this.#sendExtraProbe(group, phase, now, output);
   }
 
-  /** Whether the lifetime's expiry allows the failover. It does not if this host expects replies from peers, because it is then isolated. */
+  /** Whether to fail over because the previous owner's VIPs have expired. False if peers should have replied: this host is isolated. */
   #isFreeByExpiry(group: Group, now: Instant): boolean {
     return hasLifetimeExpired(group, now) && this.#connectivityIn(group)?.isExpected !== true;
   }
@@ -290,7 +290,7 @@ export class FailoverProbes {
     else phase.nextAt = nextIsolatedProbeAt(group, phase, now);
   }
 
-  /** Records whether this host has connectivity. A host that was just isolated, or cannot send, would find every VIP silent. */
+  /** Records whether a peer has replied since probing began. Otherwise this host may be isolated, and every VIP would seem free. */
   #updateConnectivity(group: Group, phase: ProbingPhase): void {
     const { lastReplyAt } = group;
     const { startedAt } = phase;
@@ -332,7 +332,7 @@ export class FailoverProbes {
     const expiredVip = earlyExpiredVip(group, now);
     if (expiredVip !== undefined) {
       phase.sample = expiredVip;
-      // A reply for the previous owner's node IP proves this host's connectivity.
+      // Also probe the previous owner's node IP, because a reply proves that this host is not isolated.
       return this.#pollHost(group, now, output);
     }
     const { waiting } = group;
@@ -356,13 +356,13 @@ export class FailoverProbes {
     group.firstExpired ??= { ip, at: now };
     output.frames.push({ ifIndex, ip, to: previousOwner.mac });
     this.#broadcast(group, output);
-    // A kernel that removes a VIP still replies for its node IP, which proves this host's connectivity.
+    // Also probe the previous owner's node IP. It still answers after its VIPs expire, which proves that this host is not isolated.
     this.#pollHost(group, now, output);
     group.lastMissAt = now;
     group.phase = startRecheck(group, now);
   }
 
-  /** Picks new samples, including the VIP whose poll timed out. */
+  /** Picks a new sample of the previous owner's VIPs to probe, including `missedIp`, whose unicast probe timed out. */
   #resample(group: Group, missedIp: Ip, now: Instant): void {
     const count = this.#sampleCount(group, now);
     group.samples.clear();
@@ -370,13 +370,13 @@ export class FailoverProbes {
     this.#fillSamples(group, count);
   }
 
-  /** Uses many samples if they must represent the whole group, limited to what the budget allows for three probes each. */
+  /** How many VIPs to probe: many if the result will apply to all the previous owner's VIPs, as far as the rate limit allows. */
   #sampleCount(group: Group, now: Instant): number {
     const affordable = Math.floor(this.#budget.available(now) / 3) - 1;
     return mayHoldOtherVips(group, now) ? SAMPLES : Math.max(SAMPLES, Math.min(EXPIRY_SAMPLES, affordable));
   }
 
-  /** Handles a reply from the previous owner for the VIP `ip`. */
+  /** Handles a previous owner that still answers for the VIP `ip`: the failover waits, and lbd probes that host by unicast. */
   #onVipReply(group: Group, ip: Ip, now: Instant): void {
     const { phase, ifIndex, previousOwner, hostPoll } = group;
     if (group.firstExpired?.ip === ip) group.firstExpired = undefined;
@@ -398,26 +398,26 @@ export class FailoverProbes {
   #pollHost(group: Group, now: Instant, output: PendingOutput): void {
     if (!this.#budget.takeAll(1, now)) return;
     const { hostPoll, ifIndex, phase, previousOwner } = group;
-    // A silent node IP indicates a switch's proxy replies only while the VIPs still answer.
+    // Count an unanswered probe for the node IP only while the VIPs still answer, as only that points to a switch's proxy ARP.
     if (hostPoll.isPending && phase.status === 'polling') hostPoll.misses += 1;
     hostPoll.isPending = true;
     output.frames.push({ ifIndex, ip: previousOwner.ip, to: previousOwner.mac });
     hostPoll.nextAt = nextHostPollAt(group, now);
   }
 
-  /** Ends the wait of all VIPs in the group. Each is either free for the standby to add, or must be probed individually. */
+  /** Ends the failover probes for a previous owner's VIPs. Each VIP is then either free to add, or needs its own probes. */
   #concludeGroup(group: Group, now: Instant, output: PendingOutput): void {
     const samplesCoverAll = !mayHoldOtherVips(group, now);
     const { startedAt: firstProbeAt = now } = group.phase.status === 'probing' ? group.phase : {};
     for (const [ip, joinedAt] of group.waiting) {
       this.#groupOf.delete(ip);
-      // The probes do not cover a VIP that joined after the first probe: another standby may have acquired it in the meantime.
+      // The result does not apply to a VIP that began to wait after the first probe, as another standby may have acquired it.
       const isCovered = joinedAt <= firstProbeAt && (samplesCoverAll || group.samples.has(ip));
       const isFree = !group.isMixed && isCovered;
       if (isFree) this.#foundFreeAt.set(ip, now);
       output.concluded.push({ ip, result: isFree ? 'free' : 'unverified' });
     }
-    // VIPs that join later start a new group and are probed again, because another standby may have acquired them.
+    // Forget the result, so that later VIPs of this previous owner are probed again: another standby may have acquired them.
     this.#groups.delete(group.key);
   }
 
@@ -462,7 +462,7 @@ export class FailoverProbes {
     if (group.phase.status === 'probing' && group.phase.sentCount > 0) group.phase = startProbing(now);
   }
 
-  /** Replaces a sample that left the group, and restarts the probe series if it has begun. */
+  /** Picks another VIP to probe after a probed one stopped waiting, and restarts the probe series if it has begun. */
   #replaceSample(group: Group): void {
     const { phase } = group;
     if (phase.status === 'polling' && !group.waiting.has(phase.sample)) {
@@ -475,7 +475,7 @@ export class FailoverProbes {
       group.phase = startProbing(instant(0));
   }
 
-  /** Adds samples up to `count`, at uneven distances over the waiting VIPs, because adjacent VIPs are renewed and expire together. */
+  /** Picks more VIPs to probe, up to `count`. They are spread over the list, because adjacent VIPs are renewed and expire together. */
   #fillSamples({ samples, waiting }: Group, count: number): void {
     let index = 0;
     for (const ip of waiting.keys()) {

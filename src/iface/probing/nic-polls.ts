@@ -1,10 +1,3 @@
-import { assert } from '../../lib/assert.ts';
-import type { Ip } from '../../lib/ip.ts';
-import type { Mac } from '../../lib/mac.ts';
-import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
-import type { IfIndex } from '../types.ts';
-import type { ProbeFrame } from './probing.ts';
-
 /**
  * Speeds up the migration from another load balancer, which answers for VIPs from a cluster member's NIC while it still runs. lbd
  * sends that NIC a unicast probe (a poll) twice a second, rotating through its VIPs. When a poll times out, lbd probes all of those
@@ -14,10 +7,17 @@ import type { ProbeFrame } from './probing.ts';
  * room for a new Service under the 15 ARP frames per second that switches allow.
  */
 
+import { assert } from '../../lib/assert.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Mac } from '../../lib/mac.ts';
+import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
+import type { IfIndex } from '../types.ts';
+import type { ProbeFrame } from './probing.ts';
+
 export const POLLS_PER_S = 5;
 const POLL_EVERY_MS = 500;
 const MIN_POLL_GAP_MS = 1_000 / POLLS_PER_S;
-/** The reply timeout of a poll. A false timeout only costs one probe series. */
+/** The reply timeout of a unicast probe to a member's NIC. A false timeout only costs one series of broadcast probes. */
 const POLL_TIMEOUT_MS = 100;
 
 type PolledNic = {
@@ -31,12 +31,12 @@ type PolledNic = {
 };
 
 export class NicPolls {
-  /** Bounded by the number of VIPs. */
+  /** The NIC that answers for each polled VIP. */
   readonly #nicOf = new Map<Ip, PolledNic>();
   readonly #nics = new Map<string, PolledNic>();
   #readyAt: Instant = instant(Number.NEGATIVE_INFINITY);
 
-  /** Starts polling `ip` at `mac`, the member's NIC that answers for it. */
+  /** Starts sending periodic unicast probes for `ip` to `mac`, the member's NIC that still answers for it. */
   join(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant): void {
     const key = keyOf(ifIndex, mac);
     const current = this.#nicOf.get(ip);
@@ -69,7 +69,7 @@ export class NicPolls {
     nic.dueAt = after(now, POLL_EVERY_MS);
   }
 
-  /** Returns the poll that is due, and in `silent` the VIPs of NICs that stopped answering. Those VIPs are no longer polled. */
+  /** Returns the unicast probe that is due, if any. `silent` has the VIPs of NICs that stopped answering; they are no longer polled. */
   advance(now: Instant): { readonly frames: readonly ProbeFrame[]; readonly silent: readonly Ip[] } {
     const due = [...this.#nics.values()].filter(({ dueAt }) => dueAt <= now);
     const silent = due.filter(({ isPending }) => isPending).flatMap(({ ips }) => [...ips]);

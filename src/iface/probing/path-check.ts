@@ -1,6 +1,3 @@
-import type { Mac } from '../../lib/mac.ts';
-import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
-
 /**
  * The reachability state of one address for `reachability.ts`: when the next probe is due, where it goes, and what the replies prove.
  * A witness is another machine on the same NIC, whose reply shows that this host's own link works.
@@ -9,11 +6,14 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
  * broadcasts even for a host that is off, so a broadcast's reply with the known MAC counts only after a unicast probe confirms it.
  */
 
+import type { Mac } from '../../lib/mac.ts';
+import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
+
 export type PathState = {
   readonly answer: 'yes' | 'no' | 'unknown';
   /** How long the address has been proven unreachable; 0 unless `answer` is `no`. */
   readonly silentMs: number;
-  /** How long probes have gone unanswered, whether or not a witness replied. 0 until the third probe has timed out. */
+  /** How long probes have gone unanswered, even if this host's own link may be at fault. 0 until the third probe has timed out. */
   readonly unansweredMs: number;
   /** The MAC of the last reply. Set while `answer` is `yes`. */
   readonly mac?: Mac;
@@ -23,14 +23,14 @@ export const UNKNOWN: PathState = { answer: 'unknown', silentMs: 0, unansweredMs
 
 const MIN_MISSES = 3;
 export const REPLY_TIMEOUT_MS = 30;
-/** The delays after the first unanswered probes. Later delays are half of the silence so far, capped at the regular interval. */
+/** The retry delays after the first unanswered probes. Later ones are half the time unanswered so far, up to the regular interval. */
 const RETRY_MS = [30, 30, 240, 400];
-/** Silence of this length rules out a short freeze, such as a snapshot of a VM. The fifth probe reaches it. */
+/** An address that is unanswered for this long is not just briefly frozen, as in a VM snapshot. The fifth probe is sent by then. */
 export const FREEZE_MS = 700;
 /** An address that stays silent this long is probed less often. When its host returns, that host's ARP requests trigger a probe. */
 const LONG_SILENCE_MS = 300_000;
 const LONG_SILENCE_EVERY_MS = 10_000;
-/** After this many probes without a witness's reply, earlier misses no longer count. The limit for `no` tolerates a few lost frames. */
+/** After this many probes with no reply from any machine, misses stop counting, as this host may be at fault. By current answer. */
 const MAX_UNWITNESSED = { no: 6, yes: 2, unknown: 2 };
 
 export class PathCheck {
@@ -44,7 +44,7 @@ export class PathCheck {
   /** The number of probes since the last reply. */
   #sentSinceReply = 0;
   #firstSentAt: Instant;
-  /** The number of unanswered probes that count towards the answer `no`. */
+  /** The number of unanswered probes that count as proof that the address is unreachable. */
   #misses = 0;
   #firstMissAt: Instant;
   #unwitnessedProbes = 0;
@@ -57,7 +57,7 @@ export class PathCheck {
     this.sentAt = this.nextAt = this.#firstSentAt = this.#firstMissAt = now;
   }
 
-  /** Whether the next probe can change the answer soon, so it takes priority over routine polls. */
+  /** Whether the next probe may soon prove the address reachable or unreachable, so it takes priority over routine probes. */
   get isDecisive(): boolean {
     return this.#isExpedited || (this.#sentSinceReply > 0 && this.#sentSinceReply < 2 * RETRY_MS.length);
   }
@@ -68,7 +68,7 @@ export class PathCheck {
     this.#isExpedited = true;
   }
 
-  /** Records a probe, and returns its destination MAC (undefined: broadcast). `witnessedAt` is the last reply from any machine on the NIC. */
+  /** Records a probe, and returns its destination MAC (undefined: broadcast). `witnessedAt` is when any machine last replied. */
   send(
     everyMs: number,
     witnessedAt: Instant,
@@ -90,7 +90,7 @@ export class PathCheck {
     return { to: this.#wasBroadcast ? undefined : this.#mac, needsWitness: this.#unwitnessedProbes > 0 };
   }
 
-  /** Handles a reply. Returns true if it answers a unicast probe, so that this machine can be a witness for other addresses. */
+  /** Handles a reply for the address. Returns true if the probe was unicast, which proves that this host's own link works. */
   onReply(mac: Mac, everyMs: number, now: Instant): boolean {
     const wasBroadcast = this.#wasBroadcast;
     this.#wasBroadcast = false;
@@ -108,7 +108,7 @@ export class PathCheck {
     return !wasBroadcast;
   }
 
-  /** Updates the state when the outstanding probe has timed out. */
+  /** Updates the address's reachability after a probe has timed out. `witnessedAt` is when any machine on the NIC last replied. */
   onTimeout(witnessedAt: Instant): void {
     this.timeoutAt = NEVER;
     const unansweredMs = this.sentAt - this.#firstSentAt;

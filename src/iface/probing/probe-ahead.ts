@@ -19,7 +19,7 @@ export class ProbeAhead {
   /** Addresses that became the next in their pool because a Service got the preceding one. Another Service may follow at once. */
   readonly #promoted = new Set<Ip>();
   #dueAt: Instant = NEVER;
-  /** True if background probes are due, but must wait for other probe series to finish. */
+  /** True if low-priority probes of free IPs are due, but must wait until no other address is being probed. */
   #isWaiting = false;
 
   constructor(
@@ -38,19 +38,19 @@ export class ProbeAhead {
     for (const ip of this.#promoted) if (this.#candidates.get(ip) !== 'next') this.#promoted.delete(ip);
     for (const { ip, urgency } of candidates)
       if (urgency === 'next' && previous.get(ip) === 'later') this.#promoted.add(ip);
-    // Former candidates now belong to Services. A member's earlier reply for one would be stale when the address is free again.
+    // IPs that left the list now belong to Services. Discard members' earlier replies, which would be stale once an IP is free again.
     for (const ip of previous.keys()) if (!this.#candidates.has(ip)) this.#probing.forgetRelease(ip);
     this.#dueAt = instant(0);
   }
 
-  /** Handles a member's reply for an address that this host should not hold. `previous` is the probe result before the reply. */
+  /** Handles a member that still answers for an IP that this host does not hold. If a Service might get the IP, retries soon. */
   onMemberReply(ip: Ip, previous: ProbeResult | undefined, now: Instant): void {
     if (!this.#candidates.has(ip)) return this.#probing.forget(ip);
     this.#probing.expectRelease(ip, previous, now);
     this.schedule(now);
   }
 
-  /** Discards members' replies for addresses that they have since released. Returns whether there were any. */
+  /** Discards cached probe replies from members that have since released these IPs. Returns whether there were any. */
   onReleased(ips: readonly Ip[], now: Instant): boolean {
     const answered = ips.filter((ip) => this.#probing.forgetRelease(ip));
     if (answered.length > 0) this.schedule(now);

@@ -1,11 +1,3 @@
-import { Alarms } from '../../lib/alarms.ts';
-import type { Ip } from '../../lib/ip.ts';
-import type { Mac } from '../../lib/mac.ts';
-import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
-import { TokenBucket } from '../../lib/token-bucket.ts';
-import type { IfIndex, ProbeResult } from '../types.ts';
-import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
-
 /**
  * Checks whether another machine uses an address, and caches the result. A probe series is three ARP probes (sender 0.0.0.0) or
  * neighbour solicitations, then a wait for replies. RFC 5227 2.1.1 takes 5 to 7 s for this, which is too long for a Service.
@@ -14,7 +6,7 @@ import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
  *                            └──────────────a reply───────────┴──► answered; probed again after CONFLICT_RETRY_MS
  *
  * - The next free addresses are probed ahead of time (`SLOW_TIMING`, 150 ms). An address that a Service requests is probed while the
- *   Service waits (`FAST_TIMING`, 40 ms), unless another machine claimed it recently.
+ *   Service waits (`FAST_TIMING`, 40 ms), unless another machine used it recently.
  * - An address that is presumed free may be written to a Service's status, but not added. The rest of the wait overlaps the write.
  * - A cached result misses a machine that appeared since. So when a Service gets the address, lbd sends one confirmation probe,
  *   without waiting for it (`confirm()`).
@@ -26,14 +18,22 @@ import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
  *   starting at `RELEASE_FIRST_RETRY_MS`.
  */
 
+import { Alarms } from '../../lib/alarms.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Mac } from '../../lib/mac.ts';
+import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
+import { TokenBucket } from '../../lib/token-bucket.ts';
+import type { IfIndex, ProbeResult } from '../types.ts';
+import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
+
 export const PROBE_COUNT = 3;
 
 /** The timing of a probe series: the interval between probes, and the waits after the last one. */
 export type ProbeTiming = {
   readonly intervalMs: number;
-  /** The address is presumed free this long after the last probe. */
+  /** This long after the last probe, the IP may be written to a Service's status, while lbd keeps listening for replies. */
   readonly presumeFreeMs: number;
-  /** The address is confirmed free this long after the last probe. */
+  /** This long after the last probe, the IP counts as free and may be added to a NIC. */
   readonly listenMs: number;
 };
 
@@ -41,13 +41,13 @@ export function uniformTiming(intervalMs: number): ProbeTiming {
   return { intervalMs, presumeFreeMs: intervalMs, listenMs: intervalMs };
 }
 
-/** For probes that no Service is waiting for, or that may get a slow reply. */
+/** The timing for probes that no Service is waiting for, or that may get a slow reply. */
 export const SLOW_TIMING = uniformTiming(50);
-/** For an address that a Service is waiting for. Takes about as long as a failover's probes (`failover-probe-group.ts`). */
+/** The probe timing for an IP that a Service is waiting for. It takes 40 ms, about as long as a failover's probes. */
 export const FAST_TIMING: ProbeTiming = { intervalMs: 8, presumeFreeMs: 8, listenMs: 24 };
-/** How long a "no reply" result is cached. lbd also receives new owners' announcements, so this only limits the effect of missed ones. */
+/** How long a "no reply" result is cached. It can be long, because lbd also sees announcements from machines that start to use the IP. */
 export const RESULT_VALID_MS = 60_000;
-/** lbd probes again this long before a cached result expires, so that candidate addresses always have a valid one. */
+/** lbd probes again this long before a cached result expires, so that the next free IPs of each pool always have a valid result. */
 const REFRESH_BEFORE_MS = 20_000;
 /** lbd releases a new VIP if another machine replies for it within this time after it was added. */
 export const LATE_REPLY_MS = 150;
@@ -56,15 +56,15 @@ export const STALL_THRESHOLD_MS = 200;
 export const CONFLICT_RETRY_MS = 60_000;
 /** The time within which a member is expected to remove a deleted Service's VIP. */
 export const MEMBER_RELEASE_MS = 1_000;
-/** A "no reply" result that is newer than this needs no confirmation probe. */
+/** When a Service gets an IP, lbd probes it once more, unless the cached "no reply" result is newer than this. */
 const CONFIRM_AFTER_MS = 100;
-/** How long lbd accepts a reply to a confirmation probe. */
+/** How long lbd accepts a reply to a confirmation probe: the one extra probe that it sends when a Service gets an IP. */
 const CONFIRMATION_WINDOW_MS = 1_000;
-/** If probes were skipped, a confirmation probe follows after this delay (PROBE_MIN of RFC 5227). */
+/** If the rate limit made lbd skip probes for an IP, one more probe follows after this delay (PROBE_MIN of RFC 5227). */
 const CONFIRM_SKIPPED_MS = 1_000;
-/** The maximum number of queued confirmation probes. Further addresses are not confirmed. */
+/** The most newly allocated IPs that may wait for their extra (confirmation) probe. Further IPs get none. */
 const MAX_CONFIRMATIONS = 64;
-/** The time within which a machine usually answers a confirmation probe. */
+/** The time within which a machine usually answers an ARP or NDP probe. */
 export const TYPICAL_REPLY_MS = 5;
 const RELEASE_FIRST_RETRY_MS = 20;
 /** Above this many cached results, lbd evicts the oldest, which only costs another probe series. */
@@ -73,15 +73,15 @@ export const MAX_RESULTS = 16_384;
 const FRAMES_PER_S = 5_000;
 const BURST_FRAMES = 256;
 
-/** Creates the token bucket that all of a host's probes share. */
+/** Creates the rate limit that all of a host's ARP and NDP probes share. */
 export function probeBudget(): TokenBucket {
   return new TokenBucket(FRAMES_PER_S, BURST_FRAMES);
 }
 
-/** A probe result is valid only for the NIC that the probes were sent on. */
+/** A cached probe result. It is valid only for the NIC that the probes were sent on. */
 type CachedResult = ProbeResult & { readonly ifIndex: IfIndex };
 
-/** Which probes of a series bypass the switch port's rate limit. At the limit, `first` skips the other two, and `none` delays all three. */
+/** Which of an IP's three probes bypass the switch port's ARP rate limit. At the limit, `first` skips the rest; `none` delays all. */
 export type Urgency = 'all' | 'first' | 'none';
 
 type ProbeSeries = {
@@ -96,12 +96,12 @@ type ProbeSeries = {
   isPresumedFree: boolean;
 };
 
-/** `to` is the destination MAC of a unicast probe; undefined for a broadcast. */
+/** An ARP or NDP probe to send for `ip`. `to` is the destination MAC of a unicast probe; undefined for a broadcast. */
 export type ProbeFrame = { readonly ifIndex: IfIndex; readonly ip: Ip; readonly to?: Mac };
 
 export type ProbingOutput = {
   readonly frames: readonly ProbeFrame[];
-  /** Addresses that have just become presumed free, and had no cached "no reply" result. */
+  /** IPs that have just been unanswered long enough to write them to a Service's status, and were not already cached as free. */
   readonly presumedFree: readonly Ip[];
   /** Addresses whose probe series has just ended without a reply. */
   readonly concluded: readonly Ip[];
@@ -109,15 +109,15 @@ export type ProbingOutput = {
 
 export class Probing {
   readonly #series = new Map<Ip, ProbeSeries>();
-  /** When each series sends its next probe. After the last probe, the series moves to `#listenEnds`, which needs no frame budget. */
+  /** When each IP's next probe is due. After its last probe, the IP moves to `#listenEnds`. */
   readonly #nextProbes = new Alarms<Ip>();
   readonly #listenEnds = new Alarms<Ip>();
   readonly #results = new Map<Ip, CachedResult>();
-  /** Queued confirmation probes. Each is sent at `at` or later, when the rate limit allows. */
+  /** IPs that need one extra probe to confirm that they are free. Each is sent at `at` or later, when the rate limit allows. */
   readonly #queuedConfirmations = new Map<Ip, { readonly ifIndex: IfIndex; readonly at: Instant }>();
-  /** When each recent confirmation probe was sent, oldest first. Bounded by `CONFIRMATION_WINDOW_MS` and the rate limit. */
+  /** When lbd sent the extra probe that confirms an IP as free, oldest first. Entries expire after `CONFIRMATION_WINDOW_MS`. */
   readonly #sentConfirmations = new Map<Ip, Instant>();
-  /** Addresses whose confirmation probe was answered by a machine outside the cluster. */
+  /** IPs that seemed free, but for which a machine outside the cluster answered the confirmation probe. */
   readonly #refuted = new Set<Ip>();
   readonly #budget: TokenBucket;
   readonly #rateLimiter: FrameRateLimiter;
@@ -136,7 +136,7 @@ export class Probing {
     this.#startSeries(ip, { ifIndex, timing, sentCount: 0, urgency }, now);
   }
 
-  /** Probes `ip` at background priority, or returns false while any other series runs. One probe is enough to refresh a valid result. */
+  /** Probes `ip` at low priority, with a single probe if it is cached as free. Returns false while any address is being probed. */
   requestBackground(ip: Ip, ifIndex: IfIndex, now: Instant): boolean {
     if (this.isBusy) return false;
     const sentCount = this.resultOf(ip, now)?.kind === 'silent' ? PROBE_COUNT - 1 : 0;
@@ -144,12 +144,12 @@ export class Probing {
     return true;
   }
 
-  /** Queues a confirmation probe for an address that a Service gets based on a cached result, unless that result is very recent. */
+  /** Queues one more probe for an IP that a Service gets based on a cached "no reply" result, unless that result is very recent. */
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const result = this.#results.get(ip);
     if (result?.kind !== 'silent' || now < after(result.at, CONFIRM_AFTER_MS)) return;
     if (this.#sentConfirmations.has(ip) || this.isProbing(ip)) return;
-    // During a burst of new Services, the rate limit allows only one probe per second for each address.
+    // During a burst of new Services, delay this probe until a second after the IP's last one, to stay within the ARP rate limit.
     const isReserved = this.#rateLimiter.isReserved(ifIndex, ip, now);
     this.#queueConfirmation(
       ip,
@@ -163,23 +163,23 @@ export class Probing {
       this.#queuedConfirmations.set(ip, { ifIndex, at });
   }
 
-  /** Whether a confirmation probe for `ip` is queued, or was sent recently enough for a reply to count. */
+  /** Whether an extra probe to confirm that `ip` is free is queued, or was sent recently enough for a reply to count. */
   isConfirming(ip: Ip): boolean {
     return this.#queuedConfirmations.has(ip) || this.#sentConfirmations.has(ip);
   }
 
-  /** Handles a reply for `ip` from a machine outside the cluster. Returns whether it answers a confirmation probe. */
+  /** Handles a reply for `ip` from outside the cluster. Returns true if it answers the probe that was to confirm `ip` as free. */
   refute(ip: Ip): boolean {
     if (this.#sentConfirmations.has(ip)) this.#refuted.add(ip);
     return this.#refuted.has(ip);
   }
 
-  /** Whether a machine outside the cluster has just answered the confirmation probe for `ip`. */
+  /** Whether a machine outside the cluster has just answered the probe that was to confirm `ip` as free. */
   isRefuted(ip: Ip): boolean {
     return this.#refuted.has(ip);
   }
 
-  /** When to expect a reply to the confirmation probe: always after `now`, so that sockets are read first. `now` if none was sent. */
+  /** When a new VIP may be announced: once a reply to its last probe would have been read. `now` if no such probe was sent. */
   confirmedAt(ip: Ip, now: Instant): Instant {
     const sentAt = this.#sentConfirmations.get(ip);
     return sentAt === undefined ? now : latest(after(now, 1), after(sentAt, TYPICAL_REPLY_MS));
@@ -226,7 +226,7 @@ export class Probing {
     const series = this.#series.get(ip);
     if (series === undefined || series.sentCount === 0) return;
     series.sentCount -= 1;
-    // The unsent probe may have been the only one so far.
+    // The unsent probe may have been the only one so far, so the next one must not be skipped.
     series.hasProbed = false;
     series.isPresumedFree = false;
     const endAt = this.#listenEnds.get(ip);
@@ -284,7 +284,7 @@ export class Probing {
     for (const [ip, { ifIndex }] of this.#results) if (nicOf(ip) !== ifIndex) this.#results.delete(ip);
   }
 
-  /** Discards "no reply" results and restarts probe series in a scope where this host may have had no connectivity. */
+  /** Discards "no reply" results and restarts running probes for the IPs in scope, because this host may have been isolated. */
   invalidateSilence(isInScope: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
     for (const [ip, { ifIndex, sentCount }] of this.#series) {
       const isAtStart = sentCount === 0 && this.#nextProbes.get(ip) <= now;
@@ -316,7 +316,7 @@ export class Probing {
       : after(result.at, RESULT_VALID_MS - REFRESH_BEFORE_MS);
   }
 
-  /** Records that `mac` claims `ip`, but only if `ip` is being probed or has a cached result. Returns whether it was recorded. */
+  /** Records that the machine with `mac` uses `ip`, but only if `ip` is being probed or has a cached result. Returns true if so. */
   onClaim(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
     const tracked = this.#series.get(ip) ?? this.#results.get(ip);
     if (tracked === undefined) return false;
@@ -352,7 +352,7 @@ export class Probing {
     for (const [ip, result] of this.#results) if (result.kind === 'answered') yield [ip, result];
   }
 
-  /** Returns the probes that are due and within the budget, and ends the probe series whose wait is over. */
+  /** Returns the probes that are due and within the rate limit, and the addresses whose wait for a reply has ended. */
   advance(now: Instant): ProbingOutput {
     const { presumedFree, concluded } = this.#conclude(now);
     const frames: ProbeFrame[] = [...this.#sendConfirmations(now)];

@@ -1,3 +1,15 @@
+/**
+ * Tracks whether addresses answer ARP or NDP on the NIC of their subnet. Optional reactions to a host's failure rely on it (safety rule 15).
+ *
+ *   yes       the address replied
+ *   no        three probes in a row got no reply, while a witness (another machine on the same NIC) did reply
+ *   unknown   not probed yet, or no witness replies, so the fault may be on this host's side
+ *
+ * Probes are ordinary ARP requests and neighbour solicitations, which switches treat like those of clients. They continue while the
+ * answer is `no`, and a `no` expires when the witnesses stop replying. `path-check.ts` has the rules for one address. A failover has
+ * its own probes (`failover-probes.ts`), because it polls every 5 to 15 ms and must see other standbys' probes.
+ */
+
 import { familyOf, type Ip, type Prefix } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
@@ -9,23 +21,14 @@ import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import { PathCheck, type PathState, REPLY_TIMEOUT_MS, UNKNOWN } from './path-check.ts';
 
-/**
- * Tracks whether addresses answer ARP or NDP on the NIC of their subnet, for all optional reactions to faults (safety rule 15).
- *
- *   yes       the address replied
- *   no        three probes in a row got no reply, while a witness (another machine on the same NIC) did reply
- *   unknown   not probed yet, or no witness replies, so the fault may be on this host's side
- *
- * Probes are ordinary ARP requests and neighbour solicitations, which switches treat like those of clients. They continue while the
- * answer is `no`, and a `no` expires when the witnesses stop replying. `path-check.ts` has the rules for one address.
- * A failover has its own probes (`failover-probes.ts`), because it polls every 5 to 15 ms and must see other standbys' probes.
- */
-
-/** During this first part of an outage, watchers are notified of every unanswered probe. */
+/** For this long after an address stops replying, its watchers are notified of every unanswered probe; later, only of changes. */
 const NOTIFY_WINDOW_MS = 10_000;
 /** The minimum probe interval for a host that sends frames but does not reply. It may be unable to receive. */
 const MIN_EXPEDITED_GAP_MS = 250;
-/** Urgent probes may exceed the switch port's rate limit, because a failover exhausts it. Enough for two hosts that fail together. */
+/**
+ * How many probes per second for just-failed hosts may exceed the switch port's ARP rate limit, which a failover exhausts.
+ * Enough for two hosts that fail together.
+ */
 const URGENT_PER_SECOND = 2;
 const URGENT_BURST = 10;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
@@ -37,13 +40,13 @@ export type Target = Machine & {
   readonly everyMs: number;
   /** True if the host has probably just failed, so clients are waiting. A change of this flag triggers a probe. */
   readonly isUrgent?: boolean;
-  /** Default: the NIC whose subnet contains the address. */
+  /** The NIC to probe on. Defaults to the NIC whose subnet contains the address. */
   readonly ifIndex?: IfIndex;
   /** Extra machines whose replies prove that this host's link works, in addition to `ReachabilityOptions.witnesses`. */
   readonly witnesses?: readonly Machine[];
 };
 
-/** A target that is proven unreachable, for status. */
+/** A watched address that is proven unreachable, for status. */
 export type SilentPath = {
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
@@ -56,30 +59,30 @@ export type ReachabilityOptions = {
   readonly host: () => HostView;
   /** Returns other machines in the subnet, whose replies prove that this host's link works. */
   readonly witnesses: (ifIndex: IfIndex, subnet: Prefix) => readonly Machine[];
-  /** Returns the MAC seen in recent frames. Without one, a witness's first reply only supplies its MAC, because only unicast probes count. */
+  /** Returns the MAC last seen for `ip`, so that lbd can probe it by unicast. A reply to a broadcast may come from a switch. */
   readonly macOf: (ip: Ip, ifIndex: IfIndex) => Mac | undefined;
 };
 
-/** The witness state of one address family on one NIC. */
+/** The proof that this host's own link works, for one NIC and family: replies from witnesses, which are other machines on the link. */
 type Path = {
   readonly ifIndex: IfIndex;
-  /** When a unicast probe last got a reply. A switch may reply to a broadcast by itself. */
+  /** When any machine last replied to a unicast probe on this NIC. Broadcasts do not count, because a switch may answer them itself. */
   witnessedAt: Instant;
-  /** The witness that was last probed and has not replied yet. */
+  /** The machine that lbd last probed to test this host's own link, until it replies. */
   witness: Machine | undefined;
   witnessProbedAt: Instant;
   witnessIndex: number;
 };
 
-/** `path` is the NIC and address family of the last probe. */
+/** An address that lbd probes for reachability. `path` is the NIC and address family of its last probe. */
 type WatchedTarget = { target: Target; readonly check: PathCheck; path?: Path | undefined };
 
 export class Reachability {
   readonly #options: ReachabilityOptions;
-  /** The targets of each watcher. Bounded by the members, the Nodes, or a few VIPs per neighbour. */
+  /** The addresses to probe, by the name of the lbd component that watches them: members, Nodes, or a few VIPs per member. */
   readonly #watchers = new Map<string, readonly Target[]>();
   readonly #watched = new Map<Ip, WatchedTarget>();
-  /** Bounded by the NICs that lbd has used. */
+  /** Whether other machines reply on each NIC, by NIC and address family. Bounded by the NICs that lbd has used. */
   readonly #paths = new Map<string, Path>();
   readonly #urgentBudget = new TokenBucket(URGENT_PER_SECOND, URGENT_BURST);
   readonly #changedIps = new Set<Ip>();
@@ -88,7 +91,7 @@ export class Reachability {
     this.#options = options;
   }
 
-  /** Replaces the targets of one watcher. Watchers of the same address share its probes. */
+  /** Sets the addresses that the component `watcher` wants probed. Watchers of the same address share its probes. */
   watch(watcher: string, targets: readonly Target[], now: Instant): void {
     this.#watchers.set(watcher, targets);
     const targetsByIp = Map.groupBy([...this.#watchers.values()].flat(), ({ ip }) => ip);
@@ -118,7 +121,7 @@ export class Reachability {
     });
   }
 
-  /** Returns the watchers with a target that has stopped replying or recovered since the last call. */
+  /** Returns the names of the components that watch an address which has stopped replying or recovered since the last call. */
   takeChanged(): readonly string[] {
     if (this.#changedIps.size === 0) return [];
     const users = this.#watchersOf(this.#changedIps);
@@ -126,7 +129,7 @@ export class Reachability {
     return users;
   }
 
-  /** Handles any ARP or NDP frame. Returns true if a target recovered, or if `deadline()` moved forward. */
+  /** Handles a received ARP or NDP frame. Returns true if a watched address recovered, or if its next probe is now due earlier. */
   onClaim(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
     const { ip, mac, kind } = claim;
     const isReply = claim.isReply && !claim.isUnsolicited;
@@ -140,7 +143,7 @@ export class Reachability {
     if (watched?.path !== path) return false;
     const { check, target } = watched;
     const { state: previous, nextAt } = check;
-    // Only a reply counts: lbd may announce a VIP that its kernel does not answer for.
+    // Only a reply proves reachability, not an announcement: lbd may announce a VIP that its kernel does not answer for.
     if (isReply && check.onReply(mac, target.everyMs, now)) path.witnessedAt = now;
     if (!isReply && previous.unansweredMs > 0) check.expedite(now, MIN_EXPEDITED_GAP_MS);
     const hasRecovered = previous.unansweredMs > 0 && check.state.answer === 'yes';
@@ -155,7 +158,7 @@ export class Reachability {
     return earliestAt;
   }
 
-  /** Returns the probes to send. The sockets must have been read after `readSince`, or a queued reply would count as silence. */
+  /** Returns the probes to send. The caller must have read the sockets after `readSince`, or a queued reply would count as lost. */
   advance(readSince: Instant, now: Instant): readonly Frame[] {
     for (const [ip, { check, path }] of this.#watched) {
       if (check.timeoutAt > readSince) continue;
@@ -166,12 +169,12 @@ export class Reachability {
         this.#changedIps.add(ip);
     }
     const due = [...this.#watched.values()].filter(({ check }) => check.nextAt <= readSince);
-    // Under the rate limit, the target that has waited longest goes first.
+    // Probe first the address that has waited longest, because the rate limit may not allow all probes.
     due.sort((left, right) => left.check.sentAt - right.check.sentAt);
     return due.flatMap((watched) => this.#probe(watched, now));
   }
 
-  /** Returns the probes for a target and, if needed, a witness. Without a NIC, nothing is sent and the probe counts as unanswered. */
+  /** Returns a probe for the address and, if needed, one for another machine to test this host's link. Without a NIC, counts a miss. */
   #probe(watched: WatchedTarget, now: Instant): readonly Frame[] {
     const { target, check } = watched;
     const { ifIndex, subnet } = locate(target, this.#options.host());
@@ -190,7 +193,7 @@ export class Reachability {
     }));
   }
 
-  /** Takes one frame from the rate limit, or postpones the probe and returns false. */
+  /** Returns whether the ARP rate limit allows this probe now. If not, postpones the probe. */
   #admitProbe({ target: { ip, isUrgent }, check }: WatchedTarget, ifIndex: IfIndex, now: Instant): boolean {
     const { rateLimiter } = this.#options;
     const frameClass = check.isDecisive ? 'confirm' : 'verify';
@@ -203,7 +206,7 @@ export class Reachability {
     return false;
   }
 
-  /** Picks the witness to probe, and keeps the same one while it replies. One witness probe serves all targets on the NIC. */
+  /** Picks another machine to probe, whose reply shows that this host's link works. Keeps the same machine while it replies. */
   #nextWitness(target: Target, path: Path, subnet: Prefix, now: Instant): Machine | undefined {
     if (now < after(path.witnessProbedAt, REPLY_TIMEOUT_MS)) return undefined;
     const { witnesses, macOf, rateLimiter } = this.#options;
@@ -237,7 +240,7 @@ export class Reachability {
   }
 }
 
-/** Finds the target's NIC and subnet. A NIC that may carry VIPs is preferred to another one in the same subnet. */
+/** Finds the NIC and subnet of a watched address. A NIC that may carry VIPs is preferred to another one in the same subnet. */
 function locate({ ip, ifIndex }: Target, host: HostView) {
   const nics = ifIndex === undefined ? host.nics : host.nics.filter((nic) => nic.ifIndex === ifIndex);
   const match = longestMatch(ip, nics, allowedNicsFor(ip, host)[familyOf(ip)]) ?? longestMatch(ip, nics);

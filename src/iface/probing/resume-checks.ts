@@ -1,3 +1,19 @@
+/**
+ * Probes held VIPs before lbd resumes renewing and announcing them after a pause or isolation, because other hosts may have acquired
+ * them (safety rule 3). This applies even if a peer has confirmed this host's election claims. A few rotating samples represent each
+ * subnet, because a standby acquires all the VIPs that it can.
+ *
+ *   (none) ──renewals allowed again──► probing ──3 probes, no reply──► (none): resume
+ *     ▲                                  │ └──a member replies──► comparing ──COMPARE_MS──► (none): resume
+ *     └───────────forbidden again────────┴──────────────────────────┘
+ *
+ * While comparing, lbd probes each of the other VIPs once. It sends its election claims to a member that replies, and the lower epoch loses.
+ *
+ * Kernel lifetimes keep running meanwhile. So after `MAX_INTERRUPTIONS` consecutive checks that another pause cut short, a short
+ * check is enough. If the NIC fails to send, lbd stops waiting after `UNSENT_RETRIES`, because a peer's packet has just arrived on
+ * it.
+ */
+
 import { formatPrefix, type Ip, type Prefix, prefixContains } from '../../lib/ip.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
@@ -6,22 +22,9 @@ import { FAILOVER_PROBE_INTERVAL_MS, FAILOVER_PROBES } from './failover-probe-gr
 import { SAMPLES } from './failover-probes.ts';
 import type { ProbeFrame } from './probing.ts';
 
-/**
- * Probes held VIPs before lbd resumes renewing and announcing them after a pause or isolation, because other hosts may have acquired
- * them (safety rule 3). This applies even if a peer has confirmed this host's claims. A few rotating samples represent each subnet,
- * because a standby acquires all the VIPs that it can.
- *
- *   (none) ──renewals allowed again──► probing ──3 probes, no reply──► (none): resume
- *     ▲                                  │ └──a member replies──► comparing ──COMPARE_MS──► (none): resume
- *     └───────────forbidden again────────┴──────────────────────────┘
- *
- * While comparing, lbd probes each of the other VIPs once. It sends its claims to a member that replies, and the lower epoch loses.
- *
- * Kernel lifetimes keep running meanwhile. So after `MAX_INTERRUPTIONS` consecutive checks that another pause cut short, a short
- * check is enough. If the NIC fails to send, lbd stops waiting after `UNSENT_RETRIES`, because a peer was just received on it.
- */
+/** How long lbd probes its held VIPs after a stall or isolation before it renews them, if no machine replies. */
 export const RESUME_CHECK_MS = FAILOVER_PROBES * FAILOVER_PROBE_INTERVAL_MS;
-/** Time for this host's claims to reach a member that also answers, and for that member's response if the claims are outdated. */
+/** How long renewals wait when another member also answers for a held VIP, so that the election can decide which host keeps it. */
 export const COMPARE_MS = 200;
 export const MAX_INTERRUPTIONS = 3;
 const SHORT_CHECK_MS = 5;
@@ -35,7 +38,7 @@ type HeldVip = { readonly ip: Ip; readonly ifIndex: IfIndex };
 
 type Check = {
   readonly scope: Scope;
-  /** The check covers only VIPs that were acquired before this time. */
+  /** When the check began. VIPs that were acquired later need not wait for it. */
   readonly startedAt: Instant;
   readonly held: readonly HeldVip[];
   readonly samples: readonly HeldVip[];
@@ -45,7 +48,7 @@ type Check = {
   /** When the next round of probes, or the end of the check, is due. */
   nextAt: Instant;
   unsentCount: number;
-  /** The VIPs left to probe after a member replied; undefined until then. */
+  /** The held VIPs still to be probed. Set only after another member has answered for one of the sampled VIPs. */
   remaining: HeldVip[] | undefined;
 };
 
@@ -59,7 +62,7 @@ const NO_OUTPUT: ResumeCheckOutput = { frames: [], endedScopes: [] };
 export class ResumeChecks {
   readonly #budget: TokenBucket;
   readonly #checks = new Map<string, Check>();
-  /** The number of consecutive interrupted checks, by scope. */
+  /** How many checks in a row were aborted by another stall or isolation, by NIC and subnet. */
   readonly #interruptionCounts = new Map<string, number>();
   #sampleOffset = 0;
 
@@ -67,7 +70,7 @@ export class ResumeChecks {
     this.#budget = budget;
   }
 
-  /** Starts a check of the `held` VIPs, in any order. lbd renews none of them until the check has ended. */
+  /** Starts probing a sample of the `held` VIPs after a stall or isolation. lbd renews none of them until this check has ended. */
   begin(scope: Scope, held: readonly HeldVip[], now: Instant): void {
     const key = scopeKey(scope);
     if (held.length === 0) {
@@ -89,7 +92,7 @@ export class ResumeChecks {
     });
   }
 
-  /** Aborts the checks in `scope`, because renewals are forbidden again. */
+  /** Aborts the checks on the NIC or subnet in `scope`, because this host has stalled or become isolated again. */
   interrupt(scope: Scope): void {
     const keys = scope.ifIndex === undefined ? [...this.#checks.keys()] : [scopeKey(scope)];
     for (const key of keys)
@@ -97,14 +100,14 @@ export class ResumeChecks {
         this.#interruptionCounts.set(key, (this.#interruptionCounts.get(key) ?? 0) + 1);
   }
 
-  /** Whether a VIP that has been held since `since` must wait for a check to end. */
+  /** Whether renewing a VIP, held since `since`, must wait for the probes that follow a stall or isolation. */
   covers(ifIndex: IfIndex, ip: Ip, since: Instant): boolean {
     for (const { scope, startedAt } of this.#checks.values())
       if (since < startedAt && isInScope(scope, ifIndex, ip)) return true;
     return false;
   }
 
-  /** Handles another member's ARP or NDP claim on a held VIP: extends the check to all VIPs in its scope. */
+  /** Handles another member that answers for a held VIP: lbd then probes all VIPs on that NIC or subnet, not just a sample. */
   onMemberClaim(ifIndex: IfIndex, ip: Ip, now: Instant): void {
     for (const check of this.#checks.values()) {
       if (check.remaining !== undefined || !isInScope(check.scope, ifIndex, ip)) continue;
@@ -124,7 +127,7 @@ export class ResumeChecks {
     }
   }
 
-  /** Returns the probes that are due and within the budget, and the scopes whose check has ended, where renewals may resume. */
+  /** Returns the probes that are due and within the rate limit, and the NICs or subnets where renewals may now resume. */
   advance(now: Instant): ResumeCheckOutput {
     if (this.#checks.size === 0) return NO_OUTPUT;
     const frames: ProbeFrame[] = [];

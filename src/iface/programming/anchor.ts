@@ -1,8 +1,3 @@
-import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
-import type { VipRequest } from '../layer2/layer2-types.ts';
-import { IFA_F_NOPREFIXROUTE, IFA_F_SECONDARY, RT_SCOPE_HOST } from '../netlink/netlink-constants.ts';
-import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
-
 /**
  * Keeps the host's own IPv4 address ahead of the VIPs in the kernel's list, because kubelet, k3s, flannel and Calico use a NIC's
  * first global unicast address as the node IP. The kernel lists secondary addresses last, and never uses one as a source
@@ -17,20 +12,25 @@ import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } f
  * hosts have none. ADR 11 discusses the alternatives.
  */
 
-/** From the part of 169.254.0.0/16 that hosts never assign to themselves (RFC 3927 2.1). */
+import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
+import type { VipRequest } from '../layer2/layer2-types.ts';
+import { IFA_F_NOPREFIXROUTE, IFA_F_SECONDARY, RT_SCOPE_HOST } from '../netlink/netlink-constants.ts';
+import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
+
+/** The link-local address to which /32 VIPs are secondary. Hosts never assign themselves this part of 169.254/16 (RFC 3927 2.1). */
 export const ANCHOR = '169.254.255.108' as Ip;
 
-/** The anchor's lifetime, as a multiple of its VIPs' lifetime. If it expired first, the kernel would promote a VIP to primary. */
+/** The anchor address lives this many times as long as its VIPs. If it expired first, the kernel would promote a VIP to primary. */
 const ANCHOR_LIFETIME_FACTOR = 2;
 
 type AddressWithPrefix = Pick<KernelAddress, 'ip' | 'prefixLength'>;
 
-/** The peer address of a layer 2 VIP. With the subnet's prefix length it needs none, because it is secondary to the host's own address. */
+/** The peer address to give a layer 2 VIP: `ANCHOR` for an IPv4 /32, which makes the VIP secondary to it. Other VIPs need none. */
 export function peerOf({ ip, prefixLength }: AddressWithPrefix): Ip | undefined {
   return isV4HostPrefix({ ip, prefixLength }) ? ANCHOR : undefined;
 }
 
-/** Whether an address has the peer that lbd gives to layer 2 VIPs. The anchor itself and the VIPs of lbd 0.1.0 do not. */
+/** Whether an address has the peer address that lbd gives to layer 2 VIPs. False for `ANCHOR` itself and for lbd 0.1.0's /32 VIPs. */
 export function hasExpectedPeer(address: KernelAddress): boolean {
   return address.peer === peerOf(address);
 }
@@ -39,12 +39,12 @@ export function isAnchor({ ip }: KernelAddress): boolean {
   return ip === ANCHOR;
 }
 
-/** Whether the kernel promoted this VIP because another program removed the anchor. lbd re-adds VIPs until the new anchor is primary. */
+/** Whether a /32 VIP became primary because another program removed `ANCHOR`. lbd re-adds such VIPs until `ANCHOR` is primary again. */
 export function hasLostAnchor(address: KernelAddress): boolean {
   return isV4HostPrefix(address) && (address.flags & IFA_F_SECONDARY) === 0;
 }
 
-/** The requests that add or renew the anchors needed by `operations`. Send them first. */
+/** The requests that add or renew `ANCHOR` on each NIC where `operations` add or renew a /32 VIP. Send them before the VIPs. */
 export function anchorsFor(operations: readonly VipRequest[]): readonly AddressRequest[] {
   const lifetimesMs = new Map<IfIndex, number>();
   for (const operation of operations) {
@@ -57,7 +57,7 @@ export function anchorsFor(operations: readonly VipRequest[]): readonly AddressR
   );
 }
 
-/** The requests that remove anchors left without VIPs after `operations`. `addresses` is the kernel's full list. */
+/** The requests that remove `ANCHOR` from NICs whose last /32 VIP `operations` remove. `addresses` is the kernel's full list. */
 export function unusedAnchorRemovals(
   operations: readonly VipRequest[],
   addresses: Iterable<KernelAddress>,
@@ -74,7 +74,7 @@ export function unusedAnchorRemovals(
   return [...unusedNics].map((ifIndex) => toRemoval({ ifIndex, ip: ANCHOR, prefixLength: FAMILY_BITS.v4 }));
 }
 
-/** The requests of `migrateToAnchor()` must be sent within this time after the addresses were read. */
+/** Migrating lbd 0.1.0's VIPs must finish within this time after reading them, so that it cannot extend their lifetimes. */
 export const MIGRATE_WITHIN_S = 1;
 
 /**
@@ -86,7 +86,7 @@ export function migrateToAnchor(addresses: readonly KernelAddress[]): readonly A
   const additions = addresses.flatMap((address): AddressRequest[] => {
     if (!isV4HostPrefix(address) || isAnchor(address) || hasExpectedPeer(address)) return [];
     const { ifIndex, ip, prefixLength, validSeconds } = address;
-    // The kernel rounds the remaining lifetime up.
+    // Subtract a second, because the kernel rounds the remaining lifetime up, and the time that the migration may take.
     const remainingS = validSeconds - 1 - MIGRATE_WITHIN_S;
     if (remainingS < 1) return [];
     anchors.set(ifIndex, anchorOn(ifIndex, ANCHOR_LIFETIME_FACTOR * validSeconds));

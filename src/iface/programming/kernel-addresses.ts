@@ -12,7 +12,7 @@ export type KernelVip = Target & {
   readonly mustBeReadded?: boolean;
 };
 
-/** The kernel's addresses with lbd's tag, by IP. An IP usually appears once, but may have several NICs or prefix lengths. */
+/** A cache of lbd's layer 2 VIPs in the kernel, by IP. An IP usually appears once, but may have several NICs or prefix lengths. */
 export class KernelAddresses {
   readonly #byIp = new Map<Ip, readonly KernelVip[]>();
 

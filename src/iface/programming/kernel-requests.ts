@@ -15,14 +15,14 @@ type FailedRemoval = {
 };
 
 /**
- * Tracks the layer 2 VIPs in the kernel, and collects the requests for one event. A request that can create an address has a deadline
- * (safety rule 2), because another host may acquire the VIP while this process is stalled.
+ * Tracks the layer 2 VIPs in the kernel, and collects the netlink requests that one step of the state machine produces. A request
+ * that can create an address has a deadline (safety rule 2), because another host may acquire the VIP while this process is stalled.
  */
 export class KernelRequests {
   readonly #present = new KernelAddresses();
-  /** Removals that no notification has confirmed yet. Bounded by the addresses that were in the kernel. */
+  /** Addresses whose removal lbd has requested, but the kernel has not reported yet. */
   readonly #pendingRemovals = new Map<AddressKey, KernelVip>();
-  /** Removals that the kernel rejected. Bounded by the addresses that were in the kernel. */
+  /** Addresses that the kernel refused to remove, each with its retry time. */
   readonly #failedRemovals = new Map<AddressKey, FailedRemoval>();
   #removals: VipRequest[] = [];
   #creations: VipRequest[] = [];
@@ -44,19 +44,19 @@ export class KernelRequests {
     return this.#present.all();
   }
 
-  /** Records a successful add. The kernel ran it after all earlier removals, so the address exists. */
+  /** Records that the kernel added an address. It handles requests in order, so any earlier removal of the address is over. */
   onAdded(address: KernelVip): void {
     this.#pendingRemovals.delete(targetKey(address.ip, address));
     this.#failedRemovals.delete(targetKey(address.ip, address));
     this.#present.set(address);
   }
 
-  /** Records a successful renewal, unless a removal is pending, which the kernel may run afterwards. */
+  /** Records that the kernel renewed an address. Ignored if lbd has requested its removal, which the kernel may run afterwards. */
   onRenewed(address: KernelVip): void {
     if (!this.#isBeingRemoved(address)) this.#present.set(address);
   }
 
-  /** Records an address notification, unless a removal is pending, which may be newer than the notification. */
+  /** Records a netlink notification that an address exists. Ignored if lbd has requested its removal, which may be more recent. */
   onNotified(address: KernelAddress, now: Instant): void {
     const { ip, ifIndex, prefixLength, validSeconds } = address;
     if (this.#isBeingRemoved(address)) return;
@@ -110,7 +110,7 @@ export class KernelRequests {
     return earliestAt;
   }
 
-  /** Queues an `add`, which fails if the address exists, or a `renew`, which does not. Neither is sent after `deadline`. */
+  /** Queues a request to add or renew a VIP. Only `add` fails if the address exists. The request is not sent after `deadline`. */
   create(op: 'add' | 'renew', ip: Ip, target: Target, lifetimeMs: number, deadline: Instant): void {
     const { ifIndex, prefixLength } = target;
     this.#creations.push({ op, ip, ifIndex, prefixLength, lifetimeMs });

@@ -1,3 +1,16 @@
+/**
+ * Makes the host use its own address as the source for connections to its own VIPs. By default, a secondary address's local route has
+ * the primary address as its source (fib_add_ifaddr in net/ipv4/fib_frontend.c), which is link-local (`anchor.ts`). So lbd prepends a
+ * route:
+ *
+ *   local 10.77.0.200 dev lbd-source proto 108    scope host src 10.77.0.12
+ *   local 10.77.0.200 dev eth0       proto kernel scope host src 169.254.255.108
+ *
+ * A route that outlived its VIP would keep the host from reaching the next owner (safety rule 2), and IPv4 routes cannot expire. But
+ * the kernel deletes a link's routes with its last address (fib_inetaddr_event). So these routes use a dedicated link, which stays
+ * down, and whose only address expires with the VIPs.
+ */
+
 import { FAMILY_BITS, familyOf, type Ip, prefixContains, prefixOf } from '../../lib/ip.ts';
 import { IFA_F_SECONDARY, RT_SCOPE_UNIVERSE, RT_TABLE_LOCAL } from '../netlink/netlink-constants.ts';
 import {
@@ -9,24 +22,12 @@ import {
 } from '../types.ts';
 import { anchorOn } from './anchor.ts';
 
-/**
- * Makes the host use its own address as the source for connections to its own VIPs. By default, a secondary address's local route has
- * the primary address as its source (fib_add_ifaddr in net/ipv4/fib_frontend.c), which is the anchor. So lbd prepends a route:
- *
- *   local 10.77.0.200 dev lbd-source proto 108    scope host src 10.77.0.12
- *   local 10.77.0.200 dev eth0       proto kernel scope host src 169.254.255.108
- *
- * A route that outlived its VIP would keep the host from reaching the next owner (safety rule 2), and IPv4 routes cannot expire. But
- * the kernel deletes a link's routes with its last address (fib_inetaddr_event). So these routes use a dedicated link, which stays
- * down, and whose only address expires with the VIPs.
- */
-
 export const SOURCE_ROUTES = { table: RT_TABLE_LOCAL, protocol: LBD_PROTOCOL };
 
-/** VIPs are renewed at different times, but each has at least this fraction of its lifetime left. */
+/** The lifetime of the address on `lbd-source`, as a fraction of the VIPs' lifetime. Every VIP has at least this much left. */
 const MIN_REMAINING_FRACTION = 0.75;
 
-/** The request that adds or renews the address that keeps the source routes alive. `lifetimeMs` is the VIPs' lifetime; 0 is permanent. */
+/** The request that adds or renews the one address of `lbd-source`. When that expires, the kernel deletes the link's routes. */
 export function keepaliveRequest(link: IfIndex, lifetimeMs: number): AddressRequest {
   const validSeconds = Math.ceil((MIN_REMAINING_FRACTION * lifetimeMs) / 1000);
   return anchorOn(link, lifetimeMs === 0 ? Number.POSITIVE_INFINITY : validSeconds);

@@ -4,7 +4,7 @@ import type { VipRequest } from '../layer2/layer2-types.ts';
 
 /** The maximum size of a batch of kernel requests. A removal waits for at most one batch: 13 ms on a NIC with 10,000 addresses. */
 const MAX_BATCH_REQUESTS = 64;
-/** Smaller, because each IPv6 renewal takes the kernel 0.4 ms per thousand IPv6 addresses on the host, and there may be 10,000. */
+/** The most IPv6 renewals per batch. Each takes the kernel 0.4 ms per thousand IPv6 addresses on the host, which may have 10,000. */
 const MAX_BATCH_V6_RENEWALS = 16;
 
 /** Kernel requests that are sent together, but not after `deadline`. */
@@ -37,7 +37,7 @@ export class VipRequestQueue {
   }
 }
 
-/** Returns the last batch if it has room, or a new one. Requests with and without a deadline never mix; the earliest deadline applies. */
+/** Returns the batch to append a request to: the last one if it has room, else a new one. Requests with and without a deadline never mix. */
 function batchFor(batches: Batch[], deadline: Instant | undefined, limit: number): VipRequest[] {
   const last = batches.at(-1);
   const isSameKind = last !== undefined && (last.deadline === undefined) === (deadline === undefined);

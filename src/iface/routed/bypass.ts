@@ -1,3 +1,17 @@
+/**
+ * Keeps other machines inside an aggregate (a prefix that summarises routed VIPs) reachable from this host. Routing daemons need the
+ * aggregate's route to lbd's dummy link, but that route would also swallow the packets of the host and its pods. So each aggregate
+ * gets rules that bypass it:
+ *
+ *   10790: to AGGREGATE lookup main suppress_prefixlength LENGTH    more specific routes, such as a NIC's subnet
+ *   10792: from SUBNET to AGGREGATE lookup TABLE                    for a NIC with source routing: its default route
+ *   10793: to AGGREGATE lookup 118000000                            copies of main's less specific routes, such as the default
+ *
+ * VIPs are in the `local` table, which the kernel checks first. Without rule 10792, the source routing rules would find the aggregate
+ * in main. If no rule finds a route, the aggregate's route applies. Packets from routers to unallocated addresses would loop back
+ * through these rules, so `free-address-table.ts` drops them. lbd recognises its rules and routes by protocol, priority and table.
+ */
+
 import {
   FAMILY_BITS,
   familyOf,
@@ -13,32 +27,19 @@ import { RT_TABLE_MAIN } from '../netlink/netlink-constants.ts';
 import type { SourceRoute, SourceRoutes, SourceRoutingStatus, SourceRule } from '../source-routing.ts';
 import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from '../types.ts';
 
-/**
- * Keeps other machines inside an aggregate reachable from this host. Routing daemons need the aggregate's route to lbd's dummy link,
- * but that route would also swallow the packets of the host and its pods. So each aggregate gets rules that bypass it:
- *
- *   10790: to AGGREGATE lookup main suppress_prefixlength LENGTH    more specific routes, such as a NIC's subnet
- *   10792: from SUBNET to AGGREGATE lookup TABLE                    for a NIC with source routing: its default route
- *   10793: to AGGREGATE lookup 118000000                            copies of main's less specific routes, such as the default
- *
- * VIPs are in the `local` table, which the kernel checks first. Without rule 10792, the source routing rules would find the aggregate
- * in main. If no rule finds a route, the aggregate's route applies. Packets from routers to unallocated addresses would loop back
- * through these rules, so `free-address-table.ts` drops them. lbd recognises its rules and routes by protocol, priority and table.
- */
-
-/** The routing table for bypass routes. Its number is just above the range used for source routing. */
+/** The routing table for traffic from this host to other machines inside an aggregate prefix. Just above source routing's tables. */
 export const BYPASS_TABLE = 118_000_000;
 
 const SPECIFIC_PRIORITY = 10_790;
 const BY_SOURCE_PRIORITY = 10_792;
 const FALLBACK_PRIORITY = 10_793;
 
-/** The maximum number of aggregates with bypass rules per host, because the kernel checks every packet against every rule. */
+/** The most aggregate prefixes that get routing rules on a host, because the kernel checks every packet against every rule. */
 export const MAX_BYPASSES = 64;
 
 export type BypassInput = {
   readonly aggregates: readonly Prefix[];
-  /** The main table's routes that cover a whole aggregate, except those on lbd's dummy link. */
+  /** The main table's routes that contain a whole aggregate prefix, except those on lbd's dummy link. */
   readonly routes: readonly KernelRoute[];
   /** The names of the NICs that lead to a router. */
   readonly routerNics: readonly string[];
@@ -55,11 +56,11 @@ type MergedAggregate = {
 };
 
 export type Bypass = SourceRoutes & {
-  /** The nftables drops for unallocated addresses in the aggregates, if any. */
+  /** The input for the nftables rules that drop packets to unallocated IPs in the aggregate prefixes, if any. */
   readonly drops?: FreeAddressDrops;
 };
 
-/** The rules, routes and drops that the aggregates need in the kernel. */
+/** The routing rules, routes and nftables drops that keep other machines in the aggregate prefixes reachable without a loop. */
 export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouting }: BypassInput): Bypass {
   const blocks = mergeAggregates(aggregates).slice(0, MAX_BYPASSES);
   if (blocks.length === 0) return { rules: [], routes: [] };
@@ -70,7 +71,7 @@ export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouti
   };
 }
 
-/** The aggregates that get no rules because they exceed `MAX_BYPASSES`. Adjacent aggregates count as one. */
+/** The aggregate prefixes that get no routing rules because there are more than `MAX_BYPASSES`. Adjacent ones count as one. */
 export function aggregatesOverLimit(aggregates: readonly Prefix[]): readonly Prefix[] {
   return mergeAggregates(aggregates)
     .slice(MAX_BYPASSES)
@@ -97,7 +98,7 @@ function defaultPrefixOf(ip: Ip): Prefix {
   return prefixOf(ip, 0);
 }
 
-/** Copies routes for the bypass table, one per destination and metric. Of several next hops, the first in text order is kept. */
+/** Copies main table routes into `BYPASS_TABLE`, one per destination and metric. Of several next hops, the first as text is kept. */
 function copiesOf(routes: readonly KernelRoute[]): readonly SourceRoute[] {
   const copies = new Map<string, SourceRoute>();
   const textOf = ({ gateway, ifIndex }: Pick<SourceRoute, 'gateway' | 'ifIndex'>) => `${gateway} ${ifIndex}`;
@@ -135,7 +136,7 @@ function mergeAggregates(aggregates: readonly Prefix[]): readonly MergedAggregat
   return blocks;
 }
 
-/** Repeatedly merges the last two blocks while they are the two halves of one prefix. */
+/** Repeatedly merges the last two prefixes in the list while they are the two halves of one shorter prefix. */
 function mergeLastBlocks(blocks: MergedAggregate[]): void {
   for (;;) {
     const [left, right] = blocks.slice(-2);
@@ -153,7 +154,7 @@ export function coveringPrefixes(aggregates: Iterable<Prefix>): ReadonlySet<stri
   for (const { network, length } of aggregates) {
     for (let shorter = length; shorter >= 0; shorter--) {
       const text = formatPrefix(prefixOf(network, shorter));
-      // All shorter prefixes have already been added.
+      // Stop at a prefix that is already in the set, because all shorter ones were added with it.
       if (texts.has(text)) break;
       texts.add(text);
     }
@@ -161,13 +162,13 @@ export function coveringPrefixes(aggregates: Iterable<Prefix>): ReadonlySet<stri
   return texts;
 }
 
-/** Whether this is one of lbd's bypass rules for an aggregate. */
+/** Whether this is one of lbd's rules that keep other machines inside an aggregate prefix reachable. */
 export function isBypassRule({ priority, protocol, to }: KernelRule): boolean {
   if (protocol !== LBD_PROTOCOL || to === undefined) return false;
   return priority >= SPECIFIC_PRIORITY && priority <= FALLBACK_PRIORITY;
 }
 
-/** Whether this is one of lbd's bypass routes for an aggregate. */
+/** Whether this is one of lbd's routes that keep other machines inside an aggregate prefix reachable. */
 export function isBypassRoute({ table, protocol }: KernelRoute): boolean {
   return table === BYPASS_TABLE && protocol === LBD_PROTOCOL;
 }

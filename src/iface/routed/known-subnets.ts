@@ -13,23 +13,23 @@ export const MAX_SUBNETS = 1_000;
 type Subnet = {
   readonly subnet: Prefix;
   readonly contains: (ip: Ip) => boolean;
-  /** When the subnet vanished; undefined while any host has it. */
+  /** When the last host lost the subnet; undefined while any host has it. */
   goneAt: Instant | undefined;
 };
 
 /** A subnet that a host has, or used to have. */
 export type RememberedSubnet = {
   readonly subnet: Prefix;
-  /** When the subnet vanished; undefined while any host has it. */
+  /** When the last host lost the subnet; undefined while any host has it. */
   readonly goneAt: Instant | undefined;
 };
 
 export class KnownSubnets {
-  /** Keyed by prefix text, with vanished subnets in the order that they vanished. At most `MAX_SUBNETS` plus those in use. */
+  /** The current and recently vanished subnets, by prefix text. Vanished ones are in the order that they vanished. */
   readonly #subnets = new Map<string, Subnet>();
   #generation = 0;
 
-  /** Sets the subnets that hosts currently have. */
+  /** Sets the subnets that this host and other members currently have. Any other known subnet starts to expire. */
   update(subnets: Iterable<Prefix>, now: Instant): void {
     const missing = new Set(this.#subnets.keys());
     for (const subnet of subnets) {
@@ -45,7 +45,7 @@ export class KnownSubnets {
     this.#forget(missing, now);
   }
 
-  /** Restores the subnets saved by an earlier run; call before the first `update()`. Those in use at the time count as vanished at `now`. */
+  /** Restores the subnets saved by an earlier run; call before `update()`. They all expire unless a host turns out to have them. */
   restore(remembered: readonly RememberedSubnet[], now: Instant): void {
     const gone = remembered.map(({ subnet, goneAt }) => ({ subnet, goneAt: earliest(goneAt ?? now, now) }));
     gone.sort((left, right) => left.goneAt - right.goneAt);

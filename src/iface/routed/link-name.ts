@@ -37,7 +37,7 @@ export function chooseRoutedLinkName(input: LinkNameInput): string {
   return earlierName ?? (hasCalico ? CALICO_SAFE_NAME : configuredName);
 }
 
-/** A warning about the link's name on a host with Calico. Undefined if a name is configured, and is either harmless or already in use. */
+/** A warning that Calico may take a VIP as the node IP, or that lbd renamed its dummy link to prevent that; otherwise undefined. */
 export function calicoWarning(name: string, isConfigured: boolean, isInUse: boolean): string | undefined {
   const method = 'IP_AUTODETECTION_METHOD=kubernetes-internal-ip in calico-node';
   if (!CALICO_EXCLUDED_NAMES.test(name)) {

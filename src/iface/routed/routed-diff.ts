@@ -1,3 +1,14 @@
+/**
+ * Computes the kernel requests that bring a host's routed VIPs to the desired state. Returns none if the kernel already matches.
+ *
+ * Routed VIPs are permanent, because they do no harm if they outlive the daemon (safety rule 10). Each has its route's prefix length,
+ * so the kernel creates one connected route per aggregate and removes it with the last VIP; another program may remove it earlier. If
+ * lbd is configured to create the routes itself, VIPs are /32 or /128 without a prefix route.
+ *
+ * For IPv4, an aggregate's first VIP is primary and the others are secondary. Removing the primary makes the kernel promote another,
+ * which costs 85 µs per secondary (Linux 6.18). So lbd removes secondaries first.
+ */
+
 import {
   FAMILY_BITS,
   type Family,
@@ -33,17 +44,6 @@ import {
 import { foreignLinkReason, isRoutedLink, type RoutedLinkType, routedLinkMac } from './routed-link.ts';
 import type { DesiredRoutedVip, RoutedSettings } from './routed-types.ts';
 
-/**
- * Computes the kernel requests that bring a host's routed VIPs to the desired state. Returns none if the kernel already matches.
- *
- * Routed VIPs are permanent, because they do no harm if they outlive the daemon (safety rule 10). Each has its route's prefix length,
- * so the kernel creates one connected route per aggregate and removes it with the last VIP; another program may remove it earlier. If
- * lbd is configured to create the routes itself, VIPs are /32 or /128 without a prefix route.
- *
- * For IPv4, an aggregate's first VIP is primary and the others are secondary. Removing the primary makes the kernel promote another,
- * which costs 85 µs per secondary (Linux 6.18). So lbd removes secondaries first.
- */
-
 /** The metric of an IPv6 prefix route (net/ipv6/addrconf.c, include/uapi/linux/ipv6_route.h). */
 const IP6_RT_PRIO_ADDRCONF = 256;
 
@@ -52,9 +52,9 @@ export type RoutedInput = {
   /** The link type to create if the link is missing. */
   readonly type: RoutedLinkType;
   readonly desired: ReadonlyMap<Ip, DesiredRoutedVip>;
-  /** True if `desired` lists all routed VIPs, so lbd's other addresses on the link can be removed. */
+  /** True if `desired` lists all routed VIPs, so that any other address of lbd's on the dummy link can be removed. */
   readonly isComplete: boolean;
-  /** Whether to remove an unlisted address even while `desired` is incomplete, because it is a layer 2 VIP or belongs to no Service. */
+  /** Whether to remove an address that is missing from an incomplete `desired`, because it is a layer 2 VIP or has no Service. */
   readonly isUnwanted: (ip: Ip) => boolean;
   readonly observed: Observed;
   readonly isOurs: (address: KernelAddress) => boolean;
@@ -63,21 +63,21 @@ export type RoutedInput = {
 };
 
 export type LinkState =
-  /** The link is lbd's, and matches the configuration. */
+  /** The dummy link was created by lbd, and matches the configuration. */
   | { readonly kind: 'ready'; readonly link: Link }
   | { readonly kind: 'missing' }
-  /** The link is lbd's, but was created for a different configuration. */
+  /** The dummy link was created by lbd, but for a different configuration, so it must be recreated. */
   | { readonly kind: 'outdated'; readonly link: Link }
-  /** The link was not created by lbd, or is outdated and cannot be removed. */
+  /** The link's name is taken by a link that lbd did not create, or by an outdated one that another program still uses. */
   | { readonly kind: 'obstructed'; readonly reason: string };
 
 export type RoutedDiff = {
   readonly link: LinkState;
-  /** Ordered so that a route exists only while its VIPs work. */
+  /** The netlink requests to send, ordered so that a route exists only while its VIPs are on the link. */
   readonly requests: readonly KernelRequest[];
   /** The VIPs that are in the kernel, possibly with the wrong prefix length. */
   readonly present: ReadonlySet<Ip>;
-  /** The desired routes that exist, as text. Empty unless lbd creates the routes itself. */
+  /** The routes that lbd should create and that already exist, as text. Empty if the kernel creates the routes. */
   readonly routes: ReadonlySet<string>;
 };
 
@@ -149,9 +149,9 @@ type AddressChanges = {
   readonly prefixChanges: KernelAddress[];
   readonly repairs: AddressRequest[];
   readonly present: Set<Ip>;
-  /** lbd's addresses that are not in the desired list, but stay because the list may be incomplete. */
+  /** lbd's addresses that are not among the VIPs to serve, but stay because that list may be incomplete. */
   readonly kept: Ip[];
-  /** For each prefix, a remaining VIP for which the kernel created the prefix route. */
+  /** The prefix routes that the kernel should have for the VIPs that stay, by prefix text, each with a VIP that causes it. */
   readonly connected: Map<string, VipRoute>;
   /** /128 VIPs whose kernel-created host route is missing. */
   readonly unrouted: VipRoute[];
@@ -227,7 +227,7 @@ function compareAddresses(link: Link, input: RoutedInput): AddressChanges {
       changes.present.add(address.ip);
       recordRoute(changes, key, address, input);
     } else if (wanted.placement !== 'here') {
-      // Until lbd knows that this host should serve the VIP, leave it as it is, even under a different aggregate.
+      // This host may not be meant to serve the VIP, so do not change its prefix length. Only repair its scope and local route.
       if (!isOurs) continue;
       changes.present.add(address.ip);
       recordRoute(changes, key, address, input);
@@ -235,7 +235,7 @@ function compareAddresses(link: Link, input: RoutedInput): AddressChanges {
     } else if (!isMisplaced) changes.repairs.push(...repairRequests(address, wanted, settings));
     else if (isOurs) misplaced.push(address);
   }
-  // While an IPv4 VIP changes its prefix length, the kernel may have it with both lengths.
+  // Remove an address with the wrong prefix length if the VIP also exists with the right one. Otherwise change its length.
   for (const address of misplaced) {
     const isMoved = changes.present.has(address.ip);
     (isMoved ? changes.removals : changes.prefixChanges).push(address);
@@ -243,7 +243,7 @@ function compareAddresses(link: Link, input: RoutedInput): AddressChanges {
   return changes;
 }
 
-/** Records the route that the kernel creates for an address. It depends on the current prefix length, not the desired one. */
+/** Records the route that the kernel should have created for an address, given its current prefix length. */
 function recordRoute(
   changes: AddressChanges,
   key: AddressKey,

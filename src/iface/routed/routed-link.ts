@@ -17,7 +17,7 @@ const MAC_PREFIX = '02:6c:62:64';
 /** The link types that can hold routed VIPs. The fallback is a bridge without ports, which every Kubernetes host's kernel supports. */
 export type RoutedLinkType = 'dummy' | 'bridge';
 
-/** The MAC that identifies lbd's dummy link and encodes its route settings. */
+/** The MAC that identifies lbd's dummy link. It encodes the table and protocol of the routes that lbd creates on it. */
 export function routedLinkMac(routes: RouteFilter | undefined): Mac {
   const { protocol, table } = routes ?? { protocol: 0, table: 0 };
   const folded = (table ^ (table >>> 8) ^ (table >>> 16) ^ (table >>> 24)) & 0xff;
@@ -53,7 +53,7 @@ export function routeProtocolOf({ mac }: Pick<Link, 'mac'>): number | undefined 
   return protocol > 0 ? protocol : undefined;
 }
 
-/** Whether lbd created this route on its dummy link, judging by the route's protocol and table. */
+/** Whether lbd created this route on its dummy link: its protocol and table match those encoded in the link's MAC. */
 export function isOwnRouteOn(link: Link, { ifIndex, table, protocol }: KernelRoute): boolean {
   return ifIndex === link.index && isRoutedLink(link) && link.mac === routedLinkMac({ table, protocol });
 }

@@ -1,12 +1,12 @@
+/** Types for routed VIPs. The logic is in `routed-diff.ts` and `routed-vips.ts`. */
+
 import type { Ip, Prefix } from '../../lib/ip.ts';
 import type { RouteFilter } from '../netlink/netlink-requests.ts';
 import type { RoutedLinkType } from './routed-link.ts';
 
-/** Types for routed VIPs. The logic is in `routed-diff.ts` and `routed-vips.ts`. */
-
 export type RoutedSettings = {
   readonly interface: string;
-  /** `auto` means a dummy link, or a bridge if the kernel has no dummy support. */
+  /** The type of the link for routed VIPs. `auto` means a dummy link, or a bridge if the kernel has no dummy support. */
   readonly type: 'auto' | RoutedLinkType;
   /** The table and protocol of the routes that lbd creates. If undefined, the kernel creates a route for each VIP's prefix. */
   readonly routes: RouteFilter | undefined;
@@ -21,18 +21,18 @@ export type DesiredRoutedVip = {
   readonly route: Prefix;
   /**
    * Which hosts serve the VIP: this one (`here`), only others (`elsewhere`), or none (`nowhere`). With `unknown` (eligibility cannot
-   * be determined now) and `kept`, lbd neither adds nor removes the VIP.
+   * be determined now) and `kept` (for example, the VIP is outside all pools), lbd neither adds nor removes the VIP.
    */
   readonly placement: 'here' | 'unknown' | 'elsewhere' | 'nowhere' | 'kept';
   /** Why this host does not serve the VIP, or does not use the pool's aggregate for it. */
   readonly reason: string | undefined;
-  /** Whether other hosts serve the VIP, for messages. Absent if it is `unknown`, or `kept` for a reason that applies to them too. */
+  /** Whether other hosts serve the VIP, for messages. Absent if lbd did not check, as when the VIP is outside all pools. */
   readonly others?: 'serve' | 'none' | 'unknown';
   /** For messages: why no traffic reaches any host that serves the VIP. Absent if traffic reaches one. */
   readonly outage?: string | undefined;
   /** Set if this host would serve the VIP if it were not drained. */
   readonly isDrained?: true;
-  /** Set if this host serves the VIP only until other hosts have taken over. */
+  /** Set if this host serves the VIP only until other hosts serve it instead. */
   readonly isLeaving?: true;
 };
 
@@ -41,8 +41,9 @@ export type RoutedReport =
   | { readonly kind: 'link-made'; readonly type: RoutedLinkType; readonly reason: string | undefined }
   /** The dummy link is missing, and lbd cannot create it. */
   | { readonly kind: 'link-failed'; readonly reason: string }
+  /** lbd wrote to the kernel by netlink, and added or removed this many VIPs. */
   | { readonly kind: 'programmed'; readonly added: number; readonly removed: number }
-  /** lbd restored something that another program had removed or changed. */
+  /** lbd restored routed VIPs, their routes or the dummy link, after another program had removed or changed them. */
   | {
       readonly kind: 'repaired';
       /** True if the dummy link itself was missing, down, or had a different MAC. */
@@ -54,19 +55,19 @@ export type RoutedReport =
       /** One of the repaired routes, such as `203.0.113.0/24`. */
       readonly route: string | undefined;
     }
-  /** A kernel request failed. Failed retries are not reported. */
+  /** A netlink request failed for the first time. Failed retries are not reported again. */
   | { readonly kind: 'failed'; readonly reason: string };
 
 /** The status of the dummy link for routed VIPs. */
 export type RoutedLinkStatus = {
   readonly interface: string;
-  /** Undefined while the link does not exist. */
+  /** The link's type; undefined while the link does not exist. */
   readonly type: RoutedLinkType | undefined;
   readonly addresses: number;
   readonly repairs: number;
   /** The error that prevents lbd from creating the link, if the link is needed. */
   readonly obstacle: string | undefined;
-  /** A remark for the operator that is not an error. */
+  /** A remark for the operator, such as why the link is a bridge instead of a dummy link. */
   readonly note: string | undefined;
   /** A warning that the link may harm other software on this host. */
   readonly warning?: string;

@@ -1,3 +1,8 @@
+/**
+ * Holds the state for a host's routed VIPs that `routed-diff.ts` cannot read from the kernel: the desired VIPs, the backoff for
+ * rejected requests, and what other programs have removed. It has no clock and no I/O, and is bounded by the desired VIPs.
+ */
+
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Observed } from '../host/observed.ts';
@@ -15,12 +20,7 @@ import {
 import { BRIDGE_FALLBACK_NOTE, isRoutedLink, loadModuleAdvice, type RoutedLinkType } from './routed-link.ts';
 import type { DesiredRoutedVip, RoutedLinkStatus, RoutedReport, RoutedSettings } from './routed-types.ts';
 
-/**
- * Holds the state for a host's routed VIPs that `routed-diff.ts` cannot read from the kernel: the desired VIPs, the backoff for
- * rejected requests, and what other programs have removed. It has no clock and no I/O, and is bounded by the desired VIPs.
- */
-
-/** Limits how often an identical request succeeds per `REPEAT_WINDOW_MS`, because another program may keep removing an address. */
+/** The most times that lbd repeats a successful request per `REPEAT_WINDOW_MS`, in case another program keeps undoing it. */
 const MAX_REPEATS = 3;
 const REPEAT_WINDOW_MS = 1_000;
 
@@ -37,26 +37,26 @@ export type RoutedVipsOptions = Pick<RoutedInput, 'settings' | 'isOurs' | 'hasPr
 
 export class RoutedVips {
   #options: RoutedVipsOptions;
-  /** Undefined until the desired VIPs are known. Until then, lbd changes nothing. */
+  /** The routed VIPs, and whether this host should serve each. Undefined until they are known; lbd changes nothing until then. */
   #desired: ReadonlyMap<Ip, DesiredRoutedVip> | undefined;
   #isComplete = false;
   #isUnwanted: RoutedInput['isUnwanted'] = () => false;
   #isStopped = false;
-  /** The requests that the kernel rejected, by `keyOf()`. */
+  /** The netlink requests that the kernel rejected, each with its error and retry time. */
   readonly #failures = new Map<string, Failure>();
   /** When each VIP was first seen in the kernel. */
   readonly #heldSince = new Map<Ip, Instant>();
-  /** How often each request has succeeded in its current window. `#sweep()` removes expired windows. */
+  /** How often each netlink request has recently succeeded, to limit repeats if another program keeps undoing it. */
   readonly #successCounts = new Map<string, { readonly since: Instant; count: number }>();
   #sweptAt = 0 as Instant;
   #repairs = 0;
-  /** The number of repairs of each desired VIP. */
+  /** How often lbd has re-added each VIP after another program removed it. */
   readonly #repairsByIp = new Map<Ip, number>();
   /** True if the dummy link existed, was up and was lbd's at the last reconciliation. */
   #hadLink = false;
   /** The routes created by lbd that were in the last dump, or that the kernel has accepted since. */
   #knownRoutes = new Set<string>();
-  /** The routes that were missing at the last reconciliation. */
+  /** The VIPs' routes that were missing from the kernel at the last reconciliation, so that each loss is counted once. */
   #missingRoutes: ReadonlySet<string> = new Set();
   #type: RoutedLinkType;
   #linkError: string | undefined;
@@ -69,7 +69,7 @@ export class RoutedVips {
     this.#type = type === 'auto' ? 'dummy' : type;
   }
 
-  /** Sets the desired VIPs, and returns whether they changed. While the list is incomplete, an unlisted address stays unless `isUnwanted`. */
+  /** Sets the routed VIPs, and returns whether they changed. Unless `isComplete`, only `isUnwanted` VIPs are removed when unlisted. */
   setDesired(
     desired: readonly DesiredRoutedVip[],
     isComplete: boolean,
@@ -124,7 +124,7 @@ export class RoutedVips {
     const areRoutesKnown = observed.connectedRoutes !== undefined;
     return diff.requests.filter((request) => {
       if (request.kind === 'delete' && this.#mustStay(request.ip)) return false;
-      // The kernel has accepted this route, but lbd has not dumped the routes since.
+      // Do not add a route again that the kernel has accepted, but that lbd has not yet seen in a route dump.
       if (!areRoutesKnown && request.kind === 'add-route' && this.#hasRoute(request)) return false;
       return this.#isDue(keyOf(request), now);
     });
@@ -248,7 +248,7 @@ export class RoutedVips {
       if (now >= after(since, REPEAT_WINDOW_MS)) this.#successCounts.delete(key);
   }
 
-  /** Records which VIPs the kernel has, and counts desired objects that have disappeared as repairs. */
+  /** Records which VIPs the kernel has, and reports the VIPs, routes or link that have disappeared and will be repaired. */
   #detectDrift(diff: RoutedDiff, areRoutesKnown: boolean, now: Instant): void {
     const linkError = diff.link.kind === 'obstructed' ? diff.link.reason : undefined;
     if (linkError !== undefined && linkError !== this.#linkError)
@@ -264,7 +264,7 @@ export class RoutedVips {
     }
     const hasLostLink = this.#detectLostLink(diff);
     const lostRoutes = this.#detectLostRoutes(diff, areRoutesKnown);
-    // lbd repairs nothing on a link that now belongs to another program.
+    // Report no repairs if the link is blocked by another program, because lbd changes nothing on it.
     if (linkError !== undefined) return;
     for (const ip of missing) this.#repairsByIp.set(ip, (this.#repairsByIp.get(ip) ?? 0) + 1);
     const repairs = missing.length + lostRoutes.length + (hasLostLink ? 1 : 0);
@@ -280,12 +280,12 @@ export class RoutedVips {
     });
   }
 
-  /** Whether the link was intact at the last reconciliation, and must now be created, brought up or given its MAC back. */
+  /** Whether the dummy link has been removed, set down or given another MAC since the last reconciliation. */
   #detectLostLink({ link, requests }: RoutedDiff): boolean {
     const hadLink = this.#hadLink;
     const needsSetup = requests.some(isLinkSetup);
     this.#hadLink = link.kind === 'ready' && !needsSetup;
-    // The kernel removes all addresses with the link, and all routes when the link goes down.
+    // Forget lbd's routes if the link is missing or down, because the kernel has removed them.
     const isUp = link.kind === 'ready' && !requests.some(({ kind }) => kind === 'raise-link');
     if (!isUp) this.#knownRoutes.clear();
     return hadLink && needsSetup;
@@ -316,7 +316,7 @@ export class RoutedVips {
   }
 
   #onFailure({ request, errno, message }: Extract<RoutedOutcome, { ok: false }>, now: Instant): void {
-    // The object or its link is already gone, and a notification will follow. Count a success, so that retries are limited if none arrives.
+    // The address, route or link is already gone. Count that as a success, which limits repeats if the notification never arrives.
     const isGone =
       (request.kind === 'delete' && errno === 'EADDRNOTAVAIL') ||
       (request.kind === 'delete-route' && errno === 'ESRCH') ||
@@ -391,7 +391,7 @@ function isSameRequest(wanted: DesiredRoutedVip, previous: DesiredRoutedVip | un
   return route.length === previousRoute.length && route.network === previousRoute.network;
 }
 
-/** Explains the fallback to a bridge. Also applies to a bridge created by an earlier lbd process. */
+/** The note on why the link for routed VIPs is a bridge instead of a dummy link; undefined if a bridge was configured. */
 function bridgeNote({ type }: RoutedSettings): string | undefined {
   return type === 'auto' ? BRIDGE_FALLBACK_NOTE : undefined;
 }

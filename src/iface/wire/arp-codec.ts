@@ -1,11 +1,11 @@
+/** ARP for IPv4 over Ethernet (RFC 826), with the probes and announcements of RFC 5227. */
+
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import { ETH_P_ARP, ETH_P_IP } from '../../sys/constants.ts';
 import { isUnicastMac, MAC_BROADCAST, MAC_LENGTH, MAC_ZERO, macFromBytes, macToBytes } from '../mac.ts';
-
-/** ARP for IPv4 over Ethernet (RFC 826), with the probes and announcements of RFC 5227. */
 
 const ARPHRD_ETHER = 1;
 export const ARPOP_REQUEST = 1;
@@ -20,7 +20,7 @@ export type ArpMessage = {
   readonly ethernetSource: Mac;
   readonly ethernetDestination: Mac;
   readonly senderMac: Mac;
-  /** `0.0.0.0` in a probe. */
+  /** The sender's IP, or `0.0.0.0` in a probe. */
   readonly senderIp: Ip;
   readonly targetMac: Mac;
   readonly targetIp: Ip;
@@ -97,7 +97,7 @@ export function encodeArp(message: ArpMessage): Uint8Array {
   return writer.finish();
 }
 
-/** Checks whether any machine uses `ip`, without claiming it: the sender IP 0.0.0.0 updates no ARP cache (RFC 5227 2.1.1). */
+/** Encodes an ARP probe, which asks whether any machine uses `ip`. Its sender IP 0.0.0.0 updates no ARP cache (RFC 5227 2.1.1). */
 export function encodeArpProbe(mac: Mac, ip: Ip, to = MAC_BROADCAST): Uint8Array {
   return encodeArpRequest(mac, V4_UNSPECIFIED, ip, to);
 }
@@ -125,7 +125,7 @@ export function encodeArpAnnouncement(mac: Mac, ip: Ip, form: 'request' | 'reply
     ethernetDestination: MAC_BROADCAST,
     senderMac: mac,
     senderIp: ip,
-    // RFC 5944 4.6: unused in a request, the address to be cached in a reply.
+    // The target MAC is unused in a request. In a reply, it is the MAC that receivers should cache (RFC 5944 4.6).
     targetMac: form === 'request' ? MAC_ZERO : mac,
     targetIp: ip,
   });

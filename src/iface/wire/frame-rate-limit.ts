@@ -1,7 +1,3 @@
-import { familyOf, type Ip } from '../../lib/ip.ts';
-import { after, earliest, type Instant, instant, latest } from '../../lib/time.ts';
-import type { IfIndex } from '../types.ts';
-
 /**
  * Rate limits the ARP and NDP frames that lbd sends on each NIC. Dynamic ARP inspection disables a switch port that receives more
  * than 15 ARP frames per second, including the kernel's own. IPv6 is counted separately, because switches count only ARP.
@@ -10,7 +6,7 @@ import type { IfIndex } from '../types.ts';
  *   confirm      waits only for the overall limit: probes a new Service's VIP, or a VIP that did not answer, once more
  *   newVip       announces a new VIP, or repeats a probe for it
  *   scan         checks whether another machine uses a VIP that this host holds
- *   verify       checks whether a neighbour's VIP answers
+ *   verify       checks whether another host's VIP answers
  *   repeat       repeats an announcement
  *   background   probes addresses that no Service has yet
  *   reminder     announces a VIP that clients most likely know
@@ -21,10 +17,16 @@ import type { IfIndex } from '../types.ts';
  * Services often arrive in a burst, and each needs an urgent probe unless its address was probed ahead. So for one second, other
  * frames leave room for ten such probes (`reserveForService()`). `newVip` frames do so only after a second Service has arrived.
  */
+
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { after, earliest, type Instant, instant, latest } from '../../lib/time.ts';
+import type { IfIndex } from '../types.ts';
+
+/** The most frames per second on one NIC: one below the 15 that dynamic ARP inspection allows. */
 export const MAX_PORT_FRAMES = 14;
 /** Non-urgent frames are sent only while fewer than this many frames were sent in the last second. */
 const MAX_NON_URGENT_FRAMES = 12;
-/** The maximum number of other frames in the first second of a burst of new Services. */
+/** The most non-urgent frames in the first second of a burst of new Services. The rest of the limit is for those Services' probes. */
 const MAX_FRAMES_BESIDE_BURST = 4;
 
 export type FrameClass = 'confirm' | 'newVip' | 'scan' | 'verify' | 'repeat' | 'background' | 'reminder';
@@ -39,11 +41,11 @@ const CLASS_LIMITS: Readonly<Record<FrameClass, { readonly all: number; readonly
   background: { all: 7, own: 5 },
   reminder: { all: 5, own: 5 },
 };
-/** Prevents starvation: after this wait, a class may send one frame if the total is below `MAX_FRAMES_WHEN_STARVED`. */
+/** After waiting this long, a frame class may send one frame despite its own limit on the total, so that it cannot starve. */
 const MAX_WAIT_MS = 1_000;
 const MAX_FRAMES_WHEN_STARVED = 8;
 
-/** One second, plus a margin for jitter on the path to the switch. */
+/** The window in which frames are counted: one second, plus a margin for jitter on the path to the switch. */
 const WINDOW_MS = 1_050;
 /** How long the rate limit stays suspended after urgent frames exceeded it. Covers the 3 s of a VIP's announcements. */
 const SUSPEND_MS = 4_000;
@@ -52,17 +54,17 @@ const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 type PortCounters = {
   readonly all: SendTimes;
   readonly urgent: SendTimes;
-  /** All frames except urgent and `confirm` frames. */
+  /** The send times of all frames that can wait, which are all except urgent and `confirm` frames. */
   readonly deferrable: SendTimes;
   readonly byClass: Readonly<Record<FrameClass, SendTimes>>;
   suspendedUntil: Instant;
   /** When the first and the last Service of a burst arrived. A second without a new Service ends the burst. */
   burst: { readonly from: Instant; readonly to: Instant };
-  /** Until this time, `MAX_FRAMES_BESIDE_BURST` also applies to `newVip` frames. */
+  /** Until this time, new VIPs' announcements and repeated probes are also held back, to leave room for further Services' probes. */
   reservedUntil: Instant;
 };
 
-/** Keeps one set of counters per NIC and address family, so memory is bounded by the NICs that lbd has used. */
+/** Limits the ARP and NDP frames per second on each NIC. It keeps one set of counters per NIC and family that lbd has used. */
 export class FrameRateLimiter {
   readonly #ports = new Map<string, PortCounters>();
 
@@ -82,7 +84,7 @@ export class FrameRateLimiter {
   readyAt(frameClass: FrameClass, ifIndex: IfIndex, ip: Ip): Instant {
     const port = this.#countersOf(ifIndex, ip);
     if (frameClass === 'confirm') return port.all.fewerThanAt(MAX_NON_URGENT_FRAMES);
-    // A single new Service is not a burst, so its own probes and announcement are not held back.
+    // For `newVip` frames, reserve room only after a second Service, so that a single new Service's frames are not held back.
     const reservedUntil = frameClass === 'newVip' ? port.reservedUntil : after(port.burst.from, WINDOW_MS);
     return latest(
       classReadyAt(port, frameClass),
@@ -98,7 +100,7 @@ export class FrameRateLimiter {
     if (isBurst) port.reservedUntil = after(port.burst.from, WINDOW_MS);
   }
 
-  /** Whether the rate limit is currently reserved for the first probes of a burst of new Services. */
+  /** Whether the NIC's frame rate limit is currently reserved for probing the IPs of a burst of new Services. */
   isReserved(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
     return now < this.#countersOf(ifIndex, ip).reservedUntil;
   }
@@ -143,7 +145,7 @@ export class FrameRateLimiter {
   }
 }
 
-/** When the share of a frame class has room for another frame. */
+/** When the per-second limits in `CLASS_LIMITS` allow another frame of this class. */
 function classReadyAt({ all, byClass }: PortCounters, frameClass: FrameClass): Instant {
   const limits = CLASS_LIMITS[frameClass];
   const totalReadyAt = all.fewerThanAt(limits.all);
@@ -157,7 +159,6 @@ function classReadyAt({ all, byClass }: PortCounters, frameClass: FrameClass): I
 
 /** The send times of the last `MAX_PORT_FRAMES` frames. */
 class SendTimes {
-  /** Oldest first. */
   readonly #times: Instant[] = [];
 
   add(now: Instant): void {

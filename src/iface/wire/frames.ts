@@ -4,12 +4,12 @@ import type { Mac } from '../../lib/mac.ts';
 import { encodeArpAnnouncement, encodeArpProbe, encodeArpRequest } from './arp-codec.ts';
 import { encodeNaAnnouncement, encodeNsProbe, encodeNsRequest } from './nd-codec.ts';
 
-/** Checks whether any machine uses `ip`, without claiming it: an ARP probe (RFC 5227 1.1) or a DAD solicitation (RFC 4862 5.4). */
+/** Encodes a frame that asks whether any machine uses `ip`: an ARP probe (RFC 5227 1.1) or a DAD solicitation (RFC 4862 5.4). */
 export function probeFrame(mac: Mac, ip: Ip): Uint8Array {
   return familyOf(ip) === 'v4' ? encodeArpProbe(mac, ip) : encodeNsProbe(mac, ip);
 }
 
-/** The ASCII text "lbd?", placed in the padding of an ARP frame, which other machines ignore. */
+/** The ASCII text "lbd?". In the padding of an ARP probe, it marks the probe as one that other lbd hosts can ignore. */
 export const ROUTINE_MARK = 0x6c62_643f;
 
 /**

@@ -2,7 +2,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import type { WireClaim } from './wire-claims.ts';
 
-/** More machines than most segments have. On overflow, the oldest entry is evicted, and messages show only its MAC. */
+/** The most machines whose IP is remembered; more than most subnets have. Above it, the oldest is evicted and shown by MAC only. */
 const MAX_MACHINES = 4_096;
 
 /** Learns other machines' IP addresses from the source of their ARP and NDP requests, so that messages can identify a machine by IP. */

@@ -1,3 +1,5 @@
+/** Neighbour solicitations and advertisements over Ethernet (RFC 4861 4.3 and 4.4, RFC 2464), as used for DAD (RFC 4862 5.4). */
+
 import { assert } from '../../lib/assert.ts';
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { familyOf, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
@@ -17,8 +19,6 @@ import {
   writeLinkLayer,
 } from './nd-packet.ts';
 
-/** Neighbour solicitations and advertisements over Ethernet (RFC 4861 4.3 and 4.4, RFC 2464), as used for DAD (RFC 4862 5.4). */
-
 const NEIGHBOR_SOLICITATION = 135;
 const NEIGHBOR_ADVERTISEMENT = 136;
 const NA_ROUTER = 0x8000_0000;
@@ -34,15 +34,15 @@ const OPTIONS_OFFSET = ICMP_OFFSET + 4 + BODY_BYTES;
 const V6_LENGTH = 16;
 const V6_UNSPECIFIED = '::' as Ip;
 const V6_ALL_NODES = 'ff02::1' as Ip;
-/** ff02::1:ff00:0/104, in RFC 5952 text. */
+/** Matches a solicited-node multicast address (ff02::1:ff00:0/104) in RFC 5952 text form. */
 const SOLICITED_NODE = /^ff02::1:ff[0-9a-f]{2}:/;
 
-/** `sourceIp` is `::` in a probe (RFC 4862 5.4.2). */
+/** A neighbour solicitation or advertisement. `sourceIp` is `::` in a duplicate address detection probe (RFC 4862 5.4.2). */
 export type NdMessage = NdEnvelope & {
   readonly kind: 'nd';
   readonly type: 'solicitation' | 'advertisement';
   readonly target: Ip;
-  /** The three advertisement flags are all false in a solicitation. */
+  /** The Router flag. Like `solicited` and `override`, it is always false in a solicitation. */
   readonly router: boolean;
   readonly solicited: boolean;
   readonly override: boolean;
@@ -140,7 +140,7 @@ export function solicitedNodeAddress(ip: Ip): Ip {
 
 const NO_FLAGS = { kind: 'nd', router: false, solicited: false, override: false } as const;
 
-/** Checks whether any machine uses `ip`, without claiming it: the source is `::`, with no link-layer address (RFC 4862 5.4.2). */
+/** Encodes a DAD probe, which asks whether any machine uses `ip`: source `::`, and no link-layer address (RFC 4862 5.4.2). */
 export function encodeNsProbe(mac: Mac, ip: Ip, to?: Mac): Uint8Array {
   return encodeSolicitation(mac, V6_UNSPECIFIED, ip, undefined, to);
 }

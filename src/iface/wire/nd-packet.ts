@@ -1,3 +1,5 @@
+/** What all NDP messages share: the Ethernet (RFC 2464), IPv6 and ICMPv6 headers, validation (RFC 4861 6.1, 7.1) and options (4.6). */
+
 import { assert } from '../../lib/assert.ts';
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { transportChecksum } from '../../lib/checksum.ts';
@@ -7,8 +9,6 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import { ETH_P_IPV6, IPPROTO_ICMPV6 } from '../../sys/constants.ts';
 import { isUnicastMac, MAC_LENGTH, macFromBytes, macToBytes } from '../mac.ts';
 import type { FrameProblem } from './arp-codec.ts';
-
-/** What all NDP messages share: the Ethernet (RFC 2464), IPv6 and ICMPv6 headers, validation (RFC 4861 6.1, 7.1) and options (4.6). */
 
 const OPTION_SOURCE_LINK_LAYER = 1;
 const OPTION_TARGET_LINK_LAYER = 2;

@@ -1,8 +1,3 @@
-import { unreachable } from '../../lib/assert.ts';
-import type { Ip } from '../../lib/ip.ts';
-import type { Random } from '../../lib/prng.ts';
-import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
-
 /**
  * The state machine that discovers the router on one NIC for unnumbered BGP, and times this host's router solicitations and
  * advertisements (RFC 4861 6.2 and 6.3).
@@ -16,20 +11,27 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
  * - Other lbd hosts also send advertisements. The driver filters them out.
  */
 
-/** RTR_SOLICITATION_INTERVAL and MAX_RTR_SOLICITATIONS (RFC 4861 10). A router that does not reply is marked as silent. */
+import { unreachable } from '../../lib/assert.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Random } from '../../lib/prng.ts';
+import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
+
+/** The interval between router solicitations (RTR_SOLICITATION_INTERVAL in RFC 4861 10). */
 const SOLICIT_INTERVAL_MS = 4_000;
+/** The number of router solicitations to send without a reply (MAX_RTR_SOLICITATIONS in RFC 4861 10). */
 const MAX_SOLICITATIONS = 3;
 /** The minimum time between solicitations, which matters when the NIC flaps. */
 const MIN_SOLICIT_GAP_MS = 1_000;
-/** MaxRtrAdvInterval as FRR sets it for BGP. Up to `ADVERTISE_JITTER` of it is subtracted at random. */
+/** The longest interval between this host's router advertisements, as in FRR for BGP. Each is shortened by a random jitter. */
 const ADVERTISE_INTERVAL_MS = 10_000;
 const ADVERTISE_JITTER = 0.25;
-/** MIN_DELAY_BETWEEN_RAS and MAX_RA_DELAY_TIME (RFC 4861 10). */
+/** The minimum time between this host's router advertisements (MIN_DELAY_BETWEEN_RAS in RFC 4861 10). */
 const MIN_ADVERTISE_GAP_MS = 3_000;
+/** The longest random delay before lbd answers a router solicitation (MAX_RA_DELAY_TIME in RFC 4861 10). */
 const MAX_REPLY_DELAY_MS = 500;
 /** When another router appears, lbd solicits the current one if it has been silent this long. FRR advertises every 10 s. */
 const ROUTER_QUIET_MS = 15_000;
-/** The longest interval between advertisements (RFC 4861 6.2.1). */
+/** lbd forgets a router that has not advertised for this long, the longest interval that RFC 4861 6.2.1 allows. */
 const ROUTER_EXPIRY_MS = 1_800_000;
 const MAX_ROUTERS = 16;
 
@@ -43,7 +45,7 @@ export type NeighbourRouter = {
   readonly attemptsLeft: number;
   readonly solicitAt: Instant;
   readonly solicitedAt: Instant;
-  /** When the router is marked as silent, unless it replies first. */
+  /** When the router counts as not responding, unless it answers a solicitation first. */
   readonly silentAt: Instant;
   readonly isSilent: boolean;
   readonly advertiseAt: Instant;
@@ -69,7 +71,7 @@ type StepContext = {
 
 const LONG_AGO = Number.NEGATIVE_INFINITY as Instant;
 
-/** `router` is the router that was saved before a restart, if any. */
+/** The initial router discovery state of a NIC. `router` is the router that was saved before a restart, if any. */
 export function initialNeighbour(router: Ip | undefined): NeighbourRouter {
   return {
     isReady: false,
@@ -148,7 +150,7 @@ function onAdvertised(state: NeighbourRouter, by: Ip, context: StepContext): Nei
   if (by === router) {
     const stopSoliciting = { attemptsLeft: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
     const refreshed = { ...state, ...stopSoliciting, lastSeen, router };
-    // The router may have just started. It accepts a BGP session only from a neighbour whose advertisement it has received.
+    // Without a BGP session, advertise soon: a router that has just started accepts one only after receiving this host's advertisement.
     return hasSession(router) ? refreshed : advertiseSoon(refreshed, context);
   }
   const wasSolicited = state.isSilent || state.silentAt !== NEVER;

@@ -4,20 +4,20 @@ import { after, type Instant, instant } from '../../lib/time.ts';
 import type { IfIndex } from '../types.ts';
 import type { WireClaim } from './wire-claims.ts';
 
-/** How long an overheard ARP or NDP claim affects a failover. By then, gossip has reported the VIP's owner. */
+/** How long an overheard ARP or NDP frame for a VIP affects its failover. After that, gossip has reported the VIP's owner. */
 const CLAIM_VALID_MS = 1_000;
-/** The minimum time for which a claim is remembered. A machine that is in use sends ARP or NDP frames more often than this. */
+/** The minimum time for which lbd remembers that a machine used an IP. An active machine sends ARP or NDP more often than this. */
 export const CLAIM_RETENTION_MS = 300_000;
-/** More than the number of VIPs that a failed host leaves behind. Forged claims must not exhaust memory. */
+/** The most IPs per cache generation: more than a failed host's VIPs, but bounded, so that forged frames cannot exhaust memory. */
 const MAX_CLAIMS = 16_384;
 
 type SeenClaim = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at: Instant };
 
 /**
- * Remembers which machine last claimed an address that was of no interest to this host at the time. If two standbys race for a VIP,
- * the slower one finds here that the other has acquired it.
+ * Remembers which machine last sent ARP or NDP from each IP that was of no interest to this host at the time. If two standbys race
+ * for a VIP, the slower one finds here that the other has acquired it.
  *
- * The cache has two generations, and the older one is dropped whole, because a segment has many claims and this must be cheap.
+ * The cache has two generations, and the older one is dropped whole, because a subnet has many such frames and this must be cheap.
  */
 export class RecentClaims {
   #newer = new Map<Ip, SeenClaim>();
@@ -34,19 +34,19 @@ export class RecentClaims {
     this.#newer.set(ip, { mac, ifIndex, at: now });
   }
 
-  /** Whether a machine other than `ignoredMac` claimed `ip` within the last second. */
+  /** Whether a machine other than `ignoredMac` used `ip` in an ARP or NDP frame within the last second. */
   isClaimedByOther(ip: Ip, ifIndex: IfIndex, ignoredMac: Mac, now: Instant): boolean {
     const claim = this.#lastClaim(ip, ifIndex);
     return claim !== undefined && claim.mac !== ignoredMac && now <= after(claim.at, CLAIM_VALID_MS);
   }
 
-  /** Whether any machine claimed `ip` after `at`. Claims are remembered for a few minutes. */
+  /** Whether any machine used `ip` in an ARP or NDP frame after `at`. Frames are remembered for a few minutes. */
   isClaimedAfter(ip: Ip, ifIndex: IfIndex, at: Instant): boolean {
     const claim = this.#lastClaim(ip, ifIndex);
     return claim !== undefined && claim.at > at;
   }
 
-  /** The MAC that claimed `ip` within the last few minutes, if any. */
+  /** The MAC that used `ip` in an ARP or NDP frame within the last few minutes, if any. */
   claimantOf(ip: Ip, ifIndex: IfIndex, now: Instant): Mac | undefined {
     const claim = this.#lastClaim(ip, ifIndex);
     return claim !== undefined && now <= after(claim.at, CLAIM_RETENTION_MS) ? claim.mac : undefined;

@@ -1,3 +1,5 @@
+/** Router solicitations and advertisements over Ethernet (RFC 4861 4.1, 4.2 and 6.1), as far as unnumbered BGP needs them. */
+
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
@@ -17,8 +19,6 @@ import {
   SOURCE_OFFSET,
   writeLinkLayer,
 } from './nd-packet.ts';
-
-/** Router solicitations and advertisements over Ethernet (RFC 4861 4.1, 4.2 and 6.1), as far as unnumbered BGP needs them. */
 
 const ROUTER_SOLICITATION = 133;
 const ROUTER_ADVERTISEMENT = 134;

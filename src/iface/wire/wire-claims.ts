@@ -4,21 +4,21 @@ import { MAC_BROADCAST } from '../mac.ts';
 import type { ArpMessage } from './arp-codec.ts';
 import type { NdMessage } from './nd-codec.ts';
 
-/** What an ARP or NDP frame says about which MAC uses an address. */
+/** A wire claim: an ARP or NDP frame's statement that a MAC uses, or is about to use, an IP. Unrelated to the election's claims. */
 export type WireClaim = {
   readonly ip: Ip;
   readonly mac: Mac;
-  /** `wants` means that the sender is probing the address, and will use it unless a machine replies (RFC 5227 2.1.1, RFC 4862 5.4.3). */
+  /** `has`: the sender uses the IP. `wants`: it is probing the IP, and will use it unless a machine replies (RFC 5227, RFC 4862). */
   readonly kind: 'has' | 'wants';
   /** Set if the frame replies to a request, which proves that the requester's frames get through. */
   readonly isReply?: true;
-  /** An advertisement without the Solicited flag: an announcement, or the reply to a probe without a source address. */
+  /** Set for an advertisement without the Solicited flag: an announcement, or the reply to a probe without a source address. */
   readonly isUnsolicited?: true;
   /** Set if `ip` is the source of a request, which makes it the sender's own address. */
   readonly isSenderAddress?: true;
 };
 
-/** Extracts the claim that every valid ARP or NDP message makes about its sender. */
+/** Returns the IP that the sender of an ARP or NDP message uses or probes, with the sender's MAC. */
 export function claimOf(message: ArpMessage | NdMessage): WireClaim {
   if (message.kind === 'arp') {
     const { operation, senderIp, senderMac: mac, targetIp, ethernetDestination } = message;

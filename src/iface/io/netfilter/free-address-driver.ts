@@ -6,11 +6,11 @@ import {
 } from '../../netfilter/free-address-table.ts';
 import { type SocketStore, TableSocket } from './table-socket.ts';
 
-/** Installs the nftables rules that drop packets from routers to unallocated addresses in aggregates. Other programs cannot change them. */
+/** Installs the nftables rules that drop packets from routers to unallocated IPs in an advertised aggregate, which would loop. */
 export class FreeAddressDriver {
   readonly #socket: TableSocket;
   readonly #logger: Logger;
-  /** The installed drops, as JSON; undefined if unknown. */
+  /** The input of the installed drop rules, as JSON, to skip identical updates; undefined if unknown. */
   #installedJson: string | undefined;
   #failure: string | undefined;
 
@@ -20,7 +20,7 @@ export class FreeAddressDriver {
   }
 
   /**
-   * Resolves when the kernel has responded; calls must not overlap. If the kernel rejects the rules, the packets loop back to the
+   * Installs the drop rules for `drops`. Calls must not overlap. If the kernel rejects the rules, the packets loop back to the
    * router, which does less harm than dropping them along with replies to clients.
    */
   async update(drops: FreeAddressDrops): Promise<void> {
@@ -39,7 +39,7 @@ export class FreeAddressDriver {
     return this.#failure;
   }
 
-  /** Closes the socket. The tables stay for as long as systemd holds a copy of it. */
+  /** Closes the netlink socket. The nftables tables that it owns stay for as long as systemd holds a copy of the socket. */
   async close(): Promise<void> {
     this.#installedJson = undefined;
     await this.#socket.close();

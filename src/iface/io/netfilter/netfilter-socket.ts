@@ -25,7 +25,7 @@ import { errnoName } from '../../netlink/netlink-constants.ts';
 const DATAGRAM_BYTES = 65_536;
 /** lbd yields to the event loop after encoding a message of at least this size. */
 const YIELD_AFTER_BYTES = 4_096;
-/** Large enough for one batch with all elements of all maps. */
+/** The send buffer must hold a whole nftables transaction, including all elements of all maps. */
 const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
 
 const writeFile = promisify(write);
@@ -37,9 +37,9 @@ const readFile = promisify(read);
  */
 export class NetfilterSocket {
   readonly fd: number;
-  /** The last queued request. Requests run one at a time, and `close()` waits too, because a closed descriptor's number may be reused. */
+  /** Resolves when the last queued request is done. The next request waits for it, and so does `close()`, as the fd may be reused. */
   #lastRequest: Promise<unknown>;
-  /** Each request uses this sequence number and the next one. */
+  /** The netlink sequence number of the last request. It advances by two, because a batch uses two numbers. */
   #sequence = 0;
 
   /** Discards unread responses first, because `fd` may be inherited from a process that exited before reading them. */
@@ -48,7 +48,7 @@ export class NetfilterSocket {
     this.#lastRequest = this.#drain().catch(() => {});
   }
 
-  /** Throws `SystemError` if the kernel has no netfilter support. */
+  /** Opens a netfilter netlink socket. Throws `SystemError` if the kernel has no netfilter support. */
   static open(): NetfilterSocket {
     const socket = new RawSocket(AF_NETLINK, SOCK_RAW, NETLINK_NETFILTER);
     try {
@@ -72,7 +72,7 @@ export class NetfilterSocket {
     return this.#enqueue((sequence) => [encodeRequest(request, sequence)], onMessage);
   }
 
-  /** Like `query()`, but for a batch of changes that the kernel applies atomically. */
+  /** Sends a batch of nftables changes, which the kernel applies atomically. Resolves with the first errno, if any. */
   change(requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
     return this.#enqueue((sequence) => encodeBatch(requests, sequence));
   }

@@ -25,7 +25,7 @@ export class TableSocket {
   readonly #store: SocketStore;
   #socket: NetfilterSocket | undefined;
   #legacyTables: LegacyTables = new Set();
-  /** Resolves when the legacy tables have been listed. All requests and `close()` wait for it, so they keep their order. */
+  /** Resolves when lbd has listed the tables that an older version left. All requests and `close()` wait for it, to keep their order. */
   readonly #ready: Promise<unknown> | undefined;
 
   constructor(store: SocketStore) {
@@ -36,21 +36,21 @@ export class TableSocket {
       const table = legacyTableIn(message);
       if (table !== undefined) this.#legacyTables.add(table);
     };
-    // Ignore errors here: the first change will fail too, and report them.
+    // Ignore errors from listing the tables: the first nftables change will fail too, and report them.
     this.#ready = this.#socket.query(DUMP_TABLES, onMessage).catch(() => {});
   }
 
-  /** Whether the kernel still has tables from the previous lbd process. */
+  /** Whether the kernel still has nftables tables from the previous lbd process. */
   get hasEarlierTables(): boolean {
     return this.#store.descriptor !== undefined;
   }
 
-  /** Whether the socket is open, so tables may exist. */
+  /** Whether the netlink socket is open. Otherwise no nftables tables of lbd's can exist on it. */
   get isOpen(): boolean {
     return this.#socket !== undefined;
   }
 
-  /** Like `NetfilterSocket.query()`. Returns no messages if the socket is not open. */
+  /** Sends a read request and passes each response to `onMessage`. Does nothing if the socket is not open. */
   async query(
     request: NetfilterRequest,
     onMessage: (message: NetfilterMessage) => void,
@@ -88,7 +88,7 @@ export class TableSocket {
     await this.close();
   }
 
-  /** Closes the socket. The tables stay for as long as systemd holds a copy of it. */
+  /** Closes the netlink socket. The nftables tables that it owns stay for as long as systemd holds a copy of the socket. */
   async close(): Promise<void> {
     const socket = this.#socket;
     this.#socket = undefined;

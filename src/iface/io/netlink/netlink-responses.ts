@@ -1,3 +1,5 @@
+/** Interprets the kernel's netlink responses, and describes requests for the operator. */
+
 import { formatPrefix } from '../../../lib/ip.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import type { KernelDump } from '../../host/observed.ts';
@@ -6,8 +8,6 @@ import { errnoName } from '../../netlink/netlink-constants.ts';
 import { isAddressRequest, isRouteRequest } from '../../netlink/netlink-requests.ts';
 import type { IfIndex, KernelRequest, KernelRoute, Link } from '../../types.ts';
 import type { Exchange } from './request-socket.ts';
-
-/** Interprets the kernel's netlink responses, and describes requests for the operator. */
 
 /** Returns the messages of a netlink dump, or its error. */
 export function readDump(dumpName: string, exchange: Exchange): Result<readonly NetlinkMessage[], string> {

@@ -53,23 +53,23 @@ const NOTIFICATION_GROUPS = [
  */
 function notificationFilter(ownProtocol: number): Uint8Array {
   return assemble([
-    [LOAD_HALF, 0, 0, 4], // nlmsg_type, in host order
+    [LOAD_HALF, 0, 0, 4], // The message type (nlmsg_type), in host byte order.
     [JUMP_EQUAL, 5, 0, byteSwapped(RTM_NEWROUTE)],
     [JUMP_EQUAL, 0, 8, byteSwapped(RTM_DELROUTE)],
     [LOAD_BYTE, 0, 0, NLMSG_HDRLEN + 4],
     [JUMP_EQUAL, 0, 2, RT_TABLE_LOCAL],
-    [LOAD_WORD, 0, 0, 12], // nlmsg_pid
+    [LOAD_WORD, 0, 0, 12], // The port of the program that made the change (nlmsg_pid).
     [JUMP_EQUAL, 5, 4, 0],
-    [LOAD_BYTE, 0, 0, NLMSG_HDRLEN + 4], // rtm_table; RT_TABLE_COMPAT for those above 255
+    [LOAD_BYTE, 0, 0, NLMSG_HDRLEN + 4], // The routing table (rtm_table); RT_TABLE_COMPAT if above 255.
     [JUMP_EQUAL, 2, 0, RT_TABLE_MAIN],
-    [LOAD_BYTE, 0, 0, NLMSG_HDRLEN + 5], // rtm_protocol
+    [LOAD_BYTE, 0, 0, NLMSG_HDRLEN + 5], // The route's protocol (rtm_protocol).
     [JUMP_EQUAL, 0, 1, ownProtocol],
     [RETURN, 0, 0, KEEP_ALL],
     [RETURN, 0, 0, DROP],
   ]);
 }
 
-/** Larger than a byte, so it matches no route protocol. */
+/** Used in the BPF filter if lbd creates no routes. It is larger than a byte, so it matches no route protocol. */
 const NO_PROTOCOL = 0x100;
 
 /** BPF loads use network byte order, so a 16-bit number in host (little-endian) order appears swapped. */

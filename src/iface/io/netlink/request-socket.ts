@@ -10,7 +10,7 @@ import { isFromKernel, openRequestSocket } from './netlink-socket.ts';
 
 /** Enough for the responses to one batch of requests. The kernel doubles this for its own bookkeeping. */
 const RECEIVE_BUFFER_BYTES = 1024 * 1024;
-/** The most that one error response, with its text, takes of the receive buffer. The kernel counts whole allocations. */
+/** The most receive buffer space that one netlink error response uses, including the kernel's allocation overhead. */
 const RESPONSE_COST_BYTES = 2048;
 const MAX_IN_FLIGHT = 400;
 const MIN_IN_FLIGHT = 4;
@@ -19,12 +19,12 @@ const MIN_IN_FLIGHT = 4;
  * addresses. After a slower send, the next batch is smaller.
  */
 const MAX_SEND_MS = 10;
-/** Only a safety net. The kernel responds during sendmsg (or recvmsg for a dump), so a response is either already queued or lost. */
+/** The netlink response timeout. It should never expire, because the kernel responds during the system call itself. */
 const EXCHANGE_TIMEOUT_MS = 5_000;
 
 /** The result of sending one datagram of netlink requests. */
 export type Exchange =
-  /** All responses have arrived. */
+  /** The kernel has responded to all requests in the datagram. */
   | { readonly kind: 'answered'; readonly messages: readonly NetlinkMessage[] }
   /** The requests did not reach the kernel. `errno` is ETIME if the deadline had passed. */
   | { readonly kind: 'not-sent'; readonly errno: string; readonly text: string }
@@ -53,7 +53,7 @@ export class RequestSocket {
   #limitByTime = MAX_IN_FLIGHT;
   #lastSequence = 0;
   #isClosed = false;
-  /** True if `readNow()` was already called in this event loop turn. */
+  /** True if responses were already read early (`readNow()`) in this event loop turn. */
   #hasRead = false;
   /** The netlink ports of the current and the previous socket, whose requests may still cause notifications. */
   #ports: readonly number[] = [];
@@ -104,7 +104,7 @@ export class RequestSocket {
     });
   }
 
-  /** Reads responses now, ahead of any pending reconciliation. Only once per event loop turn, so that requests cannot starve the loop. */
+  /** Reads netlink responses without waiting for the event loop to poll. At most once per turn, so requests cannot starve the loop. */
   readNow(): void {
     if (this.#hasRead) return;
     this.#hasRead = true;
@@ -119,7 +119,7 @@ export class RequestSocket {
 
   #adaptBatchSize(count: number, durationMs: number): void {
     const affordable = Math.floor((count * MAX_SEND_MS) / durationMs);
-    // A short send says little about a long one, so the limit rises slowly and falls at once.
+    // Shrink the batch size at once if this send was too slow. Otherwise at most double it, as a small batch predicts little.
     if (affordable < count) this.#limitByTime = Math.max(MIN_IN_FLIGHT, affordable);
     else this.#limitByTime = Math.min(MAX_IN_FLIGHT, Math.max(this.#limitByTime, count * 2));
   }
@@ -180,7 +180,7 @@ export class RequestSocket {
     if (pending === undefined) return;
     if (message.sequence < pending.first || message.sequence > pending.last) return;
     if (message.kind === 'overrun') return this.#failExchange('ENOBUFS', 'NLMSG_OVERRUN');
-    // Keep a message with the `interrupted` flag even if it is unwanted, because the kernel flags only one per dump.
+    // Keep final messages, wanted ones, and any with the `interrupted` flag, because the kernel sets that flag only once per dump.
     const isFinal = message.kind === 'ack' || message.kind === 'done';
     if (isFinal || message.interrupted || pending.isWanted(message)) pending.messages.push(message);
     if (!isFinal || message.sequence !== pending.last) return;
@@ -189,7 +189,7 @@ export class RequestSocket {
     pending.resolve({ kind: 'answered', messages: pending.messages });
   }
 
-  /** Fails the exchange because responses were lost. Closes the socket, so that no late response can reach the next exchange. */
+  /** Fails the pending requests because responses were lost. Closes the socket, so that no late response reaches later requests. */
   #failExchange(errno: string, text: string): void {
     this.#reset();
     const pending = this.#pending;

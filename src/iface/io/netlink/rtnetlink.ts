@@ -1,3 +1,12 @@
+/**
+ * lbd's rtnetlink client. It caches the kernel's links, addresses and routes, and changes addresses and lbd's own links and routes.
+ * Requests and dumps run one at a time on one socket, and notifications arrive on another.
+ *
+ * The cache resynchronises itself after a full receive buffer (ENOBUFS, NLMSG_OVERRUN), an interrupted dump (NLM_F_DUMP_INTR) or a
+ * broken socket: a new dump replaces it, and the differences are reported as changes. A periodic comparison with a dump detects
+ * notifications that were missed for any other reason.
+ */
+
 import { ByteWriter } from '../../../lib/bytes.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import type { Family, Prefix } from '../../../lib/ip.ts';
@@ -31,29 +40,20 @@ import { isFromKernel, openNotificationSocket } from './netlink-socket.ts';
 import { type Exchange, RequestSocket } from './request-socket.ts';
 import { UnreportedAddresses } from './unreported-addresses.ts';
 
-/**
- * lbd's rtnetlink client. It caches the kernel's links, addresses and routes, and changes addresses and lbd's own links and routes.
- * Requests and dumps run one at a time on one socket, and notifications arrive on another.
- *
- * The cache resynchronises itself after a full receive buffer (ENOBUFS, NLMSG_OVERRUN), an interrupted dump (NLM_F_DUMP_INTR) or a
- * broken socket: a new dump replaces it, and the differences are reported as changes. A periodic comparison with a dump detects
- * notifications that were missed for any other reason.
- */
-
-/** The kernel counts 4 MB of notifications for a change of 4,000 addresses. The memory is used only while they are queued. */
+/** The notification socket's receive buffer. Changing 4,000 addresses needs 4 MB. Memory is used only while messages are queued. */
 const NOTIFICATION_BUFFER_BYTES = 16 * 1024 * 1024;
 /** The maximum size of one send, which blocks the event loop while the kernel processes it. */
 const MAX_SEND_BYTES = 32 * 1024;
-/** For batches up to this size, lbd reads the responses at once (`readNow()`), because an announcement may be waiting for them. */
+/** For batches up to this size, lbd reads the kernel's responses at once, because a VIP's announcement may be waiting for them. */
 const MAX_READ_NOW_REQUESTS = 16;
 const DUMP_ATTEMPTS = 5;
-/** The minimum time between resynchronisations and between route dumps, to bound their CPU use. */
+/** The minimum time between two dumps of the kernel's state or routes, to bound their CPU use. */
 const RESYNC_INTERVAL_MS = 200;
-/** The delay after a failed resynchronisation doubles each time, up to this. */
+/** The longest delay before retrying a failed dump of the kernel's state. The delay doubles after each failure. */
 const MAX_RESYNC_INTERVAL_MS = 5_000;
 /** How often the cache is compared with a full dump. Rare, as only a bug causes a difference, and 20,000 addresses take 0.1 s to read. */
 const COMPARE_INTERVAL_MS = 60_000;
-/** How long after a dump the notification for a change that it already contains can still arrive. */
+/** How long lbd waits for a late notification before it counts a change that only a dump showed as missed. */
 const LATE_NOTIFICATION_MS = 50;
 /** Routes change in bursts, so lbd waits this long and then reads them all in one dump. */
 const ROUTES_DELAY_MS = 20;
@@ -67,7 +67,7 @@ export type RequestOutcome<Request extends KernelRequest = AddressRequest> =
   | {
       readonly ok: false;
       readonly request: Request;
-      /** ETIME means that the deadline had passed, so nothing was sent. */
+      /** The error's name. ETIME means that the request's deadline had passed, so nothing was sent. */
       readonly errno: string;
       /** The error message for the operator, including the kernel's text, if any. */
       readonly message: string;
@@ -75,7 +75,7 @@ export type RequestOutcome<Request extends KernelRequest = AddressRequest> =
 
 export type RtnetlinkOptions = {
   readonly logger: Logger;
-  /** Called at most once per event loop turn, with all changes since the last call. */
+  /** Reports changes of the kernel's links, addresses and routes. Called at most once per event loop turn. */
   readonly onChange: (changes: ObservedChanges) => void;
   readonly notificationBufferBytes?: number;
   /** The table and protocol of the routes that lbd creates, if any. */
@@ -92,7 +92,7 @@ export type RtnetlinkCounters = {
   readonly malformed: number;
   readonly resynchronisations: number;
   readonly interruptedDumps: number;
-  /** The number of changes that had no notification, and that only the periodic comparison found. */
+  /** The number of kernel changes that had no notification, and that only the periodic comparison with a dump found. */
   readonly missed: number;
 };
 
@@ -107,13 +107,13 @@ export class Rtnetlink {
   #notifications: RawSocket | undefined;
   /** Notifications that arrived during a full dump, to be applied after it. */
   #buffer: NetlinkMessage[] | undefined;
-  /** The last queued job. Requests and dumps run one at a time. */
+  /** Resolves when the last queued request or dump is done. They run one at a time. */
   #lastJob: Promise<unknown> = Promise.resolve();
-  /** The number of running and queued jobs. */
+  /** The number of running and queued requests and dumps. */
   #jobCount = 0;
   #emitImmediate: NodeJS.Immediate | undefined;
   readonly #openNotifications: typeof openNotificationSocket;
-  /** The subjects of all notifications since the periodic comparison began; undefined between comparisons. */
+  /** The links, addresses and routes with a notification since lbd began to compare its cache with a dump; otherwise undefined. */
   #notifiedSubjects: Set<ChangeSubject> | undefined;
   #compareTimer: NodeJS.Timeout | undefined;
   readonly #compareIntervalMs: number;
@@ -184,20 +184,20 @@ export class Rtnetlink {
       while (outcomes.length < requests.length) {
         outcomes.push(...(await this.#applyChunk(requests, outcomes.length, options.deadline)));
       }
-      // Most notifications are sent before the response, but on the other socket. Read them now to preserve that order.
+      // Read the notifications that these requests caused, which arrive on the other socket, so that the cache is current on return.
       this.#notifications?.deliverNow();
       if (this.#state.assumePresent(this.#unreported.end(outcomes, this.#state.addresses))) this.#emitSoon();
       return outcomes;
     });
   }
 
-  /** Sets the aggregates whose covering routes are cached. Resolves once those routes are read; returns undefined if nothing changed. */
+  /** Starts caching the routes that cover these aggregate prefixes. Resolves once they are read; undefined if nothing changed. */
   trackAggregates(aggregates: Iterable<Prefix>): Promise<void> | undefined {
     if (!this.#state.trackAggregates(aggregates)) return undefined;
     return this.#serialised(() => this.#refreshRoutes());
   }
 
-  /** Dumps routes that the cache does not track. */
+  /** Reads the routes that match `filter` from the kernel, for tables that are not cached. */
   async readRoutes(family: Family, filter: RouteFilter): Promise<Result<readonly KernelRoute[], string>> {
     const encode = (sequence: number) => encodeDumpRoutes(sequence, family, filter);
     const dump = await this.#serialised(() => this.#dump('routes', encode));
@@ -280,7 +280,7 @@ export class Rtnetlink {
     };
   }
 
-  /** The outcome of a request that got no response. The kernel responds only to failed requests, and to the last one in a chunk. */
+  /** Infers the outcome of a request without a response. The kernel responds only to failed requests and to the last of a datagram. */
   #implicitOutcome<Request extends KernelRequest>(
     request: Request,
     exchange: Exchange,
@@ -294,12 +294,12 @@ export class Rtnetlink {
   }
 
   #isFulfilled(request: KernelRequest): boolean {
-    // Link and route requests count as failed, and the caller retries them if they are still needed.
+    // Only address requests can be checked against the cache. Link and route requests count as failed, and the caller retries them.
     if (!isAddressRequest(request)) return false;
     const address = this.#state.addresses.get(addressKey(request));
     if (request.kind === 'delete') return address === undefined;
     if (address === undefined || address.protocol !== request.protocol) return false;
-    // Allow two seconds for the exchange, the dump and the kernel's rounding.
+    // The request took effect if the address has the requested lifetime, less up to 2 s for the dump and the kernel's rounding.
     return address.validSeconds >= request.validSeconds - 2 && address.validSeconds <= request.validSeconds;
   }
 
@@ -362,7 +362,7 @@ export class Rtnetlink {
     if (this.#isClosed) return;
     this.#emitImmediate ??= setImmediate(() => {
       this.#emitImmediate = undefined;
-      // A dump is in progress, and the changes are reported when it ends.
+      // Report nothing during a full dump. The changes are reported when it ends.
       if (this.#buffer !== undefined) return;
       const changes = this.#state.takeChanges();
       if (changes !== undefined) this.#onChange(changes);
@@ -378,7 +378,7 @@ export class Rtnetlink {
   }
 
   async #resync(): Promise<void> {
-    // From here on, a new error schedules another resynchronisation.
+    // Clear the timer first, so that an error during this resynchronisation can schedule another one.
     this.#resyncTimer = undefined;
     if (this.#isClosed) return;
     const failure = this.#resubscribe() ?? (await this.#dumpEverything());
@@ -386,7 +386,7 @@ export class Rtnetlink {
     if (failure === undefined) this.#resyncIntervalMs = RESYNC_INTERVAL_MS;
     else {
       this.#resyncIntervalMs = Math.min(MAX_RESYNC_INTERVAL_MS, this.#resyncIntervalMs * 2);
-      // The cause is unknown, so reopen the notification socket too.
+      // The resynchronisation failed for an unknown reason, so reopen the notification socket on the next attempt too.
       this.#unsubscribe();
       this.#resyncSoon(failure);
     }
@@ -429,7 +429,7 @@ export class Rtnetlink {
     this.#resyncSoon('the kernel did not report some changes');
   }
 
-  /** Replaces the cache with a full dump, and returns any error. Must run as a serialised job. */
+  /** Replaces the cache with a full dump, and returns any error. Call only inside `#serialised()`, as it uses the request socket. */
   async #dumpEverything(
     onCompared?: (differing: ReadonlySet<ChangeSubject>) => void,
   ): Promise<string | undefined> {
@@ -451,7 +451,7 @@ export class Rtnetlink {
       onCompared?.(differing);
       return undefined;
     } finally {
-      // A buffered notification may be older or newer than the dump, but the last one for each object has its current state.
+      // Replay the notifications that arrived during the dump. Some may predate it, but the last one for each object is current.
       this.#buffer = undefined;
       for (const message of buffer) this.#state.apply(message);
       this.#dumpedAtMs = performance.now();

@@ -11,10 +11,10 @@ type RequestResult = { readonly ok: boolean; readonly request: KernelRequest };
  * (addrconf_dad_work in net/ipv6/addrconf.c), which takes milliseconds on a busy host.
  */
 export class UnreportedAddresses {
-  /** How often each address was reported as removed since `begin()`. Undefined outside a batch, or after a full dump. */
+  /** How often the kernel reported each address as removed during the current batch of requests. Undefined if not counting. */
   #removalCounts: Map<AddressKey, number> | undefined;
 
-  /** Call before sending a batch of requests. */
+  /** Starts counting removal notifications. Call before sending a batch of requests. */
   begin(): void {
     this.#removalCounts = new Map();
   }
@@ -25,12 +25,12 @@ export class UnreportedAddresses {
     this.#removalCounts.set(key, (this.#removalCounts.get(key) ?? 0) + 1);
   }
 
-  /** Call after a full dump, which is authoritative: an address that it lacks does not exist. */
+  /** Abandons tracking for the current batch of requests, because a full dump has shown exactly which addresses exist. */
   onFullDump(): void {
     this.#removalCounts = undefined;
   }
 
-  /** Returns the acknowledged addresses that `reported` lacks. `outcomes` has all results since `begin()`, in request order. */
+  /** Returns the IPv6 addresses that the kernel accepted in this batch (`outcomes`, in request order), but has not reported yet. */
   end(outcomes: readonly RequestResult[], reported: Observed['addresses']): readonly KernelAddress[] {
     const removalCounts = this.#removalCounts;
     this.#removalCounts = undefined;
@@ -49,7 +49,7 @@ export class UnreportedAddresses {
       const address = { ifIndex, ip, prefixLength, scope, flags, protocol, preferredSeconds, validSeconds };
       if (!reported.has(key)) unreported.set(key, address);
     }
-    // If an address was removed more often than lbd requested, another program has removed it again.
+    // Skip an address that was removed more often than lbd requested, because another program has removed it again.
     return [...unreported]
       .filter(([key]) => (removalCounts.get(key) ?? 0) <= (requestedRemovals.get(key) ?? 0))
       .map(([, address]) => address);
