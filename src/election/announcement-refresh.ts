@@ -1,8 +1,8 @@
+/** Announces a VIP again when a stalled or isolated previous owner may have announced it, because clients may cache that MAC. */
+
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
 import { WakeUps } from './ownership/wake-ups.ts';
-
-/** Announces a VIP again when a stalled or isolated previous owner may have announced it, because clients may cache that MAC. */
 
 /** When to announce a VIP again after its old owner reappears. That host releases it within 200 ms; repeats cover lost frames. */
 const ANNOUNCE_AFTER_MS: readonly number[] = [10, 250, 1_000];

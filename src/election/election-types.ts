@@ -1,3 +1,5 @@
+/** The options and input events of `Election`. */
+
 import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Random } from '../lib/prng.ts';
@@ -17,8 +19,6 @@ import type {
   Wanted,
 } from './types.ts';
 import type { Message } from './wire/message.ts';
-
-/** The options and input events of `Election`. */
 
 export type ElectionOptions = {
   readonly name: MemberName;

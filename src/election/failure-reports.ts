@@ -1,3 +1,8 @@
+/**
+ * Sends and receives failure reports (`verdict` on the wire), which say that a neighbour no longer serves its VIPs. A member that saw
+ * the neighbour more recently sends a correction at once, because the failover delay counts from the last time that any host saw it.
+ */
+
 import { after, type Instant, NEVER } from '../lib/time.ts';
 import type { Effect } from './effects.ts';
 import type { DetectorEvent } from './failure-detector/detector-types.ts';
@@ -8,11 +13,6 @@ import type { Ownership } from './ownership/ownership.ts';
 import type { Member, MemberFailure, MemberName } from './types.ts';
 import { FAILURE_TOLERANCE_MS, fromFailureUpdate, toFailureUpdate } from './wire/failure.ts';
 import type { FailureReportMessage } from './wire/message.ts';
-
-/**
- * Sends and receives failure reports (`verdict` on the wire), which say that a neighbour no longer serves its VIPs. A member that saw
- * the neighbour more recently sends a correction at once, because the failover delay counts from the last time that any host saw it.
- */
 
 /** Up to this cluster size, a failure report goes directly to all members. Above it, only to the standbys; gossip reaches the rest. */
 const MAX_DIRECT_RECIPIENTS = 128;

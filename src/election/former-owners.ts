@@ -1,9 +1,9 @@
+/** Resends our VIP claims to unreachable previous owners, which may answer ARP again and receive packets before they can send any. */
+
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant, NEVER } from '../lib/time.ts';
 import { MAX_MEMBERS } from './membership/member-table.ts';
 import type { MemberName } from './types.ts';
-
-/** How often our claims are resent to unreachable previous owners, which may answer ARP and receive before they can send. */
 
 const REMIND_EVERY_MS = 1_000;
 /** How many previous owners are sent our claims at a time, round-robin. */

@@ -1,8 +1,8 @@
+/** The addresses at which a member can be reached besides its gossip endpoint. */
+
 import type { Ip } from '../lib/ip.ts';
 import { segmentOf } from './member-segments.ts';
 import type { Endpoint, Member, SegmentKey } from './types.ts';
-
-/** The addresses at which a member can be reached besides its gossip endpoint. */
 
 /** How many of a member's other IPs are tried when its gossip endpoint is unreachable. It may reply on another NIC. */
 const MAX_FALLBACK_ENDPOINTS = 2;

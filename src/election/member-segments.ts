@@ -1,8 +1,8 @@
+/** Queries on a member's liveness and subnets, as known from gossip. */
+
 import type { Ip } from '../lib/ip.ts';
 import { segmentKey } from './segment-key.ts';
 import type { Member, MemberFailure, Segment, SegmentKey } from './types.ts';
-
-/** Queries on a member's liveness and subnets, as known from gossip. */
 
 /** Whether a member's lbd runs. `ended`: it announced its exit, or its TCP connection closed. `silent`: it is unreachable. */
 export type Liveness = 'runs' | 'ended' | 'silent';

@@ -1,9 +1,9 @@
+/** The shared types of the election: members, claims, and its interface to the rest of lbd. */
+
 import type { Ip, Prefix } from '../lib/ip.ts';
 import type { LabelSelector, LabelsByName } from '../lib/label-selector.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Instant } from '../lib/time.ts';
-
-/** The shared types of the election: members, claims, and its interface to the rest of lbd. */
 
 /** A host's name in gossip, 1 to 63 characters. Duplicate names are logged. */
 export type MemberName = string & { readonly __brand: 'MemberName' };

@@ -1,7 +1,3 @@
-import type { AddressCheckState } from '../election/types.ts';
-import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
-import { after, type Instant, instant, latest, NEVER } from '../lib/time.ts';
-
 /**
  * The health check state of an [[address]] on this host. RISE_COUNT passes in a row make any state `able`. Pure.
  *
@@ -14,6 +10,10 @@ import { after, type Instant, instant, latest, NEVER } from '../lib/time.ts';
  * host. Single failures change nothing, because an overloaded API server has many. Each move after a timeout doubles the next
  * timeout.
  */
+
+import type { AddressCheckState } from '../election/types.ts';
+import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
+import { after, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 
 /** How many health checks in a row must pass before a host may acquire the VIP. */
 export const RISE_COUNT = 3;
@@ -28,6 +28,7 @@ const STALL_GRACE_MS = 2_000;
 const STALL_THRESHOLD_MS = 250;
 /** A health check timeout that flap damping has lengthened returns to its configured value after passing for this long. */
 export const FLAP_EXPIRY_MS = 600_000;
+/** How the health check timeout grows while the VIP keeps moving because checks time out. */
 const DAMPING = {
   factor: 2,
   maxDelay: MAX_DAMPED_TIMEOUT_MS,
@@ -52,7 +53,7 @@ export function checkIntervalMs(timeoutMs: number): number {
 }
 
 export class CheckState {
-  /** How the health check timeout grows when the VIP keeps moving. `firstDelay` is the configured timeout. */
+  /** The growth of the health check timeout, starting at the configured timeout (`firstDelay`). */
   readonly #damping = { ...DAMPING, firstDelay: 0 };
   /** Counts the VIP's moves caused by check timeouts on any host, and lengthens the timeout. Each failed check delays the reset. */
   readonly #damper = new FlapDamper(this.#damping);
@@ -183,7 +184,10 @@ export class CheckState {
     return this.#damping.firstDelay;
   }
 
-  /** How long this host may acquire VIPs without a pass. Below the timeout, so servers that fail together do not pass the VIP around. */
+  /**
+   * How long after its last pass this host may still acquire VIPs. It is below the timeout by one check interval and the gossip
+   * delay, so that an owner finds no standby when all servers fail together.
+   */
   get #readyMs(): number {
     return this.#timeoutMs - checkIntervalMs(this.#timeoutMs) - GOSSIP_DELAY_MS;
   }

@@ -1,6 +1,3 @@
-import { after, type Instant, NEVER } from '../../lib/time.ts';
-import type { DetectorTiming } from './detector-timing.ts';
-
 /**
  * After a stall or isolation, this host's VIPs may have failed over. It renews none until a peer confirms its claims: the peer
  * acknowledges a new heartbeat, and agrees on which VIPs this host owns.
@@ -8,6 +5,9 @@ import type { DetectorTiming } from './detector-timing.ts';
  *   confirmed ──stall, isolation──► pending ──matching reply──► confirmed
  *                                     └──other reply──► push/pull, then probe again
  */
+
+import { after, type Instant, NEVER } from '../../lib/time.ts';
+import type { DetectorTiming } from './detector-timing.ts';
 
 /** Minimum interval between full state exchanges with a peer that disagrees on which VIPs this host owns. */
 const MIN_EXCHANGE_INTERVAL_MS = 100;

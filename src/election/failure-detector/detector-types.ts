@@ -1,10 +1,10 @@
+/** The options, events and views of the failure detector. */
+
 import type { Random } from '../../lib/prng.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberFailure, MemberName, PulseKey, SegmentKey } from '../types.ts';
-
-/** The options, events and views of the failure detector. */
 
 /** 32-bit hashes of sets of VIP claims, each computed in O(1). Heartbeats carry them, so that neighbours notice disagreements. */
 export type Digests = {

@@ -1,6 +1,3 @@
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { type DetectorTiming, MIN_ISOLATION_ROUNDS } from './detector-timing.ts';
-
 /**
  * Detects that this host receives nothing on a segment, from any peer or reference address (such as a gateway).
  *
@@ -11,6 +8,9 @@ import { type DetectorTiming, MIN_ISOLATION_ROUNDS } from './detector-timing.ts'
  *
  * alone: there has never been a peer, so silence is normal. unheard: peers are expected but none was seen, so this host probes its gateways.
  */
+
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { type DetectorTiming, MIN_ISOLATION_ROUNDS } from './detector-timing.ts';
 
 /** How often a host that has not seen any peer yet probes its gateways. */
 const GATEWAY_PROBE_INTERVAL_MS = 200;

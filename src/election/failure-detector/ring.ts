@@ -1,8 +1,8 @@
+/** Orders a subnet's members in a ring by hash. Each monitors the two next to it, its neighbours; all hosts compute the same order. */
+
 import type { Random } from '../../lib/prng.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../types.ts';
-
-/** Orders a subnet's members in a ring by hash. Each monitors the two next to it, its neighbours; all hosts compute the same order. */
 
 /** The fields of a member's SWIM record that the ring of neighbours needs. */
 export type RingUpdate = {

@@ -1,3 +1,9 @@
+/**
+ * Failure detection in one subnet. Hot path: each packet touches one `NeighbourSession` and allocates nothing. This host declares a
+ * neighbour failed only if another machine has replied meanwhile, and its own claims need no confirmation. If its heartbeats go
+ * unacknowledged for long, it stops renewing its VIPs until a peer confirms its claims.
+ */
+
 import { assert } from '../../lib/assert.ts';
 import type { Random } from '../../lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
@@ -18,12 +24,6 @@ import { ProbeEscalation } from './probe-escalation.ts';
 import { MAX_NEIGHBOURS, Ring, type RingMember } from './ring.ts';
 import { SegmentHealth } from './segment-health.ts';
 import { WatchConnections } from './watch-connections.ts';
-
-/**
- * Failure detection in one subnet. Hot path: each packet touches one `NeighbourSession` and allocates nothing. This host declares a
- * neighbour failed only if another machine has replied meanwhile, and its own claims need no confirmation. If its heartbeats go
- * unacknowledged for long, it stops renewing its VIPs until a peer confirms its claims.
- */
 
 /** Delay before opening the TCP connection to a new neighbour, because membership changes may replace that neighbour soon. */
 const OPEN_DELAY_MS = 200;

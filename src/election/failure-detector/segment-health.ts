@@ -1,3 +1,5 @@
+/** This host's own health in a subnet: whether it receives, whether its packets arrive, and whether peers agree on its VIP claims. */
+
 import { assert } from '../../lib/assert.ts';
 import { after, earliest, type Instant, latest } from '../../lib/time.ts';
 import type { SegmentKey } from '../types.ts';
@@ -9,8 +11,6 @@ import type { HeartbeatSender } from './heartbeat-sender.ts';
 import { Isolation } from './isolation.ts';
 import type { RingMember } from './ring.ts';
 import { TwoWayCheck } from './two-way-check.ts';
-
-/** This host's own health in a subnet: whether it receives, whether its packets arrive, and whether peers agree on its VIP claims. */
 
 export type SegmentHealthOptions = {
   readonly key: SegmentKey;

@@ -1,6 +1,6 @@
-import type { Instant } from '../../lib/time.ts';
-
 /** Checks by acks and gateway replies that our packets arrive. A host that cannot send would get no ARP reply, and think any VIP free. */
+
+import type { Instant } from '../../lib/time.ts';
 
 /** The most unanswered probes that are tracked. The oldest is dropped first, because a reply to a later one proves more. */
 const MAX_PENDING_PROBES = 16;

@@ -1,3 +1,5 @@
+/** Applies SWIM updates: the higher incarnation wins, then dead over suspect over alive. Only a member itself raises its incarnation. */
+
 import type { Random } from '../../lib/prng.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
@@ -14,8 +16,6 @@ import { isLive, MemberTable, STATE_RANK } from './member-table.ts';
 import { CONFLICT_WINDOW_MS, NameConflicts, sameEndpoint } from './name-conflicts.ts';
 import { Suspicion } from './suspicion.ts';
 import { SuspicionTimers } from './suspicion-timers.ts';
-
-/** Applies SWIM updates: the higher incarnation wins, then dead over suspect over alive. Only a member itself raises its incarnation. */
 
 /** An update that raises a member's incarnation by more than this is ignored as bogus: no member raises its own that fast. */
 export const MAX_INCARNATION_JUMP = 2 ** 20;

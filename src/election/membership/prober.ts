@@ -1,9 +1,3 @@
-import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
-import type { ElectionSettings } from '../settings.ts';
-import type { Member, MemberName } from '../types.ts';
-import type { LocalHealth } from './local-health.ts';
-import type { MemberTable } from './member-table.ts';
-
 /**
  * One probe per interval (SWIM 4.1, Lifeguard). This host pings the next member of the schedule directly, then through others, then
  * over TCP. Without an ack, it suspects the member.
@@ -12,6 +6,12 @@ import type { MemberTable } from './member-table.ts';
  *      ▲                   └──────────────────┴──── answered ────────┘                  │
  *      └────────────────────────────────────────────────────────────────────────────────┘
  */
+
+import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
+import type { ElectionSettings } from '../settings.ts';
+import type { Member, MemberName } from '../types.ts';
+import type { LocalHealth } from './local-health.ts';
+import type { MemberTable } from './member-table.ts';
 
 export type ProbeStep =
   /** The probe was skipped, because the member's heartbeats show that it is alive. */

@@ -6,7 +6,7 @@ import type { Endpoint } from '../types.ts';
 const MAX_SEEDS = 4_096;
 /** How many seeds this host contacts at a time while it knows no other live member. */
 const SEEDS_AT_ONCE = 3;
-/** The first retry delay while no other member is known. Short enough to try a dozen seeds before this host claims VIPs at startup. */
+/** The first retry delay while alone. Half the seeds may be unreachable, so a dozen are tried before this host first claims VIPs. */
 const ALONE_RETRY_MS = 250;
 /** The longest retry delay while no other member is known, so that 1,000 hosts that start before the network do not flood it. */
 const MAX_ALONE_RETRY_MS = 8_000;

@@ -1,3 +1,11 @@
+/**
+ * Membership by SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2018). Each host probes one random member
+ * per interval. Updates are piggybacked on probes and gossiped, and full states are exchanged over TCP (push/pull) at startup and
+ * periodically.
+ *
+ * This file handles packets and timers; `membership.ts` applies updates. The state is mutable; time and randomness are arguments.
+ */
+
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Endpoint, Member, MemberFailure, MemberMeta, MemberName } from '../types.ts';
@@ -19,14 +27,6 @@ import { PiggybackSender } from './piggyback-sender.ts';
 import { Prober, type ProbeStep } from './prober.ts';
 import { PushPull } from './push-pull.ts';
 import type { Suspicion } from './suspicion.ts';
-
-/**
- * Membership by SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2018). Each host probes one random member
- * per interval. Updates are piggybacked on probes and gossiped, and full states are exchanged over TCP (push/pull) at startup and
- * periodically.
- *
- * This file handles packets and timers; `membership.ts` applies updates. The state is mutable; time and randomness are arguments.
- */
 
 /** At most this many updates from one full state exchange are gossiped on, because the other hosts exchange state too. */
 const MAX_REBROADCASTS = 32;

@@ -1,8 +1,3 @@
-import type { Ip } from '../../lib/ip.ts';
-import { after, type Instant, NEVER } from '../../lib/time.ts';
-import type { MemberName } from '../types.ts';
-import type { OwnClaims } from './own-claims.ts';
-
 /**
  * Expires claims on VIPs that no Service uses. Normally the owner releases them. If the owner has long been gone, every host does,
  * with the same next epoch. Each host forgets a released claim a day later.
@@ -10,6 +5,11 @@ import type { OwnClaims } from './own-claims.ts';
  * Forgetting cannot revive an old claim: a VIP's first claim starts above every known release (`Claims.baseEpoch`), and the highest
  * release is never forgotten, so that joining hosts learn it. The old claims of a returning host are below that epoch.
  */
+
+import type { Ip } from '../../lib/ip.ts';
+import { after, type Instant, NEVER } from '../../lib/time.ts';
+import type { MemberName } from '../types.ts';
+import type { OwnClaims } from './own-claims.ts';
 
 /** A claim on an unused VIP expires after it has been unchanged for this long. */
 export const CLAIM_EXPIRY_MS = 24 * 3_600_000;

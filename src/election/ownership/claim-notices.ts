@@ -1,3 +1,5 @@
+/** Sends VIP claims and hand-over requests directly to one member, ahead of gossip. Batched, so 1,000 VIPs take a few packets. */
+
 import type { Random } from '../../lib/prng.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
@@ -6,8 +8,6 @@ import { segmentKey } from '../segment-key.ts';
 import type { Claim, Member, MemberName, SegmentKey } from '../types.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
 import { type ClaimUpdate, MAX_HANDOVER_CLAIMS, MAX_UPDATES_BYTES } from '../wire/message.ts';
-
-/** Sends VIP claims and hand-over requests directly to one member, ahead of gossip. Batched, so 1,000 VIPs take a few packets. */
 
 /** Claims and hand-over requests that are queued within this time are sent together. */
 const BATCH_DELAY_MS = 2;

@@ -1,8 +1,3 @@
-import type { Ip } from '../../lib/ip.ts';
-import type { Instant } from '../../lib/time.ts';
-import type { Claim, MemberName } from '../types.ts';
-import { hashText, mix, winsTie } from '../wire/rank.ts';
-
 /**
  * The claim table: which member owns which VIP. All hosts converge, in whatever order claims arrive. The higher epoch wins. At equal
  * epochs an owner wins over a release, and `winsTie()` decides between two owners.
@@ -11,6 +6,11 @@ import { hashText, mix, winsTie } from '../wire/rank.ts';
  * digest, because each host forgets them at a different time. A host that missed a release still counts the old owner, so its digest
  * differs.
  */
+
+import type { Ip } from '../../lib/ip.ts';
+import type { Instant } from '../../lib/time.ts';
+import type { Claim, MemberName } from '../types.ts';
+import { hashText, mix, winsTie } from '../wire/rank.ts';
 
 /** The size of the claim table. Beyond it, the oldest sixteenth is evicted: unused VIPs first, and never this host's own. */
 export const MAX_CLAIMS = 65_536;

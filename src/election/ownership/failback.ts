@@ -1,14 +1,15 @@
+/** Delays moves that node labels cause, and damps failback to a preferred host that keeps failing. For layer 2 and routed VIPs. Pure. */
+
 import { type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
-
-/** Delays moves that node labels cause, and damps failback to a preferred host that keeps failing. For layer 2 and routed VIPs. Pure. */
 
 /** How long a VIP waits to move after a Node label change or a drain, so that all hosts see the new labels first. */
 export const LABEL_WAIT_MS = 5_000;
 /** The failback delay after the first failure of a preferred host. */
 export const FAILBACK_WAIT_MS = 10_000;
 export const MAX_FAILBACK_WAIT_MS = 3_600_000;
+/** The growing delay before a VIP returns to a preferred host that keeps failing. */
 const DAMPING = {
   firstDelay: FAILBACK_WAIT_MS,
   factor: 3,

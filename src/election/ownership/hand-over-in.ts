@@ -1,9 +1,3 @@
-import type { Ip } from '../../lib/ip.ts';
-import { after, type Instant, NEVER } from '../../lib/time.ts';
-import type { ElectionSettings } from '../settings.ts';
-import type { Claim, Endpoint, MemberName } from '../types.ts';
-import type { HandOver } from '../wire/message.ts';
-
 /**
  * The receiving side of a planned hand-over. An accepted VIP is granted at once. When it has been added and announced, this host
  * repeats `taken` until the previous owner replies `released`.
@@ -14,6 +8,12 @@ import type { HandOver } from '../wire/message.ts';
  * A decline is final for that offer. The owner tries the next standby at once, while copies of the offer may still be queued in our
  * socket. Accepting one would let two hosts claim the VIP with the same epoch.
  */
+
+import type { Ip } from '../../lib/ip.ts';
+import { after, type Instant, NEVER } from '../../lib/time.ts';
+import type { ElectionSettings } from '../settings.ts';
+import type { Claim, Endpoint, MemberName } from '../types.ts';
+import type { HandOver } from '../wire/message.ts';
 
 /** How often the new owner sends its `taken` message. It retries quickly, because both hosts have the VIP until one arrives. */
 const TAKEN_TRIES = 20;

@@ -1,11 +1,3 @@
-import type { Ip } from '../../lib/ip.ts';
-import type { MoveReason } from '../../lib/text/move-reasons.ts';
-import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
-import type { ElectionSettings } from '../settings.ts';
-import type { Claim, Endpoint, MemberName } from '../types.ts';
-import type { HandOver, HandOverDone } from '../wire/message.ts';
-import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
-
 /**
  * The sending side of a planned hand-over, make-before-break. This host offers VIPs to their standbys, in batches.
  *
@@ -15,6 +7,14 @@ import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
  *
  * This host answers ARP until the overlap ends. Urgent moves (a drain, the last endpoint gone) and others have separate limits.
  */
+
+import type { Ip } from '../../lib/ip.ts';
+import type { MoveReason } from '../../lib/text/move-reasons.ts';
+import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
+import type { ElectionSettings } from '../settings.ts';
+import type { Claim, Endpoint, MemberName } from '../types.ts';
+import type { HandOver, HandOverDone } from '../wire/message.ts';
+import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
 
 /** Why a VIP is handed over. `leave`: this host is ineligible, so any standby will do. The others have one fixed recipient. */
 export type HandOverKind = 'leave' | 'rebalance' | 'request';

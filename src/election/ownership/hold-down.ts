@@ -1,15 +1,15 @@
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { detectionMs } from '../failure-detector/detector-timing.ts';
-import type { StaleReason } from '../failure-detector/detector-types.ts';
-import type { ElectionSettings } from '../settings.ts';
-import type { MemberName, SegmentKey } from '../types.ts';
-
 /**
  * Decides when this host may acquire unserved VIPs. It waits, on each segment separately, while its view may be incomplete:
  * - After startup, and on a new segment, for the other hosts' first packets.
  * - After an isolation, for other isolated hosts. Otherwise a switch that starts port by port would give all VIPs to its first port.
  * - After a stall, until a peer has confirmed this host's claims.
  */
+
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { detectionMs } from '../failure-detector/detector-timing.ts';
+import type { StaleReason } from '../failure-detector/detector-types.ts';
+import type { ElectionSettings } from '../settings.ts';
+import type { MemberName, SegmentKey } from '../types.ts';
 
 /** After an isolation, the longest that this host waits for the other members to return before it acquires their VIPs. */
 const MAX_RECONNECT_HOLD_DOWN_MS = 10_000;

@@ -1,3 +1,5 @@
+/** The texts that say why a host may not serve a VIP, for status, `explain`, Events and problems. In them, "it" is the host. */
+
 import type { Outage } from '../types.ts';
 import {
   type HostState,
@@ -9,8 +11,6 @@ import {
   type VipConstraints,
 } from './ineligibility.ts';
 import { allowsSome, excludingSelector, preferenceRank } from './node-choice.ts';
-
-/** The texts that say why a host may not serve a VIP, for status, `explain`, Events and problems. In them, "it" is the host. */
 
 /** The host, VIP and Node data from which `ineligibilityText()` builds its message. */
 export type IneligibilityContext = {

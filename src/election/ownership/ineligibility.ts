@@ -1,11 +1,11 @@
+/** Decides whether a host may serve a VIP. The election, the desired state and all messages share it. Pure, and builds no text. */
+
 import type { Ip } from '../../lib/ip.ts';
 import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
 import type { HostRule, NodeChoice } from '../types.ts';
 import { checkStateOf, isUnready, type MemberTags } from '../wire/member-tags.ts';
 import { type SilenceSubject, wasSilent } from '../wire/silence-tags.ts';
 import { excludingSelector } from './node-choice.ts';
-
-/** Decides whether a host may serve a VIP. The election, the desired state and all messages share it. Pure, and builds no text. */
 
 /** Why a host may not serve a VIP. If several reasons apply, the first one is reported. */
 export type Ineligibility =
@@ -116,7 +116,7 @@ export function ineligibilityOf(
   return TIER_REASONS[tier];
 }
 
-/** Why an eligible host leaves a routed VIP as it is, neither adding nor removing it. Other hosts do not know the reason. */
+/** Why an eligible host neither adds nor removes a routed VIP; other hosts cannot tell. Layer 2 VIPs rely on ARP probes instead. */
 export type HoldReason =
   /** The VIP is in no pool. If hosts added it, anyone who can write a Service's status could blackhole any address. */
   | 'no-pool'

@@ -1,3 +1,11 @@
+/**
+ * Derives why a VIP moved, because claims carry no reason. The first source that has one wins:
+ *
+ *   decided   the previous owner recorded why it released the VIP   only on that host
+ *   observed  the previous owner is ineligible or gone              on all hosts, once the update has arrived
+ *   inferred  from how the claim changed                            on all hosts, after waiting for such an update
+ */
+
 import type { MoveReason } from '../../lib/text/move-reasons.ts';
 import { after } from '../../lib/time.ts';
 import type { Move } from '../effects.ts';
@@ -8,14 +16,6 @@ import type { Ineligibility } from './ineligibility.ts';
 import type { OwnerHealth } from './owner-health.ts';
 import type { SelfState } from './self-state.ts';
 import type { SilentVips } from './silent-vips.ts';
-
-/**
- * Derives why a VIP moved, because claims carry no reason. The first source that has one wins:
- *
- *   decided   the previous owner recorded why it released the VIP   only on that host
- *   observed  the previous owner is ineligible or gone              on all hosts, once the update has arrived
- *   inferred  from how the claim changed                            on all hosts, after waiting for such an update
- */
 
 /** A claim that arrives this soon after the old or new owner became reachable may stem from a partition, not a planned move. */
 const CATCH_UP_MS = 1_000;

@@ -6,7 +6,6 @@ import type { VipPlacement } from './eligibility.ts';
 import type { MoveReasons, ObservedMove } from './move-reasons.ts';
 
 /** How long the report of a VIP's move waits for a reason. The new claim may arrive before its cause, such as a drain. */
-
 export const REASON_TIMEOUT_MS = 1_000;
 /** The longer wait for a VIP with a health check, because `health-checks/check-state.ts` counts moves by their reason. */
 const CHECK_REASON_TIMEOUT_MS = 3_000;

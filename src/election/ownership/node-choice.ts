@@ -1,7 +1,7 @@
+/** Matches a VIP's node selectors against a host. `labels` is undefined for a host without a Node, which matches no selector. */
+
 import { type Labels, type LabelsByName, selects } from '../../lib/label-selector.ts';
 import type { NodeChoice, NodeSelector } from '../types.ts';
-
-/** Matches a VIP's node selectors against a host. `labels` is undefined for a host without a Node, which matches no selector. */
 
 export function matches({ anyOf }: NodeSelector, labels: Labels | undefined): boolean {
   return labels !== undefined && anyOf.some((selector) => selects(selector, labels));

@@ -1,12 +1,12 @@
-import { assert } from '../../lib/assert.ts';
-import { type Ip, ipFromNumber, ipToNumber, parseIp } from '../../lib/ip.ts';
-import { NODE_PORTS, PORTS_PER_BLOCK } from '../../lib/port-ranges.ts';
-
 /**
  * Blocks of egress source ports, each named by its first port. A host claims a block like a VIP, so that all hosts agree on its
  * owner. The claim's address is the first port within the discard prefix 100::/64 (RFC 6666). Older versions gossip such claims like
  * any other.
  */
+
+import { assert } from '../../lib/assert.ts';
+import { type Ip, ipFromNumber, ipToNumber, parseIp } from '../../lib/ip.ts';
+import { NODE_PORTS, PORTS_PER_BLOCK } from '../../lib/port-ranges.ts';
 
 const LAST_PORT = 65_535;
 const DISCARD_PREFIX = parseIp('100::');

@@ -1,3 +1,11 @@
+/**
+ * Tracks silent VIPs: members report that their live owner does not answer ARP or NDP for them (`failover/vip-verifier.ts`). A
+ * standby acquires such a VIP (safety rule 12). If it stays silent there, the network is the likely cause, and further moves are
+ * damped.
+ *
+ * A single reporter may just be unable to reach the owner (safety rule 15), so a second report is needed unless no other host can probe.
+ */
+
 import { type DamperPolicy, type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
@@ -9,14 +17,7 @@ import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import { tagsOf } from '../wire/member-tags.ts';
 import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
 
-/**
- * Tracks silent VIPs: members report that their live owner does not answer ARP or NDP for them (`failover/vip-verifier.ts`). A
- * standby acquires such a VIP (safety rule 12). If it stays silent there, the network is the likely cause, and further moves are
- * damped.
- *
- * A single reporter may just be unable to reach the owner (safety rule 15), so a second report is needed unless no other host can probe.
- */
-
+/** The growing delay in ms before a VIP moves again, when earlier moves did not make it answer ARP or NDP. */
 const DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 3_600_000, isExpiryExclusive: true };
 /** If a moved VIP is reported as not answering ARP again within this many `verifyIntervalMs()`, the move did not help. */
 const EXPIRY_INTERVALS = 8;

@@ -1,14 +1,14 @@
-import { assert } from '../../lib/assert.ts';
-import type { ByteWriter } from '../../lib/bytes.ts';
-import type { MetaExtension } from '../types.ts';
-import { type FieldReader, varintBytes, writeVarint } from './codec-fields.ts';
-import { MAX_EXTENSIONS, MAX_META_BYTES } from './message.ts';
-
 /**
  * Codec of the extension fields that end a member's metadata: a count, then type, length and value of each. Types ascend, so that
  * there is only one encoding. This version defines no type, and forwards all fields like BGP's optional transitive attributes (RFC
  * 4271 5). docs/internals/gossip-format.md says when a later version may send them.
  */
+
+import { assert } from '../../lib/assert.ts';
+import type { ByteWriter } from '../../lib/bytes.ts';
+import type { MetaExtension } from '../types.ts';
+import { type FieldReader, varintBytes, writeVarint } from './codec-fields.ts';
+import { MAX_EXTENSIONS, MAX_META_BYTES } from './message.ts';
 
 /** How many bytes `writeExtensions()` writes. */
 export function extensionsBytes(extensions: readonly MetaExtension[]): number {

@@ -1,9 +1,9 @@
+/** Codec of the fields in gossip messages: numbers, names and addresses. `codec.ts` has the messages. */
+
 import { assert } from '../../lib/assert.ts';
 import { ByteReader, type ByteWriter } from '../../lib/bytes.ts';
 import { type Ip, ipFromBytes, ipToBytes, type Prefix } from '../../lib/ip.ts';
 import type { Endpoint, MemberName } from '../types.ts';
-
-/** Codec of the fields in gossip messages: numbers, names and addresses. `codec.ts` has the messages. */
 
 /** Why bytes are not a valid message. `offset` counts from the first byte of the message. */
 export type Malformed = {

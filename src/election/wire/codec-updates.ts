@@ -1,3 +1,21 @@
+/**
+ * Codec of gossip updates: a type byte, then the fields. A claim list names each owner once, in order of first use, and refers to it
+ * by number.
+ *
+ *   member   0 0 0 F B M s s    s: state, M: has metadata, B: has an accuser (`by`), F: has a failure report
+ *            name, incarnation, [meta], [by], [failure]
+ *   claim    1 0 0 0 0 0 O 6    6: IPv6, O: has an owner
+ *            address, epoch, [owner]
+ *
+ * Newer metadata is embedded in older fields, which older versions forward unchanged:
+ * - The version text also carries the ConfigMap revision, the pool names and the second half of the configuration digest:
+ *   `0.1.0#89abcdef`, `0.2.0@1a2b3c4d=default,public#89abcdef`.
+ * - A booting member sends the weight 1, so older versions give it few VIPs. Its real weight precedes the `unready` hashes, and looks
+ *   like an unused VIP. If it is unready for all VIPs, the list is 0 and the weight; older versions consider it ready until it has booted.
+ * - The list of a member's isolated subnets, which affect no other member, also carries the addresses that it depends on (each as a
+ *   host prefix with the member's own IP), and then its other IPs (each as its own host prefix).
+ */
+
 import { assert } from '../../lib/assert.ts';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { FAMILY_BITS, familyOf, type Ip, type Prefix } from '../../lib/ip.ts';
@@ -34,24 +52,6 @@ import {
   type MemberUpdate,
   type Update,
 } from './message.ts';
-
-/**
- * Codec of gossip updates: a type byte, then the fields. A claim list names each owner once, in order of first use, and refers to it
- * by number.
- *
- *   member   0 0 0 F B M s s    s: state, M: has metadata, B: has an accuser (`by`), F: has a failure report
- *            name, incarnation, [meta], [by], [failure]
- *   claim    1 0 0 0 0 0 O 6    6: IPv6, O: has an owner
- *            address, epoch, [owner]
- *
- * Newer metadata is embedded in older fields, which older versions forward unchanged:
- * - The version text also carries the ConfigMap revision, the pool names and the second half of the configuration digest:
- *   `0.1.0#89abcdef`, `0.2.0@1a2b3c4d=default,public#89abcdef`.
- * - A booting member sends the weight 1, so older versions give it few VIPs. Its real weight precedes the `unready` hashes, and looks
- *   like an unused VIP. If it is unready for all VIPs, the list is 0 and the weight; older versions consider it ready until it has booted.
- * - The list of a member's isolated subnets, which affect no other member, also carries the addresses that it depends on (each as a
- *   host prefix with the member's own IP), and then its other IPs (each as its own host prefix).
- */
 
 const TAG_CLAIM = 0x80;
 const TAG_V6 = 0x01;

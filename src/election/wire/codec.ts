@@ -1,3 +1,9 @@
+/**
+ * Codec of gossip messages: version, kind, sender's name, then the fields in the order of `message.ts`. Counters are varints
+ * (LEB128). Digests and durations have four bytes, and durations are rounded so that the receiver waits longer. Each message has
+ * exactly one encoding.
+ */
+
 import { assert } from '../../lib/assert.ts';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
@@ -37,12 +43,6 @@ import {
   type StateMessage,
   type Update,
 } from './message.ts';
-
-/**
- * Codec of gossip messages: version, kind, sender's name, then the fields in the order of `message.ts`. Counters are varints
- * (LEB128). Digests and durations have four bytes, and durations are rounded so that the receiver waits longer. Each message has
- * exactly one encoding.
- */
 
 /** Raised when a message changes its meaning. Members with different versions reject each other's packets. */
 export const CODEC_VERSION = 1;

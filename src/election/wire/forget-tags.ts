@@ -1,6 +1,6 @@
-import { hashText } from './rank.ts';
-
 /** Gossip tags (hashes in a member's metadata) that relay `lbctl forget` to the other members. Versions before 0.3.0 ignore them. */
+
+import { hashText } from './rank.ts';
 
 /** Gossip tag: the member relays at least one `lbctl forget`. Receivers skip the search for `forgetTag()` in other members. */
 export const HAS_FORGET = hashText('forgets');

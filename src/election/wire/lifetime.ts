@@ -1,7 +1,7 @@
+/** Predicts when another host's VIPs expire in its kernel. Hosts renew on a known schedule, and advertise only deviations from it. */
+
 import { RENEWALS_PER_LIFETIME } from '../../iface/types.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
-
-/** Predicts when another host's VIPs expire in its kernel. Hosts renew on a known schedule, and advertise only deviations from it. */
 
 /**
  * Base delay until the kernel removes an expired address. It checks lifetimes every 1 s to 2 min (ADDR_CHECK_FREQUENCY in

@@ -1,3 +1,9 @@
+/**
+ * Codec of `MemberMeta.unready`, a list of hashes. It has the VIPs for which the member's kube-proxy is not ready, and gossip tags:
+ * hashes of fixed texts, which act as flags. Any lbd version forwards the list unchanged, and ignores an unknown tag as if it were an
+ * unused VIP. Only the `*-tags.ts` files and a feature's `tags.ts` search the list.
+ */
+
 import type { Family, Ip } from '../../lib/ip.ts';
 import type { AddressCheckState, CheckTags, MemberMeta, Outage } from '../types.ts';
 import { forgetTag, HAS_FORGET } from './forget-tags.ts';
@@ -5,12 +11,6 @@ import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
 import { EXTERNAL_ROUTING, HAS_PEERS, RETIRED, STARTING } from './route-tags.ts';
 import { HAS_SILENCE_REPORTS, VERIFICATION_OFF } from './silence-tags.ts';
-
-/**
- * Codec of `MemberMeta.unready`, a list of hashes. It has the VIPs for which the member's kube-proxy is not ready, and gossip tags:
- * hashes of fixed texts, which act as flags. Any lbd version forwards the list unchanged, and ignores an unknown tag as if it were an
- * unused VIP. Only the `*-tags.ts` files and a feature's `tags.ts` search the list.
- */
 
 /** The flags in a member's gossip metadata. Those that name a VIP or host are hashes, and need a lookup such as `checkStateOf()`. */
 export type MemberTags = Readonly<ReturnType<typeof decodeTags>>;

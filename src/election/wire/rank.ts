@@ -1,5 +1,3 @@
-import type { MemberName } from '../types.ts';
-
 /**
  * Ranks hosts for a VIP by weighted rendezvous hashing (Thaler and Ravishankar 1998; weights after Schindelhauer and Schomaker 2005).
  * Each member has a pseudo-random draw for each VIP, and the best draw wins. All hosts agree without communicating, and a member's
@@ -7,6 +5,8 @@ import type { MemberName } from '../types.ts';
  *
  * This is in `wire/` because it is part of the protocol: all lbd versions must rank alike, and gossip carries `hashText()` values.
  */
+
+import type { MemberName } from '../types.ts';
 
 /** FNV-1a with MurmurHash3's finalizer, so that texts that differ in one digit hash far apart. */
 export function hashText(text: string): number {

@@ -1,12 +1,12 @@
-import type { Family, Ip } from '../../lib/ip.ts';
-import type { TagSet } from '../types.ts';
-import { hashText, mix } from './rank.ts';
-
 /**
  * Gossip tags (hashes in a member's metadata) that say whether routers learn a routed VIP from a host, and how long they keep its
  * routes without lbd. Only the host knows its own BGP peers, sessions and rules. A host without these tags, such as an older version,
  * is assumed to advertise everything.
  */
+
+import type { Family, Ip } from '../../lib/ip.ts';
+import type { TagSet } from '../types.ts';
+import { hashText, mix } from './rank.ts';
 
 /**
  * Which BGP peers get a VIP's route from a host, worst first. `down`: none for now, because its sessions are down or it is not ready.
@@ -18,7 +18,10 @@ export type Reach = (typeof REACHES)[number];
 /** Hashes of the groups that contain a VIP, widest first: its family, its pool, and the VIPs that match the same BGP rules. */
 export type Scopes = readonly number[];
 
-/** The most gossip tags about which BGP peers get a host's routes. Beyond it, each tag covers more VIPs and reports their worst case. */
+/**
+ * The most gossip tags about which BGP peers get a host's routes. Beyond it, each tag describes a wider group by its worst VIP, so
+ * other hosts keep more routes, never fewer.
+ */
 export const MAX_REACH_TAGS = 12;
 
 /** Gossip tag: the host has BGP peers. */
@@ -79,7 +82,7 @@ function reachTagsAt(routes: readonly ScopedReach[], level: number, depth: numbe
 const EXIT_KINDS = ['restart', 'crash', 'silence'] as const;
 export type ExitKind = (typeof EXIT_KINDS)[number];
 
-/** For each kind of exit, how many ms other hosts may wait for this host's lbd to return before they replace its routes. */
+/** For each kind of exit, how many ms other hosts may wait for this host's lbd to return before they treat the host as gone. */
 export type ExitWaits = Readonly<Record<ExitKind, number>>;
 
 /** The waits for a returning lbd that gossip tags can express; others are rounded down. The longest covers a watchdog restart. */

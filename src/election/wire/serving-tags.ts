@@ -1,10 +1,10 @@
-import type { NodeChoice, TagSet } from '../types.ts';
-import { hashText } from './rank.ts';
-
 /**
  * Gossip tags by which a host confirms that it serves routed VIPs with node selectors. Routed VIPs have no claims, and hosts may see
  * different labels or configuration, so a host leaves such a VIP to another only after that host's confirmation.
  */
+
+import type { NodeChoice, TagSet } from '../types.ts';
+import { hashText } from './rank.ts';
 
 /** Gossip tag: the host lists all pool selectors whose routed VIPs it serves. Without it, the host is assumed to serve all that it may. */
 const LISTS_POOLS = hashText('lists node choices of pools');

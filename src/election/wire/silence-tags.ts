@@ -1,9 +1,9 @@
+/** Gossip tags (hashes in a member's metadata) that report silent VIPs: those whose live owner does not answer ARP or NDP. */
+
 import type { Ip } from '../../lib/ip.ts';
 import type { MemberMeta, MemberName, SegmentKey, TagSet } from '../types.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
-
-/** Gossip tags (hashes in a member's metadata) that report silent VIPs: those whose live owner does not answer ARP or NDP. */
 
 /** The VIPs in one subnet for which an owner does not answer ARP or NDP: all of its VIPs if `isAll`, otherwise `ips`. */
 export type SilenceReport = {

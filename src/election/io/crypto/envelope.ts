@@ -1,15 +1,3 @@
-import {
-  createCipheriv,
-  createDecipheriv,
-  createHash,
-  createSecretKey,
-  hkdfSync,
-  type KeyObject,
-} from 'node:crypto';
-import { assert } from '../../../lib/assert.ts';
-import { halfSipHash } from './half-siphash.ts';
-import type { GossipKey } from './key-ring.ts';
-
 /**
  * The gossip packet format (ADR 6): a cleartext header, the payload encrypted with AES-256-GCM, and the authentication tag.
  *
@@ -21,6 +9,18 @@ import type { GossipKey } from './key-ring.ts';
  * The session ID and packet number form the nonce. The check field is two short keyed hashes, of the header and of the whole packet,
  * so forged or altered packets are rejected without decryption. Without keys (`insecure`), the check is zero and there is no tag.
  */
+
+import {
+  createCipheriv,
+  createDecipheriv,
+  createHash,
+  createSecretKey,
+  hkdfSync,
+  type KeyObject,
+} from 'node:crypto';
+import { assert } from '../../../lib/assert.ts';
+import { halfSipHash } from './half-siphash.ts';
+import type { GossipKey } from './key-ring.ts';
 
 export const HEADER_BYTES = 20;
 export const TAG_BYTES = 16;

@@ -1,9 +1,9 @@
+/** The gossip key file has one 32-byte key per line in base64, and `#` comments. The first key encrypts, and any key may decrypt. */
+
 import { createHash, randomBytes } from 'node:crypto';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { decodeText } from '../../../lib/text/decode-text.ts';
 import { badSecret, readSecretFile, type SecretKind } from '../../../sys/files/secret-file.ts';
-
-/** The gossip key file has one 32-byte key per line in base64, and `#` comments. The first key encrypts, and any key may decrypt. */
 
 export type GossipKey = {
   /** The first eight hex digits of the SHA-256 of the key, which identify it without revealing it. */

@@ -1,3 +1,9 @@
+/**
+ * Encrypted messages over TCP. Each side first sends a preamble with a fresh session ID. Every record authenticates both IDs, so it
+ * cannot be replayed on another connection, and a valid record proves that the peer is live. A record is a 4-byte length, then
+ * encrypted: a flag for whether the message continues in the next record, and a part of the message. Records are numbered from 1.
+ */
+
 import { randomBytes } from 'node:crypto';
 import { assert } from '../../../lib/assert.ts';
 import { MAX_STATE_BYTES } from '../../wire/message.ts';
@@ -9,12 +15,6 @@ import {
   SESSION_BYTES,
   SESSION_OFFSET,
 } from './envelope.ts';
-
-/**
- * Encrypted messages over TCP. Each side first sends a preamble with a fresh session ID. Every record authenticates both IDs, so it
- * cannot be replayed on another connection, and a valid record proves that the peer is live. A record is a 4-byte length, then
- * encrypted: a flag for whether the message continues in the next record, and a part of the message. Records are numbered from 1.
- */
 
 /** The largest encrypted record on a TCP connection. It limits how much an unauthenticated peer can make this host buffer. */
 export const MAX_RECORD_BYTES = 65_536;

@@ -21,11 +21,11 @@ import { isSystemError } from '../../../sys/system-error.ts';
 import type { Endpoint } from '../../types.ts';
 import { Listeners, WILDCARD_ADDRESSES } from './listeners.ts';
 
-/** Enough for half a second of traffic from a thousand members. The kernel caps it at net.core.rmem_max. */
+/** The receive buffer: enough for half a second of traffic from a thousand members. The kernel caps it at net.core.rmem_max. */
 const RECEIVE_BUFFER_BYTES = 1 << 20;
 /** The receive buffer for pulse (liveness) packets: one or two from each possible neighbour. Older ones are not worth reading. */
 const PULSE_BUFFER_BYTES = 1 << 17;
-/** Enough for one message to each of a thousand members. The kernel caps it at net.core.wmem_max. */
+/** The send buffer: enough for one message to each of a thousand members. The kernel caps it at net.core.wmem_max. */
 const SEND_BUFFER_BYTES = 1 << 20;
 /** The size of the caches that convert between IP text and sockaddr bytes. */
 const MAX_CACHE_ENTRIES = 2_048;
@@ -47,12 +47,13 @@ export type UdpOptions = {
   /** The IPs to listen on; empty for all. */
   readonly bind: readonly Ip[];
   readonly logger: Logger;
-  /** Called for each packet, which is valid only during the call. In `from`, `localIp` is undefined on a wildcard socket. */
+  /** Called for each received gossip packet. `packet` is valid only during the call. */
   readonly onPacket: (packet: Buffer, from: PacketSource) => void;
   /** Called when `pulseSocket()` may return a different socket. */
   readonly onSocketsChanged: () => void;
 };
 
+/** A packet's sender and our receiving IP. A link-local `address` has a zone suffix; `localIp` is undefined on a wildcard socket. */
 export type PacketSource = {
   readonly address: string;
   readonly port: number;
