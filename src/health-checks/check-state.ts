@@ -1,5 +1,5 @@
 /**
- * The health check state of an [[address]] on this host. RISE_COUNT passes in a row make any state `able`. Pure.
+ * The health check state of an [[address]] on this host. `RISE_COUNT` passes in a row make any state `able`. Pure.
  *
  *   able     acquires VIPs                       no pass for `#readyMs`: keeps; without a VIP, late
  *   keeps    keeps its VIPs, but acquires none   no pass for `failAfterMs`: late

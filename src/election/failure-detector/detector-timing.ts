@@ -9,7 +9,7 @@ import type { ElectionSettings } from '../settings.ts';
  *                        └ probes ──┴ isolated
  *
  * A direct round is PROBES_PER_ROUND urgent heartbeats (which request a reply), every `inquiryEveryMs`. An indirect round adds TCP
- * and `indirect` relays. On a silent segment, this host also sends SEGMENT_PROBES urgent heartbeats to other members, and probes the
+ * and `indirect` relays. On a silent segment, this host also sends `SEGMENT_PROBES` urgent heartbeats to other members, and probes the
  * gateways.
  *
  * With packet loss p, a probe or its reply is lost with a = 1 - (1-p)^2, and a relayed one with b = 1 - (1-p)^4. With m missed

@@ -79,7 +79,7 @@ export class Ring {
     return true;
   }
 
-  /** The members to monitor: on each side of the ring, the nearest healthy one and up to MAX_SKIPPED unhealthy ones before it. */
+  /** The members to monitor: on each side of the ring, the nearest healthy one and up to `MAX_SKIPPED` unhealthy ones before it. */
   neighbours(): readonly RingMember[] {
     const found: RingMember[] = [];
     const start = this.#indexOf(this.#self);

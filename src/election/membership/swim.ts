@@ -30,7 +30,7 @@ import type { Suspicion } from './suspicion.ts';
 
 /** At most this many updates from one full state exchange are gossiped on, because the other hosts exchange state too. */
 const MAX_REBROADCASTS = 32;
-/** How many dead members are pinged at a time. EAGER_RETRY_MS is the interval while a partition may be healing. */
+/** How many dead members are pinged at a time. `EAGER_RETRY_MS` is the interval while a partition may be healing. */
 const DEAD_PINGS_PER_ROUND = 4;
 const EAGER_RETRY_MS = 100;
 /** A leaving host announces its departure directly to this many times `gossipFanout` members. */

@@ -21,7 +21,7 @@ import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
 const DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 3_600_000, isExpiryExclusive: true };
 /** If a moved VIP is reported as not answering ARP again within this many `verifyIntervalMs()`, the move did not help. */
 const EXPIRY_INTERVALS = 8;
-/** Intervals added to EXPIRY_INTERVALS for each further silent VIP, because hosts probe the moved VIPs one after another. */
+/** Intervals added to `EXPIRY_INTERVALS` for each further silent VIP, because hosts probe the moved VIPs one after another. */
 const INTERVALS_PER_VIP = 2;
 const MAX_EXPIRY_INTERVALS = 40;
 

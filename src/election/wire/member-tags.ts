@@ -209,7 +209,7 @@ export function withConflicts(
   defended: readonly Ip[],
 ): MemberMeta['unready'] {
   if (unready === 'all') return unready;
-  // Keep two entries of the list free: one for HAS_CONFLICTS, and one in which a booting member sends its weight.
+  // Keep two entries of the list free: one for `HAS_CONFLICTS`, and one in which a booting member sends its weight.
   const room = Math.min(MAX_CONFLICTS, MAX_UNREADY - 2 - (unready?.length ?? 0));
   if (room <= 0 || ips.length + defended.length === 0) return unready;
   const tags = [...ips.map(conflictTag), ...defended.map(defenceTag)];
