@@ -5,8 +5,8 @@ import { Rtnetlink } from '../src/iface/io/netlink/rtnetlink.ts';
 import { RoutedDriver } from '../src/iface/io/routed-driver.ts';
 import { Wire } from '../src/iface/io/wire.ts';
 import { peerOf, toRemoval } from '../src/iface/programming/anchor.ts';
-import type { AddressRequest, Candidate, DesiredAddress, IfIndex } from '../src/iface/types.ts';
-import { claimOf } from '../src/iface/wire/wire-claims.ts';
+import type { AddressRequest, DesiredAddress, IfIndex, ProbeCandidate } from '../src/iface/types.ts';
+import { wireClaimOf } from '../src/iface/wire/wire-claims.ts';
 import { FAMILY_BITS, type Ip, ipFromNumber, ipToNumber } from '../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../src/lib/log/logger.ts';
 import { median } from './harness.ts';
@@ -58,7 +58,7 @@ const rtnetlink = new Rtnetlink({
 const wire = new Wire({
   logger: SILENT_LOGGER,
   onFrame: (ifIndex, message, at, hasWaited) =>
-    failover.claimReceived(ifIndex, claimOf(message), at, hasWaited),
+    failover.frameReceived(ifIndex, wireClaimOf(message), at, hasWaited),
 });
 const managedAddresses = new ManagedAddresses({ file: '/run/lab-addresses.json', logger: SILENT_LOGGER });
 const lifetimeMs = command === 'program' ? ADDED_LIFETIME_MS : LIFETIME_MS;
@@ -68,7 +68,7 @@ let heldLocal = 0;
 const failover = new FailoverDriver({
   rtnetlink,
   wire,
-  ownership: managedAddresses,
+  managedAddresses,
   settings,
   rules: { interfaces: [] },
   logger: SILENT_LOGGER,
@@ -80,10 +80,10 @@ const failover = new FailoverDriver({
   onReachability: () => {},
   onAddressFree: () => onAdvertised(),
 });
-const localDriver = failover.local;
+const localDriver = failover.layer2Driver;
 const virtualDriver = new RoutedDriver({
   rtnetlink,
-  ownership: managedAddresses,
+  managedAddresses,
   settings: { interface: 'kube-lb0', type: 'auto', routes: undefined },
   logger: SILENT_LOGGER,
 });
@@ -188,7 +188,7 @@ function takeOver(): void {
   planVirtual();
 }
 
-function plan(desired: readonly DesiredAddress[], candidates: readonly Candidate[]): void {
+function plan(desired: readonly DesiredAddress[], candidates: readonly ProbeCandidate[]): void {
   const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
   failover.dispatch({ kind: 'planned', wanted, desired, candidates });
 }

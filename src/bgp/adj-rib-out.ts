@@ -3,10 +3,10 @@ import type { NextHops, Route, RouteAttributes, Session } from './types.ts';
 import {
   type Announcement,
   AnnouncementEncoder,
-  Destinations,
   encodeEndOfRib,
   encodeWithdrawal,
-  WITHDRAWAL_ROOM_BYTES,
+  MAX_WITHDRAWAL_BYTES,
+  NlriBuffer,
 } from './update.ts';
 
 /**
@@ -109,7 +109,7 @@ export class AdjRibOut {
     this.#restartDiff();
     // Mark the routes as outdated, so that they are announced again. They stay in `#advertised`, so they can still be withdrawn.
     for (const [key, group] of this.#advertised)
-      if (group.family === family) this.#advertised.set(key, { ...group, text: '' });
+      if (group.family === family) this.#advertised.set(key, { ...group, fingerprint: '' });
   }
 
   /** Forgets all advertised routes when the session ends. */
@@ -129,9 +129,9 @@ export class AdjRibOut {
     if (this.#context === undefined) return;
     let isOverLimit = true;
     while (isOverLimit) {
-      const keptCounts = { v4: 0, v6: 0 };
-      isOverLimit = yield* this.#announce(this.#context.session, keptCounts);
-      const hasMadeRoom = yield* this.#withdraw(keptCounts);
+      const desiredCounts = { v4: 0, v6: 0 };
+      isOverLimit = yield* this.#announce(this.#context.session, desiredCounts);
+      const hasMadeRoom = yield* this.#withdraw(desiredCounts);
       isOverLimit &&= hasMadeRoom;
     }
     while (this.#pendingEndOfRib.length > 0) {
@@ -142,10 +142,10 @@ export class AdjRibOut {
   }
 
   /**
-   * Yields the UPDATEs that announce new and changed routes. Counts in `keptCounts` the desired routes that the peer then has.
+   * Yields the UPDATEs that announce new and changed routes. Counts in `desiredCounts` the desired routes that the peer then has.
    * Returns true if `maxPrefixes` held back some routes.
    */
-  *#announce(session: Session, keptCounts: Record<Family, number>): Generator<Uint8Array, boolean> {
+  *#announce(session: Session, desiredCounts: Record<Family, number>): Generator<Uint8Array, boolean> {
     const drafts = new Map<string, UpdateDraft>();
     const freeSlots = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
     // Skip the lookups if the peer has no route yet, as in a new session.
@@ -160,13 +160,13 @@ export class AdjRibOut {
         isOverLimit = true;
         continue;
       }
-      keptCounts[family]++;
+      desiredCounts[family]++;
       if (advertised === undefined) freeSlots[family]--;
-      else if (advertised === group || advertised.text === group.text) continue;
-      let draft = drafts.get(group.text);
+      else if (advertised === group || advertised.fingerprint === group.fingerprint) continue;
+      let draft = drafts.get(group.fingerprint);
       if (draft === undefined) {
         draft = new UpdateDraft(group, session);
-        drafts.set(group.text, draft);
+        drafts.set(group.fingerprint, draft);
       }
       draft.add(key, route.prefix, advertised === undefined);
       if (draft.isFull) yield this.#finish(draft);
@@ -183,10 +183,10 @@ export class AdjRibOut {
   }
 
   /** Yields the UPDATEs that withdraw routes that are no longer desired. Returns whether there were any. */
-  *#withdraw(keptCounts: Readonly<Record<Family, number>>): Generator<Uint8Array, boolean> {
-    const staleFamilies = FAMILIES.filter((family) => this.#counts[family] > keptCounts[family]);
+  *#withdraw(desiredCounts: Readonly<Record<Family, number>>): Generator<Uint8Array, boolean> {
+    const staleFamilies = FAMILIES.filter((family) => this.#counts[family] > desiredCounts[family]);
     for (const family of staleFamilies) {
-      const destinations = new Destinations(family, WITHDRAWAL_ROOM_BYTES);
+      const destinations = new NlriBuffer(family, MAX_WITHDRAWAL_BYTES);
       const withdrawn: string[] = [];
       try {
         for (const [key, advertised] of this.#advertised) {
@@ -199,14 +199,14 @@ export class AdjRibOut {
         }
       } finally {
         // Forget the withdrawn routes, even if `#restartDiff()` abandons this generator halfway.
-        this.#forget(family, withdrawn);
+        this.#forgetRoutes(family, withdrawn);
       }
       if (!destinations.isEmpty) yield encodeWithdrawal(family, destinations.take());
     }
     return staleFamilies.length > 0;
   }
 
-  #forget(family: Family, keys: readonly string[]): void {
+  #forgetRoutes(family: Family, keys: readonly string[]): void {
     this.#counts[family] -= keys.length;
     // If all routes were withdrawn, replace the map: deleting 100,000 keys takes as long as encoding their withdrawals.
     if (keys.length === this.#advertised.size) this.#advertised = new Map();
@@ -243,7 +243,7 @@ export class AdjRibOut {
     if (nextHop === undefined || this.#context?.session.families.includes(family) !== true) return undefined;
     const attributesText = this.#attributeJsonCache.get(attributes) ?? JSON.stringify(attributes);
     this.#attributeJsonCache.set(attributes, attributesText);
-    const group = { text: `${family} ${nextHop} ${attributesText}`, family, nextHop, attributes };
+    const group = { fingerprint: `${family} ${nextHop} ${attributesText}`, family, nextHop, attributes };
     this.#groupCache[family].set(attributes, group);
     return group;
   }
@@ -259,7 +259,7 @@ type DesiredRoutes = {
 };
 
 /** The family, next hop and attributes that all routes in one UPDATE share. `text` serialises them for comparison. */
-type RouteGroup = Announcement & { readonly text: string };
+type RouteGroup = Announcement & { readonly fingerprint: string };
 
 const FAMILIES = ['v4', 'v6'] as const;
 
@@ -273,7 +273,7 @@ function prefixOfKey(key: string): Prefix {
 class UpdateDraft {
   readonly group: RouteGroup;
   readonly #encoder: AnnouncementEncoder;
-  readonly #destinations: Destinations;
+  readonly #destinations: NlriBuffer;
   keys: string[] = [];
   /** The number of routes in this UPDATE that are new to the peer. */
   newRouteCount = 0;
@@ -281,7 +281,7 @@ class UpdateDraft {
   constructor(group: RouteGroup, session: Session) {
     this.group = group;
     this.#encoder = new AnnouncementEncoder(group, session);
-    this.#destinations = new Destinations(group.family, this.#encoder.roomBytes);
+    this.#destinations = new NlriBuffer(group.family, this.#encoder.maxNlriBytes);
   }
 
   get isEmpty(): boolean {

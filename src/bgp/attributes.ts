@@ -28,7 +28,7 @@ type AttributeContext = {
   readonly nextHop: Ip | undefined;
 };
 
-type AttributeRule = {
+type AttributeEncoder = {
   readonly code: number;
   readonly flags: number;
   /** Writes the attribute's value. If it writes nothing, the attribute is omitted unless `isMandatory`. */
@@ -41,7 +41,7 @@ const DEFAULT_LOCAL_PREF = 100;
 const LINK_BANDWIDTH = 0x0004;
 const MAX_SHORT_VALUE_BYTES = 255;
 
-const ATTRIBUTES: readonly AttributeRule[] = [
+const ATTRIBUTES: readonly AttributeEncoder[] = [
   {
     code: ORIGIN,
     flags: FLAG_TRANSITIVE,
@@ -53,7 +53,7 @@ const ATTRIBUTES: readonly AttributeRule[] = [
     // AS_PATH is sent even when it is empty, as in iBGP.
     isMandatory: true,
     write: (out, { attributes, session }) => {
-      const path = pathOf(attributes, session);
+      const path = asPathOf(attributes, session);
       if (path.length === 0) return;
       out.u8(AS_SEQUENCE).u8(path.length);
       for (const asn of path) {
@@ -80,7 +80,7 @@ const ATTRIBUTES: readonly AttributeRule[] = [
     code: LOCAL_PREF,
     flags: FLAG_TRANSITIVE,
     write: (out, { attributes: { localPref }, session }) => {
-      if (isInternal(session)) out.u32(localPref ?? DEFAULT_LOCAL_PREF);
+      if (isIbgp(session)) out.u32(localPref ?? DEFAULT_LOCAL_PREF);
     },
   },
   {
@@ -104,7 +104,7 @@ const ATTRIBUTES: readonly AttributeRule[] = [
     code: AS4_PATH,
     flags: FLAG_OPTIONAL | FLAG_TRANSITIVE,
     write: (out, { attributes, session }) => {
-      const path = pathOf(attributes, session);
+      const path = asPathOf(attributes, session);
       if (session.isFourByteAsn || path.every((asn) => asn <= 0xffff)) return;
       out.u8(AS_SEQUENCE).u8(path.length);
       for (const asn of path) out.u32(asn);
@@ -138,12 +138,12 @@ export function writeAttribute(out: ByteWriter, code: number, flags: number, val
   out.bytes(value);
 }
 
-export function isInternal({ localAsn, peerAsn }: Session): boolean {
+export function isIbgp({ localAsn, peerAsn }: Session): boolean {
   return localAsn === peerAsn;
 }
 
-function pathOf({ prepend }: RouteAttributes, session: Session): readonly number[] {
-  return isInternal(session) ? [] : new Array<number>(1 + prepend).fill(session.localAsn);
+function asPathOf({ prepend }: RouteAttributes, session: Session): readonly number[] {
+  return isIbgp(session) ? [] : new Array<number>(1 + prepend).fill(session.localAsn);
 }
 
 function float32(value: number): Uint8Array {

@@ -4,15 +4,15 @@ import { ByteReader, ByteWriter } from '../lib/bytes.ts';
 import { fail, ok, type Result } from '../lib/result.ts';
 
 export const BFD_VERSION = 1;
-export const BFD_BYTES = 24;
+export const BFD_PACKET_BYTES = 24;
 /** The UDP destination ports of BFD (RFC 5881 4, RFC 5883 5). */
 export const BFD_SINGLE_HOP_PORT = 3_784;
 export const BFD_MULTIHOP_PORT = 4_784;
 
-const POLL = 0x20;
-const FINAL = 0x10;
-const AUTHENTICATION = 0x04;
-const MULTIPOINT = 0x01;
+const POLL_BIT = 0x20;
+const FINAL_BIT = 0x10;
+const AUTHENTICATION_BIT = 0x04;
+const MULTIPOINT_BIT = 0x01;
 
 /** Session states, indexed by their wire value. */
 const STATES = ['admin-down', 'down', 'init', 'up'] as const;
@@ -33,12 +33,12 @@ export type BfdPacket = {
 };
 
 export function encodeBfd(packet: BfdPacket): Uint8Array {
-  const flags = (packet.isPoll ? POLL : 0) | (packet.isFinal ? FINAL : 0);
-  return new ByteWriter(BFD_BYTES)
+  const flags = (packet.isPoll ? POLL_BIT : 0) | (packet.isFinal ? FINAL_BIT : 0);
+  return new ByteWriter(BFD_PACKET_BYTES)
     .u8((BFD_VERSION << 5) | packet.diagnostic)
     .u8((STATES.indexOf(packet.status) << 6) | flags)
     .u8(packet.detectMultiplier)
-    .u8(BFD_BYTES)
+    .u8(BFD_PACKET_BYTES)
     .u32(packet.discriminator)
     .u32(packet.yourDiscriminator)
     .u32(microseconds(packet.desiredTxMs))
@@ -73,17 +73,17 @@ export function decodeBfd(bytes: Uint8Array): Result<BfdPacket, BfdDecodeError> 
   const requiredRxMs = reader.u32() / 1_000;
   const status = STATES[stateAndFlags >> 6] ?? 'down';
   if (versionAndDiagnostic >> 5 !== BFD_VERSION) return fail('version');
-  if (length < BFD_BYTES || length > bytes.length) return fail('length');
+  if (length < BFD_PACKET_BYTES || length > bytes.length) return fail('length');
   if (detectMultiplier === 0) return fail('multiplier');
-  if ((stateAndFlags & MULTIPOINT) !== 0) return fail('multipoint');
-  if ((stateAndFlags & AUTHENTICATION) !== 0) return fail('authentication');
+  if ((stateAndFlags & MULTIPOINT_BIT) !== 0) return fail('multipoint');
+  if ((stateAndFlags & AUTHENTICATION_BIT) !== 0) return fail('authentication');
   const lacksYourDiscriminator = yourDiscriminator === 0 && (status === 'init' || status === 'up');
   if (discriminator === 0 || lacksYourDiscriminator) return fail('discriminator');
   return ok({
     diagnostic: versionAndDiagnostic & 0x1f,
     status,
-    isPoll: (stateAndFlags & POLL) !== 0,
-    isFinal: (stateAndFlags & FINAL) !== 0,
+    isPoll: (stateAndFlags & POLL_BIT) !== 0,
+    isFinal: (stateAndFlags & FINAL_BIT) !== 0,
     detectMultiplier,
     discriminator,
     yourDiscriminator,

@@ -75,7 +75,7 @@ export function stepBfd(state: BfdState, event: BfdEvent): BfdStep {
     case 'received':
       return onReceived(state, event.packet);
     case 'silence':
-      return onSilence(state);
+      return onDetectionTimeout(state);
     case 'interval':
       return { state: withPollIfNeeded({ ...state, intervalMs: event.intervalMs }), effects: [] };
     default:
@@ -154,7 +154,7 @@ function nextStatus(local: BfdState['status'], peer: BfdStatus): BfdState['statu
   return peer === 'down' ? 'down' : 'up';
 }
 
-function onSilence(state: BfdState): BfdStep {
+function onDetectionTimeout(state: BfdState): BfdStep {
   const timedOut: BfdState = {
     ...state,
     status: 'down',

@@ -57,7 +57,7 @@ const KEEPALIVE_JITTER = 0.25;
 /** A hold timer that fires this late shows that lbd stalled. The peer then gets this much more time, so that its messages are read. */
 const STALL_THRESHOLD_MS = 100;
 /** RFC 9687: close the session if the peer reads nothing for this many hold times. */
-const SEND_HOLD_TIMES = 2;
+const SEND_HOLD_FACTOR = 2;
 
 export type SessionSettings = {
   readonly own: OwnOpen;
@@ -106,10 +106,10 @@ type NegotiatedState = {
   readonly peer: PeerOpen;
   readonly session: Session;
   /** When the hold timer expires. */
-  readonly holdUntil: Instant;
+  readonly holdExpiresAt: Instant;
   readonly keepaliveAt: Instant;
   /** When to close the session because the peer is not reading (send hold timer, RFC 9687); `NEVER` while the peer reads. */
-  readonly sendUntil: Instant;
+  readonly sendHoldExpiresAt: Instant;
 };
 
 export type SessionEvent =
@@ -149,15 +149,21 @@ export function initialSession(now: Instant): SessionState {
 }
 
 /** The state of an established session whose connection was inherited across a restart of lbd. */
-export function adoptedSession(
+export function resumedSession(
   peer: PeerOpen,
   own: OwnOpen,
   since: Instant,
   now: Instant,
 ): Extract<SessionState, { status: 'established' }> {
   const session = negotiatedSession(own, peer);
-  const holdUntil = after(now, session.holdTimeMs);
-  const negotiated: NegotiatedState = { peer, session, holdUntil, keepaliveAt: now, sendUntil: NEVER };
+  const holdExpiresAt = after(now, session.holdTimeMs);
+  const negotiated: NegotiatedState = {
+    peer,
+    session,
+    holdExpiresAt,
+    keepaliveAt: now,
+    sendHoldExpiresAt: NEVER,
+  };
   return { status: 'established', ...negotiated, since, failures: 0, lastEnd: undefined };
 }
 
@@ -171,7 +177,7 @@ export function sessionDeadline(state: SessionState): Instant {
       return state.until;
     case 'open-confirm':
     case 'established':
-      return earliest(state.holdUntil, state.keepaliveAt, state.sendUntil);
+      return earliest(state.holdExpiresAt, state.keepaliveAt, state.sendHoldExpiresAt);
     default:
       return unreachable(state);
   }
@@ -188,7 +194,7 @@ export function stepSession(state: SessionState, event: SessionEvent, context: S
     case 'disconnected':
       return state.status === 'idle'
         ? { state, effects: [] }
-        : endSession(state, whyClosed(state, event.reason, context), context);
+        : endSession(state, disconnectReason(state, event.reason, context), context);
     case 'received':
       return onReceived(state, event.message, context);
     case 'malformed':
@@ -203,14 +209,14 @@ export function stepSession(state: SessionState, event: SessionEvent, context: S
     case 'unblocked':
       return { state: withSendHold(state, event.kind, context), effects: [] };
     case 'time-passed':
-      return onTime(state, context);
+      return onTimerDue(state, context);
     default:
       return unreachable(event);
   }
 }
 
 /** Explains a closed connection. A router that closes it before sending OPEN often does not have this host as a neighbour. */
-function whyClosed(state: SessionState, reason: string, context: StepContext): string {
+function disconnectReason(state: SessionState, reason: string, context: StepContext): string {
   if (state.status !== 'open-sent' || state.lastEnd?.cause !== undefined) return reason;
   const mayKeepRoutes = context.now < routesKeptUntil(state, context);
   const restartHint = mayKeepRoutes ? ', or wait while it keeps the routes of the last session' : '';
@@ -271,27 +277,27 @@ function onReceived(state: SessionState, message: RawMessage, context: StepConte
   if (state.status === 'idle' || state.status === 'connect') return { state, effects: [] };
   if (message.type === 'notification') return onNotification(state, message, context);
   if (state.status === 'open-sent') return onOpen(state, message, context);
-  const refreshed = { ...state, holdUntil: after(context.now, state.session.holdTimeMs) };
-  if (refreshed.status === 'open-confirm') {
+  const withHoldReset = { ...state, holdExpiresAt: after(context.now, state.session.holdTimeMs) };
+  if (withHoldReset.status === 'open-confirm') {
     if (message.type !== 'keepalive')
       return notifyAndEnd(state, unexpectedMessage(UNEXPECTED_IN_OPEN_CONFIRM, message), context);
-    const { peer, session } = refreshed;
+    const { peer, session } = withHoldReset;
     return {
-      state: { ...refreshed, status: 'established', since: context.now, failures: 0 },
+      state: { ...withHoldReset, status: 'established', since: context.now, failures: 0 },
       effects: [{ kind: 'up', session, peer }],
     };
   }
   switch (message.type) {
     case 'keepalive':
-      return { state: refreshed, effects: [] };
+      return { state: withHoldReset, effects: [] };
     case 'update': {
       const problem = updateProblem(message.body);
       return problem === undefined
-        ? { state: refreshed, effects: [] }
+        ? { state: withHoldReset, effects: [] }
         : notifyAndEnd(state, problem, context);
     }
     case 'route-refresh':
-      return onRefresh(refreshed, message, context);
+      return onRefresh(withHoldReset, message, context);
     case 'open':
       return notifyAndEnd(state, unexpectedMessage(UNEXPECTED_IN_ESTABLISHED, message), context);
     default:
@@ -304,9 +310,9 @@ function onNotification(state: SessionState, { body }: RawMessage, context: Step
   const text = `the peer closed the session: ${detail}`;
   const isOverPrefixLimit = code === CEASE && subcode === MAXIMUM_PREFIXES;
   // These Cease subcodes say only that the router rejects the session, not why. Keep reporting the earlier, more specific error.
-  const isVague = code === CEASE && (subcode === CONNECTION_REJECTED || subcode === CONNECTION_COLLISION);
+  const lacksCause = code === CEASE && (subcode === CONNECTION_REJECTED || subcode === CONNECTION_COLLISION);
   return endSession(state, text, context, {
-    cause: isVague ? undefined : { text, setting },
+    cause: lacksCause ? undefined : { text, setting },
     prefixPauseMs: isOverPrefixLimit ? nextPrefixBackoffMs(state, context) : undefined,
   });
 }
@@ -325,13 +331,13 @@ function onOpen(state: SessionState, message: RawMessage, context: StepContext):
   if (!open.ok) return notifyAndEnd(state, open.error, context);
   const session = negotiatedSession(own, open.value);
   const { failures, lastEnd, since } = state;
-  const holdUntil = after(context.now, session.holdTimeMs);
+  const holdExpiresAt = after(context.now, session.holdTimeMs);
   const negotiated: NegotiatedState = {
     peer: open.value,
     session,
-    holdUntil,
+    holdExpiresAt,
     keepaliveAt: NEVER,
-    sendUntil: NEVER,
+    sendHoldExpiresAt: NEVER,
   };
   return keepalive({ status: 'open-confirm', ...negotiated, since, failures, lastEnd }, context);
 }
@@ -346,7 +352,7 @@ function onRefresh(state: SessionState, { body }: RawMessage, context: StepConte
     const error = { code: ROUTE_REFRESH_MESSAGE_ERROR, subcode: INVALID_REFRESH_LENGTH, data, detail };
     return notifyAndEnd(state, error, context);
   }
-  const family = FAMILY_OF.get((afiHigh << 8) | afiLow);
+  const family = FAMILY_BY_AFI.get((afiHigh << 8) | afiLow);
   // Serve only plain requests (subtype 0) for IPv4 or IPv6 unicast. Ignore begin and end markers and unknown subtypes (RFC 7313 5).
   if (family === undefined || safi !== SAFI_UNICAST || subtype !== 0) return { state, effects: [] };
   return { state, effects: [{ kind: 'refresh', family }] };
@@ -356,7 +362,7 @@ function onRefresh(state: SessionState, { body }: RawMessage, context: StepConte
 const BEGIN_OF_REFRESH = 1;
 const END_OF_REFRESH = 2;
 
-const FAMILY_OF: ReadonlyMap<number, Family> = new Map([
+const FAMILY_BY_AFI: ReadonlyMap<number, Family> = new Map([
   [AFI_IPV4, 'v4'],
   [AFI_IPV6, 'v6'],
 ]);
@@ -366,7 +372,7 @@ function unexpectedMessage(subcode: number, { type }: RawMessage): BgpError {
   return { code: FINITE_STATE_MACHINE_ERROR, subcode, data, detail: `sent an unexpected ${type}` };
 }
 
-function onTime(state: SessionState, context: StepContext): SessionStep {
+function onTimerDue(state: SessionState, context: StepContext): SessionStep {
   const { now } = context;
   if (now < sessionDeadline(state)) return { state, effects: [] };
   switch (state.status) {
@@ -382,14 +388,14 @@ function onTime(state: SessionState, context: StepContext): SessionStep {
     default:
       return unreachable(state);
   }
-  if (now >= state.sendUntil) {
+  if (now >= state.sendHoldExpiresAt) {
     const detail = 'the peer has read nothing for twice the hold time';
     const error = { code: SEND_HOLD_TIMER_EXPIRED, subcode: 0, data: NO_DATA, detail };
     return notifyAndEnd(state, error, context);
   }
-  if (now >= state.holdUntil) {
-    const isLate = now > after(state.holdUntil, STALL_THRESHOLD_MS);
-    if (isLate) return keepalive({ ...state, holdUntil: after(now, STALL_THRESHOLD_MS) }, context);
+  if (now >= state.holdExpiresAt) {
+    const hasStalled = now > after(state.holdExpiresAt, STALL_THRESHOLD_MS);
+    if (hasStalled) return keepalive({ ...state, holdExpiresAt: after(now, STALL_THRESHOLD_MS) }, context);
     const silentS = state.session.holdTimeMs / 1_000;
     return notifyAndEnd(state, holdExpired(`no message from the peer for ${silentS} s`), context);
   }
@@ -423,9 +429,9 @@ function withSendHold(
   { now }: StepContext,
 ): SessionState {
   if (state.status !== 'established' && state.status !== 'open-confirm') return state;
-  if (kind === 'unblocked') return { ...state, sendUntil: NEVER };
-  const holdMs = state.session.holdTimeMs * SEND_HOLD_TIMES;
-  return { ...state, sendUntil: earliest(state.sendUntil, after(now, holdMs)) };
+  if (kind === 'unblocked') return { ...state, sendHoldExpiresAt: NEVER };
+  const holdMs = state.session.holdTimeMs * SEND_HOLD_FACTOR;
+  return { ...state, sendHoldExpiresAt: earliest(state.sendHoldExpiresAt, after(now, holdMs)) };
 }
 
 /** Sends a NOTIFICATION and ends the session. */

@@ -24,7 +24,7 @@ export type MessageType = 'open' | 'update' | 'notification' | 'keepalive' | 'ro
 /** A BGP message whose body is not decoded yet. `body` is a view of the receive buffer, so copy it before retaining it. */
 export type RawMessage = { readonly type: MessageType; readonly body: Uint8Array };
 
-type TypeRule = {
+type MessageTypeSpec = {
   readonly type: MessageType;
   readonly code: number;
   readonly minBytes: number;
@@ -32,18 +32,18 @@ type TypeRule = {
 };
 
 /** Valid message lengths, including the header (RFC 4271 6.1). ROUTE-REFRESH is checked further when it is decoded (RFC 7313 5). */
-const TYPES: readonly TypeRule[] = [
+const MESSAGE_TYPES: readonly MessageTypeSpec[] = [
   { type: 'open', code: OPEN, minBytes: 29, maxBytes: MAX_MESSAGE_BYTES },
   { type: 'update', code: UPDATE, minBytes: 23, maxBytes: MAX_MESSAGE_BYTES },
   { type: 'notification', code: NOTIFICATION, minBytes: 21, maxBytes: MAX_MESSAGE_BYTES },
   { type: 'keepalive', code: KEEPALIVE, minBytes: HEADER_BYTES, maxBytes: HEADER_BYTES },
   { type: 'route-refresh', code: ROUTE_REFRESH, minBytes: HEADER_BYTES, maxBytes: MAX_MESSAGE_BYTES },
 ];
-const BY_CODE = new Map(TYPES.map((rule) => [rule.code, rule]));
-const CODE_OF = new Map(TYPES.map((rule) => [rule.type, rule.code]));
+const SPEC_BY_CODE = new Map(MESSAGE_TYPES.map((rule) => [rule.code, rule]));
+const CODE_BY_TYPE = new Map(MESSAGE_TYPES.map((rule) => [rule.type, rule.code]));
 
 export function messageCode(type: MessageType): number {
-  return CODE_OF.get(type) ?? 0;
+  return CODE_BY_TYPE.get(type) ?? 0;
 }
 
 /** Returns a writer positioned after the header. `finishMessage()` fills in the length. */
@@ -65,12 +65,12 @@ export const KEEPALIVE_MESSAGE: Uint8Array = finishMessage(startMessage('keepali
 
 /** Splits a byte stream into BGP messages. Buffers at most one incomplete message, so memory is bounded whatever the peer sends. */
 export class MessageStream {
-  readonly #partial = new Uint8Array(MAX_MESSAGE_BYTES);
+  readonly #partialMessage = new Uint8Array(MAX_MESSAGE_BYTES);
   #length = 0;
 
   /** The bytes received so far of an incomplete message. lbd saves them when it restarts, so that the next process can continue. */
   get unfinished(): Uint8Array {
-    return this.#partial.slice(0, this.#length);
+    return this.#partialMessage.slice(0, this.#length);
   }
 
   /**
@@ -90,10 +90,10 @@ export class MessageStream {
       }
       const neededBytes = this.#length < HEADER_BYTES ? HEADER_BYTES : this.#lengthField();
       const copiedBytes = Math.min(neededBytes - this.#length, bytes.length - at);
-      this.#partial.set(bytes.subarray(at, at + copiedBytes), this.#length);
+      this.#partialMessage.set(bytes.subarray(at, at + copiedBytes), this.#length);
       this.#length += copiedBytes;
       at += copiedBytes;
-      const message = messageAt(this.#partial.subarray(0, this.#length), 0);
+      const message = messageAt(this.#partialMessage.subarray(0, this.#length), 0);
       if (!message.ok) return message.error;
       if (message.value === undefined) continue;
       this.#length = 0;
@@ -103,7 +103,7 @@ export class MessageStream {
   }
 
   #lengthField(): number {
-    return ((this.#partial[MARKER_BYTES] ?? 0) << 8) | (this.#partial[MARKER_BYTES + 1] ?? 0);
+    return ((this.#partialMessage[MARKER_BYTES] ?? 0) << 8) | (this.#partialMessage[MARKER_BYTES + 1] ?? 0);
   }
 }
 
@@ -122,7 +122,7 @@ function messageAt(bytes: Uint8Array, offset: number): Result<RawMessage | undef
   if (length < HEADER_BYTES || length > MAX_MESSAGE_BYTES) {
     return fail(headerError(BAD_MESSAGE_LENGTH, [high, low], `a message of ${length} bytes`));
   }
-  const rule = BY_CODE.get(code);
+  const rule = SPEC_BY_CODE.get(code);
   if (rule === undefined) return fail(headerError(BAD_MESSAGE_TYPE, [code], `a message of type ${code}`));
   if (length < rule.minBytes || length > rule.maxBytes) {
     const detail = `${rule.type} of ${length} bytes`;

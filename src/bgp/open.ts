@@ -59,11 +59,11 @@ export type PeerOpen = {
   readonly restartTimeMs: number | undefined;
 };
 
-const FAMILY_OF: ReadonlyMap<number, Family> = new Map([
+const FAMILY_BY_AFI: ReadonlyMap<number, Family> = new Map([
   [AFI_IPV4, 'v4'],
   [AFI_IPV6, 'v6'],
 ]);
-const MAX_NAME_BYTES = 64;
+const MAX_HOST_NAME_BYTES = 64;
 /** All capabilities go into one optional parameter of OPEN, whose length field has one byte (RFC 4271). */
 const MAX_CAPABILITIES_BYTES = 255;
 
@@ -103,7 +103,7 @@ function encodeCapabilities(own: OwnOpen): Uint8Array {
       .u8(own.keptForwarding ? FORWARDING_STATE : 0);
   }
   out.u8(CAPABILITY_FOUR_BYTE_ASN).u8(4).u32(own.asn);
-  const name = new TextEncoder().encode(own.hostName).subarray(0, MAX_NAME_BYTES);
+  const name = new TextEncoder().encode(own.hostName).subarray(0, MAX_HOST_NAME_BYTES);
   out
     .u8(CAPABILITY_HOST_NAME)
     .u8(name.length + 2)
@@ -220,7 +220,7 @@ function interpretCapabilities(capabilities: readonly Capability[]): PeerCapabil
     const reader = new ByteReader(value);
     if (code === CAPABILITY_MULTIPROTOCOL && value.length === 4) {
       isMultiprotocol = true;
-      const family = FAMILY_OF.get(reader.u16());
+      const family = FAMILY_BY_AFI.get(reader.u16());
       // RFC 4760 8: ignore the reserved byte.
       reader.skip(1);
       if (family !== undefined && reader.u8() === SAFI_UNICAST) families.add(family);
@@ -251,10 +251,10 @@ type OpenError = { readonly ok: false; readonly error: BgpError };
 
 function openError(
   subcode: number,
-  what: string,
+  complaint: string,
   data: readonly number[] = [],
   setting?: PeerSetting,
 ): OpenError {
-  const detail = `the router ${what}`;
+  const detail = `the router ${complaint}`;
   return fail({ code: OPEN_MESSAGE_ERROR, subcode, data: Uint8Array.from(data), detail, setting });
 }

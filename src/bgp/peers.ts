@@ -60,7 +60,7 @@ export type Peers = { readonly targets: readonly PeerTarget[]; readonly problems
 export type ExcludedPeer = { readonly name: string; readonly reason: string };
 
 /** The source address of a session; undefined when it is not known. */
-type SourceOf = (target: PeerTarget) => Ip | undefined;
+type SourceIpLookup = (target: PeerTarget) => Ip | undefined;
 
 /**
  * Returns the `current` default gateways, or the `previous` ones while the default route is missing, because those routers may still
@@ -80,7 +80,7 @@ export function stickyGateways(
 export function peersOf(
   { peers }: BgpConfig,
   host: BgpHostView,
-  sourceIpOf: SourceOf = ({ source }) => source,
+  sourceIpOf: SourceIpLookup = ({ source }) => source,
 ): Peers & { readonly shadowed: readonly ExcludedPeer[] } {
   const selected = peers.filter(({ nodeSelector }) => selectsNode(nodeSelector, host.labels) === true);
   const { targets: all, problems } = sessionsOf(selected, host);
@@ -119,7 +119,7 @@ export function excludedPeers({ peers }: BgpConfig, { name, labels }: BgpHostVie
 }
 
 /** Whether two sessions have the same source IP, router and port. The router would treat them as one, and they would reset each other. */
-export function isSameSession(left: PeerTarget, right: PeerTarget, sourceIpOf: SourceOf): boolean {
+export function isSameSession(left: PeerTarget, right: PeerTarget, sourceIpOf: SourceIpLookup): boolean {
   return (
     isSameRouter(left, right) &&
     left.config.port === right.config.port &&
@@ -142,7 +142,7 @@ function sessionsOf(peers: readonly BgpPeerConfig[], host: BgpHostView): Peers {
   const problems: PeerProblem[] = [];
   for (const config of peers) {
     if (!appliesTo(config.hosts, host.name)) continue;
-    const locations = locationsOf(config, host);
+    const locations = routerLocationsOf(config, host);
     if (locations.length === 0) problems.push({ name: nameOf(config), problem: whyNoRouter(config) });
     for (const { address, nic } of locations) {
       const source = sourceOf(config, host);
@@ -184,13 +184,13 @@ export function unnumberedNics(
   const applicablePeers = peers.filter(
     (peer) => appliesTo(peer.hosts, hostName) && selectsNode(peer.nodeSelector, labels),
   );
-  const locations = applicablePeers.flatMap((peer) => locationsOf(peer, host));
+  const locations = applicablePeers.flatMap((peer) => routerLocationsOf(peer, host));
   return new Set(locations.flatMap(({ nic }) => nic ?? []));
 }
 
 type PeerLocation = { readonly address: Ip | undefined; readonly nic: string | undefined };
 
-function locationsOf(
+function routerLocationsOf(
   config: BgpPeerConfig,
   {
     gateways,
@@ -213,8 +213,8 @@ function locationsOf(
 
 function whyNoRouter({ interface: nic, gateway }: BgpPeerConfig): string {
   if (nic !== undefined) return `this host has no network interface ${nic}`;
-  const what = gateway === undefined ? 'default gateway' : `default gateway of IP${gateway}`;
-  return `this host has no ${what} yet: set bgp.peer.address`;
+  const gatewayText = gateway === undefined ? 'default gateway' : `default gateway of IP${gateway}`;
+  return `this host has no ${gatewayText} yet: set bgp.peer.address`;
 }
 
 function nameOf({ name, address, interface: nic }: BgpPeerConfig): string {
@@ -228,7 +228,7 @@ function sourceOf({ source }: BgpPeerConfig, { addresses }: BgpHostView): Ip | u
 }
 
 /** Whether the peer has neither `address` nor `interface`, and so follows the default gateway. */
-export function isGateway({ address, interface: nic }: BgpPeerConfig): boolean {
+export function followsDefaultGateway({ address, interface: nic }: BgpPeerConfig): boolean {
   return address === undefined && nic === undefined;
 }
 

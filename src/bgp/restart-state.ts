@@ -5,7 +5,7 @@
 
 import * as z from 'zod/mini';
 import { type Family, formatPrefix, type Ip, parsePrefix } from '../lib/ip.ts';
-import { converted, ipSchema, lenient, orUndefined } from '../lib/state-schemas.ts';
+import { ipSchema, lenientField, orUndefined, withConversion } from '../lib/state-schemas.ts';
 import type { BfdState } from './bfd.ts';
 import { type BfdPacket, decodeBfd, encodeBfd } from './bfd-codec.ts';
 import type { OwnOpen, PeerOpen } from './open.ts';
@@ -85,7 +85,7 @@ export function parseRestartState(json: string): RestartState {
     const tables = z.compile(z.array(z.array(routeSchema(attributes)))).parse(document.tables);
     return {
       peers: z
-        .array(z.extend(PEER, { told: converted(NON_NEGATIVE, (index) => tables[index]) }))
+        .array(z.extend(PEER, { told: withConversion(NON_NEGATIVE, (index) => tables[index]) }))
         .parse(document.peers),
       bfd: document.bfd,
       routers: new Map(document.routers.map(({ nic, ip }) => [nic, ip])),
@@ -121,14 +121,14 @@ class DeduplicatedList<Item extends WeakKey> {
 }
 
 const NON_NEGATIVE = z.number().check(z.gte(0));
-const ASN = converted(NON_NEGATIVE, (asn) => asn as Asn);
-const BYTES = converted(z.string(), (text) => Uint8Array.from(Buffer.from(text, 'base64')));
+const ASN = withConversion(NON_NEGATIVE, (asn) => asn as Asn);
+const BYTES = withConversion(z.string(), (text) => Uint8Array.from(Buffer.from(text, 'base64')));
 const GATEWAY = z.object({ nic: z.string(), ip: ipSchema });
 
 const ATTRIBUTES = z.object({
   communities: z.array(NON_NEGATIVE),
   largeCommunities: z.array(
-    converted(
+    withConversion(
       z.tuple([NON_NEGATIVE, NON_NEGATIVE, NON_NEGATIVE], z.unknown()),
       ([asn, first, second]): LargeCommunity => [asn, first, second],
     ),
@@ -155,7 +155,7 @@ const PEER = z.object({
     asn: ASN,
     routerId: ipSchema,
     holdTimeMs: NON_NEGATIVE,
-    families: z.array(lenient((family): Family => (family === 'v6' ? 'v6' : 'v4'))),
+    families: z.array(lenientField((family): Family => (family === 'v6' ? 'v6' : 'v4'))),
     isFourByteAsn: z.boolean(),
     hasExtendedNextHop: z.boolean(),
     canRefresh: z.boolean(),
@@ -165,12 +165,12 @@ const PEER = z.object({
   unfinished: BYTES,
 });
 
-const BFD_PACKET = converted(BYTES, (bytes): BfdPacket | undefined => {
+const BFD_PACKET = withConversion(BYTES, (bytes): BfdPacket | undefined => {
   const packet = decodeBfd(bytes);
   return packet.ok ? packet.value : undefined;
 });
 
-const BFD = converted(
+const BFD = withConversion(
   z.object({
     key: z.string(),
     port: NON_NEGATIVE,
@@ -202,7 +202,7 @@ const DOCUMENT = z.object({
 
 /** The schema of a saved route, `[prefix, attribute index]`. One conversion per route, not per element, keeps 10,000 routes fast. */
 function routeSchema(attributeList: readonly RouteAttributes[]): z.ZodMiniType<Route> {
-  return converted(z.tuple([z.string(), z.number()], z.unknown()), ([text, index]) => {
+  return withConversion(z.tuple([z.string(), z.number()], z.unknown()), ([text, index]) => {
     const [prefix, attributes] = [parsePrefix(text), attributeList[index]];
     return prefix.ok && attributes !== undefined ? { prefix: prefix.value, attributes } : undefined;
   });

@@ -6,9 +6,9 @@ import { DETECT_MULTIPLIER } from './bfd.ts';
 export const RESTART_BFD_MS = 1_000;
 
 /** How many ms routers keep this host's routes when lbd restarts, crashes, or goes silent (it hangs or the host is unreachable). */
-export type Retention = { readonly restart: number; readonly crash: number; readonly silence: number };
+export type RouteRetention = { readonly restart: number; readonly crash: number; readonly silence: number };
 
-export type RetainingSession = {
+export type SessionTimers = {
   /** The negotiated hold time. */
   readonly holdTimeMs: number;
   /** The graceful restart time in lbd's OPEN; undefined if the router does not support graceful restart. */
@@ -18,8 +18,8 @@ export type RetainingSession = {
 };
 
 /** The shortest time for which any peer keeps the routes. Infinite without sessions, because another program then advertises them. */
-export function retentionOf(sessions: readonly RetainingSession[]): Retention {
-  const shortest = (timeOf: (session: RetainingSession) => number, minBfdMs = 0) =>
+export function retentionOf(sessions: readonly SessionTimers[]): RouteRetention {
+  const shortest = (timeOf: (session: SessionTimers) => number, minBfdMs = 0) =>
     Math.min(
       ...sessions.map(timeOf),
       ...sessions.flatMap(({ bfdMs }) =>

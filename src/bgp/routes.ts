@@ -34,7 +34,7 @@ export type RoutedAddress = {
   /** Whether the VIP is in this host's kernel. */
   readonly isInKernel: boolean;
   /** Ready endpoints on this host, for Services with externalTrafficPolicy Local; undefined for others. */
-  readonly endpointsHere: number | undefined;
+  readonly localEndpointCount: number | undefined;
   /** Whether any host has a usable endpoint; undefined when lbd does not know. */
   readonly hasEndpoints: boolean | undefined;
   /** When the VIP's Service was created, in ms since 1970. If a router cannot accept all routes, the oldest have priority. */
@@ -136,7 +136,7 @@ function toRoute(first: RoutedAddress, group: readonly RoutedAddress[]): Adverti
     aggregate,
     labels,
     services: isSingleVip ? first.services : [...new Set(group.flatMap(({ services }) => services))],
-    endpoints: isSingleVip ? first.endpointsHere : undefined,
+    endpoints: isSingleVip ? first.localEndpointCount : undefined,
     createdAt: group.reduce((earliest, { createdAt }) => Math.min(earliest, createdAt), first.createdAt),
     withholdReason: withholdReasons.includes(undefined) ? undefined : withholdReasons[0],
     note: isSingleVip || pool === undefined ? undefined : `aggregate of pool ${pool}`,

@@ -53,8 +53,8 @@ const NO_ATTRIBUTES: RouteAttributes = {
 
 const ADVERTISED: ExportDecision = { kind: 'advertise', attributes: NO_ATTRIBUTES };
 const WITHHELD: ExportDecision = { kind: 'withhold', rule: undefined };
-const COVERED: ExportDecision = { kind: 'covered' };
-export const UNKNOWN: ExportDecision = { kind: 'unknown' };
+const COVERED_BY_AGGREGATE: ExportDecision = { kind: 'covered' };
+export const UNKNOWN_DECISION: ExportDecision = { kind: 'unknown' };
 
 /** This host's export rules for one peer. Equal attributes are returned as the same object, because `AdjRibOut` caches by identity. */
 export class PeerRules {
@@ -62,9 +62,9 @@ export class PeerRules {
   readonly #labels: OwnLabels;
   /** The `[[bgp.advertise]]` rules that name this peer or no peer, including rules that apply only to other hosts. */
   readonly #rules: readonly PreparedRule[];
-  readonly #byBandwidth = new Map<PreparedRule, Map<number, RouteAttributes>>();
+  readonly #weightedAttributeCache = new Map<PreparedRule, Map<number, RouteAttributes>>();
   /** Whether a rule for the peer has a `node_selector`. */
-  readonly dependsOnNode: boolean;
+  readonly hasNodeSelector: boolean;
 
   constructor(rules: readonly BgpRuleConfig[], hostName: string, peerName: string, labels?: OwnLabels) {
     this.#ruleConfigs = rules;
@@ -74,7 +74,7 @@ export class PeerRules {
       const isForHost = appliesTo(rule.hosts, hostName) && selectsNode(rule.nodeSelector, labels);
       return [{ rule, index, isForHost, attributes: attributesOf(rule) }];
     });
-    this.dependsOnNode = this.#rules.some(({ rule }) => rule.nodeSelector !== undefined);
+    this.hasNodeSelector = this.#rules.some(({ rule }) => rule.nodeSelector !== undefined);
   }
 
   /** Whether the configured rules and Node labels are still the same objects, so that this instance and its caches can be reused. */
@@ -82,39 +82,39 @@ export class PeerRules {
     return this.#ruleConfigs === rules && this.#labels === labels;
   }
 
-  decide(subject: RuleInput): ExportDecision {
-    const { isLayer2, endpoints } = subject;
-    const formDecision = this.#aggregationDecision(subject);
-    if (formDecision !== undefined) return formDecision;
-    const matched = this.#decidingRule(subject);
-    if (matched === 'unknown') return UNKNOWN;
+  decide(route: RuleInput): ExportDecision {
+    const { isLayer2, endpoints } = route;
+    const aggregateDecision = this.#aggregationDecision(route);
+    if (aggregateDecision !== undefined) return aggregateDecision;
+    const matched = this.#decidingRule(route);
+    if (matched === 'unknown') return UNKNOWN_DECISION;
     if (matched === undefined) return isLayer2 ? WITHHELD : ADVERTISED;
     if (matched.rule.withhold) return { kind: 'withhold', rule: matched.index };
     const isWeighted = matched.rule.weight === 'endpoints' && endpoints !== undefined && endpoints > 0;
     return {
       kind: 'advertise',
-      attributes: isWeighted ? this.#weighted(matched, endpoints) : matched.attributes,
+      attributes: isWeighted ? this.#weightedAttributes(matched, endpoints) : matched.attributes,
     };
   }
 
   /** Whether this node withholds a route that a node with other labels may advertise. */
-  leavesToOtherNodes(subject: RuleInput): boolean {
-    const decide = this.decide(subject);
+  leavesToOtherNodes(route: RuleInput): boolean {
+    const decide = this.decide(route);
     if (decide.kind !== 'withhold') return false;
     const decidingIndex = decide.rule ?? Number.POSITIVE_INFINITY;
     return this.#rules.some(
       ({ rule, index }) =>
         rule.nodeSelector !== undefined &&
         (index === decidingIndex || (index < decidingIndex && !rule.withhold)) &&
-        isForRoute(rule, subject) &&
-        selectsService(rule, subject.labels) === true,
+        isForRoute(rule, route) &&
+        selectsService(rule, route.labels) === true,
     );
   }
 
   /** For status output: the matching rule's label selectors or, if it has none, the first selector that ruled out an earlier rule. */
-  selectorOf(subject: RuleInput): SelectorResult | undefined {
-    const matched = this.#decidingRule(subject);
-    if (matched === 'unknown' || this.#aggregationDecision(subject) !== undefined) return undefined;
+  selectorOf(route: RuleInput): SelectorResult | undefined {
+    const matched = this.#decidingRule(route);
+    if (matched === 'unknown' || this.#aggregationDecision(route) !== undefined) return undefined;
     const { nodeSelector, serviceSelector } = matched?.rule ?? {};
     const texts = [
       ...(nodeSelector === undefined ? [] : [selectorText('node_selector', nodeSelector)]),
@@ -124,10 +124,10 @@ export class PeerRules {
       return { rule: matched.index, text: texts.join(' and '), isMatch: true };
     for (const { rule, index } of this.#rules) {
       if (index === matched?.index) break;
-      if (!isForRoute(rule, subject)) continue;
+      if (!isForRoute(rule, route)) continue;
       if (selectsNode(rule.nodeSelector, this.#labels) === false)
         return { rule: index, text: selectorText('node_selector', rule.nodeSelector), isMatch: false };
-      if (subject.labels?.some((labels) => !selectsService(rule, [labels])))
+      if (route.labels?.some((labels) => !selectsService(rule, [labels])))
         return { rule: index, text: selectorText('service_selector', rule.serviceSelector), isMatch: false };
     }
     return undefined;
@@ -137,35 +137,35 @@ export class PeerRules {
   #aggregationDecision({ aggregate, replacesAggregate }: RuleInput): ExportDecision | undefined {
     if (aggregate === undefined) return undefined;
     const splittingRule = this.#rules.find(({ rule }) => splitsAggregate(rule, aggregate.pools));
-    if (splittingRule === undefined) return replacesAggregate ? COVERED : undefined;
+    if (splittingRule === undefined) return replacesAggregate ? COVERED_BY_AGGREGATE : undefined;
     if (replacesAggregate) return undefined;
     // Just after a reload, the host routes that replace the aggregate may not exist yet. Until they do, leave the aggregate as it is.
-    return aggregate.needsHostRoutes ? { kind: 'split', rule: splittingRule.index } : UNKNOWN;
+    return aggregate.needsHostRoutes ? { kind: 'split', rule: splittingRule.index } : UNKNOWN_DECISION;
   }
 
-  #decidingRule(subject: RuleInput): PreparedRule | 'unknown' | undefined {
-    const { labels, isLayer2 } = subject;
-    if (labels === undefined || labels.length <= 1) return this.#firstMatch(subject, labels);
-    const firstMatches = labels.map((each) => this.#firstMatch(subject, [each]));
+  #decidingRule(route: RuleInput): PreparedRule | 'unknown' | undefined {
+    const { labels, isLayer2 } = route;
+    if (labels === undefined || labels.length <= 1) return this.#firstMatch(route, labels);
+    const firstMatches = labels.map((each) => this.#firstMatch(route, [each]));
     const matchedRules = this.#rules.filter((prepared) => firstMatches.includes(prepared));
     const withholding = matchedRules.find(({ rule }) => rule.withhold);
     if (withholding !== undefined || (isLayer2 && firstMatches.includes(undefined))) return withholding;
     return firstMatches.includes('unknown') ? 'unknown' : matchedRules[0];
   }
 
-  #firstMatch(subject: RuleInput, labels: RuleInput['labels']): PreparedRule | 'unknown' | undefined {
+  #firstMatch(route: RuleInput, labels: RuleInput['labels']): PreparedRule | 'unknown' | undefined {
     for (const prepared of this.#rules) {
       const { rule, isForHost } = prepared;
-      if (isForHost === false || !isForRoute(rule, subject)) continue;
+      if (isForHost === false || !isForRoute(rule, route)) continue;
       const isForService = selectsService(rule, labels);
       if (isForService !== false) return isForHost && isForService ? prepared : 'unknown';
     }
     return undefined;
   }
 
-  #weighted(prepared: PreparedRule, endpoints: number): RouteAttributes {
-    const byEndpoints = this.#byBandwidth.get(prepared) ?? new Map<number, RouteAttributes>();
-    this.#byBandwidth.set(prepared, byEndpoints);
+  #weightedAttributes(prepared: PreparedRule, endpoints: number): RouteAttributes {
+    const byEndpoints = this.#weightedAttributeCache.get(prepared) ?? new Map<number, RouteAttributes>();
+    this.#weightedAttributeCache.set(prepared, byEndpoints);
     const attributes = byEndpoints.get(endpoints) ?? {
       ...prepared.attributes,
       bandwidth: endpoints * BANDWIDTH_PER_ENDPOINT,

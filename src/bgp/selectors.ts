@@ -53,7 +53,7 @@ export function selectorText(key: 'node_selector' | 'service_selector', selector
 }
 
 /** The names of the pools with addresses in an aggregate. */
-export function poolsUnder(
+export function poolsInAggregate(
   aggregate: Prefix,
   pools: readonly Pick<PoolConfig, 'name' | 'ranges'>[],
 ): readonly string[] {

@@ -23,19 +23,19 @@ import type { BgpError, RouteAttributes, Session } from './types.ts';
 
 const AFIS: Readonly<Record<Family, number>> = { v4: AFI_IPV4, v6: AFI_IPV6 };
 /** The size of an UPDATE's two length fields: Withdrawn Routes Length and Total Path Attribute Length. */
-const LENGTHS_BYTES = 4;
+const LENGTH_FIELDS_BYTES = 4;
 /** The size of a path attribute's header: flags, type and a two-byte length. */
 const ATTRIBUTE_HEADER_BYTES = 4;
-const ZERO = '0'.charCodeAt(0);
+const ASCII_ZERO = '0'.charCodeAt(0);
 
 /** The NLRI of one address family in wire format: for each prefix, its length in bits and then its significant bytes. */
-export class Destinations {
+export class NlriBuffer {
   readonly #bytes: Uint8Array;
   readonly #maxPrefixBytes: number;
   #length = 0;
 
-  constructor(family: Family, roomBytes: number) {
-    this.#bytes = new Uint8Array(roomBytes);
+  constructor(family: Family, maxNlriBytes: number) {
+    this.#bytes = new Uint8Array(maxNlriBytes);
     this.#maxPrefixBytes = 1 + FAMILY_BITS[family] / 8;
   }
 
@@ -52,7 +52,7 @@ export class Destinations {
     let at = this.#length + 1;
     let value = 0;
     for (let index = 0; index < text.length; index++) {
-      const digit = text.charCodeAt(index) - ZERO;
+      const digit = text.charCodeAt(index) - ASCII_ZERO;
       // A negative value means "." or "/", which precede the digits in ASCII and end an octet.
       if (digit >= 0) value = value * 10 + digit;
       else {
@@ -91,30 +91,35 @@ export type Announcement = {
 /** Encodes UPDATEs that share their attributes and next hop, which are encoded only once. */
 export class AnnouncementEncoder {
   /** How many bytes of prefixes (NLRI) fit in one UPDATE with these attributes. */
-  readonly roomBytes: number;
+  readonly maxNlriBytes: number;
   readonly #attributes: Uint8Array;
   /** The start of MP_REACH_NLRI, before its prefixes; undefined for IPv4 routes with an IPv4 next hop. */
   readonly #mpReachHeader: Uint8Array | undefined;
 
   constructor({ family, nextHop, attributes }: Announcement, session: Session) {
-    const isClassic = family === 'v4' && familyOf(nextHop) === 'v4';
-    this.#attributes = encodeAttributes({ attributes, session, nextHop: isClassic ? nextHop : undefined });
-    this.#mpReachHeader = isClassic ? undefined : mpReachHeaderOf(family, nextHop);
+    const usesPlainNlri = family === 'v4' && familyOf(nextHop) === 'v4';
+    this.#attributes = encodeAttributes({
+      attributes,
+      session,
+      nextHop: usesPlainNlri ? nextHop : undefined,
+    });
+    this.#mpReachHeader = usesPlainNlri ? undefined : mpReachHeaderOf(family, nextHop);
     const reachBytes =
       this.#mpReachHeader === undefined ? 0 : ATTRIBUTE_HEADER_BYTES + this.#mpReachHeader.length;
-    this.roomBytes = MAX_MESSAGE_BYTES - HEADER_BYTES - LENGTHS_BYTES - this.#attributes.length - reachBytes;
+    this.maxNlriBytes =
+      MAX_MESSAGE_BYTES - HEADER_BYTES - LENGTH_FIELDS_BYTES - this.#attributes.length - reachBytes;
   }
 
-  /** Encodes one UPDATE that announces `destinations`: at most `roomBytes` of prefixes from `Destinations.take()`. */
-  encode(destinations: Uint8Array): Uint8Array {
+  /** Encodes one UPDATE that announces `nlri`: at most `maxNlriBytes` of prefixes from `NlriBuffer.take()`. */
+  encode(nlri: Uint8Array): Uint8Array {
     const out = startMessage('update', MAX_MESSAGE_BYTES).u16(0);
     if (this.#mpReachHeader === undefined) {
-      return finishMessage(out.u16(this.#attributes.length).bytes(this.#attributes).bytes(destinations));
+      return finishMessage(out.u16(this.#attributes.length).bytes(this.#attributes).bytes(nlri));
     }
     const attributes = new ByteWriter(MAX_MESSAGE_BYTES);
-    const reach = new Uint8Array(this.#mpReachHeader.length + destinations.length);
+    const reach = new Uint8Array(this.#mpReachHeader.length + nlri.length);
     reach.set(this.#mpReachHeader);
-    reach.set(destinations, this.#mpReachHeader.length);
+    reach.set(nlri, this.#mpReachHeader.length);
     writeAttribute(attributes, MP_REACH_NLRI, FLAG_OPTIONAL, reach);
     attributes.bytes(this.#attributes);
     return finishMessage(out.u16(attributes.length).bytes(attributes.finish()));
@@ -134,14 +139,14 @@ function mpReachHeaderOf(family: Family, nextHop: Ip): Uint8Array {
 }
 
 /** The space for prefixes in a withdrawing UPDATE, for either address family. */
-export const WITHDRAWAL_ROOM_BYTES =
-  MAX_MESSAGE_BYTES - HEADER_BYTES - LENGTHS_BYTES - ATTRIBUTE_HEADER_BYTES - 3;
+export const MAX_WITHDRAWAL_BYTES =
+  MAX_MESSAGE_BYTES - HEADER_BYTES - LENGTH_FIELDS_BYTES - ATTRIBUTE_HEADER_BYTES - 3;
 
 /** Encodes an UPDATE that withdraws prefixes of one address family. */
-export function encodeWithdrawal(family: Family, destinations: Uint8Array): Uint8Array {
+export function encodeWithdrawal(family: Family, nlri: Uint8Array): Uint8Array {
   const out = startMessage('update', MAX_MESSAGE_BYTES);
-  if (family === 'v4') return finishMessage(out.u16(destinations.length).bytes(destinations).u16(0));
-  const unreach = new ByteWriter(MAX_MESSAGE_BYTES).u16(AFI_IPV6).u8(SAFI_UNICAST).bytes(destinations);
+  if (family === 'v4') return finishMessage(out.u16(nlri.length).bytes(nlri).u16(0));
+  const unreach = new ByteWriter(MAX_MESSAGE_BYTES).u16(AFI_IPV6).u8(SAFI_UNICAST).bytes(nlri);
   const attribute = new ByteWriter(MAX_MESSAGE_BYTES);
   writeAttribute(attribute, MP_UNREACH_NLRI, FLAG_OPTIONAL, unreach.finish());
   return finishMessage(out.u16(0).u16(attribute.length).bytes(attribute.finish()));

@@ -21,14 +21,17 @@ import {
 import { errorText, LbdError } from '../lib/errors.ts';
 import { RequestTimeout, request } from './control-request.ts';
 
-const TIMEOUT_MS = 5_000;
+const REQUEST_TIMEOUT_MS = 5_000;
 
 const MAX_ERROR_LENGTH = 1_000;
 
 const STATUS_HINT = 'see "systemctl status lbd"';
 
 /** Fetches the status document without checking its version, so that `--json` can print it unchanged. */
-export async function fetchStatus(socket: string, timeoutMs: number = TIMEOUT_MS): Promise<AnyVersionStatus> {
+export async function fetchStatus(
+  socket: string,
+  timeoutMs: number = REQUEST_TIMEOUT_MS,
+): Promise<AnyVersionStatus> {
   const body = await send(socket, 'GET', '/v1/status', timeoutMs);
   const response = parseJson(body);
   if (!isAnyVersionStatus(response)) {
@@ -39,7 +42,10 @@ export async function fetchStatus(socket: string, timeoutMs: number = TIMEOUT_MS
   return response;
 }
 
-export async function fetchConfig(socket: string, timeoutMs: number = TIMEOUT_MS): Promise<ConfigListing> {
+export async function fetchConfig(
+  socket: string,
+  timeoutMs: number = REQUEST_TIMEOUT_MS,
+): Promise<ConfigListing> {
   const response = parseJson(await send(socket, 'GET', '/v1/config', timeoutMs));
   if (isConfigListing(response)) return response;
   throw incompatibleServerError(socket);
@@ -97,7 +103,7 @@ export async function fetchDrain(
   detail: 'with connections' | 'addresses only',
 ): Promise<DrainStatus> {
   const query = detail === 'with connections' ? '?connections' : '';
-  return asDrainStatus(socket, await send(socket, 'GET', `/v1/drain${query}`, TIMEOUT_MS));
+  return asDrainStatus(socket, await send(socket, 'GET', `/v1/drain${query}`, REQUEST_TIMEOUT_MS));
 }
 
 /** Starts a drain, undrain or rebalance, and resolves once it has begun. Throws if gossip is off. */
@@ -105,7 +111,7 @@ export async function startCommand(
   socket: string,
   name: 'drain' | 'undrain' | 'rebalance',
 ): Promise<DrainStatus> {
-  return asDrainStatus(socket, await send(socket, 'POST', `/v1/${name}`, TIMEOUT_MS));
+  return asDrainStatus(socket, await send(socket, 'POST', `/v1/${name}`, REQUEST_TIMEOUT_MS));
 }
 
 /** Makes the daemon forget a host that was removed from the cluster, and release its IPs. Throws if the daemon refuses. */
@@ -134,7 +140,7 @@ async function requestDocument<Document>(
   path: string,
   hasContent: (response: Readonly<Record<string, unknown>>) => boolean,
 ): Promise<Document> {
-  const response = parseJson(await send(socket, method, path, TIMEOUT_MS));
+  const response = parseJson(await send(socket, method, path, REQUEST_TIMEOUT_MS));
   if (isRecord(response) && response['version'] === STATUS_VERSION && hasContent(response))
     return response as Document;
   throw incompatibleServerError(socket);

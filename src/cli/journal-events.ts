@@ -13,7 +13,7 @@ const JOURNALCTL_LIMITS = { timeoutMs: 5_000, maxBytes: 64 << 20 };
 const JOURNAL_FIELDS = ['MESSAGE', 'PRIORITY', 'LBD_EVENT', 'LBD_ADDRESS', 'LBD_SERVICE', 'LBD_MEMBER'];
 
 type Severity = ShownEvent['severity'];
-type Fields = Readonly<Record<string, unknown>>;
+type JsonObject = Readonly<Record<string, unknown>>;
 
 /** The event severity for each syslog(3) priority, 0 to 7. */
 const SEVERITIES: readonly Severity[] = [
@@ -81,7 +81,7 @@ export async function journalEvents(
   };
 }
 
-function eventOf(entry: Fields | undefined, thisBoot: Boot): ShownEvent | undefined {
+function eventOf(entry: JsonObject | undefined, thisBoot: Boot): ShownEvent | undefined {
   const message = entry?.['MESSAGE'];
   if (entry === undefined || typeof message !== 'string') return undefined;
   const fields = parseJsonObject(message);
@@ -102,7 +102,7 @@ function eventOf(entry: Fields | undefined, thisBoot: Boot): ShownEvent | undefi
  * Returns an event's time. Entries of the current boot use the monotonic clock, because the wall clock may have been set since.
  * Others use the time in the log line, or else the journal's receive time (in microseconds).
  */
-function timeOf(entry: Fields, fields: Fields | undefined, { id, startedAtMs }: Boot): number {
+function timeOf(entry: JsonObject, fields: JsonObject | undefined, { id, startedAtMs }: Boot): number {
   const monotonicUs =
     id !== undefined && entry['_BOOT_ID'] === id ? entry['__MONOTONIC_TIMESTAMP'] : undefined;
   let atMs = startedAtMs + Number(monotonicUs) / 1_000;
@@ -112,7 +112,7 @@ function timeOf(entry: Fields, fields: Fields | undefined, { id, startedAtMs }: 
   return typeof agoMs === 'number' ? atMs - agoMs : atMs;
 }
 
-function subjectsIn(entry: Fields): LogSubjects {
+function subjectsIn(entry: JsonObject): LogSubjects {
   const [addresses, services, members] = ['LBD_ADDRESS', 'LBD_SERVICE', 'LBD_MEMBER'].map((name) =>
     [entry[name]].flat().filter((value) => typeof value === 'string'),
   );
@@ -123,11 +123,11 @@ function subjectsIn(entry: Fields): LogSubjects {
   };
 }
 
-function parseJsonObject(text: string): Fields | undefined {
+function parseJsonObject(text: string): JsonObject | undefined {
   if (!text.startsWith('{')) return undefined;
   try {
     const value: unknown = JSON.parse(text);
-    return typeof value === 'object' && value !== null ? (value as Fields) : undefined;
+    return typeof value === 'object' && value !== null ? (value as JsonObject) : undefined;
   } catch {
     return undefined;
   }

@@ -9,7 +9,7 @@ import {
   prefixRange,
   rangesOverlap,
 } from '../lib/ip.ts';
-import { field, type Locations, type PoolProblem, parsedRanges } from './pools.ts';
+import { field, type KeyLocator, type PoolProblem, parsedRanges } from './pools.ts';
 import { quote } from './problem.ts';
 
 /** A contiguous address range that one pool's aggregate BGP routes cover. A pool's overlapping aggregates are merged into one range. */
@@ -22,16 +22,16 @@ type AggregateRange = {
 };
 
 /** Warns about aggregates that are unused or overlap. Takes unvalidated `[[pool]]` tables and never enumerates a range. */
-export function aggregateProblems(pools: unknown, locations: Locations): readonly PoolProblem[] {
+export function aggregateProblems(pools: unknown, locations: KeyLocator): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return [
-    ...missingFamilies(pools),
+    ...unusedAggregateWarnings(pools),
     ...sharedAggregates(pools).map((shared) => toWarning(shared, locations)),
   ];
 }
 
 /** Warns about an aggregate for an IP family in which the pool has no addresses. */
-function missingFamilies(pools: readonly unknown[]): readonly PoolProblem[] {
+function unusedAggregateWarnings(pools: readonly unknown[]): readonly PoolProblem[] {
   return pools.flatMap((pool, index) => {
     const ranges = rangesOf(pool);
     if (ranges.length === 0) return [];
@@ -77,18 +77,20 @@ export function sharedAggregates(pools: unknown): readonly SharedAggregate[] {
   if (!Array.isArray(pools)) return [];
   const entries = pools.flatMap((pool, index) => aggregateRangesOf(pool, index));
   const byPoolPair = new Map<string, SharedAggregate>();
-  let furthest: AggregateRange | undefined;
+  let lastEndingRange: AggregateRange | undefined;
   for (const entry of entries.toSorted((left, right) => compareIps(left.range.first, right.range.first))) {
     if (
-      furthest !== undefined &&
-      furthest.pool !== entry.pool &&
-      rangesOverlap(furthest.range, entry.range)
+      lastEndingRange !== undefined &&
+      lastEndingRange.pool !== entry.pool &&
+      rangesOverlap(lastEndingRange.range, entry.range)
     ) {
-      const [earlier, later] = furthest.pool < entry.pool ? [furthest, entry] : [entry, furthest];
+      const [earlier, later] =
+        lastEndingRange.pool < entry.pool ? [lastEndingRange, entry] : [entry, lastEndingRange];
       const pair = `${earlier.pool} ${later.pool}`;
       if (!byPoolPair.has(pair)) byPoolPair.set(pair, { earlier, later, inner: entry });
     }
-    if (furthest === undefined || compareIps(entry.range.last, furthest.range.last) > 0) furthest = entry;
+    if (lastEndingRange === undefined || compareIps(entry.range.last, lastEndingRange.range.last) > 0)
+      lastEndingRange = entry;
   }
   return [...byPoolPair.values()];
 }
@@ -105,7 +107,7 @@ export function poolsUnderAggregates(
   });
 }
 
-function toWarning({ earlier, later, inner }: SharedAggregate, { locationOf }: Locations): PoolProblem {
+function toWarning({ earlier, later, inner }: SharedAggregate, { locationOf }: KeyLocator): PoolProblem {
   const { family, length } = later;
   const [ownPrefix, otherPrefix] = [later, earlier].map((aggregate) =>
     formatPrefix(prefixOf(inner.range.first, aggregate.length)),

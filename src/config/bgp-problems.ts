@@ -5,7 +5,7 @@ import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { addressBeforePort } from '../lib/text/suggest-address.ts';
 import { poolsUnderAggregates, sharedAggregates } from './aggregates.ts';
-import type { Locations } from './pools.ts';
+import type { KeyLocator } from './pools.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';
 import { BGP_PORT, type BgpDocument, MAX_PEERS, peerSchema } from './schema/bgp-schema.ts';
 import type { WarningContext } from './warnings/types.ts';
@@ -26,7 +26,7 @@ type HostFilter = {
 type Peer = PeerDocument & { readonly index: number; readonly filter: HostFilter };
 
 /** Finds conflicting peer settings. Takes the unvalidated table, so that all errors are reported together; skips invalid peers. */
-export function bgpErrors(bgpTable: unknown, locations: Locations): readonly Problem[] {
+export function bgpErrors(bgpTable: unknown, locations: KeyLocator): readonly Problem[] {
   const peers = validPeersOf(bgpTable);
   return [
     ...bothAddressAndInterface(peers),
@@ -51,7 +51,7 @@ function validPeersOf(bgpTable: unknown): readonly Peer[] {
 export function bgpWarnings(
   bgp: BgpDocument | undefined,
   pools: readonly PoolDocument[],
-  locations: Locations & Pick<WarningContext, 'isPartial'>,
+  locations: KeyLocator & Pick<WarningContext, 'lacksConfigMap'>,
 ): readonly Problem[] {
   if (bgp === undefined) return [];
   const { advertise: rules } = bgp;
@@ -63,12 +63,12 @@ export function bgpWarnings(
   const poolNames = pools.map(({ name }) => name);
   const peerNames = bgp.peer.map(peerName).filter((name) => name !== undefined);
   return [
-    ...(locations.isPartial ? [] : unknownNames('pools', rules, poolNames)),
+    ...(locations.lacksConfigMap ? [] : unknownNames('pools', rules, poolNames)),
     // Check the rules' peer names only if all peers' names are known. A default gateway is named after its IP, at run time.
     ...(peerNames.length < bgp.peer.length ? [] : unknownNames('peers', rules, peerNames, bgp.peer)),
     ...rules.flatMap((rule, index) => localPrefOverEbgp(rule, index, bgp, hostFilters, locations)),
-    ...rulesWithinAggregates(rules, pools, locations),
-    ...splitAggregates(rules, pools, locations),
+    ...sharedAggregateWarnings(rules, pools, locations),
+    ...splitAggregateWarnings(rules, pools, locations),
     ...bgp.peer.flatMap(portInAddress),
   ];
 }
@@ -95,7 +95,7 @@ function bothGatewayAndAddress(peers: readonly Peer[]): readonly Problem[] {
   });
 }
 
-function duplicateNames(peers: readonly Peer[], { locationOf }: Locations): readonly Problem[] {
+function duplicateNames(peers: readonly Peer[], { locationOf }: KeyLocator): readonly Problem[] {
   return peers.flatMap((peer) => {
     const { name, index } = peer;
     const first = peers.find(
@@ -115,7 +115,7 @@ function duplicateNames(peers: readonly Peer[], { locationOf }: Locations): read
  * Finds peers with the same source and destination IP. A router identifies a session by that pair, so the sessions would reset each
  * other. A peer with a `node_selector` may precede another for the same session: on a node that matches both, the first applies.
  */
-function duplicateSessions(peers: readonly Peer[], { locationOf }: Locations): readonly Problem[] {
+function duplicateSessions(peers: readonly Peer[], { locationOf }: KeyLocator): readonly Problem[] {
   return peers.flatMap((peer) => {
     const first = peers.find(
       (other) =>
@@ -200,7 +200,7 @@ function localPrefOverEbgp(
   index: number,
   { asn, peer: peers }: BgpDocument,
   filters: readonly HostFilter[],
-  { locationOf }: Locations,
+  { locationOf }: KeyLocator,
 ): readonly Problem[] {
   if (rule.local_pref === undefined) return [];
   const matches = nameFilter(rule.peers);
@@ -216,10 +216,10 @@ function localPrefOverEbgp(
 }
 
 /** Warns when pools that share an aggregate route match different rules, since only one pool's rules can apply to the route. */
-function rulesWithinAggregates(
+function sharedAggregateWarnings(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
-  { locationOf }: Locations,
+  { locationOf }: KeyLocator,
 ): readonly Problem[] {
   const filters = rules.map((rule) => nameFilter(rule.pools));
   return sharedAggregates(pools).flatMap(({ earlier, later, inner }) => {
@@ -234,10 +234,10 @@ function rulesWithinAggregates(
 }
 
 /** Warns if a rule's `service_selector` makes lbd advertise host routes instead of a pool's aggregate (see `splitsAggregate()`). */
-function splitAggregates(
+function splitAggregateWarnings(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
-  { locationOf }: Locations,
+  { locationOf }: KeyLocator,
 ): readonly Problem[] {
   const filters = rules.map((rule) => rule.service_selector !== undefined && nameFilter(rule.pools));
   if (!filters.some(Boolean)) return [];

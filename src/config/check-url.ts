@@ -12,7 +12,7 @@ type CheckUrl = {
   readonly path: string;
 };
 
-const EXPECTED = 'expected a URL without a host, such as "https://:6443/readyz" or "tcp://:53"';
+const EXPECTED_URL_MESSAGE = 'expected a URL without a host, such as "https://:6443/readyz" or "tcp://:53"';
 const DEFAULT_PORTS = { http: 80, https: 443, tcp: undefined } as const;
 
 /** Parses a health check URL such as `https://:6443/readyz`. The error says what was expected. */
@@ -21,9 +21,11 @@ export function parseCheckUrl(value: string): Result<CheckUrl, string> {
   const scheme = name.toLowerCase() as CheckUrl['scheme'] | '';
   // `URL` needs a host, so insert one. Use a dummy scheme, because `URL` drops the default port of http and https.
   const url = scheme === '' ? null : URL.parse(`check://${rest.startsWith(':') ? 'localhost' : ''}${rest}`);
-  if (scheme === '' || url === null || url.username !== '' || url.hash !== '') return fail(EXPECTED);
+  if (scheme === '' || url === null || url.username !== '' || url.hash !== '')
+    return fail(EXPECTED_URL_MESSAGE);
   const host = url.hostname.replace(/^\[|\]$/g, '');
-  if (!isLoopback(url.hostname)) return fail(`${EXPECTED}: health checks always connect to the local host`);
+  if (!isLoopback(url.hostname))
+    return fail(`${EXPECTED_URL_MESSAGE}: health checks always connect to the local host`);
   const port = url.port === '' ? DEFAULT_PORTS[scheme] : Number(url.port);
   if (port === undefined || port === 0) return fail('expected a port from 1 to 65535, as in "tcp://:53"');
   const path = `${url.pathname === '' ? '/' : url.pathname}${url.search}`;

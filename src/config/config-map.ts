@@ -11,7 +11,8 @@ import type { TomlTable } from './toml/syntax.ts';
  */
 export const CONFIG_MAP_TABLES = ['pool', 'address', 'local', 'virtual', 'egress', 'bgp'] as const;
 const ALLOWED_TABLES: ReadonlySet<string> = new Set(CONFIG_MAP_TABLES);
-const EXPECTED = 'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';
+const ALLOWED_TABLES_MESSAGE =
+  'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';
 
 /** Matches keys whose value is a path on the host. */
 const FILE_KEY = /(?:^|_)(?:file|directory|path|socket|kubeconfig)$/;
@@ -26,14 +27,14 @@ export type KeyProblem = { readonly path: KeyPath; readonly message: string };
 /** Finds tables and keys that a ConfigMap must not contain. Skips unknown tables, which the schema reports as misspelt. */
 export function forbiddenKeys(
   document: TomlTable,
-  isKnown: (table: string) => boolean,
+  isKnownTable: (table: string) => boolean,
 ): readonly KeyProblem[] {
   if (hasNoValues(document))
     return [{ path: [], message: 'expected at least one table such as [[pool]], got none' }];
   return Object.entries(document).flatMap(([name, content]) => {
     if (ALLOWED_TABLES.has(name)) return fileKeys(content, [name]);
-    const message = `${EXPECTED}, got ${name}; it belongs in the files of each host`;
-    return isKnown(name) ? [{ path: [name], message }] : [];
+    const message = `${ALLOWED_TABLES_MESSAGE}, got ${name}; it belongs in the files of each host`;
+    return isKnownTable(name) ? [{ path: [name], message }] : [];
   });
 }
 
@@ -72,8 +73,10 @@ function fileKeys(value: unknown, path: KeyPath): readonly KeyProblem[] {
 }
 
 /** Removes the tables that a ConfigMap must not contain. `forbiddenKeys()` reports them, and later checks would do so again. */
-export function onlyAllowedTables(document: TomlTable, isKnown: (table: string) => boolean): TomlTable {
-  const allowed = Object.entries(document).filter(([name]) => ALLOWED_TABLES.has(name) || !isKnown(name));
+export function onlyAllowedTables(document: TomlTable, isKnownTable: (table: string) => boolean): TomlTable {
+  const allowed = Object.entries(document).filter(
+    ([name]) => ALLOWED_TABLES.has(name) || !isKnownTable(name),
+  );
   return Object.fromEntries(allowed);
 }
 

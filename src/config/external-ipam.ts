@@ -2,13 +2,13 @@ import { isLoopback } from '../lib/ip.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { usesDhcp } from './config.ts';
 import { DHCP } from './defaults.ts';
-import { field, type Locations, type PoolProblem } from './pools.ts';
+import { field, type KeyLocator, type PoolProblem } from './pools.ts';
 import { formatValue, quote } from './problem.ts';
 
 const NETBOX_ONLY_KEYS = ['vrf', 'tenant', 'tags'] as const;
 
 /** Finds conflicts within and between the unvalidated `[[ipam]]` and `[[pool]]` tables. */
-export function ipamProblems(tables: unknown, pools: unknown, locations: Locations): readonly PoolProblem[] {
+export function ipamProblems(tables: unknown, pools: unknown, locations: KeyLocator): readonly PoolProblem[] {
   const list: readonly unknown[] = Array.isArray(tables) ? tables : [];
   const names = list.map((table) => field(table, 'name'));
   return [
@@ -25,7 +25,7 @@ export function ipamProblems(tables: unknown, pools: unknown, locations: Locatio
 function duplicateName(
   names: readonly unknown[],
   index: number,
-  { key, locationOf }: Locations,
+  { key, locationOf }: KeyLocator,
 ): readonly PoolProblem[] {
   const name = names[index];
   const first = names.indexOf(name);

@@ -1,7 +1,7 @@
 import { isHostPart } from '../lib/host-part.ts';
 import { parseRange } from '../lib/ip.ts';
 import { HOST_KEYWORD } from './defaults.ts';
-import { field, type Locations, type PoolProblem } from './pools.ts';
+import { field, type KeyLocator, type PoolProblem } from './pools.ts';
 import { formatValue, quote } from './problem.ts';
 
 /** Pool keys that select, retain or announce VIPs. They make no sense for `addresses = ["host"]`, which uses the host's own IP. */
@@ -20,7 +20,7 @@ const KEYS_INVALID_IN_HOST_POOL = [
 ] as const;
 
 /** Pool keys that cannot be combined with a range like `::1:0/112`. They need fixed addresses, and its IPv6 prefix can change. */
-const NOT_WITH_HOST_PARTS = ['interfaces', 'ipam', 'spread'] as const;
+const FIXED_PREFIX_KEYS = ['interfaces', 'ipam', 'spread'] as const;
 
 /** Reports keys that are not allowed in a pool with a range like `::1:0/112`, which takes its IPv6 prefix from the network. */
 export function hostPartProblems(pools: unknown): readonly PoolProblem[] {
@@ -28,7 +28,7 @@ export function hostPartProblems(pools: unknown): readonly PoolProblem[] {
   return pools.flatMap((pool: unknown, index) => {
     const hostPart = addressesOf(pool).find((text) => typeof text === 'string' && isHostPartRange(text));
     const invalidKeys =
-      hostPart === undefined ? [] : NOT_WITH_HOST_PARTS.filter((key) => field(pool, key) !== undefined);
+      hostPart === undefined ? [] : FIXED_PREFIX_KEYS.filter((key) => field(pool, key) !== undefined);
     return invalidKeys.map((key): PoolProblem => {
       const message = `expected no ${key} in a pool with ${quote(String(hostPart))}, whose prefix changes with the network`;
       return { severity: 'error', path: ['pool', index, key], message };
@@ -42,7 +42,7 @@ function isHostPartRange(text: string): boolean {
 }
 
 /** Finds errors in unvalidated pools with `addresses = ["host"]`. */
-export function hostPoolProblems(pools: unknown, { key, locationOf }: Locations): readonly PoolProblem[] {
+export function hostPoolProblems(pools: unknown, { key, locationOf }: KeyLocator): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   const firstHostPool = pools.findIndex(isHostPool);
   const duplicateText = () =>

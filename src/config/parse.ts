@@ -22,7 +22,7 @@ import { configTables } from './schema/tables.ts';
 import { staticAddressProblems } from './static-addresses.ts';
 import { withoutEmptyTables } from './toml/empty-tables.ts';
 import { createLocator, type Locator } from './toml/locate.ts';
-import { type Layer, type MergedDocument, mergeLayers } from './toml/merge.ts';
+import { type ConfigLayer, type MergedDocument, mergeLayers } from './toml/merge.ts';
 import { shippedPoolWarnings, withShippedPool } from './toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from './toml/syntax.ts';
 import { commentedHeadersAbove, type KeyContext, type KnownTables } from './toml/unknown-keys.ts';
@@ -77,7 +77,7 @@ export function parseConfigFiles(
   return ok({ config, warnings: problems, values: () => configValues(document, config, merged) });
 }
 
-function toLayer({ file, text: rawText }: ConfigText, problems: ConfigProblem[]): Layer {
+function toLayer({ file, text: rawText }: ConfigText, problems: ConfigProblem[]): ConfigLayer {
   const text = withoutEmptyTables(withShippedPool(rawText));
   // Finding line numbers needs a second parse, so do it only when a message needs one.
   let locator: Locator | undefined;
@@ -97,11 +97,11 @@ function isKnownTable(name: string): boolean {
   return configTables().some(({ path }) => path[0] === name);
 }
 
-function toConfigMapLayer(layer: Layer): Layer {
+function toConfigMapLayer(layer: ConfigLayer): ConfigLayer {
   return { ...layer, document: onlyAllowedTables(layer.document, isKnownTable), identityOf };
 }
 
-function reportConfigMap(configMapLayer: Layer, merged: MergedDocument, report: Report): void {
+function reportConfigMap(configMapLayer: ConfigLayer, merged: MergedDocument, report: Report): void {
   const { file, document, locate } = configMapLayer;
   for (const { path, message } of forbiddenKeys(document, isKnownTable))
     report.problems.push({ severity: 'error', file, line: locate(path), key: formatKey(path), message });
@@ -118,7 +118,7 @@ type Report = {
   /** Formats a path in the merged configuration as a key such as `pool[0].name`, with the index that it has in its own file. */
   readonly key: (path: KeyPath) => string;
   readonly locationOf: (path: KeyPath) => string;
-  readonly commentedAbove: KeyContext['commentedAbove'];
+  readonly commentedAbove: KeyContext['commentedHeadersOf'];
   error(path: KeyPath, message: string): void;
   warn(path: KeyPath, message: string): void;
 };
@@ -160,7 +160,10 @@ function checkDocument(
   const { commentedAbove } = report;
   const schemaErrors = parsed.success
     ? []
-    : shapeProblems(parsed.error.issues, document, { knownTables: knownTables(), commentedAbove });
+    : shapeProblems(parsed.error.issues, document, {
+        knownTables: knownTables(),
+        commentedHeadersOf: commentedAbove,
+      });
   for (const { path, message } of schemaErrors) report.error(path, message);
   reportConflicts(document, withoutDuplicates(report, schemaErrors));
   if (!parsed.success) return undefined;
@@ -170,13 +173,13 @@ function checkDocument(
   reportHostName(parsed.data, report, defaults);
   // Skip the warnings if there are errors, since most would only be consequences of those.
   if (report.problems.some((problem) => problem.severity === 'error')) return undefined;
-  const isPartial = kubernetes.config_map !== undefined && !hasConfigMap;
+  const lacksConfigMap = kubernetes.config_map !== undefined && !hasConfigMap;
   const context = {
     ...report,
     hostName: host.name ?? defaults.hostName,
-    isPartial,
+    lacksConfigMap,
     hasHostFile,
-    written: document,
+    rawDocument: document,
   };
   for (const { path, message } of warningsOf(parsed.data, context)) report.warn(path, message);
   return parsed.data;
@@ -222,9 +225,9 @@ function knownTables(): KnownTables {
   };
   const entries = tables.map(({ path, isList, hasFreeKeys }) => {
     const header = isList ? `[[${path.join('.')}]]` : `[${path.join('.')}]`;
-    return [path.join('.'), { header, keys: keysOf(path), isOpen: hasFreeKeys }] as const;
+    return [path.join('.'), { header, keys: keysOf(path), hasFreeKeys }] as const;
   });
-  return new Map([...entries, ['', { header: '', keys: keysOf([]), isOpen: false }]]);
+  return new Map([...entries, ['', { header: '', keys: keysOf([]), hasFreeKeys: false }]]);
 }
 
 function isWithin(path: readonly string[], parent: readonly string[]): boolean {

@@ -13,7 +13,7 @@ import { DHCP_HINT, type KeyPath, quote } from './problem.ts';
 import { poolKeys } from './schema/pool-schema.ts';
 
 /** An IPv4 pool with more than 2^20 addresses probably has a mistyped prefix length. */
-const LARGE_V4_POOL = 1n << 20n;
+const MAX_LIKELY_V4_POOL_SIZE = 1n << 20n;
 
 export type PoolProblem = {
   readonly severity: 'error' | 'warning';
@@ -22,7 +22,7 @@ export type PoolProblem = {
 };
 
 /** Formats a value's key and its file and line, so that a message about a conflict can cite the other value. */
-export type Locations = {
+export type KeyLocator = {
   readonly key: (path: KeyPath) => string;
   readonly locationOf: (path: KeyPath) => string;
 };
@@ -39,7 +39,7 @@ type RangeEntry = {
  * Finds duplicate pool names, overlapping ranges and unusable addresses, without enumerating a range. Takes unvalidated tables, so
  * that all errors are reported together, and skips values of the wrong type.
  */
-export function poolProblems(pools: unknown, locations: Locations): readonly PoolProblem[] {
+export function poolProblems(pools: unknown, locations: KeyLocator): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   const entries = pools.flatMap((pool, index) => entriesOf(pool, index));
   const keys = new Set(Object.keys(poolKeys()));
@@ -78,7 +78,7 @@ export function isEmptyPool(pool: unknown): boolean {
   return typeof pool === 'object' && pool !== null && Object.keys(pool).length === 0;
 }
 
-function duplicateNames(pools: readonly unknown[], { key, locationOf }: Locations): readonly PoolProblem[] {
+function duplicateNames(pools: readonly unknown[], { key, locationOf }: KeyLocator): readonly PoolProblem[] {
   const firstIndexByName = new Map<string, number>();
   return pools.flatMap((pool, index) => {
     const name = nameOf(pool);
@@ -98,14 +98,15 @@ function duplicateNames(pools: readonly unknown[], { key, locationOf }: Location
 function overlapErrors(
   entries: readonly RangeEntry[],
   pools: readonly unknown[],
-  locations: Locations,
+  locations: KeyLocator,
 ): readonly PoolProblem[] {
   const problems: PoolProblem[] = [];
-  let furthest: RangeEntry | undefined;
+  let lastEndingRange: RangeEntry | undefined;
   for (const entry of entries.toSorted((left, right) => compareIps(left.range.first, right.range.first))) {
-    if (furthest !== undefined && rangesOverlap(furthest.range, entry.range))
-      problems.push(overlapError(furthest, entry, pools, locations));
-    if (furthest === undefined || compareIps(entry.range.last, furthest.range.last) > 0) furthest = entry;
+    if (lastEndingRange !== undefined && rangesOverlap(lastEndingRange.range, entry.range))
+      problems.push(overlapError(lastEndingRange, entry, pools, locations));
+    if (lastEndingRange === undefined || compareIps(entry.range.last, lastEndingRange.range.last) > 0)
+      lastEndingRange = entry;
   }
   return problems;
 }
@@ -114,7 +115,7 @@ function overlapError(
   left: RangeEntry,
   right: RangeEntry,
   pools: readonly unknown[],
-  { key, locationOf }: Locations,
+  { key, locationOf }: KeyLocator,
 ): PoolProblem {
   const [earlier, later] = comparePaths(left, right) < 0 ? [left, right] : [right, left];
   const sharedRange = {
@@ -165,8 +166,8 @@ function largePools(entries: readonly RangeEntry[]): readonly PoolProblem[] {
     if (familyOf(range.first) === 'v4') sizes.set(pool, (sizes.get(pool) ?? 0n) + rangeSize(range));
   }
   return [...sizes].flatMap(([pool, size]) => {
-    if (size <= LARGE_V4_POOL) return [];
-    const message = `expected at most ${LARGE_V4_POOL} IPv4 addresses, got ${size}; is a prefix length mistyped?`;
+    if (size <= MAX_LIKELY_V4_POOL_SIZE) return [];
+    const message = `expected at most ${MAX_LIKELY_V4_POOL_SIZE} IPv4 addresses, got ${size}; is a prefix length mistyped?`;
     return [{ severity: 'warning', path: ['pool', pool, 'addresses'], message }];
   });
 }

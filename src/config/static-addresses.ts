@@ -1,11 +1,11 @@
 import { parseIp } from '../lib/ip.ts';
-import { field, type Locations, type PoolProblem } from './pools.ts';
+import { field, type KeyLocator, type PoolProblem } from './pools.ts';
 import { quote } from './problem.ts';
 
 /** Finds missing and duplicate values in the unvalidated `[[address]]` tables. */
 export function staticAddressProblems(
   tables: unknown,
-  { key, locationOf }: Locations,
+  { key, locationOf }: KeyLocator,
 ): readonly PoolProblem[] {
   const list: readonly unknown[] = Array.isArray(tables) ? tables : [];
   const seen = new Map<unknown, readonly (string | number)[]>();

@@ -3,7 +3,7 @@
 import type { EbpfProxy } from '../election/types.ts';
 import type { RoutedLinkStatus } from '../iface/routed/routed-types.ts';
 import type { AddressStatus, SysctlState } from '../iface/types.ts';
-import type { LeftAlone, PoolUsage } from '../ipam/types.ts';
+import type { IgnoredService, PoolUsage } from '../ipam/types.ts';
 import type { TokenStatus } from '../kube/account-token.ts';
 import type { CertificateStatus } from '../kube/io/credentials/tls-material.ts';
 import type { ReflectorStatus } from '../kube/types.ts';
@@ -100,7 +100,7 @@ export type Advice = {
   readonly command?: string;
 };
 
-export type UnmanagedStatus = Advice & Pick<LeftAlone, 'cause'>;
+export type UnmanagedStatus = Advice & Pick<IgnoredService, 'cause'>;
 
 export type ServiceStatus = {
   readonly name: string;

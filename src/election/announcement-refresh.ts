@@ -2,7 +2,7 @@
 
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
-import { WakeUps } from './ownership/wake-ups.ts';
+import { VipTimers } from './ownership/wake-ups.ts';
 
 /** When to announce a VIP again after its old owner reappears. That host releases it within 200 ms; repeats cover lost frames. */
 const ANNOUNCE_AFTER_MS: readonly number[] = [10, 250, 1_000];
@@ -11,7 +11,7 @@ const MAX_VIPS = 16_384;
 
 export class AnnouncementRefresh {
   readonly #rounds = new Map<Ip, { readonly from: Instant; next: number }>();
-  readonly #wakeUps = new WakeUps();
+  readonly #wakeUps = new VipTimers();
 
   /** Schedules new announcements of our VIP `ip`, because another member claims it or its previous owner has returned. */
   schedule(ip: Ip, now: Instant): void {

@@ -6,7 +6,7 @@ import type { Effect } from './effects.ts';
 import { FormerOwners } from './former-owners.ts';
 import type { Swim } from './membership/swim.ts';
 import type { Ownership } from './ownership/ownership.ts';
-import type { Claim, LocalState, MemberName } from './types.ts';
+import type { Claim, MemberName, VipStateOnHost } from './types.ts';
 
 /** Resolves duplicate owners: sends the current claim to a member that may answer for our VIPs, and announces them again. */
 export class DuplicateOwners {
@@ -25,7 +25,7 @@ export class DuplicateOwners {
   }
 
   /** After a failover to this host, remembers the VIP's previous owner, which may return. */
-  localChanged(ip: Ip, state: LocalState, now: Instant): void {
+  vipStateChanged(ip: Ip, state: VipStateOnHost, now: Instant): void {
     const acquisition = state === 'held' ? this.#ownership.grants().get(ip)?.acquisition : undefined;
     if (acquisition?.kind === 'take-over')
       this.#formerOwners.recordFailover(ip, acquisition.previousOwner.name, now);

@@ -9,13 +9,13 @@ import type { ElectionSettings } from './settings.ts';
 import type {
   Endpoint,
   KeyMismatch,
-  LocalState,
   Member,
   MemberMeta,
   MemberName,
   PersistentState,
   PulseKey,
   SegmentKey,
+  VipStateOnHost,
   Wanted,
 } from './types.ts';
 import type { Message } from './wire/message.ts';
@@ -37,7 +37,7 @@ export type ElectionOptions = {
   /** Whether this host still forwards connections to a member. If so, the member is not forgotten, however long it is dead. */
   readonly isForwardedTo?: ((name: MemberName) => boolean) | undefined;
   /** Whether this host still lacks nftables rules for the VIP, and would reset its connections. If so, it declines hand-overs. */
-  readonly lacksRules?: ((ip: Ip) => boolean) | undefined;
+  readonly lacksNftRules?: ((ip: Ip) => boolean) | undefined;
   readonly now: Instant;
 };
 
@@ -68,7 +68,7 @@ export type ElectionEvent =
   /** This host's NICs, weight or configuration changed. */
   | { readonly kind: 'meta-changed'; readonly meta: MemberMeta }
   /** State changes of granted VIPs, or of VIPs that an earlier process left in the kernel. */
-  | { readonly kind: 'local-changed'; readonly changes: readonly (readonly [Ip, LocalState])[] }
+  | { readonly kind: 'local-changed'; readonly changes: readonly (readonly [Ip, VipStateOnHost])[] }
   /** Another machine answers ARP or NDP for a VIP that this host holds. */
   | { readonly kind: 'rival-heard'; readonly ip: Ip; readonly mac: Mac }
   | { readonly kind: 'seeds'; readonly endpoints: readonly Endpoint[] }

@@ -23,7 +23,7 @@ import type {
   Segment,
   SegmentKey,
 } from './types.ts';
-import { removalLateMs } from './wire/lifetime.ts';
+import { maxRemovalDelayMs } from './wire/lifetime.ts';
 import type { Farewell, Heartbeat, StateMessage } from './wire/message.ts';
 
 /** How many members' endpoints are saved on disk, so that lbd can rejoin after a restart when no seed is reachable. */
@@ -52,7 +52,7 @@ export class Election {
   #meta: MemberMeta;
   readonly #isolationPolicy: IsolationPolicy;
   /** The earliest deadline of all components except the failure detector. */
-  #otherDeadline: Instant;
+  #nonDetectorDeadline: Instant;
   /** The time of the current step, for callbacks within it. */
   #now: Instant;
   /** True if this host is isolated in a subnet, but still receives members' packets at an IP outside its gossiped subnets. */
@@ -66,7 +66,7 @@ export class Election {
     this.#meta = meta;
     this.#lifetimeLeftMs = options.lifetimeLeftMs;
     this.#isolationPolicy = new IsolationPolicy(options.isolation, restored?.memberCount ?? 1);
-    this.#otherDeadline = now;
+    this.#nonDetectorDeadline = now;
     const out = this.#out;
     const incarnation = restored?.incarnation ?? 1;
     const lastSeenAt = (member: MemberName) => this.#detector.lastSeen(member)?.lastSeenAt;
@@ -81,7 +81,7 @@ export class Election {
       members: () => this.#swim.members(),
       failureOf: (member) => this.#swim.failure(member),
       keyMismatchOf: options.keyMismatchOf,
-      lacksRules: options.lacksRules,
+      lacksRules: options.lacksNftRules,
       wasSeenDirectly: (member) => lastSeenAt(member) !== undefined,
       broadcast: (update) => this.#swim.broadcast(update, this.#now),
       restoredClaims: restored?.claims ?? [],
@@ -131,7 +131,7 @@ export class Election {
     if (event.kind !== 'message' && now >= this.#ownership.deadline()) this.#ownership.advance(now);
     this.#duplicateOwners.advance(now);
     this.#propagateEvents(now);
-    this.#otherDeadline = earliest(
+    this.#nonDetectorDeadline = earliest(
       this.#swim.deadline(),
       this.#ownership.deadline(),
       this.#duplicateOwners.deadline(),
@@ -148,7 +148,7 @@ export class Election {
 
   /** When `step()` needs the next `time-passed` event. */
   deadline(): Instant {
-    return earliest(this.#otherDeadline, this.#detector.deadline());
+    return earliest(this.#nonDetectorDeadline, this.#detector.deadline());
   }
 
   /** The VIPs that this host should hold. The map is live: read it again after each `grants-changed`. */
@@ -174,11 +174,11 @@ export class Election {
 
   /** Whether a member's lbd has exited while its kernel may still hold VIPs. False without a third host to report its restart. */
   hasExited(name: MemberName, now: Instant): boolean {
-    const isWitness = (member: Member): boolean => member.name !== name && member.name !== this.#name;
-    if (!Iterator.from(this.#swim.alive()).some(isWitness)) return false;
+    const isThirdHost = (member: Member): boolean => member.name !== name && member.name !== this.#name;
+    if (!Iterator.from(this.#swim.alive()).some(isThirdHost)) return false;
     const { state, meta } = this.#swim.member(name) ?? {};
     const { why, lifetimeEndsAt = NEVER } = this.#swim.failure(name) ?? {};
-    if (now > after(lifetimeEndsAt, removalLateMs(meta?.lifetimeMs ?? 0))) return false;
+    if (now > after(lifetimeEndsAt, maxRemovalDelayMs(meta?.lifetimeMs ?? 0))) return false;
     // Require a responsive neighbour: after a partition, unreachable members seem alive for seconds, but cannot report a restart.
     const neighbours = this.#detector.peers();
     if (neighbours.length > 0 && !neighbours.some(({ armed, failure }) => armed && failure === undefined))
@@ -188,7 +188,7 @@ export class Election {
 
   /** The peak number of live members, minus those that left permanently. */
   get memberCount(): number {
-    return this.#isolationPolicy.count;
+    return this.#isolationPolicy.hostCount;
   }
 
   /** The state to save in the state directory. `claims` is evaluated lazily. */
@@ -244,9 +244,9 @@ export class Election {
       case 'meta-changed':
         return this.#onMeta(event.meta, now);
       case 'local-changed':
-        for (const [ip, state] of event.changes) this.#duplicateOwners.localChanged(ip, state, now);
-        this.#ownership.localsChanged(event.changes, now);
-        if (event.changes.some(([, state]) => state === 'taking')) this.#detector.failoverProbed(now);
+        for (const [ip, state] of event.changes) this.#duplicateOwners.vipStateChanged(ip, state, now);
+        this.#ownership.vipStatesChanged(event.changes, now);
+        if (event.changes.some(([, state]) => state === 'taking')) this.#detector.checkTwoWayForFailover(now);
         return;
       case 'rival-heard':
         return this.#duplicateOwners.conflictSeen(event.ip, event.mac, now);
@@ -424,7 +424,7 @@ export class Election {
   #onMembers(changed: readonly MemberName[], now: Instant): void {
     const members = this.#swim.members();
     this.#detector.membersChanged(changed, members, now);
-    this.#failureReports.review(changed, now);
+    this.#failureReports.correctReportsAbout(changed, now);
     this.#ownership.membersChanged(changed, now);
     this.#detector.stopWaitingWhereAlone(members);
     this.#out.push({ kind: 'members-changed' });
@@ -443,12 +443,12 @@ export class Election {
         return this.#failureReports.send(event, now);
       case 'revived':
       case 'vouched':
-        return this.#swim.vouch(event.name, now);
+        return this.#swim.recordProofOfLife(event.name, now);
       case 'isolated':
         if (this.#isolationPolicy.releasesVips) {
           this.#ownership.isolated(event.segment, now);
           this.#swim.setMeta(this.#advertisedMeta(), now);
-        } else this.#ownership.isolatedHolding(event.segment, now);
+        } else this.#ownership.isolatedKeepingVips(event.segment, now);
         break;
       case 'found':
         this.#ownership.reconnected(event.segment, Number.POSITIVE_INFINITY, now);

@@ -64,7 +64,7 @@ export class FailureReports {
   }
 
   /** Corrects the failure reports about these members, if this host saw a member later than its report says. */
-  review(names: Iterable<MemberName>, now: Instant): void {
+  correctReportsAbout(names: Iterable<MemberName>, now: Instant): void {
     for (const name of names) {
       const failure = this.#swim.failure(name);
       if (failure !== undefined) this.#correct(name, failure, now);

@@ -6,39 +6,44 @@ const MIN_HOSTS_FOR_MAJORITY = 3;
 /** Counts the cluster's hosts, and decides from the count whether an isolated host releases its VIPs. */
 export class IsolationPolicy {
   readonly #isolation: 'release' | 'hold' | 'auto';
-  #count: number;
+  #hostCount: number;
 
-  constructor(isolation: 'release' | 'hold' | 'auto', count: number) {
+  constructor(isolation: 'release' | 'hold' | 'auto', hostCount: number) {
     this.#isolation = isolation;
-    this.#count = count;
+    this.#hostCount = hostCount;
   }
 
-  get count(): number {
-    return this.#count;
+  get hostCount(): number {
+    return this.#hostCount;
   }
 
   get releasesVips(): boolean {
-    return this.#isolation === 'auto' ? this.#count >= MIN_HOSTS_FOR_MAJORITY : this.#isolation === 'release';
+    return this.#isolation === 'auto'
+      ? this.#hostCount >= MIN_HOSTS_FOR_MAJORITY
+      : this.#isolation === 'release';
   }
 
   /** True if a host that receives no packets should assume that it is isolated: the majority keeps serving, so it can release its VIPs. */
   get expectsMajority(): boolean {
-    return this.releasesVips && this.#count >= MIN_HOSTS_FOR_MAJORITY;
+    return this.releasesVips && this.#hostCount >= MIN_HOSTS_FOR_MAJORITY;
   }
 
   /** Updates the host count, and returns whether it changed. Only members that leave lower it: dead ones may just be unreachable. */
   membersChanged(members: ReadonlyMap<MemberName, Member>, changed: readonly MemberName[]): boolean {
     const hasAnyLeft = changed.some((name) => members.get(name)?.state === 'left');
-    if (!hasAnyLeft && members.size <= this.#count) return false;
+    if (!hasAnyLeft && members.size <= this.#hostCount) return false;
     let liveCount = 0;
     let notLeftCount = 0;
     for (const { state } of members.values()) {
       if (state === 'alive' || state === 'suspect') liveCount += 1;
       if (state !== 'left') notLeftCount += 1;
     }
-    const count = Math.max(liveCount, hasAnyLeft ? Math.min(this.#count, notLeftCount) : this.#count);
-    if (count === this.#count) return false;
-    this.#count = count;
+    const hostCount = Math.max(
+      liveCount,
+      hasAnyLeft ? Math.min(this.#hostCount, notLeftCount) : this.#hostCount,
+    );
+    if (hostCount === this.#hostCount) return false;
+    this.#hostCount = hostCount;
     return true;
   }
 }

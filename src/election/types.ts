@@ -219,7 +219,7 @@ export type ReplyEvidence = {
 export type Grant = { readonly ip: Ip; readonly epoch: number; readonly acquisition: Acquisition };
 
 /** The state of a layer 2 VIP on this host, reduced to what the election needs. */
-export type LocalState = 'absent' | 'taking' | 'held' | 'conflict' | 'failed';
+export type VipStateOnHost = 'absent' | 'taking' | 'held' | 'conflict' | 'failed';
 
 /** What lbd saves in the state directory. */
 export type PersistentState = {

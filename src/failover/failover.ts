@@ -17,10 +17,10 @@ import { livenessOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
 import type { MemberName, ReplyEvidence, SegmentKey } from '../election/types.ts';
 import { MAX_CONFLICTS } from '../election/wire/member-tags.ts';
-import { type SilenceReport, VERIFICATION_OFF } from '../election/wire/silence-tags.ts';
+import { type SilenceReport, VERIFICATION_OFF_TAG } from '../election/wire/silence-tags.ts';
 import type {
+  DriverEvent,
   Frame,
-  HostEvent,
   Layer2Settings,
   Effect as LocalEffect,
   Event as LocalEvent,
@@ -31,7 +31,7 @@ import { Layer2Vips } from '../iface/layer2/layer2-vips.ts';
 import { type Machine, Reachability } from '../iface/probing/reachability.ts';
 import { VipRequestQueue } from '../iface/programming/vip-request-queue.ts';
 import type { IfIndex, MemberDaemonState } from '../iface/types.ts';
-import { RecentClaims } from '../iface/wire/recent-claims.ts';
+import { RecentWireClaims } from '../iface/wire/recent-claims.ts';
 import type { WireClaim } from '../iface/wire/wire-claims.ts';
 import { isSameList } from '../lib/comparison.ts';
 import { type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
@@ -49,11 +49,11 @@ const BEFORE_DEADLINE_MS = 0.001;
 /** Gossip address conflicts at most this often. Each change makes all hosts recheck our VIPs, and a migration ends thousands at once. */
 const CONFLICT_GOSSIP_INTERVAL_MS = 1_000;
 /** How many members `Reachability` may probe, besides the gateways, to check that our own link to a subnet works. */
-const MAX_WITNESSES = 4;
+const MAX_LINK_TEST_MEMBERS = 4;
 const TIME_PASSED = { kind: 'time-passed' } as const;
 const NO_EFFECTS: readonly Effect[] = [];
 
-type ElectionMember = {
+type ElectionState = {
   readonly election: Election;
   readonly verifier: VipVerifier;
   readonly history: SilenceHistory;
@@ -73,18 +73,18 @@ type ElectionMember = {
 };
 
 export class Failover {
-  readonly local: Layer2Vips;
+  readonly layer2Vips: Layer2Vips;
   readonly reachability: Reachability;
   #isVerifying: boolean;
-  readonly #recentClaims = new RecentClaims();
+  readonly #recentClaims = new RecentWireClaims();
   /** This host's state in the election; undefined until `join()`, and on a host without gossip. */
-  #member: ElectionMember | undefined;
+  #electionState: ElectionState | undefined;
   readonly #grantedVips = new GrantedVips(() => this.election?.grants() ?? new Map());
   /** Events from the layer 2 VIPs that the election has yet to receive, in order. */
   #electionInbox: ElectionEvent[] = [];
-  readonly #programs = new VipRequestQueue();
+  readonly #netlinkQueue = new VipRequestQueue();
   /** A batch of netlink requests is in flight. */
-  #isProgramming = false;
+  #isBatchInFlight = false;
   /** Failure results for netlink requests that became invalid while queued. They are delivered with the results of their batch. */
   #staleOutcomes: VipOutcome[] = [];
   /** The subnets in which the election forbids renewing VIP lifetimes. Kept so that `Layer2Vips` is notified only of changes. */
@@ -115,28 +115,28 @@ export class Failover {
   #needsReconcile = false;
 
   constructor(settings: Layer2Settings) {
-    this.local = new Layer2Vips(settings, {
+    this.layer2Vips = new Layer2Vips(settings, {
       connectivityOf: (ifIndex, ip) => this.#replyEvidenceAt(ifIndex, ip),
       recentClaims: this.#recentClaims,
-      memberOf: (mac) => this.#wireMember(mac),
+      memberOf: (mac) => this.#daemonStateOf(mac),
     });
-    this.#layer2DueAt = this.local.deadline();
+    this.#layer2DueAt = this.layer2Vips.deadline();
     this.#isVerifying = settings.skipsVerification !== true;
     this.reachability = new Reachability({
-      rateLimiter: this.local.rateLimiter,
-      host: () => this.local.host(),
-      witnesses: (ifIndex, subnet) => this.#witnesses(ifIndex, subnet),
-      macOf: (ip, ifIndex) => this.#recentClaims.claimantOf(ip, ifIndex, this.#now),
+      rateLimiter: this.layer2Vips.rateLimiter,
+      host: () => this.layer2Vips.host(),
+      witnesses: (ifIndex, subnet) => this.#linkTestTargets(ifIndex, subnet),
+      macOf: (ip, ifIndex) => this.#recentClaims.macUsing(ip, ifIndex, this.#now),
     });
   }
 
   /** Joins the election, from the next step on. This host then holds only the VIPs that it wins. */
   join({ own, references, ...options }: JoinOptions, now: Instant): Election {
-    const { lifetimeMs } = this.local.lifetimes;
+    const { lifetimeMs } = this.layer2Vips.lifetimes;
     const election = new Election({
       ...options,
       meta: memberMeta(own, lifetimeMs),
-      lifetimeLeftMs: (at) => this.local.lifetimes.lifetimeLeftMs(at),
+      lifetimeLeftMs: (at) => this.layer2Vips.lifetimes.lifetimeLeftMs(at),
       now,
     });
     this.#electionDueAt = undefined;
@@ -148,12 +148,12 @@ export class Failover {
         election,
         intervalMs,
         reachability: this.reachability,
-        segments: () => (this.#member?.own ?? own).segments,
+        segments: () => (this.#electionState?.own ?? own).segments,
         references: ({ ifIndex, segment }) => references(ifIndex, segment.subnet),
       },
       now,
     );
-    this.#member = {
+    this.#electionState = {
       election,
       verifier,
       history: new SilenceHistory(name, election.ownership, 2 * intervalMs),
@@ -169,7 +169,7 @@ export class Failover {
       hasLeft: false,
     };
     // Notify the election of the VIPs that an earlier process left in the kernel. The first plan removes any that it does not know.
-    const heldVips = [...this.local.entries()].filter(([, { status }]) => status === 'held');
+    const heldVips = [...this.layer2Vips.entries()].filter(([, { status }]) => status === 'held');
     if (heldVips.length > 0)
       this.#electionInbox.push({
         kind: 'local-changed',
@@ -179,17 +179,20 @@ export class Failover {
   }
 
   get election(): Election | undefined {
-    return this.#member?.election;
+    return this.#electionState?.election;
   }
 
   /** For status: other hosts' VIPs that do not answer our ARP or NDP probes, and this host's VIPs that recently did not answer theirs. */
   silentVipStatus(): { readonly reports: readonly SilenceReport[]; readonly ownVips: readonly Ip[] } {
-    return { reports: this.#member?.verifier.reports() ?? [], ownVips: this.#member?.history.vips ?? [] };
+    return {
+      reports: this.#electionState?.verifier.reports() ?? [],
+      ownVips: this.#electionState?.history.vips ?? [],
+    };
   }
 
   /** When `step()` needs the next `time-passed` event. */
   deadline(): Instant {
-    const member = this.#member;
+    const member = this.#electionState;
     if (member === undefined || member.hasLeft) return this.#layer2DueAt;
     return earliest(
       this.#electionDeadline(),
@@ -200,18 +203,19 @@ export class Failover {
   }
 
   /** Records an ARP or NDP packet. Returns true if `step()` must see it, because it concerns one of our VIPs or an IP being probed. */
-  isConcernedBy(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
-    const hasChanged = this.reachability.onClaim(claim, ifIndex, now);
-    if (this.local.isInterestedIn(claim.ip, ifIndex)) return true;
+  recordFrame(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
+    const hasChanged = this.reachability.onWireClaim(claim, ifIndex, now);
+    if (this.layer2Vips.isInterestedIn(claim.ip, ifIndex)) return true;
     this.#recentClaims.record(claim, ifIndex, now);
     return hasChanged;
   }
 
   /** The name of the other lbd host that has a NIC with this MAC, if any. */
   memberWith(mac: Mac): MemberName | undefined {
-    if (this.#member === undefined) return undefined;
-    for (const { name, meta } of this.#member.election.swim.members().values())
-      if (name !== this.#member.name && meta.segments.some((segment) => segment.mac === mac)) return name;
+    if (this.#electionState === undefined) return undefined;
+    for (const { name, meta } of this.#electionState.election.swim.members().values())
+      if (name !== this.#electionState.name && meta.segments.some((segment) => segment.mac === mac))
+        return name;
     return undefined;
   }
 
@@ -220,7 +224,7 @@ export class Failover {
     // First pass the election any events that `join()` queued.
     this.#drainElectionInbox();
     const dueAt = this.#electionDeadline();
-    const { overrunMs = 0, at = now } = this.#member ?? {};
+    const { overrunMs = 0, at = now } = this.#electionState ?? {};
     this.#hasStalled = now - dueAt > overrunMs && now - at > overrunMs;
     // Before the event itself, the election must learn which hosts' heartbeats have arrived, and whether this process stalled.
     if (pulses !== undefined)
@@ -240,7 +244,7 @@ export class Failover {
   }
 
   #electionDeadline(): Instant {
-    this.#electionDueAt ??= this.#member?.election.deadline() ?? NEVER;
+    this.#electionDueAt ??= this.#electionState?.election.deadline() ?? NEVER;
     return this.#electionDueAt;
   }
 
@@ -260,7 +264,7 @@ export class Failover {
       case 'port-block':
         return this.#stepElection(event satisfies MemberEvent, arrivedAt);
       case 'command':
-        if (event.command !== 'drain') this.#member?.history.clear();
+        if (event.command !== 'drain') this.#electionState?.history.clear();
         this.#silenceChanged();
         this.#advertiseSilence();
         this.#drainElectionInbox();
@@ -277,14 +281,14 @@ export class Failover {
         return this.#onOwnMeta(event.own);
       case 'farewell':
         this.#stepElection(event, this.#now);
-        if (this.#member !== undefined) this.#member.hasLeft = true;
+        if (this.#electionState !== undefined) this.#electionState.hasLeft = true;
         return;
       case 'time-passed':
         // Run the election's timers first, because it may forbid renewing VIPs whose renewal is due.
         if (earliest(dueAt, this.#electionDeadline()) <= this.#now)
           this.#stepElection(TIME_PASSED, this.#now);
         if (event.readSince === undefined) return;
-        if (this.#layer2DueAt <= event.readSince || this.local.hasEarlyWork(event.readSince))
+        if (this.#layer2DueAt <= event.readSince || this.layer2Vips.canScanEarly(event.readSince))
           this.#stepLayer2(TIME_PASSED, latest(this.#layer2At, event.readSince));
         return this.#advanceProbes(event.readSince);
       case 'stopped':
@@ -296,7 +300,7 @@ export class Failover {
   }
 
   #advanceProbes(readSince: Instant): void {
-    const member = this.#member;
+    const member = this.#electionState;
     if (member === undefined || member.hasLeft) return;
     if (member.verifier.deadline() <= readSince) {
       member.verifier.advance(this.#isVerifying, this.#now);
@@ -305,18 +309,18 @@ export class Failover {
     this.#frames.push(...this.reachability.advance(readSince, this.#now));
   }
 
-  #onLayer2Event(event: HostEvent | ClaimEvent): void {
+  #onLayer2Event(event: DriverEvent | ClaimEvent): void {
     // If this process was paused, run the election first: it may forbid renewing or adding VIPs that another host has taken since.
     if (this.#hasStalled) this.#stepElection(TIME_PASSED, this.#now);
     if (event.kind === 'claim-heard')
-      return this.#stepLayer2({ ...event, member: this.#wireMember(event.claim.mac) });
+      return this.#stepLayer2({ ...event, member: this.#daemonStateOf(event.claim.mac) });
     if (event.kind !== 'programmed') return this.#stepLayer2(event);
-    this.#isProgramming = false;
+    this.#isBatchInFlight = false;
     this.#stepLayer2({ ...event, outcomes: [...event.outcomes, ...this.#staleOutcomes.splice(0)] });
   }
 
   #onPlan({ wanted, desired, candidates }: Extract<Event, { kind: 'planned' }>): void {
-    const member = this.#member;
+    const member = this.#electionState;
     if (member === undefined) {
       if (!this.#isStopped) this.#stepLayer2({ kind: 'desired-changed', addresses: desired, candidates });
       return;
@@ -333,29 +337,29 @@ export class Failover {
   }
 
   #onOwnMeta(own: OwnMeta): void {
-    if (this.#member === undefined) return;
-    this.#member.own = own;
+    if (this.#electionState === undefined) return;
+    this.#electionState.own = own;
     // Clear the ban on VIP renewals for each subnet that this host has left, or that is on another NIC now.
     for (const [key, segment] of this.#renewalBans) {
       if (own.segments.get(key)?.ifIndex === segment.ifIndex) continue;
       this.#renewalBans.delete(key);
       this.#allowRenewals(true, segment);
     }
-    this.#advertiseMeta(this.#member);
+    this.#advertiseMeta(this.#electionState);
   }
 
-  #advertiseMeta(member: ElectionMember): void {
+  #advertiseMeta(member: ElectionState): void {
     this.#stepElection(this.#metaChanged(member), this.#now);
   }
 
-  #metaChanged({ own, lifetimeMs, unready, silenceTags: tags }: ElectionMember): ElectionEvent {
+  #metaChanged({ own, lifetimeMs, unready, silenceTags: tags }: ElectionState): ElectionEvent {
     const { ips, defended } = this.#advertisedConflicts;
     return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended, tags) };
   }
 
   /** Passes an event to the election, and applies its decisions about layer 2 VIPs at once. Network, disk and log effects are queued. */
   #stepElection(event: ElectionEvent, at: Instant): void {
-    const member = this.#member;
+    const member = this.#electionState;
     if (member === undefined || member.hasLeft) return;
     if (at > member.at) member.at = at;
     this.#electionDueAt = undefined;
@@ -393,7 +397,7 @@ export class Failover {
   }
 
   /** Stops VIP renewals in subnets where the election forbids them. Also briefly in `staleSegments`, to force ARP or NDP probes first. */
-  #forbidRenewals({ election, own }: ElectionMember, staleSegments: ReadonlySet<SegmentKey>): void {
+  #forbidRenewals({ election, own }: ElectionState, staleSegments: ReadonlySet<SegmentKey>): void {
     for (const [key, segment] of own.segments) {
       if (this.#renewalBans.has(key) || (election.mayRenew(key) && !staleSegments.has(key))) continue;
       this.#renewalBans.set(key, segment);
@@ -407,8 +411,8 @@ export class Failover {
 
   /** Evidence that our packets reach another host in the subnet of `ip` on that NIC; undefined if there is no other host. */
   #replyEvidenceAt(ifIndex: IfIndex, ip: Ip): ReplyEvidence | undefined {
-    if (this.#member === undefined) return undefined;
-    const { election, own } = this.#member;
+    if (this.#electionState === undefined) return undefined;
+    const { election, own } = this.#electionState;
     for (const [key, { ifIndex: segmentIfIndex, segment }] of own.segments)
       if (segmentIfIndex === ifIndex && prefixContains(segment.subnet, ip))
         return election.detector.replyEvidence(key);
@@ -416,9 +420,9 @@ export class Failover {
   }
 
   /** The machines to probe to test our own link: one member, then the gateways (members may fail together), then more members. */
-  #witnesses(ifIndex: IfIndex, subnet: Prefix): readonly Machine[] {
-    if (this.#member === undefined) return [];
-    const { election, name, references } = this.#member;
+  #linkTestTargets(ifIndex: IfIndex, subnet: Prefix): readonly Machine[] {
+    if (this.#electionState === undefined) return [];
+    const { election, name, references } = this.#electionState;
     const [first, ...others] = Iterator.from(election.swim.alive())
       .filter(
         (member) => member.name !== name && livenessOf(member, election.swim.failure(member.name)) === 'runs',
@@ -426,12 +430,12 @@ export class Failover {
       .flatMap(({ meta }) =>
         [...meta.segments, ...(meta.others ?? [])].filter(({ ip }) => prefixContains(subnet, ip)).slice(0, 1),
       )
-      .take(MAX_WITNESSES);
+      .take(MAX_LINK_TEST_MEMBERS);
     const routers = references(ifIndex, subnet).map((ip) => ({ ip }));
     return first === undefined ? routers : [first, ...routers, ...others];
   }
 
-  #wireMember(mac: Mac): MemberDaemonState | undefined {
+  #daemonStateOf(mac: Mac): MemberDaemonState | undefined {
     const name = this.memberWith(mac);
     return name && (this.election?.hasExited(name, this.#now) ? 'ended' : 'runs');
   }
@@ -442,10 +446,10 @@ export class Failover {
     // The election's deadline may change, because heartbeats carry the remaining VIP lifetime.
     this.#electionDueAt = undefined;
     const changes: (readonly [Ip, Extract<LocalEffect, { kind: 'state-changed' }>['state']])[] = [];
-    for (const effect of this.local.step(event, at)) {
+    for (const effect of this.layer2Vips.step(event, at)) {
       switch (effect.kind) {
         case 'program':
-          this.#programs.push(effect.requests, effect.deadline);
+          this.#netlinkQueue.push(effect.requests, effect.deadline);
           break;
         case 'send':
           this.#frames.push(effect);
@@ -459,7 +463,7 @@ export class Failover {
           break;
         case 'report': {
           const { report } = effect;
-          const { services = [] } = this.local.desired(report.ip) ?? {};
+          const { services = [] } = this.layer2Vips.desired(report.ip) ?? {};
           const acquisition = this.election?.grants().get(report.ip)?.acquisition;
           this.#effects.push({ kind: 'report-address', report, services, entry: acquisition });
           if (report.kind === 'rival-heard')
@@ -470,7 +474,7 @@ export class Failover {
           effect satisfies never;
       }
     }
-    this.#layer2DueAt = this.local.deadline();
+    this.#layer2DueAt = this.layer2Vips.deadline();
     this.#advertiseLifetime();
     if (changes.length === 0) return;
     this.#electionInbox.push({ kind: 'local-changed', changes });
@@ -479,8 +483,8 @@ export class Failover {
 
   /** Gossips the VIPs' kernel lifetime, which grows with their number. Other hosts need it first: it is how long our VIPs outlive lbd. */
   #advertiseLifetime(): void {
-    const member = this.#member;
-    const { lifetimeMs } = this.local.lifetimes;
+    const member = this.#electionState;
+    const { lifetimeMs } = this.layer2Vips.lifetimes;
     if (member === undefined || lifetimeMs === member.lifetimeMs) return;
     member.lifetimeMs = lifetimeMs;
     this.#electionInbox.push(this.#metaChanged(member));
@@ -488,7 +492,7 @@ export class Failover {
 
   #recordConflicts(changes: readonly (readonly [Ip, unknown])[]): void {
     for (const [ip] of changes) {
-      const entry = this.local.entries().get(ip);
+      const entry = this.layer2Vips.entries().get(ip);
       if (entry?.status === 'conflict' && this.memberWith(entry.mac) === undefined) this.#conflicts.add(ip);
       else this.#conflicts.delete(ip);
     }
@@ -497,36 +501,36 @@ export class Failover {
   /** Gossips address conflicts, so that other hosts' status shows them too. Needs no timer, because heartbeats cause further steps. */
   #advertiseConflicts(): void {
     const previous = this.#advertisedConflicts;
-    const { defence } = this.local;
+    const { conflicts } = this.layer2Vips;
     const hasAny =
-      previous.ips.length + previous.defended.length + this.#conflicts.size > 0 || defence.hasConflicts;
-    if (this.#member === undefined || !hasAny) return;
+      previous.ips.length + previous.defended.length + this.#conflicts.size > 0 || conflicts.hasConflicts;
+    if (this.#electionState === undefined || !hasAny) return;
     if (this.#now < after(previous.at, CONFLICT_GOSSIP_INTERVAL_MS)) return;
     const ips = this.#conflicts.values().take(MAX_CONFLICTS).toArray();
-    const defended = defence
-      .defended()
+    const defended = conflicts
+      .conflictingIps()
       .take(MAX_CONFLICTS - ips.length)
       .toArray();
     this.#advertisedConflicts = { ips, defended, at: this.#now };
     if (!isSameList(ips, previous.ips) || !isSameList(defended, previous.defended))
-      this.#electionInbox.push(this.#metaChanged(this.#member));
+      this.#electionInbox.push(this.#metaChanged(this.#electionState));
   }
 
   #applyReachability(): void {
     const users = this.reachability.takeChanged();
     if (users.some((user) => user !== VERIFIER_USER)) this.#effects.push({ kind: 'reachability-changed' });
     if (!users.includes(VERIFIER_USER)) return;
-    this.#member?.verifier.updateReports(this.#now);
+    this.#electionState?.verifier.updateReports(this.#now);
     this.#silenceChanged();
   }
 
   #silenceChanged(): void {
-    if (this.#member !== undefined) this.#member.silenceRevision = undefined;
+    if (this.#electionState !== undefined) this.#electionState.silenceRevision = undefined;
   }
 
   /** Gossips which VIPs of neighbouring hosts do not answer ARP or NDP, and which of this host's own VIPs recently did not. */
   #advertiseSilence(): void {
-    const member = this.#member;
+    const member = this.#electionState;
     const revision = member?.election.ownership.silentVips.revision;
     if (member === undefined || revision === member.silenceRevision) return;
     member.silenceRevision = revision;
@@ -534,7 +538,7 @@ export class Failover {
     if (!this.#isVerifying) member.history.clear();
     const tags = this.#isVerifying
       ? [...member.verifier.tags(), ...member.history.tags()]
-      : [VERIFICATION_OFF];
+      : [VERIFICATION_OFF_TAG];
     if (isSameList(tags, member.silenceTags)) return;
     member.silenceTags = tags;
     this.#electionInbox.push(this.#metaChanged(member));
@@ -549,7 +553,7 @@ export class Failover {
   #takeEffects(): readonly Effect[] {
     if (this.#needsReconcile) this.#effects.push({ kind: 'plan' });
     this.#needsReconcile = false;
-    const program = this.#isProgramming ? undefined : this.#nextBatch();
+    const program = this.#isBatchInFlight ? undefined : this.#nextBatch();
     if (program === undefined && this.#frames.length === 0) {
       if (this.#effects.length === 0) return NO_EFFECTS;
       const effects = this.#effects;
@@ -565,16 +569,16 @@ export class Failover {
   }
 
   #nextBatch(): Extract<Effect, { kind: 'program' }> | undefined {
-    const batch = this.#programs.take();
+    const batch = this.#netlinkQueue.take();
     if (batch === undefined) return undefined;
-    this.#isProgramming = true;
+    this.#isBatchInFlight = true;
     return { kind: 'program', requests: this.#validRequests(batch.requests), deadline: batch.deadline };
   }
 
   /** Drops the netlink requests that became invalid while queued. They fail with ETIME when the rest of the batch completes. */
   #validRequests(requests: readonly VipRequest[]): readonly VipRequest[] {
     return requests.filter((request) => {
-      if (this.local.isStillValid(request)) return true;
+      if (this.layer2Vips.isStillValid(request)) return true;
       const message = `${request.ip} may not be ${request.op === 'add' ? 'added' : 'renewed'} now`;
       this.#staleOutcomes.push({ ok: false, request, errno: 'ETIME', message });
       return false;

@@ -1,13 +1,13 @@
 import type { Grant } from '../election/types.ts';
 import type { Event } from '../iface/layer2/layer2-types.ts';
-import type { Candidate, DesiredAddress } from '../iface/types.ts';
+import type { DesiredAddress, ProbeCandidate } from '../iface/types.ts';
 import type { Ip } from '../lib/ip.ts';
 
 /** Filters the planned layer 2 VIPs down to those that this host won in the election, as events for `Layer2Vips`. Pure. */
 export class GrantedVips {
   readonly #grants: () => ReadonlyMap<Ip, Grant>;
   #desired: readonly DesiredAddress[] | undefined;
-  #candidates: readonly Candidate[] = [];
+  #candidates: readonly ProbeCandidate[] = [];
   #grantedIps: ReadonlySet<Ip> = new Set();
   /** Whether `setPlan()` has stored a plan that has not been passed on to `Layer2Vips` yet. */
   #isNewPlan = false;
@@ -17,7 +17,7 @@ export class GrantedVips {
   }
 
   /** Stores the planned VIPs. Call this before the election gets the plan, so that a VIP that this host wins at once is already known. */
-  setPlan(desired: readonly DesiredAddress[], candidates: readonly Candidate[]): void {
+  setPlan(desired: readonly DesiredAddress[], candidates: readonly ProbeCandidate[]): void {
     this.#desired = desired;
     this.#candidates = candidates;
     this.#isNewPlan = true;

@@ -1,11 +1,11 @@
 import type { AddressCheckState, MemberMeta, Outage, SegmentKey } from '../election/types.ts';
 import { metaBytes } from '../election/wire/codec.ts';
 import {
-  advertisedStates,
   advertisedUnready,
-  CILIUM_PROXY,
+  CILIUM_PROXY_TAG,
+  checkStateTags,
   type EgressTags,
-  STOPPING,
+  STOPPING_TAG,
   withConflicts,
   withOutage,
   withTags,
@@ -53,11 +53,11 @@ export function memberMeta(
       ? advertised
       : { ...advertised, unready };
   const base = withIfFits(meta, withConflicts(meta.unready, conflicts, defended));
-  const withProxy = withIfFits(base, withTags(base.unready, hasCiliumProxy ? [CILIUM_PROXY] : []));
+  const withProxy = withIfFits(base, withTags(base.unready, hasCiliumProxy ? [CILIUM_PROXY_TAG] : []));
   const advertised = withIfFits(withProxy, withOutage(withProxy.unready, outage));
   const withReports = withIfFits(advertised, withSilenceTags(advertised.unready, silenceTags));
   const withServing = withIfFits(withReports, withTags(withReports.unready, serving));
-  const optionalTags = [...(isStopping ? [STOPPING] : []), ...forget];
+  const optionalTags = [...(isStopping ? [STOPPING_TAG] : []), ...forget];
   return optionalTags.reduce(
     (fitting, tag) => withIfFits(fitting, withTags(fitting.unready, [tag])),
     withServing,
@@ -67,7 +67,7 @@ export function memberMeta(
 /** Builds the part of the gossip metadata that decides who owns a VIP. It has priority when space is short. */
 function essentialMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>): MemberMeta {
   const { segments, others, states, spread, egress, needed = [], ...rest } = own;
-  const advertised = advertisedStates(states ?? [], spread, egress);
+  const advertised = checkStateTags(states ?? [], spread, egress);
   const unready = advertisedUnready(unreadyFor, advertised);
   const meta = { ...rest, lifetimeMs, segments: Array.from(segments.values(), ({ segment }) => segment) };
   if (unready === undefined) return withProtected(withOthers(meta, others), needed);

@@ -1,6 +1,6 @@
 import type { Ownership } from '../election/ownership/ownership.ts';
 import type { MemberName, SegmentKey } from '../election/types.ts';
-import { WAS_SILENT, wasSilentTag } from '../election/wire/silence-tags.ts';
+import { WAS_SILENT_TAG, wasSilentTag } from '../election/wire/silence-tags.ts';
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
 
@@ -13,7 +13,11 @@ export const HISTORY_RETENTION_MS = 3_600_000;
 /** The most VIPs that this host lists as not having answered ARP. Above that, it is the last choice for their whole subnets. */
 const MAX_VIP_TAGS = 8;
 
-type Entry = { readonly segments: readonly SegmentKey[]; readonly seenAt: Instant; isHostsFault: boolean };
+type SilentVipEntry = {
+  readonly segments: readonly SegmentKey[];
+  readonly seenAt: Instant;
+  isHostsFault: boolean;
+};
 
 /** Remembers the VIPs that moved away because this host did not answer ARP or NDP for them, so that they do not move back. */
 export class SilenceHistory {
@@ -21,7 +25,7 @@ export class SilenceHistory {
   readonly #ownership: Ownership;
   readonly #graceMs: number;
   /** The VIPs for which this host did not answer ARP or NDP. Bounded by the VIPs that it owned within `HISTORY_RETENTION_MS`. */
-  readonly #entries = new Map<Ip, Entry>();
+  readonly #silentVips = new Map<Ip, SilentVipEntry>();
 
   /** `graceMs`: how long to remember a VIP that is no longer reported as unanswered but is still here, as it may be about to move. */
   constructor(self: MemberName, ownership: Ownership, graceMs: number) {
@@ -31,14 +35,14 @@ export class SilenceHistory {
   }
 
   get vips(): readonly Ip[] {
-    return [...this.#entries.keys()];
+    return [...this.#silentVips.keys()];
   }
 
   update(now: Instant): void {
     const { silentVips } = this.#ownership;
-    if (this.#entries.size === 0 && silentVips.count() === 0) return;
+    if (this.#silentVips.size === 0 && silentVips.count() === 0) return;
     const owned = this.#ownership.claims().ownedBy(this.#self);
-    const segmentsOf = (ip: Ip) => this.#ownership.expectedOn(ip, this.#self);
+    const segmentsOf = (ip: Ip) => this.#ownership.answeringSubnets(ip, this.#self);
     const { silent = [], working = [] } = Object.groupBy(owned, (ip) =>
       silentVips.get(ip) === undefined ? 'working' : 'silent',
     );
@@ -47,11 +51,11 @@ export class SilenceHistory {
       const segments = segmentsOf(ip);
       const isHostsFault =
         silentVips.get(ip)?.moves === 0 && !segments.some((key) => workingSegments.has(key));
-      this.#entries.set(ip, { segments, seenAt: now, isHostsFault });
+      this.#silentVips.set(ip, { segments, seenAt: now, isHostsFault });
     }
-    for (const [ip, entry] of this.#entries) {
+    for (const [ip, entry] of this.#silentVips) {
       if (now > after(entry.seenAt, owned.has(ip) ? this.#graceMs : HISTORY_RETENTION_MS))
-        this.#entries.delete(ip);
+        this.#silentVips.delete(ip);
       // The VIP does not answer ARP on its new owner either, so the fault is not this host's and does not affect its other VIPs.
       else if (!owned.has(ip) && silentVips.get(ip) !== undefined) entry.isHostsFault = false;
     }
@@ -59,17 +63,17 @@ export class SilenceHistory {
 
   /** Forgets that this host failed to answer ARP. Called when an operator signals a fix with `lbctl undrain` or `lbctl rebalance`. */
   clear(): void {
-    this.#entries.clear();
+    this.#silentVips.clear();
   }
 
   /** The history as hashes for gossip. Empty while an older lbd is a member: it would pick another standby, and failover would stall. */
   tags(): readonly number[] {
-    if (this.#entries.size === 0 || this.#ownership.silentVips.hasOlderMembers) return [];
-    const isFull = this.#entries.size > MAX_VIP_TAGS;
-    const subjects = [...this.#entries].flatMap(
+    if (this.#silentVips.size === 0 || this.#ownership.silentVips.hasOlderMembers) return [];
+    const isFull = this.#silentVips.size > MAX_VIP_TAGS;
+    const subjects = [...this.#silentVips].flatMap(
       ([ip, { segments, isHostsFault }]): readonly (Ip | SegmentKey)[] =>
         isHostsFault || isFull ? segments : [ip],
     );
-    return [WAS_SILENT, ...new Set(subjects).values().map(wasSilentTag)];
+    return [WAS_SILENT_TAG, ...new Set(subjects).values().map(wasSilentTag)];
   }
 }

@@ -5,13 +5,13 @@ import type { ElectionEvent, ElectionOptions } from '../election/election-types.
 import type { Wanted } from '../election/types.ts';
 import type {
   AddressReport,
+  DriverEvent,
   Frame,
-  HostEvent,
   Event as LocalEvent,
   VipRequest,
 } from '../iface/layer2/layer2-types.ts';
 import type { Target } from '../iface/probing/reachability.ts';
-import type { Candidate, DesiredAddress, IfIndex } from '../iface/types.ts';
+import type { DesiredAddress, IfIndex, ProbeCandidate } from '../iface/types.ts';
 import type { Ip, Prefix } from '../lib/ip.ts';
 import type { Instant } from '../lib/time.ts';
 import type { OwnMeta } from './own-meta.ts';
@@ -32,19 +32,19 @@ export type MemberEvent = Extract<
   }
 >;
 
-/** An ARP or NDP packet about one of this host's VIPs; see `Failover.isConcernedBy()`. */
+/** An ARP or NDP packet about one of this host's VIPs; see `Failover.recordFrame()`. */
 export type ClaimEvent = Omit<Extract<LocalEvent, { kind: 'claim-heard' }>, 'member'>;
 
 export type Event =
   | MemberEvent
-  | HostEvent
+  | DriverEvent
   | ClaimEvent
   /** A new `VipPlan`. `desired`: the layer 2 VIPs that this host may hold. `candidates`: free IPs to probe in advance. */
   | {
       readonly kind: 'planned';
       readonly wanted: Wanted;
       readonly desired: readonly DesiredAddress[];
-      readonly candidates: readonly Candidate[];
+      readonly candidates: readonly ProbeCandidate[];
     }
   /** Sets the IPs to probe by ARP or NDP on behalf of the caller named `user`, replacing its earlier list. */
   | { readonly kind: 'targets-changed'; readonly user: string; readonly targets: readonly Target[] }

@@ -18,7 +18,7 @@ export const VERIFIER_USER = 'verification';
 /** The most VIPs per owner that this host reports as not answering ARP or NDP. Others are reported after these have moved. */
 export const MAX_REPORTED_VIPS = 8;
 /** How many hosts double-check a report that a VIP does not answer ARP. The owner's neighbours may run a version that cannot. */
-const CHECKING_HOSTS = 3;
+const CONFIRMING_HOST_COUNT = 3;
 
 export type VipVerifierOptions = {
   readonly election: Election;
@@ -161,7 +161,7 @@ export class VipVerifier {
       if (election.detector.isIsolated(segment)) return [];
       const isChecking = (owner: MemberName) =>
         owner !== self &&
-        silentVips.probers(owner, segment).filter((name) => name < self).length < CHECKING_HOSTS;
+        silentVips.probers(owner, segment).filter((name) => name < self).length < CONFIRMING_HOST_COUNT;
       const owners = new Set([
         ...election.detector.neighbours(segment),
         ...silentVips.reportedOwners.filter(isChecking),
@@ -180,8 +180,8 @@ export class VipVerifier {
 
   /** A VIP to probe out of turn: another host reported that it does not answer ARP, or it has just moved for that reason. */
   #priorityVip(probe: OwnerProbe, now: Instant): Ip | undefined {
-    const { unconfirmed, unverified } = this.#options.election.ownership.silentVips;
-    for (const waiting of [unconfirmed, unverified])
+    const { reportedVipsToProbe, movedVipsToProbe } = this.#options.election.ownership.silentVips;
+    for (const waiting of [reportedVipsToProbe, movedVipsToProbe])
       for (const ip of waiting) if (this.#isUnreported(probe, ip, now) && waiting.delete(ip)) return ip;
     return undefined;
   }

@@ -1,12 +1,12 @@
 /**
- * The health check state of an [[address]] on this host. `RISE_COUNT` passes in a row make any state `able`. Pure.
+ * The health check state of an [[address]] on this host. `REQUIRED_PASSES` passes in a row make any state `able`. Pure.
  *
- *   able     acquires VIPs                       no pass for `#readyMs`: keeps; without a VIP, late
+ *   able     acquires VIPs                       no pass for `#eligibleForMs`: keeps; without a VIP, late
  *   keeps    keeps its VIPs, but acquires none   no pass for `failAfterMs`: late
  *   late     hands its VIPs to an able host. While there is none, one pass: keeps
  *   unable   like late, because the server is shutting down, the port is closed, or the check never passed
  *
- * `#readyMs` is a little below the timeout, so when all servers fail together, as without an etcd quorum, the owner finds no able
+ * `#eligibleForMs` is a little below the timeout, so when all servers fail together, as without an etcd quorum, the owner finds no able
  * host. Single failures change nothing, because an overloaded API server has many. Each move after a timeout doubles the next
  * timeout.
  */
@@ -16,7 +16,7 @@ import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
 import { after, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 
 /** How many health checks in a row must pass before a host may acquire the VIP. */
-export const RISE_COUNT = 3;
+export const REQUIRED_PASSES = 3;
 const MAX_DAMPED_TIMEOUT_MS = 300_000;
 const MIN_INTERVAL_MS = 200;
 const MAX_INTERVAL_MS = 1_000;
@@ -29,7 +29,7 @@ const STALL_THRESHOLD_MS = 250;
 /** A health check timeout that flap damping has lengthened returns to its configured value after passing for this long. */
 export const FLAP_EXPIRY_MS = 600_000;
 /** How the health check timeout grows while the VIP keeps moving because checks time out. */
-const DAMPING = {
+const CHECK_TIMEOUT_DAMPING = {
   factor: 2,
   maxDelay: MAX_DAMPED_TIMEOUT_MS,
   expiryMs: FLAP_EXPIRY_MS,
@@ -54,7 +54,7 @@ export function checkIntervalMs(timeoutMs: number): number {
 
 export class CheckState {
   /** The growth of the health check timeout, starting at the configured timeout (`firstDelay`). */
-  readonly #damping = { ...DAMPING, firstDelay: 0 };
+  readonly #damping = { ...CHECK_TIMEOUT_DAMPING, firstDelay: 0 };
   /** Counts the VIP's moves caused by check timeouts on any host, and lengthens the timeout. Each failed check delays the reset. */
   readonly #damper = new FlapDamper(this.#damping);
   /** How many VIPs of the [[address]] this host holds. */
@@ -65,7 +65,7 @@ export class CheckState {
   /** When the health check timeout started: at the last pass, or when this host last acquired a VIP. */
   #timeoutStartedAt: Instant;
   #wasStallExcused = false;
-  #lostAt = instant(Number.NEGATIVE_INFINITY);
+  #lastFlapAt = instant(Number.NEGATIVE_INFINITY);
   /** The text of the last failure since the health check last passed. */
   #reason: string | undefined;
 
@@ -102,7 +102,7 @@ export class CheckState {
       this.#lastPassAt = now;
       this.#timeoutStartedAt = now;
       this.#wasStallExcused = false;
-      if (this.#passesInRow >= RISE_COUNT) this.#state = 'able';
+      if (this.#passesInRow >= REQUIRED_PASSES) this.#state = 'able';
       // A failing owner keeps its VIPs after a single pass. Otherwise a host whose check recovered a moment earlier would get them.
       else if (!this.isPassing && this.#heldCount > 0) this.#state = 'keeps';
       if (this.isPassing) this.#reason = undefined;
@@ -141,8 +141,8 @@ export class CheckState {
   recordTimeoutMove(now: Instant): void {
     this.#damper.stableSince = latest(this.#damper.stableSince, now);
     // Ignore a second move within one timeout: the IPv4 and IPv6 VIPs move together, and count as one flap.
-    if (now < after(this.#lostAt, this.#timeoutMs)) return;
-    this.#lostAt = now;
+    if (now < after(this.#lastFlapAt, this.#timeoutMs)) return;
+    this.#lastFlapAt = now;
     this.#damper.recordFlap();
   }
 
@@ -160,20 +160,20 @@ export class CheckState {
   get reason(): string | undefined {
     if (this.isPassing) return this.#reason;
     if (this.#passesInRow === 0) return this.#reason ?? 'no response yet';
-    const progress = `${this.#passesInRow} of ${RISE_COUNT} required good responses in a row`;
+    const progress = `${this.#passesInRow} of ${REQUIRED_PASSES} required good responses in a row`;
     return this.#reason === undefined ? `${progress} so far` : `${this.#reason}; since then ${progress}`;
   }
 
   /** How long the health check may go without a pass before it fails. For a VIP's owner, flap damping may lengthen it. */
   get failAfterMs(): number {
-    return this.#heldCount === 0 ? this.#readyMs : this.#damper.nextDelay;
+    return this.#heldCount === 0 ? this.#eligibleForMs : this.#damper.nextDelay;
   }
 
   /** For status output: how many passes this host still needs to be eligible, or how long flap damping lets it keep its VIPs. */
   damperStatus(now: Instant): DamperStatus | undefined {
     if (this.#state === 'able') return undefined;
     const status = { kind: 'health-check', flaps: this.#damper.flaps } as const;
-    const remainingPasses = RISE_COUNT - this.#passesInRow;
+    const remainingPasses = REQUIRED_PASSES - this.#passesInRow;
     if (this.#heldCount === 0 && this.#passesInRow > 0)
       return { ...status, remainingMs: remainingPasses * checkIntervalMs(this.#timeoutMs), remainingPasses };
     const isDamped = this.#state === 'keeps' && this.#passesInRow === 0 && status.flaps > 0;
@@ -188,7 +188,7 @@ export class CheckState {
    * How long after its last pass this host may still acquire VIPs. It is below the timeout by one check interval and the gossip
    * delay, so that an owner finds no standby when all servers fail together.
    */
-  get #readyMs(): number {
+  get #eligibleForMs(): number {
     return this.#timeoutMs - checkIntervalMs(this.#timeoutMs) - GOSSIP_DELAY_MS;
   }
 
@@ -196,7 +196,7 @@ export class CheckState {
   deadline(): Instant {
     if (!this.isPassing) return NEVER;
     return this.#state === 'able'
-      ? after(this.#lastPassAt, this.#readyMs)
+      ? after(this.#lastPassAt, this.#eligibleForMs)
       : after(this.#timeoutStartedAt, this.failAfterMs);
   }
 }

@@ -13,21 +13,21 @@ export type CheckResponse = {
 };
 
 /** Matches a failed item such as `[-]etcd` in an API server's response. Messages quote nothing else, as a body may echo credentials. */
-const FAILED_CHECK = /^\[-\][\w./-]{1,80}/gm;
+const FAILED_CHECK_PATTERN = /^\[-\][\w./-]{1,80}/gm;
 const MAX_FAILED_CHECKS = 5;
 /** The line in an API server's `/readyz` response during its shutdown delay, while it still serves requests. */
-const SHUTDOWN = '[-]shutdown';
+const SHUTDOWN_MARKER = '[-]shutdown';
 
 /** Turns an HTTP response other than 401 into a check result. 403 fails too: an API server returns it in its first seconds. */
 export function resultOfResponse({ request, status, body }: CheckResponse): CheckResult {
   if (status >= 200 && status < 400) return PASSED;
-  const failedChecks = body.match(FAILED_CHECK) ?? [];
+  const failedChecks = body.match(FAILED_CHECK_PATTERN) ?? [];
   const shownChecks =
     failedChecks.length > MAX_FAILED_CHECKS
       ? [...failedChecks.slice(0, MAX_FAILED_CHECKS), '…']
       : failedChecks;
   return {
-    outcome: body.includes(SHUTDOWN) ? 'ending' : 'bad',
+    outcome: body.includes(SHUTDOWN_MARKER) ? 'ending' : 'bad',
     reason: `${request} returned ${status}${shownChecks.length === 0 ? '' : ` with ${shownChecks.join(', ')}`}`,
   };
 }

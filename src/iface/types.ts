@@ -163,7 +163,7 @@ export type DesiredAddress = {
 };
 
 /** A free IP that a Service might get next. lbd probes it ahead of time, so that the Service need not wait for probes. */
-export type Candidate = {
+export type ProbeCandidate = {
   readonly ip: Ip;
   /** `now`: a Service is waiting for the probe result. `next`: the lowest free address of its pool. `later`: any other. */
   readonly urgency: 'now' | 'next' | 'later';

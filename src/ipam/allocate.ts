@@ -1,35 +1,35 @@
 import type { PoolConfig } from '../config/types.ts';
-import type { Candidate } from '../iface/types.ts';
+import type { ProbeCandidate } from '../iface/types.ts';
 import type { NamespaceLabels, Service } from '../kube/types.ts';
 import type { ServedClasses } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
 import { runAllSteps, type Steps } from '../lib/steps.ts';
 import type { VipSupply } from './choose.ts';
-import { type Claimant, claimantsOf, keepingCurrentPools, preloadClaimants } from './claimant.ts';
+import { keepingCurrentPools, parseRequesters, preloadRequesters, type VipRequester } from './claimant.ts';
 import {
   byPrecedence,
-  decide,
+  decideAllocation,
   hasEmptyStatus,
   type PendingService,
-  pendingOf,
+  pendingServiceOf,
   postpone,
   restoreFormerVips,
 } from './decide.ts';
-import { type FormerLookup, type Release, RestrictedAddresses } from './former-addresses.ts';
+import { type FormerLookup, RestrictedAddresses, type VipRelease } from './former-addresses.ts';
 import { FormerRangeSharing } from './former-range-sharing.ts';
 import { FreeAddresses } from './free-addresses.ts';
 import { reserveHostParts } from './host-parts.ts';
 import { Ledger, type ReadonlyLedger } from './ledger.ts';
-import { leftAlone, withoutForeignIps } from './left-alone.ts';
+import { ignoredServiceOf, withoutForeignIps } from './left-alone.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
 import { Quotas, type ServiceVips } from './quotas.ts';
-import { type Renumberings, renumbered } from './renumber.ts';
+import { type Renumberings, withRenumbering } from './renumber.ts';
 import type {
   AddressAvailability,
   Allocation,
   ExternalIpamLookup,
   HostAddressLookup,
-  LeftAlone,
+  IgnoredService,
   PoolUsage,
   ProtectionLookup,
 } from './types.ts';
@@ -54,8 +54,8 @@ import type {
  * - Pass the same `pools`, `namespaces` and Service objects while they are unchanged, because results are cached per object.
  */
 export function allocate(input: AllocationInput): AllocationResult {
-  const { outlook, ...allocated } = runAllSteps(allocateInSteps(input));
-  return { ...allocated, ...outlook() };
+  const { outlook: usageAndProbes, ...allocated } = runAllSteps(allocateInSteps(input));
+  return { ...allocated, ...usageAndProbes() };
 }
 
 /** `allocate()` in steps, so as not to block the event loop. The callbacks in `input` may change their results between steps. */
@@ -68,89 +68,93 @@ export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
     input.lateConflictOf,
     hostVips?.isHostVip,
   );
-  const { managed, unmanaged, ignored } = yield* claimStatusVips(input, ledger);
-  const allocations = unmanaged.flatMap(({ decided }) => decided ?? []);
-  const disputes = ledger.resolve(former);
+  const { managed, unmanaged, ignored } = yield* enterStatusVips(input, ledger);
+  const allocations = unmanaged.flatMap(({ settledResult }) => settledResult ?? []);
+  const disputes = ledger.resolveConflicts(former);
   const undecided: PendingService[] = [];
-  for (const claimant of managed) {
-    const dispute = disputes.size === 0 ? undefined : disputes.get(claimant);
-    if (claimant.decided !== undefined && dispute === undefined) allocations.push(claimant.decided);
-    else undecided.push(pendingOf(claimant, dispute, pools));
+  for (const requester of managed) {
+    const dispute = disputes.size === 0 ? undefined : disputes.get(requester);
+    if (requester.settledResult !== undefined && dispute === undefined)
+      allocations.push(requester.settledResult);
+    else undecided.push(pendingServiceOf(requester, dispute, pools));
   }
   const pending = restoreFormerVips(undecided.sort(byPrecedence), former, ledger, pools);
   const supply = buildSupply(input, ledger, { managed, unmanaged }, pending);
   const unprobed: Ip[] = [];
   const { maxChoices = Number.POSITIVE_INFINITY } = input;
   let choices = 0;
-  for (const [index, each] of pending.entries()) {
+  for (const [index, pendingService] of pending.entries()) {
     if (index % DECISIONS_PER_STEP === DECISIONS_PER_STEP - 1) yield;
     const allocation =
-      choices >= maxChoices && hasEmptyStatus(each)
-        ? postpone(each, 'waiting for the allocator to assign its VIPs')
-        : decide(each, supply, supply.formerRangeSharing);
-    if (allocation === undefined) ignored.push(leftAlone(each.claimant));
+      choices >= maxChoices && hasEmptyStatus(pendingService)
+        ? postpone(pendingService, 'waiting for the allocator to assign its VIPs')
+        : decideAllocation(pendingService, supply, supply.formerRangeSharing);
+    if (allocation === undefined) ignored.push(ignoredServiceOf(pendingService.requester));
     else allocations.push(allocation);
     if (allocation?.kind === 'probing' || allocation?.kind === 'assign') choices += 1;
     if (allocation?.kind === 'probing') unprobed.push(...allocation.unprobed);
   }
   const { freeAddresses, restricted } = supply;
-  let cachedOutlook: PoolOutlook | undefined;
-  const outlook = (): PoolOutlook =>
+  let cachedOutlook: PoolUsageAndProbes | undefined;
+  const usageAndProbes = (): PoolUsageAndProbes =>
     (cachedOutlook ??= {
       // Compute this first: its search for free addresses also finds the skipped ones that `usage` and `validForMs` report.
       probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
       usage: usageOf(pools, ledger, freeAddresses),
       validForMs: restricted.nextExpiryInMs,
     });
-  return { allocations, leftAlone: ignored, ledger, outlook };
+  return { allocations, leftAlone: ignored, ledger, outlook: usageAndProbes };
 }
 
-type ClaimantsByRole = { readonly managed: readonly Claimant[]; readonly unmanaged: readonly Claimant[] };
+type RequestersByRole = {
+  readonly managed: readonly VipRequester[];
+  readonly unmanaged: readonly VipRequester[];
+};
 
 /** Reads every Service, and records the VIPs from its status in the ledger. */
-function* claimStatusVips(
+function* enterStatusVips(
   input: AllocationInput,
   ledger: Ledger,
-): Steps<ClaimantsByRole & { ignored: LeftAlone[] }> {
-  const managed: Claimant[] = [];
-  const unmanaged: Claimant[] = [];
-  const ignored: LeftAlone[] = [];
+): Steps<RequestersByRole & { ignored: IgnoredService[] }> {
+  const managed: VipRequester[] = [];
+  const unmanaged: VipRequester[] = [];
+  const ignored: IgnoredService[] = [];
   const { loadBalancerClass, compat, namespaces } = input;
-  const config = { pools: ledger.pools, served: { loadBalancerClass, compat }, namespaces };
-  // Copy the list, because `claimantsOf()` reuses its array and may be called again while this generator is paused.
-  for (const [index, original] of [...claimantsOf(input.services, config)].entries()) {
-    if (index % CLAIMANTS_PER_STEP === CLAIMANTS_PER_STEP - 1) yield;
-    const filtered = applyProvenance(original, input);
+  const config = { pools: ledger.pools, servedClasses: { loadBalancerClass, compat }, namespaces };
+  // Copy the list, because `parseRequesters()` reuses its array and may be called again while this generator is paused.
+  for (const [index, original] of [...parseRequesters(input.services, config)].entries()) {
+    if (index % SERVICES_PER_STEP === SERVICES_PER_STEP - 1) yield;
+    const filtered = dropForeignIps(original, input);
     if (filtered?.role !== 'managed' && original.service.type === 'LoadBalancer')
-      ignored.push(leftAlone(original));
+      ignored.push(ignoredServiceOf(original));
     if (filtered === undefined) continue;
-    const claimant = withPoolChanges(filtered, input);
-    if (claimant.role === 'managed') {
-      ledger.claim(claimant);
-      managed.push(claimant);
-    } else if (claimant.role === 'unmanaged') {
-      ledger.claimUnmanaged(claimant);
-      unmanaged.push(claimant);
+    const requester = withPoolChanges(filtered, input);
+    if (requester.role === 'managed') {
+      ledger.enterManaged(requester);
+      managed.push(requester);
+    } else if (requester.role === 'unmanaged') {
+      ledger.enterUnmanaged(requester);
+      unmanaged.push(requester);
     }
   }
   return { managed, unmanaged, ignored };
 }
 
 /** Lets the Service keep a VIP that a configuration change moved to another pool, and replaces VIPs named by `lbctl reassign`. */
-function withPoolChanges(claimant: Claimant, input: AllocationInput): Claimant {
-  const { service, decided, wantedPools } = claimant;
+function withPoolChanges(requester: VipRequester, input: AllocationInput): VipRequester {
+  const { service, settledResult, poolRequest } = requester;
   const keepsVips =
-    decided === undefined && wantedPools !== undefined && input.wantsOtherPool?.(service) === false;
-  const adjusted = keepsVips ? keepingCurrentPools(claimant) : claimant;
+    settledResult === undefined && poolRequest !== undefined && input.wantsOtherPool?.(service) === false;
+  const adjusted = keepsVips ? keepingCurrentPools(requester) : requester;
   const renumbering = input.renumberings?.get(service.key);
-  return renumbering === undefined ? adjusted : renumbered(adjusted, renumbering);
+  return renumbering === undefined ? adjusted : withRenumbering(adjusted, renumbering);
 }
 
 /** Collects what choosing a new VIP needs: free addresses, quotas and restrictions. Call once all existing VIPs are in the ledger. */
 function buildSupply(
   input: AllocationInput,
   ledger: Ledger,
-  { managed, unmanaged }: ClaimantsByRole,
+  { managed, unmanaged }: RequestersByRole,
   pending: readonly PendingService[],
 ): VipSupply & { readonly formerRangeSharing: FormerRangeSharing } {
   const { pools } = ledger;
@@ -175,7 +179,7 @@ function buildSupply(
     restricted,
     replacedVips,
     protectionOf,
-    leaseWaiters: new Map(),
+    dhcpLeaseWaiters: new Map(),
     hostVips,
     formerRangeSharing,
   };
@@ -184,18 +188,22 @@ function buildSupply(
 /** Parses and caches the Services ahead of `allocate()`, so that it does not block after a start or reload. Call until it returns true. */
 export function prepareAllocation(input: ServicesInput, isTimeUp: () => boolean): boolean {
   const { loadBalancerClass, compat, namespaces } = input;
-  const config = { pools: compilePools(input.pools), served: { loadBalancerClass, compat }, namespaces };
-  return preloadClaimants(input.services, config, isTimeUp);
+  const config = {
+    pools: compilePools(input.pools),
+    servedClasses: { loadBalancerClass, compat },
+    namespaces,
+  };
+  return preloadRequesters(input.services, config, isTimeUp);
 }
 
-function applyProvenance(
-  claimant: Claimant,
+function dropForeignIps(
+  requester: VipRequester,
   { isForeign, former, hostOf }: Pick<AllocationInput, 'isForeign' | 'former' | 'hostOf'>,
-): Claimant | undefined {
-  if (isForeign === undefined || !claimant.isOutsidePools || claimant.role !== 'managed') return claimant;
-  const { key, uid } = claimant.service;
+): VipRequester | undefined {
+  if (isForeign === undefined || !requester.isOutsidePools || requester.role !== 'managed') return requester;
+  const { key, uid } = requester.service;
   const formerVips = former?.of(key);
-  return withoutForeignIps(claimant, {
+  return withoutForeignIps(requester, {
     isForeign,
     isHostIp: (ip) => hostOf?.(ip) !== undefined,
     former: formerVips?.uid === uid ? formerVips.addresses : [],
@@ -203,7 +211,7 @@ function applyProvenance(
 }
 
 /** Returns a test for whether a Service with a given UID exists. It builds its set lazily, because few runs need it. */
-function uidFinder(managed: readonly Claimant[]): (uid: string) => boolean {
+function uidFinder(managed: readonly VipRequester[]): (uid: string) => boolean {
   let uids: ReadonlySet<string> | undefined;
   return (uid) => {
     uids ??= new Set(managed.map(({ service }) => service.uid));
@@ -213,12 +221,12 @@ function uidFinder(managed: readonly Claimant[]): (uid: string) => boolean {
 
 /** Lists each Service's VIPs for the quotas, even if lbd does not manage it: a tenant could opt out by annotation to evade them. */
 function* vipsInUseOf(
-  claimants: readonly Claimant[],
+  requesters: readonly VipRequester[],
   pending: readonly PendingService[],
 ): Iterable<ServiceVips> {
-  const undecided = new Set(pending.map(({ claimant }) => claimant));
-  for (const claimant of claimants)
-    if (!undecided.has(claimant)) yield { claimant, current: claimant.current };
+  const undecided = new Set(pending.map(({ requester }) => requester));
+  for (const requester of requesters)
+    if (!undecided.has(requester)) yield { requester, current: requester.current };
   yield* pending;
 }
 
@@ -243,7 +251,7 @@ export type AllocationInput = ServicesInput & {
   /** Returns the former pool of a VIP that is now outside all pools. That pool's quota and sharing rules still apply. */
   readonly formerPoolOf?: (ip: Ip) => string | undefined;
   /** Returns which Services released an address and when, for `keep_released`. `exists` looks up a managed Service by UID. */
-  readonly releaseOf?: (ip: Ip, exists: (uid: string) => boolean) => Release | undefined;
+  readonly releaseOf?: (ip: Ip, exists: (uid: string) => boolean) => VipRelease | undefined;
   /** The Services whose VIPs an operator is replacing. */
   readonly renumberings?: Renumberings | undefined;
   /** The external IPAM records and DHCP leases. In such a pool, `availabilityOf` must return `unknown` until an address is recorded. */
@@ -264,30 +272,30 @@ export type AllocationInput = ServicesInput & {
   readonly probeAheadCount: number;
 };
 
-export type AllocationResult = Omit<AllocationRun, 'outlook'> & PoolOutlook;
+export type AllocationResult = Omit<AllocationRun, 'outlook'> & PoolUsageAndProbes;
 
 export type AllocationRun = {
   /** The decision for each Service: first the unchanged Services in input order, then the others in the order of their decisions. */
   readonly allocations: readonly Allocation[];
   /** The LoadBalancer Services that lbd ignores, such as those of another load balancer class. */
-  readonly leftAlone: readonly LeftAlone[];
+  readonly leftAlone: readonly IgnoredService[];
   /** Which Service has which VIP after this run. */
   readonly ledger: ReadonlyLedger;
   /** Returns the pools' usage and the addresses to probe next. Lazy, so that it does not delay the status writes of new Services. */
-  readonly outlook: () => PoolOutlook;
+  readonly outlook: () => PoolUsageAndProbes;
 };
 
 /** The usage of the pools, and the free addresses to probe next. */
-export type PoolOutlook = {
+export type PoolUsageAndProbes = {
   /** The usage of each pool, in configuration order. */
   readonly usage: readonly PoolUsage[];
   /** Addresses to probe, most urgent first: chosen but unprobed ones, the next free ones, then blocked ones that may be free by now. */
-  readonly probeAhead: readonly Candidate[];
+  readonly probeAhead: readonly ProbeCandidate[];
   /** How long this allocation stays valid: until `keep_released` next frees an address. Infinity if it withholds none. */
   readonly validForMs: number;
 };
 
-const CLAIMANTS_PER_STEP = 256;
+const SERVICES_PER_STEP = 256;
 const DECISIONS_PER_STEP = 64;
 
 /** The most free addresses that are probed in advance by ARP or NDP. Others are probed only when a Service needs them. */
@@ -298,9 +306,9 @@ function addressesToProbe(
   freeAddresses: FreeAddresses,
   unprobed: readonly Ip[],
   count: number,
-): readonly Candidate[] {
-  const candidates = new Map<Ip, Candidate>();
-  const addCandidates = (urgency: Candidate['urgency'], ips: readonly Ip[]): void => {
+): readonly ProbeCandidate[] {
+  const candidates = new Map<Ip, ProbeCandidate>();
+  const addCandidates = (urgency: ProbeCandidate['urgency'], ips: readonly Ip[]): void => {
     for (const ip of ips) if (!candidates.has(ip)) candidates.set(ip, { ip, urgency });
   };
   addCandidates('now', unprobed);
@@ -332,13 +340,14 @@ function addressesToProbe(
 function usageOf(pools: Pools, ledger: Ledger, freeAddresses: FreeAddresses): PoolUsage[] {
   return pools.list.map((pool) => {
     const withheld =
-      ledger.withheld(pool) + BigInt(freeAddresses.keptCount(pool) + freeAddresses.recordedCount(pool));
+      ledger.withheld(pool) +
+      BigInt(freeAddresses.keepReleasedCount(pool) + freeAddresses.externalIpamCount(pool));
     return {
       name: pool.name,
       addresses: pool.addresses,
       family: familyOfPool(pool),
       size: String(pool.sizes.v4 + pool.sizes.v6),
-      allocated: ledger.allocated(pool),
+      allocated: ledger.allocatedCount(pool),
       ...(withheld === 0n ? {} : { withheld: String(withheld) }),
       blocked: freeAddresses.blocked(pool),
     };

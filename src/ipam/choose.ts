@@ -2,7 +2,7 @@
 
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
-import type { Claimant } from './claimant.ts';
+import type { VipRequester } from './claimant.ts';
 import type { FormerLookup, RestrictedAddresses } from './former-addresses.ts';
 import { describeProtected, type FreeAddresses, MAX_BLOCKED_SKIPS } from './free-addresses.ts';
 import type { Ledger } from './ledger.ts';
@@ -17,8 +17,8 @@ import {
   locate,
   locateWithCurrentPrefix,
   type Pool,
+  type PoolSection,
   type PoolVip,
-  type Section,
   withheldReason,
 } from './pools.ts';
 import type { Quotas } from './quotas.ts';
@@ -26,8 +26,8 @@ import { type Demand, type ExactAddress, isMulti } from './service-request.ts';
 import { sharingRuleRefusal } from './sharing.ts';
 import type {
   AddressAvailability,
+  DhcpLeaseRequest,
   HostAddressLookup,
-  LeaseRequest,
   ProtectionLookup,
   Refusal,
 } from './types.ts';
@@ -37,14 +37,14 @@ export type PossibleDemand = Extract<Demand, { kind: 'possible' }>;
 /** A VIP chosen for a Service, with the reason for `lbctl explain`. */
 export type VipPick = { readonly vip: PoolVip; readonly isUnprobed: boolean; readonly why: string };
 
-export type Choice =
+export type VipChoice =
   /** The new VIPs. With `multi` (one VIP from each entry of the pool's `addresses`), `unmet` says why an entry supplied none. */
   | { readonly kind: 'chosen'; readonly picks: readonly VipPick[]; readonly unmet: Refusal | undefined }
   /** The Service must wait for a DHCP server to choose its address. */
-  | { readonly kind: 'leasing'; readonly pool: Pool; readonly lease: LeaseRequest }
+  | { readonly kind: 'leasing'; readonly pool: Pool; readonly lease: DhcpLeaseRequest }
   | { readonly kind: 'refused'; readonly refusal: Refusal };
 
-type LeaseChoice = Extract<Choice, { kind: 'leasing' }>;
+type DhcpLeaseChoice = Extract<VipChoice, { kind: 'leasing' }>;
 
 /** What choosing a new VIP needs: free addresses, quotas and restrictions. Shared by all Services in one allocation run. */
 export type VipSupply = {
@@ -57,32 +57,32 @@ export type VipSupply = {
   readonly replacedVips: ReadonlySet<Ip>;
   readonly protectionOf: ProtectionLookup;
   /** The Services that wait for a DHCP lease, by pool. Each list has at most the pool's `max_leases` entries. */
-  readonly leaseWaiters: Map<Pool, readonly Claimant[]>;
+  readonly dhcpLeaseWaiters: Map<Pool, readonly VipRequester[]>;
   readonly hostVips: HostAddressLookup | undefined;
 };
 
 /** The state of choosing VIPs for one Service. */
 type ChoiceContext = VipSupply & {
-  readonly claimant: Claimant;
+  readonly requester: VipRequester;
   readonly demand: PossibleDemand;
   /** Current VIPs that the Service releases in exchange for the new ones. */
-  readonly released: readonly LocatedVip[];
+  readonly releasedVips: readonly LocatedVip[];
   /** The VIPs chosen for the Service so far. */
   readonly picks: readonly VipPick[];
 };
 
 /** The VIPs chosen so far. If the Service wants a VIP from each range of the pool (`multi`), `missing` has the full ranges. */
-type PickResult = { readonly picks: readonly VipPick[]; readonly missing: readonly Section[] };
+type PickResult = { readonly picks: readonly VipPick[]; readonly fullSections: readonly PoolSection[] };
 
 /** Chooses the VIPs that the Service lacks and marks them as used. If a required VIP is unavailable, it gets no new VIP at all. */
-export function choose(
-  claimant: Claimant,
+export function chooseVips(
+  requester: VipRequester,
   current: readonly LocatedVip[],
   demand: PossibleDemand,
   supply: VipSupply,
-): Choice {
-  const released = current.filter((each) => !demand.keep.includes(each));
-  const context: ChoiceContext = { ...supply, claimant, demand, released, picks: [] };
+): VipChoice {
+  const releasedVips = current.filter((each) => !demand.keep.includes(each));
+  const context: ChoiceContext = { ...supply, requester, demand, releasedVips, picks: [] };
   const exact: VipPick[] = [];
   for (const wanted of demand.exact) {
     const pick = pickExact(wanted, { ...context, picks: exact });
@@ -93,23 +93,26 @@ export function choose(
   const picked = pickMissingFamilies({ ...context, picks: exact });
   if (picked === undefined) return { kind: 'refused', refusal: exhaustedRefusal(context) };
   if ('lease' in picked) return picked;
-  const { picks, missing } = pickEach(demand.extraSections, [], { ...context, picks: picked.picks });
-  for (const pick of picks) supply.ledger.assign(pick.vip, claimant, pick.isUnprobed);
+  const { picks, fullSections } = pickFromEachSection(demand.extraSections, [], {
+    ...context,
+    picks: picked.picks,
+  });
+  for (const pick of picks) supply.ledger.assign(pick.vip, requester, pick.isUnprobed);
   const vips = picks.map(({ vip }) => vip);
-  supply.quotas.exchange(released, vips, claimant);
-  const [first] = [...picked.missing, ...missing];
+  supply.quotas.exchange(releasedVips, vips, requester);
+  const [first] = [...picked.fullSections, ...fullSections];
   return { kind: 'chosen', picks, unmet: first && sectionRefusal(first, { ...context, picks }) };
 }
 
 /** Returns why the Service cannot have the address: it is in use, or a pool rule forbids it and it is not reserved for the Service. */
 function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
-  const { claimant, ledger, restricted, quotas, replacedVips, released, picks } = context;
+  const { requester, ledger, restricted, quotas, replacedVips, releasedVips, picks } = context;
   const { pool } = vip.range;
-  const { key } = claimant.service;
+  const { key } = requester.service;
   if (replacedVips.has(vip.ip))
     return { code: 'address-taken', reason: `${vip.ip} is being replaced (lbctl reassign)` };
   const taken =
-    ledger.refusalFor(vip, claimant) ??
+    ledger.refusalFor(vip, requester) ??
     (isHostPool(pool)
       ? hostRefusal(vip, context)
       : (ipamRefusal(vip, context) ?? protectionRefusal(vip, context) ?? excessLeaseRefusal(vip, context)));
@@ -117,14 +120,14 @@ function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const reason =
     withheldReason(vip, key) ??
     (ledger.has(vip) ? undefined : restricted.keepReleasedReason(vip, key)) ??
-    sharingRuleRefusal(pool, claimant, ledger.holders(vip));
+    sharingRuleRefusal(pool, requester, ledger.holders(vip));
   if (reason !== undefined) return { code: 'address-withheld', reason };
   const others = picks.map((pick) => pick.vip);
-  return quotas.refusalFor(vip, claimant, released, others);
+  return quotas.refusalFor(vip, requester, releasedVips, others);
 }
 
-function hostAvailability({ ip }: PoolVip, { claimant, hostVips }: ChoiceContext): AddressAvailability {
-  return hostVips?.availabilityOf(claimant.service, ip) ?? { kind: 'unknown' };
+function hostAvailability({ ip }: PoolVip, { requester, hostVips }: ChoiceContext): AddressAvailability {
+  return hostVips?.availabilityOf(requester.service, ip) ?? { kind: 'unknown' };
 }
 
 /** Refuses a host's own IP as a VIP if the host needs that IP for itself, or already uses one of the Service's ports. */
@@ -134,19 +137,19 @@ function hostRefusal(vip: PoolVip, context: ChoiceContext): Refusal | undefined 
 }
 
 /** Refuses an address that the pool's external IPAM has recorded for another user. */
-function ipamRefusal(vip: PoolVip, { claimant, ledger, restricted }: ChoiceContext): Refusal | undefined {
-  const reason = ledger.has(vip) ? undefined : restricted.ipamReason(vip, claimant.service.key);
+function ipamRefusal(vip: PoolVip, { requester, ledger, restricted }: ChoiceContext): Refusal | undefined {
+  const reason = ledger.has(vip) ? undefined : restricted.ipamReason(vip, requester.service.key);
   return reason === undefined ? undefined : { code: 'address-taken', reason };
 }
 
 /** Refuses a free address that the cluster depends on, such as the API server's, unless this Service is the one meant to serve it. */
 function protectionRefusal(
   vip: PoolVip,
-  { claimant, ledger, former, protectionOf }: ChoiceContext,
+  { requester, ledger, former, protectionOf }: ChoiceContext,
 ): Refusal | undefined {
   if (ledger.has(vip)) return undefined;
   const { ip, range } = vip;
-  const { key } = claimant.service;
+  const { key } = requester.service;
   const isOwnVip = () =>
     former.of(key)?.addresses.includes(ip) === true || range.pool.reservedFor.get(ip)?.includes(key) === true;
   const protection = protectionOf(
@@ -160,18 +163,21 @@ function protectionRefusal(
 function excessLeaseRefusal(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const { pool } = vip.range;
   if (!isDhcp(pool) || context.ledger.has(vip)) return undefined;
-  const isReplacing = context.claimant.current.some(({ range }) => range?.pool === pool);
+  const isReplacing = context.requester.current.some(({ range }) => range?.pool === pool);
   return isReplacing ? undefined : leaseLimitRefusal(pool, context);
 }
 
-function pickExact({ vip, source }: ExactAddress, context: ChoiceContext): VipPick | Refusal | LeaseChoice {
+function pickExact(
+  { vip, source }: ExactAddress,
+  context: ChoiceContext,
+): VipPick | Refusal | DhcpLeaseChoice {
   const { ip } = vip;
   const pool = `pool "${vip.range.pool.name}"`;
   const requested =
     source === undefined ? `${pool} reserves ${ip} for this Service` : `${source} requests ${ip}`;
   const conflict = refusalFor(vip, context);
   if (conflict !== undefined) return { code: conflict.code, reason: `${requested}: ${conflict.reason}` };
-  if (!needsNoLease(vip, context)) {
+  if (!needsNoDhcpLease(vip, context)) {
     const refusal = leaseRefusal(vip.range.pool, context);
     if (refusal !== undefined) return { ...refusal, reason: `${requested}: ${refusal.reason}` };
     return requestLease(vip.range.pool, { ip, isExact: true }, context);
@@ -188,7 +194,7 @@ function pickExact({ vip, source }: ExactAddress, context: ChoiceContext): VipPi
 function pickUnlessBlocked(vip: PoolVip, why: string, context: ChoiceContext): VipPick | Blocked {
   const { ledger, freeAddresses } = context;
   if (isHostPool(vip.range.pool)) return pickHostIp(vip, why, context);
-  if (ledger.has(vip) && !ledger.isPromised(vip.ip))
+  if (ledger.has(vip) && !ledger.isSetAside(vip.ip))
     return { vip, isUnprobed: ledger.isUnprobed(vip.ip), why: `${why}, shared` };
   const availability = freeAddresses.check({ ...vip, unusable: undefined });
   return availability.kind === 'blocked'
@@ -203,26 +209,27 @@ function pickHostIp(vip: PoolVip, why: string, context: ChoiceContext): VipPick 
 type Blocked = Extract<AddressAvailability, { kind: 'blocked' }>;
 
 /** Picks a VIP for each missing IP family, from the first pool that has none of them exhausted. PreferDualStack accepts just one. */
-function pickMissingFamilies(context: ChoiceContext): PickResult | LeaseChoice | undefined {
-  const { demand, claimant, picks } = context;
-  const noNewPicks: PickResult = { picks, missing: [] };
+function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoice | undefined {
+  const { demand, requester, picks } = context;
+  const noNewPicks: PickResult = { picks, fullSections: [] };
   if (demand.missingFamilies.length === 0) return noNewPicks;
   const former = formerPicks(context);
   let best: PickResult | undefined;
   for (const pool of orderPools(former, context)) {
     const offered = demand.missingFamilies.filter((family) => pool.ranges[family].length > 0);
-    const wantsEachEntry = isMulti(pool, claimant);
+    const wantsEachEntry = isMulti(pool, requester);
     const sections = offered.flatMap((family) =>
       wantsEachEntry ? pool.entries[family] : [pool.ranges[family]],
     );
-    const { missing, ...picked } = pickEach(sections, former, context);
+    const { fullSections, ...picked } = pickFromEachSection(sections, former, context);
     const pickedFamilies = new Set(picked.picks.slice(picks.length).map(({ vip }) => vip.range.family));
-    const result = { ...picked, missing: wantsEachEntry ? missing : [] };
+    const result = { ...picked, fullSections: wantsEachEntry ? fullSections : [] };
     if (pickedFamilies.size === offered.length) return result;
     if (pickedFamilies.size > 0) best ??= result;
     if (!isDhcp(pool)) continue;
-    const sharedWith = context.leaseWaiters.get(pool)?.find((other) => willShare(claimant, other))
-      ?.service.key;
+    const sharedWith = context.dhcpLeaseWaiters
+      .get(pool)
+      ?.find((other) => canShareDhcpLease(requester, other))?.service.key;
     if (sharedWith !== undefined)
       return { kind: 'leasing', pool, lease: { ip: undefined, isExact: false, sharedWith } };
     if (leaseRefusal(pool, context) !== undefined) continue;
@@ -233,7 +240,7 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | LeaseChoice |
 }
 
 /** Whether the Service can share `other`'s pending DHCP lease. Only within a namespace, or another tenant could delay its VIP. */
-function willShare({ service, sharingKey, ports }: Claimant, other: Claimant): boolean {
+function canShareDhcpLease({ service, sharingKey, ports }: VipRequester, other: VipRequester): boolean {
   return (
     sharingKey !== undefined &&
     sharingKey === other.sharingKey &&
@@ -243,13 +250,13 @@ function willShare({ service, sharingKey, ports }: Claimant, other: Claimant): b
 }
 
 /** Picks one VIP from each list of ranges: the Service's former VIP, else a VIP that it can share, else the lowest free address. */
-function pickEach(
-  sections: readonly Section[],
+function pickFromEachSection(
+  sections: readonly PoolSection[],
   former: readonly VipPick[],
   context: ChoiceContext,
 ): PickResult {
   const picks = [...context.picks];
-  const missing: Section[] = [];
+  const fullSections: PoolSection[] = [];
   for (const section of sections) {
     if (context.demand.keep.length + picks.length >= MAX_SERVICE_VIPS) break;
     const current = { ...context, picks };
@@ -257,22 +264,22 @@ function pickEach(
       former.find(({ vip }) => isInSection(vip, section) && refusalFor(vip, current) === undefined) ??
       pickShared(section, current) ??
       pickLowestFree(section, current);
-    if (pick === undefined) missing.push(section);
+    if (pick === undefined) fullSections.push(section);
     else picks.push(pick);
   }
-  return { picks, missing };
+  return { picks, fullSections };
 }
 
 /** Orders the pools that the Service may use: first those of its former VIPs, then those with a VIP it can share, then the rest. */
 function orderPools(former: readonly VipPick[], context: ChoiceContext): readonly Pool[] {
-  const { demand, claimant } = context;
+  const { demand, requester } = context;
   if (demand.candidatePools.length < 2) return demand.candidatePools;
   const formerPools = demand.candidatePools.filter(
     (pool) =>
       former.some(({ vip }) => vip.range.pool === pool) ||
       (isDhcp(pool) && formerVipIn(pool, context) !== undefined),
   );
-  if (claimant.sharingKey === undefined && formerPools.length === 0) return demand.candidatePools;
+  if (requester.sharingKey === undefined && formerPools.length === 0) return demand.candidatePools;
   const canJoin = (pool: Pool) =>
     demand.missingFamilies.some((family) => pickShared(pool.ranges[family], context) !== undefined);
   return [...new Set([...formerPools, ...demand.candidatePools.filter(canJoin), ...demand.candidatePools])];
@@ -280,14 +287,14 @@ function orderPools(former: readonly VipPick[], context: ChoiceContext): readonl
 
 /** Returns the Service's addresses from external IPAM or DHCP, then its former VIPs, if they are free and in a pool that it may use. */
 function formerPicks(context: ChoiceContext): readonly VipPick[] {
-  const { claimant, demand, former, restricted } = context;
-  const { key } = claimant.service;
+  const { requester, demand, former, restricted } = context;
+  const { key } = requester.service;
   const recorded = restricted.recordedFor(key);
   const formerVips = former.of(key)?.addresses ?? [];
   return [...recorded, ...formerVips].flatMap((ip): readonly VipPick[] => {
-    const vip = locateWithCurrentPrefix(claimant.pools, ip);
+    const vip = locateWithCurrentPrefix(requester.pools, ip);
     if (!isInPool(vip) || !demand.candidatePools.includes(vip.range.pool)) return [];
-    if (refusalFor(vip, context) !== undefined || !needsNoLease(vip, context)) return [];
+    if (refusalFor(vip, context) !== undefined || !needsNoDhcpLease(vip, context)) return [];
     const origin = isDhcp(vip.range.pool) ? 'leased from the DHCP server' : 'recorded for this Service';
     const why = formerVips.includes(ip) ? 'it had this VIP before' : origin;
     const pick = pickUnlessBlocked(vip, why, context);
@@ -296,54 +303,54 @@ function formerPicks(context: ChoiceContext): readonly VipPick[] {
 }
 
 /** Returns the Service's former VIP in this pool. */
-function formerVipIn(pool: Pool, { claimant, former }: ChoiceContext): Ip | undefined {
-  const formerVips = former.of(claimant.service.key)?.addresses;
-  return formerVips?.find((ip) => locate(claimant.pools, ip).range?.pool === pool);
+function formerVipIn(pool: Pool, { requester, former }: ChoiceContext): Ip | undefined {
+  const formerVips = former.of(requester.service.key)?.addresses;
+  return formerVips?.find((ip) => locate(requester.pools, ip).range?.pool === pool);
 }
 
 /** Whether the address needs no new DHCP lease: its pool has no DHCP, a Service has it, or it is leased to this Service. */
-function needsNoLease(vip: PoolVip, { claimant, ledger, restricted }: ChoiceContext): boolean {
+function needsNoDhcpLease(vip: PoolVip, { requester, ledger, restricted }: ChoiceContext): boolean {
   return (
     !isDhcp(vip.range.pool) ||
     ledger.has(vip) ||
-    restricted.recordedFor(claimant.service.key).includes(vip.ip)
+    restricted.recordedFor(requester.service.key).includes(vip.ip)
   );
 }
 
 /** Returns why the Service cannot get a DHCP lease from the pool, or undefined if it can. */
 function leaseRefusal(pool: Pool, context: ChoiceContext): Refusal | undefined {
-  const { claimant, restricted, quotas, released } = context;
-  const [leased] = restricted.recordedFor(claimant.service.key);
+  const { requester, restricted, quotas, releasedVips } = context;
+  const [leased] = restricted.recordedFor(requester.service.key);
   if (leased === undefined)
-    return leaseLimitRefusal(pool, context) ?? quotas.leaseRefusalFor(pool, claimant, released);
-  const vip = locate(claimant.pools, leased);
-  const isNew = isInPool(vip) && !claimant.current.some(({ ip }) => ip === leased);
+    return leaseLimitRefusal(pool, context) ?? quotas.leaseRefusalFor(pool, requester, releasedVips);
+  const vip = locate(requester.pools, leased);
+  const isNew = isInPool(vip) && !requester.current.some(({ ip }) => ip === leased);
   const reason = `the DHCP server leased ${leased} to this Service, and leases only one address per Service`;
   return (isNew ? refusalFor(vip, context) : undefined) ?? { code: 'address-taken', reason };
 }
 
-function leaseLimitRefusal(pool: Pool, { ledger, leaseWaiters }: ChoiceContext): Refusal | undefined {
+function leaseLimitRefusal(pool: Pool, { ledger, dhcpLeaseWaiters }: ChoiceContext): Refusal | undefined {
   const { maxLeases = 0 } = pool.rules ?? {};
-  if (ledger.allocated(pool) + (leaseWaiters.get(pool)?.length ?? 0) < maxLeases) return undefined;
+  if (ledger.allocatedCount(pool) + (dhcpLeaseWaiters.get(pool)?.length ?? 0) < maxLeases) return undefined;
   const reason = `${describePool(pool)} has reached its limit of DHCP leases: max_leases is ${maxLeases}`;
   return { code: 'pool-exhausted', reason };
 }
 
 function requestLease(
   pool: Pool,
-  lease: LeaseRequest,
-  { leaseWaiters, quotas, claimant }: ChoiceContext,
-): LeaseChoice {
-  leaseWaiters.set(pool, [...(leaseWaiters.get(pool) ?? []), claimant]);
-  quotas.awaitLease(pool, claimant);
+  lease: DhcpLeaseRequest,
+  { dhcpLeaseWaiters, quotas, requester }: ChoiceContext,
+): DhcpLeaseChoice {
+  dhcpLeaseWaiters.set(pool, [...(dhcpLeaseWaiters.get(pool) ?? []), requester]);
+  quotas.awaitLease(pool, requester);
   return { kind: 'leasing', pool, lease };
 }
 
-function pickShared(section: Section, context: ChoiceContext): VipPick | undefined {
-  const { claimant, ledger } = context;
-  const key = claimant.sharingKey;
+function pickShared(section: PoolSection, context: ChoiceContext): VipPick | undefined {
+  const { requester, ledger } = context;
+  const key = requester.sharingKey;
   if (key === undefined) return undefined;
-  for (const vip of ledger.shareable(claimant)) {
+  for (const vip of ledger.shareable(requester)) {
     if (!isInSection(vip, section) || isHostPool(vip.range.pool)) continue;
     if (refusalFor(vip, context) !== undefined) continue;
     return { vip, isUnprobed: ledger.isUnprobed(vip.ip), why: `shared under key ${JSON.stringify(key)}` };
@@ -351,7 +358,7 @@ function pickShared(section: Section, context: ChoiceContext): VipPick | undefin
   return undefined;
 }
 
-function pickLowestFree(section: Section, context: ChoiceContext): VipPick | undefined {
+function pickLowestFree(section: PoolSection, context: ChoiceContext): VipPick | undefined {
   const candidate = context.freeAddresses.lowest(section);
   if (candidate === undefined || refusalFor(candidate.vip, context) !== undefined) return undefined;
   if (isHostPool(candidate.vip.range.pool))
@@ -360,7 +367,7 @@ function pickLowestFree(section: Section, context: ChoiceContext): VipPick | und
 }
 
 /** Explains why a Service that wants a VIP from each range of its pool (`multi`) gets none from this range. */
-function sectionRefusal(section: Section, context: ChoiceContext): Refusal {
+function sectionRefusal(section: PoolSection, context: ChoiceContext): Refusal {
   const free = context.freeAddresses.lowest(section);
   const objection = free && refusalFor(free.vip, context);
   const reason = `the Service should also have a VIP from ${describeSection(section)} (multi), but no address is free there`;
@@ -396,16 +403,18 @@ function describeExhausted(pool: Pool, context: ChoiceContext): Refusal {
       : '';
   const refusal = isDhcp(pool) ? leaseRefusal(pool, context) : undefined;
   if (refusal !== undefined) return refusal;
-  const parts = [`${ledger.allocated(pool)} in use`];
+  const parts = [`${ledger.allocatedCount(pool)} in use`];
   const withheld = ledger.withheld(pool);
   if (withheld > 0n) parts.push(`${withheld} withheld by the pool's rules`);
-  const restricted = freeAddresses.keptCount(pool);
+  const restricted = freeAddresses.keepReleasedCount(pool);
   if (restricted > 0) parts.push(`${restricted} held for Services that had them before`);
-  const recorded = freeAddresses.recordedCount(pool);
+  const recorded = freeAddresses.externalIpamCount(pool);
   if (recorded > 0) parts.push(`${recorded} in use in ${pool.rules?.externalIpam}`);
   const example = freeAddresses.firstBlocked(pool);
   if (example !== undefined) {
-    const which = freeAddresses.gaveUp(pool) ? `the ${MAX_BLOCKED_SKIPS} lowest others` : 'the others';
+    const which = freeAddresses.hasSearchGivenUp(pool)
+      ? `the ${MAX_BLOCKED_SKIPS} lowest others`
+      : 'the others';
     parts.push(`${which} are blocked, such as ${example.ip}: ${example.reason}`);
   }
   const reason = `${describePool(pool)} has no free ${kind}address: ${parts.join(', ')}`;

@@ -6,7 +6,7 @@ import { hostPartOf, isHostPart, isUniqueLocal, withPrefix } from '../lib/host-p
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { quote } from '../lib/text/quote.ts';
-import { grantOf, hasJoined, recordedGrant } from './grant.ts';
+import { formatSharingRecord, hasJoined, sharingRecordOf } from './grant.ts';
 import {
   isDhcp,
   isHostPool,
@@ -28,10 +28,10 @@ import {
   sharedWithoutKey,
 } from './requests.ts';
 import { type Demand, demandOf, effectiveRequests, unknownPoolWarning } from './service-request.ts';
-import type { Allocation, Grant, Refusal } from './types.ts';
+import type { Allocation, Refusal, SharingRecord } from './types.ts';
 
 /** A Service with its parsed VIP requests and current VIPs. Cached per Service object, so that unchanged Services cost little. */
-export type Claimant = ServiceRequests & {
+export type VipRequester = ServiceRequests & {
   readonly service: Service;
   /** `managed`: lbd serves the Service. `unmanaged`: lbd does not, but its status has an IP from lbd's pools. `irrelevant`: all others. */
   readonly role: 'managed' | 'unmanaged' | 'irrelevant';
@@ -54,15 +54,15 @@ export type Claimant = ServiceRequests & {
   /** VIPs that the Service may share without a sharing key: as in kube-vip and OpenELB, requesting the same IP is enough. */
   readonly sharedWithoutKey: readonly Ip[];
   /** The Service's ports or sharing key differ from those that lbd last recorded in its `Allocated` condition (grant.ts). */
-  readonly hasOutdatedGrant: boolean;
+  readonly hasUnrecordedEdit: boolean;
   /** A warning about ignored annotations. It does not block the allocation. */
   readonly warning: Refusal | undefined;
   /** Which VIPs the Service keeps and which it needs, unless it loses one in a conflict with another Service. */
   readonly demand: Demand;
   /** The ready-made allocation of a Service that needs no new VIP. It applies unless the Service has a conflict with another. */
-  readonly decided: Allocation | undefined;
+  readonly settledResult: Allocation | undefined;
   readonly pools: Pools;
-  readonly served: ServedClasses;
+  readonly servedClasses: ServedClasses;
   /** The labels of the Service's namespace. Undefined until they are known. */
   readonly namespaceLabels: Labels | undefined;
 };
@@ -80,42 +80,46 @@ export type Renumbering = {
 };
 
 /** The configuration with which Services are parsed. Parsed Services stay cached while these fields are the same objects. */
-export type ClaimantConfig = {
+export type RequesterConfig = {
   readonly pools: Pools;
-  readonly served: ServedClasses;
+  readonly servedClasses: ServedClasses;
   /** The labels of all namespaces. Undefined until they are known, or if no pool needs them. */
   readonly namespaces: NamespaceLabels | undefined;
 };
 
-const claimants = new WeakMap<Service, Claimant>();
-const lastLists = new WeakMap<Pools, { readonly claimants: Claimant[]; config: ClaimantConfig }>();
+const requesters = new WeakMap<Service, VipRequester>();
+const lastLists = new WeakMap<Pools, { readonly requesters: VipRequester[]; config: RequesterConfig }>();
 
 /**
  * Parses the Services' VIP requests. The next call overwrites the result. A Service is first looked up at its index in the previous
  * result, because the order rarely changes, and 10,000 WeakMap lookups cost more than the rest of the run.
  */
-export function claimantsOf(services: Iterable<Service>, config: ClaimantConfig): readonly Claimant[] {
-  return readClaimants(services, config, () => false).claimants;
+export function parseRequesters(
+  services: Iterable<Service>,
+  config: RequesterConfig,
+): readonly VipRequester[] {
+  return parseRequestersUntil(services, config, () => false).requesters;
 }
 
-/** Parses Services into the cache of `claimantsOf()` (0.3 s per 10,000). Returns false if time ran out; the next call resumes. */
-export function preloadClaimants(
+/** Parses Services into the cache of `parseRequesters()` (0.3 s per 10,000). Returns false if time ran out; the next call resumes. */
+export function preloadRequesters(
   services: Iterable<Service>,
-  config: ClaimantConfig,
+  config: RequesterConfig,
   isTimeUp: () => boolean,
 ): boolean {
-  return readClaimants(services, config, isTimeUp).isComplete;
+  return parseRequestersUntil(services, config, isTimeUp).isComplete;
 }
 
-function readClaimants(
+function parseRequestersUntil(
   services: Iterable<Service>,
-  config: ClaimantConfig,
+  config: RequesterConfig,
   isTimeUp: () => boolean,
-): { readonly claimants: readonly Claimant[]; readonly isComplete: boolean } {
-  const last = lastLists.get(config.pools) ?? { claimants: [], config };
-  const { claimants: list } = last;
-  const { served, namespaces } = config;
-  const isSameConfig = isSameServed(last.config.served, served) && last.config.namespaces === namespaces;
+): { readonly requesters: readonly VipRequester[]; readonly isComplete: boolean } {
+  const last = lastLists.get(config.pools) ?? { requesters: [], config };
+  const { requesters: list } = last;
+  const { servedClasses, namespaces } = config;
+  const isSameConfig =
+    isSameServed(last.config.servedClasses, servedClasses) && last.config.namespaces === namespaces;
   let length = 0;
   let isComplete = true;
   for (const service of services) {
@@ -123,7 +127,7 @@ function readClaimants(
     if (!isSameConfig || list[length]?.service !== service) {
       isComplete = !isTimeUp();
       if (!isComplete) break;
-      list[length] = claimantOf(service, config);
+      list[length] = cachedRequesterOf(service, config);
     }
     length += 1;
   }
@@ -131,7 +135,7 @@ function readClaimants(
   list.length = length;
   last.config = config;
   lastLists.set(config.pools, last);
-  return { claimants: list, isComplete };
+  return { requesters: list, isComplete };
 }
 
 function isSameServed(left: ServedClasses, right: ServedClasses): boolean {
@@ -139,28 +143,28 @@ function isSameServed(left: ServedClasses, right: ServedClasses): boolean {
 }
 
 /** Parses a Service's VIP requests. The result is cached until the pools, load balancer classes or namespace labels change. */
-function claimantOf(service: Service, config: ClaimantConfig): Claimant {
-  const { pools, served, namespaces } = config;
+function cachedRequesterOf(service: Service, config: RequesterConfig): VipRequester {
+  const { pools, servedClasses, namespaces } = config;
   const namespaceLabels = namespaces?.get(service.namespace);
-  const cached = claimants.get(service);
+  const cached = requesters.get(service);
   const isCacheValid =
     cached?.pools === pools &&
-    isSameServed(cached.served, served) &&
+    isSameServed(cached.servedClasses, servedClasses) &&
     cached.namespaceLabels === namespaceLabels;
   if (isCacheValid) return cached;
-  const claimant = readClaimant(service, { pools, served, namespaceLabels });
-  claimants.set(service, claimant);
-  return claimant;
+  const requester = parseRequester(service, { pools, servedClasses, namespaceLabels });
+  requesters.set(service, requester);
+  return requester;
 }
 
-function readClaimant(
+function parseRequester(
   service: Service,
-  config: Pick<Claimant, 'pools' | 'served' | 'namespaceLabels'>,
-): Claimant {
-  const { pools, served, namespaceLabels } = config;
-  const { compat } = served;
+  config: Pick<VipRequester, 'pools' | 'servedClasses' | 'namespaceLabels'>,
+): VipRequester {
+  const { pools, servedClasses, namespaceLabels } = config;
+  const { compat } = servedClasses;
   const status = readStatus(service, pools);
-  const isManaged = service.type === 'LoadBalancer' && isServed(service, served);
+  const isManaged = service.type === 'LoadBalancer' && isServed(service, servedClasses);
   const requests = {
     service,
     namespaceLabels,
@@ -173,7 +177,7 @@ function readClaimant(
     isManaged && !(service.deleting && current.length === 0) ? 'managed' : fallbackRole(isManaged, current);
   const sharing = {
     sharingKey: annotationValue(service, ANNOTATIONS.sharingKey, compat),
-    sharedWithoutKey: sharedWithoutKey(requests.request, compat),
+    sharedWithoutKey: sharedWithoutKey(requests.addressRequest, compat),
   };
   const draft = {
     role,
@@ -183,21 +187,21 @@ function readClaimant(
     ...requests,
     ...sharing,
     ports: service.ports.map(({ protocol, port }) => `${protocol}/${port}`),
-    hasOutdatedGrant:
+    hasUnrecordedEdit:
       service.conditions?.[ALLOCATED]?.status === 'True' &&
-      recordedGrant(service) !== grantFor({ service, ...sharing }, current).grant,
+      sharingRecordOf(service) !== sharingRecordFor({ service, ...sharing }, current).sharingRecord,
     warning: isManaged
       ? ignoredAnnotationsWarning(
           service,
           compat,
-          unknownPoolWarning(effectiveRequests(current, requests).wantedPools, pools),
+          unknownPoolWarning(effectiveRequests(current, requests).poolRequest, pools),
         )
       : undefined,
     demand: demandOf(requests, current, pools),
     pools,
-    served,
+    servedClasses,
   } as const;
-  return { ...draft, decided: allocationIfUnchanged(draft) };
+  return { ...draft, settledResult: allocationIfUnchanged(draft) };
 }
 
 function requestsOf(
@@ -205,11 +209,11 @@ function requestsOf(
   compat: Compat | undefined,
   pools: Pools,
   current: readonly LocatedVip[],
-): ServiceRequests & Pick<Claimant, 'multi'> {
+): ServiceRequests & Pick<VipRequester, 'multi'> {
   const isAssignable = (ip: Ip) => locate(pools, ip).range?.isExcluded === false;
   return {
-    request: expandHostParts(requestedAddresses(service, compat, isAssignable), pools, current),
-    wantedPools:
+    addressRequest: expandHostParts(requestedAddresses(service, compat, isAssignable), pools, current),
+    poolRequest:
       requestedPools(service, compat) ?? dhcpRequest(service, compat ?? [], () => dhcpPools(pools)),
     multi: annotationValue(service, ANNOTATIONS.multi, compat),
   };
@@ -243,28 +247,28 @@ function dhcpPools({ list }: Pools): readonly string[] {
 }
 
 const NO_REQUESTS: ReturnType<typeof requestsOf> = {
-  request: { kind: 'none' },
-  wantedPools: undefined,
+  addressRequest: { kind: 'none' },
+  poolRequest: undefined,
   multi: undefined,
 };
 
-const poolKeepingCache = new WeakMap<Claimant, Claimant>();
+const poolKeepingCache = new WeakMap<VipRequester, VipRequester>();
 
 /** Returns a cached copy of the parsed Service that keeps its VIPs although a configuration change moved them to other pools. */
-export function keepingCurrentPools(claimant: Claimant): Claimant {
-  const cached = poolKeepingCache.get(claimant);
+export function keepingCurrentPools(requester: VipRequester): VipRequester {
+  const cached = poolKeepingCache.get(requester);
   if (cached !== undefined) return cached;
   // A Service without VIPs has nothing to keep, so its `demand` need not be recomputed.
-  if (claimant.current.length === 0) {
-    const waiting = { ...claimant, keepsAnyPool: true } as const;
-    poolKeepingCache.set(claimant, waiting);
+  if (requester.current.length === 0) {
+    const waiting = { ...requester, keepsAnyPool: true } as const;
+    poolKeepingCache.set(requester, waiting);
     return waiting;
   }
-  const { decided: _, ...draft } = claimant;
-  const demand = demandOf({ ...claimant, keepsAnyPool: true }, claimant.current, claimant.pools);
+  const { settledResult: _, ...draft } = requester;
+  const demand = demandOf({ ...requester, keepsAnyPool: true }, requester.current, requester.pools);
   const keeper = { ...draft, demand, keepsAnyPool: true } as const;
-  const result = { ...keeper, decided: allocationIfUnchanged(keeper) };
-  poolKeepingCache.set(claimant, result);
+  const result = { ...keeper, settledResult: allocationIfUnchanged(keeper) };
+  poolKeepingCache.set(requester, result);
   return result;
 }
 
@@ -273,27 +277,27 @@ export function hasOnlyHostNames({
   current,
   invalidEntries,
   hostnames,
-}: Pick<Claimant, 'current' | 'invalidEntries' | 'hostnames'>): boolean {
+}: Pick<VipRequester, 'current' | 'invalidEntries' | 'hostnames'>): boolean {
   return hostnames.length > 0 && current.length + invalidEntries.length === 0;
 }
 
 /** Returns a copy of the parsed Service whose only VIPs are `current`. The other IPs in its status are treated as another controller's. */
-export function withOnlyVips(claimant: Claimant, current: readonly LocatedVip[]): Claimant {
-  const foreignIps = claimant.current.filter((vip) => !current.includes(vip)).map(({ ip }) => ip);
-  const { decided: _, ...rest } = claimant;
-  const demand = demandOf(claimant, current, claimant.pools);
-  const draft = { ...rest, current, demand, hostnames: [...claimant.hostnames, ...foreignIps] };
-  return { ...draft, decided: current.length === 0 ? undefined : allocationIfUnchanged(draft) };
+export function withOnlyVips(requester: VipRequester, current: readonly LocatedVip[]): VipRequester {
+  const foreignIps = requester.current.filter((vip) => !current.includes(vip)).map(({ ip }) => ip);
+  const { settledResult: _, ...rest } = requester;
+  const demand = demandOf(requester, current, requester.pools);
+  const draft = { ...rest, current, demand, hostnames: [...requester.hostnames, ...foreignIps] };
+  return { ...draft, settledResult: current.length === 0 ? undefined : allocationIfUnchanged(draft) };
 }
 
 /** Whether a VIP of the Service is in none of the pools that it requests, and is not requested by address either. */
 function isInOtherPool(requests: ServiceRequests, current: readonly LocatedVip[]): boolean {
-  const { wantedPools, request } = effectiveRequests(current, requests);
-  if (wantedPools === undefined) return false;
-  const requestedVips = request.kind === 'exact' ? request.addresses : [];
+  const { poolRequest, addressRequest } = effectiveRequests(current, requests);
+  if (poolRequest === undefined) return false;
+  const requestedVips = addressRequest.kind === 'exact' ? addressRequest.addresses : [];
   return current.some(
     ({ ip, range }) =>
-      range !== undefined && !requestedVips.includes(ip) && !wantedPools.names.includes(range.pool.name),
+      range !== undefined && !requestedVips.includes(ip) && !poolRequest.names.includes(range.pool.name),
   );
 }
 
@@ -304,7 +308,7 @@ function fallbackRole(isManaged: boolean, current: readonly LocatedVip[]): 'unma
 function readStatus(
   service: Service,
   pools: Pools,
-): Pick<Claimant, 'current' | 'invalidEntries' | 'hostnames'> {
+): Pick<VipRequester, 'current' | 'invalidEntries' | 'hostnames'> {
   const current: LocatedVip[] = [];
   const invalidEntries: string[] = [];
   const hostnames: string[] = [];
@@ -325,73 +329,74 @@ function readStatus(
   return { current, invalidEntries, hostnames };
 }
 
-function allocationIfUnchanged(claimant: Omit<Claimant, 'decided'>): Allocation | undefined {
-  const { role, service, current, demand } = claimant;
+function allocationIfUnchanged(requester: Omit<VipRequester, 'settledResult'>): Allocation | undefined {
+  const { role, service, current, demand } = requester;
   if (role === 'irrelevant') return undefined;
-  if (role === 'unmanaged') return service.type === 'LoadBalancer' ? undefined : releaseAllocation(claimant);
-  if (service.deleting) return settledAllocation(claimant, current, undefined);
+  if (role === 'unmanaged') return service.type === 'LoadBalancer' ? undefined : releaseAllocation(requester);
+  if (service.deleting) return settledAllocation(requester, current, undefined);
   const isSatisfied =
     demand.kind === 'possible' &&
     demand.exact.length === 0 &&
     demand.missingFamilies.length === 0 &&
     demand.extraSections.length === 0 &&
     demand.keep.length === current.length &&
-    claimant.invalidEntries.length === 0;
-  return isSatisfied ? settledAllocation(claimant, current, claimant.warning) : undefined;
+    requester.invalidEntries.length === 0;
+  return isSatisfied ? settledAllocation(requester, current, requester.warning) : undefined;
 }
 
-function releaseAllocation(claimant: Pick<Claimant, 'service' | 'current'>): Allocation {
-  const addresses = claimant.current.map((each) => each.ip);
+function releaseAllocation(requester: Pick<VipRequester, 'service' | 'current'>): Allocation {
+  const addresses = requester.current.map((each) => each.ip);
   return {
     kind: 'release',
-    service: claimant.service.key,
+    service: requester.service.key,
     addresses,
-    explain: `releases ${addresses.join(', ')}: its type is ${quote(claimant.service.type)}, not LoadBalancer`,
+    explain: `releases ${addresses.join(', ')}: its type is ${quote(requester.service.type)}, not LoadBalancer`,
   };
 }
 
 /** Builds the allocation for a Service whose status needs no change. */
 export function settledAllocation(
-  claimant: Pick<Claimant, 'service' | 'hostnames' | 'sharingKey' | 'sharedWithoutKey'> & ServiceRequests,
+  requester: Pick<VipRequester, 'service' | 'hostnames' | 'sharingKey' | 'sharedWithoutKey'> &
+    ServiceRequests,
   current: readonly LocatedVip[],
   unmet: Refusal | undefined,
 ): Allocation {
   const outsidePools = current.filter((each) => !isInPool(each)).map((each) => each.ip);
   const addresses = current.map((each) => each.ip);
   const parts = [`already has ${addresses.join(', ')}`];
-  if (isInOtherPool(claimant, current)) parts.push('it requests other pools, but already had this VIP');
+  if (isInOtherPool(requester, current)) parts.push('it requests other pools, but already had this VIP');
   if (outsidePools.length > 0)
     parts.push(`${outsidePools.join(', ')} is no longer in any pool, but a Service keeps its VIP`);
-  if (claimant.service.deleting) parts.push('it is being deleted and keeps the VIP until then');
+  if (requester.service.deleting) parts.push('it is being deleted and keeps the VIP until then');
   if (unmet !== undefined) parts.push(unmet.reason);
   return {
     kind: 'settled',
-    service: claimant.service.key,
+    service: requester.service.key,
     addresses,
-    foreign: [...outsidePools, ...claimant.hostnames],
+    foreign: [...outsidePools, ...requester.hostnames],
     unmet,
-    ...(isInOtherPool(claimant, current) ? { isInOtherPool: true } : {}),
-    ...grantFor(claimant, current),
+    ...(isInOtherPool(requester, current) ? { isInOtherPool: true } : {}),
+    ...sharingRecordFor(requester, current),
     explain: parts.join('; '),
   };
 }
 
 /** Returns the Service's ports and sharing key as text to record in its status. Empty if no other Service can share `vips`. */
-export function grantFor(
-  claimant: Pick<Claimant, 'service' | 'sharingKey' | 'sharedWithoutKey'>,
+export function sharingRecordFor(
+  requester: Pick<VipRequester, 'service' | 'sharingKey' | 'sharedWithoutKey'>,
   vips: readonly LocatedVip[],
-  isJoined = hasJoined(claimant.service),
-): { readonly grant?: Grant } {
+  isJoined = hasJoined(requester.service),
+): { readonly sharingRecord?: SharingRecord } {
   const isHostVip =
-    hasHostAddress(claimant.service) ||
+    hasHostAddress(requester.service) ||
     vips.some(({ range }) => range !== undefined && isHostPool(range.pool));
   const addresses = vips.map(({ ip }) => ip);
-  const grant = grantOf(claimant, addresses, isHostVip, isJoined);
-  return grant === undefined ? {} : { grant };
+  const sharingRecord = formatSharingRecord(requester, addresses, isHostVip, isJoined);
+  return sharingRecord === undefined ? {} : { sharingRecord };
 }
 
 /** Sorts the oldest Service first, so that it wins a free address that two Services request. This is a total order. */
-export function byAge(left: Claimant, right: Claimant): number {
+export function byAge(left: VipRequester, right: VipRequester): number {
   const a = left.service;
   const b = right.service;
   return a.createdAt - b.createdAt || compareTexts(a.uid, b.uid) || compareTexts(a.key, b.key);

@@ -1,8 +1,8 @@
 import { ALLOCATED } from '../kube/types.ts';
 import type { Ip } from '../lib/ip.ts';
-import { byAge, type Claimant, grantFor } from './claimant.ts';
+import { byAge, sharingRecordFor, type VipRequester } from './claimant.ts';
 import type { FormerLookup } from './former-addresses.ts';
-import { grantedPorts, recordedGrant, sharingTermsFor, sharingTermsIn } from './grant.ts';
+import { recordedPorts, sharingRecordOf, sharingTermsFor, sharingTermsIn } from './grant.ts';
 
 /**
  * Ranks Services whose statuses have the same VIP and that cannot all share it, the winner first. The Service that was edited ranks
@@ -15,77 +15,80 @@ import { grantedPorts, recordedGrant, sharingTermsFor, sharingTermsIn } from './
  * 4. It differs from its record in any way. This decides if the recorded port lists were truncated.
  * 5. It is newer.
  */
-export function rankClaims(
+export function rankConflicting(
   ip: Ip,
-  claimants: readonly Claimant[],
+  requesters: readonly VipRequester[],
   former: FormerLookup,
-): readonly Claimant[] {
-  const portTakers = findPortTakers(claimants);
-  const ranked = claimants.map((claimant) => ({
-    claimant,
-    takesPort: Number(portTakers.has(claimant)),
-    hasChangedSharing: Number(hasChangedSharing(claimant)),
-    historyRank: historyRank(ip, claimant, former),
+): readonly VipRequester[] {
+  const portTakers = findPortTakers(requesters);
+  const ranked = requesters.map((requester) => ({
+    requester,
+    takesPort: Number(portTakers.has(requester)),
+    hasChangedSharing: Number(hasChangedSharing(requester)),
+    historyRank: historyRank(ip, requester, former),
   }));
   ranked.sort(
     (left, right) =>
       left.takesPort - right.takesPort ||
       left.hasChangedSharing - right.hasChangedSharing ||
       left.historyRank - right.historyRank ||
-      Number(left.claimant.hasOutdatedGrant) - Number(right.claimant.hasOutdatedGrant) ||
-      byAge(left.claimant, right.claimant),
+      Number(left.requester.hasUnrecordedEdit) - Number(right.requester.hasUnrecordedEdit) ||
+      byAge(left.requester, right.requester),
   );
-  return ranked.map(({ claimant }) => claimant);
+  return ranked.map(({ requester }) => requester);
 }
 
 /** Returns the Services that have added a port of another Service on the VIP, judging by the ports recorded in their statuses. */
-function findPortTakers(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
+function findPortTakers(requesters: readonly VipRequester[]): ReadonlySet<VipRequester> {
   const usersByPort = new Map<string, number>();
-  for (const { ports } of claimants)
+  for (const { ports } of requesters)
     for (const name of ports) usersByPort.set(name, (usersByPort.get(name) ?? 0) + 1);
-  const grantRanks = new Map<Claimant, ReadonlyMap<string, number>>();
+  const portRanks = new Map<VipRequester, ReadonlyMap<string, number>>();
   const best = new Map<string, number>();
-  for (const claimant of claimants) {
-    const isGranted = grantedPorts(recordedGrant(claimant.service));
+  for (const requester of requesters) {
+    const isRecordedPort = recordedPorts(sharingRecordOf(requester.service));
     const ranksByPort = new Map<string, number>();
-    for (const [index, port] of claimant.service.ports.entries()) {
-      const name = claimant.ports[index] ?? '';
+    for (const [index, port] of requester.service.ports.entries()) {
+      const name = requester.ports[index] ?? '';
       if (usersByPort.get(name) === 1) continue;
-      const rank = GRANT_STRENGTHS.indexOf(isGranted(port));
+      const rank = PORT_RIGHT_RANKS.indexOf(isRecordedPort(port));
       ranksByPort.set(name, rank);
       best.set(name, Math.max(rank, best.get(name) ?? 0));
     }
-    grantRanks.set(claimant, ranksByPort);
+    portRanks.set(requester, ranksByPort);
   }
   const isOutranked = ([name, rank]: readonly [string, number]) => rank < (best.get(name) ?? 0);
-  return new Set(claimants.filter((claimant) => grantRanks.get(claimant)?.entries().some(isOutranked)));
+  return new Set(requesters.filter((requester) => portRanks.get(requester)?.entries().some(isOutranked)));
 }
 
 /** Ranks a Service's right to a port, weakest first: not among the ports recorded in its status, unknown, recorded. */
-const GRANT_STRENGTHS = [false, undefined, true];
+const PORT_RIGHT_RANKS = [false, undefined, true];
 
 /**
  * Whether `joining` must wait to share a VIP until the status of `holder` records its edited ports or sharing key. Otherwise `holder`
  * could undo the edit, and the two Services would conflict although both look unchanged.
  */
-export function blocksJoining(holder: Claimant, joining: Claimant, isHostVip: boolean): boolean {
-  const isGranted = grantedPorts(recordedGrant(holder.service));
-  return joining.service.ports.some((port) => isGranted(port)) || (!isHostVip && hasChangedSharing(holder));
+export function blocksJoining(holder: VipRequester, joining: VipRequester, isHostVip: boolean): boolean {
+  const isRecordedPort = recordedPorts(sharingRecordOf(holder.service));
+  return (
+    joining.service.ports.some((port) => isRecordedPort(port)) || (!isHostVip && hasChangedSharing(holder))
+  );
 }
 
-function hasChangedSharing(claimant: Claimant): boolean {
-  const { service, current } = claimant;
+function hasChangedSharing(requester: VipRequester): boolean {
+  const { service, current } = requester;
   if (service.conditions?.[ALLOCATED]?.status !== 'True') return true;
   const addresses = current.map(({ ip }) => ip);
-  return sharingTermsIn(recordedGrant(service)) !== sharingTermsFor(claimant, addresses);
+  return sharingTermsIn(sharingRecordOf(service)) !== sharingTermsFor(requester, addresses);
 }
 
 /** Ranks a Service by this host's last sight of it. 0: same VIP, ports and key. 1: never seen. 2: other ports or key. 3: another VIP. */
-function historyRank(ip: Ip, claimant: Claimant, former: FormerLookup): number {
-  const formerVips = former.of(claimant.service.key);
-  if (formerVips?.uid !== claimant.service.uid) return 1;
+function historyRank(ip: Ip, requester: VipRequester, former: FormerLookup): number {
+  const formerVips = former.of(requester.service.key);
+  if (formerVips?.uid !== requester.service.uid) return 1;
   if (!formerVips.addresses.includes(ip)) return 3;
-  return formerVips.grant === undefined || formerVips.grant === grantFor(claimant, claimant.current).grant
+  return formerVips.sharingRecord === undefined ||
+    formerVips.sharingRecord === sharingRecordFor(requester, requester.current).sharingRecord
     ? 0
     : 2;
 }

@@ -1,41 +1,45 @@
 import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { quote } from '../lib/text/quote.ts';
-import { type Choice, choose, type VipPick as PoolPick, type VipSupply } from './choose.ts';
-import { byAge, type Claimant, grantFor, settledAllocation } from './claimant.ts';
+import { chooseVips, type VipPick as PoolPick, type VipChoice, type VipSupply } from './choose.ts';
+import { byAge, settledAllocation, sharingRecordFor, type VipRequester } from './claimant.ts';
 import { decidingServices } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import type { FormerRangeSharing } from './former-range-sharing.ts';
 import { hasJoined } from './grant.ts';
-import { type Dispute, describeUnmanaged, type Ledger } from './ledger.ts';
+import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
 import { type Demand, demandOf } from './service-request.ts';
 import type { Allocation, HostIpReasons, Refusal } from './types.ts';
 
 /** A Service that needs a decision, because its status must change or conflicts with another Service's. */
 export type PendingService = {
-  readonly claimant: Claimant;
+  readonly requester: VipRequester;
   /** The VIPs in the Service's status that it did not lose in a conflict. */
   readonly current: readonly LocatedVip[];
   readonly lost: ReadonlyMap<Ip, Refusal>;
   readonly demand: Demand;
   /** By VIP: a Service that lbd does not manage, and whose status also has this Service's VIP. */
-  readonly unmanaged: ReadonlyMap<Ip, Claimant>;
+  readonly unmanaged: ReadonlyMap<Ip, VipRequester>;
   /** Another controller overwrote the Service's status, and `current` has the VIPs that the Service had before. */
   readonly isRestored?: true;
 };
 
 /** Removes the VIPs that the Service lost in a conflict, and recomputes which VIPs it needs. */
-export function pendingOf(claimant: Claimant, dispute: Dispute | undefined, pools: Pools): PendingService {
-  const { lost, unmanaged } = dispute ?? UNDISPUTED;
-  if (lost.size === 0) {
-    return { claimant, current: claimant.current, lost, demand: claimant.demand, unmanaged };
+export function pendingServiceOf(
+  requester: VipRequester,
+  conflict: VipConflict | undefined,
+  pools: Pools,
+): PendingService {
+  const { lostVips, unmanaged } = conflict ?? NO_CONFLICT;
+  if (lostVips.size === 0) {
+    return { requester, current: requester.current, lost: lostVips, demand: requester.demand, unmanaged };
   }
-  const current = claimant.current.filter((each) => !lost.has(each.ip));
-  return { claimant, current, lost, demand: demandOf(claimant, current, pools), unmanaged };
+  const current = requester.current.filter((each) => !lostVips.has(each.ip));
+  return { requester, current, lost: lostVips, demand: demandOf(requester, current, pools), unmanaged };
 }
 
-const UNDISPUTED: Dispute = { lost: new Map(), unmanaged: new Map() };
+const NO_CONFLICT: VipConflict = { lostVips: new Map(), unmanaged: new Map() };
 
 /**
  * Gives Services back the VIPs that another controller removed from their status. Call this once the ledger has the VIPs of all
@@ -48,21 +52,21 @@ export function restoreFormerVips(
   pools: Pools,
 ): PendingService[] {
   return pending.map((each) => {
-    const { claimant } = each;
-    const { key, uid, deleting } = claimant.service;
+    const { requester } = each;
+    const { key, uid, deleting } = requester.service;
     // Do not restore the VIPs of a Service that is being deleted, or whose status lbd itself emptied when it refused the Service.
-    const isWithdrawn = deleting || isRefused(claimant.service);
+    const isWithdrawn = deleting || isRefused(requester.service);
     const formerVips = each.current.length > 0 || isWithdrawn ? undefined : former.of(key);
     if (formerVips === undefined || formerVips.uid !== uid) return each;
     // Recheck the former VIPs as if they were still in the status: on a host's own IP, the Service may have added a port that the host uses.
     const ingress = formerVips.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: undefined }));
-    const restored = { ...claimant, service: { ...claimant.service, ingress } };
+    const restored = { ...requester, service: { ...requester.service, ingress } };
     const current = formerVips.addresses
       .map((ip) => locate(pools, ip))
       .filter((vip) => ledger.refusalFor(vip, restored) === undefined);
     if (current.length === 0) return each;
-    for (const vip of current) ledger.assign(vip, claimant, false);
-    return { ...each, current, demand: demandOf(claimant, current, pools), isRestored: true };
+    for (const vip of current) ledger.assign(vip, requester, false);
+    return { ...each, current, demand: demandOf(requester, current, pools), isRestored: true };
   });
 }
 
@@ -72,14 +76,14 @@ export function restoreFormerVips(
  */
 export function byPrecedence(left: PendingService, right: PendingService): number {
   return (
-    Number(followsHost(right)) - Number(followsHost(left)) ||
+    Number(mustFollowHostIp(right)) - Number(mustFollowHostIp(left)) ||
     Number(requestsExactVip(right)) - Number(requestsExactVip(left)) ||
     Number(isRenumbered(right)) - Number(isRenumbered(left)) ||
-    byAge(left.claimant, right.claimant)
+    byAge(left.requester, right.requester)
   );
 }
 
-function followsHost(pending: PendingService): boolean {
+function mustFollowHostIp(pending: PendingService): boolean {
   return (
     isRenumbered(pending) &&
     pending.demand.kind === 'possible' &&
@@ -87,8 +91,8 @@ function followsHost(pending: PendingService): boolean {
   );
 }
 
-function isRenumbered({ claimant, lost }: PendingService): boolean {
-  return claimant.renumbering !== undefined && lost.size === 0;
+function isRenumbered({ requester, lost }: PendingService): boolean {
+  return requester.renumbering !== undefined && lost.size === 0;
 }
 
 function requestsExactVip(pending: PendingService): boolean {
@@ -96,23 +100,23 @@ function requestsExactVip(pending: PendingService): boolean {
 }
 
 /** Decides one Service's allocation and records new VIPs in the ledger. Undefined if the Service is being deleted and has no VIP. */
-export function decide(
+export function decideAllocation(
   pending: PendingService,
   supply: VipSupply,
   formerRangeSharing: FormerRangeSharing,
 ): Allocation | undefined {
-  const { claimant, current, demand } = pending;
-  if (claimant.service.deleting) {
+  const { requester, current, demand } = pending;
+  if (requester.service.deleting) {
     // Resolve conflicts even for a Service that is being deleted: a finalizer can keep it forever, and kube-proxy still serves its IPs.
     const taken = pending.lost.values().find(({ code }) => code === 'address-taken');
     if (taken !== undefined) return refuse(pending, taken);
     const unmet = warningFor(pending, current);
-    return current.length === 0 ? undefined : settledAllocation(claimant, current, unmet);
+    return current.length === 0 ? undefined : settledAllocation(requester, current, unmet);
   }
-  const shared = hasEmptyStatus(pending) ? formerRangeSharing.shareableVipsFor(claimant, supply) : undefined;
+  const shared = hasEmptyStatus(pending) ? formerRangeSharing.shareableVipsFor(requester, supply) : undefined;
   if (shared !== undefined) return shareVips(pending, shared, supply);
   if (demand.kind === 'impossible') return refuse(pending, demand.refusal);
-  const choice = choose(claimant, current, demand, supply);
+  const choice = chooseVips(requester, current, demand, supply);
   if (choice.kind === 'refused') return refuse(pending, choice.refusal);
   // If an overwritten status must be restored, do that first: an additional VIP may take long, as when external IPAM is unreachable.
   const isWaiting = choice.kind === 'leasing' || choice.picks.some(({ isUnprobed }) => isUnprobed);
@@ -120,7 +124,7 @@ export function decide(
   if (choice.kind === 'leasing') return awaitLease(pending, demand.keep, choice);
   if (choice.picks.length === 0) return keepVips(pending, demand.keep, choice.unmet);
   return (
-    awaitGrant(pending, choice.picks, supply.ledger) ??
+    awaitSharingRecord(pending, choice.picks, supply.ledger) ??
     assignVips(pending, demand.keep, choice, supply.ledger)
   );
 }
@@ -130,31 +134,37 @@ function shareVips(
   vips: readonly LocatedVip[],
   { ledger, quotas }: VipSupply,
 ): Allocation {
-  for (const vip of vips) ledger.assign(vip, pending.claimant, false);
-  quotas.exchange([], vips, pending.claimant);
+  for (const vip of vips) ledger.assign(vip, pending.requester, false);
+  quotas.exchange([], vips, pending.requester);
   const picks = vips.map((vip) => ({ vip, isUnprobed: false, why: 'shared' }));
-  return awaitGrant(pending, picks, ledger) ?? assignVips(pending, [], { picks, unmet: undefined }, ledger);
+  return (
+    awaitSharingRecord(pending, picks, ledger) ?? assignVips(pending, [], { picks, unmet: undefined }, ledger)
+  );
 }
 
 /** Delays sharing a VIP until its holder's edited ports or key are in its status. Only Services without a VIP wait, to avoid deadlock. */
-function awaitGrant(pending: PendingService, picks: readonly Pick[], ledger: Ledger): Allocation | undefined {
+function awaitSharingRecord(
+  pending: PendingService,
+  picks: readonly ChosenVip[],
+  ledger: Ledger,
+): Allocation | undefined {
   if (!hasEmptyStatus(pending)) return undefined;
-  const [other] = picks.flatMap(({ vip }) => ledger.blockingHolder(vip.ip, pending.claimant) ?? []);
+  const [other] = picks.flatMap(({ vip }) => ledger.blockingHolder(vip.ip, pending.requester) ?? []);
   return other && postpone(pending, `waiting for the status of ${other.service.key} to record its change`);
 }
 
 /** Whether the Service has no VIP to keep and no status entry to remove. */
-export function hasEmptyStatus({ claimant, current }: PendingService): boolean {
+export function hasEmptyStatus({ requester, current }: PendingService): boolean {
   return (
-    current.length + claimant.current.length + claimant.invalidEntries.length === 0 &&
-    !claimant.service.deleting
+    current.length + requester.current.length + requester.invalidEntries.length === 0 &&
+    !requester.service.deleting
   );
 }
 
 /** Builds the allocation for a Service that must wait before it can choose a VIP. `explain` says what it waits for. */
-export function postpone({ claimant }: PendingService, explain: string): Allocation {
+export function postpone({ requester }: PendingService, explain: string): Allocation {
   const noVips = { addresses: [], current: [], unprobed: [], pool: undefined };
-  return { kind: 'probing', service: claimant.service.key, ...noVips, explain };
+  return { kind: 'probing', service: requester.service.key, ...noVips, explain };
 }
 
 /** Returns the Service's warning: that a Service not managed by lbd also has one of its VIPs, or else that annotations are ignored. */
@@ -164,17 +174,17 @@ function warningFor(pending: PendingService, kept: readonly LocatedVip[]): Refus
     if (unmanaged !== undefined)
       return { code: 'address-conflict', reason: describeUnmanaged(ip, unmanaged) };
   }
-  return pending.claimant.warning;
+  return pending.requester.warning;
 }
 
 /** Builds the allocation for a request that cannot be met. The Service keeps any VIPs that it has. */
 function refuse(pending: PendingService, refusal: Refusal): Allocation {
-  const { claimant, current } = pending;
+  const { requester, current } = pending;
   if (current.length > 0) return keepVips(pending, current, refusal);
   // Leave a host's IP in the status until lbd has a VIP to replace it, because another load balancer may serve the Service on that IP.
-  const lost = claimant.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
-  const stale = [...lost.map((each) => each.ip), ...claimant.invalidEntries];
-  return { kind: 'refused', service: claimant.service.key, ...refusal, stale, ...hostIpReasonsOf(pending) };
+  const lost = requester.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
+  const stale = [...lost.map((each) => each.ip), ...requester.invalidEntries];
+  return { kind: 'refused', service: requester.service.key, ...refusal, stale, ...hostIpReasonsOf(pending) };
 }
 
 function hostIpReasonsOf({ lost }: PendingService): { readonly hostIpReasons?: HostIpReasons } {
@@ -190,21 +200,21 @@ function keepVips(
   kept: readonly LocatedVip[],
   refusal: Refusal | undefined,
 ): Allocation {
-  const { claimant } = pending;
+  const { requester } = pending;
   const unmet = refusal ?? warningFor(pending, kept);
   const removals = explainRemovals(pending, kept);
-  if (removals.length === 0 && !pending.isRestored && !movesToFront(claimant, kept))
-    return settledAllocation(claimant, kept, unmet);
+  if (removals.length === 0 && !pending.isRestored && !mustReorderVips(requester, kept))
+    return settledAllocation(requester, kept, unmet);
   const addresses = kept.map((each) => each.ip);
   return {
     kind: 'assign',
-    service: claimant.service.key,
+    service: requester.service.key,
     addresses,
     // VIPs that are being removed are served until the status write succeeds.
     current: pending.current.map((each) => each.ip),
     pool: kept.find(isInPool)?.range.pool.name,
     unmet,
-    ...grantFor(claimant, kept),
+    ...sharingRecordFor(requester, kept),
     // Omit the messages about host IPs when restoring an overwritten status, because a separate Event reports the overwrite.
     ...(pending.isRestored ? { isRestored: true } : hostIpReasonsOf(pending)),
     explain: [explainKept(pending, kept), ...removals].join('; '),
@@ -212,7 +222,7 @@ function keepVips(
 }
 
 /** Whether the status must be reordered, because a replacement VIP is listed after an old VIP of the same family. */
-function movesToFront({ renumbering, current }: Claimant, kept: readonly LocatedVip[]): boolean {
+function mustReorderVips({ renumbering, current }: VipRequester, kept: readonly LocatedVip[]): boolean {
   const first = renumbering?.first;
   if (first === undefined) return false;
   return ofFamily(kept, familyOf(first))[0] === first && ofFamily(current, familyOf(first))[0] !== first;
@@ -225,16 +235,16 @@ function assignVips(
   { picks, unmet }: ChosenVips,
   ledger: Ledger,
 ): Allocation {
-  const { claimant } = pending;
+  const { requester } = pending;
   const vips = picks.map((pick) => pick.vip);
   // Clients use the first VIP in the status, so list the new ones before the old.
-  const chosen = claimant.renumbering?.keepsOld ? [...vips, ...kept] : [...kept, ...vips];
+  const chosen = requester.renumbering?.keepsOld ? [...vips, ...kept] : [...kept, ...vips];
   // Include both families: the Service may keep a requested VIP whose family is not in `spec.ipFamilies`.
-  const families = new Set<Family>([...claimant.families.families, 'v4', 'v6']);
+  const families = new Set<Family>([...requester.families.families, 'v4', 'v6']);
   const addresses = [...families].flatMap((family) => ofFamily(chosen, family));
   const unprobed = picks.filter((pick) => pick.isUnprobed).map((pick) => pick.vip.ip);
   const common = {
-    service: claimant.service.key,
+    service: requester.service.key,
     addresses,
     current: pending.current.map((each) => each.ip),
     pool: chosen.find(isInPool)?.range.pool.name,
@@ -245,10 +255,10 @@ function assignVips(
   return {
     kind: 'assign',
     ...common,
-    ...grantFor(
-      claimant,
+    ...sharingRecordFor(
+      requester,
       chosen,
-      chosen.some((vip) => joinsOtherNamespace(claimant, vip, kept, ledger)),
+      chosen.some((vip) => joinsOtherNamespace(requester, vip, kept, ledger)),
     ),
     unmet: unmet ?? warningFor(pending, kept),
   };
@@ -256,32 +266,32 @@ function assignVips(
 
 /** Whether a Service in another namespace had the shared VIP first. */
 function joinsOtherNamespace(
-  claimant: Claimant,
+  requester: VipRequester,
   vip: LocatedVip,
   kept: readonly LocatedVip[],
   ledger: Ledger,
 ): boolean {
-  if (kept.includes(vip)) return hasJoined(claimant.service);
-  const others = ledger.holders(vip).filter((holder) => holder !== claimant);
+  if (kept.includes(vip)) return hasJoined(requester.service);
+  const others = ledger.holders(vip).filter((holder) => holder !== requester);
   // Prefer the Services whose status already has the VIP. For those that get it in this run, no status says yet which was first.
   const earlier = others.filter(({ current }) => current.some(({ ip }) => ip === vip.ip));
   const [first] = decidingServices((earlier.length > 0 ? earlier : others).map(({ service }) => service));
-  return first !== undefined && first.namespace !== claimant.service.namespace;
+  return first !== undefined && first.namespace !== requester.service.namespace;
 }
 
 /** A chosen VIP. A shared VIP may be outside all pools, if its range was removed. */
-type Pick = Omit<PoolPick, 'vip'> & { readonly vip: LocatedVip };
-type ChosenVips = { readonly picks: readonly Pick[]; readonly unmet: Refusal | undefined };
+type ChosenVip = Omit<PoolPick, 'vip'> & { readonly vip: LocatedVip };
+type ChosenVips = { readonly picks: readonly ChosenVip[]; readonly unmet: Refusal | undefined };
 
 function awaitLease(
-  { claimant, current }: PendingService,
+  { requester, current }: PendingService,
   kept: readonly LocatedVip[],
-  { pool, lease }: Extract<Choice, { kind: 'leasing' }>,
+  { pool, lease }: Extract<VipChoice, { kind: 'leasing' }>,
 ): Allocation {
   const requested = lease.ip === undefined ? 'an address' : lease.ip;
   return {
     kind: 'probing',
-    service: claimant.service.key,
+    service: requester.service.key,
     addresses: kept.map(({ ip }) => ip),
     current: current.map(({ ip }) => ip),
     unprobed: [],
@@ -301,7 +311,7 @@ function ofFamily(vips: readonly LocatedVip[], family: Family): Ip[] {
 function explainAssignment(
   pending: PendingService,
   kept: readonly LocatedVip[],
-  picks: readonly Pick[],
+  picks: readonly ChosenVip[],
 ): string {
   const parts = picks.map(
     (pick) => `${pick.vip.ip}: ${pick.why}${pick.isUnprobed ? describeWait(pick) : ''}`,
@@ -310,7 +320,7 @@ function explainAssignment(
   return [...parts, ...explainRemovals(pending, kept)].join('; ');
 }
 
-function describeWait({ vip }: Pick): string {
+function describeWait({ vip }: ChosenVip): string {
   const ipamName = vip.range?.pool.rules?.externalIpam;
   return ipamName === undefined ? ', being probed' : `, being probed and recorded in ${ipamName}`;
 }
@@ -321,18 +331,18 @@ function explainKept({ isRestored }: PendingService, kept: readonly LocatedVip[]
 }
 
 /** Explains why each status entry that is not in `kept` is removed. */
-function explainRemovals({ claimant, lost }: PendingService, kept: readonly LocatedVip[]): string[] {
+function explainRemovals({ requester, lost }: PendingService, kept: readonly LocatedVip[]): string[] {
   const removals: string[] = [];
-  for (const each of claimant.current) {
+  for (const each of requester.current) {
     if (kept.includes(each)) continue;
     const reason =
       lost.get(each.ip)?.reason ??
-      (claimant.renumbering?.old.has(each.ip)
-        ? (claimant.renumbering.why ?? 'an operator is replacing it (lbctl reassign)')
+      (requester.renumbering?.old.has(each.ip)
+        ? (requester.renumbering.why ?? 'an operator is replacing it (lbctl reassign)')
         : 'the Service no longer requests it');
     removals.push(`${each.ip} is removed from the status: ${reason}`);
   }
-  for (const text of claimant.invalidEntries)
+  for (const text of requester.invalidEntries)
     removals.push(`${quote(text)} is removed from the status: it is not a usable address`);
   return removals;
 }

@@ -15,7 +15,7 @@ import { runAllSteps, type Steps } from '../lib/steps.ts';
 import { type Instant, instant } from '../lib/time.ts';
 import { compilePools, isDhcp, isInPool, locate, type Pools, type PoolVip, withheldReason } from './pools.ts';
 import { requestedPools } from './requests.ts';
-import type { Allocation, ExternalIpamLookup, Grant } from './types.ts';
+import type { Allocation, ExternalIpamLookup, SharingRecord } from './types.ts';
 
 /** The most Services whose last VIPs are remembered. Beyond that, the namespace with the most entries loses its oldest. */
 export const MAX_FORMER_ENTRIES = 10_000;
@@ -31,11 +31,11 @@ export type FormerVips = {
   /** When the Service released the VIPs. Undefined while it owns them, or if unknown. */
   readonly releasedAt?: Instant | undefined;
   /** The Service's ports and sharing key when this process last saw it with the VIPs, to detect later edits. Not saved to disk. */
-  readonly grant?: Grant | undefined;
+  readonly sharingRecord?: SharingRecord | undefined;
 };
 
 /** The last Services that had an address, and the time since the last of them released it. */
-export type Release = { readonly services: readonly ServiceKey[]; readonly agoMs: number };
+export type VipRelease = { readonly services: readonly ServiceKey[]; readonly agoMs: number };
 
 export type FormerLookup = Pick<FormerAddresses, 'of'> & Partial<Pick<FormerAddresses, 'addressesIn'>>;
 
@@ -55,7 +55,7 @@ export class FormerAddresses {
   #generation = 0;
   #now = instant(0);
   /** True until the first `learn()`, which looks for Services that were deleted while lbd was stopped. */
-  #isFirst = true;
+  #isFirstUpdate = true;
 
   /** `saved` has the Services' last VIPs from before a restart, as `all()` returned them. */
   constructor(saved: readonly FormerVips[] = []) {
@@ -98,7 +98,7 @@ export class FormerAddresses {
   }
 
   /** Returns which Services released the VIP and how long ago, if known. One deleted since the last `learn()` releases it `now`. */
-  releaseOf(ip: Ip, now: Instant, exists: (uid: string) => boolean): Release | undefined {
+  releaseOf(ip: Ip, now: Instant, exists: (uid: string) => boolean): VipRelease | undefined {
     const entries = (this.#holders.get(ip) ?? []).flatMap((key) => this.#entries.get(key) ?? []);
     const times = entries.flatMap(({ uid, releasedAt }) => {
       return uid !== undefined && !exists(uid) ? now : (releasedAt ?? []);
@@ -131,8 +131,8 @@ export class FormerAddresses {
     now: Instant = instant(0),
   ): Steps<void> {
     this.#now = now;
-    if (this.#isFirst) this.#releaseDeleted(services);
-    this.#isFirst = false;
+    if (this.#isFirstUpdate) this.#releaseDeleted(services);
+    this.#isFirstUpdate = false;
     const previous = this.#lastAllocations;
     const skipped: Allocation[] = [];
     const changed = new Set<Allocation>();
@@ -177,11 +177,15 @@ export class FormerAddresses {
     const { uid, key } = service;
     const isSettled = allocation.kind === 'settled' && allocation.isInOtherPool !== true;
     const pools = isSettled ? requestedPoolsText(service) : (entry?.pools ?? requestedPoolsText(service));
-    const grant = allocation.kind === 'settled' ? allocation.grant : entry?.grant;
+    const sharingRecord = allocation.kind === 'settled' ? allocation.sharingRecord : entry?.sharingRecord;
     if (addresses.length === 0 || (entry?.uid === uid && isSame(entry.addresses, addresses))) {
       if (entry === undefined) return;
       if (entry.uid === uid && entry.pools !== pools) this.#generation += 1;
-      this.#entries.set(key, { ...entry, allocation, ...(entry.uid === uid ? { pools, grant } : {}) });
+      this.#entries.set(key, {
+        ...entry,
+        allocation,
+        ...(entry.uid === uid ? { pools, sharingRecord } : {}),
+      });
       return;
     }
     for (const ip of addresses) {
@@ -190,7 +194,7 @@ export class FormerAddresses {
         if (other !== key && (sharer === undefined || !hasInStatus(sharer, ip))) this.#removeVip(other, ip);
       }
     }
-    this.#put({ service: key, uid, addresses, allocation, pools, grant });
+    this.#put({ service: key, uid, addresses, allocation, pools, sharingRecord });
   }
 
   /** Marks a Service's VIPs as released because its allocation `old` is gone, unless a newer allocation replaced that. */
@@ -257,7 +261,7 @@ export class FormerAddresses {
 export function poolRefusalReason(
   config: readonly PoolConfig[],
   ip: Ip,
-  releaseOf: (ip: Ip) => Release | undefined,
+  releaseOf: (ip: Ip) => VipRelease | undefined,
   externalIpam?: ExternalIpamLookup,
   former?: FormerLookup,
 ): string | undefined {
@@ -277,15 +281,15 @@ type ReleaseHistory = { readonly pools: Pools; readonly former: FormerLookup | u
 
 /** Free addresses that only certain Services may get: recently released ones (`keep_released`), and those recorded in external IPAM. */
 export class RestrictedAddresses {
-  readonly #releaseOf: (ip: Ip) => Release | undefined;
+  readonly #releaseOf: (ip: Ip) => VipRelease | undefined;
   readonly #externalIpam: ExternalIpamLookup | undefined;
   readonly #history: ReleaseHistory;
   /** The released addresses that `keep_released` holds within the quota, cached by pool, family and namespace. */
-  readonly #withinQuota = new Map<string, ReadonlySet<Ip>>();
+  readonly #heldAddressCache = new Map<string, ReadonlySet<Ip>>();
   #nextExpiryInMs = Number.POSITIVE_INFINITY;
 
   constructor(
-    releaseOf: (ip: Ip) => Release | undefined,
+    releaseOf: (ip: Ip) => VipRelease | undefined,
     externalIpam: ExternalIpamLookup | undefined,
     history: ReleaseHistory,
   ) {
@@ -322,7 +326,7 @@ export class RestrictedAddresses {
     const release = keepMs === undefined ? undefined : this.#releaseOf(ip);
     if (keepMs === undefined || release === undefined || release.agoMs >= keepMs) return undefined;
     if (service !== undefined && release.services.includes(service)) return undefined;
-    if (release.services.every((key) => this.#keptFor(namespaceOf(key), vip)?.has(ip) === false))
+    if (release.services.every((key) => this.#heldForNamespace(namespaceOf(key), vip)?.has(ip) === false))
       return undefined;
     this.#nextExpiryInMs = Math.min(this.#nextExpiryInMs, keepMs - release.agoMs);
     return `pool "${pool.name}" keeps it for ${release.services.join(' and ')}, which had it before (keep_released)`;
@@ -332,12 +336,12 @@ export class RestrictedAddresses {
    * Returns the addresses that `keep_released` holds for the namespace in the pool and family of `vip`: the last `max_per_namespace`
    * released, so that a tenant cannot exhaust the pool by creating and deleting Services. Undefined if there is no limit.
    */
-  #keptFor(namespace: string, { range: { pool, family } }: PoolVip): ReadonlySet<Ip> | undefined {
+  #heldForNamespace(namespace: string, { range: { pool, family } }: PoolVip): ReadonlySet<Ip> | undefined {
     const { pools, former } = this.#history;
     const limit = pool.rules?.maxPerNamespace;
     if (limit === undefined || former?.addressesIn === undefined) return undefined;
     const key = `${pool.index} ${family} ${namespace}`;
-    const cached = this.#withinQuota.get(key);
+    const cached = this.#heldAddressCache.get(key);
     if (cached !== undefined) return cached;
     const released = [...new Set(former.addressesIn(namespace))].reverse().flatMap((ip) => {
       const { range } = locate(pools, ip);
@@ -346,7 +350,7 @@ export class RestrictedAddresses {
     });
     released.sort((left, right) => left.agoMs - right.agoMs);
     const kept = new Set(released.slice(0, limit).map(({ ip }) => ip));
-    this.#withinQuota.set(key, kept);
+    this.#heldAddressCache.set(key, kept);
     return kept;
   }
 }

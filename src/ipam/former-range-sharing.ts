@@ -1,7 +1,7 @@
 import { familyOf, type Ip } from '../lib/ip.ts';
 import type { VipSupply } from './choose.ts';
-import { byAge, type Claimant } from './claimant.ts';
-import { audienceRefusal } from './pool-access.ts';
+import { byAge, type VipRequester } from './claimant.ts';
+import { poolAccessRefusal } from './pool-access.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pool } from './pools.ts';
 import { isMulti } from './service-request.ts';
 import { MAX_SHAREABLE_VIPS, sharingRuleRefusal } from './sharing.ts';
@@ -11,20 +11,20 @@ import { MAX_SHAREABLE_VIPS, sharingRuleRefusal } from './sharing.ts';
  * UDP Service would get a different VIP from its TCP Service. Free addresses in a removed range are never assigned.
  */
 export class FormerRangeSharing {
-  readonly #managed: readonly Claimant[];
+  readonly #managed: readonly VipRequester[];
   readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
   /** The Services with VIPs outside all pools, oldest first, grouped by sharing key or requested VIP (`groupsOf()`). Built lazily. */
-  #groups: Map<string, Claimant[]> | undefined;
+  #groups: Map<string, VipRequester[]> | undefined;
 
-  constructor(managed: readonly Claimant[], formerPoolOf: (ip: Ip) => Pool | undefined) {
+  constructor(managed: readonly VipRequester[], formerPoolOf: (ip: Ip) => Pool | undefined) {
     this.#managed = managed;
     this.#formerPoolOf = formerPoolOf;
   }
 
   /** Returns VIPs that a Service without a VIP can share, all from one other Service. Undefined if there are none. */
-  shareableVipsFor(joining: Claimant, supply: VipSupply): readonly LocatedVip[] | undefined {
-    const { request, pools, service } = joining;
-    if (request.kind === 'invalid') return undefined;
+  shareableVipsFor(joining: VipRequester, supply: VipSupply): readonly LocatedVip[] | undefined {
+    const { addressRequest, pools, service } = joining;
+    if (addressRequest.kind === 'invalid') return undefined;
     const groups = groupsOf(joining);
     if (groups.length === 0) return undefined;
     // As in normal allocation, a reserved or former VIP takes precedence over sharing.
@@ -32,7 +32,7 @@ export class FormerRangeSharing {
     const hasOwnVip =
       pools.reserved.has(service.key) ||
       (formerVips.length > 0 && formerVips.every((ip) => isInPool(locate(pools, ip))));
-    if (request.kind === 'none' && hasOwnVip) return undefined;
+    if (addressRequest.kind === 'none' && hasOwnVip) return undefined;
     for (const holder of groups.flatMap((group) => this.#holders(group))) {
       const vips = this.#vipsToShare(joining, holder);
       if (vips?.every((vip) => this.#mayShare(joining, holder, vip, supply)) && !vips.every(isInPool))
@@ -41,13 +41,13 @@ export class FormerRangeSharing {
     return undefined;
   }
 
-  #holders(group: string): readonly Claimant[] {
+  #holders(group: string): readonly VipRequester[] {
     if (this.#groups === undefined) {
       this.#groups = new Map();
-      for (const claimant of this.#managed.filter(({ isOutsidePools }) => isOutsidePools).sort(byAge))
-        for (const name of groupsOf(claimant)) {
+      for (const requester of this.#managed.filter(({ isOutsidePools }) => isOutsidePools).sort(byAge))
+        for (const name of groupsOf(requester)) {
           const members = this.#groups.get(name) ?? [];
-          if (members.length < MAX_SHAREABLE_VIPS) this.#groups.set(name, [...members, claimant]);
+          if (members.length < MAX_SHAREABLE_VIPS) this.#groups.set(name, [...members, requester]);
         }
     }
     return this.#groups.get(group) ?? [];
@@ -58,9 +58,9 @@ export class FormerRangeSharing {
   }
 
   /** Returns the holder's VIPs that `joining` would share, or undefined if a required address or family is missing. */
-  #vipsToShare(joining: Claimant, { current }: Claimant): readonly LocatedVip[] | undefined {
-    const { request, families } = joining;
-    const requested = request.kind === 'exact' ? request.addresses : [];
+  #vipsToShare(joining: VipRequester, { current }: VipRequester): readonly LocatedVip[] | undefined {
+    const { addressRequest, families } = joining;
+    const requested = addressRequest.kind === 'exact' ? addressRequest.addresses : [];
     const byFamily = families.families.map((family) => {
       const vips = current.filter(({ ip }) => familyOf(ip) === family);
       if (requested.some((ip) => familyOf(ip) === family))
@@ -74,8 +74,8 @@ export class FormerRangeSharing {
   }
 
   #mayShare(
-    joining: Claimant,
-    holder: Claimant,
+    joining: VipRequester,
+    holder: VipRequester,
     vip: LocatedVip,
     { ledger, replacedVips, quotas }: VipSupply,
   ): boolean {
@@ -83,12 +83,13 @@ export class FormerRangeSharing {
     if (pool === undefined || isHostPool(pool) || vip.isWithheld || replacedVips.has(vip.ip)) return false;
     const holders = ledger.holders(vip);
     const isEligible =
-      joining.wantedPools?.names.includes(pool.name) ?? (pool.autoAssign || joining.request.kind === 'exact');
+      joining.poolRequest?.names.includes(pool.name) ??
+      (pool.autoAssign || joining.addressRequest.kind === 'exact');
     return (
       isEligible &&
       holders.includes(holder) &&
       (ledger.refusalFor(vip, joining) ??
-        audienceRefusal(pool, joining, joining.pools) ??
+        poolAccessRefusal(pool, joining, joining.pools) ??
         sharingRuleRefusal(pool, joining, holders) ??
         quotas.refusalFor({ ip: vip.ip, range: { pool, family: familyOf(vip.ip) } }, joining, [], [])) ===
         undefined
@@ -97,7 +98,7 @@ export class FormerRangeSharing {
 }
 
 /** Returns the lookup keys of Services that this one may share with. Its namespace is first, so other tenants cannot crowd it out. */
-function groupsOf({ sharingKey, sharedWithoutKey, service }: Claimant): readonly string[] {
+function groupsOf({ sharingKey, sharedWithoutKey, service }: VipRequester): readonly string[] {
   const keyed = sharingKey === undefined ? [] : [`${service.namespace}/${sharingKey}`, `/${sharingKey}`];
   return [...keyed, ...sharedWithoutKey];
 }

@@ -22,12 +22,12 @@ export const TRUST_AFTER_MS = 10_000;
 /** A VIP that lbd serves although it is outside all pools. */
 export type OutOfPoolVip = { readonly ip: Ip; readonly service: Service };
 
-export type Observation = {
+export type FormerRangeInputs = {
   readonly outOfPool: readonly OutOfPoolVip[];
   /** The Services were listed from the API server. False while they come from the cache file, which may lack some. */
   readonly isListed: boolean;
   /** Another host is the allocator, and this host would see it remove a forged pool range from a Service's status. */
-  readonly seesAllocator: boolean;
+  readonly canSeeAllocator: boolean;
   readonly now: Instant;
 };
 
@@ -82,7 +82,7 @@ export class FormerRanges {
     this.#setFormer(PoolSpans.of(renamed));
   }
 
-  observe({ outOfPool, isListed, seesAllocator, now }: Observation): void {
+  observe({ outOfPool, isListed, canSeeAllocator, now }: FormerRangeInputs): void {
     const isFirstList = isListed && !this.#wasListed;
     const names = new Set(this.#pools.map(({ name }) => name));
     const untrustedSince = new Map<Service, Instant>();
@@ -96,9 +96,9 @@ export class FormerRanges {
       const since = this.#untrustedSince.get(service) ?? now;
       // At startup, prefer the range in the Service's status to the saved one: this host may have missed changes while it was down.
       if (isFirstList && names.has(recorded.pool)) newer.push(recorded);
-      else if (!this.#wasListed || (seesAllocator && now >= after(since, TRUST_AFTER_MS)))
+      else if (!this.#wasListed || (canSeeAllocator && now >= after(since, TRUST_AFTER_MS)))
         missing.push(recorded);
-      else if (seesAllocator) untrustedSince.set(service, since);
+      else if (canSeeAllocator) untrustedSince.set(service, since);
     }
     this.#untrustedSince = untrustedSince;
     this.#wasListed ||= isListed;

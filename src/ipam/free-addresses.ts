@@ -8,13 +8,13 @@ import {
   lastOffsetIn,
   type Pool,
   type PoolAddress,
+  type PoolSection,
   type PoolVip,
-  type Section,
 } from './pools.ts';
 import type { AddressAvailability, ProtectedAddress, ProtectionLookup } from './types.ts';
 
 /** An address that a Service could get now, after a probe on the network if `isUnprobed`. */
-export type Candidate = { readonly vip: PoolVip; readonly isUnprobed: boolean };
+export type FreeAddress = { readonly vip: PoolVip; readonly isUnprobed: boolean };
 
 /** A search in one pool and family gives up after skipping this many addresses that are in use on the network. */
 export const MAX_BLOCKED_SKIPS = 4_096;
@@ -31,10 +31,10 @@ type Blocked = { readonly ip: Ip; readonly reason: string };
 export class FreeAddresses {
   readonly #ledger: Ledger;
   readonly #availabilityOf: (ip: Ip) => AddressAvailability;
-  readonly #searches = new Map<Section, Search>();
+  readonly #searches = new Map<PoolSection, Search>();
   readonly #blocked = new Map<Pool, Map<Ip, string>>();
   readonly #restricted: RestrictedAddresses;
-  readonly #skippedAsKept = new Map<Pool, Set<Ip>>();
+  readonly #skippedAsReleased = new Map<Pool, Set<Ip>>();
   readonly #skippedAsRecorded = new Map<Pool, Set<Ip>>();
   readonly #protectionOf: ProtectionLookup;
 
@@ -51,7 +51,7 @@ export class FreeAddresses {
   }
 
   /** Returns the lowest free address in these ranges, for the next Service. Undefined if they are full or their pool uses DHCP. */
-  lowest(section: Section): Candidate | undefined {
+  lowest(section: PoolSection): FreeAddress | undefined {
     const [first] = section;
     if (first === undefined || isDhcp(first.pool)) return undefined;
     // In a pool with `addresses = ["host"]`, all Services share the host's own IP, so that IP is always available.
@@ -61,7 +61,7 @@ export class FreeAddresses {
   }
 
   /** Returns the next `count` addresses that new Services would get, without using them up. */
-  nextFree(section: Section, count: number): Ip[] {
+  nextFree(section: PoolSection, count: number): Ip[] {
     const [first] = section;
     if (first === undefined || isDhcp(first.pool) || isHostPool(first.pool)) return [];
     if (!isBalanced(section)) return this.#nextOf(section, count);
@@ -74,7 +74,7 @@ export class FreeAddresses {
     return sorted.slice(0, count).flatMap(({ entry }) => this.#nextOf(entry, countPerEntry));
   }
 
-  #nextOf(section: Section, count: number): Ip[] {
+  #nextOf(section: PoolSection, count: number): Ip[] {
     const search = this.#searchFor(section);
     const cursor = { ...search.cursor };
     const found: Ip[] = [];
@@ -88,8 +88,8 @@ export class FreeAddresses {
   }
 
   /** Returns the least used entry of the pool's `addresses` that still has a free address. */
-  #leastUsed(section: Section): Section {
-    let least: { readonly entry: Section; readonly utilization: number } | undefined;
+  #leastUsed(section: PoolSection): PoolSection {
+    let least: { readonly entry: PoolSection; readonly utilization: number } | undefined;
     for (const entry of entriesOf(section)) {
       const utilization = this.#ledger.utilization(entry);
       if (least !== undefined && utilization >= least.utilization) continue;
@@ -109,7 +109,7 @@ export class FreeAddresses {
     const isRecorded = this.#restricted.isRecorded(vip);
     if (!isRecorded && this.#restricted.keepReleasedReason(vip, undefined) === undefined) return false;
     const { pool } = vip.range;
-    const skipped = isRecorded ? this.#skippedAsRecorded : this.#skippedAsKept;
+    const skipped = isRecorded ? this.#skippedAsRecorded : this.#skippedAsReleased;
     const existing = skipped.get(pool);
     if (existing === undefined) skipped.set(pool, new Set([vip.ip]));
     else existing.add(vip.ip);
@@ -117,13 +117,13 @@ export class FreeAddresses {
   }
 
   /** How many addresses of the pool were skipped in this run because external IPAM has a record of them. */
-  recordedCount(pool: Pool): number {
+  externalIpamCount(pool: Pool): number {
     return this.#skippedAsRecorded.get(pool)?.size ?? 0;
   }
 
   /** How many recently released addresses (`keep_released`) of the pool were skipped in this run. Complete only for a full pool. */
-  keptCount(pool: Pool): number {
-    return this.#skippedAsKept.get(pool)?.size ?? 0;
+  keepReleasedCount(pool: Pool): number {
+    return this.#skippedAsReleased.get(pool)?.size ?? 0;
   }
 
   /** If the address is in a prefix that the cluster depends on, returns that prefix's last offset in the range, to skip all of it. */
@@ -154,7 +154,7 @@ export class FreeAddresses {
   }
 
   /** Whether the search for a free address in the pool gave up, after `MAX_BLOCKED_SKIPS` addresses that are in use on the network. */
-  gaveUp(pool: Pool): boolean {
+  hasSearchGivenUp(pool: Pool): boolean {
     return this.#searches
       .entries()
       .some(([section, { cursor }]) => section[0]?.pool === pool && cursor.blocked >= MAX_BLOCKED_SKIPS);
@@ -166,7 +166,7 @@ export class FreeAddresses {
     else if (existing.size < MAX_LISTED_BLOCKED) existing.set(ip, reason);
   }
 
-  #searchFor(section: Section): Search {
+  #searchFor(section: PoolSection): Search {
     const existing = this.#searches.get(section);
     if (existing !== undefined) return existing;
     const created = new Search(section, this.#ledger, this);
@@ -182,12 +182,12 @@ export function describeProtected(ip: Ip, { prefix, why }: ProtectedAddress): st
 }
 
 /** Whether these ranges are a whole pool with `order = "balanced"`, which takes each VIP from its least used entry. */
-function isBalanced(section: Section): boolean {
+function isBalanced(section: PoolSection): boolean {
   const [first] = section;
   return first?.pool.rules?.order === 'balanced' && section === first.pool.ranges[first.family];
 }
 
-function entriesOf([first]: Section): readonly Section[] {
+function entriesOf([first]: PoolSection): readonly PoolSection[] {
   return first === undefined ? [] : first.pool.entries[first.family];
 }
 
@@ -197,18 +197,18 @@ type SearchCursor = { range: number; offset: number; blocked: number };
 
 class Search {
   readonly cursor: SearchCursor = { range: 0, offset: 0, blocked: 0 };
-  readonly #ranges: Section;
+  readonly #ranges: PoolSection;
   readonly #ledger: Ledger;
   readonly #checks: AddressChecks;
 
-  constructor(ranges: Section, ledger: Ledger, check: AddressChecks) {
+  constructor(ranges: PoolSection, ledger: Ledger, check: AddressChecks) {
     this.#ranges = ranges;
     this.#ledger = ledger;
     this.#checks = check;
   }
 
   /** Advances `cursor` to the next usable free address and returns that address. */
-  next(cursor: SearchCursor): Candidate | undefined {
+  next(cursor: SearchCursor): FreeAddress | undefined {
     for (; cursor.range < this.#ranges.length; cursor.range += 1, cursor.offset = 0) {
       const range = this.#ranges[cursor.range];
       if (range === undefined) return undefined;

@@ -11,7 +11,7 @@
 import { ALLOCATED, type Condition, type Service, type ServicePort } from '../kube/types.ts';
 import { shortDigest } from '../lib/digest.ts';
 import type { Ip } from '../lib/ip.ts';
-import type { Grant } from './types.ts';
+import type { SharingRecord } from './types.ts';
 
 /** The longest port list in a Service's status. A longer one is truncated and gets a hash, which shows a change but not its port. */
 export const MAX_PORT_LIST_LENGTH = 512;
@@ -27,15 +27,15 @@ type SharingService = {
 };
 
 /** Formats the Service's ports and sharing key for its `Allocated` condition. Undefined if no other Service can share its VIPs. */
-export function grantOf(
+export function formatSharingRecord(
   sharer: SharingService,
   addresses: readonly Ip[],
   isHostVip: boolean,
   isJoined = false,
-): Grant | undefined {
+): SharingRecord | undefined {
   const terms = sharingTermsFor(sharer, addresses);
   if (terms === '' && !isHostVip) return undefined;
-  return `ports ${portList(sharer.service.ports)}${isJoined && !isHostVip ? JOINED_MARKER : ''}${terms}` as Grant;
+  return `ports ${portList(sharer.service.ports)}${isJoined && !isHostVip ? JOINED_MARKER : ''}${terms}` as SharingRecord;
 }
 
 /** Formats the Service's sharing key, and the VIPs that it shares without a key, for its status. Empty if it does not share. */
@@ -50,32 +50,36 @@ export function sharingTermsFor(
 }
 
 /** Returns the text after the ports in a Service's sharing record: its sharing key, and the VIPs that it shares without a key. */
-export function sharingTermsIn(grant: Grant | undefined): string {
-  return /;.*/.exec(grant ?? '')?.[0] ?? '';
+export function sharingTermsIn(sharingRecord: SharingRecord | undefined): string {
+  return /;.*/.exec(sharingRecord ?? '')?.[0] ?? '';
 }
 
 /** Formats the start of the message of `lbd.io/Allocated`. */
-export function allocatedMessage(addresses: readonly Ip[], grant: Grant | undefined): string {
-  return `The Service has ${addresses.join(', ')}${grant === undefined ? '' : ` [${grant}]`}`;
+export function allocatedMessage(addresses: readonly Ip[], sharingRecord: SharingRecord | undefined): string {
+  return `The Service has ${addresses.join(', ')}${sharingRecord === undefined ? '' : ` [${sharingRecord}]`}`;
 }
 
-export function grantIn(allocated: Condition | undefined): Grant | undefined {
+export function sharingRecordIn(allocated: Condition | undefined): SharingRecord | undefined {
   if (allocated?.status !== 'True') return undefined;
-  return /^The Service has [^;[]+ \[(ports [^\]]*)\]/.exec(allocated.message)?.[1] as Grant | undefined;
+  return /^The Service has [^;[]+ \[(ports [^\]]*)\]/.exec(allocated.message)?.[1] as
+    | SharingRecord
+    | undefined;
 }
 
-export function recordedGrant({ conditions }: Pick<Service, 'conditions'>): Grant | undefined {
-  return grantIn(conditions?.[ALLOCATED]);
+export function sharingRecordOf({ conditions }: Pick<Service, 'conditions'>): SharingRecord | undefined {
+  return sharingRecordIn(conditions?.[ALLOCATED]);
 }
 
 export function hasJoined(service: Pick<Service, 'conditions'>): boolean {
-  return recordedGrant(service)?.includes(`${JOINED_MARKER};`) === true;
+  return sharingRecordOf(service)?.includes(`${JOINED_MARKER};`) === true;
 }
 
 /** Returns a predicate: whether a port is among those recorded in a Service's status. It gives undefined if the record cannot tell. */
-export function grantedPorts(grant: Grant | undefined): (port: ServicePort) => boolean | undefined {
-  if (grant === undefined) return () => undefined;
-  const [list = ''] = grant.split(';');
+export function recordedPorts(
+  sharingRecord: SharingRecord | undefined,
+): (port: ServicePort) => boolean | undefined {
+  if (sharingRecord === undefined) return () => undefined;
+  const [list = ''] = sharingRecord.split(';');
   const ranges = [...list.matchAll(/([A-Z]+)\/([\d,-]+)/g)].flatMap(([, protocol, numbers = '']) =>
     numbers.split(',').map((range) => {
       const [first = 0, last = first] = range.split('-').map(Number);

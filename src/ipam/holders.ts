@@ -1,5 +1,5 @@
 import type { Ip } from '../lib/ip.ts';
-import type { Claimant } from './claimant.ts';
+import type { VipRequester } from './claimant.ts';
 import { isInPool, type LocatedVip, type Pools, type PoolVip, type Range } from './pools.ts';
 
 /**
@@ -8,40 +8,40 @@ import { isInPool, type LocatedVip, type Pools, type PoolVip, type Range } from 
  */
 export class Holders {
   /** The Services that have a VIP. Each address's entry in `#slots` is an index into this list plus 1, or 0 if the address is free. */
-  readonly #claimants: Claimant[] = [];
+  readonly #requesters: VipRequester[] = [];
   readonly #slots: Int32Array[];
   readonly #used: number[];
-  readonly #overflow = new Map<Ip, Claimant>();
+  readonly #sparseHolders = new Map<Ip, VipRequester>();
 
   constructor(pools: Pools) {
     this.#slots = pools.ranges.map(() => NO_SLOTS);
     this.#used = pools.ranges.map(() => 0);
   }
 
-  get(vip: LocatedVip): Claimant | undefined {
+  get(vip: LocatedVip): VipRequester | undefined {
     const slot = vip.range === undefined ? undefined : this.#slots[vip.range.index]?.[vip.offset];
-    if (slot !== undefined && slot > 0) return this.#claimants[slot - 1];
-    return this.#overflow.size === 0 ? undefined : this.#overflow.get(vip.ip);
+    if (slot !== undefined && slot > 0) return this.#requesters[slot - 1];
+    return this.#sparseHolders.size === 0 ? undefined : this.#sparseHolders.get(vip.ip);
   }
 
   /** Returns every Service that has a VIP, possibly more than once. */
-  claimants(): Iterable<Claimant> {
-    return [...this.#claimants, ...this.#overflow.values()];
+  requesters(): Iterable<VipRequester> {
+    return [...this.#requesters, ...this.#sparseHolders.values()];
   }
 
   /** Records that the Service has the address, replacing any previous holder. */
-  set(vip: LocatedVip, claimant: Claimant): void {
+  set(vip: LocatedVip, requester: VipRequester): void {
     const slots = isInPool(vip) ? this.#slotsCovering(vip) : undefined;
     if (!isInPool(vip) || slots === undefined) {
-      this.#overflow.set(vip.ip, claimant);
+      this.#sparseHolders.set(vip.ip, requester);
       return;
     }
-    slots[vip.offset] = this.#claimants.push(claimant);
+    slots[vip.offset] = this.#requesters.push(requester);
     this.#used[vip.range.index] = (this.#used[vip.range.index] ?? 0) + 1;
-    if (this.#overflow.size > 0) this.#overflow.delete(vip.ip);
+    if (this.#sparseHolders.size > 0) this.#sparseHolders.delete(vip.ip);
   }
 
-  /** Returns the first offset in the range, from `from` on, that is free in `#slots`. The address may still be taken in `#overflow`. */
+  /** Returns the first offset in the range, from `from` on, that is free in `#slots`. The address may still be taken in `#sparseHolders`. */
   nextFree(range: Range, from: number): number {
     const slots = this.#slots[range.index] ?? NO_SLOTS;
     let offset = from;

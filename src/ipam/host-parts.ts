@@ -2,7 +2,7 @@ import type { PoolConfig } from '../config/types.ts';
 import { ALLOCATED, hasHostPart } from '../kube/types.ts';
 import { isHostPart, withPrefix } from '../lib/host-part.ts';
 import { compareIps, type Ip, type IpRange, type Prefix } from '../lib/ip.ts';
-import type { Claimant } from './claimant.ts';
+import type { VipRequester } from './claimant.ts';
 import type { Ledger } from './ledger.ts';
 import { isInPool, locateWithCurrentPrefix } from './pools.ts';
 import type { ServiceVips } from './quotas.ts';
@@ -39,18 +39,18 @@ export function withNetwork(
  * For each IPv6 VIP that still has a former network prefix, sets aside the same interface identifier under the current prefix, and
  * returns these for the quotas. Otherwise a new Service could get it, and one of the two would lose its VIP at the next change.
  */
-export function reserveHostParts(managed: readonly Claimant[], ledger: Ledger): readonly ServiceVips[] {
+export function reserveHostParts(managed: readonly VipRequester[], ledger: Ledger): readonly ServiceVips[] {
   if (ledger.pools.list.every(({ network }) => network === undefined)) return [];
-  return managed.flatMap((claimant) => {
-    const { service, isOutsidePools } = claimant;
+  return managed.flatMap((requester) => {
+    const { service, isOutsidePools } = requester;
     // Assume that the VIP follows the network's IPv6 prefix, unless the Service's `Allocated` condition exists and says otherwise.
     const hasFixedPrefix = service.conditions?.[ALLOCATED]?.status === 'True' && !hasHostPart(service);
     if (!isOutsidePools || hasFixedPrefix) return [];
-    const vips = claimant.current
+    const vips = requester.current
       .filter((vip) => !isInPool(vip))
       .map(({ ip }) => locateWithCurrentPrefix(ledger.pools, ip));
-    const current = vips.filter(isInPool).filter((vip) => ledger.promise(vip, claimant));
-    return [{ claimant, current }];
+    const current = vips.filter(isInPool).filter((vip) => ledger.setAside(vip, requester));
+    return [{ requester, current }];
   });
 }
 

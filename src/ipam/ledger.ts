@@ -2,8 +2,8 @@ import type { Service } from '../kube/types.ts';
 import { assert } from '../lib/assert.ts';
 import { ignoringAnnotation } from '../lib/compat.ts';
 import type { Family, Ip } from '../lib/ip.ts';
-import { byAge, type Claimant } from './claimant.ts';
-import { blocksJoining, rankClaims } from './conflicts.ts';
+import { byAge, type VipRequester } from './claimant.ts';
+import { blocksJoining, rankConflicting } from './conflicts.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { Holders } from './holders.ts';
 import {
@@ -11,16 +11,16 @@ import {
   isInPool,
   type LocatedVip,
   type Pool,
+  type PoolSection,
   type Pools,
   type PoolVip,
   type Range,
-  type Section,
 } from './pools.ts';
 import { ShareableAddresses, SharedAddress } from './sharing.ts';
 import type { HostAddressLookup, Refusal } from './types.ts';
 
 /**
- * Records which Service has which VIP during one run of `allocate()`. First the VIPs in all statuses are entered, then `resolve()`
+ * Records which Service has which VIP during one run of `allocate()`. First the VIPs in all statuses are entered, then `resolveConflicts()`
  * decides conflicts, then new VIPs are assigned. A run frees no address: a VIP that is removed from a status becomes free in a later
  * run, after the API server has confirmed the removal.
  */
@@ -28,15 +28,15 @@ export class Ledger {
   readonly pools: Pools;
   /** The first or only Service on each VIP. A Service that lbd does not manage appears only if no managed Service has the VIP. */
   readonly #holders: Holders;
-  /** For each VIP that several Services have: all of them. After `resolve()`, only those that may share it. */
-  readonly #contested = new Map<Ip, Claimant[]>();
-  readonly #unmanaged = new Map<Ip, Claimant>();
+  /** For each VIP that several Services have: all of them. After `resolveConflicts()`, only those that may share it. */
+  readonly #requestersByVip = new Map<Ip, VipRequester[]>();
+  readonly #unmanaged = new Map<Ip, VipRequester>();
   /** The ports on a host's own IP that Services not managed by lbd use, keyed by `portKey()`. The IP's other ports stay free. */
-  readonly #unmanagedPorts = new Map<string, Claimant>();
+  readonly #unmanagedPorts = new Map<string, VipRequester>();
   /** By VIP: the Services whose ports or sharing key differ from those recorded in their status. */
-  readonly #outdatedGrants = new Map<Ip, Claimant[]>();
+  readonly #editedHolders = new Map<Ip, VipRequester[]>();
   readonly #shared = new Map<Ip, SharedAddress>();
-  /** The VIPs that can be shared, by sharing key (`groupOf()`). They are indexed by port only when a Service wants to share. */
+  /** The VIPs that can be shared, by sharing key (`sharingGroupOf()`). They are indexed by port only when a Service wants to share. */
   readonly #bySharingKey = new Map<
     string,
     { readonly unindexed: PoolVip[]; shareable?: ShareableAddresses }
@@ -44,12 +44,12 @@ export class Ledger {
   /** Addresses that were chosen in this run and have not been probed yet. */
   readonly #unprobed = new Set<Ip>();
   /** IPv6 addresses that are set aside for Services whose VIPs will move to the network's new prefix, with those Services. */
-  readonly #promised = new Map<Ip, Set<Claimant>>();
+  readonly #setAsideFor = new Map<Ip, Set<VipRequester>>();
   /** By pool index and family: how many VIPs are in use, and how many of these are excluded, reserved or otherwise not assignable. */
   readonly #used: Readonly<Record<Family, { all: number; withheld: number }>>[];
   /** The number of VIPs in use, by `Range.index`. */
   readonly #usedByRange: number[];
-  readonly #disputes: Disputes = new Map();
+  readonly #conflicts: VipConflicts = new Map();
   readonly #hostOf: (ip: Ip) => string | undefined;
   readonly #lateConflictOf: LateConflictLookup;
   readonly #isHostVip: HostAddressLookup['isHostVip'];
@@ -71,34 +71,34 @@ export class Ledger {
   }
 
   /** Enters the VIPs in the status of a Service that lbd manages. */
-  claim(claimant: Claimant): void {
-    if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
-    for (const vip of claimant.current) {
-      const other = this.#otherMachineRefusal(vip.ip, claimant);
+  enterManaged(requester: VipRequester): void {
+    if (requester.hasUnrecordedEdit) this.#noteEditedHolder(requester);
+    for (const vip of requester.current) {
+      const other = this.#otherMachineRefusal(vip.ip, requester);
       const first = this.#holders.get(vip);
-      if (other !== undefined) disputeOf(this.#disputes, claimant).lost.set(vip.ip, other);
-      else if (first === undefined) this.#addFirstHolder(vip, claimant);
-      else this.#addClaimant(vip.ip, first, claimant);
+      if (other !== undefined) conflictOf(this.#conflicts, requester).lostVips.set(vip.ip, other);
+      else if (first === undefined) this.#addFirstHolder(vip, requester);
+      else this.#addHolder(vip.ip, first, requester);
     }
   }
 
-  #noteOutdated(claimant: Claimant): void {
-    for (const { ip } of claimant.current) {
-      const existing = this.#outdatedGrants.get(ip);
-      if (existing === undefined) this.#outdatedGrants.set(ip, [claimant]);
-      else existing.push(claimant);
+  #noteEditedHolder(requester: VipRequester): void {
+    for (const { ip } of requester.current) {
+      const existing = this.#editedHolders.get(ip);
+      if (existing === undefined) this.#editedHolders.set(ip, [requester]);
+      else existing.push(requester);
     }
   }
 
   /** Returns a Service on the VIP whose edited ports or key must be recorded in its status before `joining` may share the VIP. */
-  blockingHolder(ip: Ip, joining: Claimant): Claimant | undefined {
-    return this.#outdatedGrants
+  blockingHolder(ip: Ip, joining: VipRequester): VipRequester | undefined {
+    return this.#editedHolders
       .get(ip)
       ?.find((holder) => blocksJoining(holder, joining, this.#isHostVip(joining.service, ip)));
   }
 
   /** Refuses an address that belongs to a host, or that another machine turned out to use. */
-  #otherMachineRefusal(ip: Ip, { service }: Claimant): Refusal | undefined {
+  #otherMachineRefusal(ip: Ip, { service }: VipRequester): Refusal | undefined {
     const host = this.#hostOf(ip);
     if (host !== undefined && !this.#isHostVip(service, ip)) return { code: 'address-of-host', reason: host };
     const reason = this.#lateConflictOf(service, ip);
@@ -106,69 +106,70 @@ export class Ledger {
   }
 
   /** Enters the IPs in the status of a Service that lbd does not manage, so that no other Service gets them. */
-  claimUnmanaged(claimant: Claimant): void {
-    if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
-    for (const { ip } of claimant.current) {
-      if (this.#isHostVip(claimant.service, ip)) {
-        for (const port of claimant.ports) this.#unmanagedPorts.set(portKey(ip, port), claimant);
+  enterUnmanaged(requester: VipRequester): void {
+    if (requester.hasUnrecordedEdit) this.#noteEditedHolder(requester);
+    for (const { ip } of requester.current) {
+      if (this.#isHostVip(requester.service, ip)) {
+        for (const port of requester.ports) this.#unmanagedPorts.set(portKey(ip, port), requester);
         continue;
       }
       const existing = this.#unmanaged.get(ip);
-      if (existing === undefined || byAge(claimant, existing) < 0) this.#unmanaged.set(ip, claimant);
+      if (existing === undefined || byAge(requester, existing) < 0) this.#unmanaged.set(ip, requester);
     }
   }
 
   /** Decides conflicts over VIPs: the Service that was edited loses. One that lbd does not manage never wins, but causes a warning. */
-  resolve(former: FormerLookup): Disputes {
-    const disputes = this.#disputes;
-    for (const [ip, claimants] of this.#contested) {
-      let winners = this.#compatibleClaimants(ip, claimants.sort(byAge));
-      if (winners.size < claimants.length)
-        winners = this.#compatibleClaimants(ip, rankClaims(ip, claimants, former));
+  resolveConflicts(former: FormerLookup): VipConflicts {
+    const conflicts = this.#conflicts;
+    for (const [ip, requesters] of this.#requestersByVip) {
+      let winners = this.#compatibleHolders(ip, requesters.sort(byAge));
+      if (winners.size < requesters.length)
+        winners = this.#compatibleHolders(ip, rankConflicting(ip, requesters, former));
       const first = assertedFirst([...winners]);
-      const vip = claimedVip(first, ip);
-      if (groupOf(vip, this.#holders.get(vip)) !== groupOf(vip, first)) this.#addShareable(vip, first);
+      const vip = statusVipOf(first, ip);
+      if (sharingGroupOf(vip, this.#holders.get(vip)) !== sharingGroupOf(vip, first))
+        this.#addShareable(vip, first);
       this.#holders.set(vip, first);
-      this.#contested.set(ip, [...winners]);
-      for (const claimant of claimants) {
-        if (winners.has(claimant)) continue;
-        const { reason } = this.#sharingRefusal(ip, first, claimant) ?? {};
-        assert(reason !== undefined, `${claimant.service.key} cannot share ${ip}`);
-        disputeOf(disputes, claimant).lost.set(ip, { code: 'address-taken', reason });
+      this.#requestersByVip.set(ip, [...winners]);
+      for (const requester of requesters) {
+        if (winners.has(requester)) continue;
+        const { reason } = this.#sharingRefusal(ip, first, requester) ?? {};
+        assert(reason !== undefined, `${requester.service.key} cannot share ${ip}`);
+        conflictOf(conflicts, requester).lostVips.set(ip, { code: 'address-taken', reason });
       }
     }
-    for (const claimant of this.#unmanagedPorts.size === 0 ? [] : this.#allHolders())
-      for (const { ip } of claimant.current) {
-        const unmanaged = this.#unmanagedOnPort(ip, claimant);
-        if (unmanaged !== undefined) disputeOf(disputes, claimant).unmanaged.set(ip, unmanaged);
+    for (const requester of this.#unmanagedPorts.size === 0 ? [] : this.#allHolders())
+      for (const { ip } of requester.current) {
+        const unmanaged = this.#unmanagedOnPort(ip, requester);
+        if (unmanaged !== undefined) conflictOf(conflicts, requester).unmanaged.set(ip, unmanaged);
       }
     for (const [ip, unmanaged] of this.#unmanaged) {
-      const vip = claimedVip(unmanaged, ip);
+      const vip = statusVipOf(unmanaged, ip);
       const holder = this.#holders.get(vip);
       if (holder === undefined) {
         this.#holders.set(vip, unmanaged);
         this.#count(vip);
         continue;
       }
-      for (const each of this.#contested.get(ip) ?? [holder]) {
-        disputeOf(disputes, each).unmanaged.set(ip, unmanaged);
+      for (const each of this.#requestersByVip.get(ip) ?? [holder]) {
+        conflictOf(conflicts, each).unmanaged.set(ip, unmanaged);
       }
     }
-    return disputes;
+    return conflicts;
   }
 
-  /** Sets an address aside for a Service that will get it later. Returns false if another Service has it. Call after `resolve()`. */
-  promise(vip: PoolVip, claimant: Claimant): boolean {
-    const promised = this.#promised.get(vip.ip);
+  /** Sets an address aside for a Service that will get it later. Returns false if another Service has it. Call after `resolveConflicts()`. */
+  setAside(vip: PoolVip, requester: VipRequester): boolean {
+    const promised = this.#setAsideFor.get(vip.ip);
     if (promised === undefined && this.has(vip)) return false;
-    if (this.refusalFor(vip, claimant) !== undefined) return false;
-    this.assign(vip, claimant, false);
-    this.#promised.set(vip.ip, (promised ?? new Set<Claimant>()).add(claimant));
+    if (this.refusalFor(vip, requester) !== undefined) return false;
+    this.assign(vip, requester, false);
+    this.#setAsideFor.set(vip.ip, (promised ?? new Set<VipRequester>()).add(requester));
     return true;
   }
 
-  isPromised(ip: Ip): boolean {
-    return this.#promised.has(ip);
+  isSetAside(ip: Ip): boolean {
+    return this.#setAsideFor.has(ip);
   }
 
   /** Whether any Service has the address. */
@@ -176,64 +177,65 @@ export class Ledger {
     return this.#holders.get(vip) !== undefined;
   }
 
-  holders(vip: LocatedVip): readonly Claimant[] {
+  holders(vip: LocatedVip): readonly VipRequester[] {
     const holder = this.#holders.get(vip);
-    return this.#contested.get(vip.ip) ?? (holder === undefined ? [] : [holder]);
+    return this.#requestersByVip.get(vip.ip) ?? (holder === undefined ? [] : [holder]);
   }
 
   /** Yields the pool's VIPs that were in a status before this run and are still in use. */
   *currentIn(pool: Pool): Iterable<PoolVip> {
-    for (const { current } of this.#holders.claimants())
+    for (const { current } of this.#holders.requesters())
       for (const vip of current) if (isInPool(vip) && vip.range.pool === pool && this.has(vip)) yield vip;
   }
 
   /** Returns why the Service cannot have the address: it belongs to a host, or to another Service that it cannot share with. */
-  refusalFor(vip: LocatedVip, claimant: Claimant): Refusal | undefined {
+  refusalFor(vip: LocatedVip, requester: VipRequester): Refusal | undefined {
     const { ip } = vip;
-    const other = this.#otherMachineRefusal(ip, claimant);
+    const other = this.#otherMachineRefusal(ip, requester);
     if (other !== undefined) return other;
-    const unmanaged = this.#unmanaged.get(ip) ?? this.#unmanagedOnPort(ip, claimant);
+    const unmanaged = this.#unmanaged.get(ip) ?? this.#unmanagedOnPort(ip, requester);
     if (unmanaged !== undefined) return { code: 'address-taken', reason: describeUnmanaged(ip, unmanaged) };
     const holder = this.#holders.get(vip);
-    if (holder === undefined || this.#promised.get(ip)?.has(claimant)) return undefined;
-    return this.#sharingRefusal(ip, holder, claimant);
+    if (holder === undefined || this.#setAsideFor.get(ip)?.has(requester)) return undefined;
+    return this.#sharingRefusal(ip, holder, requester);
   }
 
-  #unmanagedOnPort(ip: Ip, { ports }: Claimant): Claimant | undefined {
+  #unmanagedOnPort(ip: Ip, { ports }: VipRequester): VipRequester | undefined {
     if (this.#unmanagedPorts.size === 0) return undefined;
     const port = ports.find((each) => this.#unmanagedPorts.has(portKey(ip, each)));
     return port === undefined ? undefined : this.#unmanagedPorts.get(portKey(ip, port));
   }
 
-  #allHolders(): ReadonlySet<Claimant> {
-    return new Set([...this.#holders.claimants(), ...[...this.#contested.values()].flat()]);
+  #allHolders(): ReadonlySet<VipRequester> {
+    return new Set([...this.#holders.requesters(), ...[...this.#requestersByVip.values()].flat()]);
   }
 
-  #sharingRefusal(ip: Ip, holder: Claimant, claimant: Claimant): Refusal | undefined {
+  #sharingRefusal(ip: Ip, holder: VipRequester, requester: VipRequester): Refusal | undefined {
     const shared = this.#sharedOf(ip, holder);
-    if (!shared.mayJoin(claimant)) {
-      const reason = `${ip} is in use by ${holder.service.key}${keyHint(holder, claimant)}`;
+    if (!shared.mayJoin(requester)) {
+      const reason = `${ip} is in use by ${holder.service.key}${keyHint(holder, requester)}`;
       return { code: 'address-taken', reason };
     }
-    const clash = shared.portConflict(claimant);
+    const clash = shared.portConflict(requester);
     if (clash === undefined) return undefined;
-    const keyText = claimant.sharingKey === undefined ? '' : ` under key ${describeKey(claimant.sharingKey)}`;
+    const keyText =
+      requester.sharingKey === undefined ? '' : ` under key ${describeKey(requester.sharingKey)}`;
     const reason = `${ip} is shared${keyText}, but its port ${clash.port} is used by ${clash.holder.service.key}`;
     return { code: 'address-conflict', reason };
   }
 
   /** Assigns the address to the Service. The caller must have checked `refusalFor()`. */
-  assign(vip: LocatedVip, claimant: Claimant, isUnprobed: boolean): void {
+  assign(vip: LocatedVip, requester: VipRequester, isUnprobed: boolean): void {
     const { ip } = vip;
     const first = this.#holders.get(vip);
     if (first === undefined) {
-      this.#addFirstHolder(vip, claimant);
-    } else if (!this.#promised.get(ip)?.has(claimant)) {
+      this.#addFirstHolder(vip, requester);
+    } else if (!this.#setAsideFor.get(ip)?.has(requester)) {
       const shared = this.#sharedOf(ip, first);
-      this.#addClaimant(ip, first, claimant);
-      shared.add(claimant);
-      const group = groupOf(vip, claimant);
-      if (group !== undefined) this.#bySharingKey.get(group)?.shareable?.recordJoin(ip, claimant);
+      this.#addHolder(ip, first, requester);
+      shared.add(requester);
+      const group = sharingGroupOf(vip, requester);
+      if (group !== undefined) this.#bySharingKey.get(group)?.shareable?.recordJoin(ip, requester);
     }
     if (isUnprobed) this.#unprobed.add(ip);
   }
@@ -243,20 +245,20 @@ export class Ledger {
   }
 
   /** Returns the VIPs that the Service could share, lowest first: they have its sharing key, and all its ports are free on them. */
-  shareable(claimant: Claimant): readonly PoolVip[] {
-    const { sharingKey, service } = claimant;
+  shareable(requester: VipRequester): readonly PoolVip[] {
+    const { sharingKey, service } = requester;
     if (sharingKey === undefined) return [];
     const groups = [groupName('', sharingKey), groupName(service.namespace, sharingKey)];
-    return groups.flatMap((group) => this.#shareableIn(group, claimant)).sort(compareVips);
+    return groups.flatMap((group) => this.#shareableIn(group, requester)).sort(compareVips);
   }
 
-  #shareableIn(group: string, claimant: Claimant): readonly PoolVip[] {
+  #shareableIn(group: string, requester: VipRequester): readonly PoolVip[] {
     const existing = this.#bySharingKey.get(group);
     if (existing === undefined) return [];
     existing.shareable ??= new ShareableAddresses();
     for (const vip of existing.unindexed) existing.shareable.add(vip, this.#sharedAt);
     existing.unindexed.length = 0;
-    return existing.shareable.freeFor(claimant);
+    return existing.shareable.freeFor(requester);
   }
 
   /** Returns the offset of the first address in the range, from `from` on, that may be free. Confirm that with `has()`. */
@@ -270,13 +272,13 @@ export class Ledger {
   }
 
   /** Returns the fraction of these ranges' addresses that is in use, from 0 to 1. */
-  utilization(section: Section): number {
+  utilization(section: PoolSection): number {
     const used = section.reduce((sum, { index }) => sum + (this.#usedByRange[index] ?? 0), 0);
     return used / section.reduce((sum, { count }) => sum + count, 0);
   }
 
   /** How many addresses of the pool are in use. */
-  allocated(pool: Pool): number {
+  allocatedCount(pool: Pool): number {
     return this.count(pool, 'v4').used + this.count(pool, 'v6').used;
   }
 
@@ -285,14 +287,14 @@ export class Ledger {
     return this.count(pool, 'v4').withheld + this.count(pool, 'v6').withheld;
   }
 
-  #addFirstHolder(vip: LocatedVip, claimant: Claimant): void {
-    this.#holders.set(vip, claimant);
+  #addFirstHolder(vip: LocatedVip, requester: VipRequester): void {
+    this.#holders.set(vip, requester);
     this.#count(vip);
-    if (claimant.sharingKey !== undefined) this.#addShareable(vip, claimant);
+    if (requester.sharingKey !== undefined) this.#addShareable(vip, requester);
   }
 
-  #addShareable(vip: LocatedVip, holder: Claimant): void {
-    const key = groupOf(vip, holder);
+  #addShareable(vip: LocatedVip, holder: VipRequester): void {
+    const key = sharingGroupOf(vip, holder);
     if (key === undefined || !isInPool(vip)) return;
     const existing = this.#bySharingKey.get(key);
     if (existing === undefined) this.#bySharingKey.set(key, { unindexed: [vip] });
@@ -309,21 +311,21 @@ export class Ledger {
     if (vip.isWithheld) used.withheld += 1;
   }
 
-  #addClaimant(ip: Ip, first: Claimant, claimant: Claimant): void {
-    const others = this.#contested.get(ip);
-    if (others === undefined) this.#contested.set(ip, [first, claimant]);
-    else others.push(claimant);
+  #addHolder(ip: Ip, first: VipRequester, requester: VipRequester): void {
+    const others = this.#requestersByVip.get(ip);
+    if (others === undefined) this.#requestersByVip.set(ip, [first, requester]);
+    else others.push(requester);
   }
 
   /** Returns the Services that keep a contested VIP: the first, and each later one that can share it with those already accepted. */
-  #compatibleClaimants(ip: Ip, claimants: readonly Claimant[]): ReadonlySet<Claimant> {
-    const first = assertedFirst(claimants);
+  #compatibleHolders(ip: Ip, requesters: readonly VipRequester[]): ReadonlySet<VipRequester> {
+    const first = assertedFirst(requesters);
     const winners = new Set([first]);
     const shared = new SharedAddress(ip, first, this.#isHostVip(first.service, ip));
-    for (const claimant of claimants) {
-      if (!shared.mayJoin(claimant) || shared.portConflict(claimant) !== undefined) continue;
-      winners.add(claimant);
-      shared.add(claimant);
+    for (const requester of requesters) {
+      if (!shared.mayJoin(requester) || shared.portConflict(requester) !== undefined) continue;
+      winners.add(requester);
+      shared.add(requester);
     }
     this.#shared.set(ip, shared);
     return winners;
@@ -335,7 +337,7 @@ export class Ledger {
     return this.#sharedOf(vip.ip, holder);
   };
 
-  #sharedOf(ip: Ip, holder: Claimant): SharedAddress {
+  #sharedOf(ip: Ip, holder: VipRequester): SharedAddress {
     const existing = this.#shared.get(ip);
     if (existing !== undefined) return existing;
     const shared = new SharedAddress(ip, holder, this.#isHostVip(holder.service, ip));
@@ -352,13 +354,13 @@ export type ReadonlyLedger = Pick<Ledger, 'pools' | 'has' | 'holders' | 'count' 
 export type AddressCount = { readonly used: number; readonly withheld: bigint };
 
 /** The outcome of VIP conflicts for each affected Service. */
-export type Disputes = Map<Claimant, Dispute>;
+export type VipConflicts = Map<VipRequester, VipConflict>;
 
-export type Dispute = {
+export type VipConflict = {
   /** IPs in the Service's status that belong to a host, another machine or another Service. */
-  readonly lost: Map<Ip, Refusal>;
+  readonly lostVips: Map<Ip, Refusal>;
   /** VIPs of this Service that are also in the status of a Service that lbd does not manage. */
-  readonly unmanaged: Map<Ip, Claimant>;
+  readonly unmanaged: Map<Ip, VipRequester>;
 };
 
 function portKey(ip: Ip, port: string): string {
@@ -369,7 +371,7 @@ function portKey(ip: Ip, port: string): string {
  * Returns the key under which `holder`'s VIP is offered for sharing: its sharing key, plus its namespace if the pool restricts
  * sharing. A Service tries only the lowest VIPs under a key, so VIPs that it may not share must not be among them.
  */
-function groupOf({ range }: LocatedVip, holder: Claimant | undefined): string | undefined {
+function sharingGroupOf({ range }: LocatedVip, holder: VipRequester | undefined): string | undefined {
   const share = range?.pool.rules?.share;
   if (holder?.sharingKey === undefined) return undefined;
   return groupName(share === undefined ? '' : holder.service.namespace, holder.sharingKey);
@@ -380,37 +382,37 @@ function groupName(namespace: string, sharingKey: string): string {
 }
 
 /** Explains a sharing key mismatch. Names the holder's key only within its namespace, because the key is enough to share the VIP. */
-function keyHint(holder: Claimant, { sharingKey, service }: Claimant): string {
+function keyHint(holder: VipRequester, { sharingKey, service }: VipRequester): string {
   if (sharingKey === undefined) return '';
   return holder.service.namespace === service.namespace
     ? `, whose sharing key is ${describeKey(holder.sharingKey)}`
     : ', which does not have this sharing key';
 }
 
-function disputeOf(disputes: Disputes, claimant: Claimant): Dispute {
-  const existing = disputes.get(claimant);
+function conflictOf(conflicts: VipConflicts, requester: VipRequester): VipConflict {
+  const existing = conflicts.get(requester);
   if (existing !== undefined) return existing;
-  const dispute: Dispute = { lost: new Map(), unmanaged: new Map() };
-  disputes.set(claimant, dispute);
+  const dispute: VipConflict = { lostVips: new Map(), unmanaged: new Map() };
+  conflicts.set(requester, dispute);
   return dispute;
 }
 
-function assertedFirst(claimants: readonly Claimant[]): Claimant {
-  const first = claimants[0];
+function assertedFirst(requesters: readonly VipRequester[]): VipRequester {
+  const first = requesters[0];
   assert(first !== undefined, 'a contested address has claimants');
   return first;
 }
 
-function claimedVip(claimant: Claimant, ip: Ip): LocatedVip {
-  const vip = claimant.current.find((each) => each.ip === ip);
-  assert(vip !== undefined, `${claimant.service.key} claims ${ip}`);
+function statusVipOf(requester: VipRequester, ip: Ip): LocatedVip {
+  const vip = requester.current.find((each) => each.ip === ip);
+  assert(vip !== undefined, `${requester.service.key} claims ${ip}`);
   return vip;
 }
 
 /** Explains that an IP is in the status of an unmanaged Service, and why lbd does not manage it. */
-export function describeUnmanaged(ip: Ip, unmanaged: Claimant): string {
+export function describeUnmanaged(ip: Ip, unmanaged: VipRequester): string {
   const { key, type, loadBalancerClass } = unmanaged.service;
-  const ignoring = ignoringAnnotation(unmanaged.service, unmanaged.served);
+  const ignoring = ignoringAnnotation(unmanaged.service, unmanaged.servedClasses);
   const explanation =
     type !== 'LoadBalancer'
       ? 'which is no longer of type LoadBalancer and has not released it yet'

@@ -3,14 +3,14 @@
 import type { Service } from '../kube/types.ts';
 import { isServed, isServedClass } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
-import { type Claimant, hasOnlyHostNames, withOnlyVips } from './claimant.ts';
+import { hasOnlyHostNames, type VipRequester, withOnlyVips } from './claimant.ts';
 import { isInPool } from './pools.ts';
-import type { LeftAlone } from './types.ts';
+import type { IgnoredService } from './types.ts';
 
 /** The name of k3s ServiceLB in metadata.managedFields. Every IP that it wrote is a node IP, even if that Node no longer exists. */
 const SERVICE_LB_MANAGER = 'k3s';
 
-export type VipProvenance = {
+export type VipOriginChecks = {
   /** Whether another load balancer wrote this IP to the Service's status. Without `ip`: whether it wrote the whole status. */
   readonly isForeign: (service: Service, ip?: Ip) => boolean;
   readonly isHostIp: (ip: Ip) => boolean;
@@ -23,37 +23,37 @@ export type VipProvenance = {
  * no other VIP and never had one from lbd. The exception is a status with only node IPs, which lbd replaces.
  */
 export function withoutForeignIps(
-  claimant: Claimant,
-  { isForeign, isHostIp, former }: VipProvenance,
-): Claimant | undefined {
-  const { service } = claimant;
-  if (hasOnlyHostNames(claimant)) return former.length === 0 && isForeign(service) ? undefined : claimant;
-  const foreign = claimant.current.filter((vip) => !isInPool(vip) && isForeign(service, vip.ip));
-  if (foreign.length === 0) return claimant;
-  const own = claimant.current.filter((vip) => !foreign.includes(vip));
+  requester: VipRequester,
+  { isForeign, isHostIp, former }: VipOriginChecks,
+): VipRequester | undefined {
+  const { service } = requester;
+  if (hasOnlyHostNames(requester)) return former.length === 0 && isForeign(service) ? undefined : requester;
+  const foreign = requester.current.filter((vip) => !isInPool(vip) && isForeign(service, vip.ip));
+  if (foreign.length === 0) return requester;
+  const own = requester.current.filter((vip) => !foreign.includes(vip));
   const wasOverwritten = former.some((ip) => !foreign.some((vip) => vip.ip === ip));
-  if (own.length > 0 || wasOverwritten) return withOnlyVips(claimant, own);
+  if (own.length > 0 || wasOverwritten) return withOnlyVips(requester, own);
   // Keep the hosts' own IPs among the Service's VIPs, so that they are later rejected with a message that names the host.
   const hostIps = foreign.filter(({ ip }) => isHostIp(ip));
-  const hasOnlyNodeIps = hostIps.length === foreign.length && claimant.hostnames.length === 0;
+  const hasOnlyNodeIps = hostIps.length === foreign.length && requester.hostnames.length === 0;
   return hasOnlyNodeIps || service.ingressManager === SERVICE_LB_MANAGER
-    ? withOnlyVips(claimant, hostIps)
+    ? withOnlyVips(requester, hostIps)
     : undefined;
 }
 
 /** Describes why lbd ignores a LoadBalancer Service. */
-export function leftAlone(claimant: Claimant): LeftAlone {
+export function ignoredServiceOf(requester: VipRequester): IgnoredService {
   return {
-    service: claimant.service,
-    cause: causeOf(claimant),
-    hasPoolAddress: claimant.role === 'unmanaged',
+    service: requester.service,
+    cause: causeOf(requester),
+    hasPoolAddress: requester.role === 'unmanaged',
   };
 }
 
-function causeOf(claimant: Claimant): LeftAlone['cause'] {
-  const { service, served } = claimant;
-  if (!isServedClass(service, served)) return 'class';
-  if (!isServed(service, served)) return 'annotation';
+function causeOf(requester: VipRequester): IgnoredService['cause'] {
+  const { service, servedClasses } = requester;
+  if (!isServedClass(service, servedClasses)) return 'class';
+  if (!isServed(service, servedClasses)) return 'annotation';
   if (service.deleting) return 'deleting';
-  return hasOnlyHostNames(claimant) ? 'host-name' : 'foreign-address';
+  return hasOnlyHostNames(requester) ? 'host-name' : 'foreign-address';
 }

@@ -13,7 +13,7 @@ import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import type { Refusal } from './types.ts';
 
 /** The namespaces and Services to which a pool is restricted. An undefined field means no restriction. */
-export type Audience = {
+export type PoolRestriction = {
   /** The namespaces that may use the pool. Undefined if the pool has neither `namespaces` nor `namespace_selector`. */
   readonly namespaces:
     | { readonly isNamed: (namespace: string) => boolean; readonly selectors: readonly LabelSelector[] }
@@ -22,7 +22,7 @@ export type Audience = {
 };
 
 /** Compiles a pool's restrictions to namespaces and Services. Undefined if it has none. */
-export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
+export function poolRestrictionOf(rules: PoolRules | undefined): PoolRestriction | undefined {
   const { namespaces, namespaceSelector, serviceSelector } = rules ?? {};
   if (namespaces === undefined && namespaceSelector === undefined && serviceSelector === undefined)
     return undefined;
@@ -41,21 +41,21 @@ export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
 type RestrictedPool = {
   readonly name: string;
   readonly rules: PoolRules | undefined;
-  readonly audience: Audience | undefined;
+  readonly audience: PoolRestriction | undefined;
 };
 
 /** A Service, with the namespace labels that pool restrictions match against. */
-export type Applicant = {
+export type LabelledService = {
   readonly service: Service;
   /** Undefined until lbd has received the Service's Namespace. */
   readonly namespaceLabels: Labels | undefined;
 };
 
 /** Returns why the Service may not use the pool, or undefined if it may. */
-export function audienceRefusal(
+export function poolAccessRefusal(
   pool: RestrictedPool,
-  applicant: Applicant,
-  pools: { readonly confining: readonly RestrictedPool[] },
+  applicant: LabelledService,
+  pools: { readonly confiningPools: readonly RestrictedPool[] },
 ): Refusal | undefined {
   const { namespace, labels = NO_LABELS } = applicant.service;
   const { serviceSelectors } = pool.audience ?? {};
@@ -67,7 +67,7 @@ export function audienceRefusal(
   }
   if (namespaceMatch === 'unknown') return unknownLabels(pool, namespace);
   if (namespaceMatch === 'yes') return undefined;
-  for (const confining of pools.confining) {
+  for (const confining of pools.confiningPools) {
     const isConfined = matchNamespace(confining, applicant);
     if (isConfined === 'unknown') return unknownLabels(confining, namespace);
     if (isConfined === 'yes') {
@@ -84,7 +84,7 @@ const NO_LABELS: Labels = {};
 /** Whether the Service's namespace may use the pool. `all`: every namespace may. `unknown`: its labels are not known yet. */
 function matchNamespace(
   { audience }: RestrictedPool,
-  { service, namespaceLabels }: Applicant,
+  { service, namespaceLabels }: LabelledService,
 ): 'all' | 'yes' | 'no' | 'unknown' {
   const namespaces = audience?.namespaces;
   if (namespaces === undefined) return 'all';
@@ -106,7 +106,7 @@ function unknownLabels(pool: RestrictedPool, namespace: string): Refusal {
 const MAX_LISTED_NAMESPACES = 8;
 
 /** Describes a pool's restriction to namespaces and Services. Undefined if it has none. */
-export function describeAudience(rules: PoolRules | undefined): string | undefined {
+export function describeRestriction(rules: PoolRules | undefined): string | undefined {
   const parts = [describeNamespaces(rules), describeServices(rules)].filter((part) => part !== undefined);
   return parts.length === 0 ? undefined : parts.join(', limited to ');
 }

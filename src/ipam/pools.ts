@@ -13,7 +13,7 @@ import {
   unusableReason,
 } from '../lib/ip.ts';
 import { findRange } from '../lib/number-ranges.ts';
-import { type Audience, audienceOf } from './pool-access.ts';
+import { type PoolRestriction, poolRestrictionOf } from './pool-access.ts';
 
 /** The configured pools, compiled for allocation: ranges are sorted and sizes counted, but addresses are not enumerated. */
 export type Pools = {
@@ -23,7 +23,7 @@ export type Pools = {
   /** The pools for Services that request none: first those restricted to some namespaces or Services, then the unrestricted ones. */
   readonly autoAssigned: readonly Pool[];
   /** The pools with `confine = true`. Their namespaces cannot use unrestricted pools. */
-  readonly confining: readonly Pool[];
+  readonly confiningPools: readonly Pool[];
   /** The addresses in `reserve`, by Service key, in configuration order. */
   readonly reserved: ReadonlyMap<string, readonly PoolVip[]>;
   /** The ranges of all pools, IPv4 first, ascending. `Range.index` refers to this list. */
@@ -38,9 +38,9 @@ export type Pool = {
   /** The pool's `addresses` as configured, for messages. */
   readonly addresses: readonly string[];
   /** The assignable ranges in ascending order, without those in `exclude`. */
-  readonly ranges: Readonly<Record<Family, Section>>;
+  readonly ranges: Readonly<Record<Family, PoolSection>>;
   /** The assignable ranges, grouped by entry of `addresses`, in configuration order. */
-  readonly entries: Readonly<Record<Family, readonly Section[]>>;
+  readonly entries: Readonly<Record<Family, readonly PoolSection[]>>;
   /** The number of addresses in the pool per family, including excluded and reserved ones. */
   readonly sizes: Readonly<Record<Family, bigint>>;
   /** The addresses that the pool's `reserve` setting holds for specific Services, ascending. */
@@ -53,11 +53,11 @@ export type Pool = {
   /** The IPv6 prefix that is prepended to the pool's ranges such as `::1:0/112`. Undefined without these, or while the host has none. */
   readonly network: Prefix | undefined;
   /** Which Services may use the pool. Undefined: all. */
-  readonly audience: Audience | undefined;
+  readonly audience: PoolRestriction | undefined;
 };
 
 /** The ranges from which a Service gets one VIP: those of a whole pool in one family, or those of one entry of its `addresses`. */
-export type Section = readonly Range[];
+export type PoolSection = readonly Range[];
 
 /** Consecutive addresses within one entry of a pool. Either all of them are excluded, or none. */
 export type Range = {
@@ -129,7 +129,7 @@ export function compilePools(config: readonly PoolConfig[]): Pools {
     list,
     byName: new Map(list.map((pool) => [pool.name, pool])),
     autoAssigned: [...auto.filter((pool) => !isForAll(pool)), ...auto.filter(isForAll)],
-    confining: list.filter((pool) => pool.rules?.confine === true),
+    confiningPools: list.filter((pool) => pool.rules?.confine === true),
     reserved: reserve(list, byFamily),
     ranges: sorted,
     byFamily,
@@ -162,7 +162,7 @@ type MutablePool = Omit<Pool, 'withheld'> & {
   readonly reserved: PoolVip[];
   readonly reservedFor: Map<Ip, readonly string[]>;
   readonly ranges: Record<Family, Range[]>;
-  readonly entries: Record<Family, Section[]>;
+  readonly entries: Record<Family, PoolSection[]>;
   readonly sizes: Record<Family, bigint>;
   readonly withheld: Record<Family, bigint>;
 };
@@ -181,7 +181,7 @@ function poolWithoutRanges(config: PoolConfig, index: number): MutablePool {
     withheld: { v4: 0n, v6: 0n },
     rules: config.rules,
     network: config.network,
-    audience: audienceOf(config.rules),
+    audience: poolRestrictionOf(config.rules),
   };
 }
 
@@ -322,7 +322,7 @@ export function withheldReason(
   return `pool "${name}" skips addresses that end in .0 or .255 (avoid_buggy_ips)`;
 }
 
-export function isInSection({ range }: PoolVip, section: Section): boolean {
+export function isInSection({ range }: PoolVip, section: PoolSection): boolean {
   const [first] = section;
   if (first === undefined || range.pool !== first.pool || range.family !== first.family) return false;
   return section === range.pool.ranges[range.family] || range.entry === first.entry;
@@ -355,7 +355,7 @@ export function describePool(pool: Pool): string {
 }
 
 /** Returns `pool "web"` for a whole pool, or `192.0.2.0/28 of pool "web"` for one entry. */
-export function describeSection(section: Section): string {
+export function describeSection(section: PoolSection): string {
   const [first] = section;
   if (first === undefined) return 'no pool';
   const { pool, entry, family } = first;

@@ -1,10 +1,10 @@
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
-import type { Claimant } from './claimant.ts';
+import type { VipRequester } from './claimant.ts';
 import type { LocatedVip, Pool, PoolVip, Range } from './pools.ts';
 import type { Refusal } from './types.ts';
 
 /** A Service with its current VIPs. */
-export type ServiceVips = { readonly claimant: Claimant; readonly current: readonly LocatedVip[] };
+export type ServiceVips = { readonly requester: VipRequester; readonly current: readonly LocatedVip[] };
 
 /** Enforces `max_per_namespace`. A shared VIP counts once, and a pending DHCP lease counts too. VIPs are counted lazily. */
 export class Quotas {
@@ -22,24 +22,28 @@ export class Quotas {
     this.#vipsInUse = vipsInUse;
   }
 
-  /** Refuses a VIP that would exceed the namespace's quota, counting the VIPs that the Service releases (`leaving`) and gets (`picks`). */
+  /** Refuses a VIP that would exceed the namespace's quota, counting the VIPs that the Service releases (`releasedVips`) and gets (`picks`). */
   refusalFor(
     { ip, range: { pool, family } }: { readonly ip: Ip; readonly range: Pick<Range, 'pool' | 'family'> },
-    claimant: Claimant,
-    leaving: readonly LocatedVip[],
+    requester: VipRequester,
+    releasedVips: readonly LocatedVip[],
     picks: readonly PoolVip[],
   ): Refusal | undefined {
     if (pool.rules?.maxPerNamespace === undefined) return undefined;
-    if (this.#usersByVip(pool, family, claimant.service.namespace).has(ip)) return undefined;
-    return this.#checkLimit(pool, family, claimant, leaving, picks);
+    if (this.#usersByVip(pool, family, requester.service.namespace).has(ip)) return undefined;
+    return this.#checkLimit(pool, family, requester, releasedVips, picks);
   }
 
   /** Refuses a new DHCP lease that would exceed the quota. */
-  leaseRefusalFor(pool: Pool, claimant: Claimant, leaving: readonly LocatedVip[]): Refusal | undefined {
-    return this.#checkLimit(pool, 'v4', claimant, leaving, []);
+  leaseRefusalFor(
+    pool: Pool,
+    requester: VipRequester,
+    releasedVips: readonly LocatedVip[],
+  ): Refusal | undefined {
+    return this.#checkLimit(pool, 'v4', requester, releasedVips, []);
   }
 
-  awaitLease(pool: Pool, { service }: Claimant): void {
+  awaitLease(pool: Pool, { service }: VipRequester): void {
     const key = keyOf(pool, 'v4', service.namespace);
     this.#pendingLeases.set(key, (this.#pendingLeases.get(key) ?? 0) + 1);
   }
@@ -47,14 +51,14 @@ export class Quotas {
   #checkLimit(
     pool: Pool,
     family: Family,
-    { service }: Claimant,
-    leaving: readonly LocatedVip[],
+    { service }: VipRequester,
+    releasedVips: readonly LocatedVip[],
     picks: readonly PoolVip[],
   ): Refusal | undefined {
     const limit = pool.rules?.maxPerNamespace;
     if (limit === undefined) return undefined;
     const usersByVip = this.#usersByVip(pool, family, service.namespace);
-    const freed = leaving.filter(({ ip }) => usersByVip.get(ip) === 1);
+    const freed = releasedVips.filter(({ ip }) => usersByVip.get(ip) === 1);
     const added = picks.filter(({ ip, range }) => {
       return range.pool === pool && range.family === family && !usersByVip.has(ip);
     });
@@ -66,13 +70,13 @@ export class Quotas {
     return { code: 'quota-reached', reason };
   }
 
-  /** Updates the counts for a Service that gets `picks` and releases `leaving`. */
-  exchange(leaving: readonly LocatedVip[], picks: readonly LocatedVip[], claimant: Claimant): void {
-    for (const vip of leaving) this.#adjustCount(vip, claimant, -1);
-    for (const vip of picks) this.#adjustCount(vip, claimant, 1);
+  /** Updates the counts for a Service that gets `picks` and releases `releasedVips`. */
+  exchange(releasedVips: readonly LocatedVip[], picks: readonly LocatedVip[], requester: VipRequester): void {
+    for (const vip of releasedVips) this.#adjustCount(vip, requester, -1);
+    for (const vip of picks) this.#adjustCount(vip, requester, 1);
   }
 
-  #adjustCount(vip: LocatedVip, { service }: Claimant, delta: 1 | -1): void {
+  #adjustCount(vip: LocatedVip, { service }: VipRequester, delta: 1 | -1): void {
     const pool = vip.range?.pool ?? this.#formerPoolOf(vip.ip);
     if (pool?.rules?.maxPerNamespace === undefined) return;
     const usersByVip = this.#usersByVip(pool, familyOf(vip.ip), service.namespace);
@@ -91,8 +95,8 @@ export class Quotas {
 
   #countAll(): Map<string, Map<Ip, number>> {
     this.#counts = new Map();
-    for (const { claimant, current } of this.#vipsInUse())
-      for (const vip of current) this.#adjustCount(vip, claimant, 1);
+    for (const { requester, current } of this.#vipsInUse())
+      for (const vip of current) this.#adjustCount(vip, requester, 1);
     return this.#counts;
   }
 }

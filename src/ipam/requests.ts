@@ -37,15 +37,16 @@ const NO_ADDRESS_REQUEST: AddressRequest = { kind: 'none' };
 
 /** The addresses and pools that a Service requests. A request marked `isInitial` applies only while the Service has no VIP. */
 export type ServiceRequests = {
-  readonly request: AddressRequest;
-  readonly wantedPools: PoolRequest | undefined;
+  readonly addressRequest: AddressRequest;
+  readonly poolRequest: PoolRequest | undefined;
 };
 
 /** Drops the requests that apply only to a Service without a VIP. */
-export function lastingRequests({ request, wantedPools }: ServiceRequests): ServiceRequests {
+export function withoutInitialRequests({ addressRequest, poolRequest }: ServiceRequests): ServiceRequests {
   return {
-    request: request.kind !== 'none' && request.isInitial ? NO_ADDRESS_REQUEST : request,
-    wantedPools: wantedPools?.isInitial ? undefined : wantedPools,
+    addressRequest:
+      addressRequest.kind !== 'none' && addressRequest.isInitial ? NO_ADDRESS_REQUEST : addressRequest,
+    poolRequest: poolRequest?.isInitial ? undefined : poolRequest,
   };
 }
 

@@ -2,7 +2,7 @@ import { ANNOTATIONS } from '../lib/annotations.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, unusableReason } from '../lib/ip.ts';
 import { lookalikeIn } from '../lib/text/lookalikes.ts';
 import { quote } from '../lib/text/quote.ts';
-import { type Applicant, audienceRefusal } from './pool-access.ts';
+import { type LabelledService, poolAccessRefusal } from './pool-access.ts';
 import {
   describePool,
   isInPool,
@@ -10,12 +10,17 @@ import {
   type LocatedVip,
   locate,
   type Pool,
+  type PoolSection,
   type Pools,
   type PoolVip,
-  type Section,
   withheldReason,
 } from './pools.ts';
-import { type FamilyRequest, lastingRequests, type PoolRequest, type ServiceRequests } from './requests.ts';
+import {
+  type FamilyRequest,
+  type PoolRequest,
+  type ServiceRequests,
+  withoutInitialRequests,
+} from './requests.ts';
 import type { Refusal, RefusalCode } from './types.ts';
 
 /** Which VIPs a Service keeps and which it lacks. It depends only on the Service and the pools. */
@@ -30,7 +35,7 @@ export type Demand =
       /** The IP families in which the Service needs a VIP, and accepts any address from `candidatePools`. */
       readonly missingFamilies: readonly Family[];
       /** If the Service wants a VIP from each entry of its pool's `addresses` (`multi`): the entries from which it has none yet. */
-      readonly extraSections: readonly Section[];
+      readonly extraSections: readonly PoolSection[];
       /** The pools to try, in order. */
       readonly candidatePools: readonly Pool[];
       readonly familyMode: 'all' | 'any';
@@ -42,7 +47,7 @@ export type ExactAddress = {
   readonly source: string | undefined;
 };
 
-export type RequestingService = Applicant &
+export type RequestingService = LabelledService &
   ServiceRequests & {
     readonly families: FamilyRequest;
     readonly multi: boolean | undefined;
@@ -55,7 +60,7 @@ export function effectiveRequests(
   current: readonly LocatedVip[],
   requests: ServiceRequests,
 ): ServiceRequests {
-  return current.length === 0 ? requests : lastingRequests(requests);
+  return current.length === 0 ? requests : withoutInitialRequests(requests);
 }
 
 /**
@@ -64,15 +69,15 @@ export function effectiveRequests(
  * Service. With `keepsAnyPool`, so does a VIP that is now in another pool.
  */
 export function demandOf(requester: RequestingService, current: readonly LocatedVip[], pools: Pools): Demand {
-  const { request, wantedPools } = effectiveRequests(current, requester);
-  if (request.kind === 'invalid') return { kind: 'impossible', refusal: request.refusal };
-  const namedPools = wantedPools?.names.flatMap((name) => pools.byName.get(name) ?? []);
-  if (wantedPools !== undefined && namedPools?.length === 0)
-    return impossible('unknown-pool', unknownPoolsReason(wantedPools, pools));
+  const { addressRequest, poolRequest } = effectiveRequests(current, requester);
+  if (addressRequest.kind === 'invalid') return { kind: 'impossible', refusal: addressRequest.refusal };
+  const namedPools = poolRequest?.names.flatMap((name) => pools.byName.get(name) ?? []);
+  if (poolRequest !== undefined && namedPools?.length === 0)
+    return impossible('unknown-pool', unknownPoolsReason(poolRequest, pools));
 
   const keep: LocatedVip[] = [];
   const exact: ExactAddress[] = [];
-  const requested = request.kind === 'exact' ? request.addresses : [];
+  const requested = addressRequest.kind === 'exact' ? addressRequest.addresses : [];
   for (const ip of requested) {
     const existing = current.find((each) => each.ip === ip);
     const checked = existing === undefined ? checkRequestedVip(ip, requester, namedPools, pools) : undefined;
@@ -81,7 +86,7 @@ export function demandOf(requester: RequestingService, current: readonly Located
     else if (checked !== undefined) return checked;
   }
   const missingFamilies: Family[] = [];
-  const extraSections: Section[] = [];
+  const extraSections: PoolSection[] = [];
   for (const family of requester.families.families) {
     if (requested.some((ip) => familyOf(ip) === family)) continue;
     const kept = current.filter(
@@ -124,12 +129,12 @@ function missingEntries(
   namedPools: readonly Pool[] | undefined,
   requester: RequestingService,
   pools: Pools,
-): readonly Section[] {
+): readonly PoolSection[] {
   const vips = kept.filter(isInPool);
   const pool = vips.find((each) => mayStay(each, namedPools))?.range.pool;
   if (pool === undefined || !isMulti(pool, requester)) return [];
   if (reservedAddresses(requester.service.key, family, [pool], pools).length > 0) return [];
-  if (audienceRefusal(pool, requester, pools) !== undefined) return [];
+  if (poolAccessRefusal(pool, requester, pools) !== undefined) return [];
   return pool.entries[family].filter((entry) => !vips.some((vip) => isInSection(vip, entry)));
 }
 
@@ -148,7 +153,8 @@ function checkRequestedVip(
   namedPools: readonly Pool[] | undefined,
   pools: Pools,
 ): { readonly kind: 'exact'; readonly exact: ExactAddress } | Extract<Demand, { kind: 'impossible' }> {
-  const source = requester.request.kind === 'exact' ? requester.request.source : ANNOTATIONS.addresses.name;
+  const source =
+    requester.addressRequest.kind === 'exact' ? requester.addressRequest.source : ANNOTATIONS.addresses.name;
   const families = requester.families.families;
   if (!families.includes(familyOf(ip))) {
     return impossible(
@@ -170,7 +176,7 @@ function checkRequestedVip(
   if (namedPools?.includes(vip.range.pool) === false) {
     return impossible(
       'address-not-in-pool',
-      `${source} requests ${ip} of pool "${vip.range.pool.name}", but ${requester.wantedPools?.source} names ${poolNames(namedPools)}`,
+      `${source} requests ${ip} of pool "${vip.range.pool.name}", but ${requester.poolRequest?.source} names ${poolNames(namedPools)}`,
     );
   }
   const { pool } = vip.range;
@@ -180,7 +186,7 @@ function checkRequestedVip(
     return impossible('address-withheld', `${source} requests ${ip}, but ${withheld}`);
   }
   const isReserved = pool.reservedFor.get(ip)?.includes(key) === true;
-  const refusal = isReserved ? undefined : audienceRefusal(pool, requester, pools);
+  const refusal = isReserved ? undefined : poolAccessRefusal(pool, requester, pools);
   if (refusal !== undefined)
     return impossible(refusal.code, `${source} requests ${ip}, but ${refusal.reason}`);
   return { kind: 'exact', exact: { vip, source } };
@@ -197,7 +203,7 @@ function withCandidatePools(
 ): Demand {
   const { keep, exact, missingFamilies, familyMode } = draft;
   if (missingFamilies.length === 0) return { kind: 'possible', ...draft, candidatePools: [] };
-  const homePool = homePoolOf(keep, exact, namedPools);
+  const homePool = currentPoolOf(keep, exact, namedPools);
   const allowedPools = homePool === undefined ? namedPools : [homePool];
   const hasVip = keep.length + exact.length > 0;
   if (hasVip && familyMode === 'any') {
@@ -205,7 +211,7 @@ function withCandidatePools(
     const candidatePools = (allowedPools ?? []).filter(
       (pool) =>
         missingFamilies.some((family) => pool.ranges[family].length > 0) &&
-        !audienceRefusal(pool, requester, pools),
+        !poolAccessRefusal(pool, requester, pools),
     );
     const offered = missingFamilies.filter((family) =>
       candidatePools.some((pool) => pool.ranges[family].length > 0),
@@ -221,7 +227,7 @@ function withCandidatePools(
   );
   if (fitting.length === 0)
     return impossible('family-unavailable', noFamilyReason(missingFamilies, familyMode, candidates));
-  const refusals = fitting.map((pool) => audienceRefusal(pool, requester, pools));
+  const refusals = fitting.map((pool) => poolAccessRefusal(pool, requester, pools));
   const unknown = refusals.find((each) => each?.code === 'namespace-unknown');
   if (unknown !== undefined) return { kind: 'impossible', refusal: unknown };
   const candidatePools = fitting.filter((_, index) => refusals[index] === undefined);
@@ -239,7 +245,7 @@ function joinReasons(refusals: readonly (Refusal | undefined)[]): string {
 const MAX_LISTED_REFUSALS = 4;
 
 /** Returns the pool of the VIPs that the Service keeps or requests, skipping pools that its annotation does not list. */
-function homePoolOf(
+function currentPoolOf(
   keep: readonly LocatedVip[],
   exact: readonly ExactAddress[],
   namedPools: readonly Pool[] | undefined,

@@ -1,12 +1,12 @@
 import type { Ip } from '../lib/ip.ts';
-import type { Claimant } from './claimant.ts';
+import type { VipRequester } from './claimant.ts';
 import { compareVips, type Pool, type PoolVip } from './pools.ts';
 
 /** Returns why the pool's `share` setting forbids `joining` to share a VIP with `holders`, if it does. */
 export function sharingRuleRefusal(
   pool: Pool,
-  joining: Claimant,
-  holders: readonly Claimant[],
+  joining: VipRequester,
+  holders: readonly VipRequester[],
 ): string | undefined {
   const share = pool.rules?.share;
   if (share === undefined || holders.length === 0) return undefined;
@@ -22,13 +22,13 @@ export function sharingRuleRefusal(
  */
 export class SharedAddress {
   readonly #ip: Ip;
-  readonly #holders = new Map<string, Claimant>();
+  readonly #holders = new Map<string, VipRequester>();
   /** The holders' common sharing key. Undefined once a Service with another key, or none, has joined. */
   #sharingKey: string | undefined;
   #isRequestedByAll: boolean;
   readonly #isOpenToAll: boolean;
 
-  constructor(ip: Ip, first: Claimant, isOpenToAll: boolean) {
+  constructor(ip: Ip, first: VipRequester, isOpenToAll: boolean) {
     this.#ip = ip;
     this.#isOpenToAll = isOpenToAll;
     this.#sharingKey = first.sharingKey;
@@ -36,15 +36,15 @@ export class SharedAddress {
     this.add(first);
   }
 
-  mayJoin({ sharingKey, sharedWithoutKey }: Claimant): boolean {
+  mayJoin({ sharingKey, sharedWithoutKey }: VipRequester): boolean {
     const hasKey = sharingKey !== undefined && sharingKey === this.#sharingKey;
     return this.#isOpenToAll || hasKey || (this.#isRequestedByAll && sharedWithoutKey.includes(this.#ip));
   }
 
-  add(claimant: Claimant): void {
-    if (claimant.sharingKey !== this.#sharingKey) this.#sharingKey = undefined;
-    this.#isRequestedByAll &&= claimant.sharedWithoutKey.includes(this.#ip);
-    for (const port of claimant.ports) this.#holders.set(port, claimant);
+  add(requester: VipRequester): void {
+    if (requester.sharingKey !== this.#sharingKey) this.#sharingKey = undefined;
+    this.#isRequestedByAll &&= requester.sharedWithoutKey.includes(this.#ip);
+    for (const port of requester.ports) this.#holders.set(port, requester);
   }
 
   /** The ports in use on this VIP. */
@@ -53,10 +53,12 @@ export class SharedAddress {
   }
 
   /** Returns the first port of the Service that another Service already uses on this VIP. */
-  portConflict(claimant: Claimant): { readonly port: string; readonly holder: Claimant } | undefined {
-    for (const port of claimant.ports) {
+  portConflict(
+    requester: VipRequester,
+  ): { readonly port: string; readonly holder: VipRequester } | undefined {
+    for (const port of requester.ports) {
       const holder = this.#holders.get(port);
-      if (holder !== undefined && holder !== claimant) return { port, holder };
+      if (holder !== undefined && holder !== requester) return { port, holder };
     }
     return undefined;
   }
@@ -91,13 +93,13 @@ export class ShareableAddresses {
   }
 
   /** Records the ports of a Service that joined the VIP. */
-  recordJoin(ip: Ip, claimant: Claimant): void {
+  recordJoin(ip: Ip, requester: VipRequester): void {
     const found = this.#list.find(({ vip }) => vip.ip === ip);
-    if (found !== undefined) this.#markPortsUsed(claimant.ports, found.bit);
+    if (found !== undefined) this.#markPortsUsed(requester.ports, found.bit);
   }
 
   /** Returns the VIPs on which all ports of the Service are free. */
-  freeFor({ ports }: Claimant): readonly PoolVip[] {
+  freeFor({ ports }: VipRequester): readonly PoolVip[] {
     let free = this.#allMask;
     for (const port of ports) free &= ~(this.#maskByPort.get(port) ?? 0n);
     if (free === 0n) return [];

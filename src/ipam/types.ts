@@ -15,7 +15,7 @@ export type Allocation =
       readonly unmet: Refusal | undefined;
       /** A VIP is in a pool that the Service does not request. */
       readonly isInOtherPool?: true;
-      readonly grant?: Grant;
+      readonly sharingRecord?: SharingRecord;
       readonly explain: string;
     }
   /** Write `addresses` to the status. Until the write succeeds, the Service's VIPs are `current`. */
@@ -29,7 +29,7 @@ export type Allocation =
       readonly unmet: Refusal | undefined;
       /** The write restores VIPs that another controller removed from the status. */
       readonly isRestored?: true;
-      readonly grant?: Grant;
+      readonly sharingRecord?: SharingRecord;
       readonly hostIpReasons?: HostIpReasons;
       readonly explain: string;
     }
@@ -44,7 +44,7 @@ export type Allocation =
       readonly current: readonly Ip[];
       readonly unprobed: readonly Ip[];
       /** The DHCP lease that the Service waits for. */
-      readonly lease?: LeaseRequest;
+      readonly lease?: DhcpLeaseRequest;
       readonly pool: string | undefined;
       readonly hostIpReasons?: HostIpReasons;
       readonly explain: string;
@@ -67,7 +67,7 @@ export type Allocation =
     };
 
 /** A LoadBalancer Service that lbd ignores: it neither serves the Service nor changes its status. */
-export type LeftAlone = {
+export type IgnoredService = {
   readonly service: Service;
   readonly cause:
     | 'class'
@@ -84,9 +84,9 @@ export type LeftAlone = {
 };
 
 /** The ports and sharing key that a Service had when lbd let it use a shareable VIP, as text in its status (`grant.ts`). */
-export type Grant = string & { readonly __brand: 'Grant' };
+export type SharingRecord = string & { readonly __brand: 'Grant' };
 
-export type LeaseRequest = {
+export type DhcpLeaseRequest = {
   /** The address to request from the DHCP server: the one that the Service requests or had before. */
   readonly ip: Ip | undefined;
   /** The Service accepts no address other than `ip`. */

@@ -23,7 +23,7 @@ const BATCH_SIZE = 20;
 /** The longest message of an Event. events.k8s.io/v1 allows 1,024 bytes. */
 export const MAX_NOTE_LENGTH = 1_000;
 
-export type AnyNote = EventNote | NodeEventNote | ConfigMapEventNote;
+export type AnyEventNote = EventNote | NodeEventNote | ConfigMapEventNote;
 
 /** The object that an Event is about: its `regarding` field. */
 export type Subject = {
@@ -33,7 +33,7 @@ export type Subject = {
   readonly uid: string;
 };
 
-export function subjectOf(note: AnyNote): Subject {
+export function subjectOf(note: AnyEventNote): Subject {
   if ('service' in note) return { kind: 'Service', ...note.service };
   if ('configMap' in note) return { kind: 'ConfigMap', ...note.configMap };
   // Use the Node's name as its UID, as kubelet does, because "kubectl describe node" finds Events by that.
@@ -47,7 +47,7 @@ export function eventNamespace({ namespace = 'default' }: Subject): string {
 
 /** One API write: a new Event, or a new count for an existing one. */
 export type EventWrite =
-  | { readonly kind: 'create'; readonly digest: string; readonly note: AnyNote }
+  | { readonly kind: 'create'; readonly digest: string; readonly note: AnyEventNote }
   | {
       readonly kind: 'count';
       readonly digest: string;
@@ -65,7 +65,7 @@ type RecentEvent = {
   countedAt: Instant;
 };
 
-type LatestEvent = { readonly digest: string; readonly note: AnyNote; readonly dueAt: Instant };
+type LatestEvent = { readonly digest: string; readonly note: AnyEventNote; readonly dueAt: Instant };
 
 /** The Events that wait to be written, with the state for deduplication and rate limiting. Only this file's functions modify it. */
 export type EventQueue = {
@@ -94,7 +94,7 @@ export function emptyEventQueue(now: Instant): EventQueue {
 }
 
 /** Queues an Event, or only counts it if an identical one was offered within DEDUPLICATE_MS. */
-export function offerEvent(queue: EventQueue, offered: AnyNote, now: Instant): void {
+export function offerEvent(queue: EventQueue, offered: AnyEventNote, now: Instant): void {
   const note = { ...offered, note: truncateNote(offered.note) };
   const subject = subjectOf(note);
   const { uid, name } = subject;
@@ -119,7 +119,7 @@ export function offerEvent(queue: EventQueue, offered: AnyNote, now: Instant): v
   });
 }
 
-function create(queue: EventQueue, digest: string, note: AnyNote, now: Instant): void {
+function create(queue: EventQueue, digest: string, note: AnyEventNote, now: Instant): void {
   const namespace = eventNamespace(subjectOf(note));
   // Delete the entry before setting it, so that it moves to the end of the map, which is ordered by age.
   queue.recent.delete(digest);

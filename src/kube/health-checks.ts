@@ -25,15 +25,20 @@ export const RISE_COUNT = 2;
 export const MAX_RISE_COUNT = 32;
 /** After a Service has been ready for this long, its earlier flaps no longer raise the number of checks that it must pass. */
 export const FLAP_EXPIRY_MS = 60_000;
-const DAMPING = { firstDelay: RISE_COUNT, factor: 2, maxDelay: MAX_RISE_COUNT, expiryMs: FLAP_EXPIRY_MS };
+const READINESS_DAMPING = {
+  firstDelay: RISE_COUNT,
+  factor: 2,
+  maxDelay: MAX_RISE_COUNT,
+  expiryMs: FLAP_EXPIRY_MS,
+};
 /** The rate limit for all Services together. With 1,000 Services, each healthy one is checked every 10 s. */
 export const CHECKS_PER_SECOND = 100;
 /** The most health check requests in flight. Further checks wait. */
-export const MAX_IN_FLIGHT = 16;
+export const MAX_CHECKS_IN_FLIGHT = 16;
 /** The most Services whose healthCheckNodePort is checked, divided fairly among namespaces. The others are assumed to be ready. */
 export const MAX_CHECKED_SERVICES = 4_096;
 
-export type CheckTarget = {
+export type CheckedService = {
   readonly service: ServiceKey;
   readonly port: number;
   /** This host already serves the Service, as after a restart, so it starts as ready. */
@@ -51,7 +56,7 @@ type Check = {
   readonly port: number;
   state: 'unknown' | 'ready' | 'unready';
   /** Consecutive results that contradict `state`: failures while ready, or passes while unready. */
-  contraryCount: number;
+  oppositeResultCount: number;
   /** Raises, with each flap, the number of checks that the Service must pass to be ready again. */
   readonly damper: FlapDamper;
   checkAt: Instant;
@@ -70,7 +75,7 @@ export class HealthChecks {
   }
 
   /** Sets the Services to check from now on. */
-  setTargets(targets: Iterable<CheckTarget>, now: Instant): void {
+  setTargets(targets: Iterable<CheckedService>, now: Instant): void {
     const wanted = new Set<ServiceKey>();
     for (const { service, port, isServed } of fairOrder(targets, (target) => namespaceOf(target.service))) {
       if (wanted.size >= MAX_CHECKED_SERVICES) break;
@@ -81,8 +86,8 @@ export class HealthChecks {
       this.#checks.set(service, {
         port,
         state: isServed ? 'ready' : 'unknown',
-        contraryCount: 0,
-        damper: new FlapDamper(DAMPING),
+        oppositeResultCount: 0,
+        damper: new FlapDamper(READINESS_DAMPING),
         checkAt: now,
         isInFlight: false,
         reason: `port ${port} has not been checked yet`,
@@ -93,7 +98,7 @@ export class HealthChecks {
 
   /** Returns the checks to send now. Call `recordResult()` for each. */
   takeDue(now: Instant): readonly { readonly service: ServiceKey; readonly port: number }[] {
-    if (now < this.#nextSendAt || this.#inFlight >= MAX_IN_FLIGHT) return [];
+    if (now < this.#nextSendAt || this.#inFlight >= MAX_CHECKS_IN_FLIGHT) return [];
     const due = [...this.#checks].filter(([, { checkAt, isInFlight }]) => !isInFlight && checkAt <= now);
     // Start with Services whose last result contradicted their state, so that lbd notices a stopped kube-proxy without checking them all.
     due.sort(
@@ -102,7 +107,7 @@ export class HealthChecks {
     );
     const batch = fairOrder(due, ([service]) => namespaceOf(service)).slice(
       0,
-      MAX_IN_FLIGHT - this.#inFlight,
+      MAX_CHECKS_IN_FLIGHT - this.#inFlight,
     );
     for (const [, check] of batch) check.isInFlight = true;
     this.#inFlight += batch.length;
@@ -119,8 +124,8 @@ export class HealthChecks {
     if (reason !== undefined) check.reason = reason;
     const isGood = reason === undefined;
     const isContrary = check.state === 'unknown' || isGood !== (check.state === 'ready');
-    check.contraryCount = isContrary ? check.contraryCount + 1 : 0;
-    const hasChanged = isContrary && check.contraryCount >= thresholdOf(check);
+    check.oppositeResultCount = isContrary ? check.oppositeResultCount + 1 : 0;
+    const hasChanged = isContrary && check.oppositeResultCount >= thresholdOf(check);
     if (hasChanged) changeState(check, isGood, now);
     check.damper.resetIfExpired(now);
     const isSteady = check.state === 'ready' && isStable(check);
@@ -151,7 +156,7 @@ export class HealthChecks {
   damperStatus(service: ServiceKey): DamperStatus | undefined {
     const check = this.#checks.get(service);
     if (check?.state !== 'unready' || check.damper.flaps === 0) return undefined;
-    const remainingPasses = thresholdOf(check) - check.contraryCount;
+    const remainingPasses = thresholdOf(check) - check.oppositeResultCount;
     return {
       kind: 'kube-proxy',
       flaps: check.damper.flaps,
@@ -169,7 +174,7 @@ export class HealthChecks {
 
   /** When to call `takeDue()` next. It may become earlier after each result. */
   deadline(): Instant {
-    if (this.#inFlight >= MAX_IN_FLIGHT) return NEVER;
+    if (this.#inFlight >= MAX_CHECKS_IN_FLIGHT) return NEVER;
     let earliestAt: Instant = NEVER;
     for (const { checkAt, isInFlight } of this.#checks.values())
       if (!isInFlight) earliestAt = earliest(earliestAt, checkAt);
@@ -186,8 +191,8 @@ export class HealthChecks {
   }
 }
 
-function isStable({ contraryCount }: Check): boolean {
-  return contraryCount === 0;
+function isStable({ oppositeResultCount }: Check): boolean {
+  return oppositeResultCount === 0;
 }
 
 /** How many consecutive failures make a ready Service unready, or how many passes make an unready one ready. */
@@ -200,6 +205,6 @@ function thresholdOf({ state, damper }: Check): number {
 function changeState(check: Check, isGood: boolean, now: Instant): void {
   if (check.state === 'ready') check.damper.recordFlap();
   check.state = isGood ? 'ready' : 'unready';
-  check.contraryCount = 0;
+  check.oppositeResultCount = 0;
   check.damper.stableSince = isGood ? now : NEVER;
 }

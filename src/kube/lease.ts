@@ -43,12 +43,12 @@ const HOLDER_RETRY_MS = 1_000;
 /** The minimum interval at which other hosts read the Lease. RETRY_MS applies instead while gossip cannot reach the holder. */
 const CANDIDATE_POLL_MS = 4_000;
 /** As in client-go, each delay grows by a random 0 to 1.2 times its length, so that hosts do not all read the Lease at once. */
-const JITTER = 1.2;
+const JITTER_FACTOR = 1.2;
 /** The longest random delay before reading an expired Lease, so that hosts do not all read it at once. */
 const EXPIRY_JITTER_MS = 400;
 const RECHECK_JITTER_MS = 1_000;
 /** How long a host that may not know the Services' former VIPs waits before it acquires a free Lease, so that another host gets it. */
-export const DEFER_MS = 10_000;
+export const DEFER_ACQUIRE_MS = 10_000;
 const DEFER_POLL_MS = 1_000;
 /** How long a host waits before it acquires a free Lease, if a larger group of hosts has a different configuration. */
 export const OUTVOTED_DEFER_MS = 15_000;
@@ -92,7 +92,7 @@ export type LeaseState = {
   readonly phase: Phase;
   readonly attempt: number;
   /** The last Lease that was read, and when its content was first seen. */
-  readonly observed: { readonly record: LeaseRecord; readonly since: Instant } | undefined;
+  readonly observedLease: { readonly record: LeaseRecord; readonly since: Instant } | undefined;
   /** When this host loses the Lease unless it renews. Undefined if it is not the holder. */
   readonly holdsUntil: Instant | undefined;
   /** Since when this host has held the Lease without interruption. */
@@ -164,7 +164,7 @@ export function initialLease(identity: string): LeaseState {
     identity,
     phase: { kind: 'idle' },
     attempt: 0,
-    observed: undefined,
+    observedLease: undefined,
     holdsUntil: undefined,
     heldSince: undefined,
     isWriteUncertain: false,
@@ -238,7 +238,7 @@ function read(state: LeaseState): LeaseStep {
 /** Acquires or renews the last observed Lease, or creates it if there was none. */
 function write(state: LeaseState, now: Instant): LeaseStep {
   const attempt = state.attempt + 1;
-  const record = state.observed?.record;
+  const record = state.observedLease?.record;
   const isOurs = record?.holder === state.identity;
   const lease: LeaseWrite = {
     holder: state.identity,
@@ -259,8 +259,8 @@ function onRead(
   random: Random,
 ): LeaseStep {
   const { record } = event;
-  if (record === undefined) return write({ ...state, observed: undefined }, now);
-  const previous = state.observed?.record;
+  if (record === undefined) return write({ ...state, observedLease: undefined }, now);
+  const previous = state.observedLease?.record;
   const updated = observe(state, record, now);
   if (record.holder === state.identity) {
     const renewedElsewhere = previous !== undefined && previous.renewTime !== record.renewTime;
@@ -271,7 +271,7 @@ function onRead(
     updated.holdsUntil !== undefined
       ? loseLease(updated, `${record.holder || 'no host'} holds it now`)
       : { state: updated, effects: [] };
-  const since = lost.state.observed?.since ?? now;
+  const since = lost.state.observedLease?.since ?? now;
   const freeAt = record.holder === '' ? since : after(since, record.durationMs);
   const next = now < freeAt ? wait(lost.state, now, random) : acquireFree(lost.state, freeAt, event, now);
   return {
@@ -284,15 +284,15 @@ function onRead(
 function onNameConflict(state: LeaseState, now: Instant, random: Random): LeaseStep {
   const error = `another lbd is running under the name ${JSON.stringify(state.identity)} and renews lease ${LEASE_NAME}: give each host its own host.name`;
   const lost = state.holdsUntil === undefined ? { state, effects: [] } : loseLease(state, error);
-  const since = state.observed?.since ?? now;
-  if (now >= after(since, state.observed?.record.durationMs ?? 0)) return write(lost.state, now);
+  const since = state.observedLease?.since ?? now;
+  if (now >= after(since, state.observedLease?.record.durationMs ?? 0)) return write(lost.state, now);
   const waiting = wait(lost.state, now, random);
   return { state: { ...waiting.state, error, hasNameConflict: true }, effects: lost.effects };
 }
 
 /** Stores the Lease as just seen. `since`, from which its expiry is counted, is reset only if the Lease changed. */
 function observe(state: LeaseState, record: LeaseRecord, now: Instant): LeaseState {
-  const previous = state.observed;
+  const previous = state.observedLease;
   const isUnchanged =
     previous !== undefined &&
     previous.record.holder === record.holder &&
@@ -300,7 +300,7 @@ function observe(state: LeaseState, record: LeaseRecord, now: Instant): LeaseSta
     previous.record.transitions === record.transitions;
   return {
     ...state,
-    observed: { record, since: isUnchanged ? previous.since : now },
+    observedLease: { record, since: isUnchanged ? previous.since : now },
     isHolderLost: isUnchanged && state.isHolderLost,
   };
 }
@@ -343,13 +343,13 @@ function onFailed(
   }
   const isWriteUncertain = state.isWriteUncertain || (verb !== 'get' && failure.status === undefined);
   // The Lease was deleted. Read it again, and create it if it is still absent.
-  if (failure.status === 404 && verb === 'patch') return read({ ...state, observed: undefined });
+  if (failure.status === 404 && verb === 'patch') return read({ ...state, observedLease: undefined });
   const isDenied = failure.status === 401 || failure.status === 403 || failure.status === 404;
   const denials = isDenied ? state.denials + 1 : 0;
   const error = leaseErrorText(failure, verb);
   const isHolder = state.holdsUntil !== undefined;
   const baseDelayMs = denials > MAX_FAST_DENIALS ? DENIED_RETRY_MS : RETRY_MS;
-  const retryMs = isHolder ? HOLDER_RETRY_MS : baseDelayMs * (1 + JITTER * random());
+  const retryMs = isHolder ? HOLDER_RETRY_MS : baseDelayMs * (1 + JITTER_FACTOR * random());
   const delayMs = Math.max(retryMs, failure.retryAfterMs ?? 0);
   const isNewError = error !== state.error;
   return {
@@ -389,14 +389,14 @@ function onDeadline(state: LeaseState, { isOutvoted }: Outvoted, now: Instant): 
 }
 
 function renew(state: LeaseState, isOutvoted: boolean, now: Instant): LeaseStep {
-  const { observed, keepsUntil } = state;
+  const { observedLease, keepsUntil } = state;
   if (!isOutvoted) return write({ ...state, keepsUntil: undefined }, now);
-  if (observed === undefined || (keepsUntil !== undefined && now < keepsUntil)) return write(state, now);
+  if (observedLease === undefined || (keepsUntil !== undefined && now < keepsUntil)) return write(state, now);
   const lost = loseLease(state, "more hosts share a different configuration than share this host's");
   const attempt = state.attempt + 1;
   return {
     state: { ...lost.state, attempt, phase: { kind: 'writing', sentAt: now } },
-    effects: [...lost.effects, release(attempt, observed.record)],
+    effects: [...lost.effects, release(attempt, observedLease.record)],
   };
 }
 
@@ -424,8 +424,11 @@ function loseLease(state: LeaseState, why: string): LeaseStep {
 }
 
 function wait(state: LeaseState, now: Instant, random: Random): LeaseStep {
-  const pollAt = after(now, (state.isHolderLost ? RETRY_MS : CANDIDATE_POLL_MS) * (1 + JITTER * random()));
-  const { record, since } = state.observed ?? { record: undefined, since: now };
+  const pollAt = after(
+    now,
+    (state.isHolderLost ? RETRY_MS : CANDIDATE_POLL_MS) * (1 + JITTER_FACTOR * random()),
+  );
+  const { record, since } = state.observedLease ?? { record: undefined, since: now };
   const expiresAt = after(since, (record?.durationMs ?? LEASE_DURATION_MS) + EXPIRY_JITTER_MS * random());
   const phase = { kind: 'waiting', until: earliest(pollAt, expiresAt) } as const;
   return { state: { ...state, isWriteUncertain: false, phase }, effects: [] };
@@ -438,7 +441,7 @@ function acquireFree(
   now: Instant,
 ): LeaseStep {
   const outvoted = isOutvoted?.() === true;
-  const deferMs = outvoted ? OUTVOTED_DEFER_MS : shouldDefer?.() === true ? DEFER_MS : 0;
+  const deferMs = outvoted ? OUTVOTED_DEFER_MS : shouldDefer?.() === true ? DEFER_ACQUIRE_MS : 0;
   const acquireAt = after(freeAt, deferMs);
   if (now >= acquireAt)
     return write({ ...state, keepsUntil: outvoted ? after(now, OUTVOTED_KEEP_MS) : undefined }, now);
@@ -448,8 +451,8 @@ function acquireFree(
 }
 
 function onHostLost(state: LeaseState, name: string | undefined, now: Instant, random: Random): LeaseStep {
-  const { phase, observed, holdsUntil, error } = state;
-  const isHolder = name === undefined || name === observed?.record.holder;
+  const { phase, observedLease, holdsUntil, error } = state;
+  const isHolder = name === undefined || name === observedLease?.record.holder;
   if (holdsUntil !== undefined || !isHolder) return { state, effects: [] };
   const missed = { ...state, isHolderLost: true };
   // Read the Lease early only if lbd is idle, not while it backs off after a failure: the API server may be overloaded.
@@ -469,7 +472,7 @@ function onRecovered(state: LeaseState, now: Instant, random: Random): LeaseStep
 function onStopped(state: LeaseState, now: Instant): LeaseStep {
   const wasHolder = holdsLease(state, now);
   const attempt = state.attempt + 1;
-  const record = state.observed?.record;
+  const record = state.observedLease?.record;
   const stopped: LeaseState = {
     ...state,
     attempt,
@@ -486,6 +489,6 @@ export function leaseStatus(
   state: LeaseState,
   now: Instant,
 ): { readonly holder: string | undefined; readonly self: boolean; readonly error: string | undefined } {
-  const holder = state.observed?.record.holder;
+  const holder = state.observedLease?.record.holder;
   return { holder: holder === '' ? undefined : holder, self: holdsLease(state, now), error: state.error };
 }

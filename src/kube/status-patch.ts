@@ -53,12 +53,12 @@ function conditionEntries(service: Service, changes: ConditionChanges, at: strin
 export function isConditionsOnly({ before, after }: ServiceChange): boolean {
   if (before === undefined || after === undefined) return false;
   if (JSON.stringify(before.conditions) === JSON.stringify(after.conditions)) return false;
-  if (mayChangeGrant(before, after)) return false;
+  if (mayChangeSharingRecord(before, after)) return false;
   return isRefused(before) === isRefused(after) && withoutConditions(before) === withoutConditions(after);
 }
 
 /** Whether the ports and sharing key that lbd records in the `Allocated` message may have changed (`ipam/grant.ts`). */
-function mayChangeGrant(before: Service, after: Service): boolean {
+function mayChangeSharingRecord(before: Service, after: Service): boolean {
   const [oldMessage, newMessage] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
   return (
     oldMessage !== undefined && oldMessage !== newMessage && `${oldMessage}${newMessage}`.includes(' [ports ')

@@ -1,7 +1,7 @@
 /** Parsers for the values of Service annotations. Each gets trimmed, non-empty text. An error reads "expected …, got …". */
 
 import { type Ip, parseIp } from './ip.ts';
-import { MAX_PREFERENCES, parseLabelSelector, suggestSelector } from './label-selector.ts';
+import { MAX_PREFER_SELECTORS, parseLabelSelector, suggestSelector } from './label-selector.ts';
 import { memoize } from './memoize.ts';
 import { fail, ok, type Result } from './result.ts';
 import { lookalikeIn } from './text/lookalikes.ts';
@@ -11,7 +11,7 @@ import { suggestAddress } from './text/suggest-address.ts';
 /** The most VIPs per Service. A request for more is invalid, and lbd removes further entries from a Service's status. */
 export const MAX_SERVICE_VIPS = 16;
 /** The most label requirements in one annotation's node selectors. Every host evaluates them for every node. */
-export const MAX_REQUIREMENTS = MAX_PREFERENCES;
+export const MAX_REQUIREMENTS = MAX_PREFER_SELECTORS;
 /** The longest selector annotation accepted. lbd truncates annotations slightly above this, and a cut selector would match more nodes. */
 const MAX_SELECTOR_LENGTH = 1_000;
 const SELECTOR_CACHE_SIZE = 4_096;
@@ -45,8 +45,8 @@ export function parseAddresses(text: string): Result<readonly Ip[], string> {
 function addressHint(text: string): string {
   const lookalike = lookalikeIn(text);
   if (lookalike !== undefined) return `; ${lookalike}`;
-  const meant = suggestAddress(text.replaceAll(/^["']|["']$/g, ''));
-  return meant !== undefined && parseIp(meant) !== undefined ? `; did you mean ${meant}?` : '';
+  const suggestion = suggestAddress(text.replaceAll(/^["']|["']$/g, ''));
+  return suggestion !== undefined && parseIp(suggestion) !== undefined ? `; did you mean ${suggestion}?` : '';
 }
 
 /** Validates one label selector, and returns its text as a list of one. */
@@ -63,8 +63,10 @@ function checkSelectors(text: string, selectors: readonly string[]): Result<read
   for (const selector of selectors) {
     const parsed = parseLabelSelector(selector);
     if (!parsed.ok) {
-      const meant = suggestSelector(selector);
-      return invalid(meant === undefined ? parsed.error : `expected a label selector such as "${meant}"`);
+      const suggestion = suggestSelector(selector);
+      return invalid(
+        suggestion === undefined ? parsed.error : `expected a label selector such as "${suggestion}"`,
+      );
     }
     requirements += parsed.value.length;
   }

@@ -79,14 +79,14 @@ export const KNOWN_ANNOTATION_NAMES: ReadonlySet<string> = new Set([
   ...HOST_NAME_ANNOTATIONS,
 ]);
 
-type Annotated = { readonly annotations: Readonly<Record<string, string>> };
+type AnnotatedObject = { readonly annotations: Readonly<Record<string, string>> };
 
 /** An annotation's unparsed value on a Service. `source` is the name that the Service uses: lbd's own, or another load balancer's. */
 export type AnnotationText = { readonly source: string; readonly text: string; readonly isAlias?: true };
 
 /** Finds an annotation on a Service under lbd's name, or else under an alias in the order of `compat`. Blank values are skipped. */
 export function findAnnotation(
-  { annotations }: Annotated,
+  { annotations }: AnnotatedObject,
   { name, aliases }: Annotation<unknown>,
   compat: Compat = [],
 ): AnnotationText | undefined {
@@ -103,7 +103,7 @@ export function findAnnotation(
 
 /** Returns the parsed value, or undefined if the annotation is absent or invalid. */
 export function annotationValue<Value>(
-  service: Annotated,
+  service: AnnotatedObject,
   annotation: Annotation<Value>,
   compat?: Compat,
 ): Value | undefined {
@@ -113,7 +113,7 @@ export function annotationValue<Value>(
 }
 
 /** Returns a warning for each invalid value that lbd ignores, and for the first unknown `lbd.io/` annotation. */
-export function annotationWarnings(service: Annotated, compat?: Compat): readonly string[] {
+export function annotationWarnings(service: AnnotatedObject, compat?: Compat): readonly string[] {
   const warnings = ALL_ANNOTATIONS.flatMap((annotation) => {
     const found = annotation.blocksIfInvalid ? undefined : findAnnotation(service, annotation, compat);
     const parsed = found && annotation.parse(found.text);
@@ -128,7 +128,7 @@ export function annotationWarnings(service: Annotated, compat?: Compat): readonl
 }
 
 /** Returns a "did you mean" message if the Service has an unknown annotation whose name is close to one of lbd's. */
-export function misspeltAnnotation(service: Annotated): string | undefined {
+export function misspeltAnnotation(service: AnnotatedObject): string | undefined {
   for (const name of unknownNames(service)) {
     const suggestion = suggestName(name);
     if (suggestion !== undefined) return `unknown annotation ${quote(name)}: did you mean ${suggestion}?`;
@@ -143,7 +143,7 @@ const suggestName = memoize(SUGGESTION_CACHE_SIZE, (name) => {
   return LBD_NAMES.find((each) => withoutPrefix(each) === closest);
 });
 
-function unknownNames({ annotations }: Annotated): readonly string[] {
+function unknownNames({ annotations }: AnnotatedObject): readonly string[] {
   return Object.keys(annotations).filter((name) => !KNOWN_ANNOTATION_NAMES.has(name));
 }
 

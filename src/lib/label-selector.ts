@@ -22,7 +22,7 @@ const LABEL_KEY =
 const LABEL_VALUE = /^(?:(?=.{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)?$/;
 
 /** The most selectors in a pool's `prefer_nodes` list. */
-export const MAX_PREFERENCES = 16;
+export const MAX_PREFER_SELECTORS = 16;
 
 const SYNTAX_ERROR =
   'expected labels as for "kubectl get -l", such as "app=web" or "tier in (front,edge),!test"';

@@ -4,7 +4,7 @@ import * as z from 'zod/mini';
 import { parseIp } from './ip.ts';
 
 /** Extends `schema` with a conversion. Validation fails if `convert` returns undefined. */
-export function converted<Stored, Value>(
+export function withConversion<Stored, Value>(
   schema: z.ZodMiniType<Stored>,
   convert: (stored: Stored) => Value | undefined,
 ): z.ZodMiniType<Value> {
@@ -19,7 +19,7 @@ export function converted<Stored, Value>(
   );
 }
 
-export const ipSchema = converted(z.string(), parseIp);
+export const ipSchema = withConversion(z.string(), parseIp);
 
 /** Accepts any value or none. Unlike with `z.optional()`, an absent field still gets its key in the result. */
 const ANY_OR_ABSENT = z.prefault(z.unknown(), undefined);
@@ -30,7 +30,7 @@ export function orUndefined<Value>(schema: z.ZodMiniType<Value>): z.ZodMiniType<
 }
 
 /** A field that never fails validation: `read` receives the stored value, or undefined. */
-export function lenient<Value>(read: (stored: unknown) => Value): z.ZodMiniType<Value> {
+export function lenientField<Value>(read: (stored: unknown) => Value): z.ZodMiniType<Value> {
   return z.pipe(ANY_OR_ABSENT, z.transform(read));
 }
 

@@ -3,7 +3,7 @@ import { runInNewContext } from 'node:vm';
 import { loadNative } from './native.ts';
 
 /** The type of the global `gc()` function that V8's `--expose-gc` adds (v8/src/extensions/gc-extension.cc). */
-type Collect = (options: { readonly type: 'major' }) => void;
+type GcFunction = (options: { readonly type: 'major' }) => void;
 
 /** V8's default `--bytecode-old-age`: it drops the bytecode of functions that have not run for this many garbage collections. */
 const BYTECODE_AGE = 6;
@@ -18,7 +18,7 @@ export function collectGarbage(): void {
   if (process.memoryUsage().heapUsed > MAX_HEAP_BYTES) return;
   setFlagsFromString('--expose-gc');
   // `gc()` exists only in contexts that are created after the flag was set.
-  const collect = runInNewContext('gc') as Collect;
+  const collect = runInNewContext('gc') as GcFunction;
   setFlagsFromString('--bytecode-old-age=0');
   collect({ type: 'major' });
   setFlagsFromString(`--bytecode-old-age=${BYTECODE_AGE}`);

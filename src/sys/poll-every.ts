@@ -11,7 +11,7 @@ const SHARED_WAKE_SLACK_MS = 70;
 /** All callbacks registered with `pollEvery()`. Global to the process, so that they share one timer. */
 const polls = new Set<Poll>();
 let timer: NodeJS.Timeout | undefined;
-let rounds = 0;
+let tickCount = 0;
 let polledAtMs = 0;
 
 /**
@@ -44,6 +44,6 @@ function schedulePoll(slackMs: number): void {
 
 function poll(slackMs: number): void {
   schedulePoll(slackMs);
-  rounds += 1;
-  for (const entry of [...polls]) if (polls.has(entry) && rounds % entry.intervalS === 0) entry.callback();
+  tickCount += 1;
+  for (const entry of [...polls]) if (polls.has(entry) && tickCount % entry.intervalS === 0) entry.callback();
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { Move } from '../../src/election/effects.ts';
 import { explainAddress, viewAddress } from '../../src/election/explain.ts';
-import { FAILBACK_WAIT_MS, LABEL_WAIT_MS } from '../../src/election/ownership/failback.ts';
+import { FAILBACK_WAIT_MS, LABEL_CHANGE_DELAY_MS } from '../../src/election/ownership/failback.ts';
 import type { NodeChoice } from '../../src/election/types.ts';
 import type { SimHost } from './support/host.ts';
 import { STRICT } from './support/invariants.ts';
@@ -133,7 +133,7 @@ function preferredTo(cluster: Cluster, owner: number): string | undefined {
   const { name, vipStates, eligibility } = stateOf(cluster, owner);
   const place = vipStates.get(cluster.first)?.vip;
   assert.ok(place !== undefined);
-  return eligibility.preferredTo(name, place, true);
+  return eligibility.morePreferredHost(name, place, true);
 }
 
 /** Only these hosts learn of a change of labels. The others still believe that their view is fresh. */
@@ -211,14 +211,14 @@ describe('node_selector', () => {
         world.run(100);
       }
       world.label({});
-      assertOn(cluster, [0], LABEL_WAIT_MS - 100);
+      assertOn(cluster, [0], LABEL_CHANGE_DELAY_MS - 100);
       assert.match(viewAddress(stateOf(cluster, 1), first)?.reason ?? '', /^h0: .*"dmz".* has not released/);
       world.run(200);
       assertWithdrawn(cluster);
       world.label({ dmz: [0] });
       assertOn(cluster, [0], 2 * MOVE_MS);
       world.label({});
-      assertOn(cluster, [0], LABEL_WAIT_MS - 100);
+      assertOn(cluster, [0], LABEL_CHANGE_DELAY_MS - 100);
     },
   );
 
@@ -238,7 +238,7 @@ describe('node_selector', () => {
       world.label({ dmz: [0, 1] });
       for (const lateMs of [only(0), undefined]) {
         world.label({ dmz: [1] }, lateMs);
-        assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
+        assertOn(cluster, [0], LABEL_CHANGE_DELAY_MS + MOVE_MS);
       }
       booting.clear();
       world.host(1).process?.hostChanged();
@@ -262,7 +262,7 @@ describe('node_selector', () => {
 
   scenario('the owner keeps its VIPs until the new node knows of its label', onFirst, (cluster) => {
     cluster.world.label({ dmz: [1] }, only(0, 2));
-    assertOn(cluster, [0], 2 * LABEL_WAIT_MS);
+    assertOn(cluster, [0], 2 * LABEL_CHANGE_DELAY_MS);
     cluster.world.host(1).setApi(true);
     assertOn(cluster, [1], 100);
     assertPlanned(cluster, 1);
@@ -274,7 +274,7 @@ describe('node_selector', () => {
     world.label({ dmz: [0, 2] }, only(2));
     world.host(0).powerOff();
     assertOn(cluster, [1, 2], MOVE_MS);
-    assertOn(cluster, [1, 2], 2 * LABEL_WAIT_MS);
+    assertOn(cluster, [1, 2], 2 * LABEL_CHANGE_DELAY_MS);
     assert.equal(mostMoves(cluster, ips), 1);
     world.host(1).setApi(true);
     assertOn(cluster, [2], MOVE_MS);
@@ -309,9 +309,9 @@ describe('node_selector', () => {
     'a further selected node moves no VIP, also with preempt',
     { ...onFirst, host: { settings: { preempt: true } } },
     (cluster) => {
-      cluster.world.run(LABEL_WAIT_MS);
+      cluster.world.run(LABEL_CHANGE_DELAY_MS);
       cluster.world.label({ dmz: [0, 1, 2] });
-      assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
+      assertOn(cluster, [0], LABEL_CHANGE_DELAY_MS + MOVE_MS);
     },
   );
 });
@@ -345,10 +345,10 @@ describe('without the API server', () => {
       host.forgetLabels();
       host.start(seedsOf(world));
     }
-    assertOn(cluster, [0], 2 * LABEL_WAIT_MS);
+    assertOn(cluster, [0], 2 * LABEL_CHANGE_DELAY_MS);
     assertPlanned(cluster, 0);
     world.host(0).powerOff();
-    world.run(LABEL_WAIT_MS);
+    world.run(LABEL_CHANGE_DELAY_MS);
     assertWithdrawn(cluster);
     world.host(1).setApi(true);
     assertOn(cluster, [1], MOVE_MS);
@@ -388,10 +388,10 @@ describe('without the API server', () => {
       world.lan.setPort(stale.port, { up: false });
       world.run(MOVE_MS);
       world.lan.setPort(stale.port, { up: true });
-      assertOn(cluster, [1], 2 * LABEL_WAIT_MS);
+      assertOn(cluster, [1], 2 * LABEL_CHANGE_DELAY_MS);
       world.label({});
       stale.setApi(true);
-      world.run(LABEL_WAIT_MS + 100);
+      world.run(LABEL_CHANGE_DELAY_MS + 100);
       assertWithdrawn(cluster);
     },
   );
@@ -409,7 +409,7 @@ describe('without the API server', () => {
         world.host(1).setApi(false);
         place(1);
         world.host(0).setApi(false);
-        assertOn(cluster, [1], 2 * LABEL_WAIT_MS);
+        assertOn(cluster, [1], 2 * LABEL_CHANGE_DELAY_MS);
         assertPlanned(cluster, 1);
         // The same old view as before, but now it is known to be current.
         place(0);
@@ -474,14 +474,14 @@ describe('prefer_nodes', () => {
     'a preference does not widen the selector',
     { choice: poolChoice('dmz', 'fast'), labels: { dmz: [1], fast: [0] } },
     (cluster) => {
-      assertOn(cluster, [1], 2 * LABEL_WAIT_MS);
+      assertOn(cluster, [1], 2 * LABEL_CHANGE_DELAY_MS);
       cluster.world.label({ dmz: [0, 1], fast: [0] });
-      assertArrival(cluster, 0, LABEL_WAIT_MS);
+      assertArrival(cluster, 0, LABEL_CHANGE_DELAY_MS);
       // Losing the label is no failure.
       cluster.world.label({ dmz: [1], fast: [0] });
       assertOn(cluster, [1], MOVE_MS);
       cluster.world.label({ dmz: [0, 1], fast: [0] });
-      assertArrival(cluster, 0, LABEL_WAIT_MS);
+      assertArrival(cluster, 0, LABEL_CHANGE_DELAY_MS);
     },
   );
 
@@ -493,15 +493,15 @@ describe('prefer_nodes', () => {
       const why = reasons(cluster);
       for (const labels of [{ fast: [0, 1, 2] }, { medium: [0, 1, 2] }, {}]) {
         world.label(labels);
-        assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
+        assertOn(cluster, [0], LABEL_CHANGE_DELAY_MS + MOVE_MS);
       }
       world.label({ fast: [1] });
       world.run(2_000);
       world.label({ fast: [2] });
       assert.match(viewAddress(stateOf(cluster, 1), first)?.reason ?? '', /moves to the preferred host h2/);
-      assertArrival(cluster, 2, LABEL_WAIT_MS);
+      assertArrival(cluster, 2, LABEL_CHANGE_DELAY_MS);
       world.label({ fast: [0] });
-      assertArrival(cluster, 0, LABEL_WAIT_MS);
+      assertArrival(cluster, 0, LABEL_CHANGE_DELAY_MS);
       assertPlanned(cluster, 2);
       assert.deepEqual([...why], ['not-preferred']);
     },
@@ -510,7 +510,7 @@ describe('prefer_nodes', () => {
   const HANDICAPS: Record<string, readonly [(cluster: Cluster, has: boolean) => void, waitMs: number]> = {
     'is drained': [
       ({ world }, has) => world.host(0).process?.command(has ? 'drain' : 'undrain'),
-      LABEL_WAIT_MS,
+      LABEL_CHANGE_DELAY_MS,
     ],
     yields: [(cluster, has) => (has ? yieldOn(cluster, 0) : yieldOn(cluster)), FAILBACK_WAIT_MS],
     'has no endpoint': [(cluster, has) => endpointsOn(cluster, 1, has ? 2 : 0), FAILBACK_WAIT_MS],
@@ -549,7 +549,7 @@ describe('prefer_nodes', () => {
       }
       world.label({ fast: [2] });
       assert.equal(preferredTo(cluster, 0), undefined);
-      assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
+      assertOn(cluster, [0], LABEL_CHANGE_DELAY_MS + MOVE_MS);
     });
 
   scenario('the wait is 10 s without a break, and triples with the next failure', ranked, (cluster) => {
@@ -566,7 +566,7 @@ describe('prefer_nodes', () => {
   scenario('the failures of one host do not delay another', ranked, (cluster) => {
     powerCycle(cluster.world.host(0));
     cluster.world.label({ fast: [2], medium: [1] });
-    assertArrival(cluster, 2, LABEL_WAIT_MS);
+    assertArrival(cluster, 2, LABEL_CHANGE_DELAY_MS);
   });
 
   scenario('a rebalance among equally preferred hosts is no failure', ranked, (cluster) => {
@@ -576,7 +576,7 @@ describe('prefer_nodes', () => {
     world.run(MOVE_MS);
     assert.ok(!isOn(cluster, [0]));
     world.label({ fast: [0] });
-    assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
+    assertOn(cluster, [0], LABEL_CHANGE_DELAY_MS + MOVE_MS);
   });
 
   scenario('a VIP for which another machine answers is not handed over', ranked, (cluster) => {
@@ -594,7 +594,7 @@ describe('prefer_nodes', () => {
     world.want(vips(5));
     world.run(MOVE_MS);
     world.label({ fast: [1] });
-    assertOn(cluster, [1], LABEL_WAIT_MS + MOVE_MS);
+    assertOn(cluster, [1], LABEL_CHANGE_DELAY_MS + MOVE_MS);
     assert.deepEqual([...stateOf(cluster, 1).ownClaims.claims.ownedBy(stateOf(cluster, 0).name)], used);
     assertWithdrawn({ ...cluster, ips: used });
   });
@@ -608,7 +608,7 @@ describe('prefer_nodes', () => {
     world.want(ips);
     assertOn(cluster, [1], 2 * MOVE_MS);
     world.label({ fast: [0] });
-    assertArrival(cluster, 0, LABEL_WAIT_MS);
+    assertArrival(cluster, 0, LABEL_CHANGE_DELAY_MS);
   });
 
   for (const on of [0, 1])
@@ -629,9 +629,9 @@ describe('prefer_nodes', () => {
       world.want(vips(8));
       assertOn(more, [1], 4_500);
       world.measure();
-      assertOn(more, [1], LABEL_WAIT_MS + MOVE_MS);
+      assertOn(more, [1], LABEL_CHANGE_DELAY_MS + MOVE_MS);
       world.host(0).setApi(true);
-      assertOn(more, [0], LABEL_WAIT_MS + MOVE_MS);
+      assertOn(more, [0], LABEL_CHANGE_DELAY_MS + MOVE_MS);
       assertPlanned(more, 1);
     },
   );
@@ -639,7 +639,7 @@ describe('prefer_nodes', () => {
   scenario('a host that hangs during the failback does not orphan the VIPs', ranked, (cluster) => {
     const { world } = cluster;
     world.label({ fast: [1] });
-    world.run(LABEL_WAIT_MS - 20);
+    world.run(LABEL_CHANGE_DELAY_MS - 20);
     world.host(1).stopProcess();
     world.run(60);
     assert.ok(stateOf(cluster, 0).outgoing.size > 0);
@@ -647,7 +647,7 @@ describe('prefer_nodes', () => {
     assert.ok(overdueMs < 10, 'the owner spins while it waits for the answer');
     assertOn(cluster, [0], 3_000);
     world.host(1).continueProcess();
-    assertOn(cluster, [1], LABEL_WAIT_MS + MOVE_MS);
+    assertOn(cluster, [1], LABEL_CHANGE_DELAY_MS + MOVE_MS);
     assertPlanned(cluster, 1);
   });
 
@@ -660,7 +660,7 @@ describe('prefer_nodes', () => {
     }
     for (const host of world.hosts) host.start(seedsOf(world));
     assertOn(cluster, [0], 3_000);
-    assertOn(cluster, [1], LABEL_WAIT_MS);
+    assertOn(cluster, [1], LABEL_CHANGE_DELAY_MS);
   });
 
   scenario('hosts whose labels each prefer the other move the VIPs ever more rarely', ranked, (cluster) => {
@@ -709,7 +709,7 @@ describe('prefer_nodes', () => {
         (cluster) => {
           cluster.world.host(1).setApi(false);
           cluster.world.label({ fast: [1] });
-          assertOn(cluster, [1], LABEL_WAIT_MS + MOVE_MS);
+          assertOn(cluster, [1], LABEL_CHANGE_DELAY_MS + MOVE_MS);
           cluster.world.host(2).process?.command('drain');
           cluster.world.run(FAILBACK_WAIT_MS + MOVE_MS);
           assertPlanned(cluster, 1);
@@ -770,10 +770,10 @@ describe('a host that ignores selectors', () => {
       { ...setup, host },
       (cluster) => {
         const { world, ips } = cluster;
-        assertOn(cluster, [0, 1, 2], 2 * LABEL_WAIT_MS);
+        assertOn(cluster, [0, 1, 2], 2 * LABEL_CHANGE_DELAY_MS);
         world.measure();
         world.host(0).powerOff();
-        assertOn(cluster, [1, 2], 4 * LABEL_WAIT_MS);
+        assertOn(cluster, [1, 2], 4 * LABEL_CHANGE_DELAY_MS);
         assert.ok(mostMoves(cluster, ips) <= 2);
         const kept = ips.find((ip) => world.client.judge.holder(ip) === 2);
         assert.ok(kept !== undefined);

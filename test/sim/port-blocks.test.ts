@@ -3,12 +3,12 @@ import { test } from 'node:test';
 import {
   ackTexts,
   blockOwners,
+  blocksPerHost,
   PortBlocks,
   QUARANTINE_MS,
   SPARE_BLOCKS,
-  shareOf,
 } from '../../src/daemon/features/egress/port-blocks.ts';
-import { egressTag } from '../../src/daemon/features/egress/tags.ts';
+import { decodeEgressTags } from '../../src/daemon/features/egress/tags.ts';
 import { PORT_BLOCKS } from '../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import type { Ip } from '../../src/lib/ip.ts';
@@ -128,11 +128,14 @@ class User {
       {
         claims,
         addresses: [ADDRESS],
-        hosts: new Map(living.map(({ name, meta }) => [name, egressTag(meta)?.hasAcked ?? (() => false)])),
-        isGone: (name) => name !== host.name && !names.has(name) && !host.world.hosts[indexOf(name)]?.isUp,
-        isWanted: this.isWanted,
+        hosts: new Map(
+          living.map(({ name, meta }) => [name, decodeEgressTags(meta)?.hasAcked ?? (() => false)]),
+        ),
+        isOwnerDown: (name) =>
+          name !== host.name && !names.has(name) && !host.world.hosts[indexOf(name)]?.isUp,
+        hasEgressPods: this.isWanted,
         excluded: new Set(),
-        use: { total: this.#connections.length, blocks: this.#counts, countedAt: this.#countedAt },
+        portUsage: { total: this.#connections.length, blocks: this.#counts, countedAt: this.#countedAt },
       },
       host.clock(),
     );
@@ -318,7 +321,7 @@ test('hosts have fair shares of the blocks while hosts with such pods come and g
       // So many blocks are free for hosts that come. The others have to wait.
       if (users.inUse < count) users.until(Math.min(count, users.inUse + SPARE_BLOCKS));
       restart();
-      const share = shareOf(count);
+      const share = blocksPerHost(count);
       const since = world.now;
       while (!users.all.every(({ open, isWanted }) => open.length === (isWanted ? share : 0))) {
         assert.ok(

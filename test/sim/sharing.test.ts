@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { searchHopsOf, sharesOf } from '../../src/daemon/features/spread/buckets.ts';
+import { hostByBucketOf, searchHopsOf } from '../../src/daemon/features/spread/buckets.ts';
 import { FormerSpreadHosts } from '../../src/daemon/features/spread/former-spread-hosts.ts';
 import { spreadHostsOf } from '../../src/daemon/features/spread/spread-plan.ts';
-import { type Neighbour, SubnetHosts } from '../../src/daemon/features/spread/subnet-hosts.ts';
+import { SubnetHosts, type SubnetMember } from '../../src/daemon/features/spread/subnet-hosts.ts';
 import type { SpreadState } from '../../src/daemon/features/spread/tags.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import { instant } from '../../src/lib/time.ts';
@@ -32,7 +32,7 @@ const CHANGE_MS = 3_000;
 /** Looked for after each step. */
 const CONNECTIONS = 5;
 
-type View = { readonly sharers: readonly Neighbour[]; readonly searched: readonly Neighbour[] };
+type View = { readonly sharers: readonly SubnetMember[]; readonly searched: readonly SubnetMember[] };
 
 /** What each lbd remembers of earlier shares. */
 const former = new WeakMap<object, FormerSpreadHosts>();
@@ -99,7 +99,7 @@ test(`${HOSTS} hosts soon agree on their shares when hosts are drained, return a
     ]) {
       assert.ok(areAgreed(world), `seed ${seed}`);
       const first = world.hosts.find((host) => host !== changing && host !== dying) as SimHost;
-      const before = sharesOf(viewOf(first, world)?.sharers ?? []);
+      const before = hostByBucketOf(viewOf(first, world)?.sharers ?? []);
       const changedAt = world.now;
       change();
       let agreedAt: number | undefined;
@@ -109,7 +109,7 @@ test(`${HOSTS} hosts soon agree on their shares when hosts are drained, return a
         else agreedAt = undefined;
         const owner = any();
         const view = viewOf(owner, world);
-        const shares = view === undefined ? before : sharesOf(view.sharers);
+        const shares = view === undefined ? before : hostByBucketOf(view.sharers);
         const moved = shares.flatMap((share, bucket) => {
           const holder = before[bucket] === undefined ? first : hostAt(world, before[bucket]);
           const now = share === undefined ? owner : hostAt(world, share);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CONFIRM_MS } from '../../src/daemon/state/unhealthy-nodes.ts';
-import { LABEL_WAIT_MS } from '../../src/election/ownership/failback.ts';
+import { UNHEALTHY_AFTER_MS } from '../../src/daemon/state/unhealthy-nodes.ts';
+import { LABEL_CHANGE_DELAY_MS } from '../../src/election/ownership/failback.ts';
 import { Cluster } from '../support/cluster.ts';
 import { agreedClaims, eventually, hasProblem, movedFrom } from '../support/cluster-waits.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
@@ -28,7 +28,7 @@ test('no address moves when all Nodes are deleted, and a host hands over without
   await remembered('there');
   await cluster.deleteNodes(cluster.hosts);
   // lbd acts on a deleted Node only after this time.
-  await sleep(CONFIRM_MS);
+  await sleep(UNHEALTHY_AFTER_MS);
   await remembered('deleted');
   await hasProblem(
     cluster.lbd(owner),
@@ -60,6 +60,6 @@ test('a layer 2 VIP stays when the only selected Node is deleted, also after a r
   await cluster.lbd(h1).stop();
   await cluster.startLbd(h1);
   // No event shows that the host keeps the VIP.
-  await sleep(CONFIRM_MS + LABEL_WAIT_MS);
+  await sleep(UNHEALTHY_AFTER_MS + LABEL_CHANGE_DELAY_MS);
   assert.deepEqual(await cluster.holders(vip), [h1]);
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach, describe, test } from 'node:test';
-import { FAILBACK_WAIT_MS, LABEL_WAIT_MS } from '../../src/election/ownership/failback.ts';
+import { FAILBACK_WAIT_MS, LABEL_CHANGE_DELAY_MS } from '../../src/election/ownership/failback.ts';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
@@ -19,7 +19,7 @@ import {
 import { sleep, waitFor } from '../support/wait.ts';
 
 /** A host that did not wait for another one would have withdrawn its route after this time. No event shows that it waits. */
-const PAST_THE_WAIT_MS = LABEL_WAIT_MS + 2_000;
+const PAST_THE_WAIT_MS = LABEL_CHANGE_DELAY_MS + 2_000;
 
 describe('routed VIPs with label selectors, and BIRD as the router', { skip: SKIP || NO_ROUTING }, () => {
   let cluster: Cluster;
@@ -158,7 +158,7 @@ describe('routed VIPs with label selectors, and BIRD as the router', { skip: SKI
     await h1.powerOn();
     await start(h1);
     await cluster.joined();
-    await sleep(FAILBACK_WAIT_MS - LABEL_WAIT_MS);
+    await sleep(FAILBACK_WAIT_MS - LABEL_CHANGE_DELAY_MS);
     await staysWith(h2);
     await session(h1, 'enable');
     await routedTo(h1);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CONFIRM_MS } from '../../src/daemon/state/unhealthy-nodes.ts';
+import { UNHEALTHY_AFTER_MS } from '../../src/daemon/state/unhealthy-nodes.ts';
 import { PATIENT_HOLD } from '../support/bgp/bgp-witness.ts';
 import { routedLab, VIP } from '../support/bgp/routed-lab.ts';
 import type { Cluster } from '../support/cluster.ts';
@@ -127,7 +127,7 @@ test('deleting all Nodes, a restart and recreating them change no route', { skip
   };
   const lab = await routedLab(context, { pool: 'node_selector = "edge"', via: ['h1'], prepare: labelled });
   const { cluster } = lab;
-  await lab.staysDuring(() => cluster.deleteNodes(cluster.hosts), CONFIRM_MS + DRAIN_MS);
+  await lab.staysDuring(() => cluster.deleteNodes(cluster.hosts), UNHEALTHY_AFTER_MS + DRAIN_MS);
   await lab.staysDuring(() => Promise.all(['h1', 'h2'].map((name) => lab.lbd(name).restart())), DRAIN_MS);
   await lab.staysDuring(() => cluster.createNodes(), DRAIN_MS);
   await lab.staysDuring(() => labelled(cluster), DRAIN_MS);

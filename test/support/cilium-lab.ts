@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { ANCHOR } from '../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../src/iface/programming/anchor.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import { listAddresses, listsOfAgent, misled } from './node-address-models.ts';
 import { waitFor } from './wait.ts';
@@ -31,7 +31,7 @@ export async function assertMovesWithoutGap(
   const isMoved = () =>
     lists()
       .at(-1)
-      ?.every(({ ip, scope }) => ip !== ANCHOR && scope !== 'host');
+      ?.every(({ ip, scope }) => ip !== ANCHOR_IP && scope !== 'host');
   await waitFor(isMoved, { describe: 'the anchor and all VIPs beside it to be gone' });
   assert.deepEqual(misled(lists().at(-1) ?? [], host.ip), {});
   await waitForEqual(async () => misled(await listAddresses(host), host.ip), {}, 'no program to be misled');

@@ -1,4 +1,4 @@
-import type { Acquisition, LocalState } from '../../src/election/types.ts';
+import type { Acquisition, VipStateOnHost } from '../../src/election/types.ts';
 import { buildHostView, type HostView, hasLbdTag } from '../../src/iface/host/nic-selection.ts';
 import { frameCount } from '../../src/iface/layer2/announcing.ts';
 import type {
@@ -16,7 +16,6 @@ import {
   IFA_F_SECONDARY,
 } from '../../src/iface/netlink/netlink-constants.ts';
 import {
-  type Candidate,
   type DesiredAddress,
   type IfIndex,
   type KernelAddress,
@@ -24,6 +23,7 @@ import {
   LBD_PROTOCOL,
   type Link,
   type MemberDaemonState,
+  type ProbeCandidate,
 } from '../../src/iface/types.ts';
 import type { WireClaim } from '../../src/iface/wire/wire-claims.ts';
 import { familyOf, type Ip } from '../../src/lib/ip.ts';
@@ -57,7 +57,7 @@ export class FakeHost {
   }[] = [];
   /** When each ARP frame was sent. */
   readonly arpSentAt: Instant[] = [];
-  readonly states: { readonly at: Instant; readonly ip: Ip; readonly state: LocalState }[] = [];
+  readonly states: { readonly at: Instant; readonly ip: Ip; readonly state: VipStateOnHost }[] = [];
   readonly programs: { readonly at: Instant; readonly requests: readonly VipRequest[] }[] = [];
   evidenceChanges = 0;
   /** The process is paused for this long between its next decision and the system call for it. */
@@ -105,7 +105,7 @@ export class FakeHost {
     );
   }
 
-  planCandidates(addresses: readonly DesiredAddress[], candidates: readonly Candidate[]): this {
+  planCandidates(addresses: readonly DesiredAddress[], candidates: readonly ProbeCandidate[]): this {
     this.deliver({ kind: 'desired-changed', addresses, candidates });
     return this;
   }

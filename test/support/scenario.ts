@@ -2,7 +2,7 @@ import { existsSync, globSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { StatusDocument } from '../../src/daemon/types.ts';
-import { ANCHOR } from '../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../src/iface/programming/anchor.ts';
 import type { AddressStatus, SysctlState } from '../../src/iface/types.ts';
 import { createLab, type Lab } from './lab/lab.ts';
 import type { LabApi, NewService } from './lab/lab-api.ts';
@@ -211,7 +211,7 @@ export async function shown(host: LabHost, ip: string, nic = 'eth0'): Promise<Sh
 
 /** A local IPv4 address of lbd in the notation that `ip` needs to remove or change it: `10.77.0.200 peer 169.254.255.108/32`. */
 export function besideAnchor(ip: string): string {
-  return `${ip} peer ${ANCHOR}/32`;
+  return `${ip} peer ${ANCHOR_IP}/32`;
 }
 
 /** Waits until the address is on the NIC, or is not. */

@@ -105,7 +105,7 @@ new ManagedAddresses({
   file: join(target, 'addresses.json'),
   logger: SILENT_LOGGER,
   hasProtocolTags: false,
-}).claim([address]);
+}).record([address]);
 const { backOffAfterFailure } =
   await load<typeof import('../../src/daemon/run/lifecycle/failed-start.ts')>('failed-start.ts');
 await backOffAfterFailure('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });

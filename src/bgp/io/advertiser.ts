@@ -4,7 +4,7 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { GRACEFUL_SHUTDOWN } from '../constants.ts';
 import type { AdvertisableRoute } from '../routes.ts';
-import { type ExportDecision, type RuleInput, UNKNOWN } from '../rules.ts';
+import { type ExportDecision, type RuleInput, UNKNOWN_DECISION } from '../rules.ts';
 import type { Route, RouteAttributes } from '../types.ts';
 import type { Peer, PeerTable } from './peer-table.ts';
 
@@ -23,7 +23,7 @@ export class Advertiser {
   readonly #shutdownAttributeCache = new WeakMap<RouteAttributes, RouteAttributes>();
   #routes: ReadonlyMap<string, AdvertisableRoute> | undefined;
   #isLeaving = false;
-  #keepsInherited = false;
+  #keepsInheritedRoutes = false;
 
   constructor(table: PeerTable, vipsInKernel: () => ReadonlySet<Ip>) {
     this.#table = table;
@@ -38,7 +38,7 @@ export class Advertiser {
   setRoutes(routes: ReadonlyMap<string, AdvertisableRoute>, isLeaving: boolean, isEarly: boolean): void {
     this.#routes = routes;
     this.#isLeaving = isLeaving;
-    this.#keepsInherited = isEarly;
+    this.#keepsInheritedRoutes = isEarly;
     this.refresh();
   }
 
@@ -53,15 +53,15 @@ export class Advertiser {
     if (routes === undefined) {
       // lbd has just started and has no routes yet. Keep advertising the previous process's routes whose VIPs are still in the kernel.
       for (const peer of this.#table.peers.values())
-        if (peer.inheritedRoutes.length > 0) this.#keepAdvertised(peer);
+        if (peer.inheritedRoutes.length > 0) this.#keepInheritedRoutes(peer);
       return;
     }
     this.#dampWeights(routes);
     const now = bootTimeMs();
     let nextWithdrawalAt: Instant = NEVER;
     for (const peer of this.#table.peers.values()) {
-      if (this.#keepsInherited && peer.inheritedRoutes.length > 0) {
-        this.#keepAdvertised(peer);
+      if (this.#keepsInheritedRoutes && peer.inheritedRoutes.length > 0) {
+        this.#keepInheritedRoutes(peer);
         continue;
       }
       peer.overLimitRoutes = this.#overLimitRoutesOf(peer, routes);
@@ -85,7 +85,7 @@ export class Advertiser {
     return (route, key) => {
       if (route.withholdReason !== undefined || peer.overLimitRoutes.has(key)) return undefined;
       const decision = this.decisionOf(peer, route, key);
-      const isWithdrawing = peer.endsAt !== undefined || now < (peer.withdrawalTimes.get(key) ?? now);
+      const isWithdrawing = peer.closesAt !== undefined || now < (peer.withdrawalTimes.get(key) ?? now);
       let attributes: RouteAttributes | undefined;
       if (decision.kind === 'unknown')
         attributes = inheritedAttributes.get(key) ?? adjRibOut.attributesOf(key);
@@ -99,13 +99,15 @@ export class Advertiser {
 
   /** Applies the export rules to a route for one peer. `unknown` unless the peer's `node_selector` is known to match this node. */
   decisionOf({ target, rules }: Peer, route: AdvertisableRoute, key: string): ExportDecision {
-    return this.#table.isSelected(target) === true ? rules.decide(this.subjectOf(route, key)) : UNKNOWN;
+    return this.#table.matchesNodeSelector(target) === true
+      ? rules.decide(this.ruleInputOf(route, key))
+      : UNKNOWN_DECISION;
   }
 
   awaitsLabels({ target, rules }: Peer): boolean {
     return (
       this.#table.host?.labels === undefined &&
-      (rules.dependsOnNode || target.config.nodeSelector !== undefined)
+      (rules.hasNodeSelector || target.config.nodeSelector !== undefined)
     );
   }
 
@@ -114,7 +116,7 @@ export class Advertiser {
     { rules, session, withdrawalTimes }: Peer,
     routes: ReadonlyMap<string, AdvertisableRoute>,
   ): Peer['withdrawalTimes'] {
-    if (!rules.dependsOnNode) return new Map();
+    if (!rules.hasNodeSelector) return new Map();
     const until = after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
     const withdrawAt = new Map<string, Instant>();
     for (const [key, route] of routes)
@@ -124,13 +126,13 @@ export class Advertiser {
   }
 
   /** Keeps advertising the routes that the previous lbd process sent to this peer, as long as their VIPs are in the kernel. */
-  #keepAdvertised({ session, inheritedRoutes, endsAt }: Peer): void {
-    session.setDesired(this.#withVipInKernel(inheritedRoutes), ({ attributes }) =>
-      endsAt === undefined ? attributes : this.#withGracefulShutdown(attributes),
+  #keepInheritedRoutes({ session, inheritedRoutes, closesAt }: Peer): void {
+    session.setDesired(this.#routesWithVipInKernel(inheritedRoutes), ({ attributes }) =>
+      closesAt === undefined ? attributes : this.#withGracefulShutdown(attributes),
     );
   }
 
-  #withVipInKernel(routes: readonly Route[]): ReadonlyMap<string, Route> {
+  #routesWithVipInKernel(routes: readonly Route[]): ReadonlyMap<string, Route> {
     const vips = this.#vipsInKernel();
     const hasVip = ({ prefix }: Route) =>
       prefix.length === FAMILY_BITS[familyOf(prefix.network)]
@@ -146,9 +148,9 @@ export class Advertiser {
     const cached = this.#shutdownAttributeCache.get(attributes);
     if (cached !== undefined) return cached;
     const communities = [...attributes.communities, GRACEFUL_SHUTDOWN];
-    const leaving = { ...attributes, communities, localPref: 0 };
-    this.#shutdownAttributeCache.set(attributes, leaving);
-    return leaving;
+    const shutdownAttributes = { ...attributes, communities, localPref: 0 };
+    this.#shutdownAttributeCache.set(attributes, shutdownAttributes);
+    return shutdownAttributes;
   }
 
   /** Returns the routes to withhold because they exceed the peer's `max_prefixes`. The oldest Services have priority. */
@@ -160,7 +162,7 @@ export class Advertiser {
     if (maxPrefixes === undefined) return new Set();
     const advertised = [...allRoutes].filter(([key, route]) => {
       return (
-        route.withholdReason === undefined && rules.decide(this.subjectOf(route, key)).kind === 'advertise'
+        route.withholdReason === undefined && rules.decide(this.ruleInputOf(route, key)).kind === 'advertise'
       );
     });
     const overLimit = new Set<string>();
@@ -173,7 +175,7 @@ export class Advertiser {
     return overLimit;
   }
 
-  subjectOf(route: AdvertisableRoute, key: string): RuleInput {
+  ruleInputOf(route: AdvertisableRoute, key: string): RuleInput {
     const weight = this.#weights.get(key);
     return weight === undefined ? route : { ...route, endpoints: weight.endpoints };
   }
@@ -181,7 +183,7 @@ export class Advertiser {
   #dampWeights(routes: ReadonlyMap<string, AdvertisableRoute>): void {
     const isWeighted = this.#table.config?.rules.some(({ weight }) => weight !== undefined) ?? false;
     const now = bootTimeMs();
-    let next: Instant = NEVER;
+    let nextChangeAt: Instant = NEVER;
     const weightedKeys = new Set<string>();
     for (const [key, { endpoints, withholdReason }] of isWeighted ? routes : []) {
       if (endpoints === undefined || withholdReason !== undefined) continue;
@@ -190,9 +192,9 @@ export class Advertiser {
       if (previous?.endpoints === endpoints) continue;
       const dueAt = previous === undefined ? now : after(previous.at, MIN_WEIGHT_INTERVAL_MS);
       if (now >= dueAt) this.#weights.set(key, { endpoints, at: now });
-      else next = earliest(next, dueAt);
+      else nextChangeAt = earliest(nextChangeAt, dueAt);
     }
     for (const key of this.#weights.keys()) if (!weightedKeys.has(key)) this.#weights.delete(key);
-    this.#weightTimer.set(next);
+    this.#weightTimer.set(nextChangeAt);
   }
 }

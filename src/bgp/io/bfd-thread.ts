@@ -21,7 +21,7 @@ import { sockaddrOf } from '../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 import { type BfdEvent, type BfdState, bfdSchedule, initialBfd, stepBfd } from '../bfd.ts';
-import { BFD_BYTES, BFD_MULTIHOP_PORT, BFD_SINGLE_HOP_PORT, decodeBfd } from '../bfd-codec.ts';
+import { BFD_MULTIHOP_PORT, BFD_PACKET_BYTES, BFD_SINGLE_HOP_PORT, decodeBfd } from '../bfd-codec.ts';
 import type { BfdSessionRestartState } from '../restart-state.ts';
 import { udpPortHolder } from './other-programs.ts';
 
@@ -70,8 +70,8 @@ type SessionEntry = {
 
 export class BfdSessions {
   readonly #options: BfdSessionsOptions;
-  readonly #entries = new Map<string, SessionEntry>();
-  readonly #receivers = new Map<string, RawSocket>();
+  readonly #sessionsByKey = new Map<string, SessionEntry>();
+  readonly #receiveSockets = new Map<string, RawSocket>();
   readonly #problems = new Map<string, string>();
   #handle: BfdHandle | undefined;
   #targets: readonly BfdTarget[] = [];
@@ -79,7 +79,7 @@ export class BfdSessions {
   #threadKeys: readonly string[] = [];
   /** Why the last attempt to pass the sessions to the native thread failed. */
   #threadProblem: string | undefined;
-  #reportWaiters: (() => void)[] = [];
+  #threadEventWaiters: (() => void)[] = [];
   #retryTimer: NodeJS.Timeout | undefined;
 
   constructor(options: BfdSessionsOptions) {
@@ -90,57 +90,61 @@ export class BfdSessions {
   set(targets: readonly BfdTarget[], restartState: readonly BfdSessionRestartState[] = []): void {
     this.#targets = targets;
     const wanted = new Map(targets.map((target) => [target.key, target]));
-    for (const [key, entry] of this.#entries) {
+    for (const [key, entry] of this.#sessionsByKey) {
       const target = wanted.get(key);
       if (target !== undefined && isSameSession(entry.target, target)) continue;
       entry.socket.close();
-      this.#entries.delete(key);
+      this.#sessionsByKey.delete(key);
     }
     for (const target of targets) {
-      const existing = this.#entries.get(target.key);
+      const existing = this.#sessionsByKey.get(target.key);
       if (existing === undefined)
         this.#add(
           target,
           restartState.find(({ key }) => key === target.key),
         );
       else if (existing.target.intervalMs !== target.intervalMs) {
-        this.#entries.set(target.key, { ...existing, target });
+        this.#sessionsByKey.set(target.key, { ...existing, target });
         this.#step(target.key, { kind: 'interval', intervalMs: target.intervalMs });
       }
     }
-    this.#listen(targets);
-    this.#update();
+    this.#bindReceivers(targets);
+    this.#syncThread();
   }
 
   state(key: string): BfdState | undefined {
-    return this.#entries.get(key)?.state;
+    return this.#sessionsByKey.get(key)?.state;
   }
 
   /** Why the session with this key cannot run; undefined if it can. */
   problem(key: string): string | undefined {
-    return this.#problems.get(key) ?? this.#threadProblem ?? this.#entries.get(key)?.replyError;
+    return this.#problems.get(key) ?? this.#threadProblem ?? this.#sessionsByKey.get(key)?.replyError;
   }
 
   restartState(): readonly BfdSessionRestartState[] {
-    return [...this.#entries.values()].map(({ target, port, state }) => ({ key: target.key, port, state }));
+    return [...this.#sessionsByKey.values()].map(({ target, port, state }) => ({
+      key: target.key,
+      port,
+      state,
+    }));
   }
 
   /** Negotiates a new interval with every peer. A slow interval gives lbd time to restart. */
   setInterval(intervalMs: number): void {
-    for (const key of this.#entries.keys()) this.#step(key, { kind: 'interval', intervalMs });
-    this.#update();
+    for (const key of this.#sessionsByKey.keys()) this.#step(key, { kind: 'interval', intervalMs });
+    this.#syncThread();
   }
 
   /** Whether every peer has confirmed lbd's latest change of the BFD packet interval. */
   get isIntervalAgreed(): boolean {
-    return [...this.#entries.values()].every(({ state }) => !state.isPolling);
+    return [...this.#sessionsByKey.values()].every(({ state }) => !state.isPolling);
   }
 
   /** Resolves when the native BFD thread next reports a received packet or a timeout, or after `timeoutMs`. */
-  nextReport(timeoutMs: number): Promise<void> {
+  nextThreadEvent(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, timeoutMs);
-      this.#reportWaiters.push(() => {
+      this.#threadEventWaiters.push(() => {
         clearTimeout(timer);
         resolve();
       });
@@ -152,10 +156,10 @@ export class BfdSessions {
     clearTimeout(this.#retryTimer);
     if (this.#handle !== undefined) loadNative().stopBfd(this.#handle);
     this.#handle = undefined;
-    for (const { socket } of this.#entries.values()) socket.close();
-    for (const socket of this.#receivers.values()) socket.close();
-    this.#entries.clear();
-    this.#receivers.clear();
+    for (const { socket } of this.#sessionsByKey.values()) socket.close();
+    for (const socket of this.#receiveSockets.values()) socket.close();
+    this.#sessionsByKey.clear();
+    this.#receiveSockets.clear();
   }
 
   #add(target: BfdTarget, restartState: BfdSessionRestartState | undefined): void {
@@ -165,7 +169,7 @@ export class BfdSessions {
       const { socket, port } = openSender(target, restartState?.port, random);
       const discriminator = 1 + Math.floor(random() * 0xffff_fffe);
       const state = restartState?.state ?? initialBfd(discriminator, target.intervalMs);
-      this.#entries.set(target.key, { target, socket, port, state, replyError: undefined });
+      this.#sessionsByKey.set(target.key, { target, socket, port, state, replyError: undefined });
       if (state.intervalMs !== target.intervalMs)
         this.#step(target.key, { kind: 'interval', intervalMs: target.intervalMs });
     } catch (error) {
@@ -175,17 +179,17 @@ export class BfdSessions {
   }
 
   /** Binds the BFD ports only while a session needs them, because a routing daemon on this host may want them. */
-  #listen(targets: readonly BfdTarget[]): void {
+  #bindReceivers(targets: readonly BfdTarget[]): void {
     const required = new Map(targets.map((target) => [receiverKey(target), target]));
-    for (const [key, socket] of this.#receivers) {
+    for (const [key, socket] of this.#receiveSockets) {
       if (required.has(key)) continue;
       socket.close();
-      this.#receivers.delete(key);
+      this.#receiveSockets.delete(key);
     }
     for (const [key, target] of required) {
-      if (this.#receivers.has(key)) continue;
+      if (this.#receiveSockets.has(key)) continue;
       try {
-        this.#receivers.set(key, openReceiver(familyOf(target.ip), portOf(target)));
+        this.#receiveSockets.set(key, openReceiver(familyOf(target.ip), portOf(target)));
         for (const other of targets) if (receiverKey(other) === key) this.#problems.delete(other.key);
       } catch (error) {
         const isInUse = isSystemError(error, 'EADDRINUSE');
@@ -205,7 +209,7 @@ export class BfdSessions {
   }
 
   /** Passes the sessions to the native thread. If that fails, as with EMFILE, the thread keeps its current sessions. */
-  #update(): void {
+  #syncThread(): void {
     this.#threadProblem = undefined;
     try {
       this.#passSessionsToThread();
@@ -218,9 +222,9 @@ export class BfdSessions {
 
   #passSessionsToThread(): void {
     const native = loadNative();
-    if (this.#entries.size === 0 && this.#handle === undefined) return;
+    if (this.#sessionsByKey.size === 0 && this.#handle === undefined) return;
     this.#handle ??= native.startBfd(() => this.#handleThreadEvents(), this.#options.onThrow);
-    const sessions = [...this.#entries.values()].map(({ target, socket, state }) => {
+    const sessions = [...this.#sessionsByKey.values()].map(({ target, socket, state }) => {
       const { bytes, everyMs, detectMs } = bfdSchedule(state);
       return {
         packet: bytes,
@@ -232,9 +236,9 @@ export class BfdSessions {
         socket: socket.handle,
       };
     });
-    const receivers = [...this.#receivers.values()].map(({ handle }) => handle);
+    const receivers = [...this.#receiveSockets.values()].map(({ handle }) => handle);
     native.setBfdSessions(this.#handle, receivers, sessions);
-    this.#threadKeys = [...this.#entries.keys()];
+    this.#threadKeys = [...this.#sessionsByKey.keys()];
   }
 
   #handleThreadEvents(): void {
@@ -243,19 +247,19 @@ export class BfdSessions {
     let at = 0;
     for (const key of this.#threadKeys) {
       const kind = events[at];
-      const packet = events.subarray(at + 1, at + 1 + BFD_BYTES);
-      at += 1 + BFD_BYTES;
+      const packet = events.subarray(at + 1, at + 1 + BFD_PACKET_BYTES);
+      at += 1 + BFD_PACKET_BYTES;
       if (kind === TIMED_OUT) this.#step(key, { kind: 'silence' });
       if (kind !== PACKET_RECEIVED) continue;
       const decoded = decodeBfd(packet);
       if (decoded.ok) this.#step(key, { kind: 'received', packet: decoded.value });
     }
-    this.#update();
-    for (const resolve of this.#reportWaiters.splice(0)) resolve();
+    this.#syncThread();
+    for (const resolve of this.#threadEventWaiters.splice(0)) resolve();
   }
 
   #step(key: string, event: BfdEvent): void {
-    const entry = this.#entries.get(key);
+    const entry = this.#sessionsByKey.get(key);
     if (entry === undefined) return;
     const { state, effects } = stepBfd(entry.state, event);
     entry.state = state;

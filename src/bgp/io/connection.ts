@@ -100,7 +100,7 @@ export class Connection {
 
   /** Queues the bytes. Returns false if the send buffer is full. */
   send(bytes: Uint8Array): boolean {
-    return this.#socket?.write(bytes, (error) => error && this.#readRest()) ?? false;
+    return this.#socket?.write(bytes, (error) => error && this.#readPendingData()) ?? false;
   }
 
   /** Flushes and closes. Resets the connection after `LINGER_MS`, because a peer that reads nothing would keep it open for ever. */
@@ -142,7 +142,7 @@ export class Connection {
   }
 
   /** Closes the descriptor without a message to the peer. If another process has a copy, the connection stays open. */
-  abandon(): void {
+  closeSilently(): void {
     this.#isClosed = true;
     this.#connectingSocket?.close();
     this.#socket?.destroy();
@@ -194,7 +194,7 @@ export class Connection {
    * Reads the data that arrived before a write failed. A router that closes with unread data sends a reset right after its
    * NOTIFICATION. If a write sees the reset first, Node.js closes the socket without reading, and the reason would be lost.
    */
-  #readRest(): void {
+  #readPendingData(): void {
     const chunk = new Uint8Array(MAX_UNSENT_BYTES);
     const read = (fd: number) => {
       try {

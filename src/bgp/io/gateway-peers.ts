@@ -4,8 +4,8 @@ import { after, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import {
+  followsDefaultGateway,
   type Gateway,
-  isGateway,
   type PeerTarget,
   peersOf,
   stickyGateways,
@@ -30,11 +30,11 @@ export class GatewayPeers {
   /** The host's default gateways, or the last known gateways while it has no default route. */
   #gateways: readonly Gateway[] = [];
   /** Fires when the IPv4 default route has been missing for the hold time. lbd then peers with the IPv6 gateway instead. */
-  readonly #ipv4Timer = new DeadlineTimer(() => {
+  readonly #ipv4WaitTimer = new DeadlineTimer(() => {
     this.#gateways = [];
     this.#options.onTimeout();
   });
-  readonly #formerTimer = new DeadlineTimer(() => this.#options.onTimeout());
+  readonly #formerGatewayTimer = new DeadlineTimer(() => this.#options.onTimeout());
 
   constructor(table: PeerTable, options: GatewayPeersOptions) {
     this.#table = table;
@@ -47,10 +47,10 @@ export class GatewayPeers {
    */
   select({ peers }: BgpConfig, current: readonly Gateway[]): readonly Gateway[] {
     this.#gateways = stickyGateways(this.#gateways, current);
-    const isWaiting = this.#gateways !== current && current.length > 0;
-    if (!isWaiting) this.#ipv4Timer.set(NEVER);
-    else if (this.#ipv4Timer.at === NEVER)
-      this.#ipv4Timer.set(after(bootTimeMs(), Math.max(0, ...peers.map(({ holdTimeMs }) => holdTimeMs))));
+    const awaitsIpv4Route = this.#gateways !== current && current.length > 0;
+    if (!awaitsIpv4Route) this.#ipv4WaitTimer.set(NEVER);
+    else if (this.#ipv4WaitTimer.at === NEVER)
+      this.#ipv4WaitTimer.set(after(bootTimeMs(), Math.max(0, ...peers.map(({ holdTimeMs }) => holdTimeMs))));
     return this.#gateways;
   }
 
@@ -62,35 +62,35 @@ export class GatewayPeers {
     const now = bootTimeMs();
     const former = new Map(this.#inheritedGateways(wanted));
     for (const { target: existing, session, lastUpAt, isFormerGateway } of this.#table.peers.values()) {
-      const isConfigured = this.#table.isConfigured(existing.config);
+      const hasSameConfig = this.#table.hasPeerConfig(existing.config);
       if (
-        !isGateway(existing.config) ||
-        !(isConfigured || isFormerGateway) ||
-        this.#table.isSelected(existing) === false
+        !followsDefaultGateway(existing.config) ||
+        !(hasSameConfig || isFormerGateway) ||
+        this.#table.matchesNodeSelector(existing) === false
       )
         continue;
-      const target = isConfigured ? existing : this.#withCurrentSettings(existing);
+      const target = hasSameConfig ? existing : this.#withCurrentSettings(existing);
       if (target === undefined) continue;
       const { config, address, nic } = target;
-      const seenAt = lastEstablishedAt(session, lastUpAt);
+      const lastUpTime = lastEstablishedAt(session, lastUpAt);
       // Skip a router that is in `wanted`, even with other settings: it can have only one session with this host.
-      const isWanted = [...wanted.values()].some((each) => each.address === address && each.nic === nic);
-      if (isWanted || seenAt === undefined) continue;
+      const isCurrentPeer = [...wanted.values()].some((each) => each.address === address && each.nic === nic);
+      if (isCurrentPeer || lastUpTime === undefined) continue;
       const hasSuccessor = [...wanted].some(
         ([other, each]) =>
           isDeepStrictEqual(each.config, config) && isEstablished(this.#table.peers.get(other)),
       );
-      if (!hasSuccessor || now <= after(seenAt, config.holdTimeMs))
-        former.set(this.#options.sessionKeyOf(target), asFormer(target));
+      if (!hasSuccessor || now <= after(lastUpTime, config.holdTimeMs))
+        former.set(this.#options.sessionKeyOf(target), withFormerGatewayName(target));
     }
     const holdTimes = [...former.values()].map(({ config }) => config.holdTimeMs);
-    this.#formerTimer.set(former.size === 0 ? NEVER : after(now, Math.max(...holdTimes)));
+    this.#formerGatewayTimer.set(former.size === 0 ? NEVER : after(now, Math.max(...holdTimes)));
     return former;
   }
 
   close(): void {
-    this.#ipv4Timer.close();
-    this.#formerTimer.close();
+    this.#ipv4WaitTimer.close();
+    this.#formerGatewayTimer.close();
   }
 
   /** Applies the reloaded `[[bgp.peer]]` to a previous default gateway; undefined if no entry has the same `gateway` and `asn`. */
@@ -105,7 +105,7 @@ export class GatewayPeers {
     const host = { ...this.#table.host, gateways, ipv6Gateways: gateways };
     const maybeSelected = host.labels === undefined ? unselectedSessions(this.#table.config, host) : [];
     return [...peersOf(this.#table.config, host).targets, ...maybeSelected].filter(({ config }) =>
-      isGateway(config),
+      followsDefaultGateway(config),
     );
   }
 
@@ -113,13 +113,13 @@ export class GatewayPeers {
   #inheritedGateways(wanted: ReadonlyMap<string, PeerTarget>): readonly (readonly [string, PeerTarget])[] {
     if (this.#options.inherited.unclaimed.size === 0) return [];
     return this.#gatewayTargets(this.#options.savedFormerGateways)
-      .map((target) => [this.#options.sessionKeyOf(target), asFormer(target)] as const)
+      .map((target) => [this.#options.sessionKeyOf(target), withFormerGatewayName(target)] as const)
       .filter(([key]) => this.#options.inherited.unclaimed.has(key) && !wanted.has(key));
   }
 }
 
 /** Renames the session with a previous default gateway by appending its IP, because the current gateway uses the configured name. */
-function asFormer(target: PeerTarget): PeerTarget {
+function withFormerGatewayName(target: PeerTarget): PeerTarget {
   const { ruleName, address } = target;
   return { ...target, name: ruleName === address ? ruleName : `${ruleName} ${address}` };
 }

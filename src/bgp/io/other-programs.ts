@@ -30,14 +30,14 @@ export class OtherSpeakers {
       return remote.length === 0 ? [] : socketsOf({ protocol: 'tcp', remote, family });
     });
     for (const [failure, endpoints] of unchecked)
-      this.#adviceCache.set(failure, otherSpeaker(endpoints, rows));
+      this.#adviceCache.set(failure, conflictAdviceOf(endpoints, rows));
     const texts = failures.keys().map((failure) => [failure, this.#adviceCache.get(failure)] as const);
     return new Map(texts.flatMap(([failure, text]) => (text === undefined ? [] : [[failure, text]])));
   }
 }
 
 /** Returns advice if another program has a BGP session between the same two IPs. A router accepts only one per pair. */
-function otherSpeaker(
+function conflictAdviceOf(
   { source, router, scopeId, ownInode }: SessionEndpoints,
   rows: readonly SocketRow[],
 ): string | undefined {

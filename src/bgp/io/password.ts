@@ -2,22 +2,23 @@
 
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { TCP_MD5SIG_MAXKEYLEN } from '../../sys/constants.ts';
-import { badSecret, readSecretFile, type SecretKind } from '../../sys/files/secret-file.ts';
+import { readSecretFile, type SecretKind, secretFileError } from '../../sys/files/secret-file.ts';
 
 const PASSWORD_FILE: SecretKind = {
   code: 'bgp.bad-password',
   content: 'a password',
   // The maximum file size. It leaves room for UTF-16 and for white space around the password.
   maxBytes: 1_024,
-  whenAbsent: "write the router's password to it (owner root:lbd, mode 0640)",
-  whenExposed: 'change the password if others could have read it',
+  adviceIfAbsent: "write the router's password to it (owner root:lbd, mode 0640)",
+  adviceIfExposed: 'change the password if others could have read it',
 };
 
 /** Returns the trimmed password. Throws LbdError `bgp.bad-password`, with `errno` `EACCES` if this user may not read the file. */
 export function readPassword(file: string): Uint8Array {
   const password = decodeText(readSecretFile(file, PASSWORD_FILE))?.trim();
   const problem = problemOf(password);
-  if (password === undefined || problem !== undefined) throw badSecret(file, PASSWORD_FILE, problem ?? '');
+  if (password === undefined || problem !== undefined)
+    throw secretFileError(file, PASSWORD_FILE, problem ?? '');
   return new TextEncoder().encode(password);
 }
 

@@ -21,14 +21,14 @@ export class PeerBfd {
   readonly #table: PeerTable;
   readonly #options: PeerBfdOptions;
   /** BFD sessions from before the restart that have not been resumed yet. */
-  #inherited: readonly BfdSessionRestartState[];
+  #inheritedSessions: readonly BfdSessionRestartState[];
   /** Keys of the BFD sessions that the previous lbd process started. A key is removed when its session first goes up or down. */
   readonly #resumedKeys: Set<string>;
 
   constructor(table: PeerTable, inherited: readonly BfdSessionRestartState[], options: PeerBfdOptions) {
     this.#table = table;
     this.#options = options;
-    this.#inherited = inherited;
+    this.#inheritedSessions = inherited;
     this.#resumedKeys = new Set(inherited.map(({ key }) => key));
     this.sessions = new BfdSessions({
       random: options.random,
@@ -40,23 +40,25 @@ export class PeerBfd {
   }
 
   update(): void {
-    this.sessions.set(this.#targets(), this.#inherited);
-    this.#inherited = this.#inherited.filter(({ key }) => this.sessions.state(key) === undefined);
+    this.sessions.set(this.#targets(), this.#inheritedSessions);
+    this.#inheritedSessions = this.#inheritedSessions.filter(
+      ({ key }) => this.sessions.state(key) === undefined,
+    );
   }
 
   /** Starts a peer's BFD session if it could not start for lack of a source IP. The established BGP connection now provides one. */
   startIfMissing(key: string): void {
     const peer = this.#table.peers.get(key);
     if (peer?.target.config.bfdMs !== undefined && peer.bfd === undefined && isEstablished(peer))
-      this.sessions.set(this.#targets(), this.#inherited);
+      this.sessions.set(this.#targets(), this.#inheritedSessions);
   }
 
   /** Before lbd restarts, slows BFD so that routers wait 3 s for a packet (RFC 5880 6.8.3). Returns the sessions' state to save. */
-  async slowDown(): Promise<readonly BfdSessionRestartState[]> {
+  async slowDownForRestart(): Promise<readonly BfdSessionRestartState[]> {
     this.sessions.setInterval(RESTART_BFD_MS);
     const deadline = bootTimeMs() + POLL_TIMEOUT_MS;
     while (!this.sessions.isIntervalAgreed && bootTimeMs() < deadline)
-      await this.sessions.nextReport(deadline - bootTimeMs());
+      await this.sessions.nextThreadEvent(deadline - bootTimeMs());
     return this.sessions.restartState();
   }
 
@@ -67,13 +69,13 @@ export class PeerBfd {
       if (config.bfdMs === undefined) return [];
       const source = session.localIp ?? this.#table.sourceOf(target);
       // If the source IP is gone, keep the old BFD session: it can still detect a failed path, and a new session could not start.
-      if (source !== undefined && !this.#table.isMissing(source)) {
+      if (source !== undefined && !this.#table.isOwnIpMissing(source)) {
         const isSingleHop =
           nic !== undefined || (this.#table.host?.subnets ?? []).some((subnet) => prefixContains(subnet, ip));
         peer.bfd = {
           key,
           ip,
-          scopeId: this.#table.scopeOf(nic),
+          scopeId: this.#table.scopeIdOf(nic),
           source,
           isSingleHop,
           intervalMs: config.bfdMs,
@@ -86,11 +88,11 @@ export class PeerBfd {
   #handleChange(key: string, change: BfdChange): void {
     const peer = this.#table.peers.values().find(({ target }) => target.key === key);
     // An inherited BFD session may have timed out while lbd was down. That must not close a BGP session that was established since.
-    const isStale = this.#resumedKeys.delete(key) && (peer?.session.establishedCount ?? 0) > 0;
+    const predatesBgpSession = this.#resumedKeys.delete(key) && (peer?.session.establishedCount ?? 0) > 0;
     const fields = { peer: peer?.target.name, ...(change.kind === 'down' ? { reason: change.reason } : {}) };
     this.#options.logger[change.kind === 'up' ? 'info' : 'warn'](fields, `bfd.session.${change.kind}`);
     // Close the BGP session when BFD fails, but not if the peer merely disabled BFD: the path may still work (RFC 5882 3.2).
-    if (change.kind === 'down' && !change.isDeliberate && !isStale) peer?.session.bfdDown();
+    if (change.kind === 'down' && !change.isDeliberate && !predatesBgpSession) peer?.session.bfdDown();
     this.#options.onChange();
   }
 }

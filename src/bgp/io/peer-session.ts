@@ -9,8 +9,8 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { AdjRibOut } from '../adj-rib-out.ts';
 import {
-  adoptedSession,
   initialSession,
+  resumedSession,
   type SessionEffect,
   type SessionEvent,
   type SessionSettings,
@@ -78,16 +78,16 @@ export class PeerSession {
     this.#target = options.target;
     this.#name = options.name;
     this.#adjRibOut = new AdjRibOut(options.maxPrefixes);
-    if (options.inherited !== undefined) this.#inherit(options.inherited);
+    if (options.inherited !== undefined) this.#resumeInherited(options.inherited);
   }
 
-  #inherit({ fd, restartState }: NonNullable<PeerSessionOptions['inherited']>): void {
+  #resumeInherited({ fd, restartState }: NonNullable<PeerSessionOptions['inherited']>): void {
     const { nextHops } = this.#options;
     const now = bootTimeMs();
     const { peer, upMs, unfinished, told } = restartState;
-    const state = adoptedSession(peer, this.#settings.own, instant(now - upMs), now);
+    const state = resumedSession(peer, this.#settings.own, instant(now - upMs), now);
     this.#state = state;
-    this.#connection = Connection.adopt(fd, this.#listener());
+    this.#connection = Connection.adopt(fd, this.#newListener());
     const { session } = state;
     this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.localIp) }, told);
     // Set the TCP MD5 password on the inherited connection, because it may have changed while lbd restarted.
@@ -119,13 +119,13 @@ export class PeerSession {
   }
 
   /** Whether the peer may still have this route. Always true while the peer is not reading, because a withdrawal may be stuck. */
-  mayHave(prefix: string): boolean {
-    const isBlocked = this.#state.status === 'established' && this.#state.sendUntil !== NEVER;
+  mayHaveRoute(prefix: string): boolean {
+    const isBlocked = this.#state.status === 'established' && this.#state.sendHoldExpiresAt !== NEVER;
     return isBlocked || this.#adjRibOut.has(prefix);
   }
 
   /** Whether the session is up and can carry routes of the family. */
-  carries(family: Family): boolean {
+  carriesFamily(family: Family): boolean {
     const state = this.#state;
     if (state.status !== 'established' || !state.session.families.includes(family)) return false;
     return this.#adjRibOut.nextHops?.[family] !== undefined;
@@ -181,7 +181,7 @@ export class PeerSession {
     const fd = this.#connection?.fd;
     const restartState = this.restartState(key);
     if (fd !== undefined && restartState !== undefined) keep(fd, restartState);
-    this.#connection?.abandon();
+    this.#connection?.closeSilently();
     this.#timer.close();
     this.#nextHopGraceTimer.close();
   }
@@ -214,8 +214,8 @@ export class PeerSession {
     const current = this.#options.nextHops(this.#state.session, localIp);
     const previous = this.#adjRibOut.nextHops ?? current;
     const merged = { v4: current.v4 ?? previous.v4, v6: current.v6 ?? previous.v6 };
-    const isMissing = merged.v4 !== current.v4 || merged.v6 !== current.v6;
-    if (!isMissing) this.#nextHopGraceTimer.set(NEVER);
+    const hasLostNextHop = merged.v4 !== current.v4 || merged.v6 !== current.v6;
+    if (!hasLostNextHop) this.#nextHopGraceTimer.set(NEVER);
     else if (this.#nextHopGraceTimer.at === NEVER)
       this.#nextHopGraceTimer.set(after(bootTimeMs(), NEXT_HOP_GRACE_MS));
     this.#adjRibOut.setNextHops(merged);
@@ -244,15 +244,15 @@ export class PeerSession {
     const context = { now: bootTimeMs(), random: this.#options.random, settings };
     const { state, effects } = stepSession(this.#state, event, context);
     this.#state = state;
-    for (const effect of effects) this.#perform(effect);
+    for (const effect of effects) this.#applyEffect(effect);
     this.#timer.set(sessionDeadline(this.#state));
   }
 
-  #perform(effect: SessionEffect): void {
+  #applyEffect(effect: SessionEffect): void {
     switch (effect.kind) {
       case 'connect':
         this.#stream = new MessageStream();
-        this.#connection = Connection.open(this.#target, this.#listener());
+        this.#connection = Connection.open(this.#target, this.#newListener());
         return;
       case 'send':
         if (this.#connection?.send(effect.bytes) === false) this.#step({ kind: 'blocked' });
@@ -288,7 +288,7 @@ export class PeerSession {
   }
 
   /** Creates the callbacks for a connection. They ignore its events once a newer connection has replaced it. */
-  #listener(): ConnectionListener {
+  #newListener(): ConnectionListener {
     const stream = this.#stream;
     const ifCurrent = (action: () => void) => {
       if (this.#stream === stream) action();
@@ -316,7 +316,7 @@ export class PeerSession {
 
   /** Sends UPDATEs until the peer is up to date, the send buffer is full, or the time slice ends. */
   #sendUpdates(): void {
-    if (this.#state.status !== 'established' || this.#state.sendUntil !== NEVER) return;
+    if (this.#state.status !== 'established' || this.#state.sendHoldExpiresAt !== NEVER) return;
     if (this.#scheduledSend !== undefined || !this.#hasDesiredRoutes) return;
     const until = bootTimeMs() + SLICE_MS;
     for (let update = this.#nextUpdate(); update !== undefined; update = this.#nextUpdate()) {

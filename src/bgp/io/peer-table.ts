@@ -24,7 +24,7 @@ export type Peer = {
   /** The peer was this host's default gateway, and another router has replaced it. */
   readonly isFormerGateway: boolean;
   /** When lbd will close the session because the peer's `node_selector` no longer matches this node; undefined while it matches. */
-  readonly endsAt: Instant | undefined;
+  readonly closesAt: Instant | undefined;
   /** Keys of the routes that are withheld because they exceed `max_prefixes`. Set by `Advertiser`. */
   overLimitRoutes: ReadonlySet<string>;
   /** When to withdraw each advertised route that a rule's `node_selector` now assigns to other nodes. Set by `Advertiser`. */
@@ -50,26 +50,26 @@ export class PeerTable {
     return [...this.peers.values()];
   }
 
-  isConfigured(peerConfig: BgpPeerConfig): boolean {
+  hasPeerConfig(peerConfig: BgpPeerConfig): boolean {
     return this.config?.peers.some((peer) => isDeepStrictEqual(peer, peerConfig)) === true;
   }
 
   /** Whether the peer's `node_selector` matches this host; undefined while the Node's labels are unknown. */
-  isSelected({ config }: PeerTarget): boolean | undefined {
+  matchesNodeSelector({ config }: PeerTarget): boolean | undefined {
     return selectsNode(config.nodeSelector, this.host?.labels);
   }
 
   /** Whether the host currently lacks this IP of its own, for example because the NIC is down. */
-  isMissing(localIp: Ip): boolean {
+  isOwnIpMissing(localIp: Ip): boolean {
     return !isLinkLocal(localIp) && this.host?.addresses.some(({ ip }) => ip === localIp) !== true;
   }
 
-  scopeOf(nic: string | undefined): number {
+  scopeIdOf(nic: string | undefined): number {
     return nic === undefined ? 0 : this.#ifIndexOf(nic);
   }
 
   sourceOf({ address, nic, source }: PeerTarget): Ip | undefined {
-    return source ?? sourceTowards(address, this.scopeOf(nic));
+    return source ?? sourceTowards(address, this.scopeIdOf(nic));
   }
 }
 

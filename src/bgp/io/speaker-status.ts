@@ -5,9 +5,9 @@ import { type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import type { SessionEnd, SessionState } from '../fsm.ts';
 import type { PeerOpen } from '../open.ts';
-import { type Retention, retentionOf } from '../retention.ts';
+import { type RouteRetention, retentionOf } from '../retention.ts';
 import type { AdvertisableRoute } from '../routes.ts';
-import { type ExportDecision, type RuleInput, type SelectorResult, UNKNOWN } from '../rules.ts';
+import { type ExportDecision, type RuleInput, type SelectorResult, UNKNOWN_DECISION } from '../rules.ts';
 import type { PeerReach, UnsentReason } from '../types.ts';
 import type { Advertiser } from './advertiser.ts';
 import type { BfdSessions } from './bfd-thread.ts';
@@ -24,7 +24,7 @@ export type PeerView = {
   readonly asn: number | undefined;
   readonly state: SessionState;
   /** How many times the session has been established, not counting a session resumed after a restart. */
-  readonly sessions: number;
+  readonly establishedCount: number;
   readonly advertised: Readonly<Record<Family, number>>;
   readonly bfd:
     | {
@@ -35,7 +35,7 @@ export type PeerView = {
       }
     | undefined;
   /** Messages that explain why the peer lacks routes that the export rules allow, such as `max_prefixes` being reached. */
-  readonly shortages: readonly string[];
+  readonly missingRouteReasons: readonly string[];
   /** Describes another program on this host whose BGP session with the peer prevents lbd's. */
   readonly conflict: string | undefined;
 };
@@ -52,7 +52,7 @@ export type RouteExport = {
   readonly blocker: string | undefined;
 };
 
-type ExportState = Pick<Advertiser, 'routes' | 'decisionOf' | 'awaitsLabels' | 'subjectOf'>;
+type ExportState = Pick<Advertiser, 'routes' | 'decisionOf' | 'awaitsLabels' | 'ruleInputOf'>;
 type BfdStates = Pick<BfdSessions, 'state' | 'problem'>;
 
 /** Read-only queries about the speaker's sessions and routes, for status, metrics and gossip. */
@@ -70,11 +70,11 @@ export class SpeakerStatus {
 
   /** Whether any router may still have a route to this prefix through this host. */
   mayBeAdvertised(prefix: string): boolean {
-    return this.#table.peers.values().some(({ session }) => session.mayHave(prefix));
+    return this.#table.peers.values().some(({ session }) => session.mayHaveRoute(prefix));
   }
 
   /** Whether peers are configured but no session is established. */
-  get isUnconnected(): boolean {
+  get areAllSessionsDown(): boolean {
     if (this.#table.peers.size === 0) return this.#table.problems.length > 0;
     return this.#table.peers.values().every(({ session }) => session.state.status !== 'established');
   }
@@ -85,24 +85,26 @@ export class SpeakerStatus {
    */
   reachOf(subject: RuleInput): PeerReach {
     const family = familyOf(subject.prefix.network);
-    const allowed = this.#table.list().flatMap(({ target, rules, session, endsAt }) => {
-      const { kind } = this.#table.isSelected(target) === true ? rules.decide(subject) : UNKNOWN;
-      if (endsAt !== undefined || kind === 'withhold') return [];
-      const isRefused = isEstablished({ session }) && !session.carries(family);
-      const isUp = session.carries(family) && (kind === 'advertise' || session.adjRibOut.counts[family] > 0);
-      return { config: target.config, isUp, isRefused };
+    const allowedPeers = this.#table.list().flatMap(({ target, rules, session, closesAt }) => {
+      const { kind } =
+        this.#table.matchesNodeSelector(target) === true ? rules.decide(subject) : UNKNOWN_DECISION;
+      if (closesAt !== undefined || kind === 'withhold') return [];
+      const lacksFamily = isEstablished({ session }) && !session.carriesFamily(family);
+      const isUp =
+        session.carriesFamily(family) && (kind === 'advertise' || session.adjRibOut.counts[family] > 0);
+      return { config: target.config, isUp, lacksFamily };
     });
-    const accepting = allowed.filter(({ isRefused }) => !isRefused);
-    if (accepting.length === 0)
+    const acceptingPeers = allowedPeers.filter(({ lacksFamily }) => !lacksFamily);
+    if (acceptingPeers.length === 0)
       return this.#table.peers.size === 0 && this.#table.problems.length > 0
         ? { peers: 'all', isUp: false }
-        : { peers: 'none', isUp: true, ...(allowed.length > 0 && { isBlocked: true }) };
-    const isServed = (peer: BgpPeerConfig) =>
-      accepting.some(({ config }) =>
+        : { peers: 'none', isUp: true, ...(allowedPeers.length > 0 && { isBlocked: true }) };
+    const getsRoute = (peer: BgpPeerConfig) =>
+      acceptingPeers.some(({ config }) =>
         peer.name ? config.name === peer.name : isDeepStrictEqual(config, peer),
       );
-    const peers = this.#table.config?.peers.every(isServed) === false ? 'some' : 'all';
-    return { peers, isUp: accepting.some(({ isUp }) => isUp) };
+    const peers = this.#table.config?.peers.every(getsRoute) === false ? 'some' : 'all';
+    return { peers, isUp: acceptingPeers.some(({ isUp }) => isUp) };
   }
 
   /** Explains why no peer has a VIP's routes (`keys`) although the rules allow them. Undefined if a peer has one or may still get one. */
@@ -115,7 +117,7 @@ export class SpeakerStatus {
       for (const peer of this.#table.peers.values()) {
         const { kind } = this.#advertiser.decisionOf(peer, route, key);
         if (kind !== 'advertise' && kind !== 'unknown') continue;
-        const isOverLimit = peer.session.carries(family);
+        const isOverLimit = peer.session.carriesFamily(family);
         if (!isEstablished(peer) || (isOverLimit && !peer.overLimitRoutes.has(key))) return undefined;
         const why = isOverLimit ? 'max_prefixes is reached' : peer.session.whyNotAdvertised(family);
         if (unsent?.isOverLimit !== true)
@@ -125,7 +127,7 @@ export class SpeakerStatus {
     return unsent;
   }
 
-  retention(): Retention {
+  retention(): RouteRetention {
     const sessions = this.#table.list().flatMap(({ target: { key, config }, session: { state } }) => {
       if (state.status !== 'established') return [];
       return {
@@ -139,12 +141,12 @@ export class SpeakerStatus {
 
   /** Summarises the BGP and BFD sessions and the Node's labels as a string. When it changes, `reachOf()` and `retention()` may have too. */
   fingerprint(): string {
-    const peers = Array.from(this.#table.peers, ([key, { target, session, endsAt }]) => [
+    const peers = Array.from(this.#table.peers, ([key, { target, session, closesAt }]) => [
       key,
-      endsAt,
+      closesAt,
       isEstablished({ session }),
-      session.carries('v4'),
-      session.carries('v6'),
+      session.carriesFamily('v4'),
+      session.carriesFamily('v6'),
       this.#bfd.state(target.key)?.status === 'up',
     ]);
     return JSON.stringify([peers, this.#table.problems.length, this.#table.host?.labels]);
@@ -159,7 +161,7 @@ export class SpeakerStatus {
     const times = this.#table.list().flatMap(({ target, session: { state } }) => {
       if (state.status !== 'established') return [];
       const isBfdUp = this.#bfd.state(target.key)?.status === 'up';
-      return isBfdUp ? bootTimeMs() : state.holdUntil - state.session.holdTimeMs;
+      return isBfdUp ? bootTimeMs() : state.holdExpiresAt - state.session.holdTimeMs;
     });
     return instant(Math.max(0, ...times));
   }
@@ -179,9 +181,9 @@ export class SpeakerStatus {
         address,
         asn,
         state: session.state,
-        sessions: session.establishedCount,
+        establishedCount: session.establishedCount,
         advertised: { ...session.adjRibOut.counts },
-        shortages: this.#shortagesOf(peer),
+        missingRouteReasons: this.#missingRouteReasonsOf(peer),
         conflict: session.state.lastEnd && conflicts.get(session.state.lastEnd),
         bfd:
           intervalMs === undefined
@@ -202,7 +204,7 @@ export class SpeakerStatus {
   routeExports(route: AdvertisableRoute): readonly RouteExport[] {
     const key = formatPrefix(route.prefix);
     // Skip the peers whose sessions are about to close. `Speaker.excluded()` reports them.
-    const remainingPeers = this.#table.list().filter(({ endsAt }) => endsAt === undefined);
+    const remainingPeers = this.#table.list().filter(({ closesAt }) => closesAt === undefined);
     return remainingPeers.map((peer) => {
       const { target, rules, session } = peer;
       const decision = this.#advertiser.decisionOf(peer, route, key);
@@ -231,26 +233,26 @@ export class SpeakerStatus {
     return this.#table.peers.values().some(({ session }) => {
       const { state } = session;
       if (state.status !== 'established') return false;
-      return state.peer.routerId === routerId && state.peer.asn === asn && session.carries(family);
+      return state.peer.routerId === routerId && state.peer.asn === asn && session.carriesFamily(family);
     });
   }
 
   /** Returns messages that explain why the peer lacks routes that the export rules allow. */
-  #shortagesOf(peer: Peer): readonly string[] {
+  #missingRouteReasonsOf(peer: Peer): readonly string[] {
     const { session, rules, overLimitRoutes, target } = peer;
     const { state } = session;
     if (state.status !== 'established' || this.#advertiser.routes === undefined) return [];
-    const shortages: string[] = [];
-    const isWaiting = ([key, route]: readonly [string, AdvertisableRoute]) =>
+    const missingRouteReasons: string[] = [];
+    const isWaitingForLabels = ([key, route]: readonly [string, AdvertisableRoute]) =>
       route.withholdReason === undefined &&
       !session.adjRibOut.has(key) &&
       this.#advertiser.decisionOf(peer, route, key).kind === 'unknown';
-    if (this.#advertiser.awaitsLabels(peer) && this.#advertiser.routes.entries().some(isWaiting))
-      shortages.push(
+    if (this.#advertiser.awaitsLabels(peer) && this.#advertiser.routes.entries().some(isWaitingForLabels))
+      missingRouteReasons.push(
         'it gets no new routes until the API server has listed the Nodes, because of a node_selector',
       );
     if (overLimitRoutes.size > 0)
-      shortages.push(
+      missingRouteReasons.push(
         `it accepts at most ${target.config.maxPrefixes} routes per address family (max_prefixes): ${overLimitRoutes.size} of the newest Services ${overLimitRoutes.size === 1 ? 'is' : 'are'} not advertised`,
       );
     for (const family of ['v4', 'v6'] as const) {
@@ -258,14 +260,14 @@ export class SpeakerStatus {
       const shouldAdvertise = ([key, route]: readonly [string, AdvertisableRoute]) =>
         familyOf(route.prefix.network) === family &&
         route.withholdReason === undefined &&
-        rules.decide(this.#advertiser.subjectOf(route, key)).kind === 'advertise';
+        rules.decide(this.#advertiser.ruleInputOf(route, key)).kind === 'advertise';
       if (this.#advertiser.routes.entries().some(shouldAdvertise))
-        shortages.push(
+        missingRouteReasons.push(
           state.session.families.includes(family)
             ? `${session.whyNotAdvertised(family)}, so lbd advertises no ${FAMILY_NAMES[family]} routes to it`
             : `${session.whyNotAdvertised(family)}, so lbd advertises none to it`,
         );
     }
-    return shortages;
+    return missingRouteReasons;
   }
 }

@@ -64,24 +64,24 @@ export class Speaker {
   readonly status: SpeakerStatus;
   readonly #options: SpeakerOptions;
   readonly #table: PeerTable;
-  readonly #inherited: InheritedSessions;
+  readonly #inheritedSessions: InheritedSessions;
   readonly #gateways: GatewayPeers;
   readonly #advertiser: Advertiser;
   readonly #bfd: PeerBfd;
   /** Closes the sessions with peers whose `node_selector` no longer matches this node. */
-  readonly #endTimer = new DeadlineTimer(() => this.#updateAgain());
+  readonly #sessionCloseTimer = new DeadlineTimer(() => this.#updateAgain());
   /** Passwords by file name, cached until the next reload. `update()` retries a failed read. */
   readonly #passwords = new Map<string, Uint8Array>();
-  #excluded: readonly ExcludedPeer[] = [];
+  #excludedPeers: readonly ExcludedPeer[] = [];
   #routerId: Ip | undefined;
 
   constructor(options: SpeakerOptions) {
     const { restartState } = options;
     this.#options = options;
     this.#table = new PeerTable(options.ifIndexOf);
-    this.#inherited = new InheritedSessions(restartState.peers, options.descriptors);
+    this.#inheritedSessions = new InheritedSessions(restartState.peers, options.descriptors);
     this.#gateways = new GatewayPeers(this.#table, {
-      inherited: this.#inherited,
+      inherited: this.#inheritedSessions,
       savedFormerGateways: restartState.formerGateways,
       sessionKeyOf: (target) => this.#sessionKey(target),
       onTimeout: () => this.#updateAgain(),
@@ -101,24 +101,28 @@ export class Speaker {
     this.#table.config = config;
     this.#table.host = host;
     const wanted = new Map(targets.map((target) => [this.#sessionKey(target), target]));
-    this.#keepUnselected(unselectedSessions(config, hostView), wanted);
+    this.#keepUnselectedSessions(unselectedSessions(config, hostView), wanted);
     for (const [key, { target }] of this.#table.peers)
       if (!wanted.has(key) && this.#isTemporarilyMissing(target, targets)) wanted.set(key, target);
     const former = this.#gateways.formerGateways(wanted);
     for (const [key, target] of former) wanted.set(key, target);
-    this.#stopUnwanted(wanted);
+    this.#stopUnwantedSessions(wanted);
     const failures = [...wanted].flatMap(
       ([key, target]) => this.#updatePeer(key, target, former.has(key), config) ?? [],
     );
     const peers = this.#table.list();
-    this.#endTimer.set(peers.reduce((next, { endsAt = NEVER }) => earliest(next, endsAt), NEVER));
+    this.#sessionCloseTimer.set(
+      peers.reduce((next, { closesAt = NEVER }) => earliest(next, closesAt), NEVER),
+    );
     const excluded = excludedPeers(config, hostView);
     // Report peers whose `node_selector` is waiting for the Node's labels as problems, unless one of them has a resumed session.
-    const isWaiting =
-      host.labels === undefined && peers.every(({ target }) => this.#table.isSelected(target));
-    const awaitingLabels = new Map(isWaiting ? excluded.map(({ name, reason }) => [name, reason]) : []);
+    const isWaitingForLabels =
+      host.labels === undefined && peers.every(({ target }) => this.#table.matchesNodeSelector(target));
+    const awaitingLabels = new Map(
+      isWaitingForLabels ? excluded.map(({ name, reason }) => [name, reason]) : [],
+    );
     for (const { target } of peers) awaitingLabels.delete(target.name);
-    this.#excluded = [...(host.labels === undefined ? [] : excluded), ...shadowed];
+    this.#excludedPeers = [...(host.labels === undefined ? [] : excluded), ...shadowed];
     this.#table.problems = [
       ...problems,
       ...failures,
@@ -128,7 +132,7 @@ export class Speaker {
     this.#advertiser.refresh();
   }
 
-  #stopUnwanted(wanted: ReadonlyMap<string, PeerTarget>): void {
+  #stopUnwantedSessions(wanted: ReadonlyMap<string, PeerTarget>): void {
     for (const [key, { target, session }] of this.#table.peers) {
       if (wanted.has(key)) continue;
       // If a new session with the same router replaces this one, send no NOTIFICATION, so that the router retains the routes meanwhile.
@@ -136,9 +140,9 @@ export class Speaker {
         ([otherKey, other]) => isSameRouter(other, target) && !this.#table.peers.has(otherKey),
       );
       const why =
-        this.#table.isSelected(target) === false
+        this.#table.matchesNodeSelector(target) === false
           ? 'its node_selector no longer matches this node'
-          : this.#table.isConfigured(target.config)
+          : this.#table.hasPeerConfig(target.config)
             ? 'this host has a different router now'
             : 'removed from the configuration';
       session.stop(isReplaced ? undefined : cease(PEER_DE_CONFIGURED, why));
@@ -161,8 +165,9 @@ export class Speaker {
     const rules = canReuseRules
       ? existing.rules
       : new PeerRules(config.rules, this.#options.hostName, target.ruleName, labels);
-    const inheritedRoutes = existing?.inheritedRoutes ?? this.#inherited.unclaimed.get(key)?.told ?? [];
-    const scopeId = this.#table.scopeOf(target.nic) || (existing?.scopeId ?? 0);
+    const inheritedRoutes =
+      existing?.inheritedRoutes ?? this.#inheritedSessions.unclaimed.get(key)?.told ?? [];
+    const scopeId = this.#table.scopeIdOf(target.nic) || (existing?.scopeId ?? 0);
     const connection = this.#connectionOf(target);
     // If the password is unreadable, an existing session keeps its old password, and no new session starts.
     const problem = connection.ok ? undefined : { name: target.name, problem: connection.error };
@@ -171,7 +176,7 @@ export class Speaker {
     if (session === undefined) existing?.session.stop(undefined);
     if (connection.ok) {
       session?.reconfigure(target.name, connection.value, target.config.maxPrefixes);
-      session ??= this.#start(key, target, connection.value);
+      session ??= this.#startSession(key, target, connection.value);
     }
     if (session === undefined) {
       this.#table.peers.delete(key);
@@ -181,13 +186,15 @@ export class Speaker {
     // A previous default gateway counts as just seen after lbd restarts, so that it gets one hold time to re-establish its session.
     const lastUpAt =
       lastEstablishedAt(session, existing?.lastUpAt) ?? (isFormerGateway ? bootTimeMs() : undefined);
-    const isEnding = this.#table.isSelected(target) === false;
-    const endsAt = isEnding ? (existing?.endsAt ?? after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS)) : undefined;
-    const carried = {
+    const isDeselected = this.#table.matchesNodeSelector(target) === false;
+    const closesAt = isDeselected
+      ? (existing?.closesAt ?? after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS))
+      : undefined;
+    const carriedOverState = {
       inheritedRoutes,
       bfd,
       lastUpAt,
-      endsAt,
+      closesAt,
       withdrawalTimes: existing?.withdrawalTimes ?? new Map<string, never>(),
     };
     this.#table.peers.set(key, {
@@ -197,7 +204,7 @@ export class Speaker {
       scopeId,
       overLimitRoutes: new Set(),
       isFormerGateway,
-      ...carried,
+      ...carriedOverState,
     });
     session.hostChanged();
     if (existing !== undefined && existing.isFormerGateway !== isFormerGateway) this.#options.onChange();
@@ -205,14 +212,14 @@ export class Speaker {
   }
 
   /** Adds to `wanted` the existing sessions whose `node_selector` cannot be checked yet, or has only just stopped matching. */
-  #keepUnselected(unselected: readonly PeerTarget[], wanted: Map<string, PeerTarget>): void {
+  #keepUnselectedSessions(unselected: readonly PeerTarget[], wanted: Map<string, PeerTarget>): void {
     for (const first of unselected) {
       const key = this.#sessionKey(first);
       const existing = this.#table.peers.get(key);
       const isKept =
         existing === undefined
-          ? this.#inherited.unclaimed.has(key)
-          : bootTimeMs() < (existing.endsAt ?? NEVER);
+          ? this.#inheritedSessions.unclaimed.has(key)
+          : bootTimeMs() < (existing.closesAt ?? NEVER);
       if (!isKept) continue;
       // Several `[[bgp.peer]]` entries may describe this session. Prefer the entry that it already uses.
       const target =
@@ -230,10 +237,11 @@ export class Speaker {
   /** Whether to keep a session that is absent from `targets`, because the only cause is a NIC that is down or a missing source IP. */
   #isTemporarilyMissing(target: PeerTarget, targets: readonly PeerTarget[]): boolean {
     const { config, nic, source } = target;
-    const isConfigured = this.#table.isConfigured(config);
+    const isConfigured = this.#table.hasPeerConfig(config);
     const isReplaced = targets.some((other) => isDeepStrictEqual(other.config, config) && other.nic === nic);
-    const mayReturn = nic === undefined ? source !== undefined : this.#table.scopeOf(nic) !== 0;
-    const isUnwanted = this.#table.isSelected(target) === false || this.#conflictsWith(target, targets);
+    const mayReturn = nic === undefined ? source !== undefined : this.#table.scopeIdOf(nic) !== 0;
+    const isUnwanted =
+      this.#table.matchesNodeSelector(target) === false || this.#conflictsWith(target, targets);
     return isConfigured && !isReplaced && mayReturn && !isUnwanted;
   }
 
@@ -254,7 +262,7 @@ export class Speaker {
   }
 
   /** NICs on which router discovery must continue while a session remains with a previous gateway or a peer with a `node_selector`. */
-  formerNics(): readonly string[] {
+  lingeringSessionNics(): readonly string[] {
     return this.#table
       .list()
       .flatMap(({ isFormerGateway, target: { config, nic } }) =>
@@ -278,7 +286,7 @@ export class Speaker {
   }
 
   excluded(): readonly ExcludedPeer[] {
-    return this.#excluded;
+    return this.#excludedPeers;
   }
 
   get routerId(): Ip {
@@ -296,7 +304,7 @@ export class Speaker {
   async handOver(keep: (name: string, fd: number) => void): Promise<RestartState> {
     this.#closeTimers();
     const routerState = this.#routerState();
-    const bfd = await this.#bfd.slowDown();
+    const bfd = await this.#bfd.slowDownForRestart();
     const peers: PeerRestartState[] = [];
     await Promise.all(
       [...this.#table.peers].map(([key, { session }]) =>
@@ -307,7 +315,7 @@ export class Speaker {
       ),
     );
     this.#table.peers.clear();
-    this.#inherited.close();
+    this.#inheritedSessions.close();
     this.#bfd.sessions.close();
     return { peers, bfd, ...routerState };
   }
@@ -317,20 +325,20 @@ export class Speaker {
     this.#closeTimers();
     for (const { session } of this.#table.peers.values()) session.stop(error);
     this.#table.peers.clear();
-    this.#inherited.close();
+    this.#inheritedSessions.close();
     this.#bfd.sessions.close();
   }
 
   #closeTimers(): void {
     this.#advertiser.close();
     this.#gateways.close();
-    this.#endTimer.close();
+    this.#sessionCloseTimer.close();
   }
 
-  #start(key: string, target: PeerTarget, connection: ConnectionTarget): PeerSession {
+  #startSession(key: string, target: PeerTarget, connection: ConnectionTarget): PeerSession {
     const { logger, random, onChange, onAdvertised } = this.#options;
     const { config } = target;
-    const { restartState: inherited, fd } = this.#inherited.claim(key);
+    const { restartState: inherited, fd } = this.#inheritedSessions.claim(key);
     const session = new PeerSession({
       name: target.name,
       settings: {
@@ -346,7 +354,7 @@ export class Speaker {
       target: connection,
       maxPrefixes: config.maxPrefixes,
       nextHops: (negotiated, own) => this.#nextHops(target, negotiated, own),
-      isIpMissing: (own) => this.#table.isMissing(own),
+      isIpMissing: (own) => this.#table.isOwnIpMissing(own),
       logger,
       random,
       onChange: () => {
@@ -389,7 +397,7 @@ export class Speaker {
   /** Returns the address, options and password for a peer's TCP connection, or an error text if the password file is unreadable. */
   #connectionOf({ address, nic, source, config }: PeerTarget): Result<ConnectionTarget, string> {
     const { passwordFile, port, ttlSecurity } = config;
-    const target = { ip: address, port, scopeId: this.#table.scopeOf(nic), source, ttlSecurity };
+    const target = { ip: address, port, scopeId: this.#table.scopeIdOf(nic), source, ttlSecurity };
     if (passwordFile === undefined) return ok({ ...target, password: new Uint8Array(0) });
     try {
       const password = this.#passwords.get(passwordFile) ?? this.#options.readPassword(passwordFile);

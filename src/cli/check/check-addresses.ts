@@ -1,6 +1,6 @@
 import type { CheckConfig, Config, StaticAddressConfig } from '../../config/types.ts';
 import { expiryText, missingIps, type ServerCertificate } from '../../health-checks/certificate.ts';
-import type { Identify } from '../../health-checks/io/attempt.ts';
+import type { GetCredentials } from '../../health-checks/io/attempt.ts';
 import { checkOnce } from '../../health-checks/io/prober.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { Credentials } from '../../kube/io/credentials/credentials.ts';
@@ -24,7 +24,7 @@ export async function checkAddresses(
   isOffline: boolean,
 ): Promise<Section> {
   let credentials: Credentials | undefined;
-  const identify = () => {
+  const getApiConnection = () => {
     const { kubeconfig: path, context } = kubernetes;
     const renewedToken = readRenewedToken(state.directory);
     credentials ??= new Credentials({
@@ -43,7 +43,9 @@ export async function checkAddresses(
       const { check } = address;
       return [
         ...(host === undefined ? [] : address.ips.map((ip) => note(describePlacement(address, ip, host)))),
-        ...(check === undefined ? [] : await runHealthCheck({ ...address, check }, identify, isOffline)),
+        ...(check === undefined
+          ? []
+          : await runHealthCheck({ ...address, check }, getApiConnection, isOffline)),
       ];
     }),
   );
@@ -59,12 +61,12 @@ function describePlacement({ name }: StaticAddressConfig, ip: Ip, host: HostView
 
 async function runHealthCheck(
   address: StaticAddressConfig & { readonly check: CheckConfig },
-  identify: Identify,
+  getApiConnection: GetCredentials,
   isOffline: boolean,
 ): Promise<readonly Remark[]> {
   const { name, check, ips } = address;
   if (isOffline) return [unseen(`${name}: the health check ${check.text}.`)];
-  const { result, certificate } = await checkOnce(check, identify);
+  const { result, certificate } = await checkOnce(check, getApiConnection);
   const outcome =
     result.reason === undefined
       ? note(`${name}: the health check ${check.text} passes.`)

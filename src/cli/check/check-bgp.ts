@@ -29,10 +29,10 @@ export function checkBgp(
   );
   if (typeof observed === 'string')
     return { title, remarks: [unseen(`the peers of this host: ${observed}.`), ...passwords] };
-  const { links, neighbours, seen } = observed;
+  const { links, neighbours, bgpView } = observed;
   const ifIndexOf = ({ nic }: PeerTarget) => links.find(({ name }) => name === nic)?.index;
   const remarks = describeBgp(bgp, {
-    seen: { ...seen, labels },
+    hostView: { ...bgpView, labels },
     sourceOf: (target) => {
       const routeSource = sourceTowards(target.address, ifIndexOf(target) ?? 0);
       return routeSource === undefined ? undefined : (target.source ?? routeSource);

@@ -24,12 +24,12 @@ import type { ObservedHost } from './observe-host.ts';
 
 const TITLE = 'Cilium';
 
-type Observed = Pick<ObservedHost, 'host' | 'links' | 'addresses'>;
+type ObservedNetwork = Pick<ObservedHost, 'host' | 'links' | 'addresses'>;
 
 /** Builds the Cilium section of `lbd check`, which is empty without Cilium. `nodes` is undefined if the API server was not queried. */
 export function checkCilium(
   config: Config,
-  observed: Observed | string,
+  observed: ObservedNetwork | string,
   nodes: readonly Pick<Node, 'internalIps'>[] | undefined,
   readSettings: () => CiliumSettings | undefined = readCiliumSettings,
 ): Section {
@@ -71,7 +71,7 @@ const NODE_IPS_ONLY_HINT =
  */
 function checkNodePorts(
   config: Config,
-  observed: Observed,
+  observed: ObservedNetwork,
   nodeIps: readonly Ip[],
   settings: CiliumSettings | undefined,
 ): readonly Remark[] {
@@ -108,7 +108,7 @@ function checkNodePorts(
 /** Returns the VIP ranges that Cilium may see on this host. `withRouted` adds routed VIPs, which Cilium sees on a dummy but not a bridge. */
 function vipRanges(
   config: Config,
-  { host, links, addresses }: Observed,
+  { host, links, addresses }: ObservedNetwork,
   withRouted: boolean,
 ): readonly IpRange[] {
   const configured = configuredRanges(config)
@@ -133,7 +133,7 @@ function configuredRanges({ pools, addresses = [] }: Config): readonly IpRange[]
 }
 
 /** Warns if lbd added a NIC's first IPv4 address, which Cilium may use for SNAT. Older lbd versions add a link-local /32 there. */
-function checkV4SnatSource({ host, addresses }: Observed, { ifIndex, name }: Nic): readonly Remark[] {
+function checkV4SnatSource({ host, addresses }: ObservedNetwork, { ifIndex, name }: Nic): readonly Remark[] {
   const first = addresses.find((address) => address.ifIndex === ifIndex && !isV6(address.ip));
   if (first === undefined || host.ownAddresses.has(first.ip)) return [];
   return [
@@ -153,7 +153,7 @@ function v6SnatWarning({ name }: Nic): Remark {
 }
 
 /** Warns if a VIP is the NIC's lowest IPv6 address: Cilium uses that address as the node's own if the NIC has no IPv6 Node IP. */
-function checkV6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Remark[] {
+function checkV6NodeAddress(observed: ObservedNetwork, nic: Nic, vip: Ip): readonly Remark[] {
   const ownIps = v6AddressesOf(observed, nic).filter(({ ip }) => observed.host.ownAddresses.has(ip));
   const [lowest] = ownIps.map(({ ip }) => ip).sort(compareIps);
   if (lowest === undefined || compareIps(lowest, vip) < 0) return [];
@@ -165,7 +165,7 @@ function checkV6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Rem
   ];
 }
 
-function lowestV6Vip(config: Config, observed: Observed, nic: Nic): Ip | undefined {
+function lowestV6Vip(config: Config, observed: ObservedNetwork, nic: Nic): Ip | undefined {
   const { host } = observed;
   const configured = configuredRanges(config)
     .filter(({ first }) => isV6(first))
@@ -176,7 +176,7 @@ function lowestV6Vip(config: Config, observed: Observed, nic: Nic): Ip | undefin
 }
 
 /** Returns the NIC's IPv6 addresses within its subnets, which excludes link-local ones. */
-function v6AddressesOf({ addresses }: Observed, nic: Nic): readonly KernelAddress[] {
+function v6AddressesOf({ addresses }: ObservedNetwork, nic: Nic): readonly KernelAddress[] {
   return addresses.filter(
     ({ ifIndex, ip }) =>
       ifIndex === nic.ifIndex && isV6(ip) && nic.subnets.some((subnet) => prefixContains(subnet, ip)),

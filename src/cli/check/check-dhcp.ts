@@ -52,6 +52,6 @@ function requestOffer(nic: Nic, hostName: string): Promise<Ip | undefined> {
       },
     });
     const request = { ip: undefined, isInStatus: false, acceptsOther: 'never' } as const;
-    client.setLeases([{ name: hostName, identity, nic, request, isUsable: () => false }], () => false);
+    client.setLeases([{ serviceKey: hostName, identity, nic, request, isUsable: () => false }], () => false);
   });
 }

@@ -8,11 +8,11 @@ import { plural } from '../render/text.ts';
 import { error, note, type Remark, type Section, unseen, warning } from './check-report.ts';
 import { checkSecret, describeSecret } from './check-secret.ts';
 
-/** Tests, without writing, that this host can use each external IPAM: any host may have to allocate VIPs. `serviceGroup` is lbd's GID. */
+/** Tests, without writing, that this host can use each external IPAM: any host may have to allocate VIPs. `daemonGid` is lbd's GID. */
 export async function checkExternalIpams(
   { externalIpams = [], pools }: Pick<Config, 'externalIpams' | 'pools'>,
   isOffline: boolean,
-  serviceGroup: number | undefined = groupId(SERVICE_GROUP),
+  daemonGid: number | undefined = groupId(SERVICE_GROUP),
 ): Promise<Section> {
   const remarks = await Promise.all(
     externalIpams.map(async (ipam): Promise<readonly Remark[]> => {
@@ -24,7 +24,7 @@ export async function checkExternalIpams(
         tokenFile === undefined
           ? []
           : [
-              checkSecret(tokenFile, serviceGroup, () =>
+              checkSecret(tokenFile, daemonGid, () =>
                 describeSecret(tokenFile, 'a token', readToken(tokenFile)),
               ),
             ];

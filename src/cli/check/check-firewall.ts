@@ -21,24 +21,24 @@ type RequiredPort = {
   readonly number: number;
   readonly protocols: readonly ('tcp' | 'udp')[];
   /** Known IPs of other hosts, which may be outside the NICs' subnets. */
-  readonly peers: readonly Ip[];
+  readonly peerIps: readonly Ip[];
   /** The consequence of blocking the port, for the warning. */
-  readonly effect: string;
+  readonly effectIfBlocked: string;
   /** The name of a firewalld service that opens the port. */
-  readonly service?: string;
+  readonly firewalldService?: string;
   /** Returns the command that opens the port in a firewalld zone. */
-  readonly firewalld: (zone: string) => string;
-  readonly ufw: string;
+  readonly firewalldCommand: (zone: string) => string;
+  readonly ufwCommand: string;
 };
 
 /** The default gossip port. The firewalld service that lbd's package installs opens only this port. */
-const DEFAULT_PORT = 7946;
-const TIMEOUT_MS = 3_000;
+const DEFAULT_GOSSIP_PORT = 7946;
+const COMMAND_TIMEOUT_MS = 3_000;
 const UNKNOWN_NIC: Nic = { name: '', subnets: [] };
 
 const DEFAULT_SOURCES: FirewallSources = {
   run: (program, args) => {
-    const { status, stdout } = spawnSync(program, args, { encoding: 'utf8', timeout: TIMEOUT_MS });
+    const { status, stdout } = spawnSync(program, args, { encoding: 'utf8', timeout: COMMAND_TIMEOUT_MS });
     return status === 0 ? stdout : undefined;
   },
   readFile: (path) => {
@@ -71,25 +71,26 @@ export function checkInvitePort(
   const invitePort: RequiredPort = {
     number: port,
     protocols: ['tcp'],
-    peers: [],
-    effect: 'no host can join',
-    firewalld: (zone) => `firewall-cmd --zone=${zone} --add-port=${port}/tcp --timeout=${minutes}m`,
-    ufw: `ufw allow ${port}/tcp (and afterwards: ufw delete allow ${port}/tcp)`,
+    peerIps: [],
+    effectIfBlocked: 'no host can join',
+    firewalldCommand: (zone) => `firewall-cmd --zone=${zone} --add-port=${port}/tcp --timeout=${minutes}m`,
+    ufwCommand: `ufw allow ${port}/tcp (and afterwards: ufw delete allow ${port}/tcp)`,
   };
   return checkPort(invitePort, [nic], sources);
 }
 
 function gossipPort({ port, seeds }: GossipConfig): RequiredPort {
-  const isDefault = port === DEFAULT_PORT;
+  const isDefault = port === DEFAULT_GOSSIP_PORT;
   const addFlags = isDefault ? '--add-service=lbd' : `--add-port=${port}/udp --add-port=${port}/tcp`;
   return {
     number: port,
     protocols: ['udp', 'tcp'],
-    peers: seeds.flatMap(({ host }) => parseIp(host) ?? []),
-    effect: 'other hosts cannot reach this one for gossip',
-    ...(isDefault ? { service: 'lbd' } : {}),
-    firewalld: (zone) => `firewall-cmd --permanent --zone=${zone} ${addFlags} && firewall-cmd --reload`,
-    ufw: `ufw allow ${port}`,
+    peerIps: seeds.flatMap(({ host }) => parseIp(host) ?? []),
+    effectIfBlocked: 'other hosts cannot reach this one for gossip',
+    ...(isDefault ? { firewalldService: 'lbd' } : {}),
+    firewalldCommand: (zone) =>
+      `firewall-cmd --permanent --zone=${zone} ${addFlags} && firewall-cmd --reload`,
+    ufwCommand: `ufw allow ${port}`,
   };
 }
 
@@ -111,18 +112,20 @@ function firewalld(port: RequiredPort, nics: readonly string[], { run }: Firewal
   return [...zones].flatMap((name) => {
     const settings = query(`--zone=${name}`, '--list-all');
     if (settings === undefined) return [uncheckedRemark('firewalld', port)];
-    return isOpen(settings, port) ? [] : [blockedWarning('firewalld', port, port.firewalld(name))];
+    return zoneOpensPort(settings, port)
+      ? []
+      : [blockedWarning('firewalld', port, port.firewalldCommand(name))];
   });
 }
 
 /** True if a firewalld zone opens the port, given its `firewall-cmd --list-all` output. Any rich rule is assumed to open it. */
-function isOpen(zone: string, { number, protocols, service }: RequiredPort): boolean {
-  const field = (name: string): string => new RegExp(`^ *${name}: *(.*)$`, 'm').exec(zone)?.[1] ?? '';
+function zoneOpensPort(zoneListing: string, { number, protocols, firewalldService }: RequiredPort): boolean {
+  const field = (name: string): string => new RegExp(`^ *${name}: *(.*)$`, 'm').exec(zoneListing)?.[1] ?? '';
   const ranges = field('ports').split(' ');
   return (
     field('target') === 'ACCEPT' ||
-    /^\s*rule /m.test(zone) ||
-    (service !== undefined && field('services').split(' ').includes(service)) ||
+    /^\s*rule /m.test(zoneListing) ||
+    (firewalldService !== undefined && field('services').split(' ').includes(firewalldService)) ||
     protocols.every((protocol) =>
       ranges.some((range) => {
         const [ports = '', rangeProtocol] = range.split('/');
@@ -144,18 +147,18 @@ function ufw(port: RequiredPort, nics: readonly Nic[], { readFile }: FirewallSou
     const isAllowed = port.protocols.every((wanted) =>
       rules.some(({ protocol }) => protocol === 'any' || protocol === wanted),
     );
-    if (!isAllowed) return [blockedWarning('ufw', port, port.ufw)];
+    if (!isAllowed) return [blockedWarning('ufw', port, port.ufwCommand)];
   }
   return [];
 }
 
 /** True if a ufw rule opens the port to other hosts. Their IPs may be unknown, so a rule for any part of the NIC's subnet is enough. */
-function ruleOpensPort(rule: UfwRule, { number, peers }: RequiredPort, { name, subnets }: Nic): boolean {
+function ruleOpensPort(rule: UfwRule, { number, peerIps }: RequiredPort, { name, subnets }: Nic): boolean {
   const overlapsNic = (prefix: Prefix): boolean =>
     prefix.length === 0 || subnets.some((subnet) => prefixesOverlap(subnet, prefix));
   return (
     (rule.nic.endsWith('+') ? name.startsWith(rule.nic.slice(0, -1)) : name === rule.nic) &&
-    (overlapsNic(rule.source) || peers.some((peer) => prefixContains(rule.source, peer))) &&
+    (overlapsNic(rule.source) || peerIps.some((peer) => prefixContains(rule.source, peer))) &&
     overlapsNic(rule.destination) &&
     rule.ports.some((each) => each === 'any' || isWithin(number, each.split(':')))
   );
@@ -165,8 +168,12 @@ function isWithin(port: number, [first = '', last = first]: readonly string[]): 
   return Number(first) <= port && port <= Number(last);
 }
 
-function blockedWarning(firewall: string, { number, effect }: RequiredPort, command: string): Remark {
-  return warning(`${firewall} blocks port ${number}, so ${effect}. To open it: ${command}`);
+function blockedWarning(
+  firewall: string,
+  { number, effectIfBlocked }: RequiredPort,
+  command: string,
+): Remark {
+  return warning(`${firewall} blocks port ${number}, so ${effectIfBlocked}. To open it: ${command}`);
 }
 
 function uncheckedRemark(firewall: string, { number }: RequiredPort): Remark {

@@ -42,7 +42,7 @@ const NAMES_BY_FAMILY = {
 } as const;
 
 type Portmap = { readonly backend: Backend; readonly family: Family; readonly rules: PortmapRules };
-type Capture = Destination & { readonly service: string; readonly pod: string; readonly range: IpRange };
+type CapturedPort = Destination & { readonly service: string; readonly pod: string; readonly range: IpRange };
 
 export type HostPortSources = {
   readonly run: RunSystemProgram;
@@ -57,7 +57,7 @@ export function hostPortSources(config: Config, isOffline: boolean): HostPortSou
       stateDirectory: config.state.directory,
       isOffline,
       timeoutMs: API_TIMEOUT_MS,
-      listForMs: SERVICES_TIMEOUT_MS,
+      listTimeoutMs: SERVICES_TIMEOUT_MS,
     });
     if (api?.kind === 'failed') return fail(api.problem);
     const cluster = api?.cluster ?? fail('the API server was not queried');
@@ -138,7 +138,7 @@ function portsOf(
   service: Service,
   ranges: readonly IpRange[],
   hasOnlyVips: boolean,
-): readonly Omit<Capture, 'pod'>[] {
+): readonly Omit<CapturedPort, 'pod'>[] {
   if (isIgnoredByKubeProxy(service.labels)) return [];
   return service.ingress.flatMap(({ ip: text = '', ipMode }) => {
     const ip = parseIp(text);
@@ -156,7 +156,7 @@ function portsOf(
   });
 }
 
-function describeCaptures({ backend, family }: Portmap, captures: readonly Capture[]): Remark {
+function describeCaptures({ backend, family }: Portmap, captures: readonly CapturedPort[]): Remark {
   const { iptables, nft, conditions } = NAMES_BY_FAMILY[family];
   const shown = captures
     .slice(0, MAX_CAPTURES_SHOWN)

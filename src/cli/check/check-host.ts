@@ -25,17 +25,17 @@ export function checkHost(
     const text = `the NICs and pools of this host: ${observed}.`;
     return [{ title: 'Network', remarks: [unseen(text)] }];
   }
-  const { host, defaults, links, routes } = observed;
+  const { host, defaultRoutes, links, routes } = observed;
   const sysctlPlan = planSysctls(
     strictArpNics(host).map((nic) => nic.name),
     readSysctl,
   );
-  const locked = new Map(sysctlPlan.writes.flatMap((write) => readOnlyErrorOf(write)));
+  const readOnlySysctls = new Map(sysctlPlan.writes.flatMap((write) => readOnlyErrorOf(write)));
   return [
-    describeNetwork(config, host, defaults, routes),
+    describeNetwork(config, host, defaultRoutes, routes),
     describePools(config, host, speaksBgp),
     describeRouted(config, host, links, moduleState, isCalicoNode),
-    describeSysctls(config, host, sysctlPlan, locked),
+    describeSysctls(config, host, sysctlPlan, readOnlySysctls),
     describeManagers(findManagers(interfacesInUse(host)), config.local.lifetimeMs),
     checkFirewall(config.gossip, interfacesInUse(host)),
     checkSavedFirewall(),

@@ -5,14 +5,14 @@ import { plural } from '../render/text.ts';
 import { note, type Section } from './check-report.ts';
 import { checkSecret } from './check-secret.ts';
 
-/** Loads the gossip keys as the daemon would. `serviceGroup` is the daemon's GID, if the group exists. */
+/** Loads the gossip keys as the daemon would. `daemonGid` is the daemon's GID, if the group exists. */
 export function checkKeys(
   gossip: GossipConfig | undefined,
-  serviceGroup: number | undefined = groupId(SERVICE_GROUP),
+  daemonGid: number | undefined = groupId(SERVICE_GROUP),
 ): Section {
   const file = gossip?.keyFile;
   if (file === undefined) return { title: 'Gossip', remarks: [] };
-  const remark = checkSecret(file, serviceGroup, () => {
+  const remark = checkSecret(file, daemonGid, () => {
     const keys = loadKeys(file);
     return note(`${file} has ${plural(keys.length, 'key')}; the active key is ${keys[0]?.id}.`);
   });

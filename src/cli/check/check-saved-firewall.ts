@@ -11,7 +11,11 @@ import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { runSystemProgram } from './system-program.ts';
 
 /** The main nftables file on Debian, Ubuntu and Arch; on Fedora and RHEL; and on openSUSE. */
-const MAIN_FILES = ['/etc/nftables.conf', '/etc/sysconfig/nftables.conf', '/etc/nftables/rules/main.nft'];
+const MAIN_NFTABLES_FILES = [
+  '/etc/nftables.conf',
+  '/etc/sysconfig/nftables.conf',
+  '/etc/nftables/rules/main.nft',
+];
 /** nft's search path for relative includes. Since 1.1.0, it first searches the directory of the main file. */
 const INCLUDE_DIRECTORY = '/etc';
 
@@ -36,14 +40,14 @@ const INGRESS_DEVICE = /\bhook ingress devices? (?:= \{ )?"?(?<name>[^"\s]+)/g;
 type SavedTable = { readonly name: string; readonly text: string; readonly isIndented: boolean };
 
 export function checkSavedFirewall(
-  mainFiles: readonly string[] = MAIN_FILES,
+  mainFiles: readonly string[] = MAIN_NFTABLES_FILES,
   includeDirectory = INCLUDE_DIRECTORY,
   run = runSystemProgram,
 ): Section {
   const output = run('nft', ['--version']);
   const version = output?.ok ? /^nftables v(\d+(?:\.\d+)+)/.exec(output.value)?.[1] : undefined;
   const remarks: Remark[] = [];
-  if (compareToMinimum(version) < 0)
+  if (compareNftVersion(version) < 0)
     remarks.push(
       warning(
         `nft ${version} is too old for lbd's tables: a firewall that is saved with "nft list ruleset" while lbd runs may not load, and the host ` +
@@ -62,7 +66,7 @@ export function checkSavedFirewall(
     const text = readRuleFile(file);
     if (typeof text !== 'string') remarks.push(text);
     else {
-      remarks.push(...remarksOn(file, copiesIn(text), version));
+      remarks.push(...warningsForTables(file, lbdTablesIn(text), version));
       for (const included of includesOf(text, directories)) files.set(included, directories);
     }
   }
@@ -70,7 +74,7 @@ export function checkSavedFirewall(
 }
 
 /** Compares an nft version with `MIN_NFT_VERSION`: negative if older, 0 if equal. An unknown version counts as newer. */
-function compareToMinimum(version: string | undefined): number {
+function compareNftVersion(version: string | undefined): number {
   if (version === undefined) return 1;
   const parts = version.split('.').map(Number);
   const differences = MIN_NFT_VERSION.split('.').map((part, at) => (parts[at] ?? 0) - Number(part));
@@ -104,7 +108,7 @@ function includesOf(text: string, directories: readonly string[]): readonly stri
   );
 }
 
-function copiesIn(text: string): readonly SavedTable[] {
+function lbdTablesIn(text: string): readonly SavedTable[] {
   return [...text.matchAll(LBD_TABLE)]
     .map(({ 0: text, groups: { name = '', indent = '' } = {} }) => ({
       name,
@@ -114,7 +118,7 @@ function copiesIn(text: string): readonly SavedTable[] {
     .filter(({ text }) => text.includes(MANAGED_BY_LBD) || OLD_VERSION_MARKER.test(text));
 }
 
-function remarksOn(
+function warningsForTables(
   file: string,
   copies: readonly SavedTable[],
   version: string | undefined,
@@ -130,7 +134,7 @@ function remarksOn(
       ),
     ];
   }
-  const versionOrder = compareToMinimum(version);
+  const versionOrder = compareNftVersion(version);
   if (copies.some(({ text }) => versionOrder < 0 || (versionOrder === 0 && UNTYPED_KEY.test(text))))
     return [
       warning(

@@ -4,11 +4,11 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { SERVICE_GROUP } from '../../sys/files/group.ts';
 import { error, note, type Remark, unseen, warning } from './check-report.ts';
 
-/** Checks that the daemon, whose GID is `serviceGroup`, can read a secret file. `read` loads and describes the file, or throws. */
-export function checkSecret(file: string, serviceGroup: number | undefined, read: () => Remark): Remark {
+/** Checks that the daemon, whose GID is `daemonGid`, can read a secret file. `read` loads and describes the file, or throws. */
+export function checkSecret(file: string, daemonGid: number | undefined, read: () => Remark): Remark {
   try {
     const remark = read();
-    if (serviceGroup !== undefined && isRootOnly(file, serviceGroup)) return error(rootOnlyText(file));
+    if (daemonGid !== undefined && isRootOnly(file, daemonGid)) return error(rootOnlyText(file));
     return remark;
   } catch (thrown) {
     if (!(thrown instanceof LbdError)) throw thrown;
@@ -20,16 +20,17 @@ export function checkSecret(file: string, serviceGroup: number | undefined, read
 }
 
 /** Warns if a secret includes quotes or a prefix such as `token=`, which a router or server rejects without saying why. */
-export function describeSecret(file: string, what: string, secret: string): Remark {
-  if (!/^(["'`]).*\1$|^(?:password|token)\s*[:=]/i.test(secret)) return note(`${file} contains ${what}.`);
-  const text = `${file} contains ${what} with quotes or a key name, which lbd treats as part of the secret: remove them`;
+export function describeSecret(file: string, secretKind: string, secret: string): Remark {
+  if (!/^(["'`]).*\1$|^(?:password|token)\s*[:=]/i.test(secret))
+    return note(`${file} contains ${secretKind}.`);
+  const text = `${file} contains ${secretKind} with quotes or a key name, which lbd treats as part of the secret: remove them`;
   return warning(`${text}.`);
 }
 
 /** True if only root can read the file, so that a check run as root succeeds where the daemon would fail. */
-export function isRootOnly(file: string, serviceGroup: number): boolean {
+export function isRootOnly(file: string, daemonGid: number): boolean {
   const { uid, gid, mode } = statSync(file);
-  const isGroupReadable = gid === serviceGroup && (mode & 0o040) !== 0;
+  const isGroupReadable = gid === daemonGid && (mode & 0o040) !== 0;
   return uid === 0 && !isGroupReadable && (mode & 0o004) === 0;
 }
 

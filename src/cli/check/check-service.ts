@@ -13,14 +13,14 @@ const HIDDEN_DIRECTORY = /^\/(?:root|home|run\/user|tmp|var\/tmp)(?=\/)/;
 /** The default PATH of systemd services. */
 const SERVICE_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
-/** Finds files that root can read but lbd.service cannot. `serviceGroup` is the daemon's GID; undefined if lbd is not installed. */
-export function checkService(
+/** Finds files that root can read but lbd.service cannot. `daemonGid` is the daemon's GID; undefined if lbd is not installed. */
+export function checkUnitAccess(
   loaded: Pick<LoadedFiles, 'config' | 'files'>,
-  serviceGroup: number | undefined = groupId(SERVICE_GROUP),
+  daemonGid: number | undefined = groupId(SERVICE_GROUP),
   hiddenDirectory: RegExp = HIDDEN_DIRECTORY,
 ): Section {
   const title = 'lbd.service';
-  if (serviceGroup === undefined) return { title, remarks: [] };
+  if (daemonGid === undefined) return { title, remarks: [] };
   const { kubernetes } = loaded.config;
   const secrets = secretFilesOf(loaded.config);
   const loadedKubeconfig = openKubeconfig(kubernetes);
@@ -39,7 +39,7 @@ export function checkService(
       return [error(`${file} is hidden from lbd.service, which has no access to ${directory}: ${remedy}.`)];
     }
     // Check the permissions of configuration files only. `checkSecret()` does that for secret files.
-    return configFiles.includes(file) && isRootOnly(file, serviceGroup) ? [error(rootOnlyText(file))] : [];
+    return configFiles.includes(file) && isRootOnly(file, daemonGid) ? [error(rootOnlyText(file))] : [];
   });
   const plugin = loadedKubeconfig?.exec && checkPlugin(loadedKubeconfig.exec, hiddenDirectory);
   return { title, remarks: [...remarks, ...(plugin ? [plugin] : []), ...checkWritablePaths(loaded.config)] };

@@ -20,7 +20,7 @@ export type SpreadSources = {
 };
 
 const TITLE = 'Active-active and egress IP';
-const TIMEOUT_MS = 3_000;
+const ETHTOOL_TIMEOUT_MS = 3_000;
 
 const DEFAULT_SOURCES: SpreadSources = {
   kubeProxyMode: () => fetchProxyMode(KUBE_PROXY_METRICS),
@@ -30,7 +30,7 @@ const DEFAULT_SOURCES: SpreadSources = {
     const env = { ...process.env, PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/sbin` };
     const { status, stdout } = spawnSync('ethtool', ['-k', nic], {
       encoding: 'utf8',
-      timeout: TIMEOUT_MS,
+      timeout: ETHTOOL_TIMEOUT_MS,
       env,
     });
     return status === 0 ? stdout : undefined;
@@ -43,7 +43,7 @@ export async function checkSpread(
   sources = DEFAULT_SOURCES,
 ): Promise<Section> {
   if (typeof observed === 'string' || !forwardsToHosts(config)) return { title: TITLE, remarks: [] };
-  const wantsSpread = isSpread(config);
+  const wantsSpread = hasActiveActive(config);
   const proxy = wantsSpread
     ? ebpfProxyOf(observed.links, (await sources.kubeProxyMode()) === undefined)
     : undefined;
@@ -85,9 +85,9 @@ export function checkLro(
 /** True if this host forwards packets to other hosts, for active-active VIPs or egress IPs. */
 function forwardsToHosts(config: Config): boolean {
   // Without `[gossip]`, validation already warns that these features are off.
-  return config.gossip !== undefined && (config.egress !== undefined || isSpread(config));
+  return config.gossip !== undefined && (config.egress !== undefined || hasActiveActive(config));
 }
 
-function isSpread(config: Config): boolean {
+function hasActiveActive(config: Config): boolean {
   return isSpreadConfigured(config) || spreadStatics(config).length > 0;
 }

@@ -33,7 +33,7 @@ import { checkHostPool } from './check-host-pool.ts';
 import { checkHostPorts, hostPortSources } from './check-host-ports.ts';
 import { checkKeys } from './check-keys.ts';
 import { countRemarks, renderReport, type Section, unseen } from './check-report.ts';
-import { checkService } from './check-service.ts';
+import { checkUnitAccess } from './check-service.ts';
 import { checkSpread } from './check-spread.ts';
 import { describeAccess, describeNodes } from './describe-access.ts';
 import { describeProtectedIps } from './describe-host.ts';
@@ -45,7 +45,7 @@ const CONFIG_MAP_TIMEOUT_MS = 2_000;
 /** The timeout for listing all Services. It is long because a cluster may have thousands. */
 const SERVICES_TIMEOUT_MS = 30_000;
 /** Warn this long before the client certificate expires: earlier than `lbctl status` does, because `lbd check` runs rarely. */
-const CERTIFICATE_NOTICE_MS = 30 * 86_400_000;
+const CERTIFICATE_WARNING_MS = 30 * 86_400_000;
 
 /**
  * `lbd check`: prints every configuration problem, then the configuration's effect on this host. It changes nothing, needs no
@@ -68,7 +68,7 @@ export async function check(
     hasEgress: configured.egress !== undefined,
     isOffline: options.offline,
     timeoutMs: API_TIMEOUT_MS,
-    listForMs: options.services ? SERVICES_TIMEOUT_MS : undefined,
+    listTimeoutMs: options.services ? SERVICES_TIMEOUT_MS : undefined,
   });
   const observed = await observeHost(configured);
   const config = typeof observed === 'string' ? configured : withOwnAddresses(configured, observed);
@@ -93,7 +93,7 @@ export async function check(
   );
   const protectedNonVips = outsideAggregates([...protectedIps.all, ...nodeIps], (ip) => allVips.has(ip));
   const clusterSections = [
-    describeAccess(config, access, ownIps, CERTIFICATE_NOTICE_MS),
+    describeAccess(config, access, ownIps, CERTIFICATE_WARNING_MS),
     describeNodes(config, access),
   ];
   const sections = [
@@ -113,7 +113,7 @@ export async function check(
     checkKeys(config.gossip),
     checkBgp(loaded, observed, nodes),
     ...clusterSections,
-    checkService(loaded),
+    checkUnitAccess(loaded),
     await checkExternalIpams(config, options.offline),
     await checkDhcp(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
     ...(options.services ? [await checkServices(config, access, observed, protectedIps)] : []),
@@ -123,10 +123,10 @@ export async function check(
 }
 
 /** Fills in the pool ranges that depend on this host: `["host"]` becomes its IPs, and IPv6 ranges without a prefix get its prefix. */
-function withOwnAddresses(config: Config, { host, seen, network }: ObservedHost): Config {
-  const pools = withNetwork(config.pools, network);
+function withOwnAddresses(config: Config, { host, bgpView, v6Prefix }: ObservedHost): Config {
+  const pools = withNetwork(config.pools, v6Prefix);
   const pool = hostPoolOf(pools);
-  const hostIps = pool && hostPoolAddresses(pool, host, seen);
+  const hostIps = pool && hostPoolAddresses(pool, host, bgpView);
   return { ...config, pools: hostIps === undefined ? pools : withHostAddresses(pools, hostIps) };
 }
 
@@ -174,6 +174,13 @@ async function checkServices(
   const { lookups } = new FormerAddressFile(config.state.directory, SILENT_LOGGER);
   const host = typeof observed === 'string' ? undefined : observed.host;
   const links = typeof observed === 'string' ? [] : observed.links;
-  const view = { ...api.cluster.value, nodes: api.nodes ?? [], host, links, lookups, protectedIps };
+  const view = {
+    ...api.cluster.value,
+    nodes: api.nodes ?? [],
+    host,
+    links,
+    formerVipLookups: lookups,
+    protectedIps,
+  };
   return describeServices(config, view);
 }

@@ -19,7 +19,7 @@ export type Manifest = {
 
 type YamlNode = { readonly value: unknown; readonly location: YamlLocation };
 
-type Report = {
+type ProblemCollector = {
   readonly problems: ConfigProblem[];
   add(severity: ConfigProblem['severity'], node: YamlNode | undefined, key: string, message: string): void;
 };
@@ -28,33 +28,33 @@ const CONFIG_MAP_FIELDS = ['apiVersion', 'kind', 'metadata', 'data', 'binaryData
 const MAX_LISTED = 10;
 const BLOCK_HINT = `write "${CONFIG_KEY}: |"`;
 /** Matches an `lbd.toml:` entry that lacks `|`, so that YAML tries to parse the TOML below it. */
-const BARE_ENTRY = /^ *["']?lbd\.toml["']? *: *\n\s*[[#]/m;
+const ENTRY_WITHOUT_PIPE = /^ *["']?lbd\.toml["']? *: *\n\s*[[#]/m;
 
 export function isManifest(text: string): boolean {
   return text.trimStart().startsWith('{') || /^ *["']?(?:kind|apiVersion|lbd\.toml)["']? *:/m.test(text);
 }
 
-/** Extracts `lbd.toml` from a ConfigMap manifest. `file` is for messages; `wanted` is the `namespace/name` that this host reads. */
-export function readManifest(text: string, file: string, wanted: string | undefined): Manifest {
+/** Extracts `lbd.toml` from a ConfigMap manifest. `file` is for messages; `wantedName` is the `namespace/name` that this host reads. */
+export function readManifest(text: string, file: string, wantedName: string | undefined): Manifest {
   const problems: ConfigProblem[] = [];
-  const report: Report = {
+  const report: ProblemCollector = {
     problems,
     add: (severity, node, key, message) =>
       void problems.push({ severity, file, line: node?.location.line, key, message }),
   };
   const documents = parseDocuments(text);
   if (!documents.ok) {
-    const hint = BARE_ENTRY.test(text) ? `; ${BLOCK_HINT}` : '';
+    const hint = ENTRY_WITHOUT_PIPE.test(text) ? `; ${BLOCK_HINT}` : '';
     report.add('error', undefined, '', `${documents.error}${hint}`);
     return { problems };
   }
   const objects = yamlLocations(text).flatMap((location, index) =>
     objectsIn({ value: documents.value[index], location }),
   );
-  const object = chooseObject(objects, wanted ?? DEFAULT_CONFIG_MAP, report);
+  const object = chooseObject(objects, wantedName ?? DEFAULT_CONFIG_MAP, report);
   if (object === undefined) return { problems };
   checkFields(object, report);
-  const name = checkName(object, wanted, report);
+  const name = checkName(object, wantedName, report);
   const entry = checkEntries(object, report);
   return entry === undefined ? { problems } : { entry: { name, ...entry }, problems };
 }
@@ -85,32 +85,36 @@ function objectsIn(node: YamlNode): readonly YamlNode[] {
   }));
 }
 
-function nameOf(object: YamlNode, wanted: string): string {
+function nameOf(object: YamlNode, wantedName: string): string {
   const metadata = childOf(object, 'metadata');
-  const [namespace, name] = wanted.split('/');
+  const [namespace, name] = wantedName.split('/');
   return `${textOf(childOf(metadata, 'namespace')) ?? namespace}/${textOf(childOf(metadata, 'name')) ?? name}`;
 }
 
 /** Picks the ConfigMap with the wanted name, or else the one with an `lbd.toml` entry, or else the only one. */
-function chooseObject(objects: readonly YamlNode[], wanted: string, report: Report): YamlNode | undefined {
+function chooseObject(
+  objects: readonly YamlNode[],
+  wantedName: string,
+  report: ProblemCollector,
+): YamlNode | undefined {
   const configMaps = objects.filter((object) => childOf(object, 'kind').value === 'ConfigMap');
   const withEntry = configMaps.filter((object) => keysOf(childOf(object, 'data')).includes(CONFIG_KEY));
-  const withWantedName = configMaps.filter((object) => nameOf(object, wanted) === wanted);
+  const withWantedName = configMaps.filter((object) => nameOf(object, wantedName) === wantedName);
   const candidates = [withWantedName, withEntry].find(({ length }) => length > 0) ?? configMaps;
   const [chosen, second] = candidates;
   if (chosen === undefined) reportKinds(objects, report);
   else if (second !== undefined) {
-    const names = candidates.slice(0, MAX_LISTED).map((object) => nameOf(object, wanted));
-    report.add('error', second, '', `expected one ConfigMap ${wanted}, got ${names.join(', ')}`);
+    const names = candidates.slice(0, MAX_LISTED).map((object) => nameOf(object, wantedName));
+    report.add('error', second, '', `expected one ConfigMap ${wantedName}, got ${names.join(', ')}`);
   } else {
     for (const other of withEntry.filter((object) => object !== chosen))
-      report.add('warning', other, '', `${nameOf(other, wanted)} is not checked, only ${wanted}`);
+      report.add('warning', other, '', `${nameOf(other, wantedName)} is not checked, only ${wantedName}`);
     return chosen;
   }
   return undefined;
 }
 
-function reportKinds(objects: readonly YamlNode[], report: Report): void {
+function reportKinds(objects: readonly YamlNode[], report: ProblemCollector): void {
   const kinds = objects.map((object) => childOf(object, 'kind'));
   const names = [...new Set(kinds.flatMap((kind) => textOf(kind) ?? []))];
   const misspelt = kinds.find((kind) => closestMatch(textOf(kind) ?? '', ['ConfigMap']) !== undefined);
@@ -119,7 +123,7 @@ function reportKinds(objects: readonly YamlNode[], report: Report): void {
   report.add('error', misspelt ?? kinds[0], 'kind', `expected "ConfigMap", got ${actual}${hint}`);
 }
 
-function checkFields(object: YamlNode, report: Report): void {
+function checkFields(object: YamlNode, report: ProblemCollector): void {
   const version = childOf(object, 'apiVersion');
   if (version.value !== 'v1')
     report.add('error', version, 'apiVersion', `expected "v1", got ${quoteOrNone(textOf(version))}`);
@@ -136,9 +140,9 @@ function quoteOrNone(text: string | undefined): string {
 }
 
 /** Checks the ConfigMap's namespace and name, and returns `namespace/name`. */
-function checkName(object: YamlNode, wanted: string | undefined, report: Report): string {
+function checkName(object: YamlNode, wantedName: string | undefined, report: ProblemCollector): string {
   const metadata = childOf(object, 'metadata');
-  const expected = wanted ?? DEFAULT_CONFIG_MAP;
+  const expected = wantedName ?? DEFAULT_CONFIG_MAP;
   const [namespace = '', name = ''] = expected.split('/');
   for (const [key, part] of Object.entries({ namespace, name })) {
     const node = childOf(metadata, key);
@@ -148,12 +152,12 @@ function checkName(object: YamlNode, wanted: string | undefined, report: Report)
       const effect = '"kubectl apply" then uses the namespace of the current context, usually "default"';
       report.add('warning', node, 'metadata.namespace', `${mismatch}: ${effect}`);
     } else if (actual === undefined) report.add('error', node, `metadata.${key}`, mismatch);
-    else if (wanted !== undefined && actual !== part)
+    else if (wantedName !== undefined && actual !== part)
       report.add(
         'error',
         node,
         `metadata.${key}`,
-        `${mismatch}: this host reads ${wanted} (kubernetes.config_map)`,
+        `${mismatch}: this host reads ${wantedName} (kubernetes.config_map)`,
       );
     else if (actual !== part)
       report.add(
@@ -168,7 +172,7 @@ function checkName(object: YamlNode, wanted: string | undefined, report: Report)
 
 function checkEntries(
   object: YamlNode,
-  report: Report,
+  report: ProblemCollector,
 ): { readonly text: string; readonly location: YamlLocation } | undefined {
   const [data, binary] = [childOf(object, 'data'), childOf(object, 'binaryData')];
   const extras = [

@@ -25,7 +25,7 @@ export function describeAccess(
   const { kubernetes, host } = config;
   const { api, kubeconfig } = report;
   const certificate = kubeconfig.kind === 'usable' ? kubeconfig.certificate : undefined;
-  const otherNodes = api?.kind === 'answers' ? api.otherNodes : undefined;
+  const otherNodes = api?.kind === 'answers' ? api.nodesIfHostUnknown : undefined;
   return {
     title: 'Kubernetes',
     remarks: [

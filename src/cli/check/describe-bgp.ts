@@ -11,7 +11,7 @@ import { plural } from '../render/text.ts';
 import { error, note, type Remark, unseen, warning } from './check-report.ts';
 
 export type BgpHostContext = {
-  readonly seen: BgpHostView;
+  readonly hostView: BgpHostView;
   /** Returns this host's source IP for a session; undefined if there is no route to the peer. */
   readonly sourceOf: (target: PeerTarget) => Ip | undefined;
   /** Returns the peer's MAC from the kernel's neighbour table, if it has an entry. */
@@ -23,8 +23,8 @@ export type BgpHostContext = {
 type Session = { readonly target: PeerTarget; readonly source: Ip | undefined };
 
 export function describeBgp(bgp: BgpConfig, context: BgpHostContext): readonly Remark[] {
-  const { seen, sourceOf, macOf } = context;
-  const { targets, problems, shadowed } = peersOf(bgp, seen, sourceOf);
+  const { hostView, sourceOf, macOf } = context;
+  const { targets, problems, shadowed } = peersOf(bgp, hostView, sourceOf);
   // One session per peer entry and target: a `[[bgp.peer]]` may discover the same gateway in two ways.
   const sessions = [
     ...new Map(targets.map((target) => [`${bgp.peers.indexOf(target.config)} ${target.key}`, target])),
@@ -33,8 +33,8 @@ export function describeBgp(bgp: BgpConfig, context: BgpHostContext): readonly R
     ...sessions.map(describeSession),
     ...problems.map(({ name, problem }) => warning(`${name}: ${problem}.`)),
     ...shadowed.map(({ name, reason }) => warning(`${name} is not used on this node: ${reason}.`)),
-    ...describeOtherHostsPeers(bgp, seen.name),
-    ...describeSelectors(bgp, seen),
+    ...describeOtherHostsPeers(bgp, hostView.name),
+    ...describeSelectors(bgp, hostView),
     ...sessions.flatMap((session, index) => findDuplicate(session, sessions.slice(0, index), bgp, context)),
     ...sessions.flatMap(({ target }) => sharedGatewayWarnings(target, macOf(target))),
   ];
@@ -55,9 +55,9 @@ function describeSession({ target, source }: Session): Remark {
 }
 
 /** Reports which BGP peers and rules `node_selector` excludes on this host. These are only notes, since often only some nodes run BGP. */
-function describeSelectors(bgp: BgpConfig, seen: BgpHostView): readonly Remark[] {
+function describeSelectors(bgp: BgpConfig, hostView: BgpHostView): readonly Remark[] {
   const { peers, rules } = bgp;
-  const { name: hostName, labels } = seen;
+  const { name: hostName, labels } = hostView;
   if (labels === undefined) {
     const hasSelectors = [...peers, ...rules].some(
       ({ hosts, nodeSelector }) => nodeSelector && appliesTo(hosts, hostName),
@@ -75,7 +75,7 @@ function describeSelectors(bgp: BgpConfig, seen: BgpHostView): readonly Remark[]
       ),
     ];
   });
-  const excluded = excludedPeers(bgp, seen);
+  const excluded = excludedPeers(bgp, hostView);
   return [
     ...excluded.map(({ name, reason }) => note(`${name} is not a peer of this host: ${reason}.`)),
     ...ruleNotes,

@@ -1,6 +1,6 @@
 /**
  * Builds the configuration summary that `lbctl config check` prints, with rows for each TOML table in schema order. A key without its
- * own wording in `SUMMARIES` is shown as `key = value`, so that a newly added key or table is never omitted.
+ * own wording in `TABLE_SUMMARIES` is shown as `key = value`, so that a newly added key or table is never omitted.
  */
 
 import { formatDuration } from '../../config/duration.ts';
@@ -30,7 +30,7 @@ type TableSummary = {
   readonly rows: (config: Config, table: Table) => readonly Row[];
 };
 
-const SUMMARIES: Readonly<Record<string, TableSummary>> = {
+const TABLE_SUMMARIES: Readonly<Record<string, TableSummary>> = {
   host: { coveredKeys: ['name', 'node'], rows: ({ host }) => [['host', `${host.name}, Node ${host.node}`]] },
   kubernetes: {
     coveredKeys: ['kubeconfig', 'context', 'load_balancer_class', 'compat', 'lease_namespace', 'config_map'],
@@ -87,13 +87,13 @@ const SUMMARIES: Readonly<Record<string, TableSummary>> = {
   },
   egress: {
     coveredKeys: ['enabled'],
-    rows: ({ egress }, table) => rowIf(isWritten(table), 'egress IP', onOff(egress !== undefined)),
+    rows: ({ egress }, table) => rowIf(hasExplicitValue(table), 'egress IP', onOff(egress !== undefined)),
   },
   dead_nodes: {
     coveredKeys: ['enabled', 'reset_early'],
     rows: ({ gossip, ignoresDeadNodes = false, resetsEarly = false }, table) =>
       rowIf(
-        gossip !== undefined || isWritten(table),
+        gossip !== undefined || hasExplicitValue(table),
         'dead node avoidance',
         gossip === undefined
           ? 'off, needs [gossip]'
@@ -127,7 +127,7 @@ const SUMMARIES: Readonly<Record<string, TableSummary>> = {
   'bgp.peer': { coveredKeys: [], rows: (_, { index }) => [[`  peer ${index + 1}`, '']] },
   'bgp.advertise': {
     coveredKeys: [],
-    rows: (_, table) => [[`  rule ${table.index + 1}`, isWritten(table) ? '' : 'all routes']],
+    rows: (_, table) => [[`  rule ${table.index + 1}`, hasExplicitValue(table) ? '' : 'all routes']],
   },
   control: { coveredKeys: ['socket'], rows: ({ control }) => [['control socket', control.socket]] },
   state: { coveredKeys: ['directory'], rows: ({ state }) => [['state directory', state.directory]] },
@@ -159,7 +159,7 @@ function tablesOf(values: readonly ConfigValue[]): readonly Table[] {
 }
 
 function describeTable(config: Config, table: Table): readonly Row[] {
-  const summary = SUMMARIES[table.name];
+  const summary = TABLE_SUMMARIES[table.name];
   const rows = summary?.rows(config, table) ?? [];
   const settings = table.values.flatMap(({ path, value, origin }) => {
     const key = String(path.at(-1));
@@ -174,7 +174,7 @@ function describeTable(config: Config, table: Table): readonly Row[] {
   return [[label, `${text}${text && '; '}${shown.join(', ')}`], ...rows.slice(1)];
 }
 
-function isWritten({ values }: Table): boolean {
+function hasExplicitValue({ values }: Table): boolean {
   return values.some(({ origin }) => origin !== undefined);
 }
 

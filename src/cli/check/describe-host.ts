@@ -18,7 +18,7 @@ import { sourceRouting, unknownGatewayText } from '../../iface/source-routing.ts
 import { isAsExpected, type SysctlPlan, sysctlName } from '../../iface/sysctl-plan.ts';
 import type { KernelRoute } from '../../iface/types.ts';
 import { Ledger } from '../../ipam/ledger.ts';
-import { describeAudience } from '../../ipam/pool-access.ts';
+import { describeRestriction } from '../../ipam/pool-access.ts';
 import { compilePools } from '../../ipam/pools.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import {
@@ -47,7 +47,7 @@ export type DefaultRoutes = Readonly<Record<Family, boolean>>;
 export function describeNetwork(
   config: Config,
   host: HostView,
-  defaults: DefaultRoutes,
+  defaultRoutes: DefaultRoutes,
   routes: readonly KernelRoute[] = [],
 ): Section {
   const nicNames = host.nics.map((nic) => nic.name);
@@ -64,7 +64,7 @@ export function describeNetwork(
   return {
     title: 'Network',
     remarks: [
-      ...describeSelectedNics(config, host, defaults, routes),
+      ...describeSelectedNics(config, host, defaultRoutes, routes),
       ...unmatched.map((rule) =>
         warning(`${rule} matches no usable NIC; available: ${joinWithAnd(nicNames) || 'none'}.`),
       ),
@@ -111,7 +111,7 @@ function matchesAny(rule: string, nics: readonly Nic[]): boolean {
 function describeSelectedNics(
   config: Config,
   host: HostView,
-  defaults: DefaultRoutes,
+  defaultRoutes: DefaultRoutes,
   routes: readonly KernelRoute[],
 ): readonly Remark[] {
   if (host.nics.length === 0)
@@ -122,7 +122,7 @@ function describeSelectedNics(
     const subnets = nic.subnets.filter((subnet) => families.includes(familyOf(subnet.network)));
     const [family] = families;
     if (family === undefined) return [];
-    const hasDefault = families.some((each) => defaults[each]);
+    const hasDefault = families.some((each) => defaultRoutes[each]);
     const hasRouteMoved = families.some((each) => {
       const defaultNics = nicsWithDefaultRoute(each, host.nics, routes);
       return defaultNics.size > 0 && !defaultNics.has(nic.ifIndex);
@@ -204,7 +204,7 @@ function describePool(pool: PoolConfig, host: HostView, routing: Routing): reado
   const blocked = pool.ranges
     .flatMap((range) => blockedAddresses(range, host))
     .filter(({ ip }) => poolContains(pool, ip));
-  const audience = describeAudience(pool.rules);
+  const audience = describeRestriction(pool.rules);
   const requestNote = pool.autoAssign ? '' : ' Services must request this pool.';
   const audienceNote = audience === undefined ? '' : ` The pool is only for ${audience}.`;
   if (pool.rules?.isOfHost) {
@@ -275,12 +275,12 @@ function sizeText({ range }: RangePart): string {
   return `${formatCount(size)} ${size === 1n ? 'address' : 'addresses'}`;
 }
 
-/** Reports which ARP sysctls lbd will set. `locked` has the sysctls that even root cannot write, each with the reason. */
+/** Reports which ARP sysctls lbd will set. `readOnlySysctls` has the sysctls that even root cannot write, each with the reason. */
 export function describeSysctls(
   config: Config,
   host: HostView,
   plan: SysctlPlan,
-  locked: ReadonlyMap<string, string>,
+  readOnlySysctls: ReadonlyMap<string, string>,
 ): Section {
   const title = 'ARP';
   if (strictArpNics(host).length === 0) return { title, remarks: [] };
@@ -290,7 +290,7 @@ export function describeSysctls(
   );
   if (!config.arp.enforceSysctls) return { title, remarks: [...problems, ...describeUnenforced(plan)] };
   const writeRemarks = [...writes].map(([name, { value }]) => {
-    const lockReason = locked.get(name);
+    const lockReason = readOnlySysctls.get(name);
     if (lockReason !== undefined) return error(`lbd cannot set ${name} to ${value}: ${lockReason}.`);
     const current = plan.findings.find((finding) => sysctlName(finding) === name)?.effective;
     return note(`lbd will set ${name} to ${value}${current === undefined ? '' : ` (currently ${current})`}.`);

@@ -42,12 +42,12 @@ export function describeRouted(
     ranges.some((range) => placeRange(range, host).some(({ kind }) => kind === 'virtual')),
   );
   if (!hasRoutedPool) return { title, remarks: [] };
-  const { interface: configured, isNamed: isConfigured = false, type } = config.virtual;
+  const { interface: configured, isNamed: isNameConfigured = false, type } = config.virtual;
   const allLinks = [...links];
   const hasCalico = isCalicoNode || allLinks.some(isCalicoLink);
   const name = chooseRoutedLinkName({
     configuredName: configured,
-    isConfigured,
+    isNameConfigured,
     links: allLinks,
     savedName: undefined,
     hasCalico,
@@ -56,7 +56,7 @@ export function describeRouted(
   if (link !== undefined && !isRoutedLink(link))
     return { title, remarks: [error(`${foreignLinkReason(link)}.`)] };
   const remark = link === undefined ? describeNewLink(name, type, moduleStateOf) : describeLink(link, type);
-  const risk = hasCalico ? calicoWarning(name, isConfigured, false) : undefined;
+  const risk = hasCalico ? calicoWarning(name, isNameConfigured, false) : undefined;
   return { title, remarks: risk === undefined ? [remark] : [remark, warning(`${risk}.`)] };
 }
 
@@ -111,13 +111,13 @@ export function describeAggregates(
     ...protectedIps.map(({ prefix }) => prefix.network),
   ];
   for (const pool of config.pools) {
-    for (const ip of samplesOf(pool, notableIps)) {
-      const placement = classifier.of(ip);
+    for (const ip of sampleIpsOf(pool, notableIps)) {
+      const placement = classifier.routeOf(ip);
       if (placement === undefined) continue;
       const { route, aggregateError, aggregate } = placement;
       if (aggregateError !== undefined)
         (aggregateError.endsWith(IN_NO_POOL) ? splitByPoolGap : splitByIpInUse).add(aggregateError);
-      else if (aggregate !== undefined && hasExcluded(route, config.pools))
+      else if (aggregate !== undefined && hasExcludedIps(route, config.pools))
         withExclusions.add(`${formatPrefix(route)} of pool "${pool.name}"`);
     }
   }
@@ -144,7 +144,7 @@ function excludedText(aggregates: readonly string[]): string {
 }
 
 /** Picks the pool IPs whose BGP aggregates are checked: both ends of each range, and one IP in the aggregate of each of `notableIps`. */
-function samplesOf({ ranges, aggregate }: PoolConfig, notableIps: readonly Ip[]): readonly Ip[] {
+function sampleIpsOf({ ranges, aggregate }: PoolConfig, notableIps: readonly Ip[]): readonly Ip[] {
   return ranges.flatMap((range) => {
     const length = aggregate[familyOf(range.first)];
     if (length === undefined) return [];
@@ -159,7 +159,7 @@ function samplesOf({ ranges, aggregate }: PoolConfig, notableIps: readonly Ip[])
 }
 
 /** True if a pool excludes addresses inside the aggregate, other than special ones such as the broadcast address. */
-function hasExcluded(aggregate: Prefix, pools: readonly PoolConfig[]): boolean {
+function hasExcludedIps(aggregate: Prefix, pools: readonly PoolConfig[]): boolean {
   const aggregateRange = prefixRange(aggregate);
   const isSpecial = ({ first, last }: IpRange) =>
     first === last && specialRoleIn(aggregate, first) !== undefined;

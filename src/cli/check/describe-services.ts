@@ -18,7 +18,7 @@ import type { Link } from '../../iface/types.ts';
 import { type AllocationInput, allocate } from '../../ipam/allocate.ts';
 import { FormerRanges, recordedSpanOf } from '../../ipam/former-ranges.ts';
 import { recordedSource } from '../../ipam/source-record.ts';
-import type { AddressAvailability, Allocation, HostAddressLookup, LeftAlone } from '../../ipam/types.ts';
+import type { AddressAvailability, Allocation, HostAddressLookup, IgnoredService } from '../../ipam/types.ts';
 import type { ClusterReport, ListedService } from '../../kube/io/credentials/access-check.ts';
 import { hasHostAddress, type Node, type Service } from '../../kube/types.ts';
 import { ignoringAnnotation } from '../../lib/compat.ts';
@@ -26,7 +26,7 @@ import { type Ip, parseIp, rangeContains } from '../../lib/ip.ts';
 import { note, type Remark, type Section, warning } from './check-report.ts';
 
 /** The most remarks of one kind that `lbd check --services` prints, followed by "and N more". */
-const MAX_SHOWN = 50;
+const MAX_REMARKS_SHOWN = 50;
 
 export type ClusterView = ClusterReport & {
   readonly nodes: readonly Node[];
@@ -34,7 +34,7 @@ export type ClusterView = ClusterReport & {
   readonly host: HostView | undefined;
   readonly links?: readonly Link[];
   /** Lookups in the state file in which lbd remembers the VIP that each Service had. */
-  readonly lookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
+  readonly formerVipLookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
   readonly protectedIps?: ProtectedAddresses;
 };
 
@@ -44,13 +44,13 @@ export function describeServices(config: Config, view: ClusterView): Section {
   const services = view.services.flatMap(({ service }) => service ?? []);
   // Collect the VIPs that Services have had, so that they are not taken for Node IPs: kubelet may list a VIP in the Node by mistake.
   const knownVips = services.flatMap(({ key, uid }) => {
-    const former = view.lookups?.former?.of(key);
+    const former = view.formerVipLookups?.former?.of(key);
     return former?.uid === uid ? former.addresses : [];
   });
-  const hostOf = hostLookup(view.nodes, new Set(knownVips));
+  const hostOf = nodeIpLookup(view.nodes, new Set(knownVips));
   // Decides whether a VIP in a Service's status really belongs to another machine. This dry run probes nothing and changes no state.
   const provenance = new Provenance(
-    () => ({ of: (key) => view.lookups?.former?.of(key), disown: () => {} }),
+    () => ({ of: (key) => view.formerVipLookups?.former?.of(key), disown: () => {} }),
     () => false,
   );
   // Recover the pool ranges that the running lbd uses from the Services' statuses, to compare them with the new configuration.
@@ -68,7 +68,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
     isForeign: (service, ip) => provenance.isForeign(service, ip),
     hostVips: hostAddressLookup(config.pools, view.links ?? []),
     protectionOf: (...args) => view.protectedIps?.of(...args),
-    ...view.lookups,
+    ...view.formerVipLookups,
     probeAheadCount: 0,
   });
   const byKey = new Map(services.map((service) => [service.key, service]));
@@ -97,7 +97,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
 }
 
 /** Returns a function that gives the reason not to allocate an IP if a Node has it. IPs in `vips` are never treated as Node IPs. */
-function hostLookup(nodes: readonly Node[], vips: ReadonlySet<Ip>): (ip: Ip) => string | undefined {
+function nodeIpLookup(nodes: readonly Node[], vips: ReadonlySet<Ip>): (ip: Ip) => string | undefined {
   const owners = new Map(
     nodes.flatMap(({ name, internalIps, externalIps }) =>
       [...internalIps, ...externalIps].filter((ip) => !vips.has(ip)).map((ip) => [ip, name] as const),
@@ -204,7 +204,7 @@ function isLayer2(ip: Ip, host: HostView): boolean {
 }
 
 /** Reports the Services that lbd would ignore. For those meant for another load balancer, it prints only their number. */
-function describeIgnored(ignored: readonly LeftAlone[], { kubernetes }: Config): readonly Remark[] {
+function describeIgnored(ignored: readonly IgnoredService[], { kubernetes }: Config): readonly Remark[] {
   const reasons = Map.groupBy(ignored.filter(requestsOtherLb), ({ service }) => {
     const { loadBalancerClass: name } = service;
     const annotation = ignoringAnnotation(service, kubernetes);
@@ -254,7 +254,7 @@ function describeFinalizers({ key, service, foreignFinalizers }: ListedService):
 
 function truncateRemarks(remarks: readonly Remark[]): readonly Remark[] {
   const [first] = remarks;
-  const omittedCount = remarks.length - MAX_SHOWN;
+  const omittedCount = remarks.length - MAX_REMARKS_SHOWN;
   if (first === undefined || omittedCount <= 0) return remarks;
-  return [...remarks.slice(0, MAX_SHOWN), { ...first, text: `and ${omittedCount} more like these` }];
+  return [...remarks.slice(0, MAX_REMARKS_SHOWN), { ...first, text: `and ${omittedCount} more like these` }];
 }

@@ -1,6 +1,6 @@
 import { type BgpHostView, isLinkLocal } from '../../bgp/peers.ts';
 import type { Config } from '../../config/types.ts';
-import { addressRecord } from '../../daemon/controllers/network/address-record.ts';
+import { addressFilePath } from '../../daemon/controllers/network/address-record.ts';
 import { isCiliumRecorded } from '../../daemon/controllers/network/cilium-record.ts';
 import { nicRules } from '../../daemon/controllers/network/nic-rules.ts';
 import { currentPrefix } from '../../daemon/plan/current-prefix.ts';
@@ -20,15 +20,15 @@ import type { DefaultRoutes } from './describe-host.ts';
 
 export type ObservedHost = {
   readonly host: HostView;
-  readonly defaults: DefaultRoutes;
+  readonly defaultRoutes: DefaultRoutes;
   readonly links: readonly Link[];
   /** All IP addresses in the kernel's order, including lbd's VIPs. */
   readonly addresses: readonly KernelAddress[];
   readonly routes: readonly KernelRoute[];
   /** This host's current IPv6 prefix, if any. It completes pool ranges that are configured without a prefix. */
-  readonly network?: Prefix | undefined;
+  readonly v6Prefix?: Prefix | undefined;
   /** What BGP needs to know about this host in order to find its peers, such as its name and gateways. */
-  readonly seen: BgpHostView;
+  readonly bgpView: BgpHostView;
   /** The kernel's neighbour table. Read only if BGP is configured. */
   readonly neighbours: Result<readonly Neighbour[], string>;
 };
@@ -37,7 +37,7 @@ export type ObservedHost = {
 export async function observeHost(config: Config): Promise<ObservedHost | string> {
   const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: () => {} });
   try {
-    const file = addressRecord(config.state.directory);
+    const file = addressFilePath(config.state.directory);
     const managedAddresses = new ManagedAddresses({ file, logger: SILENT_LOGGER });
     const isVip = (address: KernelAddress) => managedAddresses.isOurs(address);
     const { links, addresses, routes } = await rtnetlink.start();
@@ -48,12 +48,12 @@ export async function observeHost(config: Config): Promise<ObservedHost | string
     const host = buildHostView(kernelState, { ...nicRules(config), chosen, hadCilium }, isVip);
     const hasDefault = (family: Family) =>
       routes.some((route) => route.family === family && route.destination.length === 0);
-    const defaults = { v4: hasDefault('v4'), v6: hasDefault('v6') };
+    const defaultRoutes = { v4: hasDefault('v4'), v6: hasDefault('v6') };
     const neighbours = config.bgp === undefined ? ok([]) : await readNeighbours();
     const routers = routersOf(neighbours.ok ? neighbours.value : [], kernelState.links);
-    const seen = bgpHostViewOf({ name: config.host.name, kernelState, isVip, routers });
-    const network = currentPrefix(host, kernelState.addresses);
-    return { ...kernelState, host, defaults, network, seen, neighbours };
+    const bgpView = bgpHostViewOf({ name: config.host.name, kernelState, isVip, routers });
+    const v6Prefix = currentPrefix(host, kernelState.addresses);
+    return { ...kernelState, host, defaultRoutes, v6Prefix, bgpView, neighbours };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     return errorText(error);

@@ -73,9 +73,10 @@ function parseRule(backend: Backend, text: string): Rule {
     for (const { groups: { not, list = '' } = {} } of unparsed.matchAll(syntax[field])) {
       const values = (list.match(/[^{}, ]+/g) ?? []).map(CONDITION_PARSERS[field]);
       // If a value cannot be parsed, such as a named set, assume that the rule does not match: an administrator has restricted it.
-      const isKnown = !values.includes(undefined);
+      const areValuesParsed = !values.includes(undefined);
       conditions.push(
-        (destination) => isKnown && values.some((matches) => matches?.(destination)) === (not === undefined),
+        (destination) =>
+          areValuesParsed && values.some((matches) => matches?.(destination)) === (not === undefined),
       );
     }
     unparsed = unparsed.replaceAll(syntax[field], '');

@@ -17,7 +17,7 @@ import { isManifest, readManifest } from './config-map-manifest.ts';
 import type { YamlLocation } from './yaml-locations.ts';
 
 /** The size limit of the file. A ConfigMap holds at most 1 MiB, and its YAML is a little longer. */
-const MAX_BYTES = 4 << 20;
+const MAX_MANIFEST_BYTES = 4 << 20;
 const NO_HOST_FILES = { digest: '', files: [], texts: [] };
 
 type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
@@ -28,17 +28,17 @@ export async function loadProposedConfigMap(
   host: ParsedFiles | undefined,
   command: string,
 ): Promise<LoadResult> {
-  const text = await readInputText(path, MAX_BYTES, 'cli.bad-config-map');
+  const text = await readInputText(path, MAX_MANIFEST_BYTES, 'cli.bad-config-map');
   const file = inputName(path);
-  const wanted = host?.config.kubernetes.configMap;
+  const wantedName = host?.config.kubernetes.configMap;
   if (!isManifest(text)) {
     const wrongFileProblem = hostFileProblem(path, text, host, command);
     if (wrongFileProblem !== undefined) return fail([wrongFileProblem]);
-    const name = wanted ?? DEFAULT_CONFIG_MAP;
+    const name = wantedName ?? DEFAULT_CONFIG_MAP;
     const loaded = withConfigMap(host ?? NO_HOST_FILES, { name, text, source: { file, linesBefore: 0 } });
     return withProblems(loaded, (loadProblems) => [...loadProblems, ...unusedConfigMapWarning(host, name)]);
   }
-  const { entry, problems } = readManifest(text, file, wanted);
+  const { entry, problems } = readManifest(text, file, wantedName);
   if (entry === undefined) return fail(sortProblems(problems));
   const { name, location } = entry;
   const source = sourceOf(file, location);

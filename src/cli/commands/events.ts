@@ -22,12 +22,12 @@ export type EventsOptions = {
 };
 
 /** Selects the events about one `subject` (a VIP, Service or host), those of one namespace, or all. At most one field is set. */
-type Scope = { readonly subject?: string; readonly namespace?: string | undefined };
+type EventFilter = { readonly subject?: string; readonly namespace?: string | undefined };
 
 /** The polling interval of `--follow`: responsive enough for a user, and cheap for the daemon. */
 const FOLLOW_POLL_MS = 500;
 /** Reading the journal is slow, so a plain `lbctl events` skips it if the daemon has this many events in memory. */
-const SKIP_JOURNAL_EVENTS = 200;
+const MIN_EVENTS_TO_SKIP_JOURNAL = 200;
 const DEFAULT_JOURNAL_SPAN_MS = 86_400_000;
 const DEFAULT_JOURNAL_LINES = 1_000;
 const MAX_JOURNAL_LINES = 50_000;
@@ -42,7 +42,8 @@ export async function showEvents(
   io: CliIo,
   signal?: AbortSignal,
 ): Promise<void> {
-  const scope: Scope = input === undefined ? { namespace } : { subject: qualifyService(namespace, input) };
+  const scope: EventFilter =
+    input === undefined ? { namespace } : { subject: qualifyService(namespace, input) };
   const sinceMs = since === undefined ? undefined : Date.now() - durationMs(since);
   const {
     events: allEvents,
@@ -69,7 +70,7 @@ export async function showEvents(
   if (follow) await followEvents(socket, scope, document, print, io, signal);
 }
 
-function scopeText({ subject, namespace }: Scope): string {
+function scopeText({ subject, namespace }: EventFilter): string {
   if (subject !== undefined) return ` about ${printable(subject)}`;
   return namespace === undefined ? '' : ` in namespace ${namespace}`;
 }
@@ -77,7 +78,7 @@ function scopeText({ subject, namespace }: Scope): string {
 /** Filters events by namespace in lbctl, because the daemon can filter only by a single VIP, Service or host. */
 async function filterByNamespace(
   socket: string,
-  { namespace }: Scope,
+  { namespace }: EventFilter,
   events: readonly ShownEvent[],
 ): Promise<readonly ShownEvent[]> {
   if (namespace === undefined || events.length === 0) return events;
@@ -107,7 +108,7 @@ type History = {
 /** Reads recent events from the daemon's memory and older ones from the journal. Rejects if neither is readable. */
 async function readHistory(
   socket: string,
-  { subject, namespace }: Scope,
+  { subject, namespace }: EventFilter,
   sinceMs: number | undefined,
   io: CliIo,
 ): Promise<History> {
@@ -123,8 +124,9 @@ async function readHistory(
   );
   const startMs = nowMs - (document?.reachesMs ?? 0);
   const fromMs = sinceMs ?? nowMs - DEFAULT_JOURNAL_SPAN_MS;
-  const isEnough = (sinceMs ?? subject ?? namespace) === undefined && inMemory.length >= SKIP_JOURNAL_EVENTS;
-  if (isEnough || fromMs >= startMs) {
+  const hasEnoughEvents =
+    (sinceMs ?? subject ?? namespace) === undefined && inMemory.length >= MIN_EVENTS_TO_SKIP_JOURNAL;
+  if (hasEnoughEvents || fromMs >= startMs) {
     return {
       events: inMemory,
       completeSinceMs: Math.max(startMs, sinceMs ?? 0),
@@ -220,7 +222,7 @@ function mergeSimilar(events: readonly ShownEvent[]): readonly ShownEvent[] {
 /** Polls the daemon and prints new events, continuing across its restarts. */
 async function followEvents(
   socket: string,
-  scope: Scope,
+  scope: EventFilter,
   initial: EventsDocument | undefined,
   print: (events: readonly ShownEvent[]) => void,
   io: CliIo,

@@ -57,22 +57,23 @@ export async function drain(
   for (;;) {
     if (status.isLastHost && !hasWarned) io.err(`lbctl: ${lastHostText(status)}\n`);
     hasWarned ||= status.isLastHost === true;
-    if (status.done || !status.drained || cannotFinish(status, wait) || performance.now() >= deadline) break;
+    if (status.done || !status.drained || isDrainStuck(status, wait) || performance.now() >= deadline) break;
     await sleep(DRAIN_POLL_MS);
     status = await fetchDrain(socket, 'addresses only');
   }
   if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
   // Remember now how many UDP flows moved to other hosts. Later polls would count fewer, as conntrack expires them within minutes.
   const { udpFlows } = status;
-  const isServing = (): boolean => connections && status.connections !== undefined && status.connections > 0;
-  while (isServing() && status.drained && performance.now() < deadline) {
+  const hasConnections = (): boolean =>
+    connections && status.connections !== undefined && status.connections > 0;
+  while (hasConnections() && status.drained && performance.now() < deadline) {
     await sleep(Math.min(CONNECTION_POLL_MS, deadline - performance.now()));
     status = await fetchDrain(socket, 'with connections');
   }
-  const isDone = wait === undefined || (status.done && !isServing());
+  const isDone = wait === undefined || (status.done && !hasConnections());
   if (json) io.out(jsonText({ ...status, udpFlows }));
   else if (isDone) io.out(`${drainText(status)}\n`);
-  if (!json && !isDone && !cannotFinish(status, wait))
+  if (!json && !isDone && !isDrainStuck(status, wait))
     io.err(`lbctl: ${drainText(status)}, after ${limitMs / 1000} s\n`);
   if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
   if (status.homelessCount > 0) io.err(`lbctl: ${unplacedText(status)}\n`);
@@ -100,7 +101,7 @@ export async function rebalance(socket: string, json: boolean, io: CliIo): Promi
 }
 
 /** True if a drain should stop waiting because no other host can take the VIPs. `--wait=DURATION` still waits for hosts that are down. */
-function cannotFinish(
+function isDrainStuck(
   { drained, isLastHost, goneHosts, staying }: DrainStatus,
   wait: DrainOptions['wait'],
 ): boolean {

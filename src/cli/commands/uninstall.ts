@@ -19,7 +19,7 @@ import { plural, printable } from '../render/text.ts';
 import { adminKubeconfig } from './kubeconfig.ts';
 
 /** How long and how often to read the allocator Lease to detect a running lbd, which renews it every 4 s or reads it within 9 s. */
-const POLLING = { watchMs: 10_000, everyMs: 500 };
+const LEASE_POLLING = { watchMs: 10_000, everyMs: 500 };
 const EVENT_DELETE_BATCH = 16;
 
 export type UninstallOptions = {
@@ -29,22 +29,26 @@ export type UninstallOptions = {
   readonly dryRun: boolean;
 };
 
-/** One deletion in the cluster. `what` describes the deleted object, for the message "removed …". */
-type Removal = { readonly what: string; readonly run: () => Promise<void> };
+/** One deletion in the cluster. `description` describes the deleted object, for the message "removed …". */
+type Removal = { readonly description: string; readonly run: () => Promise<void> };
 
 /** Implements `lbctl uninstall`. Throws if lbd still runs on any host or a request fails. Running it again finishes the job. */
-export async function uninstall(options: UninstallOptions, io: CliIo, polling = POLLING): Promise<void> {
+export async function uninstall(
+  options: UninstallOptions,
+  io: CliIo,
+  polling = LEASE_POLLING,
+): Promise<void> {
   const print = (text: string): void => io.out(`${printable(text)}\n`);
   const { adminContext: context, dryRun } = options;
-  const reader = {
+  const adminAccess = {
     path: options.adminKubeconfig ?? adminKubeconfig(io, context),
     context,
     mayBeExposed: true,
   };
   const now = () => instant(performance.now());
-  const credentials = new Credentials({ ...reader, logger: SILENT_LOGGER, now });
+  const credentials = new Credentials({ ...adminAccess, logger: SILENT_LOGGER, now });
   try {
-    print(`cluster: ${credentials.server}, from ${reader.path}`);
+    print(`cluster: ${credentials.server}, from ${adminAccess.path}`);
     const client = new ApiClient(credentials, now);
     const created = await findCreated(client);
     const removals = removalsOf(created, client, options.keepVips);
@@ -55,19 +59,19 @@ export async function uninstall(options: UninstallOptions, io: CliIo, polling = 
           `keeping ${ingress.map(({ ip }) => ip).join(', ')} in the status of Service ${key}: ${ingressManager} wrote it, not lbd`,
         );
     if (dryRun) {
-      for (const { what } of removals) print(`would remove ${what}`);
+      for (const { description } of removals) print(`would remove ${description}`);
       return print(
         'nothing was changed; to remove these, stop lbd on all hosts and run this without --dry-run',
       );
     }
-    for (const lease of created.leases) await refuseWhileRunning(reader, lease, print, polling);
-    for (const { what, run } of removals) {
+    for (const lease of created.leases) await refuseWhileRunning(adminAccess, lease, print, polling);
+    for (const { description, run } of removals) {
       await run().catch((cause: unknown) => {
         if (!(cause instanceof LbdError)) throw cause;
-        const message = `cannot remove ${what}: ${errorText(cause)}; run this command again to remove the rest`;
+        const message = `cannot remove ${description}: ${errorText(cause)}; run this command again to remove the rest`;
         throw new LbdError('cli.uninstall-failed', message);
       });
-      print(`removed ${what}`);
+      print(`removed ${description}`);
     }
     print('lbd is removed from the cluster; next, remove the package from each host that still has it');
   } finally {
@@ -78,14 +82,14 @@ export async function uninstall(options: UninstallOptions, io: CliIo, polling = 
 function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boolean): readonly Removal[] {
   const { services, events } = created;
   const objects = created.objects.map((object) => ({
-    what: objectText(object.kind, object),
+    description: objectText(object.kind, object),
     run: () => deleteObject(client, object),
   }));
   const statuses = services.flatMap((service) => {
     const vips = hasOwnVips(service) && !keepsVips ? service.ingress.flatMap(({ ip }) => ip ?? []) : [];
     const parts = [...vips, ...Object.keys(service.conditions ?? {})];
-    const what = `from the status of Service ${service.key}: ${parts.join(', ')}`;
-    return parts.length === 0 ? [] : { what, run: () => clearStatus(client, service, keepsVips) };
+    const description = `from the status of Service ${service.key}: ${parts.join(', ')}`;
+    return parts.length === 0 ? [] : { description, run: () => clearStatus(client, service, keepsVips) };
   });
   const deleteEvents = async (): Promise<void> => {
     for (let first = 0; first < events.length; first += EVENT_DELETE_BATCH)
@@ -93,21 +97,21 @@ function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boole
         events.slice(first, first + EVENT_DELETE_BATCH).map((event) => deleteObject(client, event)),
       );
   };
-  const what = plural(events.length, 'Event');
-  return [...objects, ...statuses, ...(events.length === 0 ? [] : [{ what, run: deleteEvents }])];
+  const description = plural(events.length, 'Event');
+  return [...objects, ...statuses, ...(events.length === 0 ? [] : [{ description, run: deleteEvents }])];
 }
 
 /** Throws if a host still renews the allocator Lease. Its lbd would keep announcing VIPs that kube-proxy no longer forwards. */
 async function refuseWhileRunning(
-  reader: KubeconfigAccess,
+  adminAccess: KubeconfigAccess,
   { namespace, record }: CreatedObjects['leases'][number],
   print: (text: string) => void,
-  polling: typeof POLLING,
+  polling: typeof LEASE_POLLING,
 ): Promise<void> {
   const watchMs = watchMsOf(record, polling);
   if (watchMs === 0) return;
   print('checking that lbd no longer runs on any host ...');
-  const holder = await awaitRenewal(reader, namespace, record, { ...polling, watchMs });
+  const holder = await awaitRenewal(adminAccess, namespace, record, { ...polling, watchMs });
   if (holder.ok && holder.value === undefined) return;
   const cause = holder.ok
     ? `lbd still runs on ${holder.value}, and possibly on other hosts; run "systemctl stop lbd" on each`
@@ -119,7 +123,10 @@ async function refuseWhileRunning(
  * Returns how long to watch the allocator Lease for a sign of a running lbd: until it has expired, since only then would another host
  * acquire it. A held Lease is always watched, because its holder's clock may be wrong.
  */
-function watchMsOf({ holder, renewTime = '', durationMs }: LeaseRecord, { watchMs }: typeof POLLING): number {
+function watchMsOf(
+  { holder, renewTime = '', durationMs }: LeaseRecord,
+  { watchMs }: typeof LEASE_POLLING,
+): number {
   const ageMs = Math.abs(Date.now() - Date.parse(renewTime)) || 0;
   return Math.max(durationMs + watchMs - ageMs, holder === '' ? 0 : watchMs);
 }

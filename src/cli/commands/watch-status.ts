@@ -65,7 +65,7 @@ async function pollStatus(socket: string, namespace: string | undefined, sinceMs
 function jsonView(io: CliIo): (poll: Poll) => void {
   let lastKey: string | undefined;
   return (poll) => {
-    const text = poll.kind === 'error' ? poll.error.code : keyOf(poll.status);
+    const text = poll.kind === 'error' ? poll.error.code : changeKeyOf(poll.status);
     if (text === lastKey) return;
     lastKey = text;
     if (poll.kind === 'error') io.err(`lbctl: ${noResponseText(poll)}\n`);
@@ -74,7 +74,7 @@ function jsonView(io: CliIo): (poll: Poll) => void {
 }
 
 /** Returns a string that changes when the status does: its text without durations, or its JSON if lbctl cannot render that version. */
-function keyOf(status: AnyVersionStatus): string {
+function changeKeyOf(status: AnyVersionStatus): string {
   try {
     return maskDurations(renderStatus(asStatusDocument(status), plainPaint, { verbose: true }));
   } catch (error) {
@@ -102,7 +102,7 @@ function logView(io: CliIo, verbose: boolean): (poll: Poll) => void {
 type View = ScreenSize & { readonly verbose: boolean };
 
 /** The prefix of a recently changed line in `lbctl status --watch`. */
-const MARK = '* ';
+const CHANGE_MARK = '* ';
 const NO_MARK = '  ';
 
 function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions): (poll: Poll) => void {
@@ -146,7 +146,9 @@ function liveFrame(
   changes.update(linesOf(renderStatus(document, plainPaint, unlimited)), nowMs);
   const plain = linesOf(renderStatus(document, plainPaint, viewport));
   return linesOf(renderStatus(document, paint, viewport)).map((line, index) =>
-    changes.isMarked(plain[index] ?? '', nowMs) ? `${paint('yellow', MARK)}${line}` : `${NO_MARK}${line}`,
+    changes.isMarked(plain[index] ?? '', nowMs)
+      ? `${paint('yellow', CHANGE_MARK)}${line}`
+      : `${NO_MARK}${line}`,
   );
 }
 

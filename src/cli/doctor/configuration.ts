@@ -10,13 +10,13 @@ import { type Diagnosis, type Finding, finding, statusFindings } from './finding
 /** `lbctl doctor` prints at most this many configuration errors, and the number of the others. `lbd check` prints all. */
 const MAX_PROBLEMS_SHOWN = 3;
 
-/** Compares the configuration on disk with the running one. `problems` come from the status, and `hosts` is the number of live hosts. */
+/** Compares the configuration on disk with the running one. `problems` come from the status, and `liveHostCount` is the number of live hosts. */
 export function diagnoseConfiguration(
   file: string,
   loaded: Result<LoadedFiles, readonly ConfigProblem[]>,
   runningConfig: ConfigListing | undefined,
   problems: readonly Problem[],
-  hosts: number,
+  liveHostCount: number,
 ): Diagnosis {
   const isFileLoaded =
     loaded.ok && runningConfig !== undefined && filesDigestOf(loaded.value) === filesDigestOf(runningConfig);
@@ -28,12 +28,12 @@ export function diagnoseConfiguration(
         ? [finding('unseen', `cannot validate ${file}: no permission to read it`)]
         : errorFindings(file, loaded.error, runningConfig);
   // Add the configuration problems from `lbctl status`. If the file has changed since lbd loaded it, only `config-differs` is current.
-  const reported = statusFindings(
+  const statusProblems = statusFindings(
     isFileLoaded ? problems : problems.filter(({ code }) => code === 'config-differs'),
     'Configuration',
   );
-  const summary = hosts > 1 ? `valid, identical on ${plural(hosts, 'host')}` : 'valid';
-  return { title: 'Configuration', summary, findings: [...findings, ...reported] };
+  const summary = liveHostCount > 1 ? `valid, identical on ${plural(liveHostCount, 'host')}` : 'valid';
+  return { title: 'Configuration', summary, findings: [...findings, ...statusProblems] };
 }
 
 /** True if this user may not read a configuration file. The daemon may still be able to. */

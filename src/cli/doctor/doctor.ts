@@ -128,7 +128,10 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
         cause: startupError === undefined ? 'no configuration is available' : `${source} is not valid`,
       })),
     ];
-  const diagnoses = [...firstSections, ...(await inspect(socket, config, daemon, programs, sources))];
+  const diagnoses = [
+    ...firstSections,
+    ...(await diagnoseWithConfig(socket, config, daemon, programs, sources)),
+  ];
   return [...diagnoses, ...otherProblems(status?.problems ?? [], hasErrors(diagnoses))];
 }
 
@@ -137,7 +140,7 @@ function liveHostCount(status: StatusDocument | undefined): number {
 }
 
 /** Runs all checks that need a valid configuration. */
-async function inspect(
+async function diagnoseWithConfig(
   socket: string,
   config: Config,
   daemon: DaemonState,

@@ -42,31 +42,33 @@ export function diagnoseHost(
   });
   if (typeof observed === 'string')
     return build([finding('unseen', `cannot inspect the NICs of this host: ${observed}`), ...diskFindings]);
-  const { host, links, defaults } = observed;
+  const { host, links, defaultRoutes } = observed;
   // Selects problems from the daemon's status, because only the daemon remembers which address or route the host has lost.
-  const reported = (...codes: readonly ProblemCode[]) =>
+  const problemsWithCode = (...codes: readonly ProblemCode[]) =>
     (status?.problems ?? []).filter(({ code }) => codes.includes(code as ProblemCode));
-  const withoutAddress = reported('nic-without-address');
-  const lostRoutes = reported('default-route-lost').map(toFinding);
-  const hasRoute = defaults.v4 || defaults.v6 || lostRoutes.length > 0;
-  const reportedDown = reported('nic-down', 'nic-without-carrier');
+  const withoutAddress = problemsWithCode('nic-without-address');
+  const lostRoutes = problemsWithCode('default-route-lost').map(toFinding);
+  const hasRoute = defaultRoutes.v4 || defaultRoutes.v6 || lostRoutes.length > 0;
+  const reportedDown = problemsWithCode('nic-down', 'nic-without-carrier');
   // Reports of a down NIC that do not name it, as from an older lbd. With these, or without a daemon, guess which NICs are needed.
-  const unnamed = reportedDown.filter(({ subjects }) => subjects === undefined);
+  const problemsWithoutNic = reportedDown.filter(({ subjects }) => subjects === undefined);
   const isRequired = (nic: Nic) =>
-    status === undefined || unnamed.length > 0
+    status === undefined || problemsWithoutNic.length > 0
       ? isNicNeeded(nic, config, links, hasRoute)
       : reportedDown.some(({ subjects }) => subjects?.nic === nic.name);
   const down = host.nics.filter((nic) => !nic.up && isRequired(nic));
   const downFindings = down.map((nic) => downNicFinding(nic, links, status));
-  const otherDown = unnamed.filter(({ remedy }) => !downFindings.some((each) => each.remedy === remedy));
+  const otherDown = problemsWithoutNic.filter(
+    ({ remedy }) => !downFindings.some((each) => each.remedy === remedy),
+  );
   const nicFindings = [...downFindings, ...[...otherDown, ...withoutAddress].map(toFinding)];
   const noIpv4 = nicFindings.length === 0 ? noIpv4Finding(config, host.nics) : undefined;
   const faults = noIpv4 === undefined ? nicFindings : [noIpv4];
   if (faults.length > 0) {
     const cause = shortCause(down[0], withoutAddress[0]) ?? faults[0]?.text;
-    const hasPath = hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
+    const hasUsablePath = hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
     // Omit the findings of `lbd check`, which mostly follow from a NIC that is down or has no address.
-    return build([...faults, ...lostRoutes, ...diskFindings], '', hasPath ? undefined : cause);
+    return build([...faults, ...lostRoutes, ...diskFindings], '', hasUsablePath ? undefined : cause);
   }
   const names = interfacesInUse(host).map(
     ({ name, subnets }) => `${name} has ${subnets.map(formatPrefix).join(' and ')}`,

@@ -32,10 +32,12 @@ export function diagnoseMembers(
     return member === undefined ? [] : findingsOfProbe(member, probe);
   });
   // Gossip declares a member dead if a firewall blocks its port. Collect these false `member-dead` problems, in order to omit them.
-  const refuted = probes.filter(isBlocked).map(({ name }) => problem('member-dead', '', { host: name }));
+  const falseDeadReports = probes
+    .filter(isGossipPortBlocked)
+    .map(({ name }) => problem('member-dead', '', { host: name }));
   // Omit the false problems. Match them by their remedy text, which contains the host name: lbd 0.2.0 has no field for that name.
-  const unrefuted = problems.filter(
-    ({ code, remedy }) => !refuted.some((each) => each.code === code && each.remedy === remedy),
+  const realProblems = problems.filter(
+    ({ code, remedy }) => !falseDeadReports.some((each) => each.code === code && each.remedy === remedy),
   );
   const count = plural(others.length, 'other host');
   const scope = probes.length < others.length ? `${probes.length} of them probed and` : 'all';
@@ -45,21 +47,21 @@ export function diagnoseMembers(
     summary,
     findings: mostUrgentFirst([
       ...probeFindings,
-      ...statusFindings(unrefuted, 'Hosts'),
+      ...statusFindings(realProblems, 'Hosts'),
       ...subnetFindings(members, others),
     ]),
   };
 }
 
 /** Whether the member replies to ping but a firewall blocks its gossip port. A host without lbd would refuse the connection. */
-function isBlocked({ largePing, tcpError }: MemberProbe): boolean {
+function isGossipPortBlocked({ largePing, tcpError }: MemberProbe): boolean {
   const repliesToPing = largePing === 'whole' || largePing === 'lost';
   return repliesToPing && tcpError !== undefined && !tcpError.includes('ECONNREFUSED');
 }
 
 function findingsOfProbe({ name, state, endpoint }: MemberStatus, probe: MemberProbe): readonly Finding[] {
   if (state !== 'alive') {
-    if (!isBlocked(probe)) return [];
+    if (!isGossipPortBlocked(probe)) return [];
     const text = `port ${endpoint.port} of ${name} is blocked: the host answers ping, but not on that port (${probe.tcpError})`;
     return [finding('error', text, 'nft list ruleset')];
   }

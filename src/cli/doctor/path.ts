@@ -14,7 +14,7 @@ import { type Diagnosis, type Finding, finding } from './findings.ts';
 import { connectOnce } from './reach.ts';
 import { probeVips, replyFindings, type VipProbe } from './wire.ts';
 
-const TITLES = ['Service', 'Owner', 'Wire', 'Endpoints', 'Traffic'] as const;
+const SERVICE_TITLES = ['Service', 'Owner', 'Wire', 'Endpoints', 'Traffic'] as const;
 /** The section titles when doctor traces a static VIP (`[[address]]`), which has neither a Service nor endpoints. */
 const STATIC_TITLES = ['Configuration', 'Owner', 'Wire', 'Health', 'Traffic'] as const;
 const NO_VIP = 'there is no VIP to check';
@@ -31,7 +31,7 @@ export async function tracePath(socket: string, subject: string): Promise<readon
     if (!(error instanceof LbdError)) throw error;
     const isRefusal = error.code === 'control.request-refused';
     const remedy = isRefusal ? 'kubectl get services -A' : 'lbctl doctor';
-    return withSkippedRest([sectionWith('Service', finding('error', errorText(error), remedy))], NO_VIP);
+    return withRemainingSkipped([sectionWith('Service', finding('error', errorText(error), remedy))], NO_VIP);
   }
   const address = addressToTrace(explanation);
   const [first] = explanation.services;
@@ -39,14 +39,14 @@ export async function tracePath(socket: string, subject: string): Promise<readon
   if (address !== undefined && first !== undefined && !first.name.includes('/'))
     return traceStatic(socket, first, address, explanation);
   const service = diagnoseStatus(explanation, address);
-  if (address === undefined || service.findings.some(isError)) return withSkippedRest([service], NO_VIP);
+  if (address === undefined || service.findings.some(isError)) return withRemainingSkipped([service], NO_VIP);
   const owner = diagnoseOwner(address, explanation);
   const endpoints = diagnoseEndpoints(explanation.services);
   // The VIP has no owner. Still show the endpoints: with externalTrafficPolicy Local, their absence may be the cause.
   if (owner.findings.some(isError))
-    return withSkippedRest([service, owner, endpoints], `${address.ip} has no owner`);
+    return withRemainingSkipped([service, owner, endpoints], `${address.ip} has no owner`);
   const firstSections = [service, owner, await probe(socket, address), endpoints];
-  if (endpoints.findings.some(isError)) return withSkippedRest(firstSections, 'no pod would answer');
+  if (endpoints.findings.some(isError)) return withRemainingSkipped(firstSections, 'no pod would answer');
   const tests = await testPorts(address.ip, explanation.services);
   return [...firstSections, diagnoseTraffic(address.ip, tests, explanation.proxy)];
 }
@@ -70,10 +70,10 @@ async function traceStatic(
   const owner = diagnoseOwner(address, explanation);
   const check = diagnoseCheck(entry, explanation.host);
   if (owner.findings.some(isError))
-    return withSkippedRest([configured, owner, check], `${ip} has no owner`, STATIC_TITLES);
+    return withRemainingSkipped([configured, owner, check], `${ip} has no owner`, STATIC_TITLES);
   const firstSections = [configured, owner, await probe(socket, address), check];
   if (check.findings.some(isError))
-    return withSkippedRest(firstSections, 'no server would answer', STATIC_TITLES);
+    return withRemainingSkipped(firstSections, 'no server would answer', STATIC_TITLES);
   const title = 'Traffic';
   if (entry.check === undefined)
     return [...firstSections, { title, cause: 'without a health check, no port is known' }];
@@ -115,10 +115,10 @@ function isRouted({ local, owner }: AddressExplanation): boolean {
   return local?.kind === 'virtual' || (local === undefined && owner === undefined);
 }
 
-function withSkippedRest(
+function withRemainingSkipped(
   diagnoses: readonly Diagnosis[],
   cause: string,
-  titles: readonly string[] = TITLES,
+  titles: readonly string[] = SERVICE_TITLES,
 ): readonly Diagnosis[] {
   const rest = titles.filter((title) => !diagnoses.some((done) => done.title === title));
   return [...diagnoses, ...rest.map((title) => ({ title, cause }))];
@@ -159,14 +159,14 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
   const healthyDiagnosis = (summary: string) => ({ title, summary, findings });
   if (why === undefined && address.ofHost?.name !== undefined)
     return healthyDiagnosis(`${address.ofHost.name}: it is the host's own address`);
-  const hosts = isRouted(address) ? hostsOf(address, host) : undefined;
+  const hosts = isRouted(address) ? hostsText(address, host) : undefined;
   if (why !== undefined && services.every(({ isIdle }) => isIdle === true))
     return healthyDiagnosis(`routed, on ${hosts}; ${why}`);
   if (why !== undefined && services.every(({ isLeftToOthers }) => isLeftToOthers === true))
     return sectionWith(title, ...findings, finding('unseen', `cannot tell which host serves ${ip}: ${why}`));
   // True if other hosts are known to serve this routed VIP. It is then no error that this host does not serve it yet.
-  const isElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
-  if (why !== undefined && (!isElsewhere || local?.state === 'held'))
+  const isServedElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
+  if (why !== undefined && (!isServedElsewhere || local?.state === 'held'))
     return sectionWith(title, finding('error', why, `lbctl explain ${ip}`));
   if (isRouted(address)) return healthyDiagnosis(`routed, on ${hosts ?? 'other hosts'}`);
   if (!gossips || owner === undefined) return healthyDiagnosis(`${host}, without gossip`);
@@ -175,7 +175,7 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
 }
 
 /** Returns a text that lists the hosts on which a routed VIP is configured; undefined if this host knows none. */
-function hostsOf({ local, members }: AddressExplanation, host: string): string | undefined {
+function hostsText({ local, members }: AddressExplanation, host: string): string | undefined {
   const others = members.filter(({ name, role }) => role !== 'ineligible' && name !== host);
   const locations = [
     ...(local?.state === 'held' ? [`${local.interface} of this host`] : []),

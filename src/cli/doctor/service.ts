@@ -33,7 +33,7 @@ export function diagnoseService(
     return { title, summary: '', findings: [unavailableFinding(daemon, unit, startupError)] };
   const { host, lbd } = daemon.status;
   const age = `active for ${formatAge(host.uptimeMs)}`;
-  const hasNoCrashes = unit.ok && unit.value.exits?.length === 0;
+  const hasNoCrashes = unit.ok && unit.value.exitMessages?.length === 0;
   // With less than a day of uptime and no crash, lbd was started by hand or at boot, so claim only that it did not crash.
   const stabilityText = host.uptimeMs >= DAY_MS ? 'no restart in the last day' : 'no crash in the last day';
   return {
@@ -53,23 +53,27 @@ function unavailableFinding(
   if (startupError !== undefined)
     return finding('error', `${NOT_RUNNING}: ${startupError.text}`, startupError.remedy);
   if (!unit.ok) return finding('error', NOT_RUNNING, 'systemctl status lbd');
-  const { active, result, exits } = unit.value;
-  if (active === 'inactive' && result === 'success')
+  const { activeState, result, exitMessages } = unit.value;
+  if (activeState === 'inactive' && result === 'success')
     return finding('error', `${NOT_RUNNING}: it was stopped`, 'systemctl start lbd');
-  const exitText = exits?.at(-1) ?? `its unit is ${active}, with the result ${result}`;
+  const exitText = exitMessages?.at(-1) ?? `its unit is ${activeState}, with the result ${result}`;
   return finding('error', `${NOT_RUNNING}: ${exitText}`, LOG_COMMAND);
 }
 
 function restarts(unit: Result<UnitState, string>): readonly Finding[] {
   if (!unit.ok) return [];
-  const { exits, restarts: count } = unit.value;
+  const { exitMessages, restarts: count } = unit.value;
   const remedy = 'journalctl -u lbd --since=-24h';
-  if (exits === undefined)
+  if (exitMessages === undefined)
     return count === 0 ? [] : [finding('warning', `systemd restarted lbd ${timesText(count)}`, remedy)];
-  const last = exits.at(-1);
+  const last = exitMessages.at(-1);
   if (last === undefined) return [];
   return [
-    finding('warning', `lbd exited unexpectedly ${timesText(exits.length)} in the last day: ${last}`, remedy),
+    finding(
+      'warning',
+      `lbd exited unexpectedly ${timesText(exitMessages.length)} in the last day: ${last}`,
+      remedy,
+    ),
   ];
 }
 

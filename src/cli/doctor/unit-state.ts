@@ -12,14 +12,14 @@ const MAX_OUTPUT_BYTES = 1 << 20;
 const PROCESS_EXIT_MESSAGE_ID = '98e322203f7a4ed290d09fe03c09fe15';
 
 export type UnitState = {
-  /** systemd's ActiveState: `active`, `activating`, `failed` or `inactive`. */
-  readonly active: string;
+  /** systemd's ActiveState: `activeState`, `activating`, `failed` or `inactive`. */
+  readonly activeState: string;
   /** systemd's Result: `success`, `exit-code`, `signal` or `watchdog`. */
   readonly result: string;
   /** How often systemd has restarted lbd since the last manual start. */
   readonly restarts: number;
   /** The messages about lbd's unexpected exits in the last day, oldest first; undefined if this user may not read the journal. */
-  readonly exits: readonly string[] | undefined;
+  readonly exitMessages: readonly string[] | undefined;
 };
 
 /** Runs a program, and resolves with its stdout and stderr or with the error message. Never rejects. */
@@ -52,10 +52,10 @@ export async function unitState(run: RunProgram): Promise<Result<UnitState, stri
   );
   if (values.get('LoadState') !== 'loaded') return fail(`systemd has no unit ${UNIT}`);
   return ok({
-    active: values.get('ActiveState') ?? 'unknown',
+    activeState: values.get('ActiveState') ?? 'unknown',
     result: values.get('Result') ?? 'unknown',
     restarts: Number(values.get('NRestarts') ?? 0),
-    exits: journal.ok ? exitMessagesIn(journal.value) : undefined,
+    exitMessages: journal.ok ? exitMessagesIn(journal.value) : undefined,
   });
 }
 

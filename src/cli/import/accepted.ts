@@ -1,6 +1,6 @@
 import { parseConfig } from '../../config/parse.ts';
 import type { ConfigProblem } from '../../config/types.ts';
-import { WITHHOLD_REST } from './bgp-rules.ts';
+import { WITHHOLD_ALL_RULE } from './bgp-rules.ts';
 import { disablePool } from './serving.ts';
 import { renderTables } from './toml.ts';
 import type { Tables } from './types.ts';
@@ -12,7 +12,7 @@ const MAX_CONFIG_BYTES = 1 << 20;
 const WIDEST_PROJECT_TITLE = 'kube-vip';
 
 /** Validates the imported configuration with lbd's own parser. Each rejected TOML table is reported, and dropped or made safer. */
-export function acceptedTables(tables: Tables, warnings: ImportWarnings): Tables {
+export function validateTables(tables: Tables, warnings: ImportWarnings): Tables {
   for (const { origin } of tables.pool.slice(MAX_POOLS))
     warnings.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
   let current: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
@@ -59,9 +59,9 @@ function stripLineNumbers(message: string): string {
 function shrinkTables(tables: Tables, warnings: ImportWarnings): Tables {
   const { pool, bgp } = tables;
   const reason = `because lbd reads at most ${MAX_CONFIG_BYTES >> 20} MiB of configuration`;
-  if (bgp?.advertise.some((rule) => rule !== WITHHOLD_REST)) {
+  if (bgp?.advertise.some((rule) => rule !== WITHHOLD_ALL_RULE)) {
     warnings.add('[[bgp.advertise]]', '', `all routes are withheld, ${reason}`);
-    return { ...tables, bgp: { ...bgp, advertise: [WITHHOLD_REST] } };
+    return { ...tables, bgp: { ...bgp, advertise: [WITHHOLD_ALL_RULE] } };
   }
   const keptCount = pool.length >> 1;
   const dropped = pool.length > 0 ? pool.slice(keptCount) : (bgp?.peer ?? []);
@@ -102,7 +102,7 @@ function withoutRejected(
       : pools.map((table) => disablePool(table, 'its interfaces are left out', warnings)),
     bgp:
       bgp && peer.length > 0
-        ? { ...bgp, peer, advertise: areRulesValid ? bgp.advertise : [WITHHOLD_REST] }
+        ? { ...bgp, peer, advertise: areRulesValid ? bgp.advertise : [WITHHOLD_ALL_RULE] }
         : undefined,
   };
 }

@@ -19,7 +19,7 @@ import {
 import type { NumberRange } from '../../lib/number-ranges.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Aggregate, PoolTable } from './types.ts';
-import type { Fields, ImportWarnings } from './warnings.ts';
+import type { FieldReader, ImportWarnings } from './warnings.ts';
 
 /**
  * Validates a pool's CIDR, range or IP. Clears the host bits of a CIDR such as 192.0.2.10/24, which other projects accept but lbd does not.
@@ -51,13 +51,13 @@ function hostBitsNote(text: string): string | undefined {
 }
 
 /** Makes a pool's address ranges disjoint, by removing from each the addresses that an earlier one already has. */
-export function distinctEntries(entries: readonly string[]): readonly string[] {
+export function disjointRanges(entries: readonly string[]): readonly string[] {
   const seen = new AddressSet();
   return entries.flatMap((entry) => seen.add(entry));
 }
 
 /** Returns the valid CIDRs, ranges and IPs among `texts`. Each invalid one produces a warning about the source field `key`. */
-export function entriesOf(fields: Fields, key: string, texts: readonly string[]): readonly string[] {
+export function validRangesOf(fields: FieldReader, key: string, texts: readonly string[]): readonly string[] {
   return texts.flatMap((text) => {
     const entry = normalizeEntry(text);
     const note = entry.ok ? hostBitsNote(text) : undefined;
@@ -82,7 +82,7 @@ export function familiesOf(addresses: readonly string[]): readonly Family[] {
 }
 
 /** The shortest and longest prefix length that lbd accepts for an aggregate. A full-length prefix means host routes. */
-export const LENGTH_LIMITS: Readonly<Record<Family, readonly [number, number]>> = {
+export const AGGREGATE_LENGTH_LIMITS: Readonly<Record<Family, readonly [number, number]>> = {
   v4: [8, 31],
   v6: [16, 127],
 };
@@ -91,7 +91,7 @@ export const LENGTH_LIMITS: Readonly<Record<Family, readonly [number, number]>> 
 export function aggregateOf(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
   const families = familiesOf(addresses);
   const [v4, v6] = (['v4', 'v6'] as const).map((family) => {
-    const [min, max] = LENGTH_LIMITS[family];
+    const [min, max] = AGGREGATE_LENGTH_LIMITS[family];
     const length = lengths[family];
     return families.includes(family) && length !== undefined && length >= min && length <= max
       ? length
@@ -101,7 +101,10 @@ export function aggregateOf(addresses: readonly string[], lengths: Aggregate): A
 }
 
 /** Removes address overlaps and duplicate names between pools. Pools for named namespaces take precedence, then those with selectors. */
-export function separatePools(pools: readonly PoolTable[], warnings: ImportWarnings): readonly PoolTable[] {
+export function removePoolOverlaps(
+  pools: readonly PoolTable[],
+  warnings: ImportWarnings,
+): readonly PoolTable[] {
   const usedAddresses = new AddressSet();
   const names = new Set<string>();
   const separated = new Map<PoolTable, PoolTable>();
@@ -110,7 +113,7 @@ export function separatePools(pools: readonly PoolTable[], warnings: ImportWarni
       warnings.add(pool.origin, '', `left out, because another pool is also named "${pool.name}"`);
       continue;
     }
-    const distinct = distinctEntries(pool.addresses);
+    const distinct = disjointRanges(pool.addresses);
     const addresses = distinct.flatMap((entry) => usedAddresses.add(entry));
     if (addresses.join() !== distinct.join()) {
       const outcome = addresses.length === 0 ? 'and none remain' : 'which keeps them';

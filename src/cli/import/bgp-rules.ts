@@ -10,14 +10,14 @@ import type { AdvertiseTable, Resource } from './types.ts';
 import type { ImportWarnings } from './warnings.ts';
 
 /** The routes that a rule matches: those of certain pools and Services, sent from certain nodes to certain peers. */
-export type Scope = {
+export type RouteScope = {
   readonly pools: ReadonlySet<string>;
   readonly peers: ReadonlySet<string>;
   readonly nodes: Selection;
   readonly services: Selection;
 };
 
-export type Rule = Scope & {
+export type Rule = RouteScope & {
   readonly origins: readonly string[];
   readonly communities: readonly string[];
   readonly localPref?: number | undefined;
@@ -27,7 +27,7 @@ export type Rule = Scope & {
   readonly family?: AdvertiseTable['family'];
 };
 
-export type Inventory = Pick<Scope, 'pools' | 'peers'> & {
+export type ImportedNames = Pick<RouteScope, 'pools' | 'peers'> & {
   /** The iBGP peers, which receive LOCAL_PREF. */
   readonly internalPeers: ReadonlySet<string>;
   readonly nodes: readonly Resource[];
@@ -37,16 +37,16 @@ export type Inventory = Pick<Scope, 'pools' | 'peers'> & {
 export const MAX_RULES = 200;
 const MAX_COMMUNITIES = 32;
 /** How many of `MAX_RULES` are kept free for `withhold` rules, which suppress the routes of advertisements that did not fit. */
-const RESERVED_RULES = 10;
+const RESERVED_WITHHOLD_RULES = 10;
 /** After this many advertisements have needed more rules than lbd accepts, the import skips all further ones. */
-const MAX_OVERSIZED = 20;
+const MAX_OVERSIZED_ADVERTS = 20;
 const MAX_ORIGINS_SHOWN = 4;
 
-export const WITHHOLD_REST: AdvertiseTable = { origin: 'Nothing else was advertised.', withhold: true };
+export const WITHHOLD_ALL_RULE: AdvertiseTable = { origin: 'Nothing else was advertised.', withhold: true };
 
 export function advertiseTables(
   rules: readonly Rule[],
-  inventory: Inventory,
+  inventory: ImportedNames,
   warnings: ImportWarnings,
 ): readonly AdvertiseTable[] {
   const base: Rule = { ...inventory, nodes: EVERYTHING, services: EVERYTHING, origins: [], communities: [] };
@@ -56,8 +56,8 @@ export function advertiseTables(
   let list: readonly Rule[] = [base];
   let oversizedCount = 0;
   for (const rule of rules.filter(({ isWithheld }) => !isWithheld)) {
-    const next = oversizedCount < MAX_OVERSIZED ? addAdvertisement(list, rule) : undefined;
-    if (next !== undefined && sizeOf(next) <= MAX_RULES - RESERVED_RULES) {
+    const next = oversizedCount < MAX_OVERSIZED_ADVERTS ? addAdvertisement(list, rule) : undefined;
+    if (next !== undefined && sizeOf(next) <= MAX_RULES - RESERVED_WITHHOLD_RULES) {
       list = next;
       continue;
     }
@@ -71,7 +71,7 @@ export function advertiseTables(
     sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [mergeWithholding(withheld, base, warnings)];
   const tables = [...withholdRules, ...list].flatMap((rule) => tablesOf(rule, inventory));
   // The last rule matches all routes. Drop it if it sets nothing, since lbd advertises unmatched routes anyway.
-  const { origin: _, ...last } = tables.at(-1) ?? WITHHOLD_REST;
+  const { origin: _, ...last } = tables.at(-1) ?? WITHHOLD_ALL_RULE;
   return Object.values(last).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
 }
 
@@ -79,18 +79,21 @@ export function advertiseTables(
  * Returns a `withhold` rule for an advertisement that is not imported, if it has communities. Another rule might otherwise advertise
  * the same routes without them, for example without no-export.
  */
-export function withholdingRulesFor(rule: Rule, mayRestrict = rule.communities.length > 0): readonly Rule[] {
-  return mayRestrict ? [{ ...rule, isWithheld: true }] : [];
+export function withholdingRulesFor(
+  rule: Rule,
+  hasCommunities = rule.communities.length > 0,
+): readonly Rule[] {
+  return hasCommunities ? [{ ...rule, isWithheld: true }] : [];
 }
 
-export function consequenceFor(rule: Rule, mayRestrict = rule.communities.length > 0): string {
-  return mayRestrict
+export function consequenceFor(rule: Rule, hasCommunities = rule.communities.length > 0): string {
+  return hasCommunities
     ? 'its routes are withheld, so that none is advertised without its communities'
     : 'it is left out';
 }
 
 /** Returns the routes that two BGP rules both match, or `none`. Undefined if describing them needs too many label selectors. */
-export function overlapOf(left: Scope, right: Scope): Scope | 'none' | undefined {
+export function overlapOf(left: RouteScope, right: RouteScope): RouteScope | 'none' | undefined {
   if (left.pools.isDisjointFrom(right.pools) || left.peers.isDisjointFrom(right.peers)) return 'none';
   const nodes = intersection(left.nodes, right.nodes);
   const services = intersection(left.services, right.services);
@@ -100,7 +103,7 @@ export function overlapOf(left: Scope, right: Scope): Scope | 'none' | undefined
   return { pools: common('pools'), peers: common('peers'), nodes, services };
 }
 
-function contains(outer: Scope, inner: Scope): boolean {
+function contains(outer: RouteScope, inner: RouteScope): boolean {
   return (
     outer.pools.isSupersetOf(inner.pools) &&
     outer.peers.isSupersetOf(inner.peers) &&
@@ -124,7 +127,7 @@ function addAdvertisement(list: readonly Rule[], advertisement: Rule): readonly 
 }
 
 /** Combines two rules' attributes: the union of their communities, and the higher LOCAL_PREF. */
-function mergedAttributes(left: Rule, right: Rule): Omit<Rule, keyof Scope> {
+function mergedAttributes(left: Rule, right: Rule): Omit<Rule, keyof RouteScope> {
   const preferences = [left.localPref, right.localPref].filter((each) => each !== undefined);
   return {
     origins: [...new Set([...left.origins, ...right.origins])],
@@ -180,7 +183,7 @@ function mergeWithholding(rules: readonly Rule[], base: Rule, warnings: ImportWa
 /** Splits pool names into lists short enough for the `pools` key of one BGP rule. An undefined list stands for all pools. */
 function poolLists(
   pools: ReadonlySet<string>,
-  inventory: Inventory,
+  inventory: ImportedNames,
 ): readonly (readonly string[] | undefined)[] {
   if (pools.isSupersetOf(inventory.pools)) return [undefined];
   const names = [...pools];
@@ -188,8 +191,8 @@ function poolLists(
   return Array.from({ length }, (_, index) => names.slice(index * MAX_NAMES, (index + 1) * MAX_NAMES));
 }
 
-function tablesOf(rule: Rule, inventory: Inventory): readonly AdvertiseTable[] {
-  if (isCatchAll(rule)) return [WITHHOLD_REST];
+function tablesOf(rule: Rule, inventory: ImportedNames): readonly AdvertiseTable[] {
+  if (isCatchAll(rule)) return [WITHHOLD_ALL_RULE];
   const { origins, peers, communities, localPref } = rule;
   const moreSuffix = origins.length > MAX_ORIGINS_SHOWN ? [`${origins.length - MAX_ORIGINS_SHOWN} more`] : [];
   const attributes = {

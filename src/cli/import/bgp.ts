@@ -3,7 +3,7 @@
 import { formatCommunity, parseCommunity } from '../../config/community.ts';
 import { formatFineDuration, parseFineDuration } from '../../config/duration.ts';
 import { parseIp } from '../../lib/ip.ts';
-import type { Fields } from './warnings.ts';
+import type { FieldReader } from './warnings.ts';
 
 export const MAX_ASN = 4_294_967_294;
 export const MAX_PORT = 65_535;
@@ -19,7 +19,7 @@ export const ROUTER_ID_WARNING =
   'lbd chooses one for each host; to set it, write "router_id" in the file of that host';
 
 /** Reads a BGP peer's IP, which may have a /32 or /128 suffix. Rejects link-local addresses. */
-export function routerAddress(fields: Fields, key: string): string | undefined {
+export function routerAddress(fields: FieldReader, key: string): string | undefined {
   const text = fields.text(key);
   if (text === undefined) return undefined;
   const ip = parseIp(text.replace(/\/(?:32|128)$/, ''));
@@ -39,7 +39,7 @@ export function toPeerName(text: string, usedNames: Set<string>): string {
 }
 
 /** Returns the file in which the user must put a peer's BGP password, since the import never prints one. Undefined if it has none. */
-export function passwordFile(fields: Fields, key: string, peer: string): string | undefined {
+export function passwordFile(fields: FieldReader, key: string, peer: string): string | undefined {
   if (!fields.has(key)) return undefined;
   const file = `/etc/lbd/${peer.replaceAll(':', '-')}.password`;
   fields.warn(key, `write the password to ${file}, for root and the group lbd (mode 0640)`);
@@ -47,7 +47,7 @@ export function passwordFile(fields: Fields, key: string, peer: string): string 
 }
 
 /** Reads `hold_time` from a number of seconds or a Go duration. */
-export function holdTime(fields: Fields, key: string): string | undefined {
+export function holdTime(fields: FieldReader, key: string): string | undefined {
   const text = fields.text(key);
   const ms = text === undefined ? undefined : durationMs(text);
   if (text === undefined || (ms !== undefined && ms >= MIN_HOLD_MS && ms <= MAX_HOLD_MS))
@@ -57,7 +57,7 @@ export function holdTime(fields: Fields, key: string): string | undefined {
 }
 
 /** Clamps a BFD interval to lbd's limits and formats it as a `bfd` value. */
-export function bfdInterval(fields: Fields, key: string, ms: number): string {
+export function bfdInterval(fields: FieldReader, key: string, ms: number): string {
   const clampedMs = Math.min(Math.max(ms, MIN_BFD_MS), MAX_BFD_MS);
   if (clampedMs !== ms) fields.warn(key, `lbd takes 50ms to 10s, so ${formatFineDuration(clampedMs)} apply`);
   return formatFineDuration(clampedMs);
@@ -68,7 +68,7 @@ function durationMs(text: string): number | undefined {
 }
 
 /** Converts BGP communities to lbd's notation. An invalid one blocks the advertisement, because it may be an alias for no-export. */
-export function communitiesOf(fields: Fields, key: string, texts: readonly string[]): readonly string[] {
+export function communitiesOf(fields: FieldReader, key: string, texts: readonly string[]): readonly string[] {
   const communities = texts.flatMap((text) => {
     const number = /^\d{1,10}$/.test(text) && Number(text) <= MAX_U32 ? Number(text) : undefined;
     const community = number ?? parseCommunity(text);

@@ -18,24 +18,28 @@ import {
 } from './bgp.ts';
 import { exclusiveNodes, labelsOnly, simplifyFor } from './cilium-selectors.ts';
 import { interfaceName } from './interfaces.ts';
-import { type Advertisement, BOTH_FAMILIES, type Neighbour, type Routing, routingOf } from './routing.ts';
+import { type Advertisement, BOTH_FAMILIES, type ImportedPeer, type Routing, routingOf } from './routing.ts';
 import { selectorIn } from './selector-fields.ts';
 import { covers, EVERYTHING, matches, NOTHING, type Selection } from './selectors.ts';
 import type { SourcePool } from './serving.ts';
 import type { Aggregate, Labels, Resource } from './types.ts';
-import type { Fields, ImportWarnings } from './warnings.ts';
+import type { FieldReader, ImportWarnings } from './warnings.ts';
 
 /** An advertisement whose peers are not resolved yet. Without `pools`, it applies to all pools. */
 type Advert = Omit<Advertisement, 'pools' | 'peers' | 'nodes'> & { readonly pools?: readonly string[] };
 
 type FamilyAdvert = { readonly advert: Advert; readonly family: Family };
 
-type PeerWithAdverts = { readonly neighbour: Neighbour; readonly offers: readonly FamilyAdvert[] };
+type PeerWithAdverts = { readonly neighbour: ImportedPeer; readonly offers: readonly FamilyAdvert[] };
 
 /** A parsed CiliumBGPAdvertisement resource. */
-type AdvertObject = { readonly spec: Fields; readonly labels: Labels; readonly adverts: readonly Advert[] };
+type AdvertObject = {
+  readonly spec: FieldReader;
+  readonly labels: Labels;
+  readonly adverts: readonly Advert[];
+};
 
-const SERVICES_ONLY =
+const VIPS_ONLY_WARNING =
   'lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest';
 
 export function ciliumRouters(
@@ -53,7 +57,10 @@ export function ciliumRouters(
     ofKind('CiliumBGPPeerConfig').map((resource) => [resource.name, warnings.specOf(resource)]),
   );
   const peerNames = new Set<string>();
-  const routersOf = (kind: string, read: (spec: Fields, nodes: Selection) => readonly PeerWithAdverts[]) => {
+  const routersOf = (
+    kind: string,
+    read: (spec: FieldReader, nodes: Selection) => readonly PeerWithAdverts[],
+  ) => {
     const specs = ofKind(kind).map((resource) => warnings.specOf(resource));
     const nodes = exclusiveNodes(specs);
     return specs.flatMap((spec, index) => read(spec, nodes[index] ?? NOTHING));
@@ -96,19 +103,24 @@ export function ciliumRouters(
 function advertisementFor(
   advert: Advert,
   peers: Advertisement['peers'],
-  { table: { name, addresses }, audience = EVERYTHING }: SourcePool,
+  { table: { name, addresses }, allowedServices = EVERYTHING }: SourcePool,
   warnings: ImportWarnings,
 ): readonly Advertisement[] {
   if (advert.pools?.includes(name) === false) return [];
-  const selected = simplifyFor(audience, advert.services);
+  const selected = simplifyFor(allowedServices, advert.services);
   const services = labelsOnly(selected);
-  const lengths = aggregateWithin(addresses, advert.lengths ?? {}) ?? {};
-  if (JSON.stringify(aggregateOf(addresses, advert.lengths ?? {}) ?? {}) !== JSON.stringify(lengths)) {
+  const aggregateLengths = aggregateWithin(addresses, advert.aggregateLengths ?? {}) ?? {};
+  if (
+    JSON.stringify(aggregateOf(addresses, advert.aggregateLengths ?? {}) ?? {}) !==
+    JSON.stringify(aggregateLengths)
+  ) {
     const text = `its aggregate is larger than pool "${name}", so lbd advertises each VIP instead`;
     warnings.add(advert.origin, '', text);
   }
-  const isExpressible = covers(selected, services);
-  return [{ ...advert, pools: [name], peers, nodes: EVERYTHING, services, lengths, isExpressible }];
+  const selectsByLabelOnly = covers(selected, services);
+  return [
+    { ...advert, pools: [name], peers, nodes: EVERYTHING, services, aggregateLengths, selectsByLabelOnly },
+  ];
 }
 
 /** Returns the BGP aggregate prefix lengths for a pool, omitting one whose prefix would be larger than every range of the pool. */
@@ -127,7 +139,7 @@ const FAMILIES: ReadonlyMap<string, Family> = new Map([
 ]);
 
 /** Reads an AFI and SAFI. Returns no family unless they mean IPv4 or IPv6 unicast. */
-function familyIn(fields: Fields): readonly Family[] {
+function familyIn(fields: FieldReader): readonly Family[] {
   const family = FAMILIES.get(fields.text('afi') ?? '');
   if (fields.text('safi') === 'unicast' && family !== undefined) return [family];
   fields.skip('afi', 'left out, because lbd advertises only IPv4 and IPv6 unicast routes');
@@ -137,10 +149,10 @@ function familyIn(fields: Fields): readonly Family[] {
 // --- Cilium 1.16 and later ---
 
 function clusterRouters(
-  spec: Fields,
+  spec: FieldReader,
   nodes: Selection,
   peerNames: Set<string>,
-  peerConfigs: ReadonlyMap<string, Fields>,
+  peerConfigs: ReadonlyMap<string, FieldReader>,
   objects: readonly AdvertObject[],
 ): readonly PeerWithAdverts[] {
   return spec.tables('bgpInstances').flatMap((instance) => {
@@ -180,13 +192,13 @@ function clusterRouters(
         nodes,
         sources: config === undefined ? [peer] : [peer, config],
       };
-      return [{ neighbour, offers: config === undefined ? [] : offersOf(config, objects) }];
+      return [{ neighbour, offers: config === undefined ? [] : selectedAdvertsOf(config, objects) }];
     });
   });
 }
 
 /** Returns the advertisements that a CiliumBGPPeerConfig selects for each IP family. Ignores its settings that lbd does not need. */
-function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly FamilyAdvert[] {
+function selectedAdvertsOf(config: FieldReader, objects: readonly AdvertObject[]): readonly FamilyAdvert[] {
   config.ignore('ebgpMultihop');
   config.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
   config.table('timers').ignore('keepAliveTimeSeconds');
@@ -200,22 +212,22 @@ function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly Fa
 }
 
 /** Parses one Cilium advertisement. Returns nothing unless it covers LoadBalancer IPs. */
-function advertOf(fields: Fields): readonly Advert[] {
+function advertOf(fields: FieldReader): readonly Advert[] {
   if (fields.text('advertisementType') !== 'Service') {
-    fields.skip('advertisementType', SERVICES_ONLY);
+    fields.skip('advertisementType', VIPS_ONLY_WARNING);
     return [];
   }
   const service = fields.table('service');
   const addresses = service.texts('addresses');
-  const lengths = {
+  const aggregateLengths = {
     v4: service.number('aggregationLengthIPv4', 0, 32),
     v6: service.number('aggregationLengthIPv6', 0, 128),
   };
   if (!addresses.includes('LoadBalancerIP')) {
-    fields.skip('service', SERVICES_ONLY);
+    fields.skip('service', VIPS_ONLY_WARNING);
     return [];
   }
-  if (addresses.some((kind) => kind !== 'LoadBalancerIP')) service.warn('addresses', SERVICES_ONLY);
+  if (addresses.some((kind) => kind !== 'LoadBalancerIP')) service.warn('addresses', VIPS_ONLY_WARNING);
   if (!fields.isSet('selector')) {
     fields.skip('selector', 'left out, because without a selector it matches no Service');
     return [];
@@ -228,13 +240,13 @@ function advertOf(fields: Fields): readonly Advert[] {
       services: selectorIn(fields, 'selector', EVERYTHING),
       communities: listedCommunities(attributes.table('communities')),
       localPref: attributes.number('localPreference', 0, MAX_U32),
-      lengths,
+      aggregateLengths,
       hasCommunities: attributes.has('communities') || !attributes.isFullyParsed(),
     },
   ];
 }
 
-function listedCommunities(fields: Fields): readonly string[] {
+function listedCommunities(fields: FieldReader): readonly string[] {
   const keys = ['standard', 'wellKnown', 'large'];
   return [...new Set(keys.flatMap((key) => communitiesOf(fields, key, fields.texts(key))))];
 }
@@ -242,14 +254,14 @@ function listedCommunities(fields: Fields): readonly string[] {
 // --- Before Cilium 1.16 ---
 
 function policyRouters(
-  spec: Fields,
+  spec: FieldReader,
   nodes: Selection,
   peerNames: Set<string>,
   pools: readonly Resource[],
 ): readonly PeerWithAdverts[] {
   return spec.tables('virtualRouters').flatMap((router) => {
     for (const key of ['exportPodCIDR', 'podIPPoolSelector'])
-      if (router.has(key)) router.warn(key, SERVICES_ONLY);
+      if (router.has(key)) router.warn(key, VIPS_ONLY_WARNING);
     const ownAsn = router.number('localASN', 1, MAX_ASN);
     const selected = selectorIn(router, 'serviceSelector');
     if (!router.has('serviceSelector'))
@@ -292,19 +304,23 @@ function policyRouters(
 }
 
 /** True if a `virtualRouters` entry of a CiliumBGPPeeringPolicy advertises LoadBalancer IPs, which is the default. */
-function advertisesLoadBalancers(router: Fields): boolean {
+function advertisesLoadBalancers(router: FieldReader): boolean {
   const kinds = router.texts('serviceAdvertisements');
   const isIncluded = kinds.length === 0 || kinds.includes('LoadBalancerIP');
   if (!isIncluded)
     router.warn('serviceAdvertisements', 'has no LoadBalancerIP, so lbd advertises nothing to these routers');
-  else if (kinds.length > 1) router.warn('serviceAdvertisements', SERVICES_ONLY);
+  else if (kinds.length > 1) router.warn('serviceAdvertisements', VIPS_ONLY_WARNING);
   return isIncluded;
 }
 
 /** Converts one `advertisedPathAttributes` entry into a copy of `baseAdvert` with those attributes, for the pools it selects. */
-function withAttributes(fields: Fields, baseAdvert: Advert, pools: readonly Resource[]): readonly Advert[] {
+function withAttributes(
+  fields: FieldReader,
+  baseAdvert: Advert,
+  pools: readonly Resource[],
+): readonly Advert[] {
   if (fields.text('selectorType') !== 'CiliumLoadBalancerIPPool') {
-    fields.skip('selectorType', SERVICES_ONLY);
+    fields.skip('selectorType', VIPS_ONLY_WARNING);
     return [];
   }
   const selection = selectorIn(fields, 'selector');

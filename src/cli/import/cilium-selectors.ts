@@ -12,7 +12,7 @@ import {
   union,
 } from './selectors.ts';
 import type { PoolTable } from './types.ts';
-import type { Fields } from './warnings.ts';
+import type { FieldReader } from './warnings.ts';
 
 /** Pseudo-labels by which Cilium's Service selectors match the namespace and the name. */
 export const NAMESPACE_KEY = 'io.kubernetes.service.namespace';
@@ -31,9 +31,12 @@ const ALWAYS_TRUE: Selector = [NAMESPACE_KEY, NAME_KEY].map((key) => ({
   values: [],
 }));
 
-/** Drops the namespace and name conditions from a Service selection if they hold anyway for `audience`, the Services of a pool. */
-export function simplifyFor(audience: Selection, selection: Selection): Selection {
-  const implied = audience.map((selector) => [...selector.filter((each) => !isLabel(each)), ...ALWAYS_TRUE]);
+/** Drops the namespace and name conditions from a Service selection if they hold anyway for `poolServices`, the Services of a pool. */
+export function simplifyFor(poolServices: Selection, selection: Selection): Selection {
+  const implied = poolServices.map((selector) => [
+    ...selector.filter((each) => !isLabel(each)),
+    ...ALWAYS_TRUE,
+  ]);
   const satisfiable = selection.filter((selector) => intersection(implied, [selector])?.length !== 0);
   return union(
     satisfiable.map((selector) =>
@@ -47,14 +50,14 @@ export function labelsOnly(selection: Selection): Selection {
   return union(...selection.map((selector) => [selector.filter(isLabel)]));
 }
 
-type AudienceKeys = Pick<PoolTable, 'namespaces' | 'namespace_selector' | 'service_selector'>;
+type PoolSelectorKeys = Pick<PoolTable, 'namespaces' | 'namespace_selector' | 'service_selector'>;
 
 /**
  * Converts Cilium Service selectors to a pool's `namespaces`, `namespace_selector` and `service_selector`, ignoring Service names. A
  * pool has one namespace condition for all selectors, so the first selector's is used. `isComplete` is false if the others differ.
  */
-export function audienceKeys(selection: Selection): {
-  readonly keys: AudienceKeys;
+export function poolSelectorKeys(selection: Selection): {
+  readonly keys: PoolSelectorKeys;
   readonly isComplete: boolean;
 } {
   const namespacesOf = (selector: Selector): Selector => selector.filter(({ key }) => key === NAMESPACE_KEY);
@@ -79,7 +82,7 @@ export function audienceKeys(selection: Selection): {
 }
 
 /** Returns the nodes that only one Cilium BGP configuration selects, for each of them. Which one wins on other nodes is undefined. */
-export function exclusiveNodes(specs: readonly Fields[]): readonly Selection[] {
+export function exclusiveNodes(specs: readonly FieldReader[]): readonly Selection[] {
   const selections = specs.map((spec) => selectorIn(spec, 'nodeSelector'));
   return specs.map((spec, index) => {
     const selected = selections[index] ?? NOTHING;

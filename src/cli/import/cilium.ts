@@ -1,14 +1,14 @@
 import { parseRange } from '../../lib/ip.ts';
-import { entriesOf, networkAndBroadcastOf } from './addresses.ts';
+import { networkAndBroadcastOf, validRangesOf } from './addresses.ts';
 import { ciliumRouters } from './cilium-bgp.ts';
-import { audienceKeys, NAME_KEY, NAMESPACE_KEY, simplifyFor } from './cilium-selectors.ts';
+import { NAME_KEY, NAMESPACE_KEY, poolSelectorKeys, simplifyFor } from './cilium-selectors.ts';
 import { interfacePatterns } from './interfaces.ts';
 import type { Project } from './project.ts';
 import { selectorIn } from './selector-fields.ts';
 import { MATCHES_NOTHING, matches, type Selection, type Selector } from './selectors.ts';
-import { type Announcement, type SourcePool, servedPool } from './serving.ts';
+import { type Announcement, completePool, type SourcePool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
-import { type Fields, type ImportWarnings, isMapping, titleOf } from './warnings.ts';
+import { type FieldReader, type ImportWarnings, isMapping, titleOf } from './warnings.ts';
 
 /** Imports Cilium's LB IPAM pools, L2 announcement policies and BGP control plane. */
 export const CILIUM: Project = {
@@ -34,12 +34,12 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
     sourcePool(resource, spec, policies, warnings),
   );
   const routing = ciliumRouters(resources, pools, warnings);
-  return { pool: pools.map((pool) => servedPool(pool, routing, resources, warnings)), bgp: routing.bgp };
+  return { pool: pools.map((pool) => completePool(pool, routing, resources, warnings)), bgp: routing.bgp };
 }
 
 function sourcePool(
   resource: Resource,
-  spec: Fields,
+  spec: FieldReader,
   policies: readonly Announcement[],
   warnings: ImportWarnings,
 ): readonly SourcePool[] {
@@ -47,13 +47,13 @@ function sourcePool(
   // `blocks` was called `cidrs` until Cilium 1.14.
   const blocks = [...spec.tables('cidrs'), ...spec.tables('blocks')];
   const prefixes = blocks.flatMap((block) =>
-    entriesOf(block, 'cidr', block.has('cidr') ? [block.text('cidr') ?? ''] : []),
+    validRangesOf(block, 'cidr', block.has('cidr') ? [block.text('cidr') ?? ''] : []),
   );
   const ranges = blocks.flatMap((block) => {
     const [start, stop = start] = [block.text('start'), block.text('stop')];
     return start === undefined
       ? []
-      : entriesOf(block, 'start', [start === stop ? start : `${start}-${stop}`]);
+      : validRangesOf(block, 'start', [start === stop ? start : `${start}-${stop}`]);
   });
   const addresses = [...prefixes, ...ranges];
   if (addresses.length === 0) {
@@ -67,13 +67,13 @@ function sourcePool(
       'disabled',
       '"service_selector" matches no Service, so existing Services keep their VIPs and new ones get none',
     );
-  const audience = selectorIn(spec, 'serviceSelector');
+  const allowedServices = selectorIn(spec, 'serviceSelector');
   const keysFor = (services: Selection): Partial<PoolTable> => {
     const [first, second] = services;
     const selectsByName = services.flat().some(({ key }) => key === NAME_KEY);
     const reserve = first && !second && !isDisabled ? reservationOf(first, addresses) : undefined;
     const matchesNoService = isDisabled || (selectsByName && reserve === undefined);
-    const { keys, isComplete } = audienceKeys(services);
+    const { keys, isComplete } = poolSelectorKeys(services);
     if (selectsByName && reserve === undefined) {
       const text =
         'an lbd pool cannot select Services by name, so "service_selector" matches none: list new ones in [pool.reserve]';
@@ -97,16 +97,16 @@ function sourcePool(
     name,
     addresses,
     exclude: exclude.length === 0 ? undefined : exclude,
-    ...keysFor(audience),
+    ...keysFor(allowedServices),
   };
   return [
     {
       table,
       source: spec,
-      audience,
+      allowedServices,
       announcements: policies.map((policy) => ({
         ...policy,
-        services: simplifyFor(audience, policy.services),
+        services: simplifyFor(allowedServices, policy.services),
       })),
       restrictTo: keysFor,
       isAnnounced: ({ labels, namespace, name: service }, services) =>
@@ -116,7 +116,7 @@ function sourcePool(
 }
 
 /** True if Cilium allocates the first and last IP of each block. That is the default since 1.16, which only a `/v2` apiVersion proves. */
-function allocatesFirstAndLast({ body }: Resource, spec: Fields): boolean {
+function allocatesFirstAndLast({ body }: Resource, spec: FieldReader): boolean {
   if (spec.has('allowFirstLastIPs')) return spec.flag('allowFirstLastIPs');
   const isV2 = isMapping(body) && String(body['apiVersion']).endsWith('/v2');
   if (!isV2 && !spec.has('cidrs')) {
@@ -144,7 +144,7 @@ function reservationOf(selector: Selector, addresses: readonly string[]): PoolTa
     : { [`${namespace}/${name}`]: singleIps };
 }
 
-function announcementOf(spec: Fields): readonly Announcement[] {
+function announcementOf(spec: FieldReader): readonly Announcement[] {
   if (!spec.flag('loadBalancerIPs')) {
     spec.skip('loadBalancerIPs', 'left out, because this policy does not cover LoadBalancer IPs');
     return [];

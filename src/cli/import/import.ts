@@ -4,8 +4,8 @@ import { decodeText } from '../../lib/text/decode-text.ts';
 import type { CliIo } from '../cli-io.ts';
 import { inputName, readInput } from '../read-input.ts';
 import { plural, printable } from '../render/text.ts';
-import { acceptedTables } from './accepted.ts';
-import { separatePools } from './addresses.ts';
+import { validateTables } from './accepted.ts';
+import { removePoolOverlaps } from './addresses.ts';
 import { CILIUM } from './cilium.ts';
 import { KUBE_VIP } from './kube-vip.ts';
 import { METALLB } from './metallb.ts';
@@ -69,7 +69,7 @@ export function convert(project: Project, resources: readonly Resource[], warnin
     const text = `${plural(length, 'object')} of this kind ${length === 1 ? 'is' : 'are'} not imported`;
     warnings.add(type, '', text);
   }
-  return acceptedTables({ ...tables, pool: separatePools(tables.pool, warnings) }, warnings);
+  return validateTables({ ...tables, pool: removePoolOverlaps(tables.pool, warnings) }, warnings);
 }
 
 export function renderWarnings(warnings: readonly ImportWarning[]): string {

@@ -2,7 +2,7 @@
 
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
 import { type Atom, type Sequence, sequencesOf } from './name-expression.ts';
-import type { Fields } from './warnings.ts';
+import type { FieldReader } from './warnings.ts';
 
 /** An interface name of at most 15 characters (IFNAMSIZ), with wildcards. */
 const GLOB_PATTERN = /^[\w.@*?-]{1,15}$/;
@@ -14,19 +14,20 @@ const DIGITS = [...'0123456789'];
 /** `isExact` is false if the globs match a different set of names than the regular expression. */
 type Patterns = { readonly patterns: readonly string[]; readonly isExact: boolean };
 
-/** Converts an interface regex to globs, or returns undefined. With `isBrief`, or if there are too many globs, `?` stands for `[0-9]`. */
-export function patternsOf(expression: string, isBrief = false): Patterns | undefined {
+/** Converts an interface regex to globs, or returns undefined. With `allowsApproximation`, or if there are too many globs, `?` stands for `[0-9]`. */
+export function regexToGlobs(expression: string, allowsApproximation = false): Patterns | undefined {
   // Treat a plain name such as eth0 as exact, although as a regular expression it also matches veth0.
   if (/^[\w-]{0,14}\d$/.test(expression)) return { patterns: [expression], isExact: true };
-  const parts = sequencesOf(expression)?.map((sequence) => sequenceToGlobs(sequence, isBrief));
+  const parts = sequencesOf(expression)?.map((sequence) => sequenceToGlobs(sequence, allowsApproximation));
   if (parts === undefined || !parts.every((part) => part !== undefined)) return undefined;
   const patterns = [...new Set(parts.flatMap((part) => part.patterns))];
-  if (patterns.length > MAX_INTERFACES) return isBrief ? undefined : patternsOf(expression, true);
+  if (patterns.length > MAX_INTERFACES)
+    return allowsApproximation ? undefined : regexToGlobs(expression, true);
   const isValid = patterns.length > 0 && patterns.every((pattern) => GLOB_PATTERN.test(pattern));
   return isValid ? { patterns, isExact: parts.every((part) => part.isExact) } : undefined;
 }
 
-function sequenceToGlobs(sequence: Sequence, isBrief: boolean): Patterns | undefined {
+function sequenceToGlobs(sequence: Sequence, allowsApproximation: boolean): Patterns | undefined {
   const [start, end] = [
     sequence.findIndex((each) => each !== '^'),
     sequence.findLastIndex((each) => each !== '$'),
@@ -43,7 +44,7 @@ function sequenceToGlobs(sequence: Sequence, isBrief: boolean): Patterns | undef
   );
   const canBeExact = atoms.every(({ characters, repeats }) => !repeats || characters === 'any');
   const isExact =
-    canBeExact && (!atoms.some(isWideClass) || (!isBrief && countGlobs(exact) <= MAX_INTERFACES));
+    canBeExact && (!atoms.some(isWideClass) || (!allowsApproximation && countGlobs(exact) <= MAX_INTERFACES));
   const best = isExact
     ? exact
     : atoms.map((atom, index) => approximateAtom(atom, suffix === '' && index === atoms.length - 1));
@@ -88,18 +89,18 @@ function fitToNameLength(pattern: string): readonly string[] {
 
 /** Converts the regular expressions from `fields[key]` to globs, and warns if the result is inexact. */
 export function interfacePatterns(
-  fields: Fields,
+  fields: FieldReader,
   key: string,
   expressions: readonly string[],
 ): readonly string[] {
   const uniquePatterns = (results: readonly (Patterns | undefined)[]) => [
     ...new Set(results.flatMap((each) => each?.patterns ?? [])),
   ];
-  const exactResults = expressions.map((expression) => patternsOf(expression));
+  const exactResults = expressions.map((expression) => regexToGlobs(expression));
   const results =
     uniquePatterns(exactResults).length <= MAX_INTERFACES
       ? exactResults
-      : expressions.map((expression) => patternsOf(expression, true));
+      : expressions.map((expression) => regexToGlobs(expression, true));
   const patterns = uniquePatterns(results);
   if (patterns.length > MAX_INTERFACES || results.includes(undefined))
     fields.warn(
@@ -114,7 +115,7 @@ export function interfacePatterns(
   return patterns.slice(0, MAX_INTERFACES);
 }
 
-export function interfaceName(fields: Fields, key: string): string | undefined {
+export function interfaceName(fields: FieldReader, key: string): string | undefined {
   const name = fields.text(key);
   if (name === undefined || INTERFACE_NAME.test(name)) return name;
   fields.reject(key, 'expected the name of a network interface, at most 15 characters');
@@ -122,7 +123,7 @@ export function interfaceName(fields: Fields, key: string): string | undefined {
 }
 
 /** Reads the distinct, valid interface names in `fields[key]`. Returns undefined if the field is absent. */
-export function interfaceNames(fields: Fields, key: string): readonly string[] | undefined {
+export function interfaceNames(fields: FieldReader, key: string): readonly string[] | undefined {
   const names = [...new Set(fields.texts(key))];
   const valid = names.filter((name) => INTERFACE_NAME.test(name)).slice(0, MAX_INTERFACES);
   if (valid.length < names.length) {

@@ -1,11 +1,17 @@
 import { unsupportedAnnotations } from '../../lib/compat.ts';
 import { parseRange } from '../../lib/ip.ts';
-import { distinctEntries, entriesOf, networkAndBroadcastOf } from './addresses.ts';
+import { disjointRanges, networkAndBroadcastOf, validRangesOf } from './addresses.ts';
 import { interfaceName } from './interfaces.ts';
 import type { Project } from './project.ts';
 import { disablePool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
-import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD, titleOf } from './warnings.ts';
+import {
+  type FieldReader,
+  type ImportWarnings,
+  isMapping,
+  titleOf,
+  UNSUPPORTED_FIELD_REASON,
+} from './warnings.ts';
 
 /** Imports the ConfigMap of kube-vip-cloud-provider, kube-vip's allocator. Services are read only to warn about annotations. */
 export const KUBE_VIP: Project = { title: 'kube-vip', types: ['ConfigMap'], convert };
@@ -25,9 +31,9 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
     warnings.markRead(resource);
     const fields = warnings.fieldsOf(data, titleOf(resource), 'data');
     const tables = poolTables(fields, keys);
-    return fields.isUnderstood()
+    return fields.isSafeToImport()
       ? tables
-      : tables.map((table) => disablePool(table, NOT_UNDERSTOOD, warnings));
+      : tables.map((table) => disablePool(table, UNSUPPORTED_FIELD_REASON, warnings));
   });
   for (const service of resources.filter(({ type }) => type === 'Service')) {
     const warning = unsupportedAnnotations(service.annotations);
@@ -37,7 +43,7 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   return { pool: pools };
 }
 
-function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[] {
+function poolTables(data: FieldReader, keys: readonly string[]): readonly PoolTable[] {
   const names = new Set(keys.flatMap((key) => POOL_KEY.exec(key)?.[2] ?? []));
   const tables = [...names].flatMap((name) => poolTable(data, name));
   data.warnIfSet('search-order');
@@ -60,20 +66,21 @@ function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[]
   }
   // Find the namespaces with their own range or interface, which must not use the global pool. If their own pools do not ensure that
   // with `confine`, the global pool gets a `namespace_selector` that excludes them.
-  const exempt = keys.flatMap((key) => {
+  const namespacesWithOwnPool = keys.flatMap((key) => {
     const [, setting, name = GLOBAL] = /^(cidr|range|interface)-([-a-z0-9]+)$/.exec(key) ?? [];
     const isSameInterface = setting === 'interface' && data.text(key) === data.text(`interface-${GLOBAL}`);
     return name === GLOBAL || isSameInterface || (setting === 'range' && data.has(`cidr-${GLOBAL}`))
       ? []
       : [name];
   });
-  if (exempt.every((name) => tables.some((table) => table.name === name && table.confine))) return tables;
-  const selector = `kubernetes.io/metadata.name notin (${[...new Set(exempt)].join(',')})`;
+  if (namespacesWithOwnPool.every((name) => tables.some((table) => table.name === name && table.confine)))
+    return tables;
+  const selector = `kubernetes.io/metadata.name notin (${[...new Set(namespacesWithOwnPool)].join(',')})`;
   return tables.map((table) => (table.name === GLOBAL ? { ...table, namespace_selector: selector } : table));
 }
 
 /** Imports a namespace's pool or the global one. kube-vip uses the first of `cidr-NS`, `cidr-global`, `range-NS`, `range-global`. */
-function poolTable(data: Fields, name: string): readonly PoolTable[] {
+function poolTable(data: FieldReader, name: string): readonly PoolTable[] {
   const key = data.has(`cidr-${name}`) ? `cidr-${name}` : `range-${name}`;
   const isUnused = key.startsWith('range-') && data.has(`cidr-${GLOBAL}`);
   if (key.startsWith('cidr-') && data.has(`range-${name}`))
@@ -91,7 +98,7 @@ function poolTable(data: Fields, name: string): readonly PoolTable[] {
   }
   const entries = text.replace(/,\s*$/, '').split(',');
   const trimmed = entries.map((entry) => entry.trim());
-  const addresses = distinctEntries(entriesOf(data, key, trimmed));
+  const addresses = disjointRanges(validRangesOf(data, key, trimmed));
   if (addresses.length === 0) return [];
   const edgeIps = addresses.filter((entry) => !entry.includes(':')).flatMap(networkAndBroadcastOf);
   const exclude = data.flag('skip-end-ips-in-cidr') ? edgeIps : [];

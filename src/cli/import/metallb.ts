@@ -1,5 +1,5 @@
 import type { Family } from '../../lib/ip.ts';
-import { entriesOf, familiesOf } from './addresses.ts';
+import { familiesOf, validRangesOf } from './addresses.ts';
 import {
   bfdInterval,
   communitiesOf,
@@ -16,12 +16,12 @@ import { MAX_RULES } from './bgp-rules.ts';
 import { interfaceName, interfaceNames } from './interfaces.ts';
 import type { Project } from './project.ts';
 import { parseDocuments } from './read.ts';
-import { type Advertisement, BOTH_FAMILIES, type Neighbour, routingOf } from './routing.ts';
+import { type Advertisement, BOTH_FAMILIES, type ImportedPeer, routingOf } from './routing.ts';
 import { selectorIn, selectorsIn } from './selector-fields.ts';
 import { EVERYTHING, intersection, matches, NOTHING, type Selection, selectionText } from './selectors.ts';
-import { type Announcement, type SourcePool, servedPool } from './serving.ts';
+import { type Announcement, completePool, type SourcePool } from './serving.ts';
 import type { Labels, PoolTable, Resource, Tables } from './types.ts';
-import { type Fields, type ImportWarnings, isMapping, titleOf } from './warnings.ts';
+import { type FieldReader, type ImportWarnings, isMapping, titleOf } from './warnings.ts';
 
 /**
  * Imports MetalLB: the metallb.io v1beta1 and v1beta2 resources, the legacy AddressPool, and the ConfigMap of versions before 0.13.
@@ -47,11 +47,11 @@ type SourceObject = {
   readonly origin: string;
   readonly name: string;
   readonly labels: Labels;
-  readonly fields: Fields;
+  readonly fields: FieldReader;
 };
 
 /** A BGP peer, with the name that advertisements use for it and the address families of its session. */
-type Peer = { readonly name: string; readonly families: readonly Family[]; readonly neighbour: Neighbour };
+type Peer = { readonly name: string; readonly families: readonly Family[]; readonly neighbour: ImportedPeer };
 
 type L2Advert = Announcement & { readonly pools: readonly string[]; readonly hasServiceSelectors: boolean };
 
@@ -115,7 +115,7 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
     resources.filter(({ type }) => type === 'Node'),
     warnings,
   );
-  return { pool: pools.map((pool) => servedPool(pool, routing, resources, warnings)), bgp: routing.bgp };
+  return { pool: pools.map((pool) => completePool(pool, routing, resources, warnings)), bgp: routing.bgp };
 }
 
 /** Drops resources outside MetalLB's namespace, which it would not read. That namespace is inferred from the pools. */
@@ -143,12 +143,12 @@ function sourcePool(
   { fields, name, origin }: SourceObject,
   layer2: readonly L2Advert[],
 ): readonly SourcePool[] {
-  const addresses = entriesOf(fields, 'addresses', fields.texts('addresses'));
+  const addresses = validRangesOf(fields, 'addresses', fields.texts('addresses'));
   if (!fields.has('addresses')) fields.warn('addresses', 'expected addresses, got none');
   const allocation = fields.table('serviceAllocation');
   const namespaces = allocation.texts('namespaces');
   const namespaceSelection = selectorsIn(allocation, 'namespaceSelectors');
-  const audience = selectorsIn(allocation, 'serviceSelectors');
+  const allowedServices = selectorsIn(allocation, 'serviceSelectors');
   // Some MetalLB versions do not auto-assign from a pool whose `serviceAllocation` selects nothing.
   const selectsNothing =
     fields.has('serviceAllocation') &&
@@ -168,7 +168,7 @@ function sourcePool(
     auto_assign: fields.isOff('autoAssign') || selectsNothing ? (false as const) : undefined,
     namespaces: namespaces.length === 0 || selectsAllNamespaces ? undefined : namespaces,
     namespace_selector: namespaceSelector,
-    service_selector: selectionText(audience),
+    service_selector: selectionText(allowedServices),
   };
   const announcements = layer2.filter(({ pools }) => pools.includes(name));
   const isAnnounced = ({ labels, annotations }: Resource, services: Selection): boolean =>
@@ -177,7 +177,9 @@ function sourcePool(
       SHARING_ANNOTATIONS.some((key) => Object.hasOwn(annotations, key)) &&
       announcements.some((each) => each.hasServiceSelectors && matches(each.services, labels))
     );
-  return addresses.length === 0 ? [] : [{ table, source: fields, audience, announcements, isAnnounced }];
+  return addresses.length === 0
+    ? []
+    : [{ table, source: fields, allowedServices, announcements, isAnnounced }];
 }
 
 /** Returns a pool's sort key: the lowest priority comes first, and 0 or none comes last. */
@@ -188,7 +190,11 @@ function priorityOf({ fields }: SourceObject): number {
 // --- Advertisements ---
 
 /** Returns the names of the pools that an L2Advertisement or BGPAdvertisement selects. */
-function poolsOf(fields: Fields, pools: readonly SourceObject[], fallback: Selection): readonly string[] {
+function poolsOf(
+  fields: FieldReader,
+  pools: readonly SourceObject[],
+  fallback: Selection,
+): readonly string[] {
   const names = fields.texts('ipAddressPools');
   const hasSelectors = fields.has('ipAddressPoolSelectors');
   const selection = selectorsIn(fields, 'ipAddressPoolSelectors', fallback);
@@ -203,7 +209,7 @@ function poolsOf(fields: Fields, pools: readonly SourceObject[], fallback: Selec
 }
 
 function reportMissing(
-  fields: Fields,
+  fields: FieldReader,
   key: string,
   names: readonly string[],
   imported: readonly { readonly name: string }[],
@@ -272,7 +278,7 @@ function advertisementOf(
     communities: communitiesOf(fields, 'communities', communities),
     hasCommunities: fields.has('communities'),
     localPref: fields.number('localPref', 0, MAX_U32),
-    lengths: {
+    aggregateLengths: {
       v4: fields.number('aggregationLength', 0, 32) ?? 32,
       v6: fields.number('aggregationLengthV6', 0, 128) ?? 128,
     },
@@ -297,7 +303,8 @@ function conflictsOf(
     for (const other of adverts.slice(0, index).filter(({ localPref }) => localPref !== one.localPref)) {
       const [names = [], others = []] = [one, other].map(({ source }) => source?.texts('peers'));
       if (names.length > 0 && others.length > 0 && !names.some((name) => others.includes(name))) continue;
-      const isSameLength = (family: Family): boolean => one.lengths?.[family] === other.lengths?.[family];
+      const isSameLength = (family: Family): boolean =>
+        one.aggregateLengths?.[family] === other.aggregateLengths?.[family];
       const sharedPools = one.pools.filter(
         (name) => other.pools.includes(name) && families.get(name)?.some(isSameLength),
       );
@@ -369,7 +376,7 @@ function peerOf(
   return [];
 }
 
-function bfdOf(fields: Fields, profiles: ReadonlyMap<string, string>): string | undefined {
+function bfdOf(fields: FieldReader, profiles: ReadonlyMap<string, string>): string | undefined {
   const name = fields.text('bfdProfile');
   const interval = name === undefined ? undefined : profiles.get(name);
   if (name === undefined || interval !== undefined) return interval;
@@ -396,7 +403,7 @@ function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, stri
 // --- The legacy ConfigMap ---
 
 /** Parses MetalLB's legacy ConfigMap, which has the same fields as its custom resources, but in kebab-case. */
-function oldConfigOf(resource: Resource, warnings: ImportWarnings): readonly Fields[] {
+function oldConfigOf(resource: Resource, warnings: ImportWarnings): readonly FieldReader[] {
   const { type, name, body } = resource;
   const data = type === 'ConfigMap' && isMapping(body) ? body['data'] : undefined;
   const text = isMapping(data) ? data['config'] : undefined;
@@ -409,7 +416,7 @@ function oldConfigOf(resource: Resource, warnings: ImportWarnings): readonly Fie
   return [];
 }
 
-function oldObjects(config: Fields, key: string): readonly SourceObject[] {
+function oldObjects(config: FieldReader, key: string): readonly SourceObject[] {
   return config.tables(key).map((fields, index) => {
     const rawName = fields.text('name') ?? `peer${index + 1}`;
     const name = rawName.toLowerCase().replaceAll(/[^a-z0-9.-]+/g, '-');

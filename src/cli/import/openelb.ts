@@ -1,5 +1,5 @@
 import type { Family } from '../../lib/ip.ts';
-import { entriesOf, familiesOf } from './addresses.ts';
+import { familiesOf, validRangesOf } from './addresses.ts';
 import {
   holdTime,
   MAX_ASN,
@@ -12,12 +12,12 @@ import {
 } from './bgp.ts';
 import { interfaceName } from './interfaces.ts';
 import type { Project } from './project.ts';
-import { type Neighbour, routingOf } from './routing.ts';
+import { type ImportedPeer, routingOf } from './routing.ts';
 import { labelsIn, selectorIn } from './selector-fields.ts';
 import { EVERYTHING, MATCHES_NOTHING, selectionText } from './selectors.ts';
-import { type SourcePool, servedPool } from './serving.ts';
+import { completePool, type SourcePool } from './serving.ts';
 import type { Resource, Tables } from './types.ts';
-import { type Fields, type ImportWarnings, titleOf } from './warnings.ts';
+import { type FieldReader, type ImportWarnings, titleOf } from './warnings.ts';
 
 /** Imports OpenELB (formerly Porter): the network.kubesphere.io v1alpha1 and v1alpha2 resources. */
 export const OPENELB: Project = {
@@ -29,7 +29,7 @@ export const OPENELB: Project = {
 const DEFAULT_ANNOTATION = 'eip.openelb.kubesphere.io/is-default-eip';
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 
-type SourceObject = { readonly resource: Resource; readonly spec: Fields };
+type SourceObject = { readonly resource: Resource; readonly spec: FieldReader };
 
 function convert(resources: readonly Resource[], warnings: ImportWarnings): Tables {
   const objectsOf = (kind: string): readonly SourceObject[] =>
@@ -61,7 +61,7 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   };
   const neighbours = peers.map(({ neighbour }) => neighbour);
   const routing = routingOf(neighbours, [advertisement], pool, nodes, warnings);
-  return { pool: pools.map((each) => servedPool(each, routing, resources, warnings)), bgp: routing.bgp };
+  return { pool: pools.map((each) => completePool(each, routing, resources, warnings)), bgp: routing.bgp };
 }
 
 // --- Pools ---
@@ -98,7 +98,7 @@ function sourcePool({ resource, spec }: SourceObject): readonly SourcePool[] {
     spec.reject('interface', text);
   }
   const nic = isByRoute ? undefined : interfaceName(spec, 'interface');
-  const addresses = entriesOf(spec, 'address', [spec.text('address') ?? '']);
+  const addresses = validRangesOf(spec, 'address', [spec.text('address') ?? '']);
   if (addresses.length === 0) return [];
   const origin = titleOf(resource);
   const table = {
@@ -117,7 +117,7 @@ function sourcePool({ resource, spec }: SourceObject): readonly SourcePool[] {
 
 // --- BGP peers ---
 
-type BgpConf = { readonly spec: Fields; readonly asn: number | undefined };
+type BgpConf = { readonly spec: FieldReader; readonly asn: number | undefined };
 
 function configurationOf({ resource, spec }: SourceObject): readonly BgpConf[] {
   if (resource.name !== 'default') {
@@ -132,7 +132,7 @@ function configurationOf({ resource, spec }: SourceObject): readonly BgpConf[] {
   return [{ spec, asn: spec.number('as', 1, MAX_ASN) }];
 }
 
-type Peer = { readonly neighbour: Neighbour; readonly families: readonly Family[] };
+type Peer = { readonly neighbour: ImportedPeer; readonly families: readonly Family[] };
 
 function peerOf(
   { resource, spec }: SourceObject,
@@ -182,7 +182,7 @@ function peerOf(
   return [];
 }
 
-function familyIn(afiSafi: Fields): readonly Family[] {
+function familyIn(afiSafi: FieldReader): readonly Family[] {
   // ADD-PATH is unnecessary, because each host advertises its own path.
   afiSafi.ignore('addPaths', 'mpGracefulRestart');
   const config = afiSafi.table('config');

@@ -1,4 +1,4 @@
-import { MAX_PREFERENCES } from '../../lib/label-selector.ts';
+import { MAX_PREFER_SELECTORS } from '../../lib/label-selector.ts';
 import {
   covers,
   intersection,
@@ -21,25 +21,27 @@ export type Ranking = {
 };
 
 /**
- * Converts weighted node preferences to `prefer_nodes`, among the `allowed` nodes. lbd ranks a node by the first selector that
+ * Converts weighted node preferences to `prefer_nodes`, among the `allowedNodes` nodes. lbd ranks a node by the first selector that
  * matches, so each combination of preferences becomes a selector, sorted by total weight.
  */
-export function rankingOf(preferences: readonly Preference[], allowed: Selection): Ranking {
-  const distinguishing = preferences.filter(
-    ({ nodes }) => !covers(nodes, allowed) && intersection(nodes, allowed)?.length !== 0,
+export function rankingOf(preferences: readonly Preference[], allowedNodes: Selection): Ranking {
+  const relevantPreferences = preferences.filter(
+    ({ nodes }) => !covers(nodes, allowedNodes) && intersection(nodes, allowedNodes)?.length !== 0,
   );
-  const combined = combinationsOf(distinguishing);
-  if (combined !== undefined && combined.length <= MAX_PREFERENCES) {
+  const combined = combinationsOf(relevantPreferences);
+  if (combined !== undefined && combined.length <= MAX_PREFER_SELECTORS) {
     const hasTie = new Set(combined.map(({ score }) => score)).size < combined.length;
     const difference = hasTie ? 'where nodes have the same score, lbd prefers the earlier entry' : undefined;
     return { selectors: combined.map(({ selector }) => selectorText(selector)), difference };
   }
   const byWeight = sortByScore(
-    distinguishing.flatMap(({ weight, nodes }) => nodes.map((selector) => ({ score: weight, selector }))),
+    relevantPreferences.flatMap(({ weight, nodes }) =>
+      nodes.map((selector) => ({ score: weight, selector })),
+    ),
   );
   return {
-    selectors: byWeight.slice(0, MAX_PREFERENCES).map(({ selector }) => selectorText(selector)),
-    difference: `the sums of weights need more than ${MAX_PREFERENCES} entries, so only the highest weight of a node counts, among the ${MAX_PREFERENCES} highest`,
+    selectors: byWeight.slice(0, MAX_PREFER_SELECTORS).map(({ selector }) => selectorText(selector)),
+    difference: `the sums of weights need more than ${MAX_PREFER_SELECTORS} entries, so only the highest weight of a node counts, among the ${MAX_PREFER_SELECTORS} highest`,
   };
 }
 

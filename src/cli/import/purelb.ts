@@ -1,6 +1,6 @@
 import type { Family } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
-import { aggregateOf, entriesOf, familiesOf } from './addresses.ts';
+import { aggregateOf, familiesOf, validRangesOf } from './addresses.ts';
 import {
   holdTime,
   MAX_ASN,
@@ -12,7 +12,7 @@ import {
 } from './bgp.ts';
 import { interfaceName, interfaceNames, interfacePatterns } from './interfaces.ts';
 import type { Project } from './project.ts';
-import { type Neighbour, routingOf } from './routing.ts';
+import { type ImportedPeer, routingOf } from './routing.ts';
 import { selectorIn } from './selector-fields.ts';
 import {
   covers,
@@ -25,7 +25,7 @@ import {
 } from './selectors.ts';
 import { disablePool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
-import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './warnings.ts';
+import { type FieldReader, type ImportWarnings, isMapping, UNSUPPORTED_FIELD_REASON } from './warnings.ts';
 
 /** Imports PureLB: the purelb.io v1 and v2 resources, and the BGPConfiguration of its BGP daemon k8gobgp. */
 export const PURELB: Project = {
@@ -37,13 +37,13 @@ export const PURELB: Project = {
 /** The PureLB ServiceGroup that a Service gets if it requests none and its namespace has none. */
 const DEFAULT_GROUP = 'default';
 /** The most ranges that an lbd pool may have with `multi`, which gives a Service one VIP from each range. */
-const MAX_MULTI = 16;
+const MAX_MULTI_RANGES = 16;
 const DEFAULT_DUMMY = 'kube-lb0';
 
 type ServiceGroup = {
   readonly name: string;
   readonly origin: string;
-  readonly spec: Fields;
+  readonly spec: FieldReader;
   readonly namespaces: readonly string[];
   readonly isEnforced: boolean;
   /** True if this ServiceGroup is the default for its namespaces when several ServiceGroups list them. */
@@ -84,7 +84,7 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
     const nodes = spec.has('remote') ? agents.remoteNodes : agents.localNodes;
     if (nodes.length === 0) return disablePool(table, 'no imported LBNodeAgent announces it', warnings);
     const served = { ...table, node_selector: selectionText(nodes) };
-    return spec.isUnderstood() ? served : disablePool(served, NOT_UNDERSTOOD, warnings);
+    return spec.isSafeToImport() ? served : disablePool(served, UNSUPPORTED_FIELD_REASON, warnings);
   });
   const { interfaces, dummy } = agents;
   return {
@@ -97,7 +97,7 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
 
 // --- Pools ---
 
-function groupOf({ name, body }: Resource, spec: Fields): ServiceGroup {
+function groupOf({ name, body }: Resource, spec: FieldReader): ServiceGroup {
   return {
     name,
     origin: spec.resource,
@@ -117,11 +117,11 @@ function poolTable(group: ServiceGroup, groups: readonly ServiceGroup[]): readon
   const settings = spec.table(isRemote ? 'remote' : 'local');
   settings.warnIfSet('skipIPv6DAD');
   const ranges = rangesOf(settings);
-  const addresses = ranges.flatMap((range) => entriesOf(range, 'pool', [range.text('pool') ?? '']));
+  const addresses = ranges.flatMap((range) => validRangesOf(range, 'pool', [range.text('pool') ?? '']));
   if (addresses.length === 0) return [];
   const isMulti = settings.flag('multiPool');
-  if (isMulti && addresses.length > MAX_MULTI)
-    settings.warn('multiPool', `lbd allocates at most ${MAX_MULTI} VIPs to a Service`);
+  if (isMulti && addresses.length > MAX_MULTI_RANGES)
+    settings.warn('multiPool', `lbd allocates at most ${MAX_MULTI_RANGES} VIPs to a Service`);
   // The ServiceGroup is limited to its namespaces if any ServiceGroup with `enforceNamespaces` lists one of them.
   const isRestricted = groups.some(
     (other) => other.isEnforced && other.namespaces.some((namespace) => namespaces.includes(namespace)),
@@ -143,11 +143,11 @@ function poolTable(group: ServiceGroup, groups: readonly ServiceGroup[]): readon
       auto_assign: isAutoAssigned ? undefined : false,
       namespaces: servesAll || namespaces.length === 0 ? undefined : namespaces,
       confine: group.isEnforced || undefined,
-      multi: isMulti && hasSeveralRanges && addresses.length <= MAX_MULTI ? true : undefined,
+      multi: isMulti && hasSeveralRanges && addresses.length <= MAX_MULTI_RANGES ? true : undefined,
       order: settings.flag('balancePools') && hasSeveralRanges ? 'balanced' : undefined,
       aggregate: aggregateOf(addresses, {
-        v4: lengthOf('v4', ranges, isRemote),
-        v6: lengthOf('v6', ranges, isRemote),
+        v4: aggregateLengthOf('v4', ranges, isRemote),
+        v6: aggregateLengthOf('v6', ranges, isRemote),
       }),
     },
   ];
@@ -161,7 +161,7 @@ function groupFor(namespace: string, groups: readonly ServiceGroup[]): ServiceGr
 }
 
 /** Returns a PureLB ServiceGroup's address ranges. The oldest format has a single range, whose fields are at the top level. */
-function rangesOf(settings: Fields): readonly Fields[] {
+function rangesOf(settings: FieldReader): readonly FieldReader[] {
   const ranges = ['v4pool', 'v6pool'].flatMap((key) => [
     ...(settings.has(key) ? [settings.table(key)] : []),
     ...settings.tables(`${key}s`),
@@ -173,7 +173,11 @@ function rangesOf(settings: Fields): readonly Fields[] {
  * Returns the BGP aggregate length for a PureLB ServiceGroup: the longest `aggregation` among its ranges. `default` means the
  * subnet's length in a `remote` group. Any other group may be layer 2, which has no routes, so only an explicit length is used.
  */
-function lengthOf(family: 'v4' | 'v6', ranges: readonly Fields[], isRemote: boolean): number | undefined {
+function aggregateLengthOf(
+  family: 'v4' | 'v6',
+  ranges: readonly FieldReader[],
+  isRemote: boolean,
+): number | undefined {
   const lengths = ranges.flatMap((range) => {
     const subnet = range.text('subnet') ?? '';
     const aggregation = range.text('aggregation') ?? 'default';
@@ -192,7 +196,7 @@ function lengthOf(family: 'v4' | 'v6', ranges: readonly Fields[], isRemote: bool
 // --- Nodes and interfaces ---
 
 type Agent = {
-  readonly spec: Fields;
+  readonly spec: FieldReader;
   readonly nodes: Selection;
   /** The layer 2 interfaces; undefined selects the one with the default route. */
   readonly interfaces: readonly string[] | undefined;
@@ -217,11 +221,11 @@ function agentsOf(resources: readonly Resource[], warnings: ImportWarnings): Age
     .toSorted((left, right) => (keyOf(left) < keyOf(right) ? -1 : 1))
     .flatMap((resource) => agentOf(warnings.specOf(resource)))
     .toSorted((left, right) => Number(isGeneral(left)) - Number(isGeneral(right)));
-  const understood = agents.filter(({ spec }) => spec.isUnderstood());
+  const understood = agents.filter(({ spec }) => spec.isSafeToImport());
   const { interfaces, dummy = DEFAULT_DUMMY } =
     understood.find(isGeneral) ?? understood[0] ?? agents.at(-1) ?? {};
   for (const { spec } of agents.filter((agent) => !understood.includes(agent)))
-    warnings.add(spec.resource, '', `its nodes serve no pool, because ${NOT_UNDERSTOOD}`);
+    warnings.add(spec.resource, '', `its nodes serve no pool, because ${UNSUPPORTED_FIELD_REASON}`);
   const nodesWith = (key: 'interfaces' | 'dummy', value: unknown, kind: string): Selection =>
     agents.reduceRight((nodes, agent) => {
       const isSame = JSON.stringify(agent[key]) === JSON.stringify(value);
@@ -240,7 +244,7 @@ function agentsOf(resources: readonly Resource[], warnings: ImportWarnings): Age
   };
 }
 
-function agentOf(spec: Fields): readonly Agent[] {
+function agentOf(spec: FieldReader): readonly Agent[] {
   if (!spec.isSet('local')) {
     spec.skip('local', 'left out, because PureLB skips an agent without it');
     return [];
@@ -265,9 +269,9 @@ function agentOf(spec: Fields): readonly Agent[] {
 
 // --- BGP peers ---
 
-type Peer = { readonly neighbour: Neighbour; readonly families: readonly Family[] };
+type Peer = { readonly neighbour: ImportedPeer; readonly families: readonly Family[] };
 
-function peersOf(spec: Fields, dummy: string, peerNames: Set<string>): readonly Peer[] {
+function peersOf(spec: FieldReader, dummy: string, peerNames: Set<string>): readonly Peer[] {
   const global = spec.table('global');
   global.ignore('families', 'gracefulRestart', 'useMultiplePaths', 'nodeStatus', 'routerIDPool');
   global.warnIfSet('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
@@ -331,7 +335,7 @@ function peersOf(spec: Fields, dummy: string, peerNames: Set<string>): readonly 
   });
 }
 
-function familyIn(afiSafi: Fields): readonly Family[] {
+function familyIn(afiSafi: FieldReader): readonly Family[] {
   afiSafi.ignore('addPaths');
   afiSafi.warnIfSet('prefixLimit');
   const family = afiSafi.text('family');

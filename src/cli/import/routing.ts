@@ -3,20 +3,20 @@
 import { MAX_PEERS } from '../../config/schema/bgp-schema.ts';
 import { DNS_SUBDOMAIN } from '../../config/schema/schema-text.ts';
 import { FAMILY_NAMES, type Family } from '../../lib/ip.ts';
-import { aggregateOf, familiesOf, LENGTH_LIMITS } from './addresses.ts';
+import { AGGREGATE_LENGTH_LIMITS, aggregateOf, familiesOf } from './addresses.ts';
 import { advertiseTables, consequenceFor, type Rule, withholdingRulesFor } from './bgp-rules.ts';
 import { nodeKeys, remedyFor } from './selector-fields.ts';
 import { covers, EVERYTHING, NOTHING, type Selection, selectionText } from './selectors.ts';
 import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
-import { type Fields, type ImportWarnings, NOT_UNDERSTOOD } from './warnings.ts';
+import { type FieldReader, type ImportWarnings, UNSUPPORTED_FIELD_REASON } from './warnings.ts';
 
 /** An imported BGP peer. `ownAsn` is the host's ASN; `local_asn` is set only if it differs for this peer. */
-export type Neighbour = Omit<PeerTable, 'name' | keyof NodeKeys> & {
+export type ImportedPeer = Omit<PeerTable, 'name' | keyof NodeKeys> & {
   readonly name: string;
   readonly ownAsn: number | undefined;
   readonly nodes: Selection;
   /** The YAML mappings that define the peer. If one has an unknown or unsupported field, the peer is imported but used by no node. */
-  readonly sources: readonly Fields[];
+  readonly sources: readonly FieldReader[];
 };
 
 export type Advertisement = Omit<Rule, 'origins' | 'pools' | 'peers'> & {
@@ -25,26 +25,26 @@ export type Advertisement = Omit<Rule, 'origins' | 'pools' | 'peers'> & {
   /** The address families that each peer receives, by peer name. */
   readonly peers: ReadonlyMap<string, readonly Family[]>;
   /** The prefix lengths to which the advertisement aggregates routes; undefined to keep the pool's own. */
-  readonly lengths?: Aggregate | undefined;
+  readonly aggregateLengths?: Aggregate | undefined;
   /** False if the advertisement selects Services by namespace or name, which lbd's rules cannot. `services` may then match too many. */
-  readonly isExpressible?: boolean;
+  readonly selectsByLabelOnly?: boolean;
   /** True if the original advertisement lists BGP communities, even invalid ones. Defaults to whether `communities` is non-empty. */
   readonly hasCommunities?: boolean;
   /** The advertisement's YAML. If it has an unknown or unsupported field, it may match fewer routes than the other properties say. */
-  readonly source?: Fields;
+  readonly source?: FieldReader;
 };
 
 export type Routing = {
   readonly bgp: BgpTable | undefined;
   /** The pools that are advertised to some BGP peer, by name, each with its aggregate prefix lengths. */
-  readonly routed: ReadonlyMap<string, Aggregate | undefined>;
+  readonly aggregateByPool: ReadonlyMap<string, Aggregate | undefined>;
 };
 
 export const BOTH_FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 /** Builds `[bgp]` and the pools' aggregates. Call it after reading all input fields, since any unread field is treated as unknown. */
 export function routingOf(
-  importedPeers: readonly Neighbour[],
+  importedPeers: readonly ImportedPeer[],
   advertisements: readonly Advertisement[],
   pools: readonly PoolTable[],
   nodes: readonly Resource[],
@@ -53,26 +53,28 @@ export function routingOf(
   const neighbours = usablePeers(importedPeers, warnings);
   const asn = neighbours[0]?.ownAsn;
   if (asn === undefined) return withoutPeers(advertisements, pools, warnings);
-  const unparsed = new Set(advertisements.filter(({ source }) => source?.isUnderstood() === false));
+  const unsupportedAdverts = new Set(
+    advertisements.filter(({ source }) => source?.isSafeToImport() === false),
+  );
   const context = {
     neighbours,
-    unparsed,
+    unparsed: unsupportedAdverts,
     peersLacking: peersWithout(neighbours, advertisements),
     warnings,
   };
-  const routed = new Map<string, Aggregate | undefined>();
+  const aggregateByPool = new Map<string, Aggregate | undefined>();
   const rules = new Map(advertisements.map((each) => [each, [] as Rule[]]));
   // Skip pools with invalid names: lbd rejects them anyway, and in a BGP rule such a name could act as a wildcard pattern.
   for (const pool of pools.filter(({ name }) => DNS_SUBDOMAIN.test(name))) {
     const poolAdverts = advertisements.filter((each) => each.pools.includes(pool.name));
     const aggregate = chooseAggregate(
       pool,
-      poolAdverts.filter((each) => !unparsed.has(each) && !each.isWithheld),
+      poolAdverts.filter((each) => !unsupportedAdverts.has(each) && !each.isWithheld),
     );
     for (const advertisement of poolAdverts) {
       const newRules = rulesFor(advertisement, pool, aggregate, context);
       rules.get(advertisement)?.push(...newRules);
-      if (newRules.some(({ isWithheld }) => !isWithheld)) routed.set(pool.name, aggregate);
+      if (newRules.some(({ isWithheld }) => !isWithheld)) aggregateByPool.set(pool.name, aggregate);
     }
   }
   const ibgpPeers = neighbours.filter(
@@ -87,7 +89,7 @@ export function routingOf(
   };
   const advertise = advertiseTables(mergeByPool([...rules.values()].flat()), inventory, warnings);
   const peer = neighbours.map((neighbour) => peerTable(neighbour, asn, nodes, warnings));
-  return { bgp: { asn, peer, advertise }, routed };
+  return { bgp: { asn, peer, advertise }, aggregateByPool };
 }
 
 /**
@@ -100,7 +102,7 @@ function withoutPeers(
   warnings: ImportWarnings,
 ): Routing {
   const isUnrestricted = ({ source, nodes, services, hasCommunities, communities }: Advertisement): boolean =>
-    source?.isUnderstood() === true &&
+    source?.isSafeToImport() === true &&
     !source.has('peers') &&
     !(hasCommunities ?? communities.length > 0) &&
     covers(nodes, EVERYTHING) &&
@@ -111,17 +113,17 @@ function withoutPeers(
       : 'left out, because no peer is imported';
     if (each.source !== undefined) warnings.add(each.origin, '', text);
   }
-  const routed = pools.flatMap((pool) => {
+  const aggregateByPool = pools.flatMap((pool) => {
     const poolAdverts = advertisements.filter((each) => each.pools.includes(pool.name));
     return poolAdverts.length > 0 && poolAdverts.every(isUnrestricted)
       ? [[pool.name, chooseAggregate(pool, poolAdverts)] as const]
       : [];
   });
-  return { bgp: undefined, routed: new Map(routed) };
+  return { bgp: undefined, aggregateByPool: new Map(aggregateByPool) };
 }
 
-function usablePeers(neighbours: readonly Neighbour[], warnings: ImportWarnings): readonly Neighbour[] {
-  const accepted: Neighbour[] = [];
+function usablePeers(neighbours: readonly ImportedPeer[], warnings: ImportWarnings): readonly ImportedPeer[] {
+  const accepted: ImportedPeer[] = [];
   for (const neighbour of neighbours) {
     const { origin, ownAsn } = neighbour;
     if (ownAsn === undefined) warnings.add(origin, '', 'left out, because it has no local ASN');
@@ -133,17 +135,17 @@ function usablePeers(neighbours: readonly Neighbour[], warnings: ImportWarnings)
 }
 
 function peerTable(
-  neighbour: Neighbour,
+  neighbour: ImportedPeer,
   asn: number,
   allNodes: readonly Resource[],
   warnings: ImportWarnings,
 ): PeerTable {
   const { ownAsn, name, local_asn: localAsn = ownAsn, nodes, sources, ...rest } = neighbour;
-  const isUnderstood = sources.every((fields) => fields.isUnderstood());
+  const isUnderstood = sources.every((fields) => fields.isSafeToImport());
   if (nodes.length === 0)
     warnings.add(rest.origin, '', 'no node uses this peer, because its selectors match none');
   else if (!isUnderstood) {
-    const text = `no node uses this peer, because ${NOT_UNDERSTOOD}. To use it, ${remedyFor(selectionText(nodes))}`;
+    const text = `no node uses this peer, because ${UNSUPPORTED_FIELD_REASON}. To use it, ${remedyFor(selectionText(nodes))}`;
     warnings.add(rest.origin, '', text);
   }
   return {
@@ -163,13 +165,13 @@ function chooseAggregate(pool: PoolTable, advertisements: readonly Advertisement
   const exported = advertisements.find(
     ({ communities }) => !communities.some((one) => NO_EXPORT_COMMUNITIES.includes(one)),
   );
-  const lengths = (exported ?? advertisements[0])?.lengths;
-  return lengths === undefined ? pool.aggregate : aggregateOf(pool.addresses, lengths);
+  const aggregateLengths = (exported ?? advertisements[0])?.aggregateLengths;
+  return aggregateLengths === undefined ? pool.aggregate : aggregateOf(pool.addresses, aggregateLengths);
 }
 
 /** For each IP family, returns the peers that no advertisement sends it to. lbd would send them both families unless a rule prevents it. */
 function peersWithout(
-  neighbours: readonly Neighbour[],
+  neighbours: readonly ImportedPeer[],
   advertisements: readonly Advertisement[],
 ): Readonly<Record<Family, ReadonlySet<string>>> {
   const peersLacking = (family: Family) => {
@@ -181,7 +183,7 @@ function peersWithout(
 }
 
 type RoutingContext = {
-  readonly neighbours: readonly Neighbour[];
+  readonly neighbours: readonly ImportedPeer[];
   readonly unparsed: ReadonlySet<Advertisement>;
   readonly peersLacking: Readonly<Record<Family, ReadonlySet<string>>>;
   readonly warnings: ImportWarnings;
@@ -192,9 +194,17 @@ function rulesFor(
   advertisement: Advertisement,
   pool: PoolTable,
   aggregate: Aggregate | undefined,
-  { neighbours, unparsed, peersLacking, warnings }: RoutingContext,
+  { neighbours, unparsed: unsupportedAdverts, peersLacking, warnings }: RoutingContext,
 ): readonly Rule[] {
-  const { origin, peers, lengths, source: _, isExpressible = true, hasCommunities, ...rest } = advertisement;
+  const {
+    origin,
+    peers,
+    aggregateLengths,
+    source: _,
+    selectsByLabelOnly = true,
+    hasCommunities,
+    ...rest
+  } = advertisement;
   const families = familiesOf(pool.addresses);
   const familyCount = (name: string): number =>
     families.filter((one) => peers.get(name)?.includes(one)).length;
@@ -208,9 +218,12 @@ function rulesFor(
   };
   if (targetPeers.length === 0 || rest.nodes.length === 0 || rest.services.length === 0) return [];
   if (rest.isWithheld) return [ruleFor(targetPeers)];
-  if (unparsed.has(advertisement)) return skipFor(targetPeers, NOT_UNDERSTOOD, hasCommunities);
-  if (!isExpressible) return skipFor(targetPeers, "lbd's rules cannot select Services by namespace or name");
-  const ownAggregate = lengths === undefined ? aggregate : aggregateOf(pool.addresses, lengths);
+  if (unsupportedAdverts.has(advertisement))
+    return skipFor(targetPeers, UNSUPPORTED_FIELD_REASON, hasCommunities);
+  if (!selectsByLabelOnly)
+    return skipFor(targetPeers, "lbd's rules cannot select Services by namespace or name");
+  const ownAggregate =
+    aggregateLengths === undefined ? aggregate : aggregateOf(pool.addresses, aggregateLengths);
   const differing = families.filter((family) => ownAggregate?.[family] !== aggregate?.[family]);
   if (differing.length > 0) {
     const reason = `pool "${pool.name}" has one prefix length in lbd, that of another advertisement`;
@@ -219,7 +232,8 @@ function rulesFor(
   if (
     families.some(
       (family) =>
-        ownAggregate?.[family] === undefined && (lengths?.[family] ?? 128) < LENGTH_LIMITS[family][0],
+        ownAggregate?.[family] === undefined &&
+        (aggregateLengths?.[family] ?? 128) < AGGREGATE_LENGTH_LIMITS[family][0],
     )
   )
     warnings.add(origin, '', 'lbd has no aggregate that short, and advertises each VIP instead');

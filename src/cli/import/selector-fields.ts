@@ -12,15 +12,15 @@ import {
   union,
 } from './selectors.ts';
 import type { NodeKeys, Resource } from './types.ts';
-import type { Fields } from './warnings.ts';
+import type { FieldReader } from './warnings.ts';
 
 /** Reads the label selector in `fields[key]`. A missing selector matches everything. */
-export function selectorIn(fields: Fields, key: string, fallback = NOTHING): Selection {
+export function selectorIn(fields: FieldReader, key: string, fallback = NOTHING): Selection {
   return selectorOf(fields.table(key), fallback);
 }
 
 /** Reads the list of label selectors in `fields[key]`. An empty list matches everything. */
-export function selectorsIn(fields: Fields, key: string, fallback = NOTHING): Selection {
+export function selectorsIn(fields: FieldReader, key: string, fallback = NOTHING): Selection {
   const tables = fields.tables(key);
   if (tables.length === 0) return fields.has(key) ? fallback : EVERYTHING;
   const selections = tables.map((table) => selectorOf(table, fallback));
@@ -30,13 +30,13 @@ export function selectorsIn(fields: Fields, key: string, fallback = NOTHING): Se
 }
 
 /** Reads `fields[key]` as labels that must all match. */
-export function labelsIn(fields: Fields, key: string): Selector {
+export function labelsIn(fields: FieldReader, key: string): Selector {
   return Object.entries(fields.labels(key)).flatMap(([name, value]) =>
     validateRequirement(fields, key, { key: name, operator: 'In', values: [value] }),
   );
 }
 
-function selectorOf(fields: Fields, fallback: Selection): Selection {
+function selectorOf(fields: FieldReader, fallback: Selection): Selection {
   const selector = [
     ...labelsIn(fields, 'matchLabels'),
     ...fields.tables('matchExpressions').flatMap(expressionOf),
@@ -45,7 +45,7 @@ function selectorOf(fields: Fields, fallback: Selection): Selection {
 }
 
 /** Reads one `matchExpressions` entry by the rules of metav1.LabelSelectorAsSelector(). */
-function expressionOf(fields: Fields): Selector {
+function expressionOf(fields: FieldReader): Selector {
   const [key = '', operator = ''] = [fields.text('key'), fields.text('operator')];
   const values = fields.texts('values');
   // Cilium's manual selects all Services this way. Import no selector, because one would turn BGP aggregates into host routes.
@@ -60,7 +60,7 @@ function expressionOf(fields: Fields): Selector {
   return [];
 }
 
-function validateRequirement(fields: Fields, field: string, requirement: Requirement): Selector {
+function validateRequirement(fields: FieldReader, field: string, requirement: Requirement): Selector {
   const { key, values } = requirement;
   // Reject characters of the selector syntax: a value such as "a,b" would parse below, but as two values.
   const isPlain = [key, ...values].every((text) => /^[-\w./]*$/.test(text));

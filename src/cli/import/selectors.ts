@@ -47,12 +47,12 @@ function setOf(values: readonly string[]): ReadonlySet<string> {
 }
 
 /** A placeholder for "any label value that no requirement lists". It is not a valid label value, so none can list it. */
-const UNLISTED = ' ';
+const UNLISTED_VALUE = ' ';
 
 /** True if some value of the label `key`, or its absence, meets all of the selector's requirements for that label. */
 function isSatisfiable(selector: Selector, key: string): boolean {
   const ofKey = selector.filter((each) => each.key === key);
-  const candidates = ofKey.find(({ operator }) => operator === 'In')?.values ?? [undefined, UNLISTED];
+  const candidates = ofKey.find(({ operator }) => operator === 'In')?.values ?? [undefined, UNLISTED_VALUE];
   return candidates.some((value) => ofKey.every((each) => allows(each, value)));
 }
 

@@ -31,7 +31,7 @@ import {
   union,
 } from './selectors.ts';
 import type { PoolTable, Resource } from './types.ts';
-import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './warnings.ts';
+import { type FieldReader, type ImportWarnings, isMapping, UNSUPPORTED_FIELD_REASON } from './warnings.ts';
 
 /** Where layer 2 VIPs are announced: each of these nodes may announce each of these Services on each of these interfaces. */
 type Layer2Scope = {
@@ -46,44 +46,44 @@ export type Announcement = Layer2Scope & {
   readonly origin: string;
   readonly preferences?: readonly Preference[];
   /** The announcement's YAML. If it has an unknown or unsupported field, the announcement is skipped. */
-  readonly source?: Fields;
+  readonly source?: FieldReader;
 };
 
 export type SourcePool = {
   readonly table: PoolTable;
   /** The pool's YAML. If it has an unknown or unsupported field, the pool is imported but served by no node. */
-  readonly source: Fields;
+  readonly source: FieldReader;
   readonly announcements: readonly Announcement[];
   /** The Services that may get VIPs from the pool. Defaults to all. */
-  readonly audience?: Selection;
+  readonly allowedServices?: Selection;
   /** Returns the TOML keys that restrict the pool to the given Services. Defaults to setting `service_selector`. */
-  readonly restrictTo?: (audience: Selection) => Partial<PoolTable>;
+  readonly restrictTo?: (allowedServices: Selection) => Partial<PoolTable>;
   /** True if the original load balancer would announce this Service, given the selectors `services`. Defaults to matching its labels. */
   readonly isAnnounced?: (service: Resource, services: Selection) => boolean;
 };
 
-/** The most layer 2 announcements that `scopeOf()` tries as the starting point for merging a pool's announcements. */
-const MAX_SEEDS = 16;
-const MAX_SHOWN = 5;
+/** The most layer 2 announcements that `mergeAnnouncements()` tries as the starting point for merging a pool's announcements. */
+const MAX_MERGE_STARTS = 16;
+const MAX_SERVICES_SHOWN = 5;
 
 /**
  * Completes an imported pool with the nodes, interfaces and Services for which it was announced or advertised. Call it after reading
  * all input fields, since any unread field is treated as unknown.
  */
-export function servedPool(
+export function completePool(
   pool: SourcePool,
-  { routed }: Pick<Routing, 'routed'>,
+  { aggregateByPool }: Pick<Routing, 'aggregateByPool'>,
   resources: readonly Resource[],
   warnings: ImportWarnings,
 ): PoolTable {
   const { name, origin } = pool.table;
-  const table = { ...pool.table, aggregate: routed.get(name) };
+  const table = { ...pool.table, aggregate: aggregateByPool.get(name) };
   const announcements = effectiveAnnouncements(pool, warnings);
-  const scope = scopeOf(announcements, pool.audience ?? EVERYTHING);
+  const scope = mergeAnnouncements(announcements, pool.allowedServices ?? EVERYTHING);
   const disable = (base: PoolTable, reason: string) => disablePool(base, reason, warnings);
   if (scope === undefined) {
-    if (!pool.source.isUnderstood()) return disable(table, NOT_UNDERSTOOD);
-    if (!routed.has(name)) return disable(table, 'no imported advertisement announces it');
+    if (!pool.source.isSafeToImport()) return disable(table, UNSUPPORTED_FIELD_REASON);
+    if (!aggregateByPool.has(name)) return disable(table, 'no imported advertisement announces it');
     const node = nodeInSubnetOf(table, resources);
     if (node === undefined) return table;
     const message = `it is for BGP only, but seems to be in the subnet of Node ${node}, where lbd answers ARP and NDP`;
@@ -93,25 +93,25 @@ export function servedPool(
     const text = `only partly imported for pool "${name}": in lbd all Services of a pool have the same nodes and interfaces`;
     warnings.add(each.origin, '', text);
   }
-  if (routed.has(name)) {
+  if (aggregateByPool.has(name)) {
     const text = `it is announced at layer 2 and by BGP: lbd uses layer 2 in a subnet of the hosts and BGP elsewhere, both only on the nodes and for the Services of layer 2`;
     warnings.add(origin, '', text);
   }
-  const isNarrowed = !covers(scope.services, pool.audience ?? EVERYTHING);
+  const isNarrowed = !covers(scope.services, pool.allowedServices ?? EVERYTHING);
   const served = {
     ...table,
     ...(isNarrowed &&
       (pool.restrictTo?.(scope.services) ?? { service_selector: selectionText(scope.services) })),
     interfaces: scope.interfaces,
     node_selector: selectionText(scope.nodes),
-    prefer_nodes: preferredNodes(table, announcements, scope, routed.has(name), warnings),
+    prefer_nodes: preferredNodes(table, announcements, scope, aggregateByPool.has(name), warnings),
   };
   if (isNarrowed) {
     const text =
       'lbd announces every layer 2 VIP, so only Services that were announced get VIPs from this pool';
     warnings.add(origin, '', text);
   }
-  if (!pool.source.isUnderstood()) return disable(served, NOT_UNDERSTOOD);
+  if (!pool.source.isSafeToImport()) return disable(served, UNSUPPORTED_FIELD_REASON);
   const risk = isNarrowed ? exposureRiskOf(pool, scope, resources, warnings) : undefined;
   return risk === undefined ? served : disable(served, risk);
 }
@@ -127,13 +127,13 @@ export function disablePool(table: PoolTable, reason: string, warnings: ImportWa
 
 /** Returns a pool's layer 2 announcements, restricted to its Services. Omits those that match nothing or have unsupported fields. */
 function effectiveAnnouncements(
-  { announcements, audience = EVERYTHING }: SourcePool,
+  { announcements, allowedServices = EVERYTHING }: SourcePool,
   warnings: ImportWarnings,
 ): readonly Announcement[] {
   return announcements.flatMap((each) => {
-    const services = intersection(audience, each.services);
-    if (each.source?.isUnderstood() === false)
-      warnings.add(each.origin, '', `left out, because ${NOT_UNDERSTOOD}`);
+    const services = intersection(allowedServices, each.services);
+    if (each.source?.isSafeToImport() === false)
+      warnings.add(each.origin, '', `left out, because ${UNSUPPORTED_FIELD_REASON}`);
     else if (services === undefined)
       warnings.add(each.origin, '', `left out for pools where it needs more than ${MAX_SELECTORS} selectors`);
     else if (services.length > 0 && each.nodes.length > 0 && each.interfaces?.length !== 0)
@@ -146,11 +146,14 @@ function effectiveAnnouncements(
  * Merges a pool's layer 2 announcements into the single set of nodes, Services and interfaces that an lbd pool can have, without
  * announcing more than they did. Prefers a result with all the pool's Services, then the one that includes the most announcements.
  */
-function scopeOf(announcements: readonly Announcement[], audience: Selection): Layer2Scope | undefined {
-  const coversAll = ({ services }: Layer2Scope): number => Number(covers(services, audience));
+function mergeAnnouncements(
+  announcements: readonly Announcement[],
+  allowedServices: Selection,
+): Layer2Scope | undefined {
+  const coversAll = ({ services }: Layer2Scope): number => Number(covers(services, allowedServices));
   const seeds = announcements
     .toSorted((left, right) => coversAll(right) - coversAll(left))
-    .slice(0, MAX_SEEDS);
+    .slice(0, MAX_MERGE_STARTS);
   const scopes: { readonly scope: Layer2Scope; readonly size: number }[] = [];
   for (const seed of seeds) {
     if (scopes.some(({ scope }) => contains(scope, seed))) continue;
@@ -241,7 +244,10 @@ function exposureRiskOf(
     .filter((service) => !isAnnounced(service, scope.services))
     .map(({ namespace, name }) => `${namespace}/${name}`);
   if (names.length === 0) return undefined;
-  const shown = [...names.slice(0, MAX_SHOWN), ...(names.length > MAX_SHOWN ? ['…'] : [])].join(', ');
+  const shown = [
+    ...names.slice(0, MAX_SERVICES_SHOWN),
+    ...(names.length > MAX_SERVICES_SHOWN ? ['…'] : []),
+  ].join(', ');
   return `lbd would also announce ${plural(names.length, 'other Service')} with a VIP from it (${shown})`;
 }
 

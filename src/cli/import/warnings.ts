@@ -13,12 +13,12 @@ export type ImportWarning = {
 const NO_EQUIVALENT = 'lbd has no equivalent';
 const UNKNOWN_FIELD = 'lbctl import does not know this field';
 /** The reason that a warning gives when a pool, peer or advertisement is disabled because it has an unknown or unsupported field. */
-export const NOT_UNDERSTOOD = 'a field that is not imported may restrict it';
+export const UNSUPPORTED_FIELD_REASON = 'a field that is not imported may restrict it';
 
 /** Collects the warnings of `lbctl import`. Also warns about every input field that the conversion never reads, as unknown. */
 export class ImportWarnings {
   readonly #warnings = new Map<string, ImportWarning>();
-  readonly #fields: Fields[] = [];
+  readonly #fields: FieldReader[] = [];
   readonly #readResources = new Set<Resource>();
 
   /** Records a warning. Duplicates are reported once. */
@@ -34,7 +34,7 @@ export class ImportWarnings {
     return this.#readResources.has(resource);
   }
 
-  specOf(resource: Resource): Fields {
+  specOf(resource: Resource): FieldReader {
     this.markRead(resource);
     const object = this.fieldsOf(resource.body, titleOf(resource), '');
     object.ignore('apiVersion', 'kind', 'metadata', 'status');
@@ -42,8 +42,14 @@ export class ImportWarnings {
   }
 
   /** Returns a reader for the YAML mapping `value`, found at `path` in the resource. Any other value is treated as an empty mapping. */
-  fieldsOf(value: unknown, resource: string, path: string, spelling = asWritten, parent?: Fields): Fields {
-    const fields = new Fields(value, { resource, path, warnings: this, spelling, parent });
+  fieldsOf(
+    value: unknown,
+    resource: string,
+    path: string,
+    spelling = asWritten,
+    parent?: FieldReader,
+  ): FieldReader {
+    const fields = new FieldReader(value, { resource, path, warnings: this, spelling, parent });
     this.#fields.push(fields);
     return fields;
   }
@@ -51,7 +57,7 @@ export class ImportWarnings {
   /** Returns all warnings, grouped by resource. Call this once, after the conversion. */
   all(): readonly ImportWarning[] {
     for (const fields of this.#fields)
-      for (const field of fields.unread()) this.add(fields.resource, field, UNKNOWN_FIELD);
+      for (const field of fields.unreadPaths()) this.add(fields.resource, field, UNKNOWN_FIELD);
     const byResource = Map.groupBy(this.#warnings.values(), ({ resource }) => resource);
     const resources = new Set([...this.#fields.map(({ resource }) => resource), ...byResource.keys()]);
     return [...resources].flatMap((resource) => byResource.get(resource) ?? []);
@@ -73,19 +79,19 @@ type FieldLocation = {
   readonly path: string;
   readonly warnings: ImportWarnings;
   readonly spelling: Spelling;
-  readonly parent: Fields | undefined;
+  readonly parent: FieldReader | undefined;
 };
 
 /**
  * Reads one YAML mapping of an imported resource, and tracks which fields were read. A value of the wrong type produces a warning, is
- * treated as absent, and makes `isUnderstood()` false. Warnings quote no values but IPs and numbers, since others may be secrets.
+ * treated as absent, and makes `isSafeToImport()` false. Warnings quote no values but IPs and numbers, since others may be secrets.
  */
-export class Fields {
+export class FieldReader {
   readonly #values: Readonly<Record<string, unknown>>;
   readonly #location: FieldLocation;
   readonly #readKeys = new Set<string>();
   /** The readers of nested mappings. They are cached, so that a field read through one access does not look unread through another. */
-  readonly #children = new Map<string, Fields>();
+  readonly #children = new Map<string, FieldReader>();
   #hasRejectedField = false;
   #isSkipped = false;
 
@@ -161,11 +167,11 @@ export class Fields {
     return labels;
   }
 
-  table(key: string): Fields {
+  table(key: string): FieldReader {
     return this.#fieldsAt(this.#spell(key), this.#get(key) ?? undefined);
   }
 
-  tables(key: string): readonly Fields[] {
+  tables(key: string): readonly FieldReader[] {
     return this.#list(key).map((value, index) => this.#fieldsAt(`${this.#spell(key)}[${index}]`, value));
   }
 
@@ -184,7 +190,7 @@ export class Fields {
     for (const key of keys) if (this.has(key)) this.reject(key, NO_EQUIVALENT);
   }
 
-  /** Warns about a field that is unsafe to ignore, and makes `isUnderstood()` false, so that the import disables the object that has it. */
+  /** Warns about a field that is unsafe to ignore, and makes `isSafeToImport()` false, so that the import disables the object that has it. */
   reject(key: string, text: string): void {
     this.warn(key, text);
     this.#hasRejectedField = true;
@@ -194,14 +200,14 @@ export class Fields {
   isFullyParsed(): boolean {
     return (
       this.#isSkipped ||
-      (this.#isClean() && [...this.#children.values()].every((child) => child.isFullyParsed()))
+      (this.#hasOnlyKnownFields() && [...this.#children.values()].every((child) => child.isFullyParsed()))
     );
   }
 
   /** True if this mapping is safe to import: no unknown or rejected field is in it, nested in it, or directly in a mapping around it. */
-  isUnderstood(): boolean {
+  isSafeToImport(): boolean {
     for (let outer = this.#location.parent; outer !== undefined; outer = outer.#location.parent)
-      if (!outer.#isClean()) return false;
+      if (!outer.#hasOnlyKnownFields()) return false;
     return this.isFullyParsed();
   }
 
@@ -218,7 +224,7 @@ export class Fields {
   }
 
   /** Returns the paths of the fields that were never read. Includes those set to `false` or `{}`, whose meaning is unknown too. */
-  unread(): readonly string[] {
+  unreadPaths(): readonly string[] {
     if (this.#isSkipped) return [];
     const unreadKeys = Object.keys(this.#values).filter(
       (key) => !this.#readKeys.has(key) && this.#values[key] !== null,
@@ -226,8 +232,8 @@ export class Fields {
     return unreadKeys.map((key) => this.#pathOf(key));
   }
 
-  #isClean(): boolean {
-    return !this.#hasRejectedField && this.unread().length === 0;
+  #hasOnlyKnownFields(): boolean {
+    return !this.#hasRejectedField && this.unreadPaths().length === 0;
   }
 
   #readBoolean(key: string): boolean | undefined {
@@ -259,7 +265,7 @@ export class Fields {
     return undefined;
   }
 
-  #fieldsAt(name: string, value: unknown): Fields {
+  #fieldsAt(name: string, value: unknown): FieldReader {
     const { warnings, spelling } = this.#location;
     const cached = this.#children.get(name);
     const fields = cached ?? warnings.fieldsOf(value, this.resource, this.#pathOf(name), spelling, this);

@@ -3,11 +3,11 @@ import { randomInt } from 'node:crypto';
 /** The characters of the one-time code of `lbctl invite` (Crockford's base 32). A code has 16 of them, which makes 80 random bits. */
 
 const ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ';
-const LENGTH = 16;
+const CODE_LENGTH = 16;
 const GROUP_LENGTH = 4;
 
 export function newCode(): string {
-  return Array.from({ length: LENGTH }, () => ALPHABET[randomInt(ALPHABET.length)]).join('');
+  return Array.from({ length: CODE_LENGTH }, () => ALPHABET[randomInt(ALPHABET.length)]).join('');
 }
 
 /** Groups a code for display, as in `7K3M-9QXA-2B4C-D5EF`. */
@@ -22,5 +22,7 @@ export function parseCode(typed: string): string | undefined {
     .replaceAll(/[\s.,_\p{Pd}]/gu, '')
     .replaceAll('O', '0')
     .replaceAll(/[IL]/g, '1');
-  return code.length === LENGTH && [...code].every((letter) => ALPHABET.includes(letter)) ? code : undefined;
+  return code.length === CODE_LENGTH && [...code].every((letter) => ALPHABET.includes(letter))
+    ? code
+    : undefined;
 }

@@ -46,7 +46,7 @@ export type InvitationOptions = {
   readonly handshakeTimeoutMs?: number;
 };
 
-type Outcome = { readonly served: number; readonly joined: number };
+type Outcome = { readonly servedCount: number; readonly joinedCount: number };
 
 /** The server of `lbctl invite`: sends the configuration and secrets over TLS to joining hosts (guests) that know the code. */
 export class Invitation {
@@ -56,10 +56,10 @@ export class Invitation {
   readonly #finished = Promise.withResolvers<void>();
   /** The names of this host and of the guests that have joined or are joining. */
   readonly #usedNames: Set<string>;
-  /** The number of joining hosts accepted so far. `#served` counts those whose transfer has ended, `#joined` those that confirmed it. */
-  #admitted = 0;
-  #served = 0;
-  #joined = 0;
+  /** The number of joining hosts accepted so far. `#servedCount` counts those whose transfer has ended, `#joinedCount` those that confirmed it. */
+  #admittedCount = 0;
+  #servedCount = 0;
+  #joinedCount = 0;
   #isExpired = false;
 
   private constructor(options: InvitationOptions) {
@@ -106,12 +106,12 @@ export class Invitation {
     clearTimeout(timer);
     this.#server.close();
     this.#handshakes.close();
-    return { served: this.#served, joined: this.#joined };
+    return { servedCount: this.#servedCount, joinedCount: this.#joinedCount };
   }
 
   #finishIfDone(): void {
-    const expected = this.#isExpired ? this.#admitted : this.#options.maxGuests;
-    if (this.#served === expected) this.#finished.resolve();
+    const expected = this.#isExpired ? this.#admittedCount : this.#options.maxGuests;
+    if (this.#servedCount === expected) this.#finished.resolve();
   }
 
   async #serve(socket: TLSSocket): Promise<void> {
@@ -132,9 +132,9 @@ export class Invitation {
           () => true,
           () => false,
         );
-        this.#served += 1;
+        this.#servedCount += 1;
         if (hasJoined) {
-          this.#joined += 1;
+          this.#joinedCount += 1;
           socket.end();
         } else this.#usedNames.delete(guest.name);
         onGuest(guest, hasJoined);
@@ -149,13 +149,13 @@ export class Invitation {
   async #admit(guest: Guest): Promise<string> {
     const { maxGuests, payloadFor } = this.#options;
     if (this.#isExpired) throw new Error(`${guest.name} connected after the code expired`);
-    if (this.#admitted === maxGuests) throw new Error(`${guest.name} was rejected: the code is used up`);
-    this.#admitted += 1;
+    if (this.#admittedCount === maxGuests) throw new Error(`${guest.name} was rejected: the code is used up`);
+    this.#admittedCount += 1;
     this.#usedNames.add(guest.name);
     try {
       return await payloadFor(guest);
     } catch (error) {
-      this.#admitted -= 1;
+      this.#admittedCount -= 1;
       this.#usedNames.delete(guest.name);
       throw error;
     }

@@ -21,7 +21,7 @@ export type OwnAddress = {
   readonly prefixLength: number;
   readonly nic: string;
   /** True if lbd uses this NIC for layer 2 VIPs, by default the one with the default route. */
-  readonly isMain: boolean;
+  readonly isOnVipNic: boolean;
 };
 
 export type HostPair = {
@@ -34,7 +34,7 @@ export type HostPair = {
 };
 
 /** A message about a copied setting that was adapted to this host. `isGuess`: no IP here corresponds, so the operator should check it. */
-export type Change = { readonly text: string; readonly isGuess: boolean };
+export type ValueChange = { readonly text: string; readonly isGuess: boolean };
 
 const HOST_SPECIFIC_KEY = /^(?:metrics\.listen|gossip\.bind|bgp\.router_id|bgp\.peer\.source)$/;
 
@@ -42,9 +42,9 @@ const HOST_SPECIFIC_KEY = /^(?:metrics\.listen|gossip\.bind|bgp\.router_id|bgp\.
 export function withOwnValues(
   text: string,
   hosts: HostPair,
-): { readonly text: string; readonly changes: readonly Change[] } {
+): { readonly text: string; readonly changes: readonly ValueChange[] } {
   const values = stringValues(text);
-  const changes: Change[] = [];
+  const changes: ValueChange[] = [];
   let adapted = '';
   let copiedUpTo = 0;
   for (const [index, entry] of values.entries()) {
@@ -76,7 +76,7 @@ function replacementOf(
   // Replace only the inviting host's IPs, as others may be meant for a third host. A router ID must always be unique.
   const isInviterIp = !isAnyOrLoopback(ip) && (hosts.inviterNics === undefined || ip in hosts.inviterNics);
   if (key !== 'bgp.router_id' && !isInviterIp) return undefined;
-  if (key === 'bgp.peer.source' && !appliesTo(siblings(entry, 'hosts', values), hosts.ownName))
+  if (key === 'bgp.peer.source' && !appliesTo(siblingValues(entry, 'hosts', values), hosts.ownName))
     return undefined;
   const choice = counterpartOf(ip, hosts) ?? guessIp(key, ip, hosts);
   if (choice === undefined) return undefined;
@@ -106,7 +106,7 @@ function guessIp(key: string, ip: Ip, { ownAddresses, ownName }: HostPair): Repl
   });
   // Fall back to loopback for metrics: the port has no authentication, so do not expose it on a network that the operator did not choose.
   if (key === 'metrics.listen') return guessed(familyOf(ip) === 'v4' ? '127.0.0.1' : '::1');
-  const main = ownAddresses.find((each) => each.isMain && familyOf(each.ip) === familyOf(ip));
+  const main = ownAddresses.find((each) => each.isOnVipNic && familyOf(each.ip) === familyOf(ip));
   if (key !== 'bgp.router_id') return main && guessed(main.ip);
   const hashedId = BigInt(createHash('sha256').update(ownName).digest().readUInt32BE(0) || 1);
   return { ip: main?.ip ?? ipFromNumber('v4', hashedId), reason: 'each host needs its own', isGuess: false };
@@ -115,7 +115,7 @@ function guessIp(key: string, ip: Ip, { ownAddresses, ownName }: HostPair): Repl
 /** Returns the values among which this host's IP may already be listed: all of `gossip.bind`, or each `source` for the same BGP router. */
 function alternativesTo(entry: StringValue, values: readonly StringValue[]): readonly StringValue[] {
   const peerOf = (value: StringValue): string =>
-    ['address', 'interface', 'gateway'].map((key) => siblings(value, key, values)).join(' ');
+    ['address', 'interface', 'gateway'].map((key) => siblingValues(value, key, values)).join(' ');
   const key = keyOf(entry.path);
   return values.filter(
     (other) => keyOf(other.path) === key && (key !== 'bgp.peer.source' || peerOf(other) === peerOf(entry)),
@@ -123,7 +123,11 @@ function alternativesTo(entry: StringValue, values: readonly StringValue[]): rea
 }
 
 /** Returns the string values of `key` in the TOML table that contains the given value. */
-function siblings({ path }: StringValue, key: string, values: readonly StringValue[]): readonly string[] {
+function siblingValues(
+  { path }: StringValue,
+  key: string,
+  values: readonly StringValue[],
+): readonly string[] {
   const siblingPath = [...path.slice(0, -1), key];
   return values
     .filter((other) => siblingPath.every((part, index) => other.path[index] === part))

@@ -63,16 +63,16 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
   const firewall = checkInvitePort(invitation.port, nic ?? { name, subnets: [] }, VALID_MINUTES);
   for (const { severity, text } of firewall) if (severity === 'warning') io.err(`${printable(text)}\n`);
   io.out(instructions(ip, invitation.port, code, hosts));
-  const { served, joined } = await invitation.finish();
-  if (served > 0) {
+  const { servedCount, joinedCount } = await invitation.finish();
+  if (servedCount > 0) {
     const manual = '/usr/share/doc/lbd/maintenance.md';
     io.out(
       `If you do not recognize one of these hosts, rotate the gossip key and the tokens: see ${manual}\n`,
     );
   }
-  if (joined === hosts) return EXIT_OK;
-  const summary = `${joined} of ${plural(hosts, 'host')} joined`;
-  if (served === hosts) io.err(`the code is used up: ${summary}; run "lbctl invite" for a new one\n`);
+  if (joinedCount === hosts) return EXIT_OK;
+  const summary = `${joinedCount} of ${plural(hosts, 'host')} joined`;
+  if (servedCount === hosts) io.err(`the code is used up: ${summary}; run "lbctl invite" for a new one\n`);
   else io.err(`the code expired after ${VALID_MINUTES} minutes: ${summary}\n`);
   return EXIT_FAILURE;
 }

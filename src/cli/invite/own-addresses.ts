@@ -21,7 +21,7 @@ export async function readOwnAddresses(config: Config): Promise<readonly OwnAddr
     .toSorted((left, right) => rank(left) - rank(right))
     .flatMap(({ ip, prefixLength, ifIndex }) => {
       const nic = host.ownAddresses.get(ip);
-      const isMain = host.selected[familyOf(ip)].has(ifIndex);
-      return nic === undefined ? [] : [{ ip, prefixLength, nic, isMain }];
+      const isOnVipNic = host.selected[familyOf(ip)].has(ifIndex);
+      return nic === undefined ? [] : [{ ip, prefixLength, nic, isOnVipNic }];
     });
 }

@@ -10,7 +10,7 @@ import { writeConfig } from '../setup/configuration.ts';
 import { shellQuote } from '../setup/steps.ts';
 import { duplicateNameError } from './exchange.ts';
 import { hostTable, isDefaultConfig } from './host-table.ts';
-import { type Change, type HostPair, withOwnValues } from './host-values.ts';
+import { type HostPair, type ValueChange, withOwnValues } from './host-values.ts';
 import { type BundledFile, isConfigPath, type JoinBundle } from './join-bundle.ts';
 import { readOwnAddresses } from './own-addresses.ts';
 
@@ -21,7 +21,7 @@ export async function installBundle(bundle: JoinBundle, config: Config, io: CliI
   if (ownName === bundle.from) throw duplicateNameError(ownName);
   const ownAddresses = await readOwnAddresses(config);
   const hosts = { inviterName: bundle.from, inviterNics: bundle.addresses, ownName, ownAddresses };
-  const files = bundle.files.map((file) => compare(file, hosts));
+  const files = bundle.files.map((file) => adaptAndCompare(file, hosts));
   refuseConflicts(files, bundle);
   // Write the configuration last: after a failure, a configuration without its secrets would look complete.
   const changed = files
@@ -44,11 +44,11 @@ export async function installBundle(bundle: JoinBundle, config: Config, io: CliI
 
 type ComparedFile = BundledFile & {
   readonly state: 'same' | 'new' | 'conflict';
-  readonly changes: readonly Change[];
+  readonly changes: readonly ValueChange[];
 };
 
 /** Adapts a received file to this host, keeping this host's `[host]` table, and compares it with the existing file. */
-function compare({ path, text: receivedText }: BundledFile, hosts: HostPair): ComparedFile {
+function adaptAndCompare({ path, text: receivedText }: BundledFile, hosts: HostPair): ComparedFile {
   const oldText = existsSync(path) ? readFileSync(path, 'utf8') : undefined;
   const copy = isConfigPath(path) ? `${receivedText}${hostTable(oldText ?? '')}` : receivedText;
   const file = { path, ...(isConfigPath(path) ? withOwnValues(copy, hosts) : { text: copy, changes: [] }) };

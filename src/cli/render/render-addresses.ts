@@ -14,14 +14,14 @@ import { addressStateCell } from './render-status.ts';
 import { type Cell, dispensable, type Paint, renderTable } from './table.ts';
 import { formatAge, plural } from './text.ts';
 
-type Origin = {
+type FamilyAndPool = {
   readonly family: Family;
   /** The name of the pool that contains the VIP; undefined if no pool does, as for a Service that kept a VIP of a removed pool. */
   readonly pool: string | undefined;
 };
 
 /** One VIP: its state on this host, or its owner on another. */
-export type ListedAddress = Origin & (VipOnThisHost | VipElsewhere);
+export type ListedAddress = FamilyAndPool & (VipOnThisHost | VipElsewhere);
 
 type VipOnThisHost = AddressStatus & { readonly owner?: OwnerStatus | undefined };
 
@@ -41,7 +41,7 @@ export function listAddresses(document: StatusDocument): readonly ListedAddress[
     .sort((left, right) => compareIps(left.ip, right.ip));
 }
 
-function originsOf(pools: StatusDocument['pools']): (ip: Ip) => Origin {
+function originsOf(pools: StatusDocument['pools']): (ip: Ip) => FamilyAndPool {
   const ranges = pools.flatMap(({ name, addresses }) =>
     addresses.flatMap((text) => {
       const range = parseRange(text);
@@ -105,13 +105,13 @@ export function renderAddresses(document: StatusDocument, paint: Paint, width?: 
     .join('');
 }
 
-function isOnThisHost(address: ListedAddress): address is Origin & VipOnThisHost {
+function isOnThisHost(address: ListedAddress): address is FamilyAndPool & VipOnThisHost {
   return 'announcements' in address;
 }
 
 const KIND_NAMES: Readonly<Record<AddressStatus['kind'], string>> = { local: 'layer 2', virtual: 'routed' };
 
-function thisHostCells(address: Origin & VipOnThisHost): readonly Cell[] {
+function thisHostCells(address: FamilyAndPool & VipOnThisHost): readonly Cell[] {
   return [
     address.prefixLength === undefined ? address.ip : `${address.ip}/${address.prefixLength}`,
     FAMILY_NAMES[address.family],
@@ -121,7 +121,7 @@ function thisHostCells(address: Origin & VipOnThisHost): readonly Cell[] {
   ];
 }
 
-function elsewhereCells({ ip, family, state }: Origin & VipElsewhere): readonly Cell[] {
+function elsewhereCells({ ip, family, state }: FamilyAndPool & VipElsewhere): readonly Cell[] {
   const stateCell: Cell = state === 'elsewhere' ? state : { text: state, style: 'red' };
   return [ip, FAMILY_NAMES[family], KIND_NAMES.local, stateCell, '-'];
 }

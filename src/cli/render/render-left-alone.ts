@@ -2,9 +2,9 @@ import type { Advice, StatusDocument } from '../../daemon/types.ts';
 import { type Paint, wrap } from './table.ts';
 import { plural, printable } from './text.ts';
 
-/** How many Services that lbd does not manage are listed if `lbctl status` must fit the screen. Otherwise `MAX_SHOWN` applies. */
+/** How many Services that lbd does not manage are listed if `lbctl status` must fit the screen. Otherwise `MAX_UNMANAGED_SHOWN` applies. */
 const MAX_ON_SCREEN = 2;
-const MAX_SHOWN = 20;
+const MAX_UNMANAGED_SHOWN = 20;
 
 type Layout = {
   readonly width: number | undefined;
@@ -19,7 +19,7 @@ export function renderUnmanaged(
   { width, mustFitScreen, isVerbose }: Layout,
 ): readonly string[] {
   if (leftAlone === undefined) return [];
-  const shown = leftAlone.services.slice(0, mustFitScreen ? MAX_ON_SCREEN : MAX_SHOWN);
+  const shown = leftAlone.services.slice(0, mustFitScreen ? MAX_ON_SCREEN : MAX_UNMANAGED_SHOWN);
   const more = leftAlone.count - shown.length;
   const title = paint('bold', `LEFT ALONE: ${plural(leftAlone.count, 'Service')}`);
   return [

@@ -1,4 +1,4 @@
-import { silenceText } from '../../daemon/messages/gossip-messages.ts';
+import { downReasonText } from '../../daemon/messages/gossip-messages.ts';
 import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon/types.ts';
 import { type Cell, dispensable, type Paint, renderTable, type Style } from './table.ts';
 import { formatAge, plural } from './text.ts';
@@ -83,7 +83,7 @@ function reasonText({ silence, udpLost, drift, state, isStopping }: MemberStatus
   const reasons = [
     state === 'left'
       ? 'its lbd was stopped'
-      : (silenceText(silence) ?? (isStopping && 'its lbd is stopping')),
+      : (downReasonText(silence) ?? (isStopping && 'its lbd is stopping')),
     udpLost ? 'UDP to or from it is blocked' : undefined,
     drift === undefined || state === 'left' ? undefined : `configuration differs: ${drift}`,
   ];

@@ -82,7 +82,7 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
     ...ifVerbose(tokenRows(kubernetes.token)),
     ...(hasCluster(document) ? kubernetes.reflectors : [])
       .filter(
-        (one) => needsAttention(one) && (context.isVerbose || !isAmongProblems(one, kubernetes, context)),
+        (one) => needsAttention(one) && (context.isVerbose || !isWatchErrorListed(one, kubernetes, context)),
       )
       .map((one) => [`  ${one.resource}`, reflectorCell(one)]),
     ...(hasCluster(document) ? [['  allocator', allocatorCell(kubernetes, context)]] : []),
@@ -105,7 +105,7 @@ function isErrorListed(
 }
 
 /** True if the problem list already shows what is wrong with a Kubernetes watch. It always does when a relist has lost objects. */
-function isAmongProblems(
+function isWatchErrorListed(
   { doubt, error }: ReflectorStatus,
   kubernetes: Kubernetes,
   context: RenderContext,
@@ -123,9 +123,9 @@ function configMapCell({ name, revision, refused }: ConfigMapStatus): Cell {
 }
 
 /** The row that says how often each VIP is probed for IP conflicts. Shown only if there are so many VIPs that this is slow. */
-function conflictCheckRows(roundMs: number | undefined): readonly (readonly Cell[])[] {
-  if (roundMs === undefined) return [];
-  return [['  conflicts', `each VIP is checked every ${formatAge(roundMs)}`]];
+function conflictCheckRows(intervalMs: number | undefined): readonly (readonly Cell[])[] {
+  if (intervalMs === undefined) return [];
+  return [['  conflicts', `each VIP is checked every ${formatAge(intervalMs)}`]];
 }
 
 /** The row for the interface that carries routed VIPs (kube-lb0 by default). Shown only if the host has it or needs it. */
@@ -289,7 +289,7 @@ function servicesTable(document: StatusDocument, { isVerbose, listedProblems }: 
   const header = ['NAMESPACE/NAME', 'VIP', 'STATE', dispensable('INTERFACE'), ...(columns?.header ?? [])];
   const hasReasons = all.some(({ rows }) => rows.some(({ reason }) => reason !== ''));
   const notes = repeated.notes().map(printable);
-  return { header: hasReasons ? [...header, 'REASON'] : header, groups, notes, unit: 'Service' };
+  return { header: hasReasons ? [...header, 'REASON'] : header, groups, notes, groupNoun: 'Service' };
 }
 
 type ServiceRow = RowReason & { readonly cells: readonly Cell[] };
@@ -358,7 +358,7 @@ function sharesTable(owners: readonly OwnerStatus[]): StatusTable {
       ]);
       return [{ rows, isHealthy: true }];
     }),
-    unit: 'measured VIP',
+    groupNoun: 'measured VIP',
   };
 }
 
@@ -373,7 +373,7 @@ function poolsTable(pools: readonly PoolStatus[], { isVerbose }: RenderContext):
       };
     }),
     notes: isVerbose ? pools.flatMap(blockedLines) : [],
-    unit: 'pool',
+    groupNoun: 'pool',
   };
 }
 
@@ -409,7 +409,7 @@ function sysctlsTable(sysctls: readonly SysctlState[]): StatusTable {
       ],
       isHealthy: sysctl.error === undefined && sysctl.drifts === 0,
     })),
-    unit: 'sysctl',
+    groupNoun: 'sysctl',
   };
 }
 

@@ -9,7 +9,7 @@ export type StatusTable = {
   /** Lines below the table. */
   readonly notes?: readonly string[];
   /** What one group of rows describes, such as `Service`, for the footer "Healthy and not shown: 38 Services". */
-  readonly unit: string;
+  readonly groupNoun: string;
 };
 
 type RowGroup = { readonly rows: readonly (readonly Cell[])[]; readonly isHealthy: boolean };
@@ -26,11 +26,11 @@ export function renderStatusTable(
 
 /**
  * Fits the tables of `lbctl status` and a footer into `height` lines, by dropping healthy Services, pools and sysctls from the bottom
- * up. Unhealthy ones always stay. `linesOf` returns the height of the rendered tables.
+ * up. Unhealthy ones always stay. `lineCountOf` returns the height of the rendered tables.
  */
 export function fitHeight(
   tables: readonly StatusTable[],
-  linesOf: (tables: readonly StatusTable[]) => number,
+  lineCountOf: (tables: readonly StatusTable[]) => number,
   height: number,
 ): readonly StatusTable[] {
   // First cut each table to at most `height` rows, because rendering thousands of Services just to measure them is slow.
@@ -38,7 +38,7 @@ export function fitHeight(
   for (let index = shown.length - 1; index >= 0; index--) {
     for (;;) {
       const hasOmitted = shown.some((table, at) => table.groups.length < (tables[at]?.groups.length ?? 0));
-      const excess = linesOf(shown) + (hasOmitted ? FOOTER_LINES : 0) - height;
+      const excess = lineCountOf(shown) + (hasOmitted ? FOOTER_LINES : 0) - height;
       const table = shown[index];
       if (excess <= 0) return shown;
       if (table?.groups.some(({ isHealthy }) => isHealthy) !== true) break;
@@ -56,9 +56,9 @@ export function omittedText(
   tables: readonly StatusTable[],
   shown: readonly StatusTable[],
 ): string | undefined {
-  const counts = tables.flatMap(({ groups, unit }, index) => {
+  const counts = tables.flatMap(({ groups, groupNoun }, index) => {
     const count = groups.length - (shown[index]?.groups.length ?? 0);
-    return count === 0 ? [] : [plural(count, unit)];
+    return count === 0 ? [] : [plural(count, groupNoun)];
   });
   return counts.length === 0 ? undefined : `Healthy and not shown: ${counts.join(', ')} (--all shows them)`;
 }

@@ -25,7 +25,7 @@ export async function promptAdminKubeconfig(
   questions: Questions,
   io: CliIo,
 ): Promise<AdminKubeconfig | undefined> {
-  if (await isUsable(config)) return undefined;
+  if (await hasWorkingKubeconfig(config)) return undefined;
   return questions.ask({
     text: 'Admin kubeconfig',
     flag: '--admin-kubeconfig',
@@ -45,7 +45,7 @@ export async function planAccess(
   io: CliIo,
 ): Promise<PlannedSteps> {
   const { kubeconfig: output, leaseNamespace, configMap } = config.kubernetes;
-  if (admin === undefined) return { existing: [`keeping ${output}, which works`], steps: [] };
+  if (admin === undefined) return { existingNotes: [`keeping ${output}, which works`], steps: [] };
   const server = await questions.ask({
     text: 'API server URL, as all hosts reach it',
     flag: '--server',
@@ -60,7 +60,7 @@ export async function planAccess(
   if (egress) args.push('--egress');
   const outputArgs = output === '/etc/lbd/kubeconfig' ? [] : ['--output', output];
   return {
-    existing: [],
+    existingNotes: [],
     steps: [
       {
         command: ['lbctl', 'kubeconfig', ...args, ...outputArgs].map(shellQuote).join(' '),
@@ -76,7 +76,7 @@ export async function planAccess(
   };
 }
 
-async function isUsable({ kubernetes, state, host }: Config): Promise<boolean> {
+async function hasWorkingKubeconfig({ kubernetes, state, host }: Config): Promise<boolean> {
   if (!existsSync(kubernetes.kubeconfig)) return false;
   const { api } = await checkAccess({
     config: kubernetes,

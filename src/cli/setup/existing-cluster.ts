@@ -11,7 +11,7 @@ import { fetchStatus } from '../control-client.ts';
 import { printable } from '../render/text.ts';
 
 /** How long and how often to read the allocator Lease to detect a running lbd, which renews it every 4 s. */
-const POLLING = { watchMs: 6_000, everyMs: 500 };
+const LEASE_POLLING = { watchMs: 6_000, everyMs: 500 };
 
 export type SetupInputs = {
   readonly config: Config;
@@ -24,7 +24,11 @@ export type SetupInputs = {
  * Throws if setup would generate a new gossip key while lbd runs on another host. Only warns if this host already has a key, which
  * may be the cluster's, or a working configuration without gossip.
  */
-export async function refuseSecondCluster(inputs: SetupInputs, io: CliIo, polling = POLLING): Promise<void> {
+export async function refuseSecondCluster(
+  inputs: SetupInputs,
+  io: CliIo,
+  polling = LEASE_POLLING,
+): Promise<void> {
   const { config, adminKubeconfig, createsKey } = inputs;
   if (config.gossip !== undefined && !createsKey) return;
   const allocator = await otherAllocator(inputs, io, polling);
@@ -47,14 +51,14 @@ export async function refuseSecondCluster(inputs: SetupInputs, io: CliIo, pollin
 async function otherAllocator(
   { config, adminKubeconfig }: SetupInputs,
   io: CliIo,
-  polling: typeof POLLING,
+  polling: typeof LEASE_POLLING,
 ): Promise<Result<string | undefined, string>> {
   const { kubeconfig, context, leaseNamespace } = config.kubernetes;
-  const reader =
+  const kubeconfigAccess =
     adminKubeconfig === undefined
       ? { path: kubeconfig, context, renewedToken: readRenewedToken(config.state.directory) }
       : { path: adminKubeconfig, context: undefined, mayBeExposed: true };
-  const leaseResult = await fetchLease(reader, leaseNamespace);
+  const leaseResult = await fetchLease(kubeconfigAccess, leaseNamespace);
   if (!leaseResult.ok) return leaseResult;
   const lease = leaseResult.value;
   if (lease === undefined || (lease.holder === '' && !isRecent(lease))) return ok(undefined);
@@ -63,7 +67,7 @@ async function otherAllocator(
   if (!isOwnName && lease.holder !== '' && isRecent(lease)) return ok(lease.holder);
   // One read cannot show whether lbd runs elsewhere (clock skew, a clone with our name, a new holder), so watch for a Lease renewal.
   io.out('Checking whether lbd still runs on another host ...\n');
-  return awaitRenewal(reader, leaseNamespace, lease, polling);
+  return awaitRenewal(kubeconfigAccess, leaseNamespace, lease, polling);
 }
 
 function isRecent({ renewTime = '', durationMs }: LeaseRecord): boolean {

@@ -5,12 +5,12 @@ export async function promptFirewall(
   flagValue: string | undefined,
   questions: Questions,
 ): Promise<string | undefined> {
-  const isWanted = await questions.ask({
+  const blocksHostPorts = await questions.ask({
     text: "Block this host's own ports, such as SSH, on VIPs",
     flag: '--service-ports-only',
     flagValue,
     defaultAnswer: 'yes',
     parse: parseYesOrNo,
   });
-  return isWanted ? '[firewall]\nservice_ports_only = true\n' : undefined;
+  return blocksHostPorts ? '[firewall]\nservice_ports_only = true\n' : undefined;
 }

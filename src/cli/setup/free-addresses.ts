@@ -13,9 +13,9 @@ import {
 } from '../../lib/ip.ts';
 
 /** The size of the VIP range that `lbctl setup` proposes: enough to get started, and few enough to probe in one batch. */
-export const MAX_PROPOSED = 10;
+export const MAX_PROPOSED_IPS = 10;
 /** After this many probes, settle for the longest free range found so far. */
-const MAX_PROBED = 50;
+const MAX_PROBED_IPS = 50;
 /** In an IPv6 subnet, propose only addresses up to ::1ff. They are short to type, and SLAAC never generates them. */
 const MAX_V6_HOST_NUMBER = 0x1ffn;
 
@@ -44,12 +44,13 @@ export async function findFreeRange(
   for (const ip of highestFirst(subnet)) {
     if (selectNic(ip, host).kind !== 'nic' || isReserved(ip)) continue;
     batch.push(ip);
-    if (batch.length < MAX_PROPOSED) continue;
+    if (batch.length < MAX_PROPOSED_IPS) continue;
     free.push(...(await probe(batch)));
     probedCount += batch.length;
     batch = [];
     const range = longestRange(free);
-    if (probedCount >= MAX_PROBED || (range !== undefined && sizeOf(range) === MAX_PROPOSED)) return range;
+    if (probedCount >= MAX_PROBED_IPS || (range !== undefined && sizeOf(range) === MAX_PROPOSED_IPS))
+      return range;
   }
   if (batch.length > 0) free.push(...(await probe(batch)));
   return longestRange(free);
@@ -63,13 +64,13 @@ function* highestFirst(subnet: Prefix): Generator<Ip> {
   for (let value = start; value >= first; value--) yield ipFromNumber(family, value);
 }
 
-/** Returns the longest run of consecutive IPs, up to `MAX_PROPOSED`, preferring the highest. `ips` must be in descending order. */
+/** Returns the longest run of consecutive IPs, up to `MAX_PROPOSED_IPS`, preferring the highest. `ips` must be in descending order. */
 function longestRange(ips: readonly Ip[]): IpRange | undefined {
   let best: IpRange | undefined;
   let run: IpRange | undefined;
   for (const ip of ips) {
     const extendsRun =
-      run !== undefined && ipToNumber(run.first) - 1n === ipToNumber(ip) && sizeOf(run) < MAX_PROPOSED;
+      run !== undefined && ipToNumber(run.first) - 1n === ipToNumber(ip) && sizeOf(run) < MAX_PROPOSED_IPS;
     run = { first: ip, last: extendsRun && run !== undefined ? run.last : ip };
     if (best === undefined || sizeOf(run) > sizeOf(best)) best = run;
   }

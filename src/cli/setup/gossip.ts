@@ -38,8 +38,8 @@ function readOwnAddress(answer: string, { ownAddresses }: HostView): Result<Ip, 
 
 export function planKeys({ gossip }: Config, { ownAddresses }: HostView, io: CliIo): PlannedSteps {
   const file = gossip === undefined ? DEFAULT_KEY_FILE : gossip.keyFile;
-  if (file === undefined) return { existing: ['[gossip] is unencrypted: insecure = true'], steps: [] };
-  if (existsSync(file)) return { existing: [`keeping ${file}`], steps: [] };
+  if (file === undefined) return { existingNotes: ['[gossip] is unencrypted: insecure = true'], steps: [] };
+  if (existsSync(file)) return { existingNotes: [`keeping ${file}`], steps: [] };
   // Never generate a key if other hosts are configured: this host could not gossip with them, and would claim their VIPs.
   const otherSeeds = gossip?.seeds.filter(({ host }) => !ownAddresses.has(host as Ip));
   if (otherSeeds !== undefined && (otherSeeds.length > 0 || gossip?.seeds.length === 0)) {
@@ -51,5 +51,5 @@ export function planKeys({ gossip }: Config, { ownAddresses }: HostView, io: Cli
     await generateKey(file, { ...io, out: () => {} });
     return `wrote ${file}, the gossip key for all hosts`;
   };
-  return { existing: [], steps: [{ command: `lbctl keygen --out ${shellQuote(file)}`, run }] };
+  return { existingNotes: [], steps: [{ command: `lbctl keygen --out ${shellQuote(file)}`, run }] };
 }

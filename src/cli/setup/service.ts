@@ -34,14 +34,17 @@ export function checkStep(io: CliIo, nextStep: string): Step {
 /** Plans the step that starts or restarts lbd. `hasChanges`: earlier steps change files that lbd reads at startup. */
 export async function planService(existing: ExistingConfig, hasChanges: boolean): Promise<PlannedSteps> {
   const isActive = (await runProgram('systemctl', ['is-active', UNIT])).ok;
-  if (isActive && !hasChanges && (await isInUse(existing)))
-    return { existing: ['lbd is running with this configuration'], steps: [] };
+  if (isActive && !hasChanges && (await isConfigRunning(existing)))
+    return { existingNotes: ['lbd is running with this configuration'], steps: [] };
   // Restart instead of reloading, because lbd reads `[gossip]` and the kubeconfig path only at startup.
   const args = isActive ? ['restart', UNIT] : ['enable', '--now', UNIT];
-  return { existing: [], steps: [{ command: `systemctl ${args.join(' ')}`, run: () => systemctl(args) }] };
+  return {
+    existingNotes: [],
+    steps: [{ command: `systemctl ${args.join(' ')}`, run: () => systemctl(args) }],
+  };
 }
 
-async function isInUse({ config, digest }: ExistingConfig): Promise<boolean> {
+async function isConfigRunning({ config, digest }: ExistingConfig): Promise<boolean> {
   try {
     const running = await fetchConfig(config.control.socket);
     return filesDigestOf(running) === digest && running.waiting.length === 0;

@@ -38,7 +38,8 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   const plans = await planSetup(existing, host, options, questions, io);
   const changes = plans.flatMap(({ steps }) => steps);
   const service = await planService(existing, changes.length > 0);
-  for (const note of [...plans, service].flatMap((each) => each.existing)) io.out(`${printable(note)}\n`);
+  for (const note of [...plans, service].flatMap((each) => each.existingNotes))
+    io.out(`${printable(note)}\n`);
   const steps = [...changes, checkStep(io, RETRY_HINT), ...service.steps];
   if (steps.length > 1 || options.dryRun) {
     io.out('\nThese commands are equivalent to the remaining steps:\n\n');
@@ -98,5 +99,5 @@ async function planSetup(
     if (firewall !== undefined) tables.push(firewall);
   }
   const steps = tables.length === 0 ? [] : [appendStep(existing, tables.join('\n'), io)];
-  return [access, keys, { existing: keptNotes, steps }];
+  return [access, keys, { existingNotes: keptNotes, steps }];
 }

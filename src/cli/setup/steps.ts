@@ -10,7 +10,7 @@ export type Step = {
 };
 
 /** The plan for one part of `lbctl setup`, such as the gossip key: messages about what already exists, and the steps still to run. */
-export type PlannedSteps = { readonly existing: readonly string[]; readonly steps: readonly Step[] };
+export type PlannedSteps = { readonly existingNotes: readonly string[]; readonly steps: readonly Step[] };
 
 /** Runs the steps in order, stopping at the first failure. Resolves with true if all succeeded. */
 export async function runSteps(steps: readonly Step[], io: CliIo): Promise<boolean> {

@@ -10,7 +10,7 @@ import { type Limits, type Output, runBounded } from './bounded-program.ts';
 import { readMetrics } from './metrics-port.ts';
 import { listSysctls } from './sysctls.ts';
 
-export type Source = {
+export type BundleSource = {
   readonly file: string;
   /** The command or path that yields the same content, shown in the bundle's manifest.txt. */
   readonly origin: string;
@@ -28,7 +28,7 @@ export type SourceContext = {
   /** The `--config` file if given, or else the running daemon's file, or else the default one. */
   readonly configFile: Promise<string>;
   /** The running configuration, or the error if the daemon does not respond. */
-  readonly running: Promise<ConfigListing | LbdError>;
+  readonly runningConfig: Promise<ConfigListing | LbdError>;
   readonly sinceMs: number;
   /** When the bundle was started, in milliseconds since the Unix epoch. */
   readonly now: number;
@@ -47,7 +47,7 @@ const DOCTOR_LIMITS: Limits = { timeoutMs: 8_000, maxBytes: 4 * MIB };
 const EVENTS_LIMITS: Limits = { timeoutMs: 8_000, maxBytes: 16 * MIB };
 
 /** The bundle files that come from the daemon. Fetched one at a time, because with thousands of Services each request blocks it briefly. */
-export const DAEMON_SOURCES: readonly Source[] = [
+export const DAEMON_SOURCES: readonly BundleSource[] = [
   fromDaemon('status.txt', ['status', '--verbose'], JSON_LIMITS),
   fromDaemon('status.json', ['status', '--json'], JSON_LIMITS),
   fromDaemon('members.txt', ['members']),
@@ -64,7 +64,7 @@ export const DAEMON_SOURCES: readonly Source[] = [
 ];
 
 /** The bundle files that do not need a running daemon. They are collected concurrently. */
-export const HOST_SOURCES: readonly Source[] = [
+export const HOST_SOURCES: readonly BundleSource[] = [
   {
     file: 'doctor.txt',
     origin: 'lbctl doctor',
@@ -116,12 +116,12 @@ export const HOST_SOURCES: readonly Source[] = [
 ];
 
 /** Defines a bundle file that holds an lbctl command's output. The command runs even when the daemon is down. */
-function fromCommand(file: string, args: readonly string[], limits: Limits): Source {
-  const read: Source['read'] = async (context) => ({ text: await outputOf(context, args) });
+function fromCommand(file: string, args: readonly string[], limits: Limits): BundleSource {
+  const read: BundleSource['read'] = async (context) => ({ text: await outputOf(context, args) });
   return { file, origin: `lbctl ${args.join(' ')}`, limits, read };
 }
 
-function fromDaemon(file: string, args: readonly string[], limits = LIMITS): Source {
+function fromDaemon(file: string, args: readonly string[], limits = LIMITS): BundleSource {
   const source = fromCommand(file, args, limits);
   return {
     ...source,
@@ -135,12 +135,12 @@ function fromDaemon(file: string, args: readonly string[], limits = LIMITS): Sou
 
 /** Resolves with the running configuration, or rejects if the daemon does not respond. */
 async function listingOf(context: SourceContext): Promise<ConfigListing> {
-  const running = await context.running;
-  if (running instanceof LbdError) throw running;
-  return running;
+  const runningConfig = await context.runningConfig;
+  if (runningConfig instanceof LbdError) throw runningConfig;
+  return runningConfig;
 }
 
-function fromProgram(file: string, program: string, args: readonly string[]): Source {
+function fromProgram(file: string, program: string, args: readonly string[]): BundleSource {
   return {
     file,
     origin: [program, ...args.filter((word) => !word.startsWith('--property'))].join(' '),

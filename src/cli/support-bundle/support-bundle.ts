@@ -16,7 +16,7 @@ import { plural, printable } from '../render/text.ts';
 import { wholeLines } from './bounded-program.ts';
 import { type ManifestEntry, type MissingFile, missingFileLines, renderManifest } from './manifest.ts';
 import { findOwnSecrets, type OwnSecrets } from './own-secrets.ts';
-import { DAEMON_SOURCES, HOST_SOURCES, type Source, type SourceContext } from './sources.ts';
+import { type BundleSource, DAEMON_SOURCES, HOST_SOURCES, type SourceContext } from './sources.ts';
 import { tarOf } from './tar.ts';
 
 export type BundleOptions = {
@@ -26,7 +26,7 @@ export type BundleOptions = {
   readonly config?: string;
 };
 
-type Collected = {
+type CollectedFile = {
   readonly file: string;
   readonly origin: string;
   readonly text: string;
@@ -64,17 +64,25 @@ export async function makeSupportBundle(
     writeNewFile(output, Buffer.alloc(0));
     rmSync(output);
   });
-  const running = fetchConfig(socket, FIRST_RESPONSE_MS * timeoutFactor).catch(asLbdError);
+  const runningConfig = fetchConfig(socket, FIRST_RESPONSE_MS * timeoutFactor).catch(asLbdError);
   const fallbackConfig = options.config ?? DEFAULT_CONFIG_FILE;
-  const configFile = running.then((listing) =>
+  const configFile = runningConfig.then((listing) =>
     options.config === undefined && 'files' in listing
       ? (listing.files[0] ?? fallbackConfig)
       : fallbackConfig,
   );
-  const context = { env: io.env, lbctl, fallbackConfig, configFile, running, sinceMs: since.value, now };
+  const context = {
+    env: io.env,
+    lbctl,
+    fallbackConfig,
+    configFile,
+    runningConfig,
+    sinceMs: since.value,
+    now,
+  };
   const hostResults = Promise.all(HOST_SOURCES.map((source) => readSource(source, context, timeoutFactor)));
   const daemonResults = queryDaemon(context, timeoutFactor);
-  const { secrets, unreadable } = findSecretsOf(await configFile, await running);
+  const { secrets, unreadable } = findSecretsOf(await configFile, await runningConfig);
   const filter = new SecretFilter(secrets);
   const results = [...(await daemonResults), ...(await hostResults)];
   const files = results.flatMap((file) => ('text' in file ? [redactFile(file, filter)] : []));
@@ -144,8 +152,8 @@ function asLbdError(error: unknown): LbdError {
 async function queryDaemon(
   context: SourceContext,
   timeoutFactor: number,
-): Promise<readonly (Collected | MissingFile)[]> {
-  const results: (Collected | MissingFile)[] = [];
+): Promise<readonly (CollectedFile | MissingFile)[]> {
+  const results: (CollectedFile | MissingFile)[] = [];
   const deadline = performance.now() + QUERY_DEADLINE_MS * timeoutFactor;
   for (const source of DAEMON_SOURCES) {
     const isLate = performance.now() > deadline;
@@ -159,10 +167,10 @@ async function queryDaemon(
 }
 
 async function readSource(
-  source: Source,
+  source: BundleSource,
   context: SourceContext,
   timeoutFactor: number,
-): Promise<Collected | MissingFile> {
+): Promise<CollectedFile | MissingFile> {
   const { file, origin } = source;
   const limits = { ...source.limits, timeoutMs: source.limits.timeoutMs * timeoutFactor };
   const timeout = Promise.withResolvers<never>();
@@ -185,7 +193,7 @@ async function readSource(
 }
 
 function redactFile(
-  { file, origin, text: original, truncation }: Collected,
+  { file, origin, text: original, truncation }: CollectedFile,
   filter: SecretFilter,
 ): { readonly name: string; readonly text: string; readonly entry: ManifestEntry } {
   const { text, removed } = filter.apply(original);
@@ -196,12 +204,12 @@ function redactFile(
   };
 }
 
-function findSecretsOf(configFile: string, running: ConfigListing | LbdError): OwnSecrets {
+function findSecretsOf(configFile: string, runningConfig: ConfigListing | LbdError): OwnSecrets {
   const directory = dropInDirectory(configFile);
   const dropIns = existsSync(directory) ? readdirSync(directory).map((name) => join(directory, name)) : [];
   const onDisk = loadConfig(configFile);
   const listings = [
-    ...(running instanceof LbdError ? [] : [running]),
+    ...(runningConfig instanceof LbdError ? [] : [runningConfig]),
     ...(onDisk.ok ? [listConfig(onDisk.value)] : []),
   ];
   return findOwnSecrets([configFile, ...dropIns], listings);

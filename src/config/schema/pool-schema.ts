@@ -2,7 +2,7 @@
 
 import * as z from 'zod/mini';
 import { parseRange } from '../../lib/ip.ts';
-import { MAX_PREFERENCES } from '../../lib/label-selector.ts';
+import { MAX_PREFER_SELECTORS } from '../../lib/label-selector.ts';
 import { DEFAULT_MAX_LEASES, DEFAULT_POOL, HOST_KEYWORD } from '../defaults.ts';
 import { parseDuration } from '../duration.ts';
 import {
@@ -22,7 +22,7 @@ import {
 const MAX_ADDRESSES_PER_POOL = 1000;
 const MAX_RESERVATIONS = 1000;
 const MAX_NAMESPACES = 1000;
-const MAX_KEEP_MS = 720 * 3_600_000;
+const MAX_KEEP_RELEASED_MS = 720 * 3_600_000;
 const MAX_PER_NAMESPACE = 1_000_000;
 const MAX_LEASES = 1_000;
 /** The most VIPs that one Service can have. It equals the number that lbd reads from a Service's status. */
@@ -93,7 +93,7 @@ export function poolKeys() {
       'Which Services with the same lbd.io/sharing-key may share a VIP: "all", only those in the same "namespace", or "none".',
     ),
     keep_released: withDefault(
-      z.union([durationText(keepProblem), z.literal(0)], 'expected a duration such as "1h", or 0'),
+      z.union([durationText(keepReleasedProblem), z.literal(0)], 'expected a duration such as "1h", or 0'),
       0,
       'How long a released VIP stays reserved for a new Service with the same namespace and name, at most 720h. With 0, it is free immediately.',
     ),
@@ -133,7 +133,7 @@ export function poolKeys() {
       'Serve the VIPs of the pool only from nodes with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. Default: all hosts.',
     ),
     prefer_nodes: optional(
-      selector(MAX_PREFERENCES),
+      selector(MAX_PREFER_SELECTORS),
       'Up to 16 label selectors, in order of preference. Matching nodes serve the VIPs of the pool while they are available; otherwise any eligible node does. Requires [gossip]. Default: no preference.',
     ),
     aggregate: optional(
@@ -151,10 +151,10 @@ function addressList(problemOf = addressesProblem) {
   return listOf(checkedText(problemOf), MAX_ADDRESSES_PER_POOL, 'prefixes and ranges');
 }
 
-function keepProblem(value: string): string | undefined {
+function keepReleasedProblem(value: string): string | undefined {
   const duration = parseDuration(value);
   if (!duration.ok) return duration.error;
-  return duration.value <= MAX_KEEP_MS ? undefined : 'expected at most 720h';
+  return duration.value <= MAX_KEEP_RELEASED_MS ? undefined : 'expected at most 720h';
 }
 
 function reservations() {

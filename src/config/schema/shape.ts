@@ -47,11 +47,11 @@ export function shapeProblems(
     const baseMessage = `${expectation(issue, path, value)}, got ${shown}`;
     const message = withTableHint(path, value, baseMessage, context.knownTables);
     // Skip the slow "did you mean" search for problems that are explained already, secret, or beyond the display limit.
-    const isExplained =
+    const skipsCorrection =
       message !== baseMessage || shown === REDACTED_VALUE || isSecretKey(path) || index >= MAX_PROBLEMS;
     const hint =
       hintFor(path, value, keyContext) ||
-      (isExplained ? '' : correctionHint(issue, path, value, baseMessage));
+      (skipsCorrection ? '' : correctionHint(issue, path, value, baseMessage));
     return [{ path, message: `${message}${hint}` }];
   });
 }
@@ -89,7 +89,7 @@ function hintFor(path: KeyPath, value: unknown, context: KeyContext): string {
   const name = tableName(table);
   const header = context.knownTables.get(name)?.header;
   if (value === undefined) {
-    const commented = context.commentedAbove(path).find((above) => above.table === name);
+    const commented = context.commentedHeadersOf(path).find((above) => above.table === name);
     return commented === undefined ? '' : `; line ${commented.line} with ${header} is still a comment`;
   }
   const likelyTable = commentedOutTableOf(table, key, context);
@@ -97,8 +97,8 @@ function hintFor(path: KeyPath, value: unknown, context: KeyContext): string {
   const values =
     typeof value === 'string' && typeof table.at(-1) === 'number' ? splitValues(value, path) : undefined;
   // Suggest one table per value only if the values are separated by commas or semicolons. A single name may contain a space.
-  const isForEach = values !== undefined && /[,;]/.test(String(value)) && !isAccepted(path, values);
-  return isForEach ? `; write one ${header} for each` : '';
+  const needsTablePerValue = values !== undefined && /[,;]/.test(String(value)) && !isAccepted(path, values);
+  return needsTablePerValue ? `; write one ${header} for each` : '';
 }
 
 /** Suggests `["a", "b"]` for a string such as `"a, b"`; empty otherwise. If `path` is given, each part must be valid for that key. */

@@ -44,20 +44,20 @@ export function schemaAt(path: KeyPath): core.$ZodType | undefined {
   for (const part of path) {
     if (schema === undefined) return undefined;
     const { def } = unwrapped(schema);
-    if (typeof part === 'number') schema = listIn(def)?.element;
+    if (typeof part === 'number') schema = arrayDefOf(def)?.element;
     else schema = def.type === 'record' ? def.valueType : def.shape?.[part];
   }
   return schema;
 }
 
 /** Returns the zod definition of the array that a key accepts, also within a union such as "a string or a list of strings". */
-function listIn(def: Unwrapped['def']): Unwrapped['def'] | undefined {
-  if (def.type === 'union') return def.options?.map((option) => unwrapped(option).def).find(listIn);
+function arrayDefOf(def: UnwrappedSchema['def']): UnwrappedSchema['def'] | undefined {
+  if (def.type === 'union') return def.options?.map((option) => unwrapped(option).def).find(arrayDefOf);
   return def.type === 'array' ? def : undefined;
 }
 
 /** A zod schema without its optional or default wrapper, typed with only the fields that lead to nested schemas. */
-type Unwrapped = {
+type UnwrappedSchema = {
   readonly def: {
     readonly type: string;
     readonly element: core.$ZodType;
@@ -69,12 +69,12 @@ type Unwrapped = {
 };
 
 /** Returns the schema inside zod's `optional()` and default wrappers. */
-function unwrapped(schema: core.$ZodType): Unwrapped {
+function unwrapped(schema: core.$ZodType): UnwrappedSchema {
   const { def } = schema._zod;
   if ('innerType' in def) return unwrapped(def.innerType as core.$ZodType);
-  return { def: def as unknown as Unwrapped['def'] };
+  return { def: def as unknown as UnwrappedSchema['def'] };
 }
 
-function shapeOf({ def }: Unwrapped): Unwrapped['def']['shape'] {
+function shapeOf({ def }: UnwrappedSchema): UnwrappedSchema['def']['shape'] {
   return def.type === 'record' ? {} : def.shape;
 }

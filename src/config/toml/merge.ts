@@ -8,7 +8,7 @@ import type { KeyPath } from '../problem.ts';
 import type { Locator } from './locate.ts';
 import type { TomlTable } from './syntax.ts';
 
-export type Layer = {
+export type ConfigLayer = {
   readonly file: string;
   readonly document: TomlTable;
   readonly locate: Locator;
@@ -36,10 +36,10 @@ export type Origin = {
 const MAX_DEPTH = 8;
 
 /** Merges the layers in order, without modifying them. `layers` must contain at least the main file. */
-export function mergeLayers(layers: readonly Layer[]): MergedDocument {
+export function mergeLayers(layers: readonly ConfigLayer[]): MergedDocument {
   const [first] = layers;
   if (first === undefined) return { document: {}, originOf: () => UNKNOWN_ORIGIN };
-  let root: Merged = { value: first.document, source: { kind: 'whole', layer: 0, path: [] } };
+  let root: MergedValue = { value: first.document, source: { kind: 'whole', layer: 0, path: [] } };
   for (const [layer, { document }] of layers.entries()) {
     if (layer > 0) root = mergeTable(root, document, { layer, path: [] }, { depth: MAX_DEPTH, ...first });
   }
@@ -52,26 +52,31 @@ const UNKNOWN_ORIGIN: Origin = { layer: 0, file: '', line: undefined, path: [] }
 type LayerPath = { readonly layer: number; readonly path: KeyPath };
 
 /** Which file a merged value came from. A table or array that several files contributed to also lists the source of each child. */
-type Source = LayerPath &
+type ValueSource = LayerPath &
   (
     | { readonly kind: 'whole' }
-    | { readonly kind: 'table'; readonly keys: ReadonlyMap<string, Source> }
-    | { readonly kind: 'array'; readonly items: readonly Source[] }
+    | { readonly kind: 'table'; readonly keys: ReadonlyMap<string, ValueSource> }
+    | { readonly kind: 'array'; readonly items: readonly ValueSource[] }
   );
 
-type Merged = { readonly value: unknown; readonly source: Source };
+type MergedValue = { readonly value: unknown; readonly source: ValueSource };
 
-type MergeOptions = Pick<Layer, 'identityOf'> & { readonly depth: number };
+type MergeOptions = Pick<ConfigLayer, 'identityOf'> & { readonly depth: number };
 
-function mergeTable(base: Merged, overlay: TomlTable, location: LayerPath, options: MergeOptions): Merged {
+function mergeTable(
+  base: MergedValue,
+  overlay: TomlTable,
+  location: LayerPath,
+  options: MergeOptions,
+): MergedValue {
   // Copy the table into an object without a prototype, because a TOML key may be named `__proto__`.
   const value: Record<string, unknown> = Object.assign(Object.create(null), base.value);
-  const keys = new Map<string, Source>();
+  const keys = new Map<string, ValueSource>();
   for (const key of Object.keys(value)) keys.set(key, childSourceOf(base.source, key));
   for (const [key, incoming] of Object.entries(overlay)) {
     const baseSource = keys.get(key);
     const target = { layer: location.layer, path: [...location.path, key] };
-    const existing: Merged | undefined = baseSource && { value: value[key], source: baseSource };
+    const existing: MergedValue | undefined = baseSource && { value: value[key], source: baseSource };
     const merged = mergeValue(existing, incoming, target, { ...options, depth: options.depth - 1 });
     value[key] = merged.value;
     keys.set(key, merged.source);
@@ -81,11 +86,11 @@ function mergeTable(base: Merged, overlay: TomlTable, location: LayerPath, optio
 }
 
 function mergeValue(
-  existing: Merged | undefined,
+  existing: MergedValue | undefined,
   incoming: unknown,
   target: LayerPath,
   options: MergeOptions,
-): Merged {
+): MergedValue {
   if (existing !== undefined && options.depth > 0) {
     if (isTable(existing.value) && isTable(incoming)) return mergeTable(existing, incoming, target, options);
     if (isArrayOfTables(existing.value) && isArrayOfTables(incoming))
@@ -95,12 +100,12 @@ function mergeValue(
 }
 
 function append(
-  { source }: Merged,
+  { source }: MergedValue,
   existing: readonly TomlTable[],
   incoming: readonly TomlTable[],
   target: LayerPath,
   { identityOf }: MergeOptions,
-): Merged {
+): MergedValue {
   const sources = existing.map((_, index) => childSourceOf(source, index));
   // Look for repeated tables only among those with the same `name`, or none (the default), because `identityOf` is slow.
   const names = new Set(incoming.map((value) => value['name']));
@@ -109,7 +114,7 @@ function append(
   const identities = identityOf && new Set(candidates.map((table) => identityOf(target.path, table)));
   const added = incoming.flatMap((value, index) => {
     if (identityOf && candidates.length > 0 && identities?.has(identityOf(target.path, value))) return [];
-    const origin: Source = { kind: 'whole', layer: target.layer, path: [...target.path, index] };
+    const origin: ValueSource = { kind: 'whole', layer: target.layer, path: [...target.path, index] };
     return [{ value, origin }];
   });
   const { layer, path } = source;
@@ -120,7 +125,7 @@ function append(
   };
 }
 
-function childSourceOf(source: Source, part: string | number): Source {
+function childSourceOf(source: ValueSource, part: string | number): ValueSource {
   const childSource =
     source.kind === 'table' && typeof part === 'string'
       ? source.keys.get(part)
@@ -130,7 +135,7 @@ function childSourceOf(source: Source, part: string | number): Source {
   return childSource ?? { kind: 'whole', layer: source.layer, path: [...source.path, part] };
 }
 
-function originOf(path: KeyPath, root: Source, layers: readonly Layer[]): Origin {
+function originOf(path: KeyPath, root: ValueSource, layers: readonly ConfigLayer[]): Origin {
   let source = root;
   for (const part of path) source = childSourceOf(source, part);
   const layer = layers[source.layer];

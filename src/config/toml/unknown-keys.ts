@@ -13,7 +13,7 @@ type KnownTable = {
   /** The valid keys, including the names of nested tables. */
   readonly keys: readonly string[];
   /** True if the user chooses the table's keys, such as the Service names in `[pool.reserve]`. */
-  readonly isOpen: boolean;
+  readonly hasFreeKeys: boolean;
 };
 
 export type CommentedHeader = { readonly table: string; readonly line: number };
@@ -21,7 +21,7 @@ export type CommentedHeader = { readonly table: string; readonly line: number };
 export type KeyContext = {
   readonly knownTables: KnownTables;
   /** Returns the commented-out headers between a key and its table's header, nearest first. */
-  readonly commentedAbove: (path: KeyPath) => readonly CommentedHeader[];
+  readonly commentedHeadersOf: (path: KeyPath) => readonly CommentedHeader[];
   readonly isTable: (path: KeyPath) => boolean;
 };
 
@@ -101,11 +101,11 @@ function isList(header: string): boolean {
 export function commentedOutTableOf(
   path: KeyPath,
   key: string,
-  { knownTables, commentedAbove }: KeyContext,
+  { knownTables, commentedHeadersOf }: KeyContext,
 ): string | undefined {
-  for (const { table, line } of commentedAbove([...path, key])) {
+  for (const { table, line } of commentedHeadersOf([...path, key])) {
     const homeTable = knownTables.get(table);
-    if (homeTable?.keys.includes(key) || (homeTable?.isOpen && key.includes('/')))
+    if (homeTable?.keys.includes(key) || (homeTable?.hasFreeKeys && key.includes('/')))
       return `${homeTable.header}, whose line ${line} is still a comment`;
   }
   return undefined;

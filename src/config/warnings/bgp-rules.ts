@@ -12,9 +12,9 @@ import { type Warning, type WarningCheck, type WarningContext, warnIf } from './
 export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
   attributesOfWithheld,
   shadowedRules,
-  plainLastRule,
+  lastRuleWithoutEffect,
   familiesWithoutPool,
-  internalPrepend,
+  prependOverIbgp,
   sourcesOfOtherFamily,
 ];
 
@@ -84,7 +84,7 @@ function coverageTestOf(earlier: Rule): (later: Rule) => boolean {
 }
 
 /** Warns if the last rule sets no attributes. MetalLB users mean it as an allowlist, but lbd advertises unmatched routed VIPs too. */
-function plainLastRule({ bgp }: ConfigDocument): readonly Warning[] {
+function lastRuleWithoutEffect({ bgp }: ConfigDocument): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
   const rule = rules.at(-1);
   if (rule === undefined || rule.withhold || rule.local || ATTRIBUTES.some((key) => isSet(rule, key)))
@@ -104,9 +104,9 @@ function plainLastRule({ bgp }: ConfigDocument): readonly Warning[] {
 
 function familiesWithoutPool(
   { bgp, pool: pools }: ConfigDocument,
-  { isPartial }: WarningContext,
+  { lacksConfigMap }: WarningContext,
 ): readonly Warning[] {
-  if (isPartial) return [];
+  if (lacksConfigMap) return [];
   return (bgp?.advertise ?? []).flatMap(({ family, pools: names }, index) => {
     if (family === undefined || names.length === 0) return [];
     const matches = nameMatcher(names);
@@ -117,8 +117,8 @@ function familiesWithoutPool(
   });
 }
 
-function internalPrepend({ bgp }: ConfigDocument, { isPartial }: WarningContext): readonly Warning[] {
-  if (bgp === undefined || isPartial) return [];
+function prependOverIbgp({ bgp }: ConfigDocument, { lacksConfigMap }: WarningContext): readonly Warning[] {
+  if (bgp === undefined || lacksConfigMap) return [];
   return bgp.advertise.flatMap(({ prepend, withhold, peers: names }, index) => {
     if (prepend === 0 || withhold) return [];
     const matches = nameMatcher(names);

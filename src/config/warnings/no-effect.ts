@@ -178,8 +178,8 @@ function reservedStaticAddresses(
   );
 }
 
-function unusedIpams({ ipam, pool }: ConfigDocument, { isPartial }: WarningContext): readonly Warning[] {
-  if (isPartial) return [];
+function unusedIpams({ ipam, pool }: ConfigDocument, { lacksConfigMap }: WarningContext): readonly Warning[] {
+  if (lacksConfigMap) return [];
   const used = pool.flatMap((table) => table.ipam ?? []);
   return ipam.flatMap(({ name }, index) =>
     warnIf(
@@ -222,7 +222,7 @@ function unreachableSeeds({ gossip }: ConfigDocument): readonly Warning[] {
 /** Warns that `hosts = []` matches all hosts, not none. Skips tables that spell out all defaults, as `lbctl config show` does. */
 function emptyFilters(
   { pool, address, bgp }: ConfigDocument,
-  { written }: WarningContext,
+  { rawDocument }: WarningContext,
 ): readonly Warning[] {
   const lists: readonly (readonly [KeyPath, readonly object[] | undefined])[] = [
     [['pool'], pool],
@@ -232,7 +232,7 @@ function emptyFilters(
   ];
   return lists.flatMap(([list, tables = []]) =>
     tables.flatMap((table, index) => {
-      const has = (key: string) => isWritten(written, [...list, index, key]);
+      const has = (key: string) => isWritten(rawDocument, [...list, index, key]);
       if (Object.keys(table).every(has)) return [];
       return ['namespaces', 'hosts', 'pools', 'peers'].flatMap((key) =>
         warnIf(

@@ -1,18 +1,18 @@
-import type { Locations } from '../pools.ts';
+import type { KeyLocator } from '../pools.ts';
 import type { KeyPath } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 
 export type Warning = { readonly path: KeyPath; readonly message: string };
 
-export type WarningContext = Locations & {
+export type WarningContext = KeyLocator & {
   /** `host.name`, or the system's host name. */
   readonly hostName: string;
   /** True if the configuration names a ConfigMap that has not been read yet, and that may add tables or refer to existing ones. */
-  readonly isPartial: boolean;
+  readonly lacksConfigMap: boolean;
   /** False when a ConfigMap is checked without a host's files, so that host-only tables such as `[gossip]` are always absent. */
   readonly hasHostFile: boolean;
   /** The document as the user wrote it, without defaults. */
-  readonly written: unknown;
+  readonly rawDocument: unknown;
 };
 
 /** Finds one kind of warning in a document that has passed validation. */

@@ -3,7 +3,7 @@ import type { Move } from '../../election/effects.ts';
 import type { AddressCheckState } from '../../election/types.ts';
 import { expiryText, missingIps, type ServerCertificate } from '../../health-checks/certificate.ts';
 import { CheckState, checkIntervalMs } from '../../health-checks/check-state.ts';
-import type { Identify } from '../../health-checks/io/attempt.ts';
+import type { GetCredentials } from '../../health-checks/io/attempt.ts';
 import { Prober } from '../../health-checks/io/prober.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -21,7 +21,7 @@ export type AddressCheckOptions = {
   readonly isHeld: (ip: Ip) => boolean;
   /** Whether the VIP is routed, so that every host whose check passes holds it. */
   readonly isRouted: (ip: Ip) => boolean;
-  readonly identify: Identify;
+  readonly identify: GetCredentials;
   /** Called when a health check's state may have changed, so that the new `advertised()` reaches the other hosts. */
   readonly onChange: () => void;
   readonly logger: Logger;
@@ -36,13 +36,13 @@ type RunningCheck = {
   timerAt: Instant;
   certificate: ServerCertificate | undefined;
   /** Why the last successful response does not prove that the server is healthy; undefined if it does. */
-  weakness: string | undefined;
+  weakCheckReason: string | undefined;
   /** The check has passed since lbd started, or this host already held the VIP at startup. */
   hasPassed: boolean;
   /** The last result that was logged for this health check was a failure. Used to log only changes. */
-  hasFailed: boolean;
+  hasLoggedFailure: boolean;
   /** The health check state that this host last gossiped to the other hosts. */
-  advertised: AddressCheckState;
+  gossipedState: AddressCheckState;
 };
 
 /** Runs the health checks of `[[address]]` entries on this host. */
@@ -101,7 +101,7 @@ export class AddressCheckController implements Controller {
   }
 
   /** VIPs whose health check has never passed, with the reason. A host without gossip adds a VIP only after its first pass. */
-  neverPassed(): ReadonlyMap<Ip, string> {
+  neverPassedVips(): ReadonlyMap<Ip, string> {
     const waiting = this.#checks.values().filter(({ hasPassed }) => !hasPassed);
     return new Map(
       waiting.flatMap(({ address, state }) =>
@@ -128,12 +128,12 @@ export class AddressCheckController implements Controller {
 
   /** Warns about health checks that pass without proving that the server is healthy. */
   codedProblems(): readonly Problem[] {
-    return [...this.#checks.values()].flatMap(({ address: { name, check }, state, weakness }) =>
-      weakness === undefined || !state.isPassing
+    return [...this.#checks.values()].flatMap(({ address: { name, check }, state, weakCheckReason }) =>
+      weakCheckReason === undefined || !state.isPassing
         ? []
         : problem(
             'check-weak',
-            `${name}: the health check ${check.text} cannot detect an unhealthy server on this host: ${weakness}`,
+            `${name}: the health check ${check.text} cannot detect an unhealthy server on this host: ${weakCheckReason}`,
             { name },
           ),
     );
@@ -173,10 +173,10 @@ export class AddressCheckController implements Controller {
       check,
       everyMs: () => checkIntervalMs(running.address.timeoutMs),
       delayMs: stagger * checkIntervalMs(timeoutMs),
-      identify: this.#options.identify,
+      getCredentials: this.#options.identify,
       onResult: (response) => {
         const now = bootTimeMs();
-        this.#noteHeld(running, now);
+        this.#updateHeldCount(running, now);
         state.recordResult(response, now);
         if (response.outcome === 'good') this.#noteWeakness(running, response.weakness);
         this.#update(running);
@@ -192,10 +192,10 @@ export class AddressCheckController implements Controller {
       timer: undefined,
       timerAt: NEVER,
       certificate: undefined,
-      weakness: undefined,
+      weakCheckReason: undefined,
       hasPassed: isPassing || previous?.hasPassed === true,
-      hasFailed: !isPassing,
-      advertised: isPassing ? 'able' : 'unable',
+      hasLoggedFailure: !isPassing,
+      gossipedState: isPassing ? 'able' : 'unable',
     };
     this.#checks.set(name, running);
     this.#update(running);
@@ -209,7 +209,7 @@ export class AddressCheckController implements Controller {
 
   /** Logs and gossips a changed health check result. Moves the timer only to an earlier deadline; a later one is set when it fires. */
   #update(running: RunningCheck): void {
-    const { state, advertised: previous, address } = running;
+    const { state, gossipedState: previous, address } = running;
     const { isPassing, advertised } = state;
     running.hasPassed ||= isPassing;
     const deadline = state.deadline();
@@ -219,9 +219,9 @@ export class AddressCheckController implements Controller {
       running.timer = setTimeout(() => this.#onDeadline(running), Math.max(0, deadline - bootTimeMs()));
     }
     if (advertised === previous) return;
-    running.advertised = advertised;
-    if (advertised === 'able' ? running.hasFailed : !isPassing && !running.hasFailed) {
-      running.hasFailed = !isPassing;
+    running.gossipedState = advertised;
+    if (advertised === 'able' ? running.hasLoggedFailure : !isPassing && !running.hasLoggedFailure) {
+      running.hasLoggedFailure = !isPassing;
       const { name, ips, check } = address;
       const fields = { name, check: check.text, addresses: ips };
       if (isPassing) this.#options.logger.info(fields, 'check.passes');
@@ -231,15 +231,15 @@ export class AddressCheckController implements Controller {
   }
 
   #noteWeakness(running: RunningCheck, reason: string | undefined): void {
-    const wasWeak = running.weakness !== undefined;
-    running.weakness = reason;
+    const wasWeak = running.weakCheckReason !== undefined;
+    running.weakCheckReason = reason;
     if (wasWeak === (reason !== undefined)) return;
     const fields = { name: running.address.name, check: running.address.check.text };
     if (wasWeak) this.#options.logger.info(fields, 'check.restored');
     else this.#options.logger.warn({ ...fields, reason }, 'check.weak');
   }
 
-  #noteHeld({ address, state }: RunningCheck, now: Instant): void {
+  #updateHeldCount({ address, state }: RunningCheck, now: Instant): void {
     const hasLost = state.setHeldCount(this.#heldCount(address), now);
     // Flap damping counts the election's VIP moves. A routed VIP has no election, so count its loss as a move here.
     if (hasLost && address.ips.some((ip) => this.#options.isRouted(ip))) state.recordTimeoutMove(now);
@@ -252,7 +252,7 @@ export class AddressCheckController implements Controller {
   #onDeadline(running: RunningCheck): void {
     running.timerAt = NEVER;
     const now = bootTimeMs();
-    this.#noteHeld(running, now);
+    this.#updateHeldCount(running, now);
     running.state.checkDeadline(now);
     this.#update(running);
   }
@@ -261,7 +261,7 @@ export class AddressCheckController implements Controller {
     const { addresses = [], host } = this.#config;
     const states = new Map<string, AddressCheckState>();
     for (const { name, hosts } of addresses)
-      if (appliesTo(hosts, host.name)) states.set(name, this.#checks.get(name)?.advertised ?? 'able');
+      if (appliesTo(hosts, host.name)) states.set(name, this.#checks.get(name)?.gossipedState ?? 'able');
     const isSame =
       states.size === this.#advertised.size &&
       states.entries().every(([name, state]) => this.#advertised.get(name) === state);

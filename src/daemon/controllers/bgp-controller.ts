@@ -10,7 +10,7 @@ import {
   parseRestartState,
   type RestartState,
 } from '../../bgp/restart-state.ts';
-import { type Retention, retentionOf } from '../../bgp/retention.ts';
+import { type RouteRetention, retentionOf } from '../../bgp/retention.ts';
 import {
   type AdvertisableRoute,
   advertisableRoutes,
@@ -22,7 +22,7 @@ import type { OwnLabels } from '../../bgp/selectors.ts';
 import type { UnsentReason } from '../../bgp/types.ts';
 import { servingPools } from '../../config/serving-pools.ts';
 import type { BgpConfig, Config } from '../../config/types.ts';
-import type { ObservedChanges } from '../../iface/host/observed.ts';
+import type { KernelChanges } from '../../iface/host/observed.ts';
 import { RouterDiscovery } from '../../iface/io/router-discovery.ts';
 import type { KernelAddress, Link } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
@@ -64,7 +64,7 @@ const FIB_UPDATE_MS = 200;
 /** After a restart, how long to keep the old routes while waiting for the EndpointSlices. A busy API server takes a while. */
 const ENDPOINTS_WAIT_MS = 30_000;
 /** If the saved BGP state is unusable after a restart, advertise nothing for up to this long while the Services are listed. */
-const BAD_STATE_WAIT_MS = 5_000;
+const LOST_STATE_WAIT_MS = 5_000;
 const SAVE_DELAY_MS = 500;
 /** The size limit of `bgp.json`, which passes sessions to the next process. Enough for 100 peers with the same 100,000 routes. */
 const MAX_RESTART_STATE_BYTES = 64 * 1024 * 1024;
@@ -82,11 +82,11 @@ export type BgpControllerOptions = {
   readonly nicsUp: () => readonly string[];
   readonly ifIndexOf: (nic: string) => number;
   /** The VIPs that are configured on this host. */
-  readonly held: () => ReadonlySet<Ip>;
+  readonly heldVips: () => ReadonlySet<Ip>;
   /** Whether a kernel address is a VIP that lbd added. */
   readonly isOurs: (address: KernelAddress) => boolean;
   /** The routed VIPs that are configured on this host. */
-  readonly routedHeld: () => ReadonlySet<Ip>;
+  readonly heldRoutedVips: () => ReadonlySet<Ip>;
   readonly poolOf: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   /** Returns undefined until the EndpointSlices are listed. */
@@ -100,7 +100,7 @@ export type BgpControllerOptions = {
 };
 
 /** After a route update that took longer than this, the next one waits `UPDATE_BACKOFF_FACTOR` times its duration. */
-const SHORT_UPDATE_MS = 10;
+const FAST_ROUTE_UPDATE_MS = 10;
 const UPDATE_BACKOFF_FACTOR = 4;
 /** From this many VIPs on, a route update is slow enough to run in an event loop turn of its own. */
 const MANY_VIPS = 1_000;
@@ -117,9 +117,9 @@ export class BgpController implements Controller {
   /** True while routers still have the previous process's routes, and this process has not replaced them. */
   #isResuming = false;
   readonly #file: StateFileWriter | undefined;
-  readonly #timer = new DeadlineTimer(() => this.#updateWithBackoff());
+  readonly #withdrawalTimer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
-  readonly #resumeTimer = new DeadlineTimer(() => this.#update());
+  readonly #resumeTimer = new DeadlineTimer(() => this.#updateRoutes());
   /** Finds the routers of unnumbered BGP peers, which are configured by NIC. Undefined until there is such a peer. */
   #discovery: RouterDiscovery | undefined;
   /** How much CPU time the last route update took, and when it ended. */
@@ -142,16 +142,16 @@ export class BgpController implements Controller {
   /** Caches each VIP's route inputs per `VipPlan`. That is safe, because any change to Services or endpoints makes a new plan. */
   #entriesByPlan = new WeakMap<VipPlan, CacheEntries>();
   /** The VIPs from which the current routes were computed. */
-  #addresses: readonly RoutedAddress[] = [];
-  /** `#addresses` by IP, built on first use. */
+  #routeAddresses: readonly RoutedAddress[] = [];
+  /** `#routeAddresses` by IP, built on first use. */
   #byIp: ReadonlyMap<Ip, RoutedAddress> | undefined;
   #routes: ReadonlyMap<string, AdvertisableRoute> = new Map();
   /** The arguments of the last `speaker.advertise()`, so that an identical call can be skipped. */
-  #advertised:
+  #lastAdvertisement:
     | { readonly speaker: Speaker; readonly routes: unknown; readonly isLeaving: boolean }
     | undefined;
   /** The VIPs that were configured on this host at the last route update. */
-  #held: ReadonlySet<Ip> = new Set();
+  #heldVips: ReadonlySet<Ip> = new Set();
   /** For each advertised VIP, the routes that attract its traffic. */
   #routesByVip: ReadonlyMap<Ip, readonly string[]> = new Map();
   /** VIPs that wait for their route to be withdrawn before they are removed. */
@@ -166,7 +166,7 @@ export class BgpController implements Controller {
   #isLeaving = false;
   #nicsUp: ReadonlySet<string> = new Set();
   /** The BGP session state to save for the next lbd process. Set by `handOver()`. */
-  #handedOver: RestartState | undefined;
+  #handOverState: RestartState | undefined;
 
   constructor(options: BgpControllerOptions) {
     this.#options = options;
@@ -186,7 +186,7 @@ export class BgpController implements Controller {
             path,
             text: () =>
               formatRestartState({
-                ...(this.#handedOver ?? this.#speaker?.restartState() ?? NO_RESTART_STATE),
+                ...(this.#handOverState ?? this.#speaker?.restartState() ?? NO_RESTART_STATE),
                 isIncomplete: this.#isHoldingBack,
               }),
             delayMs: SAVE_DELAY_MS,
@@ -223,13 +223,13 @@ export class BgpController implements Controller {
     // Keep a reference to the cache: if a reload replaces it meanwhile, the outdated result goes into the discarded one.
     const cache = this.#entriesByPlan;
     const entries = yield* this.#routeInputs.read(
-      this.#inputsOf(plan, this.#isLeavingWith(plan), this.#options.held()),
+      this.#inputsOf(plan, this.#isLeavingWith(plan), this.#options.heldVips()),
     );
     yield* eachInSteps(entries, ({ routed }) => routeKeys(routed));
     cache.set(plan, entries);
   }
 
-  kernelChanged({ links, addresses, routesChanged }: ObservedChanges): void {
+  kernelChanged({ links, addresses, routesChanged }: KernelChanges): void {
     if (this.#speaker === undefined) return;
     const { isOurs } = this.#options;
     const hasHostChanged =
@@ -238,21 +238,21 @@ export class BgpController implements Controller {
       [addresses.present, addresses.gone].some((changed) => changed.some((address) => !isOurs(address)));
     if (hasHostChanged || addresses.gone.length > 0) this.#schedule();
     // Advertise newly added VIPs. Ignore lifetime renewals, which are most of the kernel's notifications.
-    else if (addresses.present.some(({ ip }) => !this.#held.has(ip))) this.#updateWithBackoff();
+    else if (addresses.present.some(({ ip }) => !this.#heldVips.has(ip))) this.#updateWithBackoff();
   }
 
   /** Updates the routes, with a backoff if that is slow. With thousands of VIPs, the kernel's notifications come in many batches. */
   #updateWithBackoff(): void {
     const { tookMs, at } = this.#lastUpdate;
-    const isShort = tookMs < SHORT_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_VIPS;
-    if (isShort) return this.#update();
+    const isShort = tookMs < FAST_ROUTE_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_VIPS;
+    if (isShort) return this.#updateRoutes();
     const delayMs = Math.max(0, tookMs * UPDATE_BACKOFF_FACTOR - (bootTimeMs() - at));
     const update = async () => {
       const plan = this.#plan;
       if (plan !== undefined && this.#isLeavingWith(plan) !== this.#isLeaving)
         await runInSlices(this.prepare(plan));
       await ownLoopTurn();
-      if (!this.#isStopping) this.#update();
+      if (!this.#isStopping) this.#updateRoutes();
     };
     this.#updateTimer ??= setTimeout(() => void update(), delayMs);
   }
@@ -264,13 +264,13 @@ export class BgpController implements Controller {
       this.#isScheduled = false;
       if (this.#isStopping) return;
       this.#updateSpeaker();
-      this.#update();
+      this.#updateRoutes();
     });
   }
 
   apply(plan: VipPlan): void {
     this.#plan = plan;
-    this.#update();
+    this.#updateRoutes();
     // Update the routes before the Node's labels. Otherwise the new labels could advertise a Service by its outdated labels.
     if (this.#speaker !== undefined && this.#options.labels() !== this.#labels) this.#updateSpeaker();
   }
@@ -307,7 +307,7 @@ export class BgpController implements Controller {
   /** The status of the BGP route that covers `ip`, for `lbctl explain`; undefined if there is none. */
   routeOf(ip: Ip, locationOf: (rule: number) => string): BgpRouteStatus | undefined {
     const speaker = this.#speaker;
-    const address = this.#addresses.find((each) => each.ip === ip);
+    const address = this.#routeAddresses.find((each) => each.ip === ip);
     if (speaker === undefined || address === undefined) return undefined;
     const [route, aggregate] = routeKeys(address).flatMap((key) => this.#routes.get(key) ?? []);
     if (route === undefined) return undefined;
@@ -321,7 +321,7 @@ export class BgpController implements Controller {
 
   /** Why no BGP peer gets the route of a VIP that this host serves, although the sessions are up. */
   whyUnsent(ip: Ip): UnsentReason | undefined {
-    this.#byIp ??= new Map(this.#addresses.map((address) => [address.ip, address]));
+    this.#byIp ??= new Map(this.#routeAddresses.map((address) => [address.ip, address]));
     const address = this.#byIp.get(ip);
     return address && this.#speaker?.status.whyUnsent(routeKeys(address));
   }
@@ -346,7 +346,7 @@ export class BgpController implements Controller {
     });
   }
 
-  retention(): Retention {
+  retention(): RouteRetention {
     return this.#speaker?.status.retention() ?? retentionOf([]);
   }
 
@@ -360,14 +360,14 @@ export class BgpController implements Controller {
 
   /** Whether this host has BGP peers, but no established session. */
   get hasNoSession(): boolean {
-    return this.#speaker?.status.isUnconnected === true;
+    return this.#speaker?.status.areAllSessionsDown === true;
   }
 
   /** Passes the open BGP sessions to the next lbd process, so that routers do not notice the restart. Resolves once they are saved. */
   async handOver(): Promise<void> {
     this.#stopUpdates();
     if (this.#speaker === undefined) return;
-    this.#handedOver = await this.#speaker.handOver((name, fd) => this.#options.store.keep(name, fd));
+    this.#handOverState = await this.#speaker.handOver((name, fd) => this.#options.store.keep(name, fd));
     this.#speaker = undefined;
     this.#file?.changed();
     await this.#file?.close();
@@ -382,7 +382,7 @@ export class BgpController implements Controller {
   #stopUpdates(): void {
     this.#isStopping = true;
     clearTimeout(this.#updateTimer);
-    this.#timer.close();
+    this.#withdrawalTimer.close();
     this.#resumeTimer.close();
     this.#discovery?.close();
     this.#discovery = undefined;
@@ -395,7 +395,7 @@ export class BgpController implements Controller {
     this.#discovery = undefined;
     this.#isResuming = false;
     this.#isHoldingBack = false;
-    this.#addresses = [];
+    this.#routeAddresses = [];
     this.#routesByVip = new Map();
     this.#pendingRemovals.clear();
     this.#options.onRemovable();
@@ -436,7 +436,7 @@ export class BgpController implements Controller {
     const { formerGateways, routers } = this.#restartState;
     const hasSelector = config.peers.some(({ nodeSelector }) => nodeSelector !== undefined);
     const inherited = [...formerGateways.map(({ nic }) => nic), ...(hasSelector ? routers.keys() : [])];
-    const former = this.#speaker?.formerNics() ?? inherited;
+    const former = this.#speaker?.lingeringSessionNics() ?? inherited;
     const names = unnumberedNics(config, name, nics, gateways, ipv6Gateways, labels).union(new Set(former));
     if (this.#discovery === undefined && names.size === 0) return;
     this.#discovery ??= new RouterDiscovery({
@@ -481,14 +481,14 @@ export class BgpController implements Controller {
         this.#allowRemovals();
         this.#peersChanged();
       },
-      vipsInKernel: this.#options.held,
+      vipsInKernel: this.#options.heldVips,
       restartState,
       descriptors,
     });
   }
 
   /** Computes the routes and advertises them. */
-  #update(): void {
+  #updateRoutes(): void {
     clearTimeout(this.#updateTimer);
     this.#updateTimer = undefined;
     const [speaker, plan] = [this.#speaker, this.#plan];
@@ -503,16 +503,16 @@ export class BgpController implements Controller {
     const isLeaving = this.#isLeavingWith(plan);
     this.#isLeaving = isLeaving;
     const wasResuming = this.#isResuming;
-    this.#held = this.#options.held();
-    const inputs = this.#inputsOf(plan, isLeaving, this.#held);
+    this.#heldVips = this.#options.heldVips();
+    const inputs = this.#inputsOf(plan, isLeaving, this.#heldVips);
     this.#isResuming = this.#keepsOldRoutes(plan, inputs.endpointsOf !== undefined);
     // The routes of the previous process are being replaced now. Drop the cached inputs, which may predate the list of endpoints.
     if (wasResuming && !this.#isResuming) this.#entriesByPlan = new WeakMap();
     const entries = this.#entriesByPlan.get(plan) ?? runAllSteps(this.#routeInputs.read(inputs));
     this.#entriesByPlan.set(plan, entries);
-    const addresses = this.#routeInputs.of(entries, inputs);
-    if (addresses !== this.#addresses) {
-      this.#addresses = addresses;
+    const addresses = this.#routeInputs.refresh(entries, inputs);
+    if (addresses !== this.#routeAddresses) {
+      this.#routeAddresses = addresses;
       this.#byIp = undefined;
       this.#routes = advertisableRoutes(addresses);
       this.#trackWithdrawals(addresses);
@@ -524,16 +524,16 @@ export class BgpController implements Controller {
   }
 
   /** Whether to advertise nothing yet after a restart. An incomplete table and its End-of-RIB would make routers drop valid routes. */
-  #mustHoldBack({ isComplete, endpointsSynced, isDrained }: VipPlan): boolean {
-    if (isDrained || (isComplete && endpointsSynced)) return false;
-    this.#holdBackUntil ??= after(bootTimeMs(), BAD_STATE_WAIT_MS);
+  #mustHoldBack({ areServicesListed, endpointsSynced, isDrained }: VipPlan): boolean {
+    if (isDrained || (areServicesListed && endpointsSynced)) return false;
+    this.#holdBackUntil ??= after(bootTimeMs(), LOST_STATE_WAIT_MS);
     this.#resumeTimer.set(this.#holdBackUntil);
     return bootTimeMs() < this.#holdBackUntil;
   }
 
   #inputsOf({ addresses }: VipPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingInputs {
-    const { services, routedHeld, endpointsOf, poolOf } = this.#options;
-    const routedIps = routedHeld();
+    const { services, heldRoutedVips, endpointsOf, poolOf } = this.#options;
+    const routedIps = heldRoutedVips();
     return {
       addresses,
       services: services(),
@@ -547,22 +547,22 @@ export class BgpController implements Controller {
   }
 
   #advertise(speaker: Speaker, { isDrained }: VipPlan): void {
-    const { speaker: before, routes, isLeaving } = this.#advertised ?? {};
+    const { speaker: before, routes, isLeaving } = this.#lastAdvertisement ?? {};
     const isSame = speaker === before && this.#routes === routes && isDrained === isLeaving;
     // A drained host advertises its remaining routes with low preference, so that routers switch once another host has an endpoint.
     const isEarly = this.#isResuming;
     if (!isSame || isEarly) speaker.advertise(this.#routes, { isLeaving: isDrained, isEarly });
     // While the previous process's routes are kept, always advertise again: which of them stay depends on the VIPs in the kernel.
-    this.#advertised = isEarly ? undefined : { speaker, routes: this.#routes, isLeaving: isDrained };
+    this.#lastAdvertisement = isEarly ? undefined : { speaker, routes: this.#routes, isLeaving: isDrained };
   }
 
   /**
    * Whether to keep the previous process's routes, because Services or endpoints are not listed yet. The wait for endpoints is
    * limited, because the API server may deny them permanently. A drain never waits.
    */
-  #keepsOldRoutes({ isComplete, isDrained }: VipPlan, hasEndpoints: boolean): boolean {
-    if (!this.#isResuming || isDrained || (isComplete && hasEndpoints)) return false;
-    if (!isComplete) return true;
+  #keepsOldRoutes({ areServicesListed, isDrained }: VipPlan, hasEndpoints: boolean): boolean {
+    if (!this.#isResuming || isDrained || (areServicesListed && hasEndpoints)) return false;
+    if (!areServicesListed) return true;
     this.#servicesKnownAt ??= bootTimeMs();
     const until = after(this.#servicesKnownAt, ENDPOINTS_WAIT_MS);
     this.#resumeTimer.set(until);
@@ -605,7 +605,7 @@ export class BgpController implements Controller {
       if (withdrawnRoutes.length === 0 || now >= removal.until) this.#pendingRemovals.delete(ip);
       else next = earliest(next, removal.until);
     }
-    this.#timer.set(next);
+    this.#withdrawalTimer.set(next);
     if (this.#pendingRemovals.size < pendingCount) this.#options.onRemovable();
   }
 }

@@ -49,7 +49,7 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
     podMoves: podMoves.moves,
     /** Polls kube-proxy's readiness. Undefined if `health_check_node_ports` is off. */
     kubeProxy,
-    parts: kubeProxy === undefined ? [addressChecks, podMoves] : [addressChecks, podMoves, kubeProxy],
+    controllers: kubeProxy === undefined ? [addressChecks, podMoves] : [addressChecks, podMoves, kubeProxy],
     start: () => addressChecks.start(),
   };
 }

@@ -44,7 +44,7 @@ export function buildCluster(context: Context) {
     client,
     formerAddresses,
     nodeWatch,
-    parts: [nodeWatch],
+    controllers: [nodeWatch],
     /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
     endpointsOf: () =>
       client.endpointsSynced() ? endpoints.count(client.endpointSlices().values()) : undefined,

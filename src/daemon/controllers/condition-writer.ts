@@ -8,7 +8,7 @@
  *   every 5 minutes      any other change to the message of Allocated (per Service)
  */
 
-import { grantIn } from '../../ipam/grant.ts';
+import { sharingRecordIn } from '../../ipam/grant.ts';
 import { sourceIn } from '../../ipam/source-record.ts';
 import {
   ALLOCATED,
@@ -35,12 +35,12 @@ const MESSAGE_INTERVAL_MS = 300_000;
 const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 600_000;
 /** Retry delay after a write found the Service changed or deleted. The watch normally delivers that change much sooner. */
-const RECHECK_MS = 5_000;
+const STALE_WRITE_RETRY_MS = 5_000;
 
 export type ConditionSource = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   /** A Service's desired conditions, as the same object while they are unchanged. Undefined: do not touch its conditions. */
-  readonly wanted: (service: Service) => ConditionChanges | undefined;
+  readonly conditionsOf: (service: Service) => ConditionChanges | undefined;
 };
 
 export type ConditionWriterOptions = {
@@ -73,7 +73,7 @@ export class ConditionWriter {
   /** When this host became the allocator. Rate limits count from here, because the previous allocator may have just written. */
   #allocatorSince: Instant | undefined;
   #comparedAt = instant(0);
-  #movedAt = instant(0);
+  #moveWrittenAt = instant(0);
   #timer: NodeJS.Timeout | undefined;
   #timerAt: Instant = NEVER;
   #isComparing = false;
@@ -146,7 +146,7 @@ export class ConditionWriter {
     const due: DueWrite[] = [];
     for (const service of source.services.values()) {
       yield;
-      const wanted = this.#writing.has(service.key) ? undefined : source.wanted(service);
+      const wanted = this.#writing.has(service.key) ? undefined : source.conditionsOf(service);
       if (wanted === undefined || this.#upToDate.get(service) === wanted) continue;
       const limits = differencesOf(service, wanted);
       if (limits.length === 0) {
@@ -157,7 +157,7 @@ export class ConditionWriter {
       next = earliest(next, dueAt > now ? dueAt : NEVER);
       if (dueAt > now) continue;
       if (limits.every(([, limit]) => limit !== 'now') && limits.some(([, limit]) => limit === 'move'))
-        this.#movedAt = now;
+        this.#moveWrittenAt = now;
       const types = limits.filter(([, limit]) => limit !== 'message' || this.#messageDueAt(service) <= now);
       due.push({
         service,
@@ -177,7 +177,7 @@ export class ConditionWriter {
       return backoff.until;
     const times = limits.map(([, limit]) => {
       if (limit === 'now') return now;
-      return limit === 'move' ? after(this.#movedAt, MOVE_INTERVAL_MS) : this.#messageDueAt(service);
+      return limit === 'move' ? after(this.#moveWrittenAt, MOVE_INTERVAL_MS) : this.#messageDueAt(service);
     });
     return times.reduce((first, time) => earliest(first, time), NEVER);
   }
@@ -215,7 +215,12 @@ export class ConditionWriter {
       if (failures === 1)
         this.#options.logger.warn({ service: key, error: outcome.message }, 'conditions.write-failed');
     } else
-      this.#backoffs.set(key, { service, failures: 0, until: after(now, RECHECK_MS), mustRunInFull: false });
+      this.#backoffs.set(key, {
+        service,
+        failures: 0,
+        until: after(now, STALE_WRITE_RETRY_MS),
+        mustRunInFull: false,
+      });
     this.#writeNext();
     if (this.#dueWrites.length === 0) this.schedule();
   }
@@ -247,7 +252,9 @@ function rateLimitOf(
   if (current?.status === wanted.status && current.reason === wanted.reason) {
     if (current.message === wanted.message) return undefined;
     if (type !== ALLOCATED) return 'move';
-    return grantIn(current) === grantIn(wanted) && sourceIn(current) === sourceIn(wanted) ? 'message' : 'now';
+    return sharingRecordIn(current) === sharingRecordIn(wanted) && sourceIn(current) === sourceIn(wanted)
+      ? 'message'
+      : 'now';
   }
   return type === ALLOCATED || wanted.status === 'True' ? 'now' : 'move';
 }

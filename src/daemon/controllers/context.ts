@@ -1,7 +1,7 @@
 import type { Config } from '../../config/types.ts';
 import type { Move } from '../../election/effects.ts';
 import type { Election } from '../../election/election.ts';
-import type { ObservedChanges } from '../../iface/host/observed.ts';
+import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import type { Allocation } from '../../ipam/types.ts';
 import type { ClusterChange, Service } from '../../kube/types.ts';
@@ -22,7 +22,7 @@ export type Changes = {
 
   // Changes on this host:
   /** The kernel's links, addresses or routes changed. */
-  kernel: [changes: ObservedChanges];
+  kernel: [changes: KernelChanges];
   /** A NIC changed, or the owner, probe result or state of a layer 2 VIP. */
   'layer2-vips': [];
   /** A layer 2 VIP was added, lost, repaired or found in conflict. This goes to the log and into a Kubernetes Event. */

@@ -1,5 +1,5 @@
 import type { Config } from '../../config/types.ts';
-import type { ObservedChanges } from '../../iface/host/observed.ts';
+import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { Steps } from '../../lib/steps.ts';
 import { problem } from '../messages/problem.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
@@ -23,7 +23,7 @@ export interface Controller {
   /** Called after a reload. In `config`, the sections that take effect only after a restart still have their old values. */
   reconfigure?(config: Config): void;
   /** Called when the host's links, addresses or routes changed. */
-  kernelChanged?(changes: ObservedChanges): void;
+  kernelChanged?(changes: KernelChanges): void;
   /** Runs before `apply()`, for work that is slow with thousands of VIPs. It must not change the host. */
   prepare?(vipPlan: VipPlan): Steps<void>;
   /** Brings the host in line with the `VipPlan`, which is the full desired state and not a diff. */

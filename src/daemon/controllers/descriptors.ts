@@ -13,11 +13,11 @@ export type Descriptors = {
   /** Returns the slot in systemd's store for a socket that owns nftables tables. Never change a name: a restart may be an upgrade. */
   readonly socket: (name: string) => SocketStore;
   /** The stored descriptors that no `socket()` call has taken. BGP adopts or closes them when it starts. */
-  readonly unreserved: DescriptorStore;
+  readonly bgpStore: DescriptorStore;
 };
 
 /** Divides systemd's descriptor store between the named sockets that own nftables tables, and the BGP sessions. */
-export function partitionStore(store: DescriptorStore): Descriptors {
+export function divideDescriptorStore(store: DescriptorStore): Descriptors {
   const unreserved = new Map(store.descriptors);
   return {
     socket: (name) => {
@@ -37,6 +37,6 @@ export function partitionStore(store: DescriptorStore): Descriptors {
         drop: () => store.drop(storedName),
       };
     },
-    unreserved: { ...store, descriptors: unreserved },
+    bgpStore: { ...store, descriptors: unreserved },
   };
 }

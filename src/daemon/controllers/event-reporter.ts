@@ -3,7 +3,7 @@ import type { Acquisition } from '../../election/types.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import { CONFLICT_ADVICE } from '../../iface/layer2/address-defence.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
-import type { Allocation, LeftAlone } from '../../ipam/types.ts';
+import type { Allocation, IgnoredService } from '../../ipam/types.ts';
 import { MAX_NOTE_LENGTH, MAX_QUEUED_EVENTS } from '../../kube/events.ts';
 import { type EventNote, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
 import type { ServedClasses } from '../../lib/compat.ts';
@@ -17,7 +17,7 @@ import type { UnservedService } from '../plan/eligible-nodes.ts';
 import { unadvertisedText } from '../status/unadvertised.ts';
 
 /**
- * How many `LeftAlone` Events, which mark Services that lbd ignores, are sent per batch. A second load balancer may have thousands of
+ * How many `IgnoredService` Events, which mark Services that lbd ignores, are sent per batch. A second load balancer may have thousands of
  * Services, whose Events must leave room in the queue for those of lbd's own Services.
  */
 export const MAX_UNMANAGED_EVENTS = MAX_QUEUED_EVENTS / 4;
@@ -29,20 +29,20 @@ export const UNADVERTISED_AFTER_MS = 2_000;
 export class EventReporter {
   readonly #write: (note: EventNote) => void;
   readonly #host: string;
-  readonly #refusals = new LastingEvents();
-  readonly #unserved = new LastingEvents();
-  readonly #unmanaged = new LastingEvents();
-  readonly #unadvertised = new LastingEvents();
+  readonly #refusals = new EventDeduplicator();
+  readonly #unserved = new EventDeduplicator();
+  readonly #unmanaged = new EventDeduplicator();
+  readonly #unadvertised = new EventDeduplicator();
   /** When the `NotAdvertised` Event of each VIP is due. */
   #unadvertisedDue: ReadonlyMap<Ip, Instant> = new Map();
   /** When the next batch of Events about unmanaged Services may be sent; undefined if none is pending. */
   #nextBatchAt: Instant | undefined;
   /** Caches the Event of each unmanaged Service, so that thousands are not formatted again in every reconciliation. */
-  readonly #notes = new WeakMap<Service, CachedNote>();
+  readonly #unmanagedEventCache = new WeakMap<Service, CachedNote>();
   /** Events that are held back until the election reports why their VIP moved. Bounded, because that takes only seconds. */
   readonly #awaitingReason = new Map<Ip, (move: Move) => void>();
-  /** The VIPs of each Service at the last call of `allocated()`, so that a deleted Service's `Released` Event can name them. */
-  #allocated = new Map<
+  /** The VIPs of each Service at the last call of `emitReleases()`, so that a deleted Service's `Released` Event can name them. */
+  #vipsByService = new Map<
     ServiceKey,
     { readonly reference: EventNote['service']; readonly addresses: readonly Ip[] }
   >();
@@ -53,18 +53,22 @@ export class EventReporter {
   }
 
   /** How many Events were dropped since startup because the queue was full. */
-  get skipped(): number {
-    return this.#refusals.skipped + this.#unserved.skipped;
+  get droppedEventCount(): number {
+    return this.#refusals.droppedEventCount + this.#unserved.droppedEventCount;
   }
 
   /** Given all current allocation warnings, emits an Event for each new one. */
-  refused(notes: readonly EventNote[]): Steps<void> {
+  emitRefusals(notes: readonly EventNote[]): Steps<void> {
     const keyed = notes.values().map((note) => [`${note.service.uid} ${note.reason}`, note] as const);
     return this.#refusals.write(keyed, this.#write);
   }
 
   /** Emits a batch of Events for the LoadBalancer Services that lbd ignores. Returns when the next batch is due, if there is one. */
-  *unmanaged(all: readonly LeftAlone[], served: ServedClasses, now: Instant): Steps<Instant | undefined> {
+  *emitUnmanaged(
+    all: readonly IgnoredService[],
+    served: ServedClasses,
+    now: Instant,
+  ): Steps<Instant | undefined> {
     if (this.#nextBatchAt !== undefined && now < this.#nextBatchAt) return this.#nextBatchAt;
     const notes = yield* mapInSteps(all, (ignored) => this.#unmanagedNote(ignored, served));
     const isDone = yield* this.#unmanaged.writeSome(notes, this.#write, MAX_UNMANAGED_EVENTS);
@@ -72,9 +76,9 @@ export class EventReporter {
     return this.#nextBatchAt;
   }
 
-  #unmanagedNote(ignored: LeftAlone, served: ServedClasses): KeyedNote {
+  #unmanagedNote(ignored: IgnoredService, served: ServedClasses): KeyedNote {
     const { service, cause, hasPoolAddress } = ignored;
-    const cached = this.#notes.get(service);
+    const cached = this.#unmanagedEventCache.get(service);
     if (cached?.served === served && cached.cause === cause && cached.hasPoolAddress === hasPoolAddress)
       return cached.keyed;
     const { namespace, name, uid } = service;
@@ -92,17 +96,17 @@ export class EventReporter {
         : text,
     };
     const keyed = [uid, note] as const;
-    this.#notes.set(service, { served, cause, hasPoolAddress, keyed });
+    this.#unmanagedEventCache.set(service, { served, cause, hasPoolAddress, keyed });
     return keyed;
   }
 
   /** Given all VIPs that currently bring their Services no traffic, emits a `NoEligibleHost` Event for each new case. */
-  unserved(addresses: readonly UnservedVip[]): Steps<void> {
+  emitUnserved(addresses: readonly UnservedVip[]): Steps<void> {
     return this.#unserved.write(addressNotes(addresses, 'NoEligibleHost'), this.#write);
   }
 
   /** Given all routed VIPs that no host advertises, emits the `NotAdvertised` Events that are due. Returns when the next is due. */
-  *unadvertised(
+  *emitUnadvertised(
     addresses: readonly DesiredAddress[],
     services: ReadonlyMap<ServiceKey, Service>,
     now: Instant,
@@ -122,25 +126,25 @@ export class EventReporter {
   }
 
   /** Given all allocations, emits a `Released` Event for each Service that has disappeared since the last call. */
-  allocated(allocations: readonly Allocation[], services: ReadonlyMap<ServiceKey, Service>): void {
-    for (const [key, { reference, addresses }] of this.#allocated) {
+  emitReleases(allocations: readonly Allocation[], services: ReadonlyMap<ServiceKey, Service>): void {
+    for (const [key, { reference, addresses }] of this.#vipsByService) {
       const service = services.get(key);
       if (service?.uid === reference.uid && !isReleased(service)) continue;
       const note = `Released ${addresses.join(', ')}: the Service was deleted or is no longer of type LoadBalancer`;
       this.#write({ service: reference, type: 'Normal', reason: 'Released', action: 'Release', note });
     }
-    this.#allocated = new Map();
+    this.#vipsByService = new Map();
     for (const allocation of allocations) {
       const service = allocation.kind === 'settled' ? services.get(allocation.service) : undefined;
       if (service === undefined || allocation.kind !== 'settled') continue;
       const reference = { namespace: service.namespace, name: service.name, uid: service.uid };
-      this.#allocated.set(service.key, { reference, addresses: allocation.addresses });
+      this.#vipsByService.set(service.key, { reference, addresses: allocation.addresses });
     }
   }
 
   /** Forgets which Events were emitted. Called while another host is the allocator, because that host emits them. */
   resetAllocatorState(): void {
-    this.#allocated.clear();
+    this.#vipsByService.clear();
     this.#unserved.forget();
     this.#unmanaged.forget();
     this.#unadvertised.forget();
@@ -151,7 +155,7 @@ export class EventReporter {
    * Emits an Event on `services` when their layer 2 VIP was announced, lost or found in conflict. `entry` and `move` say how this
    * host acquired the VIP. If `move` is `pending`, the Event waits until `moved()` supplies the reason.
    */
-  reported(
+  emitVipReport(
     vipReport: NamedReport,
     services: readonly Service[],
     entry?: Acquisition,
@@ -159,7 +163,7 @@ export class EventReporter {
   ): void {
     if (move === 'pending') {
       this.#awaitingReason.set(vipReport.report.ip, (knownMove) =>
-        this.reported(vipReport, services, entry, knownMove),
+        this.emitVipReport(vipReport, services, entry, knownMove),
       );
       return;
     }
@@ -182,59 +186,62 @@ type Arrival = { readonly entry: Acquisition; readonly move: Move | undefined };
 /** An Event, with a key that identifies what it is about. It replaces an earlier Event with the same key. */
 type KeyedNote = readonly [key: string, note: EventNote];
 
-type CachedNote = Omit<LeftAlone, 'service'> & { readonly served: ServedClasses; readonly keyed: KeyedNote };
+type CachedNote = Omit<IgnoredService, 'service'> & {
+  readonly served: ServedClasses;
+  readonly keyed: KeyedNote;
+};
 
 /** Deduplicates Events about lasting problems: emits one when a problem begins, and again only when its text changes. */
-class LastingEvents {
-  skipped = 0;
+class EventDeduplicator {
+  droppedEventCount = 0;
   /** The text of the last Event for each key. Bounded by the problems that currently exist. */
-  #texts = new Map<string, string>();
+  #lastTextByKey = new Map<string, string>();
   /** Events that wait to be emitted. Capped at the size of the Event queue, which would drop the older ones anyway. */
-  #unwritten: KeyedNote[] = [];
+  #pendingEvents: KeyedNote[] = [];
 
   /** Given an Event for each current problem, emits the new ones, one per step. If the caller stops early, the next call continues. */
   *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
-    this.skipped += this.#admit(notes, MAX_QUEUED_EVENTS).size;
+    this.droppedEventCount += this.#enqueueNew(notes, MAX_QUEUED_EVENTS).size;
     yield* this.#flush(write);
   }
 
   /** Like `write()`, but defers the Events beyond `limit` to the next call. Returns true if none were deferred. */
   *writeSome(notes: Iterable<KeyedNote>, write: (note: EventNote) => void, limit: number): Steps<boolean> {
-    const deferred = this.#admit(notes, limit);
-    for (const [key] of deferred) this.#texts.delete(key);
+    const deferred = this.#enqueueNew(notes, limit);
+    for (const [key] of deferred) this.#lastTextByKey.delete(key);
     yield* this.#flush(write);
     return deferred.size === 0;
   }
 
   /** Queues the new Events, and returns those that exceed `limit`. */
-  #admit(notes: Iterable<KeyedNote>, limit: number): ReadonlySet<KeyedNote> {
+  #enqueueNew(notes: Iterable<KeyedNote>, limit: number): ReadonlySet<KeyedNote> {
     const texts = new Map<string, string>();
     for (const [key, note] of notes) {
-      if (this.#texts.get(key) !== note.note) this.#unwritten.push([key, note]);
+      if (this.#lastTextByKey.get(key) !== note.note) this.#pendingEvents.push([key, note]);
       texts.set(key, note.note);
     }
-    this.#texts = texts;
-    this.#unwritten = this.#unwritten.filter(([key, { note }]) => texts.get(key) === note);
+    this.#lastTextByKey = texts;
+    this.#pendingEvents = this.#pendingEvents.filter(([key, { note }]) => texts.get(key) === note);
     // Choose which Events to drop above the limit. Within a namespace, keep warnings first, and then the newest.
     const { Warning = [], Normal = [] } = Object.groupBy(
-      this.#unwritten.toReversed(),
+      this.#pendingEvents.toReversed(),
       ([, { type }]) => type,
     );
     const excess = itemsOverLimit([...Warning, ...Normal], limit, ([, note]) => note.service.namespace);
-    this.#unwritten = this.#unwritten.filter((each) => !excess.has(each));
+    this.#pendingEvents = this.#pendingEvents.filter((each) => !excess.has(each));
     return excess;
   }
 
   *#flush(write: (note: EventNote) => void): Steps<void> {
-    for (let next = this.#unwritten.shift(); next !== undefined; next = this.#unwritten.shift()) {
+    for (let next = this.#pendingEvents.shift(); next !== undefined; next = this.#pendingEvents.shift()) {
       write(next[1]);
       yield;
     }
   }
 
   forget(): void {
-    this.#texts = new Map();
-    this.#unwritten = [];
+    this.#lastTextByKey = new Map();
+    this.#pendingEvents = [];
   }
 }
 

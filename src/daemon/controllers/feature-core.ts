@@ -9,14 +9,14 @@ import type { NetworkSubsystem } from './network/subsystem.ts';
 export type CoreSources = {
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
-  readonly hosts: HostsSubsystem;
+  readonly hostWatches: HostsSubsystem;
   readonly checks: ChecksSubsystem;
 };
 
 /** Builds the interface through which optional features use the daemon. */
 export function buildFeatureHost(
   context: Context,
-  { cluster, network, hosts, checks }: CoreSources,
+  { cluster, network, hostWatches, checks }: CoreSources,
 ): FeatureHost {
   const { config, currentConfig, logger, now, changes, election, clusterSeed } = context;
   const { client } = cluster;
@@ -44,10 +44,10 @@ export function buildFeatureHost(
     lifetimeMs: () => network.layer2.lifetimeMs(),
     reachability: network.reachability,
     dispatch: (event) => network.failover.dispatch(event),
-    nodeAddresses: () => hosts.addresses.nodeAddresses(),
-    forwardedSinceBoot: () => hosts.forwarding.couldForward,
-    proxy: () => ebpfProxyOf(network.observed().links.values(), hosts.forwarding.lacksProxy),
-    lacksKubeProxy: () => hosts.forwarding.lacksProxy,
+    nodeAddresses: () => hostWatches.addresses.nodeAddresses(),
+    forwardedSinceBoot: () => hostWatches.forwarding.couldForward,
+    ebpfProxy: () => ebpfProxyOf(network.observed().links.values(), hostWatches.forwarding.lacksProxy),
+    lacksKubeProxy: () => hostWatches.forwarding.lacksProxy,
     checkStates: () => checks.addressChecks.advertised(),
   };
 }

@@ -3,7 +3,7 @@ import type { HostProbes } from '../../failover/io/failover-driver.ts';
 import type { OwnMeta } from '../../failover/own-meta.ts';
 import type { Event } from '../../failover/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
-import type { Observed } from '../../iface/host/observed.ts';
+import type { KernelState } from '../../iface/host/observed.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { Condition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -22,7 +22,7 @@ export type FeatureHost = Pick<
   Pick<KubeCluster, 'services' | 'endpointSlices' | 'endpointsSynced' | 'pods' | 'event'> & {
     readonly socket: Context['descriptors']['socket'];
     readonly host: () => HostView;
-    readonly observed: () => Observed;
+    readonly observed: () => KernelState;
     /** Whether this host holds the layer 2 VIP. */
     readonly isHeld: (ip: Ip) => boolean;
     /** The `valid_lft` with which layer 2 VIPs are added to the kernel; 0 if they are permanent. */
@@ -39,7 +39,7 @@ export type FeatureHost = Pick<
     readonly nodeAddresses: HostAddressWatch['nodeAddresses'];
     readonly isNode: () => boolean;
     /** The CNI that replaces kube-proxy here, if any. */
-    readonly proxy: () => EbpfProxy | undefined;
+    readonly ebpfProxy: () => EbpfProxy | undefined;
     /** Whether kube-proxy is absent from this host; false while lbd does not know yet. */
     readonly lacksKubeProxy: () => boolean;
     /** Sends an event to `Failover`, the state machine that runs the election and this host's layer 2 VIPs. */
@@ -67,7 +67,7 @@ export type Features = {
   /** Whether the Service's VIP is an egress IP. */
   isForEgress(service: Service | undefined): boolean;
   /** Whether the feature still needs this member's metadata, so that gossip must not forget the member after it died. */
-  needsMember(member: MemberName): boolean;
+  needsDeadMember(member: MemberName): boolean;
   /** Whether this host must not acquire the VIP yet, because the feature's nftables rules for it are missing. */
   lacksRules(ip: Ip): boolean;
 
@@ -108,7 +108,7 @@ export function combineFeatures(list: readonly Feature[]): Features {
     meta: () => merged((feature) => feature.meta?.()),
     isSpread: (ip, users) => list.some((feature) => feature.isSpread?.(ip, users)),
     isForEgress: (service) => list.some((feature) => feature.isForEgress?.(service)),
-    needsMember: (member) => list.some((feature) => feature.needsMember?.(member)),
+    needsDeadMember: (member) => list.some((feature) => feature.needsDeadMember?.(member)),
     lacksRules: (ip) => list.some((feature) => feature.lacksRules?.(ip)),
     owners: (owners) => list.reduce((known, feature) => feature.owners?.(known) ?? known, owners),
     problems: (ownerOf) => list.flatMap((feature) => feature.problems?.(ownerOf) ?? []),

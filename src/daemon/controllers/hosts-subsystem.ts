@@ -81,7 +81,7 @@ export function buildHosts(
     ciliumNodes,
     prefixPool,
     addresses,
-    parts: [{ codedProblems: () => forwarding.codedProblems() }],
+    controllers: [{ codedProblems: () => forwarding.codedProblems() }],
     start: () => forwarding.start(),
     /** Stops testing whether this host can forward traffic. Called at shutdown; the last result stays readable. */
     quiesce: () => forwarding.close(),

@@ -1,7 +1,7 @@
 import type { Config } from '../../config/types.ts';
 import type { Wanted } from '../../election/types.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
-import { type CheckTarget, HealthChecks } from '../../kube/health-checks.ts';
+import { type CheckedService, HealthChecks } from '../../kube/health-checks.ts';
 import { probeHealthPort } from '../../kube/io/health-prober.ts';
 import type { Node, NodeName, Service, ServiceKey } from '../../kube/types.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
@@ -17,7 +17,7 @@ import type { Problem } from '../types.ts';
 const LOOPBACK = '127.0.0.1' as Ip;
 const MAX_TIMER_MS = 60_000;
 /** Report readiness changes at most this often, so that 1,000 Services at startup do not cause 1,000 reconciliations. */
-const REPORT_EVERY_MS = 100;
+const MIN_CHANGE_INTERVAL_MS = 100;
 
 export type KubeProxyHealthOptions = {
   /** The name of this host's Node. */
@@ -122,15 +122,15 @@ export class KubeProxyHealthController {
         { service, port, reason },
         isReady ? 'kube-proxy.ready' : 'kube-proxy.not-ready',
       );
-      this.#report();
+      this.#scheduleOnChange();
     }
     this.#poll();
   }
 
   /** Triggers a reconciliation after a readiness change: at once for the first, and batched for those that follow. */
-  #report(): void {
+  #scheduleOnChange(): void {
     if (this.#isClosed || this.#reportTimer !== undefined) return;
-    const delayMs = Math.max(0, this.#reportedAt + REPORT_EVERY_MS - bootTimeMs());
+    const delayMs = Math.max(0, this.#reportedAt + MIN_CHANGE_INTERVAL_MS - bootTimeMs());
     this.#reportTimer = setTimeout(() => {
       this.#reportTimer = undefined;
       this.#reportedAt = bootTimeMs();
@@ -186,7 +186,7 @@ function* targetsOf(
   vipsByService: ReadonlyMap<ServiceKey, readonly Ip[]>,
   services: ReadonlyMap<ServiceKey, Service>,
   held: ReadonlySet<Ip>,
-): Iterable<CheckTarget> {
+): Iterable<CheckedService> {
   for (const [service, ips] of vipsByService) {
     const port = services.get(service)?.healthCheckNodePort;
     if (port !== undefined) yield { service, port, isServed: ips.some((ip) => held.has(ip)) };

@@ -13,9 +13,9 @@
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { FailoverDriver } from '../../failover/io/failover-driver.ts';
-import type { ObservedChanges } from '../../iface/host/observed.ts';
+import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
-import { failoverEventOf, type VipPlan } from '../plan/vip-plan.ts';
+import { layer2PlanEventOf, type VipPlan } from '../plan/vip-plan.ts';
 import { reachabilityProblems } from '../status/reachability-problems.ts';
 import type { Problem } from '../types.ts';
 import type { Context } from './context.ts';
@@ -28,7 +28,7 @@ export type Layer2ControllerOptions = {
   /** The election of layer 2 VIP owners; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
   /** Returns the VIPs, with `isLeaseLost` set on those whose DHCP lease has expired. */
-  readonly markLostVips: (addresses: readonly DesiredAddress[]) => readonly DesiredAddress[];
+  readonly markExpiredLeases: (addresses: readonly DesiredAddress[]) => readonly DesiredAddress[];
 };
 
 export class Layer2Controller implements Controller {
@@ -41,22 +41,22 @@ export class Layer2Controller implements Controller {
   }
 
   reconfigure(config: Config): void {
-    this.#options.failover.local.reconfigure(config.local, nicRules(config));
+    this.#options.failover.layer2Driver.reconfigure(config.local, nicRules(config));
   }
 
-  kernelChanged(changes: ObservedChanges): void {
-    this.#options.failover.local.kernelChanged(changes);
+  kernelChanged(changes: KernelChanges): void {
+    this.#options.failover.layer2Driver.kernelChanged(changes);
   }
 
   apply(plan: VipPlan): void {
     this.#unserved = plan.unserved;
-    const { failover, election, markLostVips } = this.#options;
-    const event = failoverEventOf(plan, election());
-    failover.dispatch({ ...event, desired: markLostVips(event.desired) });
+    const { failover, election, markExpiredLeases } = this.#options;
+    const event = layer2PlanEventOf(plan, election());
+    failover.dispatch({ ...event, desired: markExpiredLeases(event.desired) });
   }
 
   addresses(): readonly AddressStatus[] {
-    return [...this.#options.failover.local.statuses(), ...this.#unserved];
+    return [...this.#options.failover.layer2Driver.statuses(), ...this.#unserved];
   }
 
   codedProblems(): readonly Problem[] {
@@ -65,13 +65,13 @@ export class Layer2Controller implements Controller {
     const inputs = {
       ...failover.silentVipStatus(),
       silent: failover.reachability.silent(),
-      nics: failover.local.host().nics,
+      nics: failover.layer2Driver.host().nics,
     };
     return election === undefined ? [] : reachabilityProblems(election, inputs);
   }
 
   removeAll(): Promise<void> {
-    return this.#options.failover.local.removeAll();
+    return this.#options.failover.layer2Driver.removeAll();
   }
 
   close(): void {
@@ -84,11 +84,14 @@ export function buildLayer2(
   {
     network,
     dhcp,
-  }: { readonly network: NetworkSubsystem; readonly dhcp: Pick<Layer2ControllerOptions, 'markLostVips'> },
+  }: {
+    readonly network: NetworkSubsystem;
+    readonly dhcp: Pick<Layer2ControllerOptions, 'markExpiredLeases'>;
+  },
 ): Layer2Controller {
   return new Layer2Controller({
     failover: network.failover,
     election,
-    markLostVips: (addresses) => dhcp.markLostVips(addresses),
+    markExpiredLeases: (addresses) => dhcp.markExpiredLeases(addresses),
   });
 }

@@ -50,12 +50,12 @@ export function makeBgpController(sources: BgpSources): BgpController {
       const { links } = rtnetlink.observed();
       return links.values().find(({ name }) => name === nic)?.index ?? 0;
     },
-    held: () => {
+    heldVips: () => {
       const ours = rtnetlink.observed().addresses.values().filter(isVip);
       return new Set(ours.map(({ ip }) => ip));
     },
     isOurs: isVip,
-    routedHeld: () => routed.present(),
+    heldRoutedVips: () => routed.presentVips(),
     poolOf: (ip) => vipModes.poolOf(ip),
     services: () => cluster.services(),
     endpointsOf,

@@ -29,7 +29,7 @@ export class PodMoveController implements Controller {
   }
 
   apply(): void {
-    this.moves.forgetOthers();
+    this.moves.forgetUnusedVips();
     this.#timer.set(this.moves.deadline());
   }
 

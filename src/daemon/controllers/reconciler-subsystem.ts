@@ -23,7 +23,7 @@ type Sources = {
   readonly dhcp: Pick<SourceLookups, 'leaseOf'>;
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
-  readonly hosts: HostsSubsystem;
+  readonly hostWatches: HostsSubsystem;
   readonly routed: RoutedSubsystem;
   readonly allocation: AllocationSubsystem;
   readonly checks: ChecksSubsystem;
@@ -37,7 +37,7 @@ export function buildReconciler(
   controllers: ReconcilerDeps['controllers'],
 ) {
   const { logger, now, changes } = context;
-  const { cluster, network, hosts, routed, allocation, checks, features } = sources;
+  const { cluster, network, hostWatches, routed, allocation, checks, features } = sources;
   const { history } = sources.configuration;
   const scheduler = new ReconcileScheduler(
     (isForEndpoints) => reconciler.reconcile(isForEndpoints),
@@ -52,9 +52,9 @@ export function buildReconciler(
     formerAddresses: cluster.formerAddresses,
     nodeWatch: cluster.nodeWatch,
     layer2: network.layer2,
-    hostAddresses: hosts.addresses,
-    prefixPool: hosts.prefixPool,
-    ciliumNodes: hosts.ciliumNodes,
+    hostAddresses: hostWatches.addresses,
+    prefixPool: hostWatches.prefixPool,
+    ciliumNodes: hostWatches.ciliumNodes,
     vipModes: routed.vipModes,
     routed: routed.routedVips,
     outages: routed.outages,
@@ -74,7 +74,7 @@ export function buildReconciler(
     sourceRecords: new SourceRecords({
       spanOf: (ip) => history.spanOf(ip),
       leaseOf: (service) => sources.dhcp.leaseOf(service),
-      version: context.currentConfig,
+      cacheKey: context.currentConfig,
     }),
     scheduler,
     // The first entry only warms the cache behind `endpointsOf()`, which `BgpController` reads next. Counting endpoints is slow after
@@ -94,8 +94,8 @@ export function buildReconciler(
     const knownServices = cluster.client.services();
     const users = services.flatMap((key) => knownServices.get(key as ServiceKey) ?? []);
     const isAcquired = what.kind === 'held' && what.how === 'taken';
-    if (!isAcquired) return reconciler.events.reported(vipReport, users);
-    reconciler.events.reported(
+    if (!isAcquired) return reconciler.events.emitVipReport(vipReport, users);
+    reconciler.events.emitVipReport(
       vipReport,
       users,
       vipReport.entry,

@@ -11,7 +11,7 @@
  *      Routed VIP: `routed-controller.ts` adds it to `kube-lb0` on each eligible host, and `bgp-controller.ts` advertises it.
  */
 import type { ReadonlyLedger } from '../../ipam/ledger.ts';
-import type { Allocation, LeftAlone, PoolUsage } from '../../ipam/types.ts';
+import type { Allocation, IgnoredService, PoolUsage } from '../../ipam/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
@@ -74,7 +74,7 @@ export class Reconciler {
     const inputs = readInputs(deps, statuses.writes);
     // Parsing the Services used up its time slice. The next run continues where it stopped.
     if (inputs === undefined) return deps.scheduler.soon();
-    deps.scheduler.begin(allocation.allocate(inputs), (result) => {
+    deps.scheduler.runAllocateStage(allocation.allocate(inputs), (result) => {
       if (!this.#isRunning) return;
       const run = allocation.commit(result);
       // Write the Service statuses first: no host serves a new VIP until the API server has stored it.
@@ -98,7 +98,7 @@ export class Reconciler {
     const { cluster, scheduler } = this.#deps;
     // An allocation from the disk cache is stale once the API server has listed the Services: it may lack a VIP that this host holds.
     const isFresh = () => cluster.synced() === run.isListed;
-    scheduler.finish(
+    scheduler.runLaterStages(
       stepsWhile(steps, isFresh, () => this.#isRunning),
       hasSentWrites,
     );
@@ -123,7 +123,7 @@ export class Reconciler {
   }
 
   /** LoadBalancer Services that lbd does not manage, each with the reason. */
-  get leftAlone(): readonly LeftAlone[] {
+  get leftAlone(): readonly IgnoredService[] {
     return this.#stages.allocation.last.leftAlone;
   }
 

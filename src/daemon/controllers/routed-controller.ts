@@ -1,7 +1,7 @@
 import { servingPools } from '../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
-import { addressKey, type ObservedChanges } from '../../iface/host/observed.ts';
+import { addressKey, type KernelChanges } from '../../iface/host/observed.ts';
 import { hasRoutedPart } from '../../iface/host/range-placement.ts';
 import type { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
@@ -27,7 +27,7 @@ export type RoutedControllerOptions = {
   readonly host: () => HostView;
   readonly vipModes: Pick<
     VipModes,
-    'isRouted' | 'aggregateOf' | 'keepOnly' | 'rulelessAggregates' | 'linkName' | 'isCalicoNode'
+    'isRouted' | 'aggregateOf' | 'trimCaches' | 'rulelessAggregates' | 'linkName' | 'isCalicoNode'
   >;
   /** False while routers may still send traffic for a routed VIP to this host. */
   readonly mayRemove: (ip: Ip) => boolean;
@@ -54,7 +54,14 @@ export class RoutedController implements Controller {
     this.#options = options;
     const { config, rtnetlink, ownership, mayRemove, onProgrammed, logger } = options;
     const settings = config.virtual;
-    this.#driver = new RoutedDriver({ rtnetlink, ownership, settings, mayRemove, onProgrammed, logger });
+    this.#driver = new RoutedDriver({
+      rtnetlink,
+      managedAddresses: ownership,
+      settings,
+      mayRemove,
+      onProgrammed,
+      logger,
+    });
     this.#pools = servingPools(config);
   }
 
@@ -62,7 +69,7 @@ export class RoutedController implements Controller {
     this.#pools = servingPools(config);
   }
 
-  kernelChanged(changes: ObservedChanges): void {
+  kernelChanged(changes: KernelChanges): void {
     this.#driver.kernelChanged(changes);
   }
 
@@ -70,10 +77,10 @@ export class RoutedController implements Controller {
     const { vipModes } = this.#options;
     const name = this.#chooseName();
     this.#driver.interface = name;
-    vipModes.keepOnly(new Set(plan.addresses.map(({ ip }) => ip)));
+    vipModes.trimCaches(new Set(plan.addresses.map(({ ip }) => ip)));
     const routedVips = routedVipsOf(plan);
     const isUnwanted = (ip: Ip) => !vipModes.isRouted(ip) || this.#options.mayRemoveUnplanned(ip);
-    this.#driverInput = [routedVips, plan.isComplete, isUnwanted];
+    this.#driverInput = [routedVips, plan.areServicesListed, isUnwanted];
     const aggregates = routedVips.filter(mayStay).flatMap(({ ip }) => vipModes.aggregateOf(ip) ?? []);
     const bypassReady = this.#options.bypass?.setAggregates(aggregates, name);
     if (bypassReady === undefined) this.#program();
@@ -97,13 +104,13 @@ export class RoutedController implements Controller {
   }
 
   /** The routed VIPs in the kernel. Empty while lbd's dummy interface is down. */
-  present(): ReadonlySet<Ip> {
+  presentVips(): ReadonlySet<Ip> {
     const { links, addresses } = this.#options.rtnetlink.observed();
     const routedAddresses = addresses.values().filter(({ ifIndex }) => isRoutedLinkUp(links.get(ifIndex)));
     return new Set(routedAddresses.map(({ ip }) => ip));
   }
 
-  /** Whether the VIP is on the dummy interface as a /32 or /128, and the interface is up. Cheaper than `present()` for one VIP. */
+  /** Whether the VIP is on the dummy interface as a /32 or /128, and the interface is up. Cheaper than `presentVips()` for one VIP. */
   hasHostPrefix(ip: Ip): boolean {
     const { links, addresses } = this.#options.rtnetlink.observed();
     const prefixLength = FAMILY_BITS[familyOf(ip)];
@@ -147,7 +154,7 @@ export class RoutedController implements Controller {
     const { config, rtnetlink, vipModes } = this.#options;
     return chooseRoutedLinkName({
       configuredName: config.virtual.interface,
-      isConfigured: config.virtual.isNamed === true,
+      isNameConfigured: config.virtual.isNamed === true,
       links: rtnetlink.observed().links.values(),
       savedName: vipModes.linkName,
       hasCalico: this.#hasCalico,

@@ -21,18 +21,18 @@ export type RoutedSubsystem = ReturnType<typeof buildRouted>;
 type Sources = {
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
-  readonly hosts: HostsSubsystem;
+  readonly hostWatches: HostsSubsystem;
 };
 
 /** Builds everything for routed VIPs: telling them from layer 2 VIPs, the dummy interface `kube-lb0`, routing rules and BGP. */
-export function buildRouted(context: Context, { cluster, network, hosts }: Sources) {
+export function buildRouted(context: Context, { cluster, network, hostWatches }: Sources) {
   const { config, currentConfig, logger, changes, descriptors } = context;
   const { rtnetlink, ownership, layer2, host } = network;
   const bypass = new AggregateBypass({
     config: currentConfig,
     host,
     rtnetlink,
-    isHostIp: (ip) => hosts.addresses.availabilityOf(ip) !== undefined,
+    isHostIp: (ip) => hostWatches.addresses.availabilityOf(ip) !== undefined,
     syncRules: () => sourceRouting.syncNow(),
     rejected: () => sourceRouting.refused,
   });
@@ -50,9 +50,9 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     rtnetlink,
     host,
     chosenNics: layer2.chosenNics,
-    forwarding: hosts.forwarding,
-    isDrained: () => hosts.drain.isDraining,
-    isStopping: () => hosts.drain.isForStop,
+    forwarding: hostWatches.forwarding,
+    isDrained: () => hostWatches.drain.isDraining,
+    isStopping: () => hostWatches.drain.isForStop,
     rulelessAggregates: () => bypass.withoutRules,
   });
   const routedVips = new RoutedController({
@@ -67,7 +67,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
   });
   const bgp: BgpController = makeBgpController({
     config,
-    store: descriptors.unreserved,
+    store: descriptors.bgpStore,
     rtnetlink,
     ownership,
     layer2,
@@ -80,7 +80,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
   });
   const outages = new OutageWatch({
     lacksLink: () => routedVips.lacksLink,
-    lacksRouter: () => bgp.hasNoSession,
+    lacksBgpSession: () => bgp.hasNoSession,
     lacksPeer: () => currentConfig().bgp !== undefined && bgp.peers().length === 0,
     lacksIpv6: () =>
       servingPools(currentConfig()).some(({ ranges }) =>
@@ -98,7 +98,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
   const standby = new StandbyController({
     ...context,
     bgp,
-    mayRoute: () => currentConfig().bgp !== undefined || vipModes.linkName !== undefined,
+    mayHaveRoutedVips: () => currentConfig().bgp !== undefined || vipModes.linkName !== undefined,
     reachability: network.reachability,
     onTags: changes.emitter('own-meta'),
   });
@@ -120,7 +120,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
       const availability = vipModes.availabilityOf(ip) ?? layer2.availabilityOf(ip);
       return availability.kind === 'blocked'
         ? availability
-        : (hosts.addresses.availabilityOf(ip) ?? availability);
+        : (hostWatches.addresses.availabilityOf(ip) ?? availability);
     },
     start(): void {
       bgp.start();

@@ -6,9 +6,9 @@ import type { MemberName } from '../../election/types.ts';
 import {
   type ExitWaits,
   familyScope,
-  HAS_PEERS,
+  HAS_BGP_PEERS_TAG,
   reachTag,
-  STARTING,
+  STARTING_TAG,
   waitTags,
 } from '../../election/wire/route-tags.ts';
 import type { HostProbes } from '../../failover/io/failover-driver.ts';
@@ -23,9 +23,9 @@ import type { BgpController } from './bgp-controller.ts';
 import type { Controller } from './controller.ts';
 
 /** Routers keep a failed host's routes for a while. A standby waits this fraction of that time, so that its routes arrive first. */
-const RETENTION_FRACTION = 0.8;
+const STANDBY_WAIT_FRACTION = 0.8;
 const NO_WAITS: ExitWaits = { restart: 0, crash: 0, silence: 0 };
-const ALL_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
+const ALL_ROUTES_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
 /** For at most this long after startup, lbd gossips that it is starting while its BGP sessions are down. */
 const MAX_STARTING_MS = 12_000;
 const PROBE_EVERY_MS = 250;
@@ -39,7 +39,7 @@ export type StandbyOptions = {
   readonly election: () => Election | undefined;
   readonly bgp: Pick<BgpController, 'retention' | 'routers' | 'lastReceivedAt'>;
   /** Whether this host has `[bgp]`, or routed VIPs from an earlier run. */
-  readonly mayRoute: () => boolean;
+  readonly mayHaveRoutedVips: () => boolean;
   readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
   readonly now: () => Instant;
   /** Called when this host's routing state (`tags`) has changed and must be gossiped. */
@@ -55,7 +55,7 @@ export class StandbyController implements Controller {
   readonly #timer: DeadlineTimer;
   #startingUntil: Instant | undefined;
   #plan: VipPlan | undefined;
-  #hasRouted = false;
+  #hasRoutedVips = false;
   #tags: readonly number[] | undefined;
   #isStopping = false;
 
@@ -66,8 +66,8 @@ export class StandbyController implements Controller {
   }
 
   get tags(): readonly number[] {
-    if (this.#tags !== undefined || !this.#options.mayRoute()) return this.#tags ?? [];
-    return [STARTING, ...ALL_DOWN];
+    if (this.#tags !== undefined || !this.#options.mayHaveRoutedVips()) return this.#tags ?? [];
+    return [STARTING_TAG, ...ALL_ROUTES_DOWN];
   }
 
   /** Returns the other hosts. One that has vanished still counts as serving while routers keep its routes. Call once per `VipPlan`. */
@@ -78,21 +78,21 @@ export class StandbyController implements Controller {
     const { swim, detector } = current;
     const isHealthy = swim.healthScore === 0 && !detector.isAnyIsolated && swim.sampleAlive(1).length > 0;
     const evidence = {
-      silenceOf: (name: string) => swim.failure(name as MemberName),
+      failureOf: (name: string) => swim.failure(name as MemberName),
       probeResultOf: (name: string) => {
-        const target = this.#targetOf(name);
+        const target = this.#probeTargetOf(name);
         return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
       },
       // Whether this host's own network has worked since `at`. Without BGP sessions assume so, or a standby would wait forever.
       hasReceivedSince: (at: Instant) =>
         isHealthy || bgp.routers().length === 0 || bgp.lastReceivedAt() >= at,
-      ownWaits: this.#waits(),
+      ownExitWaits: this.#standbyWaits(),
     };
     return this.#absentHosts.update(members, evidence, now());
   }
 
   membersChanged(): void {
-    if (this.#hasRouted) this.#options.onChange();
+    if (this.#hasRoutedVips) this.#options.onChange();
   }
 
   reachabilityChanged(): void {
@@ -102,15 +102,15 @@ export class StandbyController implements Controller {
   apply(plan: VipPlan): void {
     const { reachability, now } = this.#options;
     this.#plan = plan;
-    this.#hasRouted = plan.routeTags !== undefined;
-    if (!plan.isAnyDown || now() >= (this.#startingUntil ?? NEVER)) this.#startingUntil = undefined;
+    this.#hasRoutedVips = plan.routeTags !== undefined;
+    if (!plan.hasRoutesDown || now() >= (this.#startingUntil ?? NEVER)) this.#startingUntil = undefined;
     const awaited = this.#absentHosts.awaitedHosts();
     const probed = awaited.length > 0 && isStandby(plan) ? awaited : [];
     reachability.watch(
       'routed VIPs',
-      probed.flatMap((name) => this.#targetOf(name) ?? []),
+      probed.flatMap((name) => this.#probeTargetOf(name) ?? []),
     );
-    const deadline = this.#hasRouted ? this.#absentHosts.deadline() : NEVER;
+    const deadline = this.#hasRoutedVips ? this.#absentHosts.deadline() : NEVER;
     this.#timer.set(earliest(deadline, this.#startingUntil ?? NEVER));
     this.#updateTags();
   }
@@ -145,9 +145,9 @@ export class StandbyController implements Controller {
 
   #updateTags(): void {
     const { bgp, onTags } = this.#options;
-    const { serving = [], routeTags, isComplete } = this.#plan ?? {};
+    const { serving = [], routeTags, areServicesListed } = this.#plan ?? {};
     // Until the Services are listed, gossip that this host routes nothing: there may be routed VIPs that it does not know.
-    const withoutRouted = isComplete ? [] : ALL_DOWN;
+    const withoutRouted = areServicesListed ? [] : ALL_ROUTES_DOWN;
     const before = this.tags;
     this.#tags =
       routeTags === undefined
@@ -155,26 +155,26 @@ export class StandbyController implements Controller {
         : [
             ...serving,
             ...routeTags,
-            ...(this.#isStopping ? ALL_DOWN : []),
-            ...waitTags(this.#waits()),
-            ...(bgp.routers().length > 0 ? [HAS_PEERS] : []),
-            ...(this.#startingUntil === undefined || this.#isStopping ? [] : [STARTING]),
+            ...(this.#isStopping ? ALL_ROUTES_DOWN : []),
+            ...waitTags(this.#standbyWaits()),
+            ...(bgp.routers().length > 0 ? [HAS_BGP_PEERS_TAG] : []),
+            ...(this.#startingUntil === undefined || this.#isStopping ? [] : [STARTING_TAG]),
           ];
     if (!isSameList(before, this.#tags)) onTags();
   }
 
-  #waits(): ExitWaits {
+  #standbyWaits(): ExitWaits {
     if (this.#isStopping) return NO_WAITS;
     const { restart, crash, silence } = this.#options.bgp.retention();
     return {
-      restart: restart * RETENTION_FRACTION,
-      crash: crash * RETENTION_FRACTION,
-      silence: silence * RETENTION_FRACTION,
+      restart: restart * STANDBY_WAIT_FRACTION,
+      crash: crash * STANDBY_WAIT_FRACTION,
+      silence: silence * STANDBY_WAIT_FRACTION,
     };
   }
 
   /** How to probe a member by ARP or NDP. Routers are probed too, to test our own link: a two-host cluster has no third host. */
-  #targetOf(name: string): Target | undefined {
+  #probeTargetOf(name: string): Target | undefined {
     const { election, bgp } = this.#options;
     const meta = election()?.swim.member(name as MemberName)?.meta;
     if (meta === undefined) return undefined;

@@ -24,7 +24,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly #logger: Pick<Logger, 'warn'>;
   readonly #queryUsage: (() => Promise<StoreUsage | undefined>) | undefined;
   /** The descriptors that systemd should have, by name. Those that lbd got from systemd map to undefined: they need no resending. */
-  readonly #expected: Map<string, number | undefined>;
+  readonly #expectedDescriptors: Map<string, number | undefined>;
   #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
   #lossText: string | undefined;
@@ -39,23 +39,23 @@ export class VerifiedStore implements DescriptorStore, Controller {
     this.#logger = logger;
     this.#queryUsage = queryUsage;
     this.descriptors = store.descriptors;
-    this.#expected = new Map(store.descriptors.keys().map((name) => [name, undefined]));
+    this.#expectedDescriptors = new Map(store.descriptors.keys().map((name) => [name, undefined]));
   }
 
   readonly keep = (name: string, fd: number): void => {
     this.#store.keep(name, fd);
-    this.#expected.set(name, fd);
+    this.#expectedDescriptors.set(name, fd);
     this.#verifyIn(VERIFY_DELAY_MS);
   };
 
   readonly drop = (name: string): void => {
     this.#store.drop(name);
-    this.#expected.delete(name);
+    this.#expectedDescriptors.delete(name);
     if (this.#timer !== undefined) this.#verifyIn(VERIFY_DELAY_MS);
   };
 
   /** True if systemd lacks some sockets, so that their nftables tables will vanish when this process exits. */
-  get hasLoss(): boolean {
+  get hasMissingSockets(): boolean {
     return this.#lossText !== undefined;
   }
 
@@ -79,19 +79,19 @@ export class VerifiedStore implements DescriptorStore, Controller {
   async #verify(shouldResend: boolean): Promise<void> {
     const timer = this.#timer;
     if (shouldResend)
-      for (const [name, fd] of this.#expected) if (fd !== undefined) this.#store.keep(name, fd);
+      for (const [name, fd] of this.#expectedDescriptors) if (fd !== undefined) this.#store.keep(name, fd);
     const usage = await this.#queryUsage?.();
     // A descriptor was stored or dropped during the query, so the result is outdated. A new check is already scheduled.
     if (this.#timer !== timer) return;
     this.#timer = undefined;
-    if (usage === undefined) return this.#verifyIn(RETRY_MS, this.hasLoss);
-    if (usage.count >= this.#expected.size) {
+    if (usage === undefined) return this.#verifyIn(RETRY_MS, this.hasMissingSockets);
+    if (usage.count >= this.#expectedDescriptors.size) {
       this.#lossText = undefined;
       return;
     }
     // Sockets are missing. Resend them once before warning: the first message may have found systemd's queue full.
     if (!shouldResend) return this.#verifyIn(0, true);
-    const [count, expected, cause] = [usage.count, this.#expected.size, causeOf(usage)];
+    const [count, expected, cause] = [usage.count, this.#expectedDescriptors.size, causeOf(usage)];
     const lossText = `systemd stored only ${count} of ${expected} sockets, so a restart of lbd interrupts its nftables rules: ${cause}`;
     if (lossText !== this.#lossText)
       this.#logger.warn({ count, expected, cause }, 'systemd.sockets-not-stored');

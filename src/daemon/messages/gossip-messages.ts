@@ -9,7 +9,7 @@ export const REFUSED = 'refused' satisfies KeyMismatch;
 const TEXT_BY_CODE: Readonly<Record<string, string>> = FAILURE_TEXTS;
 
 /** Converts the code for why a member is down to a message; undefined if the reason is unknown. */
-export function silenceText(silence: string | undefined): string | undefined {
+export function downReasonText(silence: string | undefined): string | undefined {
   return silence === undefined ? undefined : (TEXT_BY_CODE[silence] ?? silence);
 }
 

@@ -1,4 +1,4 @@
-import type { LeftAlone } from '../../ipam/types.ts';
+import type { IgnoredService } from '../../ipam/types.ts';
 import type { Service } from '../../kube/types.ts';
 import { ignoringAnnotation, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import { formatPrefix } from '../../lib/ip.ts';
@@ -12,11 +12,11 @@ const MAX_ENTRIES_NAMED = 2;
 export const MAX_RANGES_IN_COMMAND = 64;
 
 /** Whether the Service explicitly requests another load balancer. Otherwise it is probably left over from a previous one. */
-export function requestsOtherLb({ cause }: Pick<LeftAlone, 'cause'>): boolean {
+export function requestsOtherLb({ cause }: Pick<IgnoredService, 'cause'>): boolean {
   return cause === 'class' || cause === 'annotation';
 }
 
-export function unmanagedMessage(unmanaged: LeftAlone, served: ServedClasses): Advice {
+export function unmanagedMessage(unmanaged: IgnoredService, served: ServedClasses): Advice {
   const { service, cause } = unmanaged;
   switch (cause) {
     case 'class':
@@ -114,7 +114,7 @@ function unannotateCommands(service: Service, served: ServedClasses): readonly s
 }
 
 /** The command that clears the Service's status, if needed. lbd adopts an address that is in its pools or that it wrote itself. */
-function clearForeignCommands({ service, hasPoolAddress }: LeftAlone): readonly string[] {
+function clearForeignCommands({ service, hasPoolAddress }: IgnoredService): readonly string[] {
   return service.ingress.length === 0 || hasPoolAddress || service.isIngressOwn
     ? []
     : [clearStatusCommand(service)];

@@ -1,5 +1,5 @@
 import type { DesiredAddress } from '../../iface/types.ts';
-import type { Allocation, Grant, HostIpReasons, Refusal } from '../../ipam/types.ts';
+import type { Allocation, HostIpReasons, Refusal, SharingRecord } from '../../ipam/types.ts';
 import type { EventNote, Service, ServiceKey } from '../../kube/types.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
@@ -50,14 +50,14 @@ export type StatusWrite = {
   readonly isRestored?: true;
   /** The part of the Service's request that was refused, although the Service gets `addresses`. */
   readonly unmet?: Refusal;
-  readonly grant?: Grant;
+  readonly sharingRecord?: SharingRecord;
 };
 
 export type AllocationPlanInput = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
   /** Whether the Service has a pending status write, so that its allocation is newer than its status. */
-  readonly isReserved: (service: Service) => boolean;
+  readonly hasPendingWrite: (service: Service) => boolean;
   /** Whether the VIP still belongs to the Service although another controller overwrote the status. */
   readonly belongsTo: (service: Service, ip: Ip) => boolean;
   /** Whether the IP is a host's own, from the `host` pool. lbd never adds such an IP to a NIC. */
@@ -82,7 +82,7 @@ export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPla
       else sharers.push(service.key);
     }
     if (!input.mayAllocate) return;
-    const granted = 'grant' in allocation && { grant: allocation.grant };
+    const granted = 'sharingRecord' in allocation && { sharingRecord: allocation.sharingRecord };
     if (allocation.kind === 'assign') {
       const { addresses, pool, isRestored, unmet } = allocation;
       const optionalFields = { ...(isRestored && { isRestored }), ...(unmet && { unmet }) };
@@ -115,7 +115,7 @@ export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPla
 function vipsToServe(allocation: Allocation, service: Service, input: AllocationPlanInput): readonly Ip[] {
   if (allocation.kind === 'release' || allocation.kind === 'refused') return [];
   const allocatedIps = allocation.kind === 'settled' ? allocation.addresses : allocation.current;
-  if (!input.isReserved(service)) return allocatedIps;
+  if (!input.hasPendingWrite(service)) return allocatedIps;
   const { ingress } = input.withCurrentPrefix?.(service) ?? service;
   const inStatus = ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
   return allocatedIps.filter((ip) => inStatus.includes(ip) || input.belongsTo(service, ip));

@@ -1,7 +1,7 @@
 /** Converts the VIPs of a `VipPlan` to the input from which BGP computes its routes. Pure. */
 
 import type { Aggregate, RoutedAddress } from '../../bgp/routes.ts';
-import { matchesAnySelector, poolsUnder, splitsAggregate } from '../../bgp/selectors.ts';
+import { matchesAnySelector, poolsInAggregate, splitsAggregate } from '../../bgp/selectors.ts';
 import type { BgpRuleConfig, PoolConfig } from '../../config/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
@@ -48,7 +48,7 @@ const ROUTED_COMPARISON: Comparison<RoutedAddress> = {
   isLayer2: isSame,
   absenceReason: isSame,
   isInKernel: isSame,
-  endpointsHere: isSame,
+  localEndpointCount: isSame,
   hasEndpoints: isSame,
   createdAt: isSame,
 };
@@ -86,7 +86,7 @@ export class RouteInputCache {
   }
 
   /** Refreshes cached entries with whether this host holds each VIP and is draining. Returns the same objects for what is unchanged. */
-  of(entries: CacheEntries, inputs: RoutingInputs): readonly RoutedAddress[] {
+  refresh(entries: CacheEntries, inputs: RoutingInputs): readonly RoutedAddress[] {
     const all = entries.map((entry, index) => {
       const { address, routed, isLeaving } = entry;
       if (routed.isInKernel === inputs.isHeld(address) && isLeaving === inputs.isLeaving) return routed;
@@ -145,7 +145,7 @@ export class RouteInputCache {
     const key = formatPrefix(route);
     const cached = this.#aggregates.get(key);
     if (cached !== undefined) return cached;
-    const pools = poolsUnder(route, policy.pools);
+    const pools = poolsInAggregate(route, policy.pools);
     const aggregate = { pools, needsHostRoutes: policy.rules.some((rule) => splitsAggregate(rule, pools)) };
     this.#aggregates.set(key, aggregate);
     return aggregate;
@@ -214,7 +214,7 @@ function routedAddress(address: PlannedVip, inputs: RoutingInputs, minRank: numb
     isLayer2: kind === 'local',
     absenceReason: absenceReasonOf(address, inputs),
     isInKernel: inputs.isHeld(address),
-    endpointsHere:
+    localEndpointCount:
       isKnown && localServices.length > 0
         ? localServices.reduce((sum, one) => sum + countOf(one).here, 0)
         : undefined,

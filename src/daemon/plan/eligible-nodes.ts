@@ -1,6 +1,6 @@
 /** Finds the Nodes that may serve each VIP, from endpoints, node selectors and Node health. Pure. */
 
-import { allowsSome, excludingSelector } from '../../election/ownership/node-choice.ts';
+import { allowsAnyNode, excludingSelector } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice, Wanted, WantedVip } from '../../election/types.ts';
 import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
@@ -99,7 +99,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     const isSpread = () => input.isSpread?.(ip, users) === true;
     const add = (placement: Placement | undefined): void => {
       const nodes = placement?.nodes;
-      const hasNodes = (nodes ?? choice) !== undefined && allowsSome(choice, labels, nodes);
+      const hasNodes = (nodes ?? choice) !== undefined && allowsAnyNode(choice, labels, nodes);
       addresses.set(ip, wantedAddress(ip, placement, choice, hasNodes && isSpread()));
     };
     const [only, ...others] = keys;

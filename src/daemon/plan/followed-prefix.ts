@@ -19,7 +19,7 @@ import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib
 
 export type KnownPrefixes = {
   /** The IPv6 prefix from which this host currently allocates VIPs. */
-  readonly present: Prefix;
+  readonly currentPrefix: Prefix;
   /** The prefixes that are not deprecated on this host, as text. */
   readonly preferred: ReadonlySet<string>;
   /** The IPv6 prefixes of all live hosts, deprecated or not. */
@@ -59,10 +59,10 @@ export function followPrefix(
 }
 
 /** Returns `ip` with the current IPv6 prefix. Undefined if it already has that prefix or must not change. */
-function successorOf(ip: Ip, { present, foreign }: KnownPrefixes, pools: Pools): Ip | undefined {
+function successorOf(ip: Ip, { currentPrefix, foreign }: KnownPrefixes, pools: Pools): Ip | undefined {
   if (familyOf(ip) === 'v4' || isInPool(locate(pools, ip)) || foreign.has(formatPrefix(networkOf(ip))))
     return undefined;
-  const successor = withPrefix(ip, present);
+  const successor = withPrefix(ip, currentPrefix);
   const isInPrefixPool = locate(pools, successor).range?.pool.network !== undefined;
   return isInPrefixPool && (isUniqueLocal(ip) || !isUniqueLocal(successor)) ? successor : undefined;
 }

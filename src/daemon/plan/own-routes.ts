@@ -4,15 +4,15 @@ import { excludingSelector, preferenceRank } from '../../election/ownership/node
 import type { NodeChoice, Wanted } from '../../election/types.ts';
 import {
   blockedTag,
-  EXTERNAL_ROUTING,
+  EXTERNAL_ROUTING_TAG,
   MAX_BLOCKED_TAGS,
-  RETIRED,
+  NODE_DELETED_TAG,
   type Reach,
   reachTags,
   type ScopedReach,
   vipScope,
 } from '../../election/wire/route-tags.ts';
-import { advertisedServing } from '../../election/wire/serving-tags.ts';
+import { servingTags } from '../../election/wire/serving-tags.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
@@ -25,7 +25,7 @@ export type OwnRouteTags = {
   /** Gossip tags that say which BGP peers get this host's routes (`route-tags.ts`). Absent if there are no routed VIPs. */
   readonly routeTags?: readonly number[];
   /** The BGP sessions for at least one routed VIP are down. */
-  readonly isAnyDown?: boolean;
+  readonly hasRoutesDown?: boolean;
 };
 
 type OwnRouteInputs = {
@@ -42,7 +42,7 @@ const DECLINED_REACH: Partial<Record<DesiredRoutedVip['placement'], Reach>> = {
 
 export function* ownRouteTags(
   routed: readonly DesiredRoutedVip[],
-  { snapshot: { self, rules, classes } }: EligibleHosts,
+  { snapshot: { self, rules, routeClasses } }: EligibleHosts,
   { wanted, fault, isHeld }: OwnRouteInputs,
 ): Steps<OwnRouteTags> {
   if (routed.length === 0) return {};
@@ -55,7 +55,7 @@ export function* ownRouteTags(
     // Skip an `[[address]]` whose health check fails, because other hosts learn that from the gossiped check state.
     const declinedReach = rule !== undefined && placement === 'kept' ? undefined : DECLINED_REACH[placement];
     const isKept = declinedReach !== undefined && isHeld?.(ip) === true;
-    const routeClass = classes?.get(ip);
+    const routeClass = routeClasses?.get(ip);
     // Use the live BGP session state if known: `fault` is polled, so it may still be `down` after a session has recovered.
     const isUp = routeClass?.isUp ?? fault !== 'down';
     const isWanted = placement === 'here' || isKept;
@@ -81,13 +81,13 @@ export function* ownRouteTags(
   const isListed = choices.size > 0 && (rules.labels !== undefined || served.length < choices.size);
   const all = [...reaches.values()];
   return {
-    ...(isListed && { serving: advertisedServing(served) }),
+    ...(isListed && { serving: servingTags(served) }),
     routeTags: [
       ...reachTags(all),
       ...blockedClasses.values().map(({ scopes }) => blockedTag(scopes)),
-      ...(self.tags.isRetired ? [RETIRED] : []),
-      ...(self.tags.hasExternalRouting ? [EXTERNAL_ROUTING] : []),
+      ...(self.tags.isRetired ? [NODE_DELETED_TAG] : []),
+      ...(self.tags.hasExternalRouting ? [EXTERNAL_ROUTING_TAG] : []),
     ],
-    isAnyDown: all.some(({ reach }) => reach === 'down'),
+    hasRoutesDown: all.some(({ reach }) => reach === 'down'),
   };
 }

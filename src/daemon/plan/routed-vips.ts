@@ -40,7 +40,7 @@ export type RoutedInputs = {
   /** Whether the EndpointSlices and Nodes are listed. */
   readonly endpointsSynced: boolean;
   /** Per IP family, why lbd cannot yet tell if a VIP is routed or is layer 2 in another host's subnet. Undefined once it can. */
-  readonly whyNotReady: Readonly<Record<Family, string | undefined>>;
+  readonly whyModeUnknown: Readonly<Record<Family, string | undefined>>;
   /** Names the machine, such as a router, that this host would lose contact with by adding the IP. Undefined if there is none. */
   readonly protectedPeerAt?: (ip: Ip) => string | undefined;
   /** Whether the VIP is configured on this host. */
@@ -63,18 +63,18 @@ export function placeRoutedVip(
     (key) => inputs.services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local',
   );
   // A VIP that only some hosts serve needs a host route. With an aggregate, the other hosts would attract its traffic, too.
-  const target = targetOf(ip, inputs.wanted);
+  const target = constraintsOf(ip, inputs.wanted);
   const needsHostRoute =
     needsLocalEndpoint || target.rule !== undefined || target.choice?.isOfService === true;
   const route: Prefix = needsHostRoute ? { network: ip, length: FAMILY_BITS[familyOf(ip)] } : routeInfo.route;
-  const isKnown = inputs.endpointsSynced || !needsLocalEndpoint;
-  const outage = isKnown &&
+  const areEndpointsKnown = inputs.endpointsSynced || !needsLocalEndpoint;
+  const outage = areEndpointsKnown &&
     inputs.hosts.isInOutage(target) && { outage: whyUnreachable(target, inputs.hosts) };
   const common = { ip, services, route, ...outage };
   const isHeld = inputs.isHeld?.(ip) === true;
   const effectiveInputs = isHeld ? { ...inputs, hosts: inputs.hosts.withoutAbsent } : inputs;
   const ineligibility = effectiveInputs.hosts.ineligibilityHere(target);
-  if (!isKnown)
+  if (!areEndpointsKnown)
     return { ...common, placement: 'unknown', reason: 'it is not known yet which hosts have endpoints' };
   if (ineligibility === 'not-selected' && inputs.hosts.snapshot.rules.labels === undefined)
     return { ...common, placement: 'unknown', reason: whyNotHere(ineligibility, target, inputs) };
@@ -83,7 +83,7 @@ export function placeRoutedVip(
     const reason = `${whyNotHere(ineligibility, target, inputs)}; it stays ${until}`;
     return { ...common, placement: 'here', reason, others: otherHostsServe(target, inputs), isLeaving: true };
   }
-  const modeUnknownReason = inputs.whyNotReady[familyOf(ip)];
+  const modeUnknownReason = inputs.whyModeUnknown[familyOf(ip)];
   if (ineligibility !== undefined) {
     const others = otherHostsServe(target, inputs);
     if (others === 'none')
@@ -97,7 +97,7 @@ export function placeRoutedVip(
   const { self, rules } = inputs.hosts.snapshot;
   const priorityNote = lastResortText(self, target, rules);
   const others = otherHostsServe(target, inputs);
-  const leaving = inputs.hosts.awaitsRoute(target) && { isLeaving: true as const };
+  const leaving = inputs.hosts.awaitsBetterHost(target) && { isLeaving: true as const };
   if (target.rule !== undefined) {
     const reason = priorityNote && `this host: ${priorityNote}`;
     // A drained host adds the VIP only as a last resort. Just after its start it may not know the other hosts yet, so it waits.
@@ -137,7 +137,7 @@ function delayTextOf(
   const { hosts, hasGossip } = inputs;
   const isDueToLabels = ineligibility === 'not-selected' || ineligibility === 'not-preferred';
   const canServe = ineligibility !== undefined && hosts.couldServeHere(target);
-  const awaitsSuccessor = canServe && hasGossip && hosts.awaitsOthers(target);
+  const awaitsSuccessor = canServe && hasGossip && hosts.awaitsSuccessor(target);
   const isKept = inputs.delaysWithdrawal(target.ip, {
     ineligibility:
       isDueToLabels && !hosts.snapshot.self.isDrained ? ineligibility : ineligibility && 'reluctant',
@@ -154,17 +154,17 @@ function delayTextOf(
 /** Whether other hosts serve the routed VIP. */
 function otherHostsServe(
   target: VipConstraints,
-  { hosts, hasGossip, whyNotReady }: RoutedInputs,
+  { hosts, hasGossip, whyModeUnknown }: RoutedInputs,
 ): NonNullable<DesiredRoutedVip['others']> {
   const isServed = hosts.isServedByOthers(target);
   if (isServed === undefined) return 'unknown';
   if (!isServed) {
     // No known host serves the VIP. Just after a start some hosts may be unknown, so that is certain only if there is no endpoint.
-    const isSure = whyNotReady[familyOf(target.ip)] === undefined || target.nodes?.size === 0;
+    const isSure = whyModeUnknown[familyOf(target.ip)] === undefined || target.nodes?.size === 0;
     return isSure ? 'none' : 'unknown';
   }
   // Be sure only with gossip, as a Node does not show if lbd runs there. And if we lack the hosts' subnets, the others may too.
-  return hasGossip && whyNotReady[familyOf(target.ip)] === undefined ? 'serve' : 'unknown';
+  return hasGossip && whyModeUnknown[familyOf(target.ip)] === undefined ? 'serve' : 'unknown';
 }
 
 /** Explains why this host does not serve a VIP, with details such as the endpoints' nodes or kube-proxy's response. */
@@ -181,7 +181,7 @@ export function whyNotHere(
   );
 }
 
-export function targetOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedVip>): VipConstraints {
+export function constraintsOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedVip>): VipConstraints {
   const { nodes, rule, choice } = wanted.get(ip) ?? {};
   return { ip, nodes, rule, choice, hash: nodes === undefined ? 0 : hashText(ip) };
 }
@@ -204,7 +204,7 @@ export function membersOfRoutedVip(
   { failure, isHeld = false }: { readonly failure?: string | undefined; readonly isHeld?: boolean } = {},
 ): readonly MemberView[] {
   if (plan === undefined) return [];
-  const target = targetOf(ip, plan.wanted.addresses);
+  const target = constraintsOf(ip, plan.wanted.addresses);
   const { self, rules } = plan.hosts.snapshot;
   const here = plan.addresses.find((address) => address.ip === ip);
   // With these placements, this host does not add the VIP but keeps it if it has it. Only this host knows the reason.
@@ -268,7 +268,7 @@ function whyUnplaced(target: VipConstraints, hosts: EligibleHosts): string {
 
 /** Explains why no traffic reaches the hosts that serve a VIP. */
 function whyUnreachable(target: VipConstraints, hosts: EligibleHosts): string {
-  return cachedText(target, hosts, `out ${hosts.snapshot.classes?.get(target.ip)?.key}`, () => {
+  return cachedText(target, hosts, `out ${hosts.snapshot.routeClasses?.get(target.ip)?.key}`, () => {
     const hostReasons = hosts.ineligibilities(target, true).flatMap(([host, ineligibility]) => {
       const text = ineligibility === undefined ? outageText(host, target, hosts) : undefined;
       return text === undefined ? [] : [[host.name, text] as const];

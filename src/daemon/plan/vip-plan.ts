@@ -3,11 +3,11 @@
 import type { Election } from '../../election/election.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { AddressCheckState, Outage, Wanted, WantedVip } from '../../election/types.ts';
-import { advertisedOutage, advertisedStates, decodeTags } from '../../election/wire/member-tags.ts';
+import { advertisedOutage, checkStateTags, decodeTags } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
-import { EXTERNAL_ROUTING, RETIRED } from '../../election/wire/route-tags.ts';
+import { EXTERNAL_ROUTING_TAG, NODE_DELETED_TAG } from '../../election/wire/route-tags.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
-import type { AddressStatus, Candidate, DesiredAddress } from '../../iface/types.ts';
+import type { AddressStatus, DesiredAddress, ProbeCandidate } from '../../iface/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
 import { FAMILY_BITS, familyOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
@@ -18,7 +18,7 @@ import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 import { DELETED } from '../state/unhealthy-nodes.ts';
 import { limitLayer2Vips } from './layer2-limit.ts';
 import { type OwnRouteTags, ownRouteTags } from './own-routes.ts';
-import { placeRoutedVip, type RoutedInputs, targetOf } from './routed-vips.ts';
+import { constraintsOf, placeRoutedVip, type RoutedInputs } from './routed-vips.ts';
 import { splitWithoutGossip } from './without-gossip.ts';
 
 export type PlannedVip = DesiredRoutedVip & {
@@ -63,11 +63,11 @@ export type VipPlan = {
   /** Which hosts may serve each layer 2 VIP. This is `wanted` without the routed VIPs, which have no election. */
   readonly electionInput: Wanted;
   /** Whether the API server has listed all Services, so that lbd must remove any VIP that is not in `addresses`. */
-  readonly isComplete: boolean;
+  readonly areServicesListed: boolean;
   /** Whether the endpoints are listed. Until they are, any host may serve any VIP. */
   readonly endpointsSynced: boolean;
   /** The free IPs that the next Services would get, to probe in advance. Computed lazily, so that BGP updates do not wait for it. */
-  readonly candidates: () => readonly Candidate[];
+  readonly candidates: () => readonly ProbeCandidate[];
   /** This host holds the allocator's Lease. */
   readonly isAllocator: boolean;
   /** An operator has drained this host. */
@@ -100,13 +100,13 @@ export type VipPlanInput = Pick<
   RoutedInputs,
   | 'services'
   | 'endpointsSynced'
-  | 'whyNotReady'
+  | 'whyModeUnknown'
   | 'protectedPeerAt'
   | 'hasGossip'
   | 'isHeld'
   | 'delaysWithdrawal'
 > &
-  Pick<VipPlan, 'wanted' | 'isComplete' | 'candidates' | 'isAllocator' | 'isDrained'> & {
+  Pick<VipPlan, 'wanted' | 'areServicesListed' | 'candidates' | 'isAllocator' | 'isDrained'> & {
     /** Whether the host drains only because lbd is stopping. */
     readonly isStopping?: boolean;
     /** Every VIP, with the Services that use it. */
@@ -127,7 +127,7 @@ export type VipPlanInput = Pick<
     readonly unhealthyNodes?: ReadonlyMap<string, string> | undefined;
     /** The other hosts; undefined until lbd knows them. */
     readonly others: readonly HostState[] | undefined;
-    readonly stopped?: HostsSnapshot['stopped'];
+    readonly stopped?: HostsSnapshot['stoppedHostTags'];
     readonly classOf?: ((address: DesiredAddress) => RouteClass) | undefined;
     /** `[virtual] external_routing`: another routing daemon advertises the routed VIPs. */
     readonly hasExternalRouting?: boolean | undefined;
@@ -140,7 +140,7 @@ export type VipPlanInput = Pick<
   };
 
 export function* planVips(input: VipPlanInput): Steps<VipPlan> {
-  const { wanted, services, hasGossip, isComplete, endpointsSynced, candidates, isAllocator } = input;
+  const { wanted, services, hasGossip, areServicesListed, endpointsSynced, candidates, isAllocator } = input;
   const local: DesiredAddress[] = [];
   const routed: (readonly [DesiredAddress, VipRoute])[] = [];
   const classes = new Map<Ip, RouteClass>();
@@ -181,7 +181,7 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     addresses: yield* reuseUnchanged(addresses, input.previous?.addresses ?? [], PLANNED_COMPARISON),
     wanted: yield* reuseWanted(layer2.wanted, input.previous?.wanted),
     electionInput: yield* reuseWanted(electionInput, input.previous?.electionInput),
-    isComplete,
+    areServicesListed,
     endpointsSynced,
     candidates,
     isAllocator,
@@ -195,9 +195,9 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
 function isUnadvertised(address: DesiredRoutedVip, hosts: EligibleHosts, input: VipPlanInput): boolean {
   const { ip, placement, outage } = address;
   const isServed = (placement === 'here' || placement === 'elsewhere') && outage === undefined;
-  if (!isServed || input.hasExternalRouting === true || input.whyNotReady[familyOf(ip)] !== undefined)
+  if (!isServed || input.hasExternalRouting === true || input.whyModeUnknown[familyOf(ip)] !== undefined)
     return false;
-  if (input.hasGossip) return hosts.isUnadvertised(targetOf(ip, input.wanted.addresses));
+  if (input.hasGossip) return hosts.isUnadvertised(constraintsOf(ip, input.wanted.addresses));
   // Without gossip, do not warn if there are other Nodes: a configured BGP peer may apply to them, so they may advertise the VIP.
   if (input.hasBgpPeers === true && input.others?.length !== 0) return false;
   const routeClass = input.classOf?.(address);
@@ -246,17 +246,17 @@ function unhealthyNodesOf({ unhealthyNodes, wanted }: VipPlanInput): ReadonlyMap
 
 function hostsOf(
   input: VipPlanInput,
-  classes: ReadonlyMap<Ip, RouteClass>,
+  routeClasses: ReadonlyMap<Ip, RouteClass>,
   isRetired: boolean,
 ): EligibleHosts {
   const { host, node, isDrained, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
   const { excludedNodes, labels, unready = new Map<Ip, string>() } = wanted;
   const tags = decodeTags([
     ...unready.keys().map(hashText),
-    ...advertisedStates(checkStates),
+    ...checkStateTags(checkStates),
     ...advertisedOutage(input.outage),
-    ...(isRetired ? [RETIRED] : []),
-    ...(input.hasExternalRouting === true ? [EXTERNAL_ROUTING] : []),
+    ...(isRetired ? [NODE_DELETED_TAG] : []),
+    ...(input.hasExternalRouting === true ? [EXTERNAL_ROUTING_TAG] : []),
   ]);
   const self = {
     name: host,
@@ -268,7 +268,7 @@ function hostsOf(
     tags,
   };
   const rules = { excludedNodes, unhealthyNodes: unhealthyNodesOf(input), labels };
-  return new EligibleHosts({ self, others, rules, stopped: input.stopped, classes });
+  return new EligibleHosts({ self, others, rules, stoppedHostTags: input.stopped, routeClasses });
 }
 
 function toLayer2Vip({ ip, services }: DesiredAddress): PlannedVip {
@@ -285,11 +285,11 @@ export function layer2VipsHere({ addresses }: VipPlan): readonly DesiredAddress[
  * Builds the event that passes the plan's layer 2 VIPs to `Failover`. It also lists the free IPs to probe in advance: all of them on
  * the allocator, and on another host those that it would own.
  */
-export function failoverEventOf(plan: VipPlan, election: Election | undefined) {
+export function layer2PlanEventOf(plan: VipPlan, election: Election | undefined) {
   const { electionInput, isAllocator } = plan;
   const candidates = plan.candidates();
   const ownership = election?.ownership.inspect();
-  const wouldOwn = ({ ip }: Candidate) => election?.ownership.firstOwnerOf(ip) === ownership?.name;
+  const wouldOwn = ({ ip }: ProbeCandidate) => election?.ownership.firstOwnerOf(ip) === ownership?.name;
   return {
     kind: 'planned',
     wanted: electionInput,

@@ -6,7 +6,7 @@ import {
 } from '../../election/ownership/ineligibility.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { unservedStatus } from '../messages/unserved-status.ts';
-import { type RoutedInputs, targetOf, whyNotHere } from './routed-vips.ts';
+import { constraintsOf, type RoutedInputs, whyNotHere } from './routed-vips.ts';
 
 /**
  * Splits layer 2 VIPs into served and unserved on a host without gossip. The host serves every VIP it can, even if its Node is
@@ -30,7 +30,7 @@ export function splitWithoutGossip(
   const local: DesiredAddress[] = [];
   const unserved: AddressStatus[] = [];
   for (const address of desired) {
-    const target = targetOf(address.ip, inputs.wanted);
+    const target = constraintsOf(address.ip, inputs.wanted);
     const ineligibility = ownIneligibilityOf(target, here);
     if (isKept(target, ineligibility) || ineligibility === undefined) local.push(address);
     else unserved.push(unservedStatus(address, whyNotHere(ineligibility, target, inputs)));

@@ -22,7 +22,7 @@ export type ConfigurationOptions = {
 export class Configuration {
   readonly origin: ConfigOrigin;
   readonly history: PoolHistory;
-  readonly parts: readonly ConfigMapController[];
+  readonly controllers: readonly ConfigMapController[];
   readonly #options: ConfigurationOptions;
   #current: Config;
 
@@ -54,12 +54,12 @@ export class Configuration {
           });
     changes.on('config-map', () => configMap?.check());
     this.origin = new ConfigOrigin(configFile, configInfoOf(source.loaded), () => configMap);
-    this.parts = configMap === undefined ? [] : [configMap];
+    this.controllers = configMap === undefined ? [] : [configMap];
   }
 
   start(): void {
     this.history.save();
-    for (const part of this.parts) part.start();
+    for (const controller of this.controllers) controller.start();
   }
 
   get current(): Config {

@@ -7,7 +7,7 @@ import { buildChecks } from '../controllers/checks-subsystem.ts';
 import { buildCluster } from '../controllers/cluster-subsystem.ts';
 import type { Changes, Context } from '../controllers/context.ts';
 import type { Controller } from '../controllers/controller.ts';
-import { partitionStore } from '../controllers/descriptors.ts';
+import { divideDescriptorStore } from '../controllers/descriptors.ts';
 import { buildGossip, type GossipSubsystem } from '../controllers/gossip/subsystem.ts';
 import { buildHosts } from '../controllers/hosts-subsystem.ts';
 import { buildLayer2 } from '../controllers/layer2-controller.ts';
@@ -31,7 +31,7 @@ export type DaemonOptions = {
   readonly configFile: string;
   readonly source: ConfigSource;
   /** systemd's file descriptor store, which keeps BGP sessions and nftables rules across a restart. */
-  readonly store: VerifiedStore;
+  readonly fdStore: VerifiedStore;
   readonly logger: DaemonLogger;
   /** Reloads the configuration as SIGHUP does. Used by `lbctl reload`. */
   readonly reload: () => void;
@@ -59,7 +59,7 @@ export class Daemon {
     await all.features.start();
     all.routed.start();
     all.guards.start();
-    all.hosts.start();
+    all.hostWatches.start();
     all.checks.start();
     await all.gossip.start();
     await all.control.start();
@@ -67,7 +67,7 @@ export class Daemon {
     all.configuration.start();
     all.allocation.start();
     // Start the reconciler last. If it ran before the election, this host would try to acquire the other hosts' VIPs.
-    all.planner.start();
+    all.reconcilerSubsystem.start();
     this.#logger.info({ version: VERSION, commit: COMMIT, host: host.name }, 'daemon.started');
   }
 
@@ -78,7 +78,7 @@ export class Daemon {
     const gossip = all.gossip.gossip();
     const config = all.configuration.current;
     all.control.quiesce();
-    all.store.quiesce();
+    all.fdStore.quiesce();
     // Without gossip and BGP, no other machine needs to know whether lbd restarts or stops.
     const hasPeers = gossip !== undefined || config.bgp !== undefined;
     const isRestarting = vipAction === 'leave' && hasPeers && isRestart(process.env, this.#logger);
@@ -89,16 +89,20 @@ export class Daemon {
       );
     // Withdraw routes first, so that routers stop sending traffic before the VIPs are removed.
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
-    for (const each of [all.planner, all.allocation, all.hosts, all.routed, all.gossip]) each.quiesce();
-    if (vipAction === 'remove') await Promise.all(all.parts.map((part) => part.removeAll?.()));
+    for (const each of [all.reconcilerSubsystem, all.allocation, all.hostWatches, all.routed, all.gossip])
+      each.quiesce();
+    if (vipAction === 'remove')
+      await Promise.all(all.controllers.map((controller) => controller.removeAll?.()));
     // The nftables rules will vanish with this process, so shut the features down while other hosts can still be notified.
-    if (!isRestarting || all.store.hasLoss) await all.features.leave();
+    if (!isRestarting || all.fdStore.hasMissingSockets) await all.features.leave();
     await gossip?.close(stopReason ?? 'restarting');
-    const closing = all.parts.filter((part) => part !== bgp).map((part) => part.close?.());
+    const closing = all.controllers
+      .filter((controller) => controller !== bgp)
+      .map((controller) => controller.close?.());
     all.network.close();
-    all.planner.close();
+    all.reconcilerSubsystem.close();
     await Promise.all([...closing, all.control.close()]);
-    await Promise.all([all.cluster.close(), all.hosts.close(), all.configuration.history.close()]);
+    await Promise.all([all.cluster.close(), all.hostWatches.close(), all.configuration.history.close()]);
     // Pass the BGP sessions to the next lbd process last, so that routers get keepalives for as long as possible.
     if (isRestarting) await bgp.handOver();
     await bgp.close();
@@ -118,19 +122,19 @@ export class Daemon {
 
   /** One line for `systemctl status`. */
   summary(): string {
-    return this.#subsystems.control.documents.summary();
+    return this.#subsystems.control.statusReporter.summary();
   }
 }
 
 /** Builds all subsystems. Each may use earlier ones directly, and later ones only through `changes` and the functions in `context`. */
-function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOptions) {
+function buildSubsystems({ configFile, source, fdStore, logger, reload }: DaemonOptions) {
   const changes = new Notifier<Changes>();
   // Subscribe the controllers first: they update the cached NICs and addresses, which the other listeners read.
-  changes.on('kernel', (what) => {
-    for (const part of parts) part.kernelChanged?.(what);
+  changes.on('kernel', (change) => {
+    for (const controller of controllers) controller.kernelChanged?.(change);
   });
   changes.on('config', (config) => {
-    for (const part of parts) part.reconfigure?.(config);
+    for (const controller of controllers) controller.reconfigure?.(config);
   });
   const configuration = new Configuration({
     configFile,
@@ -150,7 +154,7 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     currentConfig: () => configuration.current,
     logger,
     now: bootTimeMs,
-    descriptors: partitionStore(store),
+    descriptors: divideDescriptorStore(fdStore),
     changes,
     onChange: changes.emitter('plan-input'),
     onOwnMetaChange: () => {
@@ -160,26 +164,26 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     election: () => gossip.gossip()?.election,
     clusterSeed: () => gossip.gossip()?.clusterSeed ?? 0,
     isOutvoted: () => gossip.gossip()?.isOutvoted() === true,
-    allocations: () => planner.reconciler.allocations,
-    mayRemoveUnplanned: (ip) => planner.reconciler.mayRemoveUnplanned(ip),
+    allocations: () => reconcilerSubsystem.reconciler.allocations,
+    mayRemoveUnplanned: (ip) => reconcilerSubsystem.reconciler.mayRemoveUnplanned(ip),
     isForEgress: (service) => features.isForEgress(service),
   };
 
   const cluster = buildCluster(context);
   const network = buildNetwork(context, { cluster });
-  const hosts = buildHosts(context, { cluster, network });
-  const routed = buildRouted(context, { cluster, network, hosts });
+  const hostWatches = buildHosts(context, { cluster, network });
+  const routed = buildRouted(context, { cluster, network, hostWatches });
   const dhcp = buildDhcp(context, { cluster, network, routed });
   const layer2 = buildLayer2(context, { network, dhcp });
-  const allocation = buildAllocation(context, { cluster, network, hosts, routed, dhcp });
+  const allocation = buildAllocation(context, { cluster, network, hostWatches, routed, dhcp });
   const checks = buildChecks(context, { cluster, network, routed, layer2 });
   const guards = buildGuards(context, { network, routed });
-  const features = buildFeatures(context, { cluster, network, hosts, checks });
+  const features = buildFeatures(context, { cluster, network, hostWatches, checks });
   const subsystems = {
     configuration,
     cluster,
     network,
-    hosts,
+    hostWatches,
     routed,
     dhcp,
     layer2,
@@ -188,20 +192,24 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     guards,
     features,
   };
-  const planner = buildReconciler(context, subsystems, () => [gossip.controller, ...parts]);
-  const gossip: GossipSubsystem = buildGossip(context, { ...subsystems, planner });
-  const control = buildControl(context, { ...subsystems, planner, gossip, reload }, () => parts);
+  const reconcilerSubsystem = buildReconciler(context, subsystems, () => [gossip.controller, ...controllers]);
+  const gossip: GossipSubsystem = buildGossip(context, { ...subsystems, reconcilerSubsystem });
+  const control = buildControl(
+    context,
+    { ...subsystems, reconcilerSubsystem, gossip, reload },
+    () => controllers,
+  );
 
   // The controllers, in the order in which they receive the desired state, reloads and kernel changes.
-  const parts: readonly Controller[] = [
+  const controllers: readonly Controller[] = [
     ...routed.controllers,
     layer2,
     ...features.controllers,
     dhcp,
-    store,
-    ...[allocation, checks, configuration, control, guards, cluster, hosts].flatMap(
-      (each): readonly Controller[] => each.parts,
+    fdStore,
+    ...[allocation, checks, configuration, control, guards, cluster, hostWatches].flatMap(
+      (each): readonly Controller[] => each.controllers,
     ),
   ];
-  return { ...subsystems, planner, gossip, control, store, parts };
+  return { ...subsystems, reconcilerSubsystem, gossip, control, fdStore, controllers };
 }

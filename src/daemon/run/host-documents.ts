@@ -58,11 +58,11 @@ import {
 } from '../status/explain.ts';
 import { unmanagedStatus } from '../status/left-alone-status.ts';
 import {
+  countsByPool,
   type PoolSources,
-  poolFigures,
   poolsDocument,
   prefixProblems,
-  withFigures,
+  withFamilyCounts,
 } from '../status/pool-status.ts';
 import { checkProblems, explainStatics, staticStatuses, withoutStaticVips } from '../status/static-status.ts';
 import {
@@ -97,14 +97,14 @@ const BUILD_INFO = {
 };
 
 /** The daemon components from which status, `explain` and metrics are built. */
-export type DocumentSources = {
+export type StatusSources = {
   readonly config: () => Config;
   readonly origin: Pick<ConfigOrigin, 'status' | 'warnings' | 'listing' | 'isReloaded'>;
   readonly reconciler: Reconciler;
-  readonly parts: () => readonly Controller[];
+  readonly controllers: () => readonly Controller[];
   readonly cluster: Pick<
     KubeCluster,
-    'services' | 'status' | 'endpointsSynced' | 'endpointSlices' | 'nodes' | 'reachable' | 'isConfigured'
+    'services' | 'status' | 'endpointsSynced' | 'endpointSlices' | 'nodes' | 'reachable' | 'hasKubeconfig'
   >;
   /** Returns the lookup of each Service's endpoint counts; undefined until the EndpointSlices have been listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
@@ -112,10 +112,10 @@ export type DocumentSources = {
     ExternalIpamController,
     'takenAddresses' | 'readAgoMs' | 'refusalFor' | 'isTaken' | 'recordedFor'
   >;
-  readonly leases?: Pick<LeaseController, 'explain'>;
+  readonly dhcpLeases?: Pick<LeaseController, 'explain'>;
   readonly hostPool?: Pick<HostPool, 'whereIs' | 'hostOf' | 'currentPools'>;
   readonly prefixPool?: Pick<PrefixPool, 'foreign'>;
-  readonly former: Pick<FormerAddressFile, 'addresses' | 'releaseOf'>;
+  readonly formerVips: Pick<FormerAddressFile, 'addresses' | 'releaseOf'>;
   readonly protectedWatch: Pick<ProtectedAddressWatch, 'list'>;
   readonly nodeWatch: Pick<NodeWatch, 'hadNode' | 'ownReason'>;
   readonly hostAddresses: Pick<HostAddressWatch, 'problems'>;
@@ -126,26 +126,26 @@ export type DocumentSources = {
     | Pick<GossipController, 'status' | 'drainStatus' | 'metricValues' | 'election' | 'keyProblem'>
     | undefined;
   readonly drain: Pick<HostDrain, 'isDraining' | 'problem'>;
-  readonly local: Pick<
+  readonly layer2Driver: Pick<
     Layer2Driver,
     'host' | 'statuses' | 'counts' | 'scanPeriodMs' | 'lastRenewedAt' | 'lifetimeMs'
   >;
   readonly layer2: Pick<Layer2Controller, 'addresses'>;
-  readonly virtual: Pick<RoutedController, 'addresses' | 'present' | 'linkStatus'>;
+  readonly routedVips: Pick<RoutedController, 'addresses' | 'presentVips' | 'linkStatus'>;
   readonly vipModes: Pick<VipModes, 'withoutReserved'>;
-  readonly nics: Pick<NicWatch, 'faultProblems'>;
+  readonly nicWatch: Pick<NicWatch, 'faultProblems'>;
   readonly bgp: Pick<BgpController, 'peers' | 'routeOf' | 'document'> &
     Partial<Pick<BgpController, 'whyUnsent'>>;
   readonly features: Features;
-  readonly proxy?: () => Explanation['proxy'];
+  readonly ebpfProxy?: () => Explanation['proxy'];
   readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
   /** The backoffs that currently keep a flapping VIP from moving back. */
   readonly dampersOf?: (ip: Ip, now: Instant) => readonly DamperStatus[];
   readonly sourceRouting: Pick<SourceRouting, 'repairs'>;
   readonly sysctls: Pick<SysctlGuard, 'states'>;
   /** Counts the results of kube-proxy health checks; undefined if those are disabled. */
-  readonly health: Pick<KubeProxyHealthController, 'counts'> | undefined;
-  readonly checks: Pick<AddressCheckController, 'reason' | 'states'>;
+  readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'counts'> | undefined;
+  readonly addressChecks: Pick<AddressCheckController, 'reason' | 'states'>;
   readonly rtnetlink: Pick<Rtnetlink, 'counters'>;
   readonly wire: Pick<Wire, 'counters'>;
 };
@@ -156,31 +156,31 @@ const SLOW_SCAN_MS = 10_000;
 const BATCH_SIZE = 500;
 
 /** Builds the output of `lbctl status`, `explain`, `pools` and `bgp`, and the inputs of the metrics, from the daemon's current state. */
-export class HostDocuments {
-  readonly #daemon: DocumentSources;
+export class StatusReporter {
+  readonly #daemon: StatusSources;
   readonly #startedAt: number;
   /** The file and line of a `[[bgp.advertise]]` rule. */
   readonly #locateRule = (rule: number) => locationOfRule(this.#daemon.origin.listing(), rule);
   readonly #locateSetting: SettingLocator = (peer, setting) =>
     locationOfSetting(this.#daemon.origin.listing(), peer, setting);
 
-  constructor(daemon: DocumentSources, startedAt = bootTimeMs()) {
+  constructor(daemon: StatusSources, startedAt = bootTimeMs()) {
     this.#daemon = daemon;
     this.#startedAt = startedAt;
   }
 
   /** One line for `systemctl status`. */
   summary(): string {
-    const { virtual, reconciler } = this.#daemon;
-    const local = this.#daemon.local.counts();
+    const { routedVips, reconciler } = this.#daemon;
+    const local = this.#daemon.layer2Driver.counts();
     const unserved = reconciler.vipPlan?.unserved.length ?? 0;
     const routed = reconciler.vipPlan ? routedVipsOf(reconciler.vipPlan) : [];
-    const present = virtual.present();
+    const present = routedVips.presentVips();
     const held = local.held + routed.filter(({ ip }) => present.has(ip)).length;
-    const { reachable, isConfigured } = this.#daemon.cluster;
+    const { reachable, hasKubeconfig } = this.#daemon.cluster;
     const api = reachable
       ? 'API server reachable'
-      : isConfigured
+      : hasKubeconfig
         ? 'API server NOT reachable'
         : 'no cluster yet';
     const all = local.all + unserved + routed.length;
@@ -188,43 +188,44 @@ export class HostDocuments {
   }
 
   addresses(): readonly AddressStatus[] {
-    return [...this.#daemon.layer2.addresses(), ...this.#daemon.virtual.addresses()];
+    return [...this.#daemon.layer2.addresses(), ...this.#daemon.routedVips.addresses()];
   }
 
   /** Builds the status. With thousands of Services it yields to the event loop in between, and is then not an atomic snapshot. */
   *status(): Steps<StatusDocument> {
     const addresses = this.addresses();
     if (addresses.length > BATCH_SIZE) yield;
-    const { origin, cluster, virtual, vipModes, drain, features } = this.#daemon;
+    const { origin, cluster, routedVips, vipModes, drain, features } = this.#daemon;
     const { allocations, leftAlone, statusWrites, pools, vipPlan, unservedServices } =
       this.#daemon.reconciler;
     const { host, bgp: routing } = this.#daemon.config();
     const now = bootTimeMs();
     const uptimeMs = now - this.#startedAt;
-    const others = [...origin.warnings, ...this.#daemon.parts().flatMap(problemsOf)];
+    const others = [...origin.warnings, ...this.#daemon.controllers().flatMap(problemsOf)];
     const config = origin.status(others);
     const kubernetes = cluster.status();
     const gossipStatus = this.#daemon.gossip()?.status();
     const election = gossipStatus && { ...gossipStatus, owners: features.owners(gossipStatus.owners) };
     const owners = election && new Map(election.owners.map((owner) => [owner.ip, owner]));
-    const where = this.#locationInputs(byIp(addresses), owners);
-    const statics = staticStatuses(this.#daemon.config().addresses, where, (name) =>
-      this.#daemon.checks.reason(name),
+    const locationSources = this.#locationInputs(byIp(addresses), owners);
+    const statics = staticStatuses(this.#daemon.config().addresses, locationSources, (name) =>
+      this.#daemon.addressChecks.reason(name),
     );
     const services = new Map(cluster.services());
-    const link = virtual.linkStatus();
+    const link = routedVips.linkStatus();
     const sysctls = this.#daemon.sysctls.states();
     const bgp = routing && { peers: this.#daemon.bgp.peers(this.#locateSetting) };
-    const roundMs = this.#daemon.local.scanPeriodMs();
-    const poolStatuses = withFigures(pools, poolFigures(this.#poolSources()));
+    const roundMs = this.#daemon.layer2Driver.scanPeriodMs();
+    const poolStatuses = withFamilyCounts(pools, countsByPool(this.#poolSources()));
     const sources = {
-      nics: this.#daemon.nics.faultProblems(),
+      nicProblems: this.#daemon.nicWatch.faultProblems(),
       kubernetes,
-      awaitsList: cluster.isConfigured && vipPlan?.isComplete !== true && uptimeMs >= STARTUP_GRACE_MS,
+      awaitsServiceList:
+        cluster.hasKubeconfig && vipPlan?.areServicesListed !== true && uptimeMs >= STARTUP_GRACE_MS,
       unwritten: statusWrites.failures(),
-      overwritten: statusWrites.overwritten(),
+      overwrittenServices: statusWrites.overwritten(),
       unservedServices,
-      node: this.#nodeProblem(),
+      nodeProblem: this.#nodeProblem(),
       pools: withoutStaticVips(
         vipModes.withoutReserved(pools),
         staticAddresses(this.#daemon.config().addresses),
@@ -235,14 +236,14 @@ export class HostDocuments {
       config,
       hostName: host.name,
       election,
-      hostAddresses: this.#daemon.hostAddresses.problems(allocations),
-      routers: [...bgpProblems(bgp?.peers ?? [], uptimeMs), ...unadvertisedProblems(vipPlan)],
+      hostAddressProblems: this.#daemon.hostAddresses.problems(allocations),
+      bgpProblems: [...bgpProblems(bgp?.peers ?? [], uptimeMs), ...unadvertisedProblems(vipPlan)],
       isDrained: drain.isDraining,
-      others: [
+      otherProblems: [
         ...checkProblems(
           this.#daemon.config().addresses,
-          where,
-          (name) => this.#daemon.checks.reason(name),
+          locationSources,
+          (name) => this.#daemon.addressChecks.reason(name),
           this.#daemon.gossip()?.election,
         ),
         ...others,
@@ -254,14 +255,14 @@ export class HostDocuments {
     const statuses = [...statics];
     for (let offset = 0; offset < allocations.length; offset += BATCH_SIZE) {
       const batch = allocations.slice(offset, offset + BATCH_SIZE);
-      statuses.push(...serviceStatuses(services, batch, where, kubernetes.allocator));
+      statuses.push(...serviceStatuses(services, batch, locationSources, kubernetes.allocator));
       yield;
     }
     const { addresses: planned = [], unserved = [] } = vipPlan ?? {};
     const ips = [...new Set([...planned, ...unserved].map(({ ip }) => ip))];
     const silent: UnservedVip[] = [];
     for (let offset = 0; offset < ips.length; offset += BATCH_SIZE) {
-      silent.push(...unservedVips(ips.slice(offset, offset + BATCH_SIZE), where));
+      silent.push(...unservedVips(ips.slice(offset, offset + BATCH_SIZE), locationSources));
       yield;
     }
     return {
@@ -284,15 +285,15 @@ export class HostDocuments {
       sysctls,
       ...(bgp === undefined ? {} : { bgp }),
       ...(election === undefined ? {} : { election }),
-      problems: findProblems({ ...sources, silent, services: statuses }),
+      problems: findProblems({ ...sources, unservedVips: silent, services: statuses }),
     };
   }
 
   /** The progress of a drain. Without gossip, no other host can take over layer 2 VIPs, so only routed VIPs move. */
   drainStatus(): DrainStatus {
-    const { drain, features, local, virtual } = this.#daemon;
+    const { drain, features, layer2Driver, routedVips } = this.#daemon;
     // A routed VIP stays in the kernel until its route is withdrawn, so count those that are still present.
-    const present = virtual.present();
+    const present = routedVips.presentVips();
     const { vipPlan } = this.#daemon.reconciler;
     // Which routed VIPs stay is known only from a reconciliation after the drain began. While another host is booting, all are
     // reported as still to move, so that the operator does not reboot this host first.
@@ -303,12 +304,12 @@ export class HostDocuments {
         kind === 'virtual' && placement !== 'elsewhere' && !isLeaving && present.has(ip) ? [ip] : [],
       ),
     );
-    const routedRemaining = virtual
+    const routedRemaining = routedVips
       .addresses()
       .filter(({ ip }) => present.has(ip) && !staying.has(ip)).length;
     const gossip = this.#daemon.gossip()?.drainStatus();
     const isGossipDone = gossip?.done ?? drain.isDraining;
-    const held = local.statuses().filter(({ state }) => state === 'held').length;
+    const held = layer2Driver.statuses().filter(({ state }) => state === 'held').length;
     return {
       drained: drain.isDraining,
       done: isGossipDone && routedRemaining === 0,
@@ -337,7 +338,7 @@ export class HostDocuments {
       addresses,
       owners,
       unserved: reconciler.unservedServices,
-      ofHost: this.#daemon.hostPool?.whereIs,
+      locateHostVip: this.#daemon.hostPool?.whereIs,
       unwritten: reconciler.statusWrites.errors(),
       endpoints,
       bgp: this.#bgpInputs(),
@@ -355,12 +356,12 @@ export class HostDocuments {
     const {
       cluster,
       availabilityOf,
-      former,
+      formerVips,
       externalIpam,
-      leases,
+      dhcpLeases,
       hostPool,
       features,
-      checks,
+      addressChecks,
       reconciler,
       bgp,
     } = this.#daemon;
@@ -369,14 +370,14 @@ export class HostDocuments {
     const election = this.#daemon.gossip()?.election;
     const ownerOf = (ip: Ip) => election && ownerStatus(election, ip, bootTimeMs());
     const statusByIp = byIp(this.addresses());
-    const where = this.#locationInputs(statusByIp, election && { get: ownerOf });
+    const locationSources = this.#locationInputs(statusByIp, election && { get: ownerOf });
     const rolesOf = (ip: Ip) => {
       // Without gossip, lbd does not know which Nodes run lbd. List their roles only if none of them may serve the VIP.
-      const isCertain = election !== undefined || where.planned?.get(ip)?.placement === 'nowhere';
+      const isCertain = election !== undefined || locationSources.planned?.get(ip)?.placement === 'nowhere';
       const ownStatus = statusByIp.get(ip);
       if (ownStatus?.kind === 'virtual') {
-        const planned = where.planned?.get(ip);
-        const idle = planned && whyIdle(planned, where);
+        const planned = locationSources.planned?.get(ip);
+        const idle = planned && whyIdle(planned, locationSources);
         const failure =
           ownStatus.state === 'no-interface' || ownStatus.state === 'failed' ? ownStatus.reason : undefined;
         return isCertain
@@ -391,7 +392,7 @@ export class HostDocuments {
     const { allocator } = cluster.status();
     const explanation = explain(subject, {
       hostName: config.host.name,
-      proxy: this.#daemon.proxy?.(),
+      proxy: this.#daemon.ebpfProxy?.(),
       served: config.kubernetes,
       services: cluster.services(),
       allocations: reconciler.allocations,
@@ -399,10 +400,16 @@ export class HostDocuments {
       pools: hostPool?.currentPools ?? config.pools,
       hostOf: hostPool && ((ip, service) => hostPool.hostOf(ip, service)),
       statusOf: (service, allocation) =>
-        serviceStatuses(new Map([[service.key, service]]), [allocation], where, allocator)[0],
-      statics: () =>
-        explainStatics(config.addresses, where, (name) => checks.reason(name), rolesOf, election),
-      awaitsList: reconciler.vipPlan?.isComplete !== true,
+        serviceStatuses(new Map([[service.key, service]]), [allocation], locationSources, allocator)[0],
+      explainStaticVips: () =>
+        explainStatics(
+          config.addresses,
+          locationSources,
+          (name) => addressChecks.reason(name),
+          rolesOf,
+          election,
+        ),
+      awaitsServiceList: reconciler.vipPlan?.areServicesListed !== true,
       trafficOf: (service) => {
         if (!cluster.endpointsSynced()) return undefined;
         const slices = cluster.endpointSlices();
@@ -411,12 +418,12 @@ export class HostDocuments {
           ...unreachableEndpoints(service.key, slices.values(), election?.swim),
         };
       },
-      leaseOf: (service) => leases?.explain(service.key),
+      leaseOf: (service) => dhcpLeases?.explain(service.key),
       serviceDetails: features.explainService,
       routeOf: (ip) => bgp.routeOf(ip, this.#locateRule),
-      releaseOf: (ip) => former.releaseOf(ip),
-      isUnwritten: (service) => where.unwritten?.has(service) === true,
-      localOf: (ip) => statusByIp.get(ip),
+      releaseOf: (ip) => formerVips.releaseOf(ip),
+      isUnwritten: (service) => locationSources.unwritten?.has(service) === true,
+      ownStatusOf: (ip) => statusByIp.get(ip),
       whyUnavailable: (ip) => {
         const availability = availabilityOf(ip);
         if (availability.kind === 'blocked') return availability.reason;
@@ -425,9 +432,9 @@ export class HostDocuments {
           ? poolRefusalReason(
               config.pools,
               ip,
-              (one) => former.releaseOf(one),
+              (one) => formerVips.releaseOf(one),
               externalIpam,
-              former.addresses,
+              formerVips.addresses,
             )
           : describeProtected(ip, protection);
       },
@@ -440,7 +447,7 @@ export class HostDocuments {
       }),
     });
     const addresses = explanation.addresses.map((address) =>
-      where.planned?.get(address.ip)?.isUnadvertised
+      locationSources.planned?.get(address.ip)?.isUnadvertised
         ? { ...address, isUnadvertised: true as const }
         : address,
     );
@@ -476,38 +483,48 @@ export class HostDocuments {
   }
 
   *metricSources(): Steps<Awaited<ReturnType<MetricsControllerOptions['sources']>>> {
-    const { origin, cluster, local, virtual, sourceRouting, sysctls, health, rtnetlink, wire, bgp } =
-      this.#daemon;
-    const pools = withFigures(this.#daemon.reconciler.pools, poolFigures(this.#poolSources()));
+    const {
+      origin,
+      cluster,
+      layer2Driver,
+      routedVips,
+      sourceRouting,
+      sysctls,
+      kubeProxyHealth,
+      rtnetlink,
+      wire,
+      bgp,
+    } = this.#daemon;
+    const pools = withFamilyCounts(this.#daemon.reconciler.pools, countsByPool(this.#poolSources()));
     yield;
     const addresses = this.addresses();
     yield;
     const { allocations, vipPlan } = this.#daemon.reconciler;
     const gossip = this.#daemon.gossip();
-    const renewedAt = local.lastRenewedAt();
+    const renewedAt = layer2Driver.lastRenewedAt();
     const kubernetes = cluster.status();
     return {
       lbd: BUILD_INFO,
       hostName: this.#daemon.config().host.name,
       kubernetes,
-      skippedEvents: this.#daemon.reconciler.events.skipped,
+      droppedEventCount: this.#daemon.reconciler.events.droppedEventCount,
       isReloaded: origin.isReloaded && gossip?.keyProblem === undefined,
       isDrained: this.#daemon.drain.isDraining,
       allocations: withAllocatorRefusals(allocations, cluster.services(), kubernetes.allocator.self),
-      pendingServices: countPending(allocations, cluster.services()),
+      pendingServiceCount: countPending(allocations, cluster.services()),
       pools,
       addresses,
-      routedRepairs: virtual.linkStatus().repairs,
+      routedRepairs: routedVips.linkStatus().repairs,
       sourceRoutingRepairs: sourceRouting.repairs,
       sysctlDrifts: sysctls.states().reduce((sum, { drifts }) => sum + drifts, 0),
-      kubeProxy: health?.counts(),
-      checks: this.#daemon.checks.states(),
+      kubeProxy: kubeProxyHealth?.counts(),
+      checks: this.#daemon.addressChecks.states(),
       netlink: rtnetlink.counters(),
       wire: wire.counters(),
-      lifetimeMs: local.lifetimeMs(),
+      lifetimeMs: layer2Driver.lifetimeMs(),
       renewalAgeMs: renewedAt === undefined ? undefined : bootTimeMs() - renewedAt,
-      routers: this.#daemon.config().bgp && bgp.peers(),
-      gossip: gossip?.metricValues(unplacedVips(vipPlan, virtual, this.#bgpInputs()).length),
+      bgpPeers: this.#daemon.config().bgp && bgp.peers(),
+      gossip: gossip?.metricValues(unplacedVips(vipPlan, routedVips, this.#bgpInputs()).length),
       features: this.#daemon.features.metrics(),
     };
   }
@@ -522,7 +539,7 @@ export class HostDocuments {
   }
 
   #poolSources(): PoolSources {
-    const { externalIpam, cluster, former } = this.#daemon;
+    const { externalIpam, cluster, formerVips } = this.#daemon;
     const { ledger, pools, allocations } = this.#daemon.reconciler;
     return {
       ledger,
@@ -531,13 +548,13 @@ export class HostDocuments {
       readAgoMs: (ipam) => externalIpam.readAgoMs(ipam),
       services: cluster.services(),
       allocations,
-      former: former.addresses.all(),
-      releaseOf: (ip) => former.releaseOf(ip),
+      former: formerVips.addresses.all(),
+      releaseOf: (ip) => formerVips.releaseOf(ip),
     };
   }
 
   #nodeProblem(): string | undefined {
-    const { cluster, nodeWatch, local } = this.#daemon;
+    const { cluster, nodeWatch, layer2Driver } = this.#daemon;
     const { hadNode, ownReason } = nodeWatch;
     return ownNodeProblem({
       name: this.#daemon.config().host.node,
@@ -545,7 +562,7 @@ export class HostDocuments {
       hadNode,
       // Report that this host gives up its VIPs only with gossip: without it, no other host can take them.
       unhealthyReason: this.#daemon.gossip() && ownReason,
-      ownIps: local.host().ownAddresses,
+      ownIps: layer2Driver.host().ownAddresses,
     });
   }
 }

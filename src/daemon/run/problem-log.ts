@@ -14,12 +14,12 @@ type OpenProblem = {
   readonly key: string;
   readonly since: Instant;
   /** Whether to log the problem's end: it has lasted, or followed a warning. Brief ones, as in a start or failover, are not logged. */
-  readonly isNotable: boolean;
+  readonly shouldLogEnd: boolean;
 };
 
 export type ProblemLogOptions = {
   /** Builds the status, which must pass its problems to `observe()`. */
-  readonly check: () => void;
+  readonly requestStatus: () => void;
   readonly logger: Pick<Logger, 'info'>;
   readonly now: () => Instant;
 };
@@ -60,18 +60,18 @@ export class ProblemLog {
       const key = keyOf(problem);
       const previous = unchanged[index] ?? takeMatch(unmatched, key);
       if (previous === undefined) newSubjects.add(subjectOf(problem));
-      const { since = now, isNotable = false } = previous ?? {};
+      const { since = now, shouldLogEnd = false } = previous ?? {};
       const hasPersisted = now - since >= MIN_CHECK_GAP_MS;
-      return { problem, key, since, isNotable: isNotable || this.#isChecking || hasPersisted };
+      return { problem, key, since, shouldLogEnd: shouldLogEnd || this.#isChecking || hasPersisted };
     });
     this.#isChecking = false;
     if (newSubjects.size > 0) this.#unchangedChecks = 0;
     // The codes for which the status lists only the first few problems. An unlisted problem with such a code may not have ended.
     const truncatedCodes = new Set(problems.flatMap(({ code, omitted }) => (omitted ? [code] : [])));
     for (const open of unmatched) {
-      const { problem, since, isNotable } = open;
+      const { problem, since, shouldLogEnd } = open;
       // Do not log an end if a new problem about the same subject replaces this one, as when an unreachable member is declared dead.
-      if (!isNotable || newSubjects.has(subjectOf(problem))) continue;
+      if (!shouldLogEnd || newSubjects.has(subjectOf(problem))) continue;
       const { code, text } = problem;
       if (!truncatedCodes.has(code))
         this.#options.logger.info({ code, text, forMs: Math.round(now - since) }, 'problem.ended');
@@ -95,7 +95,7 @@ export class ProblemLog {
       this.#timerAt = NEVER;
       this.#unchangedChecks += 1;
       this.#isChecking = true;
-      this.#options.check();
+      this.#options.requestStatus();
     }, delayMs).unref();
   }
 }

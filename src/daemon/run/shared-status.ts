@@ -16,12 +16,12 @@ export type DatedStatus = { readonly document: StatusDocument; readonly atMs: nu
 type CachedStatus = DatedStatus & { readonly freshUntilMs: number };
 
 /** Builds and caches one status document for all readers, so that the cost does not grow with their number. */
-export class SharedStatus {
+export class StatusCache {
   readonly #build: () => Steps<StatusDocument>;
   readonly #nowMs: () => number;
   readonly #cpuMs: () => number;
-  #last: CachedStatus | undefined;
-  #recent: CachedStatus | undefined;
+  #lastBuilt: CachedStatus | undefined;
+  #lastServed: CachedStatus | undefined;
   /** The document being built, which callers of `recent()` wait for. */
   #pending: Promise<CachedStatus> | undefined;
 
@@ -44,11 +44,11 @@ export class SharedStatus {
   /** Resolves with a document that may be a few seconds old, for clients that poll: browsers and Prometheus. */
   async recent(): Promise<DatedStatus> {
     const nowMs = this.#nowMs();
-    const fresh = [this.#recent, this.#last].find(
+    const fresh = [this.#lastServed, this.#lastBuilt].find(
       (cached) => cached !== undefined && nowMs < cached.freshUntilMs,
     );
-    this.#recent = fresh ?? (await this.#next());
-    return this.#recent;
+    this.#lastServed = fresh ?? (await this.#next());
+    return this.#lastServed;
   }
 
   #next(): Promise<CachedStatus> {
@@ -81,7 +81,7 @@ export class SharedStatus {
     const document = step.value;
     const freshMs = Math.min(MAX_CACHE_MS, Math.max(MIN_CACHE_MS, tookMs / MAX_CPU_SHARE));
     const cached = { document, atMs, freshUntilMs: atMs + freshMs };
-    this.#last = cached;
+    this.#lastBuilt = cached;
     setTimeout(() => this.#evictExpired(), freshMs + TIMER_SLACK_MS).unref();
     return cached;
   }
@@ -89,7 +89,8 @@ export class SharedStatus {
   /** Frees expired documents, which take tens of megabytes with many VIPs. */
   #evictExpired(): void {
     const nowMs = this.#nowMs();
-    if (this.#last !== undefined && nowMs >= this.#last.freshUntilMs) this.#last = undefined;
-    if (this.#recent !== undefined && nowMs >= this.#recent.freshUntilMs) this.#recent = undefined;
+    if (this.#lastBuilt !== undefined && nowMs >= this.#lastBuilt.freshUntilMs) this.#lastBuilt = undefined;
+    if (this.#lastServed !== undefined && nowMs >= this.#lastServed.freshUntilMs)
+      this.#lastServed = undefined;
   }
 }

@@ -1,7 +1,7 @@
 import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { MemberFailure } from '../../election/types.ts';
 import type { MemberTags } from '../../election/wire/member-tags.ts';
-import { type ExitKind, type ExitWaits, waitOf } from '../../election/wire/route-tags.ts';
+import { type ExitKind, type ExitWaits, exitWaitMsOf } from '../../election/wire/route-tags.ts';
 import type { PathState } from '../../iface/probing/path-check.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
@@ -21,29 +21,29 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
  */
 
 /** How long a host may be unreachable before its routed VIPs move. Waiting longer would cost clients a second SYN retransmission. */
-export const OUTAGE_MS = 1_000;
-/** How long a missing host has at least to answer an ARP or NDP probe. With slow heartbeats, probing starts after `OUTAGE_MS`. */
+export const FAILOVER_DELAY_MS = 1_000;
+/** How long a missing host has at least to answer an ARP or NDP probe. With slow heartbeats, probing starts after `FAILOVER_DELAY_MS`. */
 const MIN_PROBE_WAIT_MS = 200;
 /** How long to wait for an older lbd to return: it gossips no timeouts, and may have stopped although it announced a restart. */
-export const UNTAGGED_WAIT_MS = 3_000;
+export const OLD_VERSION_WAIT_MS = 3_000;
 /** How often to recheck whether this host is isolated. While it is, the wait for missing hosts does not expire. */
 const ISOLATION_RECHECK_MS = 250;
 
 type ProbeResult = PathState['answer'];
 
 export type LivenessEvidence = {
-  readonly silenceOf: (name: string) => Pick<MemberFailure, 'why' | 'lastSeenAt'> | undefined;
+  readonly failureOf: (name: string) => Pick<MemberFailure, 'why' | 'lastSeenAt'> | undefined;
   /** Whether the kernel of host `name` replies to ARP or NDP probes. */
   readonly probeResultOf: (name: string) => ProbeResult;
   /** Whether this host's own network has worked since `at`. If not, this host may be the isolated one. */
   readonly hasReceivedSince: (at: Instant) => boolean;
-  readonly ownWaits: ExitWaits;
+  readonly ownExitWaits: ExitWaits;
 };
 
 type Absence = { end: ExitKind; since: Instant; readonly noticedAt: Instant; isExpired: boolean };
 
-/** Another host's gossip tags (`unready`) from when its lbd was last running, and since when that lbd has been missing. */
-type TrackedHost = { readonly unready: MemberTags; readonly absence?: Absence };
+/** Another host's gossip tags (`lastTags`) from when its lbd was last running, and since when that lbd has been missing. */
+type TrackedHost = { readonly lastTags: MemberTags; readonly absence?: Absence };
 
 export class AbsentHosts {
   /** The other hosts, by name. Bounded by the number of gossip members. */
@@ -58,7 +58,7 @@ export class AbsentHosts {
       const tracked = this.#track(host, evidence, now);
       if (tracked !== undefined) trackedHosts.set(host.name, tracked);
       if (tracked?.absence === undefined || tracked.absence.isExpired) return host;
-      return { ...host, isUsable: true, isAbsent: true, tags: tracked.unready };
+      return { ...host, isUsable: true, isAbsent: true, tags: tracked.lastTags };
     });
     this.#hosts = trackedHosts;
     return hosts;
@@ -76,10 +76,10 @@ export class AbsentHosts {
 
   #track(host: HostState, evidence: LivenessEvidence, now: Instant): TrackedHost | undefined {
     const { name, isUsable } = host;
-    if (isUsable && !host.tags.isStarting) return { unready: host.tags };
-    const silence = isUsable ? undefined : evidence.silenceOf(name);
+    if (isUsable && !host.tags.isStarting) return { lastTags: host.tags };
+    const silence = isUsable ? undefined : evidence.failureOf(name);
     // If this host has just started and never saw the other host, rely on the failure report from gossip.
-    const previous = this.#hosts.get(name) ?? (silence && { unready: host.tags, absence: undefined });
+    const previous = this.#hosts.get(name) ?? (silence && { lastTags: host.tags, absence: undefined });
     if (previous === undefined) return undefined;
     const since = silence?.lastSeenAt ?? now;
     const absence = previous.absence ?? { end: 'silence', since, noticedAt: now, isExpired: false };
@@ -94,14 +94,15 @@ export class AbsentHosts {
         silence === undefined && probeResult === 'unknown' && !evidence.hasReceivedSince(absence.noticedAt);
       if (isIsolated) absence.since = now;
       const waitMs =
-        waitOf(previous.unready, absence.end) ?? Math.min(evidence.ownWaits[absence.end], UNTAGGED_WAIT_MS);
+        exitWaitMsOf(previous.lastTags, absence.end) ??
+        Math.min(evidence.ownExitWaits[absence.end], OLD_VERSION_WAIT_MS);
       const until = isIsolated
         ? after(now, ISOLATION_RECHECK_MS)
         : waitDeadlineOf(absence, waitMs, probeResult, now);
       absence.isExpired = now >= until;
       if (!absence.isExpired) this.#deadline = earliest(this.#deadline, until);
     }
-    return { unready: previous.unready, absence };
+    return { lastTags: previous.lastTags, absence };
   }
 }
 
@@ -113,6 +114,6 @@ function waitDeadlineOf(
 ): Instant {
   const limit = after(since, waitMs);
   if (end === 'silence' && probeResult !== 'yes')
-    return earliest(limit, latest(after(since, OUTAGE_MS), after(noticedAt, MIN_PROBE_WAIT_MS)));
+    return earliest(limit, latest(after(since, FAILOVER_DELAY_MS), after(noticedAt, MIN_PROBE_WAIT_MS)));
   return probeResult === 'no' ? now : limit;
 }

@@ -2,7 +2,11 @@
 
 import type { PoolConfig } from '../../config/types.ts';
 import { type HostView, layer2Subnets } from '../../iface/host/nic-selection.ts';
-import { KnownSubnets, LINGER_MS, type RememberedSubnet } from '../../iface/routed/known-subnets.ts';
+import {
+  KnownSubnets,
+  type RememberedSubnet,
+  SUBNET_RETENTION_MS,
+} from '../../iface/routed/known-subnets.ts';
 import type { ProtectedAddress } from '../../ipam/types.ts';
 import {
   FAMILY_BITS,
@@ -56,7 +60,7 @@ export class AddressClassifier {
   #pools: readonly PoolConfig[] = [];
   /** Addresses that the cluster depends on, which no aggregate may cover. */
   #protectedAddresses: readonly ProtectedAddress[] = [];
-  #parts = new AggregateParts();
+  #aggregateParts = new AggregateParts();
   /** Layer 2 VIPs that had an owner when lbd last exited. */
   #claimedVips: ReadonlySet<Ip> = new Set();
   #claimedUntil: Instant = NEVER;
@@ -85,7 +89,7 @@ export class AddressClassifier {
   /** Restores the layer 2 VIPs that had an owner when lbd last exited. For `LINGER_MS`, they stay layer 2 even outside all subnets. */
   restoreClaimed(ips: Iterable<Ip>, now: Instant): void {
     this.#claimedVips = new Set(ips);
-    this.#claimedUntil = this.#claimedVips.size === 0 ? NEVER : after(now, LINGER_MS);
+    this.#claimedUntil = this.#claimedVips.size === 0 ? NEVER : after(now, SUBNET_RETENTION_MS);
     this.#routeCache.clear();
   }
 
@@ -106,7 +110,7 @@ export class AddressClassifier {
       this.#protectedAddresses = protectedAddresses;
       this.#resetParts();
     }
-    if (this.#parts.update(usedVips)) this.#routeCache.clear();
+    if (this.#aggregateParts.update(usedVips)) this.#routeCache.clear();
     this.#knownSubnets.update([...layer2Subnets(host), ...memberSubnets], now);
     if (now >= this.#claimedUntil) this.restoreClaimed([], now);
     if (host.signature === this.#host?.signature && this.#generation === this.#knownSubnets.generation)
@@ -127,7 +131,7 @@ export class AddressClassifier {
   }
 
   /** The route of a routed VIP; undefined for a layer 2 VIP and for this host's own addresses. */
-  of(ip: Ip): VipRoute | undefined {
+  routeOf(ip: Ip): VipRoute | undefined {
     const cached = this.#routeCache.get(ip);
     if (cached !== undefined) return cached === 'local' ? undefined : cached;
     const vipRoute = this.#classify(ip);
@@ -142,7 +146,7 @@ export class AddressClassifier {
   }
 
   /** Evicts addresses not in `ips` from a cache that has grown too large. Small caches stay: the same free addresses recur. */
-  keepOnly(ips: ReadonlySet<Ip>): void {
+  trimCaches(ips: ReadonlySet<Ip>): void {
     for (const cached of [this.#routeCache, this.#poolNames]) {
       if (cached.size <= ips.size + MAX_UNUSED_CACHE_ENTRIES) continue;
       for (const ip of cached.keys()) if (!ips.has(ip)) cached.delete(ip);
@@ -150,7 +154,7 @@ export class AddressClassifier {
   }
 
   #resetParts(): void {
-    this.#parts = new AggregateParts(this.#pools, this.#protectedAddresses);
+    this.#aggregateParts = new AggregateParts(this.#pools, this.#protectedAddresses);
     this.#routeCache.clear();
   }
 
@@ -169,9 +173,11 @@ export class AddressClassifier {
     const aggregate = prefixOf(ip, range.aggregate);
     const name = `the aggregate ${formatPrefix(aggregate)} of pool "${range.pool}"`;
     const conflict = hostConflictOf(aggregate, host);
-    const part = conflict === undefined ? this.#parts.partOf(ip, aggregate) : undefined;
+    const part = conflict === undefined ? this.#aggregateParts.safePrefixOf(ip, aggregate) : undefined;
     const isWhole = part?.length === aggregate.length;
-    const aggregateError = isWhole ? undefined : `${name} ${conflict ?? this.#parts.faultOf(aggregate)}`;
+    const aggregateError = isWhole
+      ? undefined
+      : `${name} ${conflict ?? this.#aggregateParts.whyUnsafe(aggregate)}`;
     if (part === undefined) {
       const reason = `advertised as a host route: ${aggregateError}`;
       return { ...common, route: hostRoute, aggregateError, reason, reservedReason: undefined };

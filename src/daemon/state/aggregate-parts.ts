@@ -24,7 +24,7 @@ import { findRange, type NumberRange } from '../../lib/number-ranges.ts';
  */
 
 /** The smallest sub-prefix to advertise has 64 addresses, because the kernel reserves its first and last. Below that, use host routes. */
-const MIN_PART_BITS = 6;
+const MIN_SUBPREFIX_HOST_BITS = 6;
 
 /** Why an aggregate cannot be advertised whole, when the cause is not an address that the cluster depends on. */
 export const IN_NO_POOL = 'contains addresses that are not in any pool';
@@ -33,7 +33,7 @@ export class AggregateParts {
   readonly #protectedAddresses: readonly ProtectedAddress[];
   /** The pool ranges minus the addresses that the cluster depends on, sorted and merged. No other machine uses these addresses. */
   readonly #safeRanges: Readonly<Record<Family, readonly NumberRange[]>>;
-  /** Cache of `faultOf()`, by aggregate. */
+  /** Cache of `whyUnsafe()`, by aggregate. */
   readonly #faults = new Map<string, string>();
   /** For the first and last address of each sub-prefix examined: whether a Service had it as its VIP. Used to detect changes. */
   readonly #boundaryUsage = new Map<Ip, boolean>();
@@ -49,7 +49,7 @@ export class AggregateParts {
     };
   }
 
-  /** Sets the VIPs that Services use. Returns whether the results of `partOf()` may have changed. */
+  /** Sets the VIPs that Services use. Returns whether the results of `safePrefixOf()` may have changed. */
   update(usedVips: ReadonlySet<Ip>): boolean {
     this.#usedVips = usedVips;
     const isChanged = this.#boundaryUsage.entries().some(([ip, wasUsed]) => usedVips.has(ip) !== wasUsed);
@@ -58,7 +58,7 @@ export class AggregateParts {
   }
 
   /** The prefix to advertise for `ip`: the whole aggregate if safe, else its largest safe sub-prefix; undefined if there is none. */
-  partOf(ip: Ip, aggregate: Prefix): Prefix | undefined {
+  safePrefixOf(ip: Ip, aggregate: Prefix): Prefix | undefined {
     const family = familyOf(ip);
     const value = ipToNumber(ip);
     const safeRange = findRange(this.#safeRanges[family], value);
@@ -71,7 +71,7 @@ export class AggregateParts {
       ? aggregateRange.last
       : safeRange.last;
     if (first === aggregateRange.first && last === aggregateRange.last) return aggregate;
-    for (let bits = FAMILY_BITS[family] - aggregate.length - 1; bits >= MIN_PART_BITS; bits--) {
+    for (let bits = FAMILY_BITS[family] - aggregate.length - 1; bits >= MIN_SUBPREFIX_HOST_BITS; bits--) {
       const start = (value >> BigInt(bits)) << BigInt(bits);
       const end = start + (1n << BigInt(bits)) - 1n;
       if (start < first || end > last) continue;
@@ -82,8 +82,8 @@ export class AggregateParts {
     return undefined;
   }
 
-  /** Why an aggregate must not be advertised whole. Call only if `partOf()` did not return the aggregate. */
-  faultOf(aggregate: Prefix): string {
+  /** Why an aggregate must not be advertised whole. Call only if `safePrefixOf()` did not return the aggregate. */
+  whyUnsafe(aggregate: Prefix): string {
     const key = formatPrefix(aggregate);
     const cached = this.#faults.get(key);
     if (cached !== undefined) return cached;

@@ -21,18 +21,18 @@ export type WithdrawalInputs = {
 export class DelayedWithdrawals {
   readonly #failback = new Failback();
   /** For each VIP of the current reconciliation, whether this host has released it to a preferred host. */
-  #released = new Map<Ip, boolean>();
+  #isReleasedByVip = new Map<Ip, boolean>();
   #previouslyReleased: ReadonlyMap<Ip, boolean> = new Map();
   #deadline: Instant = NEVER;
 
   /** Whether this host keeps serving a VIP that it should release. Call for each VIP with node selectors, then call `finish()`. */
-  keeps(
+  keepsServing(
     ip: Ip,
     { ineligibility, isHeld, awaitsSuccessor, hasPreferredHost }: WithdrawalInputs,
     now: Instant,
   ): boolean {
-    const wasReleased = this.#released.get(ip) ?? this.#previouslyReleased.get(ip) ?? false;
-    this.#released.set(ip, ineligibility === 'not-preferred' && !isHeld);
+    const wasReleased = this.#isReleasedByVip.get(ip) ?? this.#previouslyReleased.get(ip) ?? false;
+    this.#isReleasedByVip.set(ip, ineligibility === 'not-preferred' && !isHeld);
     if (wasReleased && ineligibility === undefined && hasPreferredHost) this.#failback.recordFailure(ip, now);
     if (ineligibility === undefined || ineligibility === 'reluctant' || !isHeld || awaitsSuccessor) {
       this.#failback.reset(ip);
@@ -41,17 +41,22 @@ export class DelayedWithdrawals {
     const releaseAt =
       ineligibility === 'not-selected'
         ? this.#failback.withdrawAt(ip, now)
-        : this.#failback.returnAt(ip, 'any', now);
+        : this.#failback.failbackAt(ip, 'any', now);
     if (now < releaseAt) this.#deadline = earliest(this.#deadline, releaseAt);
-    else this.#released.set(ip, ineligibility === 'not-preferred');
+    else this.#isReleasedByVip.set(ip, ineligibility === 'not-preferred');
     return now < releaseAt;
   }
 
-  /** Forgets the VIPs that were not passed to `keeps()` in this reconciliation. Returns when to reconcile again. */
+  /** Forgets the VIPs that were not passed to `keepsServing()` in this reconciliation. Returns when to reconcile again. */
   finish(): Instant {
-    for (const ip of this.#previouslyReleased.keys()) if (!this.#released.has(ip)) this.#failback.forget(ip);
+    for (const ip of this.#previouslyReleased.keys())
+      if (!this.#isReleasedByVip.has(ip)) this.#failback.forget(ip);
     const deadline = this.#deadline;
-    [this.#previouslyReleased, this.#released, this.#deadline] = [this.#released, new Map(), NEVER];
+    [this.#previouslyReleased, this.#isReleasedByVip, this.#deadline] = [
+      this.#isReleasedByVip,
+      new Map(),
+      NEVER,
+    ];
     return deadline;
   }
 

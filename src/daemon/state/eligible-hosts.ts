@@ -22,14 +22,14 @@ import {
   REACHES,
   type Reach,
   reachOf,
-  type Scopes,
+  type VipGroupHashes,
   vipScope,
 } from '../../election/wire/route-tags.ts';
 import { confirmsServing } from '../../election/wire/serving-tags.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 
 /** A group of routed VIPs that the BGP peer filters treat alike, with how many of this host's peers get their routes. */
-export type RouteClass = PeerReach & { readonly key: string; readonly scopes: Scopes };
+export type RouteClass = PeerReach & { readonly key: string; readonly scopes: VipGroupHashes };
 
 /** The state of all hosts in one reconciliation. Kept so that `lbctl explain` shows the inputs that the decision used. */
 export type HostsSnapshot = {
@@ -38,9 +38,9 @@ export type HostsSnapshot = {
   readonly others: readonly HostState[] | undefined;
   readonly rules: NodeRules;
   /** The flags that each host with a stopped lbd last gossiped, such as whether it has BGP peers. */
-  readonly stopped?: readonly MemberTags[] | undefined;
+  readonly stoppedHostTags?: readonly MemberTags[] | undefined;
   /** Which BGP peers get the route of each routed VIP. A VIP without an entry is assumed to reach all peers. */
-  readonly classes?: ReadonlyMap<Ip, RouteClass>;
+  readonly routeClasses?: ReadonlyMap<Ip, RouteClass>;
 };
 
 /** Decides which hosts may serve each routed VIP. Evaluates a host only when a VIP depends on it. */
@@ -48,7 +48,7 @@ export class EligibleHosts {
   readonly snapshot: HostsSnapshot;
   readonly #hosts: readonly HostState[];
   readonly #byNode: ReadonlyMap<string, readonly HostState[]>;
-  readonly #contenders = new Map<HostState, RankedHost>();
+  readonly #rankedHosts = new Map<HostState, RankedHost>();
   /** Cached results, by node selectors and then by query name. Thousands of VIPs share the same result. */
   readonly #resultCache = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
@@ -85,12 +85,12 @@ export class EligibleHosts {
   }
 
   /** Whether this host serves the VIP only temporarily, until a higher-priority host has its BGP sessions or its lbd back. */
-  awaitsRoute(address: VipConstraints): boolean {
-    const tier = tierFor(address, this.#contenderOf(this.snapshot.self));
+  awaitsBetterHost(address: VipConstraints): boolean {
+    const tier = tierFor(address, this.#rankedHostOf(this.snapshot.self));
     if (tier === TIER.normal || tier === TIER.checkFailing) return false;
     const willTakeOver = (host: HostState) =>
       host.isUsable &&
-      mayAcquire(address, this.#contenderOf(host), tier) &&
+      mayAcquire(address, this.#rankedHostOf(host), tier) &&
       (this.reachOf(host, address) === 'down' || this.#canReplace(host, this.snapshot.self, address));
     return this.#memoize(address, 'route awaited', () => this.#someCandidate(address, willTakeOver));
   }
@@ -109,7 +109,7 @@ export class EligibleHosts {
   /** How many BGP peers would get the VIP's route from `host`: all, some or none, or `down` if its sessions or link are down. */
   reachOf(host: HostState, { ip }: VipConstraints): Reach {
     if (outageOf(host.tags, familyOf(ip)) !== undefined) return 'down';
-    const routeClass = this.snapshot.classes?.get(ip);
+    const routeClass = this.snapshot.routeClasses?.get(ip);
     if (routeClass === undefined) return 'all';
     if (host === this.snapshot.self) return routeClass.isUp ? routeClass.peers : 'down';
     return reachOf(host.tags, [...routeClass.scopes, vipScope(ip)]);
@@ -132,11 +132,11 @@ export class EligibleHosts {
   /** Whether this host could serve the VIP if node selectors were ignored. */
   couldServeHere(address: VipConstraints): boolean {
     const withoutSelectors = { ...address, choice: undefined };
-    return ownIneligibilityOf(withoutSelectors, this.#contenderOf(this.snapshot.self)) === undefined;
+    return ownIneligibilityOf(withoutSelectors, this.#rankedHostOf(this.snapshot.self)) === undefined;
   }
 
   /** Whether other hosts match the VIP's node selectors, but none has confirmed by gossip that it serves the VIP. */
-  awaitsOthers(address: VipConstraints): boolean {
+  awaitsSuccessor(address: VipConstraints): boolean {
     return this.#memoize(address, 'awaited', () => {
       const { self, rules } = this.snapshot;
       const others = this.#eligibleHosts(address).filter((host) => host !== self);
@@ -182,7 +182,7 @@ export class EligibleHosts {
 
   /** Whether `host` advertises the VIP to no peer, although the cluster relies on lbd's BGP speaker. */
   advertisesToNoPeer(host: HostState, address: VipConstraints): boolean {
-    const routeClass = this.snapshot.classes?.get(address.ip);
+    const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass === undefined || this.reachOf(host, address) !== 'none') return false;
     return this.#memoize({ ...address, nodes: undefined }, 'has speaker', () => {
       const isBlocked = routeClass.isBlocked === true || isBlockedIn(this.#tagsOfOthers(), routeClass.scopes);
@@ -195,7 +195,7 @@ export class EligibleHosts {
    * reports otherwise, which an older lbd never does.
    */
   isUnadvertised(address: VipConstraints): boolean {
-    const routeClass = this.snapshot.classes?.get(address.ip);
+    const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass?.peers !== 'none') return false;
     const advertisesNothing = (host: HostState) =>
       !host.isUsable || reachOf(host.tags, routeClass.scopes) === 'none';
@@ -211,15 +211,17 @@ export class EligibleHosts {
 
   /** Whether some host, even a dead or stopped one, has a BGP peer that would get the routes of this group of VIPs. */
   #hasSpeaker({ peers, scopes }: RouteClass): boolean {
-    const { others = [], stopped = [] } = this.snapshot;
+    const { others = [], stoppedHostTags = [] } = this.snapshot;
     const wouldAdvertise = (tags: MemberTags) => tags.hasPeers && reachOf(tags, scopes) !== 'none';
     return (
-      peers !== 'none' || others.some(({ tags }) => wouldAdvertise(tags)) || stopped.some(wouldAdvertise)
+      peers !== 'none' ||
+      others.some(({ tags }) => wouldAdvertise(tags)) ||
+      stoppedHostTags.some(wouldAdvertise)
     );
   }
 
   #hasExternalRouting(): boolean {
-    const lists = [...this.#hosts.map(({ tags }) => tags), ...(this.snapshot.stopped ?? [])];
+    const lists = [...this.#hosts.map(({ tags }) => tags), ...(this.snapshot.stoppedHostTags ?? [])];
     return lists.some(({ hasExternalRouting }) => hasExternalRouting);
   }
 
@@ -260,12 +262,13 @@ export class EligibleHosts {
    */
   #reachNeededBy(host: HostState, address: VipConstraints): number {
     if (outageOf(host.tags, familyOf(address.ip)) !== undefined) return 0;
-    const ownReach = host === this.snapshot.self ? this.snapshot.classes?.get(address.ip)?.peers : undefined;
+    const ownReach =
+      host === this.snapshot.self ? this.snapshot.routeClasses?.get(address.ip)?.peers : undefined;
     return REACHES.indexOf(ownReach ?? this.reachOf(host, address));
   }
 
   #isAdvertisedByAll({ ip }: VipConstraints): boolean {
-    const routeClass = this.snapshot.classes?.get(ip);
+    const routeClass = this.snapshot.routeClasses?.get(ip);
     if (routeClass === undefined) return true;
     const tags = this.#tagsOfOthers();
     const scopes = [...routeClass.scopes, vipScope(ip)];
@@ -309,7 +312,7 @@ export class EligibleHosts {
   /** Shares one result among VIPs with equal selectors and BGP peers. VIPs with their own endpoints, hosts or peers are not cached. */
   #memoize<Result>(address: VipConstraints, topic: string, compute: () => Result): Result {
     if (address.nodes !== undefined || address.rule !== undefined) return compute();
-    const routeClass = this.snapshot.classes?.get(address.ip);
+    const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass !== undefined && hasReachTag(this.#tagsOfOthers(), vipScope(address.ip))) return compute();
     const cacheKey = `${topic} ${routeClass?.key ?? familyOf(address.ip)}`;
     const results = this.#resultCache.get(address.choice) ?? new Map<string, unknown>();
@@ -330,16 +333,16 @@ export class EligibleHosts {
         host.isUsable &&
         mayAcquire(
           address,
-          this.#contenderOf(host),
+          this.#rankedHostOf(host),
           isRetired && !host.tags.isRetired ? TIER.drained : tier,
         ) &&
         REACHES.indexOf(this.reachOf(host, address)) >= minReach,
     );
   }
 
-  #contenderOf(host: HostState): RankedHost {
-    const contender = this.#contenders.get(host) ?? rankedHostOf(host, this.snapshot.rules);
-    this.#contenders.set(host, contender);
+  #rankedHostOf(host: HostState): RankedHost {
+    const contender = this.#rankedHosts.get(host) ?? rankedHostOf(host, this.snapshot.rules);
+    this.#rankedHosts.set(host, contender);
     return contender;
   }
 

@@ -32,8 +32,8 @@ export function hasEndpoints(
   const serviceKeys = (keys as readonly ServiceKey[]).filter((key) => services.has(key));
   if (endpointsOf === undefined || serviceKeys.length === 0) return undefined;
   return serviceKeys.some((key) => {
-    const { anywhere = 0, awaitsEgressReplies } = endpointsOf(key, familyOf(ip)) ?? {};
-    return anywhere > 0 || awaitsEgressReplies === true;
+    const { anywhere: inCluster = 0, awaitsEgressReplies } = endpointsOf(key, familyOf(ip)) ?? {};
+    return inCluster > 0 || awaitsEgressReplies === true;
   });
 }
 

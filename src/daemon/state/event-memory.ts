@@ -52,10 +52,10 @@ export class EventMemory {
   #debugCount = 0;
 
   /** `start` is an ID that is unique to this run of lbd. */
-  constructor(now: () => Instant, start: string) {
+  constructor(now: () => Instant, runId: string) {
     this.#now = now;
     this.#startedAt = now();
-    this.#runId = start;
+    this.#runId = runId;
   }
 
   add(level: LogLevel, event: string, fields: Fields, subjects = subjectsOf(event, fields)): void {
@@ -101,20 +101,22 @@ export class EventMemory {
     }
   }
 
-  /** The events after `afterId`, oldest first. A non-empty `about` selects events by address, Service or host. */
-  document(host: string, afterId: number, about: readonly string[] = []): EventsDocument {
+  /** The events after `afterId`, oldest first. A non-empty `searchTerms` selects events by address, Service or host. */
+  document(host: string, afterId: number, searchTerms: readonly string[] = []): EventsDocument {
     this.#processQueue(this.#queue.length);
     const now = this.#now();
     // Stop merging into the events returned here: clients poll only for higher IDs, so they would miss later additions.
     this.#mergeTargets.clear();
     const matching =
-      about.length === 0 ? this.#events : eventsAbout(about, this.#events, ({ subjects }) => subjects);
+      searchTerms.length === 0
+        ? this.#events
+        : eventsAbout(searchTerms, this.#events, ({ subjects }) => subjects);
     const events = matching
       .filter(({ id }) => id > afterId)
       .map((group) => {
         const { id, atMs, severity, event, subjects } = group;
         const agoMs = Math.round(now - atMs);
-        return { id, agoMs, severity, event, text: groupText(group, about), ...subjects };
+        return { id, agoMs, severity, event, text: groupText(group, searchTerms), ...subjects };
       })
       // Sort by time, because VIP moves are logged a moment after they happen.
       .sort((left, right) => right.agoMs - left.agoMs);

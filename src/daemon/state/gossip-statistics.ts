@@ -39,13 +39,13 @@ export class GossipStatistics {
   /** VIP moves between any two hosts, by reason. */
   readonly moves = new Map(Object.keys(MOVE_REASONS).map((why) => [why, 0]));
   /** The number of planned hand-overs of a VIP from this host. `handedOverMs` is the total time that they took. */
-  handedOver = 0;
+  handOverCount = 0;
   handedOverMs = 0;
   /** How many VIPs this host lost because another host made a newer ownership claim (a higher epoch). */
-  superseded = 0;
-  released = 0;
+  supersededCount = 0;
+  releasedCount = 0;
   isolations = 0;
-  pauses = 0;
+  pauseCount = 0;
   pausedMs = 0;
   udpLosses = 0;
   readonly recentPauses = new RecentPauses();
@@ -79,18 +79,18 @@ export class GossipStatistics {
         this.isolations += 1;
         break;
       case 'paused':
-        this.pauses += 1;
+        this.pauseCount += 1;
         this.pausedMs += report.forMs;
         if (report.by === undefined) this.recentPauses.add(report.forMs, now);
         break;
       case 'superseded':
-        this.superseded += 1;
+        this.supersededCount += 1;
         break;
       case 'released':
-        this.released += 1;
+        this.releasedCount += 1;
         break;
       case 'handed-over':
-        this.handedOver += 1;
+        this.handOverCount += 1;
         this.handedOverMs += report.tookMs;
         break;
       case 'moved':

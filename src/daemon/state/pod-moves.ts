@@ -14,14 +14,14 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 export const PROBE_EVERY_MS = 100;
 /** How long a node with only terminating pods stays eligible after the new node's kube-proxy is ready, so the new node notices first. */
-export const OVERLAP_MS = 250;
+export const OLD_NODE_OVERLAP_MS = 250;
 /** The longest that a VIP waits for a new node whose kube-proxy reports that it is not ready. */
 export const MAX_NOT_READY_MS = 10_000;
 /** The longest that a VIP waits for a kube-proxy that does not respond, as behind a firewall. Its default `minSyncPeriod` is 1 s. */
 export const MAX_UNANSWERED_MS = 2_000;
 /** The most nodes with new endpoints whose kube-proxy is probed at a time. Further nodes may get the VIP without waiting. */
-export const MAX_ARRIVALS = 32;
-export const MAX_ARRIVALS_PER_NAMESPACE = 16;
+export const MAX_PENDING_NODES = 32;
+export const MAX_PENDING_PER_NAMESPACE = 16;
 /** If a Service has ready endpoints on more nodes than this, each host probes only its own kube-proxy. */
 export const MAX_PROBED_NODES = 16;
 
@@ -52,7 +52,7 @@ export type ProbeResult = 'ready' | 'not-ready' | 'closed' | 'unanswered';
 
 export type Probe = { readonly node: string; readonly port: number; readonly vip: Ip };
 
-type Arrival = {
+type PendingNode = {
   readonly namespace: string;
   readonly since: Instant;
   endsAt: Instant;
@@ -61,7 +61,7 @@ type Arrival = {
 };
 
 type TrackedVip = {
-  /** The nodes that `usable()` last returned. */
+  /** The nodes that `usableNodes()` last returned. */
   readonly nodes: ReadonlySet<string>;
   /** Whether there are both ready and terminating endpoints. */
   readonly isMoving: boolean;
@@ -75,7 +75,7 @@ export class PodMoves {
   /** The state of each `Local` VIP, keyed by VIP and Service. Bounded by the VIPs of the last reconciliation. */
   readonly #tracked = new Map<string, TrackedVip>();
   readonly #seenKeys = new Set<string>();
-  readonly #arrivals = new Map<Probe, Arrival>();
+  readonly #pendingNodes = new Map<Probe, PendingNode>();
   #overlapEndsAt: Instant = NEVER;
 
   /** `self` is the name of this host's Node. */
@@ -83,8 +83,8 @@ export class PodMoves {
     this.#self = self;
   }
 
-  /** The nodes that may have the VIP. Call for each VIP of each `Local` Service in a reconciliation, then call `forgetOthers()`. */
-  usable(vip: LocalPolicyVip, { ready, terminating }: EndpointNodes, now: Instant): UsableNodes {
+  /** The nodes that may have the VIP. Call for each VIP of each `Local` Service in a reconciliation, then call `forgetUnusedVips()`. */
+  usableNodes(vip: LocalPolicyVip, { ready, terminating }: EndpointNodes, now: Instant): UsableNodes {
     const key = `${vip.ip} ${vip.service}`;
     const previous = this.#tracked.get(key);
     this.#seenKeys.add(key);
@@ -94,7 +94,11 @@ export class PodMoves {
       const isWaiting = arriving.has(node) || (terminating.size > 0 && vip.isRefusedBy(node));
       const previousEnd =
         previous?.nodes.has(node) === false ? NEVER : (previous?.overlapEnds.get(node) ?? now);
-      const endsAt = isWaiting ? NEVER : previousEnd === NEVER ? after(now, OVERLAP_MS) : previousEnd;
+      const endsAt = isWaiting
+        ? NEVER
+        : previousEnd === NEVER
+          ? after(now, OLD_NODE_OVERLAP_MS)
+          : previousEnd;
       if (now < endsAt) overlapEnds.set(node, endsAt);
     }
     const keepsOldNodes = terminating.size > 0 && overlapEnds.size === ready.size;
@@ -114,24 +118,24 @@ export class PodMoves {
     return this.#tracked.values().some(({ isMoving }) => isMoving);
   }
 
-  /** Forgets the VIPs that were not passed to `usable()` since the last call, and the probes that no VIP waits for. */
-  forgetOthers(): void {
+  /** Forgets the VIPs that were not passed to `usableNodes()` since the last call, and the probes that no VIP waits for. */
+  forgetUnusedVips(): void {
     const awaited = new Set<Probe>();
     for (const [key, { arriving }] of this.#tracked)
       if (this.#seenKeys.has(key)) for (const probe of arriving.values()) awaited.add(probe);
       else this.#tracked.delete(key);
-    for (const probe of this.#arrivals.keys()) if (!awaited.has(probe)) this.#arrivals.delete(probe);
+    for (const probe of this.#pendingNodes.keys()) if (!awaited.has(probe)) this.#pendingNodes.delete(probe);
     this.#seenKeys.clear();
   }
 
-  /** Returns the probes to send now, and whether the results of `usable()` have changed. Call `recordResult()` for each probe. */
+  /** Returns the probes to send now, and whether the results of `usableNodes()` have changed. Call `recordResult()` for each probe. */
   advance(now: Instant): { readonly probes: readonly Probe[]; readonly hasChanged: boolean } {
     const probes: Probe[] = [];
     let hasChanged = now >= this.#overlapEndsAt;
     if (hasChanged) this.#overlapEndsAt = NEVER;
-    for (const [probe, arrival] of this.#arrivals) {
+    for (const [probe, arrival] of this.#pendingNodes) {
       if (now >= arrival.endsAt) {
-        this.#arrivals.delete(probe);
+        this.#pendingNodes.delete(probe);
         hasChanged = true;
       } else if (now >= arrival.probeAt) {
         arrival.probeAt = NEVER;
@@ -143,7 +147,7 @@ export class PodMoves {
 
   /** Records the result of a probe. Call `advance()` afterwards. */
   recordResult(probe: Probe, result: ProbeResult, now: Instant): void {
-    const arrival = this.#arrivals.get(probe);
+    const arrival = this.#pendingNodes.get(probe);
     if (arrival === undefined) return;
     arrival.probeAt = after(now, PROBE_EVERY_MS);
     if (result === 'not-ready') arrival.endsAt = after(arrival.since, MAX_NOT_READY_MS);
@@ -152,7 +156,8 @@ export class PodMoves {
 
   deadline(): Instant {
     let at = this.#overlapEndsAt;
-    for (const { endsAt, probeAt } of this.#arrivals.values()) at = earliest(at, earliest(endsAt, probeAt));
+    for (const { endsAt, probeAt } of this.#pendingNodes.values())
+      at = earliest(at, earliest(endsAt, probeAt));
     return at;
   }
 
@@ -166,7 +171,7 @@ export class PodMoves {
     if (previous === undefined || !(ready.has(this.#self) || terminating.has(this.#self))) return arriving;
     const isNew = (node: string): boolean => {
       const probe = previous.arriving.get(node);
-      return probe === undefined ? !previous.nodes.has(node) : this.#arrivals.has(probe);
+      return probe === undefined ? !previous.nodes.has(node) : this.#pendingNodes.has(probe);
     };
     const added = [...ready].filter(isNew);
     if (added.length === ready.size && terminating.size === 0) return arriving;
@@ -179,12 +184,17 @@ export class PodMoves {
   }
 
   #startArrival({ ip, service, port }: LocalPolicyVip, node: string, now: Instant): Probe | undefined {
-    if (port === undefined || this.#arrivals.size >= MAX_ARRIVALS) return undefined;
+    if (port === undefined || this.#pendingNodes.size >= MAX_PENDING_NODES) return undefined;
     const namespace = service.slice(0, service.indexOf('/'));
-    const inNamespace = [...this.#arrivals.values()].filter((other) => other.namespace === namespace);
-    if (inNamespace.length >= MAX_ARRIVALS_PER_NAMESPACE) return undefined;
+    const inNamespace = [...this.#pendingNodes.values()].filter((other) => other.namespace === namespace);
+    if (inNamespace.length >= MAX_PENDING_PER_NAMESPACE) return undefined;
     const probe = { node, port, vip: ip };
-    this.#arrivals.set(probe, { namespace, since: now, endsAt: after(now, MAX_UNANSWERED_MS), probeAt: now });
+    this.#pendingNodes.set(probe, {
+      namespace,
+      since: now,
+      endsAt: after(now, MAX_UNANSWERED_MS),
+      probeAt: now,
+    });
     return probe;
   }
 }

@@ -1,10 +1,10 @@
 import { after, type Instant } from '../../lib/time.ts';
 
 /** How long a stall of this process is remembered. Its effects, such as a timeout or a gossip suspicion, appear within this time. */
-export const RECENT_MS = 10_000;
+export const PAUSE_WINDOW_MS = 10_000;
 /** Stalls of this process are reported only if they add up to this much. Busy hosts have shorter ones all the time, without harm. */
-export const NOTABLE_MS = 500;
-/** The most stalls remembered; the oldest is dropped first. This many already add up to more than `NOTABLE_MS`. */
+export const MIN_REPORTED_PAUSE_MS = 500;
+/** The most stalls remembered; the oldest is dropped first. This many already add up to more than `MIN_REPORTED_PAUSE_MS`. */
 const MAX_PAUSES = 256;
 
 /** Sums up how long this process was paused recently. A paused host misses replies, which looks like a fault of the network. */
@@ -21,10 +21,10 @@ export class RecentPauses {
     if (this.#pauses.push({ from, until: now }) > MAX_PAUSES) this.#pauses.shift();
   }
 
-  /** The total of the pauses that ended within `RECENT_MS`; undefined if it is below `NOTABLE_MS`. */
+  /** The total of the pauses that ended within `PAUSE_WINDOW_MS`; undefined if it is below `MIN_REPORTED_PAUSE_MS`. */
   totalMs(now: Instant): number | undefined {
-    const recent = this.#pauses.filter(({ until }) => now < after(until, RECENT_MS));
+    const recent = this.#pauses.filter(({ until }) => now < after(until, PAUSE_WINDOW_MS));
     const totalMs = recent.reduce((sum, { from, until }) => sum + until - from, 0);
-    return totalMs < NOTABLE_MS ? undefined : Math.round(totalMs);
+    return totalMs < MIN_REPORTED_PAUSE_MS ? undefined : Math.round(totalMs);
   }
 }

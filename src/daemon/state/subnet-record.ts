@@ -8,7 +8,7 @@ import type { NicChoice } from '../../iface/host/nic-rules.ts';
 import type { RememberedSubnet } from '../../iface/routed/known-subnets.ts';
 import { formatPrefix, parsePrefix } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { converted, validItems } from '../../lib/state-schemas.ts';
+import { validItems, withConversion } from '../../lib/state-schemas.ts';
 import type { Instant } from '../../lib/time.ts';
 import { recordText, type StateDocument, StateRecord } from '../../sys/files/state-record.ts';
 import { StoredTimes } from '../../sys/files/stored-times.ts';
@@ -69,7 +69,7 @@ export class SubnetRecord {
   /** Writes `subnets.json` if the state has changed or the wall clock has jumped. */
   save(state: SavedNetwork, now: Instant): void {
     const key = JSON.stringify(state);
-    if (key === this.#savedJson && !this.#times.hasJumped(now)) return;
+    if (key === this.#savedJson && !this.#times.hasClockJumped(now)) return;
     this.#savedJson = key;
     this.#text = serialize(state, this.#times.writer(now));
     this.#record.changed();
@@ -78,10 +78,10 @@ export class SubnetRecord {
 
 function serialize(
   { subnets, nics, chosen, forwarding, link }: SavedNetwork,
-  { clock, wallOf }: ReturnType<StoredTimes['writer']>,
+  { clock, toWallClockMs }: ReturnType<StoredTimes['writer']>,
 ): string {
   const entries = subnets.slice(-MAX_SUBNETS).map(({ subnet, goneAt }) => {
-    return [formatPrefix(subnet), goneAt === undefined ? null : wallOf(goneAt)];
+    return [formatPrefix(subnet), goneAt === undefined ? null : toWallClockMs(goneAt)];
   });
   return recordText({ clock, subnets: entries, nics: nics.slice(0, MAX_NICS), chosen, forwarding, link });
 }
@@ -103,7 +103,7 @@ function parse(
   };
 }
 
-const PREFIX_SCHEMA = converted(z.string(), (text) => {
+const PREFIX_SCHEMA = withConversion(z.string(), (text) => {
   const parsed = parsePrefix(text);
   return parsed.ok ? parsed.value : undefined;
 });

@@ -13,16 +13,16 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  * - While more than half of the Nodes are not ready, the control plane is the likely cause, and `not ready` is ignored.
  */
 
-export const CONFIRM_MS = 30_000;
+export const UNHEALTHY_AFTER_MS = 30_000;
 /** The most Nodes tracked. At the limit, a new Node replaces a deleted one that no host uses, or else is not tracked. */
 export const MAX_REMEMBERED_NODES = 4_096;
 
 export type NodeView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
   /** The Node names that the hosts have in `host.node`. */
-  readonly hosts: ReadonlySet<string>;
+  readonly hostNodeNames: ReadonlySet<string>;
   /** Deleted and recreated Nodes that still lack their former labels. They stay unhealthy, so that stale labels bring no VIP back. */
-  readonly unlabelled?: ReadonlySet<string>;
+  readonly nodesAwaitingLabels?: ReadonlySet<string>;
   /** Since when `nodes` has been continuously up to date; undefined while it may be stale. */
   readonly syncedSince: Instant | undefined;
   /** Whether a Node that is not ready counts as unhealthy. */
@@ -47,21 +47,21 @@ export class UnhealthyNodes {
   }
 
   update(view: NodeView, now: Instant): void {
-    const { nodes, hosts, syncedSince } = view;
+    const { nodes, hostNodeNames, syncedSince } = view;
     if (syncedSince === undefined) {
       // The API server is unreachable: restart each fault's 30 s timer. That also keeps a deadline set, in case no event signals its return.
       for (const [name, fault] of this.#faults)
         if (fault?.isConfirmed === false) this.#faults.set(name, { ...fault, since: now });
       return;
     }
-    for (const name of hosts) if (nodes.has(name as NodeName)) this.#remember(name, hosts);
+    for (const name of hostNodeNames) if (nodes.has(name as NodeName)) this.#remember(name, hostNodeNames);
     const mayBeUnready = view.excludeNotReady && !isMostUnready(nodes);
     const isGone = (name: string) => !nodes.has(name as NodeName);
     const hasNewDeletion = [...this.#faults].some(
       ([name, fault]) => isGone(name) && fault?.reason !== DELETED,
     );
     for (const [name, oldFault] of this.#faults) {
-      if (isDeleted(oldFault) && view.unlabelled?.has(name) === true) continue;
+      if (isDeleted(oldFault) && view.nodesAwaitingLabels?.has(name) === true) continue;
       const node = nodes.get(name as NodeName);
       const restartsTimer = hasNewDeletion && isGone(name) && oldFault?.isConfirmed !== true;
       const previous = restartsTimer ? undefined : oldFault;
@@ -72,7 +72,7 @@ export class UnhealthyNodes {
     }
   }
 
-  /** The Nodes that have been deleted or not ready for `CONFIRM_MS`, each with its reason. */
+  /** The Nodes that have been deleted or not ready for `UNHEALTHY_AFTER_MS`, each with its reason. */
   confirmed(): ReadonlyMap<string, string> {
     const reasons = new Map<string, string>();
     for (const [name, fault] of this.#faults) if (fault?.isConfirmed) reasons.set(name, fault.reason);
@@ -96,15 +96,15 @@ export class UnhealthyNodes {
   deadline(): Instant {
     let deadline: Instant = NEVER;
     for (const fault of this.#faults.values())
-      if (fault?.isConfirmed === false) deadline = earliest(deadline, after(fault.since, CONFIRM_MS));
+      if (fault?.isConfirmed === false) deadline = earliest(deadline, after(fault.since, UNHEALTHY_AFTER_MS));
     return deadline;
   }
 
-  #remember(name: string, hosts: ReadonlySet<string>): void {
+  #remember(name: string, hostNodeNames: ReadonlySet<string>): void {
     if (this.#faults.has(name)) return;
     if (this.#faults.size >= MAX_REMEMBERED_NODES) {
       const evictable = [...this.#faults].find(
-        ([other, fault]) => !hosts.has(other) && fault?.reason === DELETED,
+        ([other, fault]) => !hostNodeNames.has(other) && fault?.reason === DELETED,
       );
       if (evictable === undefined) return;
       this.#faults.delete(evictable[0]);
@@ -118,7 +118,7 @@ function isDeleted(fault: NodeFault | undefined): boolean {
   return fault?.isConfirmed === true && fault.reason === DELETED;
 }
 
-/** Updates a Node's fault, confirming it after `CONFIRM_MS`. A confirmed fault stays confirmed if only its reason changes. */
+/** Updates a Node's fault, confirming it after `UNHEALTHY_AFTER_MS`. A confirmed fault stays confirmed if only its reason changes. */
 function nextFault(
   reason: string,
   previous: NodeFault | undefined,
@@ -127,7 +127,7 @@ function nextFault(
 ): NodeFault {
   if (previous?.isConfirmed === true) return { ...previous, reason };
   const since = previous === undefined ? now : (Math.max(previous.since, syncedSince) as Instant);
-  return { reason, since, isConfirmed: now >= after(since, CONFIRM_MS) };
+  return { reason, since, isConfirmed: now >= after(since, UNHEALTHY_AFTER_MS) };
 }
 
 function whyUnready({ isOutOfService, ready }: Node): string | undefined {

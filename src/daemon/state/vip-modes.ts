@@ -59,7 +59,7 @@ export type VipClassification = {
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
   /** For each IP family, why it is too early to distinguish a routed VIP from another host's layer 2 VIP; undefined when it is not. */
-  readonly whyNotReady: Readonly<Record<Family, string | undefined>>;
+  readonly whyModeUnknown: Readonly<Record<Family, string | undefined>>;
   /** The route of a routed VIP; undefined for a layer 2 VIP. */
   readonly routeOf: (ip: Ip) => VipRoute | undefined;
 };
@@ -68,7 +68,7 @@ export type ClusterKnowledge = {
   /** Whether EndpointSlices and Nodes are known. */
   readonly endpointsSynced: boolean;
   /** Whether the API server has listed all Services. */
-  readonly isComplete: boolean;
+  readonly areServicesListed: boolean;
   readonly isServerUnreachable?: boolean;
   /** Whether a Node shows that Calico runs in the cluster; undefined while lbd does not know the Nodes. */
   readonly hasCalico?: boolean | undefined;
@@ -101,7 +101,7 @@ export class VipModes {
   isCalicoNode = false;
   #linkName: string | undefined;
   /** Whether the API server has been unreachable at any time in this run. */
-  #hadNoServer = false;
+  #wasApiUnreachable = false;
   /** The other members' state, serialized for change detection, and the version of the member list that it was built from. */
   #membersCache: { readonly version: number; readonly text: string } | undefined;
 
@@ -130,33 +130,43 @@ export class VipModes {
 
   /** Updates which VIPs are layer 2 and which are routed. Call in each reconciliation, because subnets may have changed. */
   classify(cluster: ClusterKnowledge): VipClassification {
-    const { endpointsSynced, isComplete, isServerUnreachable, hasCalico, protectedAddresses, usedVips } =
-      cluster;
+    const {
+      endpointsSynced,
+      areServicesListed,
+      isServerUnreachable,
+      hasCalico,
+      protectedAddresses,
+      usedVips,
+    } = cluster;
     this.isCalicoNode = hasCalico === true;
-    this.#hadNoServer ||= isServerUnreachable === true;
+    this.#wasApiUnreachable ||= isServerUnreachable === true;
     // The name of lbd's dummy link depends on whether Calico runs. The API server is responding, so wait for the Nodes to show that.
-    const isNameUnsure =
+    const isLinkNameUndecided =
       !endpointsSynced &&
-      isComplete &&
+      areServicesListed &&
       this.#options.config.virtual.isNamed !== true &&
       this.linkName === undefined;
     const election = this.#options.election();
     const now = bootTimeMs();
     const readiness = this.#whyNotReady(election, now);
-    const isAggregateUnsure =
+    const areAggregatesUndecided =
       protectedAddresses === undefined &&
       this.#pools.some(({ aggregate: { v4, v6 } }) => (v4 ?? v6) !== undefined);
-    const blocker = isNameUnsure ? NODES_UNKNOWN : isAggregateUnsure ? PROTECTED_UNKNOWN : undefined;
-    const whyNotReady = { v4: readiness.v4 ?? blocker, v6: readiness.v6 ?? blocker };
+    const blocker = isLinkNameUndecided
+      ? NODES_UNKNOWN
+      : areAggregatesUndecided
+        ? PROTECTED_UNKNOWN
+        : undefined;
+    const whyModeUnknown = { v4: readiness.v4 ?? blocker, v6: readiness.v6 ?? blocker };
     this.rulelessAggregates = this.#options.rulelessAggregates();
-    this.#lastFingerprint = this.#fingerprint(election, whyNotReady);
+    this.#lastFingerprint = this.#fingerprint(election, whyModeUnknown);
     this.#classifier.update(this.#options.host(), otherSubnets(election), now, protectedAddresses, usedVips);
     return {
       // A booting host leaves its VIPs to others, unless it has neither gossip nor an API server and so knows of no other host.
-      isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#hadNoServer),
+      isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#wasApiUnreachable),
       isDrained: this.#options.isDrained(),
       ...(this.#options.isStopping?.() === true && { isStopping: true }),
-      whyNotReady,
+      whyModeUnknown,
       routeOf: (ip) => this.#routeOf(ip),
     };
   }
@@ -167,13 +177,13 @@ export class VipModes {
   }
 
   /** Evicts cached classifications of addresses that are not in `ips`. */
-  keepOnly(ips: ReadonlySet<Ip>): void {
-    this.#classifier.keepOnly(ips);
+  trimCaches(ips: ReadonlySet<Ip>): void {
+    this.#classifier.trimCaches(ips);
   }
 
   /** The aggregate of a routed VIP; undefined if it has none. */
   aggregateOf(ip: Ip): Prefix | undefined {
-    return this.#classifier.of(ip)?.aggregate;
+    return this.#classifier.routeOf(ip)?.aggregate;
   }
 
   /** The name of lbd's dummy link for routed VIPs (kube-lb0), now or before the last boot. */
@@ -188,7 +198,7 @@ export class VipModes {
 
   /** Whether `ip` is outside the known subnets of all hosts. */
   isRouted(ip: Ip): boolean {
-    return this.#classifier.of(ip) !== undefined;
+    return this.#classifier.routeOf(ip) !== undefined;
   }
 
   /** Returns `blocked` if `ip` is reserved in its aggregate route, such as its network address; otherwise undefined. */
@@ -196,7 +206,7 @@ export class VipModes {
     // In the first reconciliation, allocation runs before `classify()`, so load the subnets now.
     if (!this.#classifier.knowsHost)
       this.#classifier.update(this.#options.host(), otherSubnets(this.#options.election()), bootTimeMs());
-    const reason = this.#classifier.of(ip)?.reservedReason;
+    const reason = this.#classifier.routeOf(ip)?.reservedReason;
     return reason === undefined ? undefined : { kind: 'blocked', reason };
   }
 
@@ -213,7 +223,7 @@ export class VipModes {
   }
 
   /** Names of the NICs that need strict ARP now, or needed it before and have had no IPv4 address since the boot. */
-  nicsToGuard(): readonly string[] {
+  strictArpNicNames(): readonly string[] {
     const host = this.#options.host();
     const withoutSubnet = new Set(
       host.nics.filter((nic) => v4Subnets(nic).length === 0).map(({ name }) => name),
@@ -228,7 +238,7 @@ export class VipModes {
   }
 
   #routeOf(ip: Ip): VipRoute | undefined {
-    const vipRoute = this.#classifier.of(ip);
+    const vipRoute = this.#classifier.routeOf(ip);
     const aggregate = vipRoute?.aggregate;
     if (vipRoute === undefined || aggregate === undefined || vipRoute.route !== aggregate) return vipRoute;
     if (!this.rulelessAggregates.some((prefix) => prefixContains(prefix, aggregate.network))) return vipRoute;

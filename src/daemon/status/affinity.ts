@@ -4,7 +4,7 @@ import type { Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 
 type VipLookups = {
-  readonly localOf: (ip: Ip) => Pick<AddressStatus, 'kind'> | undefined;
+  readonly ownStatusOf: (ip: Ip) => Pick<AddressStatus, 'kind'> | undefined;
   readonly membersOf: (ip: Ip) => readonly Pick<MemberView, 'role'>[];
 };
 
@@ -15,10 +15,10 @@ type VipLookups = {
 export function affinityWarning(
   { isSticky }: Pick<Service, 'isSticky'>,
   addresses: readonly Ip[],
-  { localOf, membersOf }: VipLookups,
+  { ownStatusOf, membersOf }: VipLookups,
 ): string | undefined {
   const hasSeveralNodes = (ip: Ip) => {
-    if (localOf(ip)?.kind !== 'virtual') return false;
+    if (ownStatusOf(ip)?.kind !== 'virtual') return false;
     const members = membersOf(ip);
     return members.length === 0 || members.filter(({ role }) => role === 'owner').length > 1;
   };

@@ -26,11 +26,11 @@ export function peerStatus(view: PeerView, now: Instant, locationOf?: SettingLoc
     asn: isUp ? state.peer.asn : view.asn,
     state: isUp ? 'established' : state.status === 'idle' ? 'idle' : 'connecting',
     sinceMs: Math.round(now - state.since),
-    sessions: view.sessions,
+    sessions: view.establishedCount,
     told: advertised,
     ...(bfd === undefined ? {} : { bfd }),
     reason: isUp
-      ? view.shortages.join('; ') || undefined
+      ? view.missingRouteReasons.join('; ') || undefined
       : (view.conflict ?? sessionEndText(view, locationOf)),
   };
 }

@@ -154,11 +154,16 @@ function isTakenOver(
   return foreign.length === 0 || conditions?.[ALLOCATED]?.reason === TAKEN_OVER;
 }
 
-type GrantedAllocation = Pick<StatusWrite, 'addresses' | 'grant'> & { readonly unmet?: Refusal | undefined };
+type RecordedAllocation = Pick<StatusWrite, 'addresses' | 'sharingRecord'> & {
+  readonly unmet?: Refusal | undefined;
+};
 
 /** Builds the Allocated condition. Its message records the ports that were granted, even if the Service has changed since. */
-function allocatedCondition({ addresses, unmet, grant }: GrantedAllocation, origin?: VipOrigin): Condition {
-  const message = allocatedMessage(addresses, grant);
+function allocatedCondition(
+  { addresses, unmet, sharingRecord }: RecordedAllocation,
+  origin?: VipOrigin,
+): Condition {
+  const message = allocatedMessage(addresses, sharingRecord);
   if (unmet === undefined) return condition('True', origin ?? 'Allocated', message);
   return condition('True', origin ?? toReason(unmet), `${message}; ${unmet.reason}`);
 }

@@ -4,10 +4,10 @@ import { MAX_SEGMENTS } from '../../election/wire/message.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import {
   COMPARE_KEYS,
+  downReasonText,
   REFUSED,
   REFUSES_KEY,
   REJECTION_TEXTS,
-  silenceText,
 } from '../messages/gossip-messages.ts';
 import { problem, problemList, truncateProblems } from '../messages/problem.ts';
 import type {
@@ -28,7 +28,7 @@ export type ElectionProblemSources = {
 };
 
 /** The gossip health score (0 to 8) from which this host is reported as slow. It then takes five times as long to declare others dead. */
-const UNHEALTHY_SCORE = 4;
+const SLOW_HOST_SCORE = 4;
 
 export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
   const { election } = sources;
@@ -174,7 +174,7 @@ function memberProblem(member: MemberStatus): readonly Problem[] {
   if (isSelf || state === 'left') return [];
   // Do not report a member as down if its gossip is only being rejected, or ours is. Other problems report that cause.
   if (member.silence === REFUSED || member.silence === REFUSES_KEY) return [];
-  const silence = silenceText(member.silence);
+  const silence = downReasonText(member.silence);
   const reason = silence === undefined ? '' : `: ${silence}`;
   if (state === 'dead') return [problem('member-dead', `${name} is dead${reason}`, { host: name })];
   if (state === 'suspect')
@@ -200,7 +200,7 @@ function keyRejectedProblem({ from, member = from }: RejectedSender): Problem {
 function slowHostProblems({ name, healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
   // A host that is isolated, or whose key is rejected, gets no replies. Its health score then says nothing about its speed.
   const getsNoReplies = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
-  if (healthScore < UNHEALTHY_SCORE || getsNoReplies) return [];
+  if (healthScore < SLOW_HOST_SCORE || getsNoReplies) return [];
   const text = `this host responds too slowly (health score ${healthScore} of 8): it waits longer before it declares another host dead`;
   return [problem('host-slow', text, { host: name })];
 }

@@ -53,7 +53,7 @@ export function electionOverview(election: Election, inputs: ElectionInputs): El
   const refusals = refusalsOf(election, inputs);
   const members = [...election.swim.members().values()].map((member) => {
     const peers = neighbours.get(member.name) ?? [];
-    const silence = silenceOf(election, member, peers);
+    const silence = downReasonOf(election, member, peers);
     return memberStatus(election, member, peers, { ...inputs, silence });
   });
   members.sort((left, right) => (left.name < right.name ? -1 : 1));
@@ -110,13 +110,13 @@ export function unusableSubnets(election: Election): readonly string[] {
 }
 
 /** The most pairs of VIP and host that one status evaluates to find standby hosts. At 50 ns each, more would delay heartbeats. */
-const STANDBY_BUDGET = 200_000;
+const MAX_STANDBY_EVALUATIONS = 200_000;
 
 /** The owner and standby host of each layer 2 VIP. With thousands of VIPs and hundreds of hosts, later entries omit the standby. */
 export function ownerStatuses(
   election: Election,
   now: Instant,
-  standbyBudget = STANDBY_BUDGET,
+  standbyBudget = MAX_STANDBY_EVALUATIONS,
 ): readonly OwnerStatus[] {
   const state = election.ownership.inspect();
   const maxDetailed = Math.floor(standbyBudget / Math.max(1, state.members().size));
@@ -155,7 +155,7 @@ function withoutStandby(state: OwnershipState, placement: VipPlacement, now: Ins
   };
   if (owner === undefined) return { ...common, state: 'free', reason: NOT_EXPLAINED };
   if (owner === state.name) {
-    const isHeld = state.ownClaims.local(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
+    const isHeld = state.ownClaims.stateOnHost(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
     const reason = isHeld ? undefined : NOT_EXPLAINED;
     return withObservedFaults(state, { ...common, state: 'mine', reason });
   }
@@ -358,7 +358,7 @@ function withNames(
 }
 
 /** The code for why a member is considered down. */
-function silenceOf(
+function downReasonOf(
   { swim, ownership }: Election,
   member: Member,
   peers: readonly PeerView[],

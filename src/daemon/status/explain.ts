@@ -4,9 +4,9 @@ import type { PoolConfig } from '../../config/types.ts';
 import type { MemberView } from '../../election/explain.ts';
 import type { EbpfProxy } from '../../election/types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
-import type { Release } from '../../ipam/former-addresses.ts';
-import { describeAudience } from '../../ipam/pool-access.ts';
-import type { Allocation, LeftAlone } from '../../ipam/types.ts';
+import type { VipRelease } from '../../ipam/former-addresses.ts';
+import { describeRestriction } from '../../ipam/pool-access.ts';
+import type { Allocation, IgnoredService } from '../../ipam/types.ts';
 import { type EndpointSlice, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
 import type { ServedClasses } from '../../lib/compat.ts';
 import { type Ip, parseIp, rangeContains, unusableReason } from '../../lib/ip.ts';
@@ -35,20 +35,20 @@ export type ExplainSources = {
   readonly served: ServedClasses;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
-  readonly leftAlone?: readonly LeftAlone[];
+  readonly leftAlone?: readonly IgnoredService[];
   readonly pools: readonly ExplainedPool[];
   /** True until lbd has listed the Services. Until then, it cannot say that an address is free. */
-  readonly awaitsList?: boolean;
+  readonly awaitsServiceList?: boolean;
   readonly statusOf: (service: Service, allocation: Allocation) => ServiceStatus | undefined;
   /** Returns the explanations of the VIPs configured in `[[address]]`, in the same form as those of Services. */
-  readonly statics?: () => Explanation['services'];
+  readonly explainStaticVips?: () => Explanation['services'];
   /** Whether lbd has chosen VIPs for the Service but not written them to its status yet. */
   readonly isUnwritten: (service: ServiceKey) => boolean;
-  readonly localOf: (ip: Ip) => AddressStatus | undefined;
+  readonly ownStatusOf: (ip: Ip) => AddressStatus | undefined;
   /** Why the address cannot be allocated now; undefined if lbd knows no reason. */
   readonly whyUnavailable: (ip: Ip) => string | undefined;
   /** Which Services released the address; undefined if none did recently. */
-  readonly releaseOf: (ip: Ip) => Release | undefined;
+  readonly releaseOf: (ip: Ip) => VipRelease | undefined;
   /** The Service's ports and endpoint counts; undefined while the endpoints are not known. */
   readonly trafficOf?: (service: Service) => ServiceTraffic | undefined;
   /** The Service's DHCP lease; undefined if it has none. */
@@ -93,8 +93,8 @@ export function singleOwnerClientStatus(
 /** Explains `subject`: an address, `namespace/name`, or a name that is unique across namespaces. Throws `ControlRefusal`. */
 export function explain(subject: string, sources: ExplainSources): Explanation {
   const ip = parseIp(subject);
-  const statics = sources.statics?.() ?? [];
-  const matches = statics.filter(({ name, addresses }) =>
+  const explainStaticVips = sources.explainStaticVips?.() ?? [];
+  const matches = explainStaticVips.filter(({ name, addresses }) =>
     ip === undefined ? name === subject : addresses.includes(ip),
   );
   const isStaticName = ip === undefined && matches.length > 0;
@@ -208,7 +208,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     ip,
     pool: pool?.name,
     ...(ofHost === undefined ? {} : { ofHost }),
-    local: sources.localOf(ip),
+    local: sources.ownStatusOf(ip),
     owner: sources.ownerOf?.(ip),
     members: sources.membersOf(ip),
     ...(route === undefined ? {} : { route }),
@@ -236,9 +236,9 @@ function availabilityOf(
   const obstacle = sources.whyUnavailable(ip) ?? unusableReason(ip);
   if (obstacle !== undefined) return { obstacle };
   if (pool === undefined) return { obstacle: 'lbd allocates only addresses that are in a pool' };
-  if (sources.awaitsList === true)
+  if (sources.awaitsServiceList === true)
     return { obstacle: 'lbd has not listed the Services yet, so one of them may use it' };
-  const audience = describeAudience(pool.rules);
+  const audience = describeRestriction(pool.rules);
   const limits = [
     ...(audience === undefined ? [] : [`is only for ${audience}`]),
     ...(pool.autoAssign === false
@@ -251,7 +251,10 @@ function availabilityOf(
   };
 }
 
-function toReleased({ services, agoMs }: Release, keepMs = 0): NonNullable<AddressExplanation['released']> {
+function toReleased(
+  { services, agoMs }: VipRelease,
+  keepMs = 0,
+): NonNullable<AddressExplanation['released']> {
   return { by: services, agoMs, ...(keepMs > agoMs ? { keptForMs: keepMs - agoMs } : {}) };
 }
 

@@ -1,4 +1,4 @@
-import type { LeftAlone } from '../../ipam/types.ts';
+import type { IgnoredService } from '../../ipam/types.ts';
 import type { ServedClasses } from '../../lib/compat.ts';
 import { fairOrder } from '../../lib/fair-share.ts';
 import { requestsOtherLb, unmanagedMessage } from '../messages/left-alone.ts';
@@ -9,7 +9,7 @@ export const MAX_UNMANAGED_LISTED = 500;
 
 /** The status of the Services that lbd does not manage. They are not problems, because another load balancer may serve them. */
 export function unmanagedStatus(
-  all: readonly LeftAlone[],
+  all: readonly IgnoredService[],
   served: ServedClasses,
 ): Pick<StatusDocument, 'leftAlone'> {
   if (all.length === 0) return {};
@@ -22,6 +22,6 @@ export function unmanagedStatus(
   return { leftAlone: { count: all.length, services } };
 }
 
-function leftoversFirst(all: readonly LeftAlone[]): readonly LeftAlone[] {
+function leftoversFirst(all: readonly IgnoredService[]): readonly IgnoredService[] {
   return [...all.filter((unmanaged) => !requestsOtherLb(unmanaged)), ...all.filter(requestsOtherLb)];
 }

@@ -29,11 +29,11 @@ export type MetricSources = {
   readonly hostName: string;
   readonly runtime: RuntimeFigures;
   readonly kubernetes: StatusDocument['kubernetes'];
-  readonly skippedEvents: number;
+  readonly droppedEventCount: number;
   readonly isReloaded: boolean;
   readonly isDrained: boolean;
   readonly allocations: readonly Pick<Allocation, 'kind'>[];
-  readonly pendingServices: number;
+  readonly pendingServiceCount: number;
   readonly pools: readonly PoolStatus[];
   readonly addresses: readonly AddressStatus[];
   readonly problems: readonly Pick<Problem, 'severity'>[];
@@ -55,7 +55,7 @@ export type MetricSources = {
   readonly renewalAgeMs: number | undefined;
   readonly lifetimeMs: number;
   /** The BGP peers of this host; undefined without `[bgp]`. */
-  readonly routers: readonly BgpPeerStatus[] | undefined;
+  readonly bgpPeers: readonly BgpPeerStatus[] | undefined;
   readonly gossip: GossipSources | undefined;
   /** The metrics of the optional features. */
   readonly features: readonly Metric[];
@@ -65,11 +65,11 @@ export type GossipSources = {
   readonly election: ElectionOverview;
   readonly statistics: GossipStatistics;
   readonly counters: TransportCounters;
-  readonly claims: number;
-  readonly owned: number;
-  readonly unplaced: number;
+  readonly claimCount: number;
+  readonly ownedVipCount: number;
+  readonly unplacedVipCount: number;
   /** The number of VIPs whose owner is alive but does not answer ARP or NDP probes for them. */
-  readonly silentVips: number;
+  readonly silentVipCount: number;
 };
 
 export function collectMetrics(sources: MetricSources): readonly Metric[] {
@@ -78,13 +78,13 @@ export function collectMetrics(sources: MetricSources): readonly Metric[] {
 
 /** All metrics, grouped by their heading in docs/reference/metrics.md. */
 export function metricsByTopic(sources: MetricSources): Readonly<Record<string, readonly Metric[]>> {
-  const { gossip, routers } = sources;
+  const { gossip, bgpPeers } = sources;
   return {
     Process: processMetrics(sources),
     Kubernetes: kubernetesMetrics(sources),
     Pools: poolMetrics(sources),
     'VIPs on this host': addressMetrics(sources),
-    ...(routers && { BGP: bgpMetrics(routers) }),
+    ...(bgpPeers && { BGP: bgpMetrics(bgpPeers) }),
     ...(gossip && {
       Members: memberMetrics(gossip),
       'Ownership and failover': ownershipMetrics(gossip),
@@ -143,7 +143,7 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
 }
 
 function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
-  const { kubernetes, allocations, pendingServices, skippedEvents } = sources;
+  const { kubernetes, allocations, pendingServiceCount, droppedEventCount } = sources;
   const { reflectors, reachable, fromCache, allocator, token } = kubernetes;
   const idleSeconds = reflectors.flatMap(({ resource, silentMs }) =>
     silentMs === undefined ? [] : [[resource, silentMs / 1000] as const],
@@ -176,7 +176,7 @@ function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
     counter(
       'lbd_kubernetes_events_skipped_total',
       'Kubernetes Events about pending or unserved Services that lbd skipped because more than 256 occurred at once.',
-      skippedEvents,
+      droppedEventCount,
     ),
     gauge(
       'lbd_kubernetes_token_expiry_seconds',
@@ -195,7 +195,7 @@ function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
       'allocation',
       tally(allocations.map(({ kind }) => kind)),
     ),
-    gauge('lbd_pending_services', 'Services that lbd manages whose status has no VIP.', pendingServices),
+    gauge('lbd_pending_services', 'Services that lbd manages whose status has no VIP.', pendingServiceCount),
   ];
 }
 
@@ -445,7 +445,7 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
     counter(
       'lbd_pauses_total',
       'How often this host was paused, as detected by its own clock or by a neighbour.',
-      statistics.pauses,
+      statistics.pauseCount,
     ),
     counter('lbd_paused_seconds_total', 'Total time that this host was paused.', statistics.pausedMs / 1000),
     gauge(
@@ -459,19 +459,19 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
 const MEMBER_STATES: readonly MemberStatus['state'][] = ['alive', 'suspect', 'dead', 'left'];
 
 function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
-  const { election, statistics, claims, owned, unplaced, silentVips } = gossip;
+  const { election, statistics, claimCount, ownedVipCount, unplacedVipCount, silentVipCount } = gossip;
   return [
-    gauge('lbd_claims', 'VIPs that any host owns or has released.', claims),
-    gauge('lbd_owned_addresses', 'Layer 2 VIPs that this host owns.', owned),
+    gauge('lbd_claims', 'VIPs that any host owns or has released.', claimCount),
+    gauge('lbd_owned_addresses', 'Layer 2 VIPs that this host owns.', ownedVipCount),
     gauge(
       'lbd_homeless_addresses',
       'VIPs in the cluster, layer 2 or routed, that no host can currently serve.',
-      unplaced,
+      unplacedVipCount,
     ),
     gauge(
       'lbd_silent_addresses',
       'Layer 2 VIPs in the cluster that have a live owner but do not answer ARP or NDP probes.',
-      silentVips,
+      silentVipCount,
     ),
     counterBy(
       'lbd_addresses_taken_total',
@@ -488,7 +488,7 @@ function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
     counter(
       'lbd_addresses_handed_over_total',
       'VIPs that this host handed over to another host.',
-      statistics.handedOver,
+      statistics.handOverCount,
     ),
     counter(
       'lbd_hand_over_seconds_total',
@@ -498,12 +498,12 @@ function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
     counter(
       'lbd_addresses_superseded_total',
       'VIPs that this host lost to a newer claim.',
-      statistics.superseded,
+      statistics.supersededCount,
     ),
     counter(
       'lbd_addresses_released_total',
       'VIPs that this host released for any other host to claim.',
-      statistics.released,
+      statistics.releasedCount,
     ),
     gauge(
       'lbd_drain_saved',

@@ -1,7 +1,7 @@
 import type { AddressStatus } from '../../iface/types.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
-import { silenceText } from '../messages/gossip-messages.ts';
+import { downReasonText } from '../messages/gossip-messages.ts';
 import { PROBLEM_KINDS, type ProblemCode } from '../messages/problem-codes.ts';
 import { reasonOf, stateOf } from '../messages/service-reason.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
@@ -220,7 +220,7 @@ export class PageContent {
     }
     const hosts = election.members.map((member): PageHost => {
       const { name, state, sinceMs, version } = member;
-      const silence = silenceText(member.silence);
+      const silence = downReasonText(member.silence);
       const notes = [
         ...(silence === undefined ? [] : [silence]),
         ...(member.drained && member.isStopping !== true ? ['drained'] : []),

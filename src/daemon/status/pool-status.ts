@@ -1,8 +1,8 @@
 /** Computes each pool's usage by IP family, and lists its addresses that are not free. Pure. */
 
-import type { FormerVips, Release } from '../../ipam/former-addresses.ts';
+import type { FormerVips, VipRelease } from '../../ipam/former-addresses.ts';
 import type { ReadonlyLedger } from '../../ipam/ledger.ts';
-import { describeAudience } from '../../ipam/pool-access.ts';
+import { describeRestriction } from '../../ipam/pool-access.ts';
 import {
   compareVips,
   isHostPool,
@@ -32,7 +32,7 @@ export type PoolSources = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
   readonly former: Iterable<FormerVips>;
-  readonly releaseOf: (ip: Ip) => Release | undefined;
+  readonly releaseOf: (ip: Ip) => VipRelease | undefined;
 };
 
 type UnavailableAddress = {
@@ -45,10 +45,10 @@ type UnavailableAddress = {
 type AddressDetails = Omit<PoolAddressStatus, 'ip'>;
 
 /** The usage of each of a pool's IP families, by pool name. */
-export type PoolFigures = ReadonlyMap<string, readonly FamilyCounts[]>;
+export type CountsByPool = ReadonlyMap<string, readonly FamilyCounts[]>;
 
-export function poolFigures(sources: PoolSources): PoolFigures {
-  return figuresWith(listUnavailable(sources), sources);
+export function countsByPool(sources: PoolSources): CountsByPool {
+  return countAllPools(listUnavailable(sources), sources);
 }
 
 /** Reports hosts that are in an IPv6 network that this host is not in. This host leaves the VIPs in those networks unchanged. */
@@ -60,7 +60,7 @@ export function prefixProblems(otherNetworks: readonly OtherNetwork[]): readonly
 }
 
 /** Adds the usage of each IP family to each pool. */
-export function withFigures(usage: readonly PoolUsage[], figures: PoolFigures): readonly PoolStatus[] {
+export function withFamilyCounts(usage: readonly PoolUsage[], figures: CountsByPool): readonly PoolStatus[] {
   return usage.map((pool) => ({ ...pool, families: figures.get(pool.name) ?? [] }));
 }
 
@@ -75,13 +75,13 @@ export function poolsDocument(
   if (name !== undefined && selectedPool === undefined)
     throw new ControlRefusal(404, noSuchPoolText(name, list));
   const unavailable = listUnavailable(sources);
-  const figures = figuresWith(unavailable, sources);
+  const figures = countAllPools(unavailable, sources);
   return {
     version: STATUS_VERSION,
     host,
     allocator: { holder: allocator.holder, self: allocator.self },
     pools: (selectedPool === undefined ? list : [selectedPool]).map((pool) => {
-      const audience = describeAudience(pool.rules);
+      const audience = describeRestriction(pool.rules);
       const register = pool.rules?.externalIpam;
       const readAgoMs = register === undefined ? undefined : sources.readAgoMs(register);
       return {
@@ -165,7 +165,7 @@ function whyUnused(
 
 function keptStatus(
   { range, isWithheld }: PoolVip,
-  { services, agoMs }: Release,
+  { services, agoMs }: VipRelease,
 ): AddressDetails | undefined {
   const keptForMs = (range.pool.rules?.keepReleasedMs ?? 0) - agoMs;
   return keptForMs <= 0 || isWithheld
@@ -173,17 +173,20 @@ function keptStatus(
     : { state: 'kept', services, released: { agoMs, keptForMs } };
 }
 
-function figuresWith(unavailable: readonly UnavailableAddress[], { ledger }: PoolSources): PoolFigures {
+function countAllPools(unavailable: readonly UnavailableAddress[], { ledger }: PoolSources): CountsByPool {
   const byPool = Map.groupBy(unavailable, ({ position }) => position.range.pool);
   return new Map(
     ledger.pools.list.map((pool) => {
       const families = (['v4', 'v6'] as const).filter((family) => pool.sizes[family] > 0n);
-      return [pool.name, families.map((family) => figuresOf(pool, family, byPool.get(pool) ?? [], ledger))];
+      return [
+        pool.name,
+        families.map((family) => familyCountsOf(pool, family, byPool.get(pool) ?? [], ledger)),
+      ];
     }),
   );
 }
 
-function figuresOf(
+function familyCountsOf(
   pool: Pool,
   family: Family,
   unavailable: readonly UnavailableAddress[],

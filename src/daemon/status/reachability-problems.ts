@@ -4,7 +4,7 @@ import { segmentsOf } from '../../election/member-segments.ts';
 import type { Member } from '../../election/types.ts';
 import type { Failover } from '../../failover/failover.ts';
 import type { Nic } from '../../iface/host/nic-selection.ts';
-import { FREEZE_MS } from '../../iface/probing/path-check.ts';
+import { MAX_VM_FREEZE_MS } from '../../iface/probing/path-check.ts';
 import type { SilentPath } from '../../iface/probing/reachability.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { problem, problemList, truncateTexts } from '../messages/problem.ts';
@@ -35,7 +35,7 @@ function hostProbeProblems({ swim }: Election, { silent, nics }: ReachabilitySta
   const hasAddress = (member: Member, ip: Ip) =>
     addressesOf(member).includes(ip) || segmentsOf(member).some((segment) => segment.ip === ip);
   const reportable = silent.flatMap((path) => {
-    if (path.silentMs < FREEZE_MS) return [];
+    if (path.silentMs < MAX_VM_FREEZE_MS) return [];
     const member = [...swim.members().values()].find((each) => hasAddress(each, path.ip));
     const effect = path.users.map((user) => EFFECT_BY_FEATURE[user]).find((text) => text !== undefined);
     return effect === undefined && (member?.state ?? 'left') === 'left' ? [] : { ...path, member, effect };
@@ -55,7 +55,7 @@ function unconfirmedVipProblems({ ownership }: Election, { reports }: Reachabili
   return reports.flatMap(({ owner, segment, isAll, ips }) => {
     const owned = ownership.claims().ownedBy(owner).values();
     const vips = isAll
-      ? owned.filter((ip) => ownership.expectedOn(ip, owner).includes(segment))
+      ? owned.filter((ip) => ownership.answeringSubnets(ip, owner).includes(segment))
       : ips.values();
     const ip = vips.find((each) => ownership.silentVips.get(each) === undefined);
     if (ip === undefined) return [];

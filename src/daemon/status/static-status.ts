@@ -20,13 +20,13 @@ export type FailureOf = (name: string) => string | undefined;
 
 export function staticStatuses(
   configured: readonly StaticAddressConfig[] = [],
-  where: LocationSources,
+  sources: LocationSources,
   failureOf: FailureOf,
 ): readonly ServiceStatus[] {
   return configured.map(({ name, ips: addresses, check }) => {
     const failure = failureOf(name);
     const localFailure = check && failure && localFailureText(check.text, failure);
-    const locations = addresses.map((ip) => whereIs(ip, name as ServiceKey, where));
+    const locations = addresses.map((ip) => whereIs(ip, name as ServiceKey, sources));
     const reasons = locations.map((location) =>
       location.location === undefined ? location.reason : undefined,
     );
@@ -73,16 +73,16 @@ function checkStatus(
 /** Reports health checks that fail on some host. Skips VIPs without an owner, which are already reported as problems. */
 export function checkProblems(
   configured: readonly StaticAddressConfig[] = [],
-  where: LocationSources,
+  sources: LocationSources,
   failureOf: FailureOf,
   election: Election | undefined,
 ): readonly Problem[] {
   const problems = configured.flatMap((address) => {
     const { name, ips } = address;
-    const check = checkStatus(address, where.host, failureOf, election);
-    const text = check && checkFailure(check, where.host);
+    const check = checkStatus(address, sources.host, failureOf, election);
+    const text = check && checkFailure(check, sources.host);
     if (check === undefined || text === undefined) return [];
-    const locations = ips.map((ip) => whereIs(ip, name as ServiceKey, where));
+    const locations = ips.map((ip) => whereIs(ip, name as ServiceKey, sources));
     if (locations.every((location) => location.location === undefined && location.problem !== undefined))
       return [];
     // Report a failure on all hosts only if that is certain. Without gossip, the check may pass on a host that this one cannot see.
@@ -103,15 +103,15 @@ export function withoutStaticVips<Usage extends Pick<PoolUsage, 'blocked'>>(
 
 export function explainStatics(
   configured: readonly StaticAddressConfig[] = [],
-  where: LocationSources,
+  sources: LocationSources,
   failureOf: FailureOf,
   membersOf: (ip: Ip) => readonly MemberView[],
   election: Election | undefined,
 ): Explanation['services'] {
   return configured.flatMap((address) => {
     const members = address.ips.slice(0, 1).flatMap(membersOf);
-    const check = checkStatus(address, where.host, failureOf, election);
-    return staticStatuses([address], where, failureOf).map((status) => ({
+    const check = checkStatus(address, sources.host, failureOf, election);
+    return staticStatuses([address], sources, failureOf).map((status) => ({
       ...explainStatic(address, status, members),
       ...(check && { check }),
     }));

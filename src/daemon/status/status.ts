@@ -31,13 +31,13 @@ type AllocatorInfo = Pick<Kubernetes['allocator'], 'self' | 'holder'>;
 export function serviceStatuses(
   services: ReadonlyMap<ServiceKey, Service>,
   allocations: readonly Allocation[],
-  where: ServiceStatusSources,
+  sources: ServiceStatusSources,
   allocator: AllocatorInfo = { self: true, holder: undefined },
 ): readonly ServiceStatus[] {
   return allocations.flatMap((allocation) => {
     const service = services.get(allocation.service);
     if (service === undefined || allocation.kind === 'release') return [];
-    return [serviceStatus(service, allocation, where, allocator)];
+    return [serviceStatus(service, allocation, sources, allocator)];
   });
 }
 
@@ -74,7 +74,7 @@ export function countPending(
 function serviceStatus(
   service: Service,
   allocation: Exclude<Allocation, { kind: 'release' }>,
-  where: ServiceStatusSources,
+  sources: ServiceStatusSources,
   allocator: AllocatorInfo,
 ): ServiceStatus {
   const name = service.key;
@@ -97,7 +97,7 @@ function serviceStatus(
       reason: allocation.lease === undefined ? 'probing whether the address is in use' : allocation.explain,
     };
   }
-  const locations = vips.map((ip) => whereIs(ip, service.key, where));
+  const locations = vips.map((ip) => whereIs(ip, service.key, sources));
   const reasons = locations.map((location) =>
     location.location === undefined ? location.reason : undefined,
   );
@@ -106,7 +106,7 @@ function serviceStatus(
     const finalizer = service.deleting ? finalizerMessage(service) : undefined;
     const note = allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined);
     const remark = joinReasons([note, finalizer?.reason]);
-    const unserved = withoutEndpoints(service.key, vips, where.endpoints);
+    const unserved = withoutEndpoints(service.key, vips, sources.endpoints);
     const remarks = vips.map((ip, index) =>
       joinReasons([
         index === 0 ? remark : undefined,
@@ -119,7 +119,7 @@ function serviceStatus(
   // Check the Service's actual status: the allocation assumes that a write in flight succeeds, but the API server may reject it.
   const addresses = statusAddresses(service);
   const isWritten = allocation.kind === 'settled' && vips.every((ip) => addresses.includes(ip));
-  const error = where.unwritten?.get(service.key);
+  const error = sources.unwritten?.get(service.key);
   const writeStatus =
     error === undefined ? 'its status is being written' : `its status cannot be written: ${error}`;
   const state = served.length > 0 ? 'partial' : 'allocated';
@@ -154,39 +154,39 @@ export function statusAddresses(service: Service): readonly Ip[] {
 
 export type ProblemSources = {
   /** Problems of NICs. They come first, because they may cause other problems. */
-  readonly nics?: readonly Problem[];
+  readonly nicProblems?: readonly Problem[];
   readonly kubernetes: Kubernetes;
   /** True if a cluster is configured, but the API server has not listed the Services within `STARTUP_GRACE_MS` of startup. */
-  readonly awaitsList?: boolean;
+  readonly awaitsServiceList?: boolean;
   readonly unwritten: readonly UnwrittenStatus[];
   /** Services whose status another controller has changed recently. */
-  readonly overwritten: readonly ServiceKey[];
+  readonly overwrittenServices: readonly ServiceKey[];
   readonly unservedServices?: readonly UnservedService[];
   /** What is wrong with this host's Node; undefined if nothing is. */
-  readonly node?: string | undefined;
+  readonly nodeProblem?: string | undefined;
   readonly pools: readonly PoolUsage[];
   readonly services: readonly ServiceStatus[];
   /** VIPs that no host answers for. */
-  readonly silent: readonly UnservedVip[];
+  readonly unservedVips: readonly UnservedVip[];
   readonly addresses: readonly AddressStatus[];
   readonly virtual?: RoutedLinkStatus;
   readonly sysctls: readonly SysctlState[];
   readonly config: StatusDocument['config'];
   readonly hostName: string;
   readonly election: ElectionStatus | undefined;
-  readonly hostAddresses?: readonly Problem[];
-  readonly routers?: readonly Problem[];
+  readonly hostAddressProblems?: readonly Problem[];
+  readonly bgpProblems?: readonly Problem[];
   /** Whether an operator has drained this host. Used only without gossip; with gossip, `election.drained` says so. */
   readonly isDrained?: boolean;
   /** Configuration warnings and the controllers' problems. */
-  readonly others?: readonly Problem[];
+  readonly otherProblems?: readonly Problem[];
 };
 
 /** Collects all problems: errors before warnings, causes before their effects. Long lists are truncated and end with a count. */
 export function findProblems(sources: ProblemSources): readonly Problem[] {
   const { kubernetes, config, election } = sources;
   const problems = [
-    ...(sources.nics ?? []),
+    ...(sources.nicProblems ?? []),
     ...problemList(config.reloadProblems, (text) =>
       problem('reload-refused', `the last reload was refused: ${text}`),
     ),
@@ -196,12 +196,12 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
       error === undefined ? [] : [problem('sysctl', error, { key })],
     ),
     ...addressProblems(sources),
-    ...(sources.hostAddresses ?? []),
-    ...(sources.routers ?? []),
+    ...(sources.hostAddressProblems ?? []),
+    ...(sources.bgpProblems ?? []),
     ...electionProblems({ ...sources, allocator: kubernetes.allocator }),
     ...(sources.isDrained === true && election === undefined ? [DRAINED] : []),
     ...serviceProblems(sources),
-    ...(sources.others ?? []),
+    ...(sources.otherProblems ?? []),
   ];
   return [
     ...problems.filter(({ severity }) => severity === 'error'),
@@ -210,14 +210,14 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
 }
 
 function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
-  const { kubernetes, node } = sources;
+  const { kubernetes, nodeProblem } = sources;
   const { server = '', fromCache, reflectors, token, certificate, allocator } = kubernetes;
   const kind = kubernetes.reachable ? 'api-refuses' : 'api-unreachable';
   // While the API server is unreachable, every request fails, so report only that cause.
   const isUnreachable = !kubernetes.reachable && kubernetes.error !== undefined;
   const leaseError = isUnreachable ? undefined : allocator.error;
   const errors = apiErrors(kubernetes);
-  const isAwaitingList = sources.awaitsList === true && errors.length === 0 && !fromCache;
+  const isAwaitingList = sources.awaitsServiceList === true && errors.length === 0 && !fromCache;
   return [
     ...errors.map((error) => problem(kind, `Kubernetes API: ${error}`, { server })),
     ...(fromCache ? [problem('services-cached', CACHED_TEXT)] : []),
@@ -230,8 +230,8 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
       problem('status-unwritten', `the status of ${service} is not written yet: ${error}`, { service }),
     ),
     ...kubernetes.unwritten.map((text) => problem('unwritten-elsewhere', text)),
-    ...(node === undefined ? [] : [problem('node-problem', node)]),
-    ...problemList(sources.overwritten, (service) => {
+    ...(nodeProblem === undefined ? [] : [problem('node-problem', nodeProblem)]),
+    ...problemList(sources.overwrittenServices, (service) => {
       const text = `another controller writes the status of ${service}. ${OTHER_CONTROLLER_REMEDY}`;
       return problem('status-overwritten', text, { service });
     }),
@@ -274,10 +274,10 @@ function addressProblems({ addresses, election }: ProblemSources): readonly Prob
 }
 
 function serviceProblems(sources: ProblemSources): readonly Problem[] {
-  const { services, unservedServices = [], silent, pools } = sources;
+  const { services, unservedServices = [], unservedVips, pools } = sources;
   const refusedServices = services.filter(({ state }) => state === 'refused');
   const isUnreported = ({ ip, reason }: UnservedService) =>
-    !silent.some((one) => one.ip === ip && one.reason === reason);
+    !unservedVips.some((one) => one.ip === ip && one.reason === reason);
   return [
     ...problemList(refusedServices, ({ name, reason = '' }) =>
       problem('service-refused', `${name} has no VIP: ${reason}`, { service: name }),
@@ -287,7 +287,7 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
     ),
     ...UNSERVED_PREFIXES.flatMap(([code, prefixFor]) =>
       problemList(
-        silent.filter((each) => each.problem === code),
+        unservedVips.filter((each) => each.problem === code),
         ({ ip, reason }) => problem(code, `${prefixFor(ip)}: ${reason}`, { address: ip }),
       ),
     ),

@@ -67,7 +67,7 @@ export type LocationSources = {
     | undefined;
   readonly unserved: readonly UnservedService[];
   /** Returns which host serves a VIP from a pool with `addresses = ["host"]`, where the VIP is a host's own address. */
-  readonly ofHost?: ((ip: Ip, service: ServiceKey) => VipLocation | undefined) | undefined;
+  readonly locateHostVip?: ((ip: Ip, service: ServiceKey) => VipLocation | undefined) | undefined;
   /** The endpoints that decide whether lbd advertises a VIP. Undefined without `[bgp]`: other programs advertise regardless of them. */
   readonly bgp?: EndpointState | undefined;
   /** Why no BGP peer gets the VIP's route from this host. Undefined if other programs may advertise it. */
@@ -91,8 +91,8 @@ export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): 
   const unservedService = sources.unserved.find((one) => one.ip === ip && one.key === service);
   if (unservedService?.lacksNodeName) return { reason: unservedService.reason, lacksNodeName: true };
   if (unservedService !== undefined) return { reason: unservedService.reason, isForOthers: true };
-  const ofHost = sources.ofHost?.(ip, service);
-  if (ofHost !== undefined) return ofHost;
+  const locateHostVip = sources.locateHostVip?.(ip, service);
+  if (locateHostVip !== undefined) return locateHostVip;
   const result = whereIsAddress(ip, sources);
   const isUnowned =
     result.location === undefined &&
@@ -194,12 +194,12 @@ function isUnplaced({ placement, others }: PlannedVip): boolean {
 /** The VIPs that no host can serve now, for Events and metrics. Omits elected layer 2 VIPs: see `unplacedLayer2Vips()`. */
 export function unplacedVips(
   plan: VipPlan | undefined,
-  virtual: { readonly present: () => ReadonlySet<Ip> },
+  virtual: { readonly presentVips: () => ReadonlySet<Ip> },
   bgp: LocationSources['bgp'],
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
   // A VIP with the placement `kept` is not added anywhere, but is still served if this host already has it.
-  const stays = ({ ip, placement }: PlannedVip) => placement === 'kept' && virtual.present().has(ip);
+  const stays = ({ ip, placement }: PlannedVip) => placement === 'kept' && virtual.presentVips().has(ip);
   const isInOutage = (address: PlannedVip) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
   const unplaced = plan.addresses

@@ -12,7 +12,7 @@ import type { DetectorTiming } from './detector-timing.ts';
 /** Minimum interval between full state exchanges with a peer that disagrees on which VIPs this host owns. */
 const MIN_EXCHANGE_INTERVAL_MS = 100;
 
-export class Confirmation {
+export class ClaimConfirmation {
   readonly #timing: DetectorTiming;
   #isPending = false;
   #startedAt: Instant = NEVER;
@@ -44,7 +44,7 @@ export class Confirmation {
   }
 
   /** Whether heartbeat `seq` was sent since the last `start()`. */
-  covers(seq: number): boolean {
+  isSentSinceStart(seq: number): boolean {
     return seq >= this.#firstSeq;
   }
 

@@ -9,7 +9,7 @@ import type { ElectionSettings } from '../settings.ts';
  *                        └ probes ──┴ isolated
  *
  * A direct round is PROBES_PER_ROUND urgent heartbeats (which request a reply), every `inquiryEveryMs`. An indirect round adds TCP
- * and `indirect` relays. On a silent segment, this host also sends `SEGMENT_PROBES` urgent heartbeats to other members, and probes the
+ * and `indirect` relays. On a silent segment, this host also sends `ISOLATION_PROBES` urgent heartbeats to other members, and probes the
  * gateways.
  *
  * With packet loss p, a probe or its reply is lost with a = 1 - (1-p)^2, and a relayed one with b = 1 - (1-p)^4. With m missed
@@ -36,11 +36,11 @@ export type DetectorTiming = {
   /** How long a neighbour must keep reporting that it is isolated before it counts as failed. Our reply may be about to reach it. */
   readonly isolatedGraceMs: number;
   readonly stallMs: number;
-  readonly indirect: number;
+  readonly relayCount: number;
 };
 
 export const PROBES_PER_ROUND = 2;
-export const SEGMENT_PROBES = 3;
+export const ISOLATION_PROBES = 3;
 /** Minimum number of probe rounds before a host counts as isolated, even if timers are late. */
 export const MIN_ISOLATION_ROUNDS = 2;
 
@@ -75,6 +75,6 @@ export function detectorTiming(settings: ElectionSettings): DetectorTiming {
     firstPeerTimeoutMs: Math.max(settings.settleMs, detectionMs(settings)),
     isolatedGraceMs: 2 * heartbeatMs,
     stallMs: settings.overrunMs,
-    indirect: settings.indirect,
+    relayCount: settings.indirect,
   };
 }

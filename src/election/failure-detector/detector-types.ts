@@ -7,7 +7,7 @@ import type { ElectionSettings } from '../settings.ts';
 import type { MemberFailure, MemberName, PulseKey, SegmentKey } from '../types.ts';
 
 /** 32-bit hashes of sets of VIP claims, each computed in O(1). Heartbeats carry them, so that neighbours notice disagreements. */
-export type Digests = {
+export type ClaimDigests = {
   /** The hash of this host's own VIP claims. */
   readonly own: () => number;
   /** The hash of all VIP claims known here. */
@@ -22,7 +22,7 @@ export type DetectorOptions = {
   readonly random: Random;
   /** The failure detector appends its I/O requests here, and the caller removes and performs them. */
   readonly out: Effect[];
-  readonly digests: Digests;
+  readonly digests: ClaimDigests;
   /** How long this host's VIPs stay in the kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: (now: Instant) => number | undefined;
   /** The address lifetime (`valid_lft`) with which this host adds its VIPs, as gossiped; 0 is permanent. */

@@ -51,7 +51,7 @@ export class FailureDetector {
   #releasesVips: boolean;
   /** When the last round of heartbeats was sent or due; NEVER while this host has no subnet. */
   #tickedAt: Instant = NEVER;
-  #measuredAt: Instant = instant(0);
+  #rttMeasuredAt: Instant = instant(0);
   /** When our next pulse (liveness) packet is due; undefined if we send none. Unlike heartbeats, they keep their rate when idle. */
   #pulseDueAt: Instant | undefined;
   /** The time of the last event that the failure detector handled. */
@@ -110,14 +110,14 @@ export class FailureDetector {
 
   /** Updates each subnet's neighbours after the members in `names` changed. A name that is not in `members` is forgotten. */
   membersChanged(names: Iterable<MemberName>, members: ReadonlyMap<MemberName, Member>, now: Instant): void {
-    const touched = new Set<SegmentDetector>();
+    const changedDetectors = new Set<SegmentDetector>();
     for (const name of names) {
       if (name === this.#context.heartbeatSender.name) continue;
       const member = members.get(name);
       for (const { own, detector } of this.#segmentList)
-        if (updateRing(detector, own, name, member)) touched.add(detector);
+        if (updateRing(detector, own, name, member)) changedDetectors.add(detector);
     }
-    for (const detector of touched) detector.syncSessions(now);
+    for (const detector of changedDetectors) detector.syncSessions(now);
   }
 
   /** Handles a heartbeat that arrived at our IP in the subnet `segment`. `connection` is the TCP connection; undefined for UDP. */
@@ -209,7 +209,7 @@ export class FailureDetector {
   }
 
   /** Call after sending ARP or NDP probes for a failover. Checks that our packets get through, or no reply would prove nothing. */
-  failoverProbed(now: Instant): void {
+  checkTwoWayForFailover(now: Instant): void {
     if (this.#context.hasPendingFailover())
       for (const { detector } of this.#segmentList) detector.checkTwoWay(now);
   }
@@ -227,8 +227,8 @@ export class FailureDetector {
 
   #tick(now: Instant): void {
     const { heartbeatMs } = this.#settings;
-    const measuresRtt = now >= after(this.#measuredAt, RTT_INTERVALS * heartbeatMs);
-    if (measuresRtt) this.#measuredAt = now;
+    const measuresRtt = now >= after(this.#rttMeasuredAt, RTT_INTERVALS * heartbeatMs);
+    if (measuresRtt) this.#rttMeasuredAt = now;
     for (const { detector } of this.#segmentList) detector.tick(measuresRtt, now);
     const due = after(this.#tickedAt, heartbeatMs);
     this.#tickedAt = after(due, heartbeatMs) > now ? due : now;

@@ -3,7 +3,7 @@ import type { Effect } from '../effects.ts';
 import type { Endpoint, MemberName, PulseKey, SegmentKey } from '../types.ts';
 import { type AdvertisedLifetime, isAsAdvertised } from '../wire/lifetime.ts';
 import type { Heartbeat, PingRequest } from '../wire/message.ts';
-import type { DetectorOptions, Digests } from './detector-types.ts';
+import type { ClaimDigests, DetectorOptions } from './detector-types.ts';
 
 /** The first sequence number of the failure detector's ping-requests. It is above all of SWIM's, so that acks are unambiguous. */
 export const FIRST_PING_SEQ = 2 ** 40;
@@ -12,7 +12,7 @@ export const FIRST_PING_SEQ = 2 ** 40;
 export class HeartbeatSender {
   readonly name: MemberName;
   readonly #out: Effect[];
-  readonly #digests: Digests;
+  readonly #digests: ClaimDigests;
   readonly #lifetimeLeftMs: DetectorOptions['lifetimeLeftMs'];
   readonly #lifetimeMs: () => number;
   readonly #incarnation: () => number;
@@ -79,13 +79,13 @@ export class HeartbeatSender {
     return leftMs === 0 ? undefined : after(now, leftMs ?? NEVER);
   }
 
-  /** Builds the next heartbeat to `peer`. `peerSeq`, `gapMs` and `theirDigest` describe the peer's last heartbeat to this host. */
+  /** Builds the next heartbeat to `peer`. `peerSeq`, `gapMs` and `peerClaimsDigest` describe the peer's last heartbeat to this host. */
   build(
     segment: SegmentKey,
     peer: MemberName,
     peerSeq: number,
     gapMs: number,
-    theirDigest: number | undefined,
+    peerClaimsDigest: number | undefined,
     urgent: boolean,
     isolated: boolean,
     now: Instant,
@@ -105,7 +105,7 @@ export class HeartbeatSender {
       gapMs,
       urgent,
       isolated,
-      claimsMatch: theirDigest !== undefined && this.#digests.of(peer) === theirDigest,
+      claimsMatch: peerClaimsDigest !== undefined && this.#digests.of(peer) === peerClaimsDigest,
       ownDigest: this.#digests.own(),
       tableDigest: this.#digests.table(),
       lifetimeLeftMs: this.#lifetimeLeftMs(now),

@@ -23,13 +23,13 @@ export class Isolation {
   #hadPeers = false;
   #isIsolated = false;
   /** Since when this host has waited for its first peer in the subnet. Stays set if the wait times out and ends in isolation. */
-  #expectedSince: Instant | undefined;
+  #awaitingPeerSince: Instant | undefined;
   #gatewayProbeAt: Instant = NEVER;
   #probeAt: Instant = NEVER;
   #probeRounds = 0;
   /** Whether this host has delayed declaring itself isolated because its timer fired late. It does so once per silence. */
   #wasPostponed = false;
-  #seekAt: Instant = NEVER;
+  #extraProbeAt: Instant = NEVER;
 
   constructor(timing: DetectorTiming, now: Instant) {
     this.#timing = timing;
@@ -43,7 +43,7 @@ export class Isolation {
 
   /** Whether peers are expected, but no packet has arrived yet. */
   get isAwaitingFirstPeer(): boolean {
-    return this.#expectedSince !== undefined;
+    return this.#awaitingPeerSince !== undefined;
   }
 
   get hadPeers(): boolean {
@@ -59,7 +59,7 @@ export class Isolation {
     const silentMs = this.#silentSince === undefined ? Number.POSITIVE_INFINITY : now - this.#silentSince;
     this.#lastSeenAt = now;
     this.#silentSince = now;
-    this.#expectedSince = undefined;
+    this.#awaitingPeerSince = undefined;
     if (isFromPeer) this.#hadPeers = true;
     if (this.#probeRounds > 0) this.#stopProbing();
     if (!this.#isIsolated) return undefined;
@@ -76,7 +76,7 @@ export class Isolation {
 
   /** Starts waiting for a first peer. This host probes its gateways until a packet arrives or `firstPeerTimeoutMs` has passed. */
   expectPeers(now: Instant): void {
-    this.#expectedSince = now;
+    this.#awaitingPeerSince = now;
     this.#gatewayProbeAt = now;
   }
 
@@ -89,27 +89,27 @@ export class Isolation {
 
   /** Call when the last peer has left the subnet. From now on, receiving nothing does not mean isolation. */
   lastPeerLeft(): void {
-    this.#expectedSince = undefined;
+    this.#awaitingPeerSince = undefined;
     this.#hadPeers = false;
     this.#isIsolated = false;
   }
 
   /** Schedules one extra round of probes for peers (`probe-lost`) at `at`, if this host is still isolated then. */
-  seekAt(at: Instant): void {
-    this.#seekAt = at;
+  scheduleExtraProbe(at: Instant): void {
+    this.#extraProbeAt = at;
   }
 
   /** Returns which probes are due, or `isolated` once when the isolation begins. */
   advance(now: Instant): 'probe-all' | 'isolated' | 'probe-lost' | 'probe-gateways' | undefined {
     if (this.#isIsolated) {
-      if (now < this.#seekAt) return undefined;
-      this.#seekAt = NEVER;
+      if (now < this.#extraProbeAt) return undefined;
+      this.#extraProbeAt = NEVER;
       return 'probe-lost';
     }
-    if (this.#expectedSince !== undefined) {
+    if (this.#awaitingPeerSince !== undefined) {
       if (now < this.#gatewayProbeAt) return undefined;
       this.#gatewayProbeAt = after(now, GATEWAY_PROBE_INTERVAL_MS);
-      if (now - this.#expectedSince < this.#timing.firstPeerTimeoutMs) return 'probe-gateways';
+      if (now - this.#awaitingPeerSince < this.#timing.firstPeerTimeoutMs) return 'probe-gateways';
       this.enterIsolation();
       return 'isolated';
     }
@@ -132,12 +132,12 @@ export class Isolation {
 
   /** Like `deadline()`, but NEVER unless this host is already probing for isolation or waiting for its first peer. */
   get probingDeadline(): Instant {
-    return this.#probeRounds === 0 && this.#expectedSince === undefined ? NEVER : this.deadline();
+    return this.#probeRounds === 0 && this.#awaitingPeerSince === undefined ? NEVER : this.deadline();
   }
 
   deadline(): Instant {
-    if (this.#isIsolated) return this.#seekAt;
-    if (this.#expectedSince !== undefined) return this.#gatewayProbeAt;
+    if (this.#isIsolated) return this.#extraProbeAt;
+    if (this.#awaitingPeerSince !== undefined) return this.#gatewayProbeAt;
     if (!this.#hadPeers) return NEVER;
     if (this.#probeRounds === 0) return after(this.#lastSeenAt, this.#timing.isolationProbeAfterMs);
     return this.#probeRounds >= MIN_ISOLATION_ROUNDS

@@ -1,7 +1,7 @@
 import { assert } from '../../lib/assert.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { MemberFailure, PulseKey, SegmentKey } from '../types.ts';
-import { type AdvertisedLifetime, lifetimeEndBy } from '../wire/lifetime.ts';
+import { type AdvertisedLifetime, predictedExpiry } from '../wire/lifetime.ts';
 import type { Farewell } from '../wire/message.ts';
 import type { PeerView } from './detector-types.ts';
 import type { RingMember } from './ring.ts';
@@ -21,7 +21,7 @@ export type SessionPhase = 'quiet' | 'probing' | 'probing-indirectly' | 'failed'
  *   closed ──open──► opening ──opened──► open ──fin, rst──► verifying ──opened, or it answers──► open, closed
  *     ▲ ◄──────────────┘ failed                                 └──refused, or VERIFY_TIMEOUT_MS──► failed
  */
-export type Connection = 'closed' | 'opening' | 'open' | 'verifying';
+export type WatchState = 'closed' | 'opening' | 'open' | 'verifying';
 
 /** The longest wait for a neighbour that announced a restart. Then it is probed, and can be declared failed as usual. */
 const MAX_RESTART_MS = 300;
@@ -39,7 +39,7 @@ export class NeighbourSession {
   lastSeenAt: Instant;
   udpSeenAt: Instant;
   /** When the neighbour's last direct packet arrived. `#widestGapMs` is the longest gap between its packets since its last heartbeat. */
-  #directAt: Instant;
+  #directPacketAt: Instant;
   #widestGapMs = 0;
   /** When to probe the neighbour next; NEVER while it is healthy (`quiet`). */
   probeAt: Instant = NEVER;
@@ -53,17 +53,17 @@ export class NeighbourSession {
   /** The sequence numbers of the last heartbeat sent to the neighbour, and of the last one that it acknowledged. */
   #sentSeq = 0;
   ackedSeq = 0;
-  /** Two heartbeats sent to the neighbour at least `maxDelayMs` apart. `isLate()` expects the older one to have arrived. */
+  /** Two heartbeats sent to the neighbour at least `maxDelayMs` apart. `isHeartbeatDelayed()` expects the older one to have arrived. */
   #recentHeartbeat: SentHeartbeat;
   #olderHeartbeat: SentHeartbeat;
   readonly #maxDelayMs: number;
-  theirDigest: number | undefined;
+  peerClaimsDigest: number | undefined;
   /** The hash of all VIP claims that the neighbour knows, from its last heartbeat. */
-  theirTableDigest: number | undefined;
+  peerTableDigest: number | undefined;
   #advertisedLifetime: AdvertisedLifetime;
   /** Whether the neighbour keeps renewing the kernel lifetime of VIPs. False if it has none, or has announced its exit. */
   #isRenewing = false;
-  /** When the neighbour's last direct packet arrived. Unlike `#directAt`, a stall of this host does not reset it. */
+  /** When the neighbour's last direct packet arrived. Unlike `#directPacketAt`, a stall of this host does not reset it. */
   #lastPacketAt: Instant;
   isolatedSince: Instant | undefined;
 
@@ -72,7 +72,7 @@ export class NeighbourSession {
   urgentAt: Instant;
   rttMs: number | undefined;
 
-  connection: Connection = 'closed';
+  connection: WatchState = 'closed';
   openAt: Instant;
   verifyUntil: Instant = NEVER;
   verifySeq = 0;
@@ -84,7 +84,7 @@ export class NeighbourSession {
   /** When to request the neighbour's key for pulse (liveness) packets again, while none of its pulse packets arrive. */
   requestKeyAt: Instant;
   /** Whether the neighbour's pulse (liveness) packets arrive. If so, no timer is needed: the native addon reports when they stop. */
-  isPulsing = false;
+  receivesPulses = false;
 
   failure: MemberFailure | undefined;
   vouchedAt: Instant | undefined;
@@ -99,7 +99,7 @@ export class NeighbourSession {
     this.incarnation = member.incarnation;
     this.lastSeenAt = now;
     this.udpSeenAt = now;
-    this.#directAt = now;
+    this.#directPacketAt = now;
     this.#lastPacketAt = now;
     this.#advertisedLifetime = { endsAt: NEVER, at: now };
     this.urgentAt = now;
@@ -111,7 +111,7 @@ export class NeighbourSession {
   /** When the neighbour's VIPs expire in its kernel, assuming that it renewed them on schedule until its last packet. */
   get lifetimeEndsAt(): Instant {
     if (!this.#isRenewing) return this.#advertisedLifetime.endsAt;
-    return lifetimeEndBy(this.#lastPacketAt, this.#advertisedLifetime, this.member.lifetimeMs);
+    return predictedExpiry(this.#lastPacketAt, this.#advertisedLifetime, this.member.lifetimeMs);
   }
 
   /** Records how long the neighbour's VIPs stay in its kernel without renewal. Undefined is permanent; 0 means that it has none. */
@@ -124,7 +124,7 @@ export class NeighbourSession {
   isIdle(now: Instant): boolean {
     const { hasHeartbeat, phase, restartUntil, connection, member, tcpUntil } = this;
     const isHealthy = hasHeartbeat && member.isAlive && phase === 'quiet' && restartUntil === undefined;
-    return isHealthy && this.isPulsing && connection !== 'verifying' && now >= tcpUntil;
+    return isHealthy && this.receivesPulses && connection !== 'verifying' && now >= tcpUntil;
   }
 
   /** When to open the TCP connection to the neighbour; NEVER if there is one, or if the neighbour is unresponsive. */
@@ -148,7 +148,7 @@ export class NeighbourSession {
    * Whether a received heartbeat was delayed in the network, and so does not prove that its sender is alive. It was if `ackSeq` is
    * below a heartbeat of ours that must have arrived by now. 0 is never late: it comes from a new process or neighbour.
    */
-  isLate(ackSeq: number, now: Instant): boolean {
+  isHeartbeatDelayed(ackSeq: number, now: Instant): boolean {
     const { seq } =
       now - this.#recentHeartbeat.at >= this.#maxDelayMs ? this.#recentHeartbeat : this.#olderHeartbeat;
     return ackSeq > 0 && ackSeq < seq;
@@ -161,9 +161,9 @@ export class NeighbourSession {
 
   /** Records a packet that came directly from the neighbour. */
   recordPacket(now: Instant): void {
-    const gapMs = now - this.#directAt;
+    const gapMs = now - this.#directPacketAt;
     if (gapMs > this.#widestGapMs) this.#widestGapMs = gapMs;
-    this.#directAt = now;
+    this.#directPacketAt = now;
     this.#lastPacketAt = now;
     this.lastSeenAt = now;
     this.member.lastSeenAt = now;
@@ -177,10 +177,10 @@ export class NeighbourSession {
       this.udpSeenAt = at;
       this.udpLost = false;
     }
-    if (at <= this.#directAt) return 0;
-    const silentMs = Math.min(gapMs, at - this.#directAt);
+    if (at <= this.#directPacketAt) return 0;
+    const silentMs = Math.min(gapMs, at - this.#directPacketAt);
     if (silentMs > this.#widestGapMs) this.#widestGapMs = silentMs;
-    this.#directAt = at;
+    this.#directPacketAt = at;
     this.recordPacket(at);
     return silentMs;
   }
@@ -214,7 +214,7 @@ export class NeighbourSession {
 
   /** Call after this host has stalled. Restarts the timeouts, because the missing packets are not the neighbour's fault. */
   resumed(now: Instant): void {
-    this.#directAt = now;
+    this.#directPacketAt = now;
     this.udpSeenAt = now;
     this.isolatedSince = undefined;
     if (this.phase !== 'failed') this.stopProbing(now);
@@ -236,7 +236,7 @@ export class NeighbourSession {
   /** When this neighbour next needs a probe or a TCP connection attempt. Probing starts after `directProbeAfterMs` of silence. */
   deadline(directProbeAfterMs: number): Instant {
     let at = earliest(this.verifyUntil, this.connectAt);
-    if (this.phase === 'quiet' && this.isPulsing && this.restartUntil === undefined) return at;
+    if (this.phase === 'quiet' && this.receivesPulses && this.restartUntil === undefined) return at;
     if (this.phase !== 'quiet') at = this.probeAt < at ? this.probeAt : at;
     else if (this.restartUntil !== undefined) at = this.restartUntil < at ? this.restartUntil : at;
     else if (this.hasHeartbeat) {

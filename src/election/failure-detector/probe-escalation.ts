@@ -2,7 +2,7 @@ import type { Random } from '../../lib/prng.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../types.ts';
 import type { Heartbeat } from '../wire/message.ts';
-import { PROBES_PER_ROUND, SEGMENT_PROBES } from './detector-timing.ts';
+import { ISOLATION_PROBES, PROBES_PER_ROUND } from './detector-timing.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
 import type { Isolation } from './isolation.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
@@ -59,7 +59,7 @@ export class ProbeEscalation {
       session.urgentAt = now;
     }
     this.#heartbeatSender.send(member.to, this.#key, message);
-    if (!session.isPulsing && now >= session.requestKeyAt) {
+    if (!session.receivesPulses && now >= session.requestKeyAt) {
       session.requestKeyAt = after(now, KEY_REQUEST_INTERVAL_MS);
       this.#heartbeatSender.sendPulseKey(member.to, this.#key, true);
     }
@@ -118,7 +118,7 @@ export class ProbeEscalation {
   }
 
   /** Probes the gateways and members other than the unresponsive neighbour. A reply proves that this host can send and receive. */
-  probeWitnesses(
+  probeOtherMachines(
     session: NeighbourSession | undefined,
     sessions: readonly NeighbourSession[],
     now: Instant,
@@ -132,9 +132,9 @@ export class ProbeEscalation {
   probeAll(sessions: readonly NeighbourSession[], now: Instant): void {
     for (const session of sessions)
       if (session.phase === 'quiet' || session.phase === 'failed') this.send(session, true, now);
-    if (this.#ring.size > sessions.length) this.probeRandomMembers(SEGMENT_PROBES, sessions, now);
+    if (this.#ring.size > sessions.length) this.probeRandomMembers(ISOLATION_PROBES, sessions, now);
     else {
-      for (let sent = 0; sent < SEGMENT_PROBES; sent++) {
+      for (let sent = 0; sent < ISOLATION_PROBES; sent++) {
         const session = sessions[sent % sessions.length];
         if (session !== undefined) this.send(session, true, now);
       }
@@ -191,19 +191,28 @@ export class ProbeEscalation {
   }
 
   #heartbeatFor(session: NeighbourSession, urgent: boolean, now: Instant): Heartbeat {
-    const { member, peerSeq, gapMs, theirDigest } = session;
-    return this.#buildHeartbeat(member.name, peerSeq, gapMs, theirDigest, urgent, now);
+    const { member, peerSeq, gapMs, peerClaimsDigest } = session;
+    return this.#buildHeartbeat(member.name, peerSeq, gapMs, peerClaimsDigest, urgent, now);
   }
 
   #buildHeartbeat(
     peer: MemberName,
     peerSeq: number,
     gapMs: number,
-    theirDigest: number | undefined,
+    peerClaimsDigest: number | undefined,
     urgent: boolean,
     now: Instant,
   ): Heartbeat {
     const isolated = this.#isolation.isIsolated && this.#releasesVips();
-    return this.#heartbeatSender.build(this.#key, peer, peerSeq, gapMs, theirDigest, urgent, isolated, now);
+    return this.#heartbeatSender.build(
+      this.#key,
+      peer,
+      peerSeq,
+      gapMs,
+      peerClaimsDigest,
+      urgent,
+      isolated,
+      now,
+    );
   }
 }

@@ -27,8 +27,8 @@ export type RingMember = RingUpdate & {
 };
 
 /** On each side of the ring, how many suspect or failed members this host monitors besides the nearest healthy one. */
-const MAX_SKIPPED = 2;
-export const MAX_NEIGHBOURS = 2 * (MAX_SKIPPED + 1);
+const MAX_UNHEALTHY_PER_SIDE = 2;
+export const MAX_NEIGHBOURS = 2 * (MAX_UNHEALTHY_PER_SIDE + 1);
 
 export class Ring {
   readonly #segment: SegmentKey;
@@ -79,7 +79,7 @@ export class Ring {
     return true;
   }
 
-  /** The members to monitor: on each side of the ring, the nearest healthy one and up to `MAX_SKIPPED` unhealthy ones before it. */
+  /** The members to monitor: on each side of the ring, the nearest healthy one and up to `MAX_UNHEALTHY_PER_SIDE` unhealthy ones before it. */
   neighbours(): readonly RingMember[] {
     const found: RingMember[] = [];
     const start = this.#indexOf(this.#self);
@@ -115,7 +115,7 @@ export class Ring {
       const member = this.#order[(((start + walked * step) % length) + length) % length];
       if (member === undefined) return;
       const isHealthy = member.isAlive && !member.hasFailed;
-      if ((walked < MAX_SKIPPED || isHealthy) && !found.includes(member)) found.push(member);
+      if ((walked < MAX_UNHEALTHY_PER_SIDE || isHealthy) && !found.includes(member)) found.push(member);
       if (isHealthy) return;
     }
   }

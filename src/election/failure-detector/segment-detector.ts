@@ -26,11 +26,11 @@ import { SegmentHealth } from './segment-health.ts';
 import { WatchConnections } from './watch-connections.ts';
 
 /** Delay before opening the TCP connection to a new neighbour, because membership changes may replace that neighbour soon. */
-const OPEN_DELAY_MS = 200;
+const CONNECT_DELAY_MS = 200;
 /** After a neighbour has probed this host over TCP, it gets our heartbeats over TCP as well as UDP for this long. */
-const TCP_HOLD_MS = 5_000;
+const TCP_HEARTBEATS_FOR_MS = 5_000;
 /** How often a failed neighbour is probed. */
-const RECHECK_MS = 1_000;
+const FAILED_PROBE_INTERVAL_MS = 1_000;
 export const VOUCH_INTERVAL_MS = 100;
 /** If packets arrive but this many of our heartbeats get no acknowledgement, our packets are probably being lost. */
 const MAX_UNACKED_HEARTBEATS = 20;
@@ -74,13 +74,13 @@ export class SegmentDetector {
       now,
     );
     const { isolation } = this.#segmentHealth;
-    const { indirect } = context.timing;
+    const { relayCount } = context.timing;
     this.#probeEscalation = new ProbeEscalation({
       ...context,
       key,
       ring: this.ring,
       isolation,
-      relayCount: indirect,
+      relayCount,
     });
   }
 
@@ -115,21 +115,25 @@ export class SegmentDetector {
 
   /** Whether heartbeats can slow down: every neighbour's pulse (liveness) packets arrive, and a heartbeat would carry nothing new. */
   isIdle(now: Instant): boolean {
-    if (!this.isConfirmed || this.#context.hasPendingFailover() || this.#segmentHealth.twoWayCheck.isWaiting)
+    if (
+      !this.isConfirmed ||
+      this.#context.hasPendingFailover() ||
+      this.#segmentHealth.twoWayCheck.isAwaitingAck
+    )
       return false;
     for (const session of this.#sessions)
       if (!session.isIdle(now) || !this.#isUpToDate(session, now)) return false;
     return true;
   }
 
-  get #isPulsing(): boolean {
-    return this.#sessions.some(({ isPulsing }) => isPulsing);
+  get #receivesPulses(): boolean {
+    return this.#sessions.some(({ receivesPulses }) => receivesPulses);
   }
 
-  #isUpToDate({ ackedSeq, theirTableDigest }: NeighbourSession, now: Instant): boolean {
+  #isUpToDate({ ackedSeq, peerTableDigest }: NeighbourSession, now: Instant): boolean {
     return (
       this.#heartbeatSender.hasAdvertised(ackedSeq, now) &&
-      theirTableDigest === this.#heartbeatSender.tableDigest
+      peerTableDigest === this.#heartbeatSender.tableDigest
     );
   }
 
@@ -146,7 +150,7 @@ export class SegmentDetector {
 
   receiveHeartbeat(beat: Heartbeat, from: Endpoint, connection: number | undefined, now: Instant): void {
     const session = this.#session(beat.from);
-    const isLate = connection !== undefined && session?.isLate(beat.ackSeq, now) === true;
+    const isLate = connection !== undefined && session?.isHeartbeatDelayed(beat.ackSeq, now) === true;
     if (!isLate) this.#onPacket(true, now);
     this.#segmentHealth.twoWayCheck.acknowledged(
       beat.ackSeq,
@@ -167,7 +171,7 @@ export class SegmentDetector {
       this.#onAcknowledged(session, beat, now);
     if (!isLate && !beat.isolated) {
       if (session.phase === 'failed') this.#revive(session, now);
-      if (!session.member.isAlive) this.#vouch(session, now);
+      if (!session.member.isAlive) this.#reportSuspectAlive(session, now);
     }
     // Reply at once on request, or after a long gap: the neighbour may have stalled without noticing, and the reply reports the gap.
     if (beat.urgent || gapMs > this.#timing.isolationMs)
@@ -199,9 +203,9 @@ export class SegmentDetector {
       if (at > this.#segmentHealth.isolation.lastSeenAt) this.#onPacket(true, at);
       silentMs = session.recordPulse(at, gapMs);
     }
-    session.isPulsing = !isLost;
+    session.receivesPulses = !isLost;
     if (isLost || at === undefined) return;
-    if (!session.member.isAlive && session.isolatedSince === undefined) this.#vouch(session, at);
+    if (!session.member.isAlive && session.isolatedSince === undefined) this.#reportSuspectAlive(session, at);
     // If the neighbour stalled or was declared failed, it may not know. A heartbeat reports that to it, and requests a reply.
     const mayNotKnow = session.phase === 'failed' || silentMs > this.#timing.isolationMs;
     if (mayNotKnow && at - session.urgentAt >= this.#timing.heartbeatMs)
@@ -237,8 +241,8 @@ export class SegmentDetector {
     const { isolatedGraceMs } = this.#timing;
     session.peerSeq = beat.seq;
     session.gapMs = gapMs;
-    session.theirDigest = beat.ownDigest;
-    session.theirTableDigest = beat.tableDigest;
+    session.peerClaimsDigest = beat.ownDigest;
+    session.peerTableDigest = beat.tableDigest;
     session.recordLifetime(beat.lifetimeLeftMs, now);
     session.restartUntil = undefined;
     if (beat.incarnation > session.incarnation) session.incarnation = beat.incarnation;
@@ -254,7 +258,7 @@ export class SegmentDetector {
   }
 
   #onTcpHeartbeat(session: NeighbourSession, beat: Heartbeat, now: Instant): void {
-    if (beat.urgent) session.tcpUntil = after(now, TCP_HOLD_MS);
+    if (beat.urgent) session.tcpUntil = after(now, TCP_HEARTBEATS_FOR_MS);
     if (session.udpLost || now - session.udpSeenAt < this.#timing.indirectProbeAfterMs) return;
     session.udpLost = true;
     const report = { kind: 'udp-lost', name: session.member.name, segment: this.key } as const;
@@ -283,7 +287,7 @@ export class SegmentDetector {
     if (beat.urgent) this.#probeEscalation.replyToNonNeighbour(beat, from, connection, now);
   }
 
-  #vouch(session: NeighbourSession, now: Instant): void {
+  #reportSuspectAlive(session: NeighbourSession, now: Instant): void {
     if (session.vouchedAt !== undefined && now - session.vouchedAt < VOUCH_INTERVAL_MS) return;
     session.vouchedAt = now;
     this.#events.push({ kind: 'vouched', name: session.member.name, segment: this.key });
@@ -335,7 +339,12 @@ export class SegmentDetector {
       const existing = current.find((session) => session.member === member);
       if (existing !== undefined) return existing;
       member.hasFailed = false;
-      const session = new NeighbourSession(member, this.#timing.detectionMs, after(now, OPEN_DELAY_MS), now);
+      const session = new NeighbourSession(
+        member,
+        this.#timing.detectionMs,
+        after(now, CONNECT_DELAY_MS),
+        now,
+      );
       this.#probeEscalation.send(session, true, now);
       return session;
     });
@@ -374,9 +383,11 @@ export class SegmentDetector {
   tick(measuresRtt: boolean, now: Instant): void {
     const hasPendingFailover = this.#context.hasPendingFailover();
     const isUrgent =
-      !this.isConfirmed || measuresRtt || (this.#segmentHealth.twoWayCheck.isWaiting && this.#isPulsing);
+      !this.isConfirmed ||
+      measuresRtt ||
+      (this.#segmentHealth.twoWayCheck.isAwaitingAck && this.#receivesPulses);
     for (const session of this.#sessions) {
-      const needsAck = session.isPulsing && !this.#isUpToDate(session, now);
+      const needsAck = session.receivesPulses && !this.#isUpToDate(session, now);
       if (!hasPendingFailover)
         this.#probeEscalation.send(session, isUrgent || !session.hasHeartbeat || needsAck, now);
     }
@@ -385,13 +396,13 @@ export class SegmentDetector {
     this.#probeEscalation.probeWhileIsolated(this.#sessions, now);
     // An isolated host that keeps its VIPs may be a duplicate owner. It probes twice as often, to notice the recovery sooner.
     if (!this.#context.releasesVips())
-      this.#segmentHealth.isolation.seekAt(after(now, this.#timing.heartbeatMs / 2));
+      this.#segmentHealth.isolation.scheduleExtraProbe(after(now, this.#timing.heartbeatMs / 2));
   }
 
   /** Probes peers and gateways to check that our packets get through. Without that, an unanswered ARP or NDP probe proves nothing. */
   checkTwoWay(now: Instant): void {
     this.#segmentHealth.twoWayCheck.recordProbe(this.#heartbeatSender.seq, now);
-    this.#probeEscalation.probeWitnesses(undefined, this.#sessions, now);
+    this.#probeEscalation.probeOtherMachines(undefined, this.#sessions, now);
   }
 
   #checkAcknowledgements(now: Instant): void {
@@ -406,7 +417,7 @@ export class SegmentDetector {
   advance(now: Instant): void {
     // Conclude only now that this host is alone, and not right after a stall: a queued message may name another member here.
     if (this.#didLastMemberLeave && now > this.#resumedAt) this.lastPeerLeft();
-    for (const session of this.#sessions) this.#connections.maintain(session, now);
+    for (const session of this.#sessions) this.#connections.connectIfDue(session, now);
     if (!this.isIsolated) for (const session of this.#sessions) this.#advanceSession(session, now);
     const action = this.#segmentHealth.isolation.advance(now);
     if (action === 'isolated') this.#isolate(now);
@@ -418,7 +429,7 @@ export class SegmentDetector {
   }
 
   deadline(): Instant {
-    let earliestAt = this.#segmentHealth.deadline(this.#isPulsing);
+    let earliestAt = this.#segmentHealth.deadline(this.#receivesPulses);
     if (this.isIsolated) return earliestAt;
     for (const session of this.#sessions) {
       const at = session.deadline(this.#timing.directProbeAfterMs);
@@ -432,7 +443,7 @@ export class SegmentDetector {
     if (now >= session.verifyUntil) this.#onProcessGone(session, now);
     if (session.phase === 'failed') {
       if (now < session.probeAt) return;
-      session.probeAt = after(now, RECHECK_MS);
+      session.probeAt = after(now, FAILED_PROBE_INTERVAL_MS);
       session.pingSeq = this.#heartbeatSender.nextPingSeq();
       return this.#probeEscalation.probeIndirectly(session, now);
     }
@@ -460,14 +471,14 @@ export class SegmentDetector {
     if (now < failAt && failAt < session.probeAt) session.probeAt = failAt;
     this.#probeEscalation.probeIndirectly(session, now);
     // Until another machine has replied, keep probing those too. If none replies, our own link is down, not the neighbour.
-    if (this.#segmentHealth.twoWayCheck.until < session.indirectSince)
-      this.#probeEscalation.probeWitnesses(session, this.#sessions, now);
+    if (this.#segmentHealth.twoWayCheck.repliedUntil < session.indirectSince)
+      this.#probeEscalation.probeOtherMachines(session, this.#sessions, now);
   }
 
   #mayDeclareFailed(session: NeighbourSession, now: Instant): boolean {
     if (now < after(session.indirectSince, this.#timing.indirectProbeMs)) return false;
     if (session.indirectRounds < this.#timing.minIndirectRounds || !this.isConfirmed) return false;
-    return this.#segmentHealth.twoWayCheck.until >= session.indirectSince;
+    return this.#segmentHealth.twoWayCheck.repliedUntil >= session.indirectSince;
   }
 
   #declareUnresponsive(session: NeighbourSession, now: Instant): void {
@@ -484,7 +495,7 @@ export class SegmentDetector {
     const { name } = member;
     session.failure = failure;
     session.phase = 'failed';
-    session.probeAt = after(now, RECHECK_MS);
+    session.probeAt = after(now, FAILED_PROBE_INTERVAL_MS);
     member.hasFailed = true;
     this.#events.push({ kind: 'verdict', name, incarnation, segment: this.key, failure });
     this.#heartbeatSender.emit({ kind: 'report', report: { kind: 'verdict', name, silence: failure } });

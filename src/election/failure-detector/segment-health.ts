@@ -4,7 +4,7 @@ import { assert } from '../../lib/assert.ts';
 import { after, earliest, type Instant, latest } from '../../lib/time.ts';
 import type { SegmentKey } from '../types.ts';
 import type { Heartbeat } from '../wire/message.ts';
-import { Confirmation } from './confirmation.ts';
+import { ClaimConfirmation } from './confirmation.ts';
 import type { DetectorTiming } from './detector-timing.ts';
 import type { DetectorEvent, SegmentState } from './detector-types.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
@@ -25,7 +25,7 @@ export type SegmentHealthOptions = {
 export class SegmentHealth {
   readonly isolation: Isolation;
   readonly twoWayCheck: TwoWayCheck;
-  readonly #confirmation: Confirmation;
+  readonly #confirmation: ClaimConfirmation;
   readonly #options: SegmentHealthOptions;
   readonly #timing: DetectorTiming;
   /** While this host waits for a peer to confirm its claims: since when no peer has sent a packet, not counting our own stalls. */
@@ -38,7 +38,7 @@ export class SegmentHealth {
     this.#timing = options.timing;
     this.isolation = new Isolation(options.timing, now);
     this.twoWayCheck = new TwoWayCheck(now);
-    this.#confirmation = new Confirmation(options.timing);
+    this.#confirmation = new ClaimConfirmation(options.timing);
     this.#peersSilentSince = now;
   }
 
@@ -54,7 +54,7 @@ export class SegmentHealth {
 
   /** Until when this host's packets are known to have reached other machines; undefined if the subnet never had peers. */
   get repliedUntil(): Instant | undefined {
-    return this.isolation.hadPeers ? this.twoWayCheck.until : undefined;
+    return this.isolation.hadPeers ? this.twoWayCheck.repliedUntil : undefined;
   }
 
   /** Records a packet from a peer or gateway. If it ends an isolation, returns the silence in ms, to be passed to `reconnected()`. */
@@ -114,9 +114,9 @@ export class SegmentHealth {
 
   /** Handles a neighbour's ack, which may confirm our claims or reveal that we stalled. `previousAckSeq` is its ack before that. */
   acknowledged(beat: Heartbeat, previousAckSeq: number, peer: RingMember, now: Instant): void {
-    if (!this.#confirmation.covers(beat.ackSeq)) return;
+    if (!this.#confirmation.isSentSinceStart(beat.ackSeq)) return;
     // A neighbour's first ack after a stall reports the gap of that known stall. Only a gap in a later ack is a new stall.
-    const isGapReported = !this.#confirmation.covers(previousAckSeq);
+    const isGapReported = !this.#confirmation.isSentSinceStart(previousAckSeq);
     if (beat.gapMs <= this.#timing.isolationMs || isGapReported) return this.#onReply(beat, peer, now);
     this.#options.heartbeatSender.emit({
       kind: 'report',
@@ -128,7 +128,11 @@ export class SegmentHealth {
   /** Handles the ack in a heartbeat from a member that is not a neighbour, which may also confirm this host's claims. */
   acknowledgedByNonNeighbour(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     const { ackSeq } = beat;
-    if (ackSeq === 0 || ackSeq > this.#options.heartbeatSender.seq || !this.#confirmation.covers(ackSeq))
+    if (
+      ackSeq === 0 ||
+      ackSeq > this.#options.heartbeatSender.seq ||
+      !this.#confirmation.isSentSinceStart(ackSeq)
+    )
       return;
     this.#onReply(beat, peer, now);
   }

@@ -9,7 +9,7 @@ export class TwoWayCheck {
   /** The sequence number of our last heartbeat that any peer has acknowledged. */
   #ackedSeq = 0;
   /** The period in which peers' heartbeats arrived but acknowledged none of our newer ones. Pulse packets carry no acks. */
-  #unanswered: { readonly since: Instant; until: Instant } | undefined;
+  #unanswered: { readonly since: Instant; repliedUntil: Instant } | undefined;
   /** Unanswered probes, each with its time and the number of the last heartbeat before it. An ack of a later heartbeat answers it. */
   readonly #pendingProbes: { readonly seq: number; readonly at: Instant }[] = [];
   #repliedUntil: Instant;
@@ -19,18 +19,18 @@ export class TwoWayCheck {
   }
 
   /** When the last answered probe was sent. Our packets arrived at least until then. */
-  get until(): Instant {
+  get repliedUntil(): Instant {
     return this.#repliedUntil;
   }
 
   /** Whether the peers' latest heartbeats have acknowledged none of our newer heartbeats. */
-  get isWaiting(): boolean {
+  get isAwaitingAck(): boolean {
     return this.#unanswered !== undefined;
   }
 
   /** For how long the peers' heartbeats have acknowledged none of our newer heartbeats. */
   get unansweredMs(): number {
-    return this.#unanswered === undefined ? 0 : this.#unanswered.until - this.#unanswered.since;
+    return this.#unanswered === undefined ? 0 : this.#unanswered.repliedUntil - this.#unanswered.since;
   }
 
   /** Records the start of a check that our packets arrive. An ack of any heartbeat after `sentSeq` completes it. */
@@ -43,8 +43,8 @@ export class TwoWayCheck {
     // Our packets arrive if the ack is new, or is for our last heartbeat to this peer, however old that heartbeat is.
     if (ackSeq <= sentSeq && (ackSeq > this.#ackedSeq || ackSeq === sentToPeerSeq))
       this.#unanswered = undefined;
-    else if (this.#unanswered === undefined) this.#unanswered = { since: now, until: now };
-    else this.#unanswered.until = now;
+    else if (this.#unanswered === undefined) this.#unanswered = { since: now, repliedUntil: now };
+    else this.#unanswered.repliedUntil = now;
     if (ackSeq > sentSeq) return;
     if (ackSeq <= this.#ackedSeq) return;
     this.#ackedSeq = ackSeq;

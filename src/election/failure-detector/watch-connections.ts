@@ -23,7 +23,7 @@ export class WatchConnections {
   }
 
   /** Opens the TCP connection to the neighbour once the retry delay is over: closed → opening. */
-  maintain(session: NeighbourSession, now: Instant): void {
+  connectIfDue(session: NeighbourSession, now: Instant): void {
     if (now < session.connectAt) return;
     session.connection = 'opening';
     this.#connect(session);
@@ -37,12 +37,12 @@ export class WatchConnections {
 
   /**
    * Handles a closed TCP connection, and reconnects to learn whether the neighbour's lbd has exited: open → verifying, or closed.
-   * Returns `verify` to also probe the neighbour now, and `gone` if it refused the reconnection. `isTrusted`: we are not isolated.
+   * Returns `verify` to also probe the neighbour now, and `gone` if it refused the reconnection. `isReceiving`: we are not isolated.
    */
   closedByPeer(
     session: NeighbourSession,
     how: CloseReason,
-    isTrusted: boolean,
+    isReceiving: boolean,
     now: Instant,
   ): 'verify' | 'gone' | undefined {
     if (session.connection === 'closed') return undefined;
@@ -53,7 +53,12 @@ export class WatchConnections {
     }
     const wasClosedByPeer = session.connection === 'open' && how !== 'timeout';
     session.openAt = after(now, OPEN_RETRY_MS * (0.5 + this.#random()));
-    if (!wasClosedByPeer || !isTrusted || session.restartUntil !== undefined || session.phase === 'failed') {
+    if (
+      !wasClosedByPeer ||
+      !isReceiving ||
+      session.restartUntil !== undefined ||
+      session.phase === 'failed'
+    ) {
       session.connection = 'closed';
       return undefined;
     }

@@ -13,11 +13,11 @@ const MEMBERS_SHARE = 0.6;
 /** The codec stores a packet's update count in one byte. */
 const MAX_UPDATES_PER_PACKET = 255;
 /** Stop filling a packet after this many queued updates were too large for its remaining room. */
-const MAX_MISFITS = 8;
+const MAX_OVERSIZED_SKIPS = 8;
 
 const NO_UPDATES: readonly Update[] = [];
 
-type Item<K, U> = {
+type QueuedUpdate<K, U> = {
   readonly key: K;
   readonly update: U;
   readonly failure: MemberFailure | undefined;
@@ -69,8 +69,8 @@ export class BroadcastQueue {
 
 /** A queue with one bucket per transmission count, each ordered oldest first. */
 class UpdateQueue<K, U extends Update> {
-  readonly #items = new Map<K, Item<K, U>>();
-  readonly #buckets: Set<Item<K, U>>[] = [];
+  readonly #items = new Map<K, QueuedUpdate<K, U>>();
+  readonly #buckets: Set<QueuedUpdate<K, U>>[] = [];
   readonly #limit: number;
 
   constructor(limit: number) {
@@ -84,7 +84,7 @@ class UpdateQueue<K, U extends Update> {
   put(key: K, update: U, failure: MemberFailure | undefined): void {
     this.drop(key);
     if (this.#items.size >= this.#limit) this.#dropMostSent();
-    const item: Item<K, U> = { key, update, failure, bytes: updateBytes(update), transmits: 0 };
+    const item: QueuedUpdate<K, U> = { key, update, failure, bytes: updateBytes(update), transmits: 0 };
     this.#items.set(key, item);
     this.#bucket(0).add(item);
   }
@@ -99,13 +99,13 @@ class UpdateQueue<K, U extends Update> {
   }
 
   take(batch: Batch, copies: number, limit: number, now: Instant): void {
-    const taken: Item<K, U>[] = [];
-    let misfits = 0;
+    const taken: QueuedUpdate<K, U>[] = [];
+    let oversizedCount = 0;
     for (const bucket of this.#buckets) {
       for (const item of bucket) {
         if (item.bytes > batch.bytesLeft) {
-          misfits += 1;
-          if (misfits >= MAX_MISFITS) break;
+          oversizedCount += 1;
+          if (oversizedCount >= MAX_OVERSIZED_SKIPS) break;
           continue;
         }
         if (batch.updates.length >= MAX_UPDATES_PER_PACKET) break;
@@ -113,19 +113,19 @@ class UpdateQueue<K, U extends Update> {
         batch.updates.push(toSend(item, now));
         taken.push(item);
       }
-      if (misfits >= MAX_MISFITS || batch.updates.length >= MAX_UPDATES_PER_PACKET) break;
+      if (oversizedCount >= MAX_OVERSIZED_SKIPS || batch.updates.length >= MAX_UPDATES_PER_PACKET) break;
     }
     for (const item of taken) this.#countTransmits(item, copies, limit);
   }
 
-  #countTransmits(item: Item<K, U>, copies: number, limit: number): void {
+  #countTransmits(item: QueuedUpdate<K, U>, copies: number, limit: number): void {
     this.#bucket(item.transmits).delete(item);
     item.transmits += copies;
     if (item.transmits >= limit) this.#items.delete(item.key);
     else this.#bucket(item.transmits).add(item);
   }
 
-  #remove(item: Item<K, U>): void {
+  #remove(item: QueuedUpdate<K, U>): void {
     this.#items.delete(item.key);
     this.#bucket(item.transmits).delete(item);
   }
@@ -139,13 +139,13 @@ class UpdateQueue<K, U extends Update> {
     }
   }
 
-  #bucket(transmits: number): Set<Item<K, U>> {
+  #bucket(transmits: number): Set<QueuedUpdate<K, U>> {
     while (this.#buckets.length <= transmits) this.#buckets.push(new Set());
     return this.#buckets[transmits] ?? new Set();
   }
 }
 
-function toSend<K, U extends Update>({ update, failure }: Item<K, U>, now: Instant): Update {
+function toSend<K, U extends Update>({ update, failure }: QueuedUpdate<K, U>, now: Instant): Update {
   if (failure === undefined || update.kind === 'claim') return update;
   return { ...update, failure: toFailureUpdate(failure, now) };
 }

@@ -15,7 +15,7 @@ const EVICTION_SAMPLE = 16;
 export const STATE_RANK: Readonly<Record<MemberState, number>> = { alive: 0, suspect: 1, dead: 2, left: 3 };
 
 /** A member, with its index in the probe schedule, its last round-trip time, and its cached entry for full state exchanges. */
-type Row = Member & { position: number; rttMicros: number; update: MemberUpdate | undefined };
+type MemberRow = Member & { position: number; rttMicros: number; update: MemberUpdate | undefined };
 
 export function isLive(state: MemberState): boolean {
   return state === 'alive' || state === 'suspect';
@@ -23,12 +23,12 @@ export function isLive(state: MemberState): boolean {
 
 /** All known members, including this host. Live and dead members have separate probe schedules. */
 export class MemberTable {
-  readonly #rows = new Map<MemberName, Row>();
+  readonly #rows = new Map<MemberName, MemberRow>();
   readonly #self: MemberName;
   readonly #onForget: (name: MemberName) => void;
   readonly #isForwardedTo: (name: MemberName) => boolean;
-  readonly #live: ProbeSchedule<Row>;
-  readonly #dead: ProbeSchedule<Row>;
+  readonly #live: ProbeSchedule<MemberRow>;
+  readonly #dead: ProbeSchedule<MemberRow>;
   readonly #failures = new Map<MemberName, MemberFailure>();
 
   /** `onForget` is called for each member that is removed from the table. */
@@ -86,7 +86,7 @@ export class MemberTable {
     const since = previous?.state === state ? previous.since : now;
     const position = previous?.position ?? -1;
     const rttMicros = previous?.rttMicros ?? 0;
-    const row: Row = { name, incarnation, state, meta, since, position, rttMicros, update: undefined };
+    const row: MemberRow = { name, incarnation, state, meta, since, position, rttMicros, update: undefined };
     this.#rows.set(name, row);
     if (name !== this.#self) this.#reschedule(row, previous);
     return row;
@@ -164,7 +164,7 @@ export class MemberTable {
     return micros === 0 ? undefined : micros / 1000;
   }
 
-  #reschedule(row: Row, previous: Row | undefined): void {
+  #reschedule(row: MemberRow, previous: MemberRow | undefined): void {
     const schedule = this.#schedule(row.state);
     if (previous === undefined) return schedule.add(row);
     const oldSchedule = this.#schedule(previous.state);
@@ -173,12 +173,12 @@ export class MemberTable {
     schedule.add(row);
   }
 
-  #schedule(state: MemberState): ProbeSchedule<Row> {
+  #schedule(state: MemberState): ProbeSchedule<MemberRow> {
     return isLive(state) ? this.#live : this.#dead;
   }
 
   #evict(): boolean {
-    let oldest: Row | undefined;
+    let oldest: MemberRow | undefined;
     for (const row of this.#dead.sample(EVICTION_SAMPLE, ({ name }) => !this.#isForwardedTo(name))) {
       if (oldest === undefined || row.since < oldest.since) oldest = row;
     }

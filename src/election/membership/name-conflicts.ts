@@ -4,22 +4,22 @@ import type { Endpoint, MemberName } from '../types.ts';
 /** If a member name returns to its previous endpoint within this time, two hosts use it. A host whose IP changed would not go back. */
 export const CONFLICT_WINDOW_MS = 60_000;
 /** The most members whose last endpoint change is remembered. The oldest change is forgotten first. */
-const MAX_MOVES = 256;
+const MAX_ENDPOINT_CHANGES = 256;
 
 type EndpointChange = { readonly from: Endpoint; readonly at: Instant; reportedAt: Instant | undefined };
 
 /** Distinguishes two hosts with the same name from one host whose address changed. */
 export class NameConflicts {
-  readonly #moves = new Map<MemberName, EndpointChange>();
+  readonly #endpointChanges = new Map<MemberName, EndpointChange>();
 
   /** Records a live member's endpoint change. Returns both endpoints if it reveals a name conflict that was not reported yet. */
-  recordMove(
+  recordEndpointChange(
     name: MemberName,
     from: Endpoint,
     to: Endpoint,
     now: Instant,
   ): readonly [Endpoint, Endpoint] | undefined {
-    const lastMove = this.#moves.get(name);
+    const lastMove = this.#endpointChanges.get(name);
     const hasMovedBack =
       lastMove !== undefined &&
       sameEndpoint(lastMove.from, to) &&
@@ -27,15 +27,15 @@ export class NameConflicts {
     const wasReported =
       lastMove?.reportedAt !== undefined && now < after(lastMove.reportedAt, CONFLICT_WINDOW_MS);
     const reportedAt = hasMovedBack && !wasReported ? now : lastMove?.reportedAt;
-    this.#moves.delete(name);
-    this.#moves.set(name, { from, at: now, reportedAt });
-    if (this.#moves.size > MAX_MOVES) this.#forgetOldest();
+    this.#endpointChanges.delete(name);
+    this.#endpointChanges.set(name, { from, at: now, reportedAt });
+    if (this.#endpointChanges.size > MAX_ENDPOINT_CHANGES) this.#forgetOldest();
     return hasMovedBack && !wasReported ? [from, to] : undefined;
   }
 
   #forgetOldest(): void {
-    const oldest = this.#moves.keys().next();
-    if (oldest.done !== true) this.#moves.delete(oldest.value);
+    const oldest = this.#endpointChanges.keys().next();
+    if (oldest.done !== true) this.#endpointChanges.delete(oldest.value);
   }
 }
 

@@ -11,7 +11,7 @@ import type { Membership } from './membership.ts';
 /** The most rounds of gossip packets in one gossip interval, when the queued updates do not fit into one packet. */
 const PACKETS_PER_TICK = 8;
 /** The lowest factor by which `retransmitMult` is multiplied. Even among three members, one lost packet must not lose an update. */
-const MIN_ROUNDS = 2;
+const MIN_RETRANSMIT_SCALE = 2;
 /** After this many probe intervals without receiving a packet, this host stops gossiping queued updates. */
 const ISOLATED_PROBE_INTERVALS = 4;
 /** Rate limits, per member and in total, for notifying a member that it is suspect or dead here, so that it can refute that. */
@@ -161,7 +161,7 @@ export class PiggybackSender {
   #takeQueued(maxBytes: number, copies: number, now: Instant): readonly Update[] {
     const { queue, table } = this.#membership;
     if (queue.size === 0) return NO_UPDATES;
-    const rounds = Math.max(MIN_ROUNDS, Math.ceil(Math.log10(table.liveCount + 2)));
+    const rounds = Math.max(MIN_RETRANSMIT_SCALE, Math.ceil(Math.log10(table.liveCount + 2)));
     return queue.take(maxBytes, copies, this.#settings.retransmitMult * rounds, now);
   }
 

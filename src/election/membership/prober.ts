@@ -39,7 +39,7 @@ type Probe = {
   stageEndsAt: Instant;
   readonly endsAt: Instant;
   relays: readonly Member[];
-  nacks: number;
+  nackCount: number;
 };
 
 export type ProberOptions = {
@@ -107,7 +107,7 @@ export class Prober {
   }
 
   nacked(seq: number): void {
-    if (this.#probe?.seq === seq) this.#probe.nacks += 1;
+    if (this.#probe?.seq === seq) this.#probe.nackCount += 1;
   }
 
   /** Cancels the current probe if it is for `name`, which has proved by other means that it is alive. */
@@ -142,7 +142,7 @@ export class Prober {
       stageEndsAt: after(now, this.#health.scale(this.#settings.probeTimeoutMs)),
       endsAt,
       relays: [],
-      nacks: 0,
+      nackCount: 0,
     };
     this.#nextAt = endsAt;
     return { kind: 'ping', target, seq };
@@ -178,7 +178,7 @@ export class Prober {
   /** Ends an unanswered probe. Each relay that sent neither ack nor nack suggests packet loss here, and worsens our Lifeguard score. */
   #fail(probe: Probe): ProbeStep {
     this.#probe = undefined;
-    const silentRelays = probe.relays.length - probe.nacks;
+    const silentRelays = probe.relays.length - probe.nackCount;
     if (probe.relays.length === 0) this.#health.worsen();
     else if (silentRelays > 0) this.#health.worsen(silentRelays);
     return { kind: 'failed', target: probe.target, incarnation: probe.incarnation };

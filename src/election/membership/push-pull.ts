@@ -8,8 +8,8 @@ import type { MemberTable } from './member-table.ts';
 import { Seeds } from './seeds.ts';
 
 /** How long state exchanges and pings to dead members run more often, after a burst of updates or the return of a dead member. */
-const EAGER_MS = 3_000;
-const EAGER_PUSH_PULL_MS = 1_000;
+const FAST_SYNC_MS = 3_000;
+const FAST_PUSH_PULL_MS = 1_000;
 /** Up to this many members, full state is exchanged every `pushPullMs`. Each doubling of the cluster adds another `pushPullMs`. */
 const PUSH_PULL_SCALE_FROM = 32;
 /** Rate limits, per member and in total, for full state exchanges that an event triggers. */
@@ -25,7 +25,7 @@ export class PushPull {
   readonly #seeds: Seeds;
   readonly #keyedRateLimit = new KeyedRateLimit<string>(MIN_EXCHANGE_INTERVAL_MS, EXCHANGES_PER_S);
   #nextAt: Instant = NEVER;
-  #eagerUntil: Instant = instant(Number.NEGATIVE_INFINITY);
+  #fastSyncUntil: Instant = instant(Number.NEGATIVE_INFINITY);
   #isStopped = false;
 
   constructor(settings: ElectionSettings, table: MemberTable, random: Random, out: Effect[]) {
@@ -60,12 +60,12 @@ export class PushPull {
     this.#out.push({ kind: 'exchange', with: endpoint });
   }
 
-  isEager(now: Instant): boolean {
-    return now < this.#eagerUntil;
+  isFastSync(now: Instant): boolean {
+    return now < this.#fastSyncUntil;
   }
 
-  startEagerPhase(now: Instant): void {
-    this.#eagerUntil = after(now, EAGER_MS);
+  startFastSync(now: Instant): void {
+    this.#fastSyncUntil = after(now, FAST_SYNC_MS);
     if (!this.#isStopped) this.#nextAt = earliest(this.#nextAt, after(now, this.#intervalMs(now)));
   }
 
@@ -101,7 +101,7 @@ export class PushPull {
   }
 
   #intervalMs(now: Instant): number {
-    if (this.isEager(now)) return EAGER_PUSH_PULL_MS * (0.5 + this.#random());
+    if (this.isFastSync(now)) return FAST_PUSH_PULL_MS * (0.5 + this.#random());
     const scale = Math.max(1, 1 + Math.ceil(Math.log2(this.#table.liveCount / PUSH_PULL_SCALE_FROM)));
     return this.#settings.pushPullMs * scale * (0.75 + this.#random() / 2);
   }

@@ -14,7 +14,7 @@ export type SuspicionStep =
 /**
  * The timers of all suspect members.
  *
- *   waiting ──endsAt - chanceMs──► last-chance ping, again after half of it ──endsAt, at least chanceMs later──► over
+ *   waiting ──endsAt - lastChanceMs──► last-chance ping, again after half of it ──endsAt, at least lastChanceMs later──► over
  */
 export class SuspicionTimers {
   readonly #suspicions = new Map<MemberName, Suspicion>();
@@ -32,10 +32,10 @@ export class SuspicionTimers {
     return undefined;
   }
 
-  /** Starts or reschedules the suspicion of `name`. The last pings to the member begin `chanceMs` before the suspicion times out. */
-  set(name: MemberName, suspicion: Suspicion, chanceMs: number): void {
+  /** Starts or reschedules the suspicion of `name`. The last pings to the member begin `lastChanceMs` before the suspicion times out. */
+  set(name: MemberName, suspicion: Suspicion, lastChanceMs: number): void {
     this.#suspicions.set(name, suspicion);
-    if (suspicion.pingCount === 0) this.#due.set(name, after(suspicion.endsAt(), -chanceMs));
+    if (suspicion.pingCount === 0) this.#due.set(name, after(suspicion.endsAt(), -lastChanceMs));
   }
 
   delete(name: MemberName): void {
@@ -59,7 +59,7 @@ export class SuspicionTimers {
   }
 
   /** Returns the next due step of any suspicion: a last ping, or its timeout (`over`), which removes it. Call until undefined. */
-  step(now: Instant, chanceMs: number): SuspicionStep | undefined {
+  step(now: Instant, lastChanceMs: number): SuspicionStep | undefined {
     const name = this.#due.peekDue(now);
     if (name === undefined) return undefined;
     const suspicion = this.#suspicions.get(name);
@@ -69,7 +69,7 @@ export class SuspicionTimers {
       return { kind: 'over', name, suspicion };
     }
     suspicion.pingCount += 1;
-    const delayMs = chanceMs / LAST_CHANCE_PINGS;
+    const delayMs = lastChanceMs / LAST_CHANCE_PINGS;
     this.#due.set(name, after(now, delayMs));
     return { kind: 'last-chance', name, suspicion };
   }

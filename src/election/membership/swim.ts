@@ -30,9 +30,9 @@ import type { Suspicion } from './suspicion.ts';
 
 /** At most this many updates from one full state exchange are gossiped on, because the other hosts exchange state too. */
 const MAX_REBROADCASTS = 32;
-/** How many dead members are pinged at a time. `EAGER_RETRY_MS` is the interval while a partition may be healing. */
+/** How many dead members are pinged at a time. `FAST_DEAD_PING_MS` is the interval while a partition may be healing. */
 const DEAD_PINGS_PER_ROUND = 4;
-const EAGER_RETRY_MS = 100;
+const FAST_DEAD_PING_MS = 100;
 /** A leaving host announces its departure directly to this many times `gossipFanout` members. */
 const LEAVE_FANOUT = 4;
 
@@ -51,7 +51,7 @@ export class Swim {
   readonly #indirectProbes = new IndirectProbes();
   readonly #pushPull: PushPull;
   #seq: number;
-  #retryAt: Instant = NEVER;
+  #pingDeadAt: Instant = NEVER;
 
   constructor(options: SwimOptions) {
     const { name, settings, random, out, now } = options;
@@ -172,20 +172,20 @@ export class Swim {
     this.#piggybackSender.recordPacket(now);
     if (from !== undefined) {
       this.#prober.reached(from);
-      this.vouch(from, now);
+      this.recordProofOfLife(from, now);
     }
-    let changes = 0;
+    let changeCount = 0;
     for (const update of members) {
       const outcome = this.#membership.apply(
         update,
-        { isPushPull: true, rebroadcast: changes < MAX_REBROADCASTS },
+        { isPushPull: true, rebroadcast: changeCount < MAX_REBROADCASTS },
         now,
       );
-      if (outcome === 'changed') changes += 1;
+      if (outcome === 'changed') changeCount += 1;
       if (outcome === 'outdated' && update.name !== this.#name)
         this.#piggybackSender.notify(update.name, now);
     }
-    if (changes >= MAX_REBROADCASTS) this.#startEagerPhase(now);
+    if (changeCount >= MAX_REBROADCASTS) this.#startFastSync(now);
     this.#startTimers(now);
   }
 
@@ -203,7 +203,7 @@ export class Swim {
   }
 
   /** Handles proof that a suspect or dead member is alive, from the failure detector or a full state exchange. */
-  vouch(name: MemberName, now: Instant): void {
+  recordProofOfLife(name: MemberName, now: Instant): void {
     this.#piggybackSender.recordPacket(now);
     const member = this.#membership.table.get(name);
     if (member === undefined || member.state === 'alive' || name === this.#name) return;
@@ -273,7 +273,7 @@ export class Swim {
     this.#membership.leave(now);
     this.#prober.stop();
     this.#pushPull.stop();
-    this.#retryAt = NEVER;
+    this.#pingDeadAt = NEVER;
     this.#piggybackSender.gossip(LEAVE_FANOUT * this.#settings.gossipFanout, now);
     this.#startTimers(now);
   }
@@ -300,7 +300,7 @@ export class Swim {
       this.#membership.suspicions.deadline(),
       this.#pushPull.deadline(),
       this.#piggybackSender.deadline(),
-      this.#retryAt,
+      this.#pingDeadAt,
     );
   }
 
@@ -312,7 +312,7 @@ export class Swim {
     this.#sendNacks(now);
     this.#advanceSuspicions(now);
     this.#pushPull.advance(now);
-    if (now >= this.#retryAt) this.#pingDeadMembers(now);
+    if (now >= this.#pingDeadAt) this.#pingDeadMembers(now);
     this.#startTimers(now);
     this.#piggybackSender.advance(now);
   }
@@ -326,7 +326,8 @@ export class Swim {
       this.#prober.start(after(now, this.#random() * this.#settings.probeIntervalMs));
     }
     this.#pushPull.startTimer(now);
-    if (table.deadCount > 0 && this.#retryAt === NEVER) this.#retryAt = after(now, this.#retryDelayMs(now));
+    if (table.deadCount > 0 && this.#pingDeadAt === NEVER)
+      this.#pingDeadAt = after(now, this.#deadPingDelayMs(now));
   }
 
   #onPing(ping: Ping, from: Endpoint, now: Instant): void {
@@ -409,9 +410,9 @@ export class Swim {
 
   #advanceSuspicions(now: Instant): void {
     const { suspicions } = this.#membership;
-    const chanceMs = this.#health.scale(this.#settings.probeTimeoutMs);
+    const lastChanceMs = this.#health.scale(this.#settings.probeTimeoutMs);
     for (;;) {
-      const step = suspicions.step(now, chanceMs);
+      const step = suspicions.step(now, lastChanceMs);
       if (step === undefined) return;
       const member = this.#membership.table.get(step.name);
       if (member === undefined) continue;
@@ -436,7 +437,7 @@ export class Swim {
 
   /** Pings some of the dead members. Each ping says that the member is considered dead, so that it can refute that. */
   #pingDeadMembers(now: Instant): void {
-    this.#retryAt = NEVER;
+    this.#pingDeadAt = NEVER;
     for (let count = Math.min(DEAD_PINGS_PER_ROUND, this.#membership.table.deadCount); count > 0; count--) {
       const member = this.#membership.table.nextDead(now);
       if (member === undefined) return;
@@ -475,17 +476,18 @@ export class Swim {
   #onSelfUpdate(previous: Member | undefined, update: MemberUpdate, now: Instant): void {
     if (previous === undefined || isLive(previous.state) || update.state !== 'alive') return;
     this.#pushPull.request(previous.meta.endpoint, now);
-    if (this.#membership.table.deadCount > 0) this.#startEagerPhase(now);
+    if (this.#membership.table.deadCount > 0) this.#startFastSync(now);
   }
 
-  #retryDelayMs(now: Instant): number {
-    if (this.#pushPull.isEager(now)) return EAGER_RETRY_MS;
+  #deadPingDelayMs(now: Instant): number {
+    if (this.#pushPull.isFastSync(now)) return FAST_DEAD_PING_MS;
     return this.#settings.deadRetryMs * (0.75 + this.#random() / 2);
   }
 
-  #startEagerPhase(now: Instant): void {
-    this.#pushPull.startEagerPhase(now);
-    if (!this.#membership.isLeaving) this.#retryAt = earliest(this.#retryAt, after(now, EAGER_RETRY_MS));
+  #startFastSync(now: Instant): void {
+    this.#pushPull.startFastSync(now);
+    if (!this.#membership.isLeaving)
+      this.#pingDeadAt = earliest(this.#pingDeadAt, after(now, FAST_DEAD_PING_MS));
   }
 
   #nextSeq(): number {

@@ -13,9 +13,9 @@ import type { OwnClaims } from './own-claims.ts';
 
 /** A claim on an unused VIP expires after it has been unchanged for this long. */
 export const CLAIM_EXPIRY_MS = 24 * 3_600_000;
-export const CHECK_EVERY_MS = 3_600_000;
+export const EXPIRY_CHECK_INTERVAL_MS = 3_600_000;
 
-export type ClaimExpiryHost = {
+export type ClaimExpiryOptions = {
   readonly ownClaims: OwnClaims;
   /** Returns a test for whether a VIP is still in use; undefined while this host's copy of the Services is stale. */
   readonly isWanted: () => ((ip: Ip) => boolean) | undefined;
@@ -23,17 +23,17 @@ export type ClaimExpiryHost = {
 };
 
 export class ClaimExpiry {
-  readonly #host: ClaimExpiryHost;
+  readonly #options: ClaimExpiryOptions;
   #checkAt: Instant = NEVER;
 
-  constructor(host: ClaimExpiryHost) {
-    this.#host = host;
+  constructor(host: ClaimExpiryOptions) {
+    this.#options = host;
   }
 
   /** Schedules the next search for expired claims, unless the claim table is empty. */
   startTimer(now: Instant): void {
-    if (this.#checkAt === NEVER && this.#host.ownClaims.claims.size > 0)
-      this.#checkAt = after(now, CHECK_EVERY_MS);
+    if (this.#checkAt === NEVER && this.#options.ownClaims.claims.size > 0)
+      this.#checkAt = after(now, EXPIRY_CHECK_INTERVAL_MS);
   }
 
   deadline(): Instant {
@@ -43,9 +43,9 @@ export class ClaimExpiry {
   advance(now: Instant): void {
     if (now < this.#checkAt) return;
     this.#checkAt = NEVER;
-    const isWanted = this.#host.isWanted();
+    const isWanted = this.#options.isWanted();
     if (isWanted === undefined) return;
-    const { ownClaims, isGone } = this.#host;
+    const { ownClaims, isGone } = this.#options;
     const cutoff = after(now, -CLAIM_EXPIRY_MS);
     for (const { ip, owner } of ownClaims.claims.unchangedSince(cutoff)) {
       if (isWanted(ip)) continue;

@@ -49,15 +49,16 @@ export class ClaimNotices {
   }
 
   /** Exchanges full gossip state with a few random members in this subnet. */
-  catchUp(segment: SegmentKey): void {
+  exchangeStateIn(segment: SegmentKey): void {
     const chosen: Member[] = [];
-    let seen = 0;
+    let memberCount = 0;
     for (const member of this.#members().values()) {
       if (member.name === this.#self || member.state === 'left') continue;
       if (!member.meta.segments.some(({ subnet }) => segmentKey(subnet) === segment)) continue;
       // Reservoir sampling: each member so far is equally likely to be chosen.
-      seen += 1;
-      const index = seen <= CATCH_UP_MEMBERS ? chosen.length : Math.floor(this.#random() * seen);
+      memberCount += 1;
+      const index =
+        memberCount <= CATCH_UP_MEMBERS ? chosen.length : Math.floor(this.#random() * memberCount);
       if (index < CATCH_UP_MEMBERS) chosen[index] = member;
     }
     for (const { meta } of chosen) this.#out.push({ kind: 'exchange', with: meta.endpoint });

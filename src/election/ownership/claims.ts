@@ -25,7 +25,7 @@ const MAX_EPOCH_JUMP = 2 ** 20;
 
 export type MergeResult = 'newer' | 'same' | 'older';
 
-type Entry = {
+type ClaimEntry = {
   readonly claim: Claim;
   readonly since: Instant;
   readonly digest: number;
@@ -36,7 +36,7 @@ type Entry = {
 export class Claims {
   readonly #self: MemberName;
   readonly #isWanted: (ip: Ip) => boolean;
-  readonly #entries = new Map<Ip, Entry>();
+  readonly #entries = new Map<Ip, ClaimEntry>();
   readonly #ownedBy = new Map<MemberName, Set<Ip>>();
   readonly #ownerHashes = new Map<MemberName, number>();
   readonly #ownerDigests = new Map<MemberName, number>();
@@ -148,7 +148,7 @@ export class Claims {
     else owned.add(ip);
   }
 
-  #remove({ claim: { ip, owner }, digest }: Entry): void {
+  #remove({ claim: { ip, owner }, digest }: ClaimEntry): void {
     if (owner === undefined) return;
     this.#digest = (this.#digest ^ digest) >>> 0;
     const owned = this.#ownedBy.get(owner);

@@ -5,12 +5,12 @@ import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
 
 /** How long a VIP waits to move after a Node label change or a drain, so that all hosts see the new labels first. */
-export const LABEL_WAIT_MS = 5_000;
+export const LABEL_CHANGE_DELAY_MS = 5_000;
 /** The failback delay after the first failure of a preferred host. */
 export const FAILBACK_WAIT_MS = 10_000;
 export const MAX_FAILBACK_WAIT_MS = 3_600_000;
 /** The growing delay before a VIP returns to a preferred host that keeps failing. */
-const DAMPING = {
+const FAILBACK_DAMPING = {
   firstDelay: FAILBACK_WAIT_MS,
   factor: 3,
   maxDelay: MAX_FAILBACK_WAIT_MS,
@@ -29,7 +29,7 @@ export class Failback {
 
   /** Records that `host` lost the VIP by a failure. `isSilent`: it is alive but did not answer ARP, so it may fail again at once. */
   recordFailure(ip: Ip, now: Instant, isSilent = false, host = ANY_HOST): void {
-    const damper = this.#damperOf(ip, host, now) ?? new FlapDamper(DAMPING);
+    const damper = this.#damperOf(ip, host, now) ?? new FlapDamper(FAILBACK_DAMPING);
     damper.recordFlap(isSilent);
     damper.stableSince = after(now, damper.delay);
     const current = [...(this.#dampers.get(ip) ?? [])].filter(([, other]) => !other.hasExpired(now));
@@ -37,20 +37,23 @@ export class Failback {
   }
 
   /** When to hand the VIP back to the preferred `host`. The wait restarts for another host, and after `reset()`. */
-  returnAt(ip: Ip, host: string, now: Instant): Instant {
-    return after(this.#waitingSince(ip, host, now), this.#damperOf(ip, host, now)?.delay ?? LABEL_WAIT_MS);
+  failbackAt(ip: Ip, host: string, now: Instant): Instant {
+    return after(
+      this.#waitingSince(ip, host, now),
+      this.#damperOf(ip, host, now)?.delay ?? LABEL_CHANGE_DELAY_MS,
+    );
   }
 
   /** When to withdraw a VIP whose selector no longer matches this host. */
   withdrawAt(ip: Ip, now: Instant): Instant {
-    return after(this.#waitingSince(ip, undefined, now), LABEL_WAIT_MS);
+    return after(this.#waitingSince(ip, undefined, now), LABEL_CHANGE_DELAY_MS);
   }
 
   /** The remaining failback delay, for status output; undefined unless the VIP is waiting to return to a preferred host. */
   damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
     const host = this.#waits.get(ip)?.host;
     if (host === undefined) return undefined;
-    const remainingMs = this.returnAt(ip, host, now) - now;
+    const remainingMs = this.failbackAt(ip, host, now) - now;
     const flaps = this.#damperOf(ip, host, now)?.flaps ?? 0;
     return remainingMs > 0 ? { kind: 'failback', flaps, remainingMs } : undefined;
   }

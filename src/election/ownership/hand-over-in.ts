@@ -25,7 +25,7 @@ const MAX_PENDING_VIPS = 4_096;
 /** How many declined offers are remembered. Each owner has at most two open offers to this host. */
 const MAX_DECLINED_OFFERS = 256;
 
-type Batch = {
+type AcceptedOffer = {
   readonly seq: number;
   readonly from: MemberName;
   readonly endpoint: Endpoint;
@@ -40,8 +40,8 @@ export class IncomingHandOvers {
   readonly #self: MemberName;
   readonly #settings: ElectionSettings;
   readonly #send: (to: Endpoint, message: HandOver) => void;
-  readonly #batches = new Map<string, Batch>();
-  readonly #pending = new Map<Ip, Batch>();
+  readonly #batches = new Map<string, AcceptedOffer>();
+  readonly #pending = new Map<Ip, AcceptedOffer>();
   /** The declined VIPs of each offer, oldest first. */
   readonly #declined = new Map<string, Set<Ip>>();
 
@@ -127,7 +127,7 @@ export class IncomingHandOvers {
     this.#sendDeclined(batch, [currentClaim]);
   }
 
-  #sendDeclined(batch: Batch, claims: readonly Claim[]): void {
+  #sendDeclined(batch: AcceptedOffer, claims: readonly Claim[]): void {
     const key = keyOf(batch);
     this.#declined.set(key, new Set([...(this.#declined.get(key) ?? []), ...claims.map(({ ip }) => ip)]));
     const [oldest] = this.#declined.size > MAX_DECLINED_OFFERS ? this.#declined.keys() : [];
@@ -174,7 +174,7 @@ export class IncomingHandOvers {
     return earliestAt;
   }
 
-  #sendTaken(batch: Batch, now: Instant): void {
+  #sendTaken(batch: AcceptedOffer, now: Instant): void {
     batch.tries += 1;
     batch.resendAt = after(now, TAKEN_RETRY_MS);
     this.#send(batch.endpoint, this.#message('taken', batch.seq, [...batch.taken.values()]));
@@ -185,11 +185,11 @@ export class IncomingHandOvers {
     this.#forgetIfDone(batch);
   }
 
-  #forgetIfDone(batch: Batch): void {
+  #forgetIfDone(batch: AcceptedOffer): void {
     if (batch.pending.size + batch.taken.size === 0) this.#batches.delete(keyOf(batch));
   }
 
-  #newBatch({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): Batch {
+  #newBatch({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): AcceptedOffer {
     // Expire before the owner times out and offers the VIPs elsewhere, so that two standbys never acquire the same VIP.
     const expiresAt = after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
     const pending = new Set<Ip>();

@@ -22,11 +22,11 @@ export type HandOverKind = 'leave' | 'rebalance' | 'request';
 /** The most VIPs offered at a time because this host is ineligible, as in a drain. */
 export const MAX_URGENT_HAND_OVERS = 512;
 /** The most VIPs offered at a time for a rebalance or on another host's request. */
-export const REBALANCE_BATCH = 16;
+export const MAX_NORMAL_HAND_OVERS = 16;
 /** The interval at which an unanswered offer is repeated. It is short: if the reply was lost, both hosts have the VIP. */
 const OFFER_RETRY_MS = 15;
 
-export type OutgoingHost = {
+export type OutgoingCallbacks = {
   readonly standbyOf: (ip: Ip, triedMembers: ReadonlySet<MemberName>) => MemberName | undefined;
   /** Whether this host has become ineligible for the VIP. If so, it tries one standby after another. */
   readonly mustMoveAway: (ip: Ip) => boolean;
@@ -76,21 +76,21 @@ export type OutgoingRound = {
 export class OutgoingHandOvers {
   readonly #self: MemberName;
   readonly #settings: ElectionSettings;
-  readonly #host: OutgoingHost;
+  readonly #callbacks: OutgoingCallbacks;
   readonly #moves = new Map<Ip, PendingMove>();
   readonly #offers = new Map<number, Offer>();
   readonly #overlaps = new Map<Ip, Overlap>();
   readonly #urgentLane: Lane = newLane(MAX_URGENT_HAND_OVERS);
-  readonly #normalLane: Lane = newLane(REBALANCE_BATCH);
+  readonly #normalLane: Lane = newLane(MAX_NORMAL_HAND_OVERS);
   #seq: number;
-  #hasRoom = false;
+  #mayOpenOffers = false;
   #abandoned: Ip[] = [];
 
-  constructor(self: MemberName, settings: ElectionSettings, firstSeq: number, host: OutgoingHost) {
+  constructor(self: MemberName, settings: ElectionSettings, firstSeq: number, host: OutgoingCallbacks) {
     this.#self = self;
     this.#settings = settings;
     this.#seq = firstSeq;
-    this.#host = host;
+    this.#callbacks = host;
   }
 
   /** The number of VIPs with an unfinished hand-over from this host. */
@@ -177,7 +177,7 @@ export class OutgoingHandOvers {
 
   /** Replies `released` to a `taken` message, once this host answers for none of its VIPs. Merge the message's claims first. */
   receiveTaken(message: HandOver, from: Endpoint): void {
-    if (message.claims.some(({ ip }) => this.#overlaps.has(ip) || this.#host.ownClaim(ip) !== undefined))
+    if (message.claims.some(({ ip }) => this.#overlaps.has(ip) || this.#callbacks.ownClaim(ip) !== undefined))
       return;
     this.#sendReleased(message.seq, from);
   }
@@ -197,8 +197,8 @@ export class OutgoingHandOvers {
       else if (now >= offer.resendAt) this.#send(offer, now);
     }
     const overlapEnded = this.#endOverlaps(now);
-    if (this.#hasRoom) {
-      this.#hasRoom = false;
+    if (this.#mayOpenOffers) {
+      this.#mayOpenOffers = false;
       this.#openOffers(this.#urgentLane, now);
       this.#openOffers(this.#normalLane, now);
     }
@@ -208,7 +208,7 @@ export class OutgoingHandOvers {
   }
 
   deadline(): Instant {
-    if (this.#hasRoom || this.#abandoned.length > 0) return instant(0);
+    if (this.#mayOpenOffers || this.#abandoned.length > 0) return instant(0);
     let earliestAt: Instant = NEVER;
     for (const { resendAt, deadline } of this.#offers.values()) {
       if (resendAt < earliestAt) earliestAt = resendAt;
@@ -234,7 +234,7 @@ export class OutgoingHandOvers {
   }
 
   #sendReleased(seq: number, to: Endpoint): void {
-    this.#host.send(to, { kind: 'released', from: this.#self, seq });
+    this.#callbacks.send(to, { kind: 'released', from: this.#self, seq });
   }
 
   /** Offers the queued VIPs, with one offer per standby, so that a slow standby delays no other. */
@@ -242,7 +242,7 @@ export class OutgoingHandOvers {
     for (const [to, queue] of lane.queues) {
       if (lane.inFlight >= lane.limit) return;
       if (lane.openOffers.has(to)) continue;
-      const endpoint = this.#host.endpointOf(to);
+      const endpoint = this.#callbacks.endpointOf(to);
       if (endpoint === undefined) {
         for (const move of [...queue]) this.#tryNextStandby(move);
         continue;
@@ -278,19 +278,19 @@ export class OutgoingHandOvers {
   #send(offer: Offer, now: Instant): void {
     const claims: Claim[] = [];
     for (const ip of offer.moves.keys()) {
-      const claim = this.#host.ownClaim(ip);
+      const claim = this.#callbacks.ownClaim(ip);
       if (claim !== undefined) claims.push(claim);
     }
     offer.resendAt = after(now, OFFER_RETRY_MS);
-    this.#host.send(offer.endpoint, { kind: 'offer', from: this.#self, seq: offer.seq, claims });
+    this.#callbacks.send(offer.endpoint, { kind: 'offer', from: this.#self, seq: offer.seq, claims });
   }
 
   /** Queues the VIP for the next standby. Abandons the hand-over if none is left, or if it had one fixed recipient. */
   #tryNextStandby(move: PendingMove): void {
     this.forget(move.ip);
     move.triedMembers.add(move.to);
-    const mayMove = move.reason === 'leave' && this.#host.mustMoveAway(move.ip);
-    const standby = mayMove ? this.#host.standbyOf(move.ip, move.triedMembers) : undefined;
+    const mayMove = move.reason === 'leave' && this.#callbacks.mustMoveAway(move.ip);
+    const standby = mayMove ? this.#callbacks.standbyOf(move.ip, move.triedMembers) : undefined;
     if (standby === undefined) {
       this.#abandoned.push(move.ip);
       return;
@@ -304,7 +304,7 @@ export class OutgoingHandOvers {
     move.offer = undefined;
     offer.moves.delete(move.ip);
     offer.lane.inFlight -= 1;
-    this.#hasRoom = true;
+    this.#mayOpenOffers = true;
     if (offer.moves.size > 0) return;
     this.#offers.delete(offer.seq);
     offer.lane.openOffers.delete(offer.to);
@@ -315,7 +315,7 @@ export class OutgoingHandOvers {
     const queue = queues.get(move.to);
     if (queue === undefined) queues.set(move.to, new Set([move]));
     else queue.add(move);
-    this.#hasRoom = true;
+    this.#mayOpenOffers = true;
   }
 
   #dequeue(move: PendingMove): void {

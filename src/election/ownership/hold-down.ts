@@ -18,10 +18,10 @@ const MAX_SEGMENT_STATES = 64;
 /** A subnet in which this host may not acquire VIPs yet: it waits for other hosts, or for a peer to confirm its claims. */
 type SegmentHoldDown = {
   /** When this host may acquire other hosts' VIPs. */
-  openAt: Instant;
-  /** The latest time to which `openAt` may be postponed. */
-  latestOpenAt: Instant;
-  isOpen: boolean;
+  endsAt: Instant;
+  /** The latest time to which `endsAt` may be postponed. */
+  latestEndsAt: Instant;
+  isOver: boolean;
   /** The subnet appeared after lbd started, and this host is still waiting for the other hosts there. */
   isNew: boolean;
   staleReason: StaleReason | undefined;
@@ -61,11 +61,11 @@ export class HoldDown {
     if (this.#seenSegments.has(key) || this.#seenSegments.size >= MAX_SEGMENT_STATES) return;
     this.#seenSegments.add(key);
     const segment = this.#segment(key);
-    segment.openAt = segment.latestOpenAt = Math.max(
+    segment.endsAt = segment.latestEndsAt = Math.max(
       this.#startupEndsAt,
       after(now, this.#settings.settleMs),
     ) as Instant;
-    segment.isOpen = false;
+    segment.isOver = false;
     segment.isNew = true;
   }
 
@@ -90,10 +90,10 @@ export class HoldDown {
   }
 
   /** The earliest time at which this host may acquire VIPs in one of these subnets. Lower-ranked hosts add their delay to it. */
-  openAt(keys: readonly SegmentKey[]): Instant {
+  endsAt(keys: readonly SegmentKey[]): Instant {
     let earliestAt: Instant = NEVER;
     for (const key of keys)
-      earliestAt = earliest(earliestAt, this.#segments.get(key)?.openAt ?? this.#startupEndsAt);
+      earliestAt = earliest(earliestAt, this.#segments.get(key)?.endsAt ?? this.#startupEndsAt);
     return keys.length === 0 ? this.#startupEndsAt : earliestAt;
   }
 
@@ -139,11 +139,11 @@ export class HoldDown {
     if (this.#segments.size >= MAX_SEGMENT_STATES && !this.#segments.has(key)) return;
     const segment = this.#segment(key);
     // End any running hold-down in this subnet. `reconnected()` starts a new one when the isolation is over.
-    segment.isOpen = true;
+    segment.isOver = true;
     segment.isNew = false;
     segment.staleReason = undefined;
     for (const name of liveMembers) segment.awaitedMembers.add(name);
-    if (now >= segment.openAt) this.#forgetIfIdle(key, segment);
+    if (now >= segment.endsAt) this.#forgetIfIdle(key, segment);
   }
 
   /** Starts a hold-down, because packets arrive in the subnet again after `afterMs`. A running one is never shortened. */
@@ -158,22 +158,22 @@ export class HoldDown {
     for (const name of segment.awaitedMembers) if (!isUnreachable(name)) segment.awaitedMembers.delete(name);
     // If the outage was too short for a host to be declared failed or a switch to restart, wait only as long as it lasted.
     const isBrief = afterMs < Math.min(detectionMs(this.#settings), returnSettleMs);
-    const openAt = after(now, isBrief ? afterMs : returnSettleMs);
-    segment.openAt = Math.max(segment.openAt, openAt) as Instant;
-    const latestOpenAt = isBrief ? openAt : after(now, MAX_RECONNECT_HOLD_DOWN_MS);
-    segment.latestOpenAt = Math.max(segment.openAt, segment.latestOpenAt, latestOpenAt) as Instant;
-    segment.isOpen = false;
+    const endsAt = after(now, isBrief ? afterMs : returnSettleMs);
+    segment.endsAt = Math.max(segment.endsAt, endsAt) as Instant;
+    const latestEndsAt = isBrief ? endsAt : after(now, MAX_RECONNECT_HOLD_DOWN_MS);
+    segment.latestEndsAt = Math.max(segment.endsAt, segment.latestEndsAt, latestEndsAt) as Instant;
+    segment.isOver = false;
     segment.isNew = false;
   }
 
-  /** Extends running hold-downs in the subnets of a returning member (`isIn`), so that it can restore its own VIPs first. */
-  memberReturned(name: MemberName, isIn: (key: SegmentKey) => boolean, now: Instant): void {
+  /** Extends running hold-downs in the subnets of a returning member (`isMemberIn`), so that it can restore its own VIPs first. */
+  memberReturned(name: MemberName, isMemberIn: (key: SegmentKey) => boolean, now: Instant): void {
     for (const [key, segment] of this.#segments) {
-      if (!isIn(key)) continue;
+      if (!isMemberIn(key)) continue;
       segment.awaitedMembers.delete(name);
-      if (segment.isOpen || !this.#isStartupOver) continue;
-      const postponedAt = earliest(segment.latestOpenAt, after(now, this.#settings.returnSettleMs));
-      if (postponedAt > segment.openAt) segment.openAt = postponedAt;
+      if (segment.isOver || !this.#isStartupOver) continue;
+      const postponedAt = earliest(segment.latestEndsAt, after(now, this.#settings.returnSettleMs));
+      if (postponedAt > segment.endsAt) segment.endsAt = postponedAt;
     }
   }
 
@@ -182,9 +182,9 @@ export class HoldDown {
     let hasOpened = false;
     let hasStartupEnded = false;
     for (const [key, segment] of this.#segments) {
-      if (segment.isOpen || now < opensAt(segment)) continue;
+      if (segment.isOver || now < effectiveEndOf(segment)) continue;
       hasStartupEnded ||= segment.isNew;
-      segment.isOpen = true;
+      segment.isOver = true;
       segment.isNew = false;
       segment.awaitedMembers.clear();
       hasOpened = true;
@@ -201,7 +201,7 @@ export class HoldDown {
   deadline(): Instant {
     let earliestAt = this.#isStartupOver ? NEVER : this.#startupEndsAt;
     for (const segment of this.#segments.values())
-      if (!segment.isOpen) earliestAt = earliest(earliestAt, opensAt(segment));
+      if (!segment.isOver) earliestAt = earliest(earliestAt, effectiveEndOf(segment));
     return earliestAt;
   }
 
@@ -211,9 +211,9 @@ export class HoldDown {
     const at = this.#startupEndsAt;
     const awaitedMembers = new Set<MemberName>();
     const segment = {
-      openAt: at,
-      latestOpenAt: at,
-      isOpen: true,
+      endsAt: at,
+      latestEndsAt: at,
+      isOver: true,
       isNew: false,
       staleReason: undefined,
       staleSince: at,
@@ -223,15 +223,15 @@ export class HoldDown {
     return segment;
   }
 
-  #forgetIfIdle(key: SegmentKey, { isOpen, staleReason, awaitedMembers }: SegmentHoldDown): void {
-    if (isOpen && staleReason === undefined && awaitedMembers.size === 0) this.#segments.delete(key);
+  #forgetIfIdle(key: SegmentKey, { isOver, staleReason, awaitedMembers }: SegmentHoldDown): void {
+    if (isOver && staleReason === undefined && awaitedMembers.size === 0) this.#segments.delete(key);
   }
 }
 
 function isUnrestricted(segment: SegmentHoldDown | undefined): boolean {
-  return segment === undefined || (segment.isOpen && segment.staleReason === undefined);
+  return segment === undefined || (segment.isOver && segment.staleReason === undefined);
 }
 
-function opensAt({ awaitedMembers, latestOpenAt, openAt }: SegmentHoldDown): Instant {
-  return awaitedMembers.size > 0 ? latestOpenAt : openAt;
+function effectiveEndOf({ awaitedMembers, latestEndsAt, endsAt }: SegmentHoldDown): Instant {
+  return awaitedMembers.size > 0 ? latestEndsAt : endsAt;
 }

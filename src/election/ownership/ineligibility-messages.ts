@@ -10,7 +10,7 @@ import {
   tierFor,
   type VipConstraints,
 } from './ineligibility.ts';
-import { allowsSome, excludingSelector, preferenceRank } from './node-choice.ts';
+import { allowsAnyNode, excludingSelector, preferenceRank } from './node-choice.ts';
 
 /** The host, VIP and Node data from which `ineligibilityText()` builds its message. */
 export type IneligibilityContext = {
@@ -111,7 +111,7 @@ export function noSelectedHostText(
   { choice }: Pick<VipConstraints, 'choice'>,
   { labels }: Pick<NodeRules, 'labels'>,
 ): string | undefined {
-  if (labels !== undefined && !allowsSome(choice, labels))
+  if (labels !== undefined && !allowsAnyNode(choice, labels))
     return `no node matches ${choice?.required.map(({ name }) => name).join(' and ')}`;
   const selected = hosts.filter(({ node }) => excludingSelector(choice, labels?.get(node)) === undefined);
   return noHostText((selected.length > 0 ? selected : hosts).map(({ name, text }) => [name, text]));

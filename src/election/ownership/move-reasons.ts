@@ -18,7 +18,7 @@ import type { SelfState } from './self-state.ts';
 import type { SilentVips } from './silent-vips.ts';
 
 /** A claim that arrives this soon after the old or new owner became reachable may stem from a partition, not a planned move. */
-const CATCH_UP_MS = 1_000;
+const PARTITION_CATCH_UP_MS = 1_000;
 
 /** A change of a VIP's owner whose reason is not known yet. */
 export type ObservedMove = Omit<Move, 'why'> & {
@@ -58,9 +58,9 @@ export class MoveReasons {
     const { from, to, path, ownReason } = move;
     if (path === 'released') return 'released';
     if (from === host.name && ownReason === undefined) return 'superseded';
-    const isPlanned = ownReason !== undefined || (path === 'direct' && this.#sawBothHosts(move));
-    if (vip !== undefined && eligibility.preferredTo(from, vip) === to) return 'not-preferred';
-    if (vip !== undefined && isPlanned && host.isViewFresh(vip) && eligibility.standby(vip) === to)
+    const isPlanned = ownReason !== undefined || (path === 'direct' && this.#wereBothReachable(move));
+    if (vip !== undefined && eligibility.morePreferredHost(from, vip) === to) return 'not-preferred';
+    if (vip !== undefined && isPlanned && host.hasFreshDataFor(vip) && eligibility.standby(vip) === to)
       return 'rebalance';
     return ownReason ?? 'unknown';
   }
@@ -112,10 +112,10 @@ export class MoveReasons {
     return isStopping(this.#metaOf(name)) ? 'left' : 'drained';
   }
 
-  #sawBothHosts({ from, to, at }: ObservedMove): boolean {
+  #wereBothReachable({ from, to, at }: ObservedMove): boolean {
     const { host, ownerHealth } = this.#sources;
     return [from, to].every(
-      (name) => name === host.name || after(ownerHealth.of(name).returnedAt, CATCH_UP_MS) <= at,
+      (name) => name === host.name || after(ownerHealth.of(name).returnedAt, PARTITION_CATCH_UP_MS) <= at,
     );
   }
 

@@ -27,7 +27,7 @@ export function preferenceRank(choice: NodeChoice | undefined, labels: Labels | 
 }
 
 /** Whether any of `nodes` matches all required selectors. If `nodes` is undefined, all known Nodes are tried. */
-export function allowsSome(
+export function allowsAnyNode(
   choice: NodeChoice | undefined,
   labels: LabelsByName | undefined,
   nodes?: ReadonlySet<string>,

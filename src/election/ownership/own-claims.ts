@@ -1,7 +1,7 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Effect, Report } from '../effects.ts';
-import type { Acquisition, Claim, Grant, LocalState, MemberName } from '../types.ts';
+import type { Acquisition, Claim, Grant, MemberName, VipStateOnHost } from '../types.ts';
 import type { ClaimUpdate } from '../wire/message.ts';
 import { Claims } from './claims.ts';
 import type { ObservedMove } from './move-reasons.ts';
@@ -22,7 +22,7 @@ export class OwnClaims {
   /** VIPs that this host should hold, but has not added to its NIC yet. */
   readonly #notYetHeld = new Set<Ip>();
   /** The state of each VIP on this host, unless it is `absent`. */
-  readonly #localStates = new Map<Ip, LocalState>();
+  readonly #statesOnHost = new Map<Ip, VipStateOnHost>();
   /** VIPs that other owners have released since the last `flush()`. */
   #releasedVips: Ip[] = [];
   #grantsChanged = false;
@@ -111,12 +111,12 @@ export class OwnClaims {
 
   /** Whether this host holds the VIP, or has held it at some time under its current grant. */
   isServed(ip: Ip): boolean {
-    return this.local(ip) === 'held' || (this.#grants.has(ip) && !this.#notYetHeld.has(ip));
+    return this.stateOnHost(ip) === 'held' || (this.#grants.has(ip) && !this.#notYetHeld.has(ip));
   }
 
   grant(ip: Ip, epoch: number, acquisition: Acquisition): void {
     this.#grants.set(ip, { ip, epoch, acquisition });
-    if (this.local(ip) !== 'held') this.#notYetHeld.add(ip);
+    if (this.stateOnHost(ip) !== 'held') this.#notYetHeld.add(ip);
     if (acquisition.kind === 'take-over') this.#pendingFailovers.add(ip);
     else this.#pendingFailovers.delete(ip);
     this.#grantsChanged = true;
@@ -134,15 +134,15 @@ export class OwnClaims {
     if (this.#grants.delete(ip)) this.#grantsChanged = true;
   }
 
-  setLocal(ip: Ip, state: LocalState): void {
-    if (state === 'absent') this.#localStates.delete(ip);
-    else this.#localStates.set(ip, state);
+  setStateOnHost(ip: Ip, state: VipStateOnHost): void {
+    if (state === 'absent') this.#statesOnHost.delete(ip);
+    else this.#statesOnHost.set(ip, state);
     if (state === 'held') this.#notYetHeld.delete(ip);
   }
 
   /** The VIP's state on this host, such as being probed or held. */
-  local(ip: Ip): LocalState {
-    return this.#localStates.get(ip) ?? 'absent';
+  stateOnHost(ip: Ip): VipStateOnHost {
+    return this.#statesOnHost.get(ip) ?? 'absent';
   }
 
   /** Requests gratuitous ARP or NDP for these VIPs again, because a client may have missed the first announcement. */

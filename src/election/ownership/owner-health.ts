@@ -3,7 +3,7 @@ import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberFailure, MemberName, PreviousOwner, Segment, SegmentKey } from '../types.ts';
 import { isSameFailure } from '../wire/failure.ts';
-import { removalLateMs } from '../wire/lifetime.ts';
+import { maxRemovalDelayMs } from '../wire/lifetime.ts';
 import { sameUnready } from '../wire/member-tags.ts';
 import { isUsable } from './eligibility.ts';
 
@@ -132,7 +132,7 @@ export class OwnerHealth {
     const { mac, ip } = segment;
     const minDelayMs = settings.takeoverFloorMs;
     const { lifetimeMs } = member.meta;
-    const common = { name, mac, ip, minDelayMs, lifetimeLateMs: removalLateMs(lifetimeMs) };
+    const common = { name, mac, ip, minDelayMs, lifetimeLateMs: maxRemovalDelayMs(lifetimeMs) };
     if (isGone && failure !== undefined && member.state !== 'left') {
       const notBefore = after(failure.lastSeenAt, minDelayMs);
       return { ...common, notBefore, lifetimeEndsAt: failure.lifetimeEndsAt };

@@ -1,6 +1,6 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import type { VipState } from './address-rules.ts';
+import type { VipElectionState } from './address-rules.ts';
 import type { Eligibility, VipPlacement } from './eligibility.ts';
 import type { OutgoingHandOvers } from './hand-over-out.ts';
 import type { HoldDown } from './hold-down.ts';
@@ -12,7 +12,7 @@ import type { SilentVips } from './silent-vips.ts';
 export type OwnershipState = {
   readonly name: MemberName;
   readonly meta: MemberMeta;
-  readonly vipStates: ReadonlyMap<Ip, VipState>;
+  readonly vipStates: ReadonlyMap<Ip, VipElectionState>;
   readonly ownClaims: OwnClaims;
   readonly eligibility: Eligibility;
   readonly ownerHealth: OwnerHealth;

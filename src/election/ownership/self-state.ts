@@ -6,9 +6,9 @@ import type { VipPlacement } from './eligibility.ts';
 export class SelfState {
   readonly name: MemberName;
   /** Whether the data from the API server is current. */
-  isClusterFresh = false;
+  isApiDataFresh = false;
   /** Whether the API server has responded since lbd started. */
-  isClusterKnown = false;
+  hasApiData = false;
   readonly #isolated = new Set<SegmentKey>();
   readonly #isolatedHolding = new Set<SegmentKey>();
   #segments: ReadonlySet<SegmentKey> = new Set();
@@ -46,13 +46,13 @@ export class SelfState {
   }
 
   /** Whether the Nodes and endpoints that decide who may own the VIP are current. Always true for an [[address]], which uses none. */
-  isViewFresh({ rule }: VipPlacement): boolean {
-    return this.isClusterFresh || rule !== undefined;
+  hasFreshDataFor({ rule }: VipPlacement): boolean {
+    return this.isApiDataFresh || rule !== undefined;
   }
 
-  /** Like `isViewFresh()`, but also true if the data from the API server has become stale since it was loaded. */
-  hasView({ rule }: VipPlacement): boolean {
-    return this.isClusterKnown || rule !== undefined;
+  /** Like `hasFreshDataFor()`, but also true if the data from the API server has become stale since it was loaded. */
+  hasDataFor({ rule }: VipPlacement): boolean {
+    return this.hasApiData || rule !== undefined;
   }
 
   /** Whether this host is isolated in all its subnets that contain the VIP, including those in which it keeps its VIPs. */

@@ -18,10 +18,15 @@ import { tagsOf } from '../wire/member-tags.ts';
 import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
 
 /** The growing delay in ms before a VIP moves again, when earlier moves did not make it answer ARP or NDP. */
-const DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 3_600_000, isExpiryExclusive: true };
+const SILENT_VIP_MOVE_DAMPING = {
+  firstDelay: 60_000,
+  factor: 2,
+  maxDelay: 3_600_000,
+  isExpiryExclusive: true,
+};
 /** If a moved VIP is reported as not answering ARP again within this many `verifyIntervalMs()`, the move did not help. */
-const EXPIRY_INTERVALS = 8;
-/** Intervals added to `EXPIRY_INTERVALS` for each further silent VIP, because hosts probe the moved VIPs one after another. */
+const DAMPING_EXPIRY_INTERVALS = 8;
+/** Intervals added to `DAMPING_EXPIRY_INTERVALS` for each further silent VIP, because hosts probe the moved VIPs one after another. */
 const INTERVALS_PER_VIP = 2;
 const MAX_EXPIRY_INTERVALS = 40;
 
@@ -39,7 +44,7 @@ export type SilentVip = {
 };
 
 /** A VIP that is or was silent. `damper.stableSince` is NEVER while it is, and then the time when it recovered or moved. */
-type Entry = SilentVip & { readonly damper: FlapDamper; hasMoved: boolean };
+type SilentVipEntry = SilentVip & { readonly damper: FlapDamper; hasMoved: boolean };
 
 export type SilentVipsOptions = {
   readonly settings: ElectionSettings;
@@ -56,12 +61,12 @@ export class SilentVips {
   /** The live members that report VIPs as not answering ARP or NDP. */
   readonly #reporters = new Map<MemberName, MemberMeta>();
   /** The VIPs that are or recently were silent; at most one entry per VIP in use. */
-  readonly #entries = new Map<Ip, Entry>();
+  readonly #entries = new Map<Ip, SilentVipEntry>();
   /** VIPs that moved because they did not answer ARP or NDP, and that this host has not probed at their new owner yet. */
-  readonly unverified = new Set<Ip>();
-  /** VIPs that only one member reports as not answering ARP. `unconfirmed` has those that this host has not probed itself yet. */
+  readonly movedVipsToProbe = new Set<Ip>();
+  /** VIPs that only one member reports as not answering ARP. `reportedVipsToProbe` has those that this host has not probed itself yet. */
   #reportedOnce: ReadonlySet<Ip> = new Set();
-  readonly unconfirmed = new Set<Ip>();
+  readonly reportedVipsToProbe = new Set<Ip>();
   /** The owners that any member reports as not answering ARP or NDP for a VIP. */
   reportedOwners: readonly MemberName[] = [];
   /** Incremented whenever a VIP is confirmed as not answering ARP or NDP, or recovers. */
@@ -73,9 +78,9 @@ export class SilentVips {
     this.#options = options;
     const entries = this.#entries;
     this.#damping = {
-      ...DAMPING,
+      ...SILENT_VIP_MOVE_DAMPING,
       get expiryMs() {
-        const intervals = EXPIRY_INTERVALS + INTERVALS_PER_VIP * (entries.size - 1);
+        const intervals = DAMPING_EXPIRY_INTERVALS + INTERVALS_PER_VIP * (entries.size - 1);
         return Math.min(intervals, MAX_EXPIRY_INTERVALS) * verifyIntervalMs(options.settings);
       },
     };
@@ -99,7 +104,7 @@ export class SilentVips {
   /** Whether the VIP has just moved away from `owner` because that host did not answer ARP or NDP for it. */
   hasMovedFrom(ip: Ip, owner: MemberName): boolean {
     const entry = this.#entries.get(ip);
-    return entry?.hasMoved === true && entry.owner === owner && this.unverified.has(ip);
+    return entry?.hasMoved === true && entry.owner === owner && this.movedVipsToProbe.has(ip);
   }
 
   get hasOlderMembers(): boolean {
@@ -139,32 +144,34 @@ export class SilentVips {
     if (entry?.owner !== from || entry.hasMoved || entry.damper.hasExpired(now)) return this.#forget(ip);
     entry.hasMoved = true;
     entry.damper.stableSince = now;
-    this.unverified.add(ip);
+    this.movedVipsToProbe.add(ip);
   }
 
   /** Evaluates the members' reports. Returns the VIPs that stopped answering ARP or NDP, and those that recovered. */
-  update(now: Instant): { readonly begun: readonly Ip[]; readonly ended: readonly Ip[] } | undefined {
+  update(
+    now: Instant,
+  ): { readonly newlySilent: readonly Ip[]; readonly recovered: readonly Ip[] } | undefined {
     if (!this.#isOutdated) return undefined;
     this.#isOutdated = false;
     const reported = this.#confirmedReports();
-    const [begun, ended]: [Ip[], Ip[]] = [[], []];
+    const [newlySilent, recovered]: [Ip[], Ip[]] = [[], []];
     for (const [ip, entry] of this.#entries) {
       if (entry.damper.hasExpired(now)) this.#forget(ip);
       if (entry.damper.stableSince !== NEVER || reported.get(ip) === entry.owner) continue;
       entry.damper.stableSince = now;
-      ended.push(ip);
+      recovered.push(ip);
     }
     for (const [ip, owner] of reported) {
       if (this.get(ip) !== undefined) continue;
       this.#entries.set(ip, nextEntry(this.#entries.get(ip), owner, this.#damping, now));
-      this.unverified.delete(ip);
-      begun.push(ip);
+      this.movedVipsToProbe.delete(ip);
+      newlySilent.push(ip);
     }
-    if (begun.length + ended.length > 0) this.revision += 1;
-    return { begun, ended };
+    if (newlySilent.length + recovered.length > 0) this.revision += 1;
+    return { newlySilent, recovered };
   }
 
-  /** The owner of each VIP that two members, or the only possible one, report as not answering. Updates `unconfirmed` too. */
+  /** The owner of each VIP that two members, or the only possible one, report as not answering. Updates `reportedVipsToProbe` too. */
   #confirmedReports(): ReadonlyMap<Ip, MemberName> {
     const { self, ownedBy, expectedOn } = this.#options;
     const isVerificationOff = tagsOf(this.#members.get(self) ?? {}).isVerificationOff;
@@ -174,11 +181,11 @@ export class SilentVips {
     this.reportedOwners = [...this.#members.keys()].filter((owner) => reportersOf(owner).length > 0);
     const [reported, reportedOnce] = [new Map<Ip, MemberName>(), new Set<Ip>()];
     for (const owner of this.reportedOwners) {
-      const [witnesses, probers] = [reportersOf(owner), new Map<SegmentKey, readonly MemberName[]>()];
+      const [ownerReporters, probers] = [reportersOf(owner), new Map<SegmentKey, readonly MemberName[]>()];
       for (const ip of ownedBy(owner))
         for (const key of expectedOn(ip, owner)) {
           const isReporting = reportsVip(owner, key, ip);
-          const [first, second] = witnesses.filter(([, meta]) => isReporting(tagsOf(meta)));
+          const [first, second] = ownerReporters.filter(([, meta]) => isReporting(tagsOf(meta)));
           if (first === undefined) continue;
           if (!probers.has(key)) probers.set(key, this.probers(owner, key));
           if (second !== undefined || probers.get(key)?.every((name) => name === first[0]))
@@ -186,24 +193,24 @@ export class SilentVips {
           else reportedOnce.add(ip);
         }
     }
-    for (const ip of this.#reportedOnce.difference(reportedOnce)) this.unconfirmed.delete(ip);
-    for (const ip of reportedOnce.difference(this.#reportedOnce)) this.unconfirmed.add(ip);
+    for (const ip of this.#reportedOnce.difference(reportedOnce)) this.reportedVipsToProbe.delete(ip);
+    for (const ip of reportedOnce.difference(this.#reportedOnce)) this.reportedVipsToProbe.add(ip);
     this.#reportedOnce = reportedOnce;
     return reported;
   }
 
   #forget(ip: Ip): void {
     this.#entries.delete(ip);
-    this.unverified.delete(ip);
+    this.movedVipsToProbe.delete(ip);
   }
 }
 
 function nextEntry(
-  previous: Entry | undefined,
+  previous: SilentVipEntry | undefined,
   owner: MemberName,
   policy: DamperPolicy,
   now: Instant,
-): Entry {
+): SilentVipEntry {
   // Delay the next move if the last one did not help, or if an earlier delay is still running for the same owner.
   const isDamped = previous?.hasMoved === true || (previous?.owner === owner && previous.moveAt > now);
   if (!isDamped) return { owner, moves: 0, moveAt: now, damper: new FlapDamper(policy), hasMoved: false };

@@ -2,7 +2,7 @@ import type { Ip } from '../../lib/ip.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 
 /** A timer for each VIP. Many VIPs share a deadline, so a linear scan is cheap enough. */
-export class WakeUps {
+export class VipTimers {
   readonly #deadlines = new Map<Ip, Instant>();
   /** The earliest deadline. After a delete it may be too early, which costs one spurious wake-up. */
   #earliest: Instant = NEVER;

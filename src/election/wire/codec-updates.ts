@@ -210,7 +210,7 @@ function withHostPrefixes({
 }: Pick<MemberMeta, 'segments' | 'isolatedSegments' | 'needed' | 'others'>): readonly Segment[] {
   const protectedSegments = needed.flatMap((ip) => {
     const ownSegment = [...segments, ...isolatedSegments].find(
-      (each) => isV6(each.ip) === isV6(ip) && each.ip !== ip,
+      (ownSubnet) => isV6(ownSubnet.ip) === isV6(ip) && ownSubnet.ip !== ip,
     );
     return ownSegment === undefined ? [] : [{ ...ownSegment, subnet: hostPrefix(ip) }];
   });
@@ -231,7 +231,7 @@ function hostPrefix(ip: Ip): Prefix {
 }
 
 /** The metadata field that an entry of `withHostPrefixes()` came from: `isolatedSegments` (`cut-off`), `needed` or `others`. */
-function originOf({ subnet, ip }: Segment): 'cut-off' | 'needed' | 'other' {
+function metaFieldOf({ subnet, ip }: Segment): 'cut-off' | 'needed' | 'other' {
   if (subnet.length < hostPrefix(ip).length) return 'cut-off';
   return subnet.network === ip ? 'other' : 'needed';
 }
@@ -289,9 +289,9 @@ function readMeta(reader: FieldReader): MemberMeta {
   const [, version = text, configMap, names, restOfDigest = ''] = VERSION_WITH_DIGEST.exec(text) ?? [];
   const segments = readSegments(reader);
   const extraSegments = readSegments(reader);
-  const isolatedSegments = extraSegments.filter((segment) => originOf(segment) === 'cut-off');
-  const protectedSegments = extraSegments.filter((segment) => originOf(segment) === 'needed');
-  const otherSegments = extraSegments.filter((segment) => originOf(segment) === 'other');
+  const isolatedSegments = extraSegments.filter((segment) => metaFieldOf(segment) === 'cut-off');
+  const protectedSegments = extraSegments.filter((segment) => metaFieldOf(segment) === 'needed');
+  const otherSegments = extraSegments.filter((segment) => metaFieldOf(segment) === 'other');
   const needed = protectedSegments.map(({ subnet }) => subnet.network);
   const others = otherSegments.map(({ ip, mac }) => ({ ip, mac }));
   const expected = withHostPrefixes({ segments, isolatedSegments, needed, others });
@@ -423,8 +423,8 @@ function ownersOf(claims: readonly Claim[]): ReadonlyMap<MemberName, number> {
   return owners;
 }
 
-export function readBoolean(reader: FieldReader, what: string): boolean {
+export function readBoolean(reader: FieldReader, fieldName: string): boolean {
   const value = reader.u8();
-  if (value > 1) reader.reject('value', `${what} ${value}, expected 0 or 1`);
+  if (value > 1) reader.reject('value', `${fieldName} ${value}, expected 0 or 1`);
   return value === 1;
 }

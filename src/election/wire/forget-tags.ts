@@ -3,7 +3,7 @@
 import { hashText } from './rank.ts';
 
 /** Gossip tag: the member relays at least one `lbctl forget`. Receivers skip the search for `forgetTag()` in other members. */
-export const HAS_FORGET = hashText('forgets');
+export const HAS_FORGET_TAG = hashText('forgets');
 
 /** The gossip tag that requests `lbctl forget` for `subject`: a member name, a Node name or an IP. */
 export const forgetTag = (subject: string): number => hashText(`forget ${subject}`);

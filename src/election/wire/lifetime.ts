@@ -12,7 +12,7 @@ const MAX_KERNEL_TIMER_MS = 120_000;
 const TIMER_LATE_SHARE = 1 / 8;
 
 /** How long after the end of its lifetime a VIP may still be in the kernel. */
-export function removalLateMs(lifetimeMs: number): number {
+export function maxRemovalDelayMs(lifetimeMs: number): number {
   return REMOVAL_DELAY_MS + Math.min(lifetimeMs, MAX_KERNEL_TIMER_MS) * TIMER_LATE_SHARE;
 }
 
@@ -20,12 +20,12 @@ export function removalLateMs(lifetimeMs: number): number {
 export type AdvertisedLifetime = { readonly endsAt: Instant; readonly at: Instant };
 
 /** A predicted VIP expiry time counts as correct if it is within this of the real one. */
-const TOLERANCE_MS = 20;
+const EXPIRY_TOLERANCE_MS = 20;
 /** How much later than scheduled a busy host may renew its VIPs' kernel lifetime. */
 const RENEWAL_DELAY_MS = 50;
 
 /** When a host's VIPs expire, assuming that it renewed them on schedule from its `advertised` report until `lastSeenAt`. */
-export function lifetimeEndBy(
+export function predictedExpiry(
   lastSeenAt: Instant,
   advertised: AdvertisedLifetime,
   lifetimeMs: number,
@@ -49,6 +49,6 @@ export function isAsAdvertised(
   if (endsAt === undefined || advertised === undefined || endsAt === NEVER)
     return endsAt === advertised?.endsAt;
   const isPredictedAt = (at: Instant): boolean =>
-    Math.abs(lifetimeEndBy(at, advertised, lifetimeMs) - endsAt) <= TOLERANCE_MS;
+    Math.abs(predictedExpiry(at, advertised, lifetimeMs) - endsAt) <= EXPIRY_TOLERANCE_MS;
   return isPredictedAt(now) || isPredictedAt(after(now, -RENEWAL_DELAY_MS));
 }

@@ -6,11 +6,11 @@
 
 import type { Family, Ip } from '../../lib/ip.ts';
 import type { AddressCheckState, CheckTags, MemberMeta, Outage } from '../types.ts';
-import { forgetTag, HAS_FORGET } from './forget-tags.ts';
+import { forgetTag, HAS_FORGET_TAG } from './forget-tags.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
-import { EXTERNAL_ROUTING, HAS_PEERS, RETIRED, STARTING } from './route-tags.ts';
-import { HAS_SILENCE_REPORTS, VERIFICATION_OFF } from './silence-tags.ts';
+import { EXTERNAL_ROUTING_TAG, HAS_BGP_PEERS_TAG, NODE_DELETED_TAG, STARTING_TAG } from './route-tags.ts';
+import { HAS_SILENCE_REPORTS, VERIFICATION_OFF_TAG } from './silence-tags.ts';
 
 /** The flags in a member's gossip metadata. Those that name a VIP or host are hashes, and need a lookup such as `checkStateOf()`. */
 export type MemberTags = Readonly<ReturnType<typeof decodeTags>>;
@@ -20,17 +20,17 @@ export function decodeTags(list: MemberMeta['unready']) {
   return {
     list,
     hashes,
-    isUnreadyForAll: list === 'all' || hashes.has(ALL_VIPS),
-    isStopping: hashes.has(STOPPING),
-    isStarting: hashes.has(STARTING),
-    isRetired: hashes.has(RETIRED),
-    hasPeers: hashes.has(HAS_PEERS),
-    hasExternalRouting: hashes.has(EXTERNAL_ROUTING),
-    hasCiliumProxy: hashes.has(CILIUM_PROXY),
-    hasForgetRequests: hashes.has(HAS_FORGET),
+    isUnreadyForAll: list === 'all' || hashes.has(ALL_VIPS_UNREADY_TAG),
+    isStopping: hashes.has(STOPPING_TAG),
+    isStarting: hashes.has(STARTING_TAG),
+    isRetired: hashes.has(NODE_DELETED_TAG),
+    hasPeers: hashes.has(HAS_BGP_PEERS_TAG),
+    hasExternalRouting: hashes.has(EXTERNAL_ROUTING_TAG),
+    hasCiliumProxy: hashes.has(CILIUM_PROXY_TAG),
+    hasForgetRequests: hashes.has(HAS_FORGET_TAG),
     hasSilenceReports: hashes.has(HAS_SILENCE_REPORTS),
-    isVerificationOff: hashes.has(VERIFICATION_OFF),
-    ownsForNodes: hashes.has(OWNS_FOR_NODES),
+    isVerificationOff: hashes.has(VERIFICATION_OFF_TAG),
+    ownsForNodes: hashes.has(OWNS_FOR_NODES_TAG),
     outage: OUTAGES.find(([, hash]) => hashes.has(hash))?.[0],
   };
 }
@@ -61,7 +61,7 @@ export function isUnready({ isUnreadyForAll, hashes }: MemberTags, hash: number)
 
 /** The member's health check state for one [[address]]. A member that does not have this [[address]] is `unable`. */
 export function checkStateOf({ hashes }: MemberTags, { able, unable, late }: CheckTags): AddressCheckState {
-  const isAble = hashes.has(able) || (hashes.has(ABLE_BY_DEFAULT) && !hashes.has(unable));
+  const isAble = hashes.has(able) || (hashes.has(ABLE_BY_DEFAULT_TAG) && !hashes.has(unable));
   if (hashes.has(late)) return isAble ? 'keeps' : 'late';
   return isAble ? 'able' : 'unable';
 }
@@ -87,13 +87,13 @@ export function checkTagsOf(name: string): CheckTags {
 }
 
 /** Gossip tag: kube-proxy is unready for all Service VIPs. Sent when the individual VIPs' hashes do not fit in the metadata. */
-const ALL_VIPS = hashText('all addresses');
+const ALL_VIPS_UNREADY_TAG = hashText('all addresses');
 /** Gossip tag: the host passes the health check of every [[address]] that it does not list as `unable`. */
-const ABLE_BY_DEFAULT = hashText('all others');
+const ABLE_BY_DEFAULT_TAG = hashText('all others');
 const MAX_STATE_TAGS = MAX_UNREADY / 2;
 
 /** Gossip tag: the member is not a node, but may own active-active VIPs and forward their connections to nodes. */
-export const OWNS_FOR_NODES = hashText('spread owns for nodes');
+export const OWNS_FOR_NODES_TAG = hashText('spread owns for nodes');
 
 /** Whether the member's metadata lists this tag. For features, which define their own gossip tags in a `tags.ts`. */
 export function hasTag(meta: Pick<MemberMeta, 'unready'>, hash: number): boolean {
@@ -101,7 +101,7 @@ export function hasTag(meta: Pick<MemberMeta, 'unready'>, hash: number): boolean
 }
 
 /** Gossip tag: the member is drained only because its lbd is stopping. It affects only messages for people. */
-export const STOPPING = hashText('stopping');
+export const STOPPING_TAG = hashText('stopping');
 
 /** Whether the member hands its VIPs over because its lbd is stopping, and not because an operator drained it. */
 export function isStopping(meta: Pick<MemberMeta, 'drained' | 'unready'> | undefined): boolean {
@@ -109,7 +109,7 @@ export function isStopping(meta: Pick<MemberMeta, 'drained' | 'unready'> | undef
 }
 
 /** Gossip tag: Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
-export const CILIUM_PROXY = hashText('cilium proxy');
+export const CILIUM_PROXY_TAG = hashText('cilium proxy');
 
 /** The gossip tags that the egress IP feature adds to this host's metadata. */
 export type EgressTags = {
@@ -124,7 +124,7 @@ export type EgressTags = {
  * Builds the gossip tags for [[address]] health checks: lists the passing ones or, if too many, the failing ones. If those do not fit
  * either, some look passing, and the host declines their VIPs. Egress and active-active tags go first, as released versions expect.
  */
-export function advertisedStates(
+export function checkStateTags(
   states: Iterable<readonly [name: string, state: AddressCheckState]>,
   spread: readonly number[] = [],
   egress?: EgressTags,
@@ -138,7 +138,7 @@ export function advertisedStates(
   }
   const featureTags = [...(egress?.always ?? []), ...spread];
   const room = MAX_STATE_TAGS - featureTags.length - (egress === undefined ? 0 : 1);
-  const listedTags = able.length + late.length <= room ? able : [ABLE_BY_DEFAULT, ...unable];
+  const listedTags = able.length + late.length <= room ? able : [ABLE_BY_DEFAULT_TAG, ...unable];
   const advertised = [...featureTags, ...[...listedTags, ...late].slice(0, Math.max(0, room))];
   const isFull =
     egress !== undefined && egress.refused.length > Math.max(1, MAX_STATE_TAGS - advertised.length);
@@ -156,7 +156,7 @@ export function advertisedUnready(
   for (const ip of ips) hashes.add(hashText(ip));
   const isFull = hashes.size + states.length > room;
   if (isFull && states.length === 0) return 'all';
-  const advertised = new Set([...states, ...(isFull ? [ALL_VIPS] : hashes)]);
+  const advertised = new Set([...states, ...(isFull ? [ALL_VIPS_UNREADY_TAG] : hashes)]);
   return advertised.size === 0 ? undefined : [...advertised].sort((left, right) => left - right);
 }
 
@@ -168,7 +168,7 @@ const OUTAGES = (['no-link', 'no-router', 'no-ipv6'] as const).map(
 const NO_TAGS = decodeTags(undefined);
 const UNREADY_FOR_ALL = decodeTags('all');
 /** The tags assumed for a host that is not a gossip member. With them, it may serve any VIP. */
-export const UNKNOWN_HOST_TAGS = decodeTags([ABLE_BY_DEFAULT]);
+export const UNKNOWN_HOST_TAGS = decodeTags([ABLE_BY_DEFAULT_TAG]);
 
 export function advertisedOutage(outage: Outage | undefined): readonly number[] {
   return outage === undefined ? [] : [outageTag(outage)];
@@ -196,7 +196,7 @@ export function outageOf({ outage }: MemberTags, family: Family): Outage | undef
 }
 
 /** Gossip tag: the member has an address conflict on some VIP. Receivers skip the search per VIP in members without this tag. */
-const HAS_CONFLICTS = hashText('conflicts');
+const HAS_CONFLICTS_TAG = hashText('conflicts');
 const conflictTag = (ip: Ip): number => hashText(`conflict ${ip}`);
 const defenceTag = (ip: Ip): number => hashText(`defends ${ip}`);
 /** The most VIPs with address conflicts that a host gossips. Other hosts show its remaining VIPs as announced normally. */
@@ -209,20 +209,20 @@ export function withConflicts(
   defended: readonly Ip[],
 ): MemberMeta['unready'] {
   if (unready === 'all') return unready;
-  // Keep two entries of the list free: one for `HAS_CONFLICTS`, and one in which a booting member sends its weight.
+  // Keep two entries of the list free: one for `HAS_CONFLICTS_TAG`, and one in which a booting member sends its weight.
   const room = Math.min(MAX_CONFLICTS, MAX_UNREADY - 2 - (unready?.length ?? 0));
   if (room <= 0 || ips.length + defended.length === 0) return unready;
   const tags = [...ips.map(conflictTag), ...defended.map(defenceTag)];
-  const advertised = new Set([...(unready ?? []), HAS_CONFLICTS, ...tags.slice(0, room)]);
+  const advertised = new Set([...(unready ?? []), HAS_CONFLICTS_TAG, ...tags.slice(0, room)]);
   return [...advertised].sort((left, right) => left - right);
 }
 
 /** Whether the member withholds the VIP because a machine outside the cluster answers ARP or NDP for it. */
 export function hasConflict(meta: Pick<MemberMeta, 'unready'>, ip: Ip): boolean {
-  return hasTag(meta, HAS_CONFLICTS) && hasTag(meta, conflictTag(ip));
+  return hasTag(meta, HAS_CONFLICTS_TAG) && hasTag(meta, conflictTag(ip));
 }
 
 /** Whether the member holds the VIP and defends it against a machine outside the cluster. */
 export function isDefending(meta: Pick<MemberMeta, 'unready'>, ip: Ip): boolean {
-  return hasTag(meta, HAS_CONFLICTS) && hasTag(meta, defenceTag(ip));
+  return hasTag(meta, HAS_CONFLICTS_TAG) && hasTag(meta, defenceTag(ip));
 }

@@ -27,18 +27,18 @@ export function mix(value: number): number {
 }
 
 /** A member's pseudo-random 32-bit score for a VIP (its rendezvous hash). Both arguments come from `hashText()`. */
-export function draw(vipHash: number, nameHash: number): number {
+export function rendezvousHash(vipHash: number, nameHash: number): number {
   return mix(Math.imul(vipHash, 0x9e3779b1) + mix(nameHash ^ vipHash));
 }
 
 /** Weights a member's rendezvous hash: the result is negative, and higher is better. Twice the weight wins twice as many VIPs. */
-function score(draw: number, weight: number): number {
-  return Math.log((draw + 0.5) / 4_294_967_296) / weight;
+function score(rendezvousHash: number, weight: number): number {
+  return Math.log((rendezvousHash + 0.5) / 4_294_967_296) / weight;
 }
 
 type WeightedMember = { readonly name: MemberName; readonly weight: number };
 
-/** Whether member `left` outranks `right` for a VIP, given their hashes from `draw()`. Names break ties, which are 1 in 2^32. */
+/** Whether member `left` outranks `right` for a VIP, given their hashes from `rendezvousHash()`. Names break ties, which are 1 in 2^32. */
 export function ranksBefore(
   left: WeightedMember,
   leftDraw: number,
@@ -55,6 +55,6 @@ export function ranksBefore(
 /** Whether `left` wins when both members claim the VIP with the same epoch. Ignores weights, which hosts may briefly see differently. */
 export function winsTie(ip: string, left: MemberName, right: MemberName): boolean {
   const vipHash = hashText(ip);
-  const difference = draw(vipHash, hashText(left)) - draw(vipHash, hashText(right));
+  const difference = rendezvousHash(vipHash, hashText(left)) - rendezvousHash(vipHash, hashText(right));
   return difference > 0 || (difference === 0 && left < right);
 }

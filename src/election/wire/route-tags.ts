@@ -16,7 +16,7 @@ export const REACHES = ['down', 'none', 'some', 'all'] as const;
 export type Reach = (typeof REACHES)[number];
 
 /** Hashes of the groups that contain a VIP, widest first: its family, its pool, and the VIPs that match the same BGP rules. */
-export type Scopes = readonly number[];
+export type VipGroupHashes = readonly number[];
 
 /**
  * The most gossip tags about which BGP peers get a host's routes. Beyond it, each tag describes a wider group by its worst VIP, so
@@ -25,17 +25,18 @@ export type Scopes = readonly number[];
 export const MAX_REACH_TAGS = 12;
 
 /** Gossip tag: the host has BGP peers. */
-export const HAS_PEERS = hashText('has bgp peers');
+export const HAS_BGP_PEERS_TAG = hashText('has bgp peers');
 /** Gossip tag: the host's lbd is starting, so what its previous process gossiped about its routes may still apply. */
-export const STARTING = hashText('routes starting');
+export const STARTING_TAG = hashText('routes starting');
 /** Gossip tag: the host's Node was deleted, and the host has no routed VIP. */
-export const RETIRED = hashText('retired');
+export const NODE_DELETED_TAG = hashText('retired');
 /** Gossip tag: the host has `[virtual] external_routing` set. */
-export const EXTERNAL_ROUTING = hashText('external routing');
+export const EXTERNAL_ROUTING_TAG = hashText('external routing');
 
 /** Gossip tag: the host's BGP rules allow the routes of this group of VIPs, but no session can carry their address family. */
-export const blockedTag = (scopes: Scopes): number => hashText(`blocked ${scopes.at(-1)}`);
-export const isBlockedIn = ({ hashes }: TagSet, scopes: Scopes): boolean => hashes.has(blockedTag(scopes));
+export const blockedTag = (scopes: VipGroupHashes): number => hashText(`blocked ${scopes.at(-1)}`);
+export const isBlockedIn = ({ hashes }: TagSet, scopes: VipGroupHashes): boolean =>
+  hashes.has(blockedTag(scopes));
 /** The most `blockedTag()` tags per host. Other hosts assume that its rules withhold further routes, which only causes a warning. */
 export const MAX_BLOCKED_TAGS = 4;
 
@@ -53,11 +54,11 @@ export function hasReachTag({ hashes }: TagSet, scope: number): boolean {
   return TAGGED_REACHES.some((reach) => hashes.has(reachTag(scope, reach)));
 }
 
-export function reachOf({ hashes }: TagSet, scopes: Scopes): Reach {
+export function reachOf({ hashes }: TagSet, scopes: VipGroupHashes): Reach {
   return TAGGED_REACHES.find((reach) => scopes.some((scope) => hashes.has(reachTag(scope, reach)))) ?? 'all';
 }
 
-export type ScopedReach = { readonly scopes: Scopes; readonly reach: Reach };
+export type ScopedReach = { readonly scopes: VipGroupHashes; readonly reach: Reach };
 
 /** Encodes which BGP peers get each VIP's route, as one gossip tag per largest group of equal VIPs. `all` needs no tag. */
 export function reachTags(routes: readonly ScopedReach[]): readonly number[] {
@@ -86,12 +87,12 @@ export type ExitKind = (typeof EXIT_KINDS)[number];
 export type ExitWaits = Readonly<Record<ExitKind, number>>;
 
 /** The waits for a returning lbd that gossip tags can express; others are rounded down. The longest covers a watchdog restart. */
-const WAITS_MS = [12_000, 7_000, 4_000, 2_000, 1_000, 700, 400, 200, 100, 0];
+const EXIT_WAIT_STEPS_MS = [12_000, 7_000, 4_000, 2_000, 1_000, 700, 400, 200, 100, 0];
 
 const waitTag = (exit: ExitKind, waitMs: number): number => mix(hashText(exit) + waitMs);
 
 function roundedWait(waitMs: number): number {
-  return WAITS_MS.find((step) => step <= waitMs) ?? 0;
+  return EXIT_WAIT_STEPS_MS.find((step) => step <= waitMs) ?? 0;
 }
 
 export function waitTags(waits: ExitWaits): readonly number[] {
@@ -99,6 +100,6 @@ export function waitTags(waits: ExitWaits): readonly number[] {
 }
 
 /** How many ms other hosts may wait for the member's lbd to return after this kind of exit; undefined if it gossips no wait. */
-export function waitOf({ hashes }: TagSet, exit: ExitKind): number | undefined {
-  return WAITS_MS.find((waitMs) => hashes.has(waitTag(exit, waitMs)));
+export function exitWaitMsOf({ hashes }: TagSet, exit: ExitKind): number | undefined {
+  return EXIT_WAIT_STEPS_MS.find((waitMs) => hashes.has(waitTag(exit, waitMs)));
 }

@@ -7,8 +7,8 @@ import type { NodeChoice, TagSet } from '../types.ts';
 import { hashText } from './rank.ts';
 
 /** Gossip tag: the host lists all pool selectors whose routed VIPs it serves. Without it, the host is assumed to serve all that it may. */
-const LISTS_POOLS = hashText('lists node choices of pools');
-const LISTS_SERVICES = hashText('lists node choices of services');
+const LISTS_POOLS_TAG = hashText('lists node choices of pools');
+const LISTS_SERVICES_TAG = hashText('lists node choices of services');
 /** The most selector sets that a host lists as served, for pools and for Services separately. A longer list is omitted entirely. */
 export const MAX_SERVING_TAGS = 12;
 
@@ -19,14 +19,14 @@ function servingTag({ key }: NodeChoice, rank: ServingRank): number {
   return hashText(`serves ${rank} ${key}`);
 }
 
-export function advertisedServing(
-  served: readonly (readonly [NodeChoice, ServingRank])[],
-): readonly number[] {
+export function servingTags(served: readonly (readonly [NodeChoice, ServingRank])[]): readonly number[] {
   const listOf = (marker: number, isOfService: boolean) => {
     const matching = served.filter(([choice]) => choice.isOfService === isOfService);
     return matching.length > MAX_SERVING_TAGS ? [] : [marker, ...matching.map((each) => servingTag(...each))];
   };
-  return [...listOf(LISTS_POOLS, false), ...listOf(LISTS_SERVICES, true)].sort((left, right) => left - right);
+  return [...listOf(LISTS_POOLS_TAG, false), ...listOf(LISTS_SERVICES_TAG, true)].sort(
+    (left, right) => left - right,
+  );
 }
 
 /** Whether the member gossips that it serves routed VIPs with these selectors, at this preference; undefined if it lists none. */
@@ -35,6 +35,6 @@ export function confirmsServing(
   choice: NodeChoice,
   rank: ServingRank,
 ): boolean | undefined {
-  const isListed = hashes.has(choice.isOfService ? LISTS_SERVICES : LISTS_POOLS);
+  const isListed = hashes.has(choice.isOfService ? LISTS_SERVICES_TAG : LISTS_POOLS_TAG);
   return isListed ? hashes.has(servingTag(choice, rank)) : undefined;
 }

@@ -16,18 +16,18 @@ export type SilenceReport = {
 /** Gossip tag: the member reports VIPs that do not answer ARP or NDP. Receivers skip the search per VIP in other members. */
 export const HAS_SILENCE_REPORTS = hashText('silence');
 /** Gossip tag: `owner` does not answer ARP or NDP for some VIP. Receivers then search only that owner's VIPs. */
-export const ownerTag = (owner: MemberName): number => hashText(`silence of ${owner}`);
-export const segmentTag = (owner: MemberName, key: SegmentKey): number =>
+export const silentOwnerTag = (owner: MemberName): number => hashText(`silence of ${owner}`);
+export const silentSegmentTag = (owner: MemberName, key: SegmentKey): number =>
   hashText(`silence of ${owner} on ${key}`);
-export const vipTag = (owner: MemberName, ip: Ip): number => hashText(`silence of ${owner} at ${ip}`);
+export const silentVipTag = (owner: MemberName, ip: Ip): number => hashText(`silence of ${owner} at ${ip}`);
 
 /** Gossip tag: the member has `verify_vips = false`, so it does not probe other hosts' VIPs. */
-export const VERIFICATION_OFF = hashText('verifies nothing');
+export const VERIFICATION_OFF_TAG = hashText('verifies nothing');
 /** Gossip tag: the member's ARP or NDP probes in this subnet get no reply, not even from a gateway or another member. */
 export const cannotVerifyTag = (key: SegmentKey): number => hashText(`cannot verify ${key}`);
 
 /** Gossip tag: the member recently failed to answer ARP or NDP for its own VIPs (`failover/silence-history.ts`). */
-export const WAS_SILENT = hashText('was silent');
+export const WAS_SILENT_TAG = hashText('was silent');
 export const wasSilentTag = (subject: Ip | SegmentKey): number => hashText(`was silent for ${subject}`);
 
 /** A layer 2 VIP and the subnets that contain it, as input to `wasSilent()`. A routed VIP has no such subnets. */
@@ -35,24 +35,24 @@ export type SilenceSubject = { readonly ip?: Ip; readonly groups?: readonly { re
 
 /** Whether the member gossips that it recently failed to answer ARP or NDP for this VIP, or for all its VIPs in that subnet. */
 export function wasSilent({ hashes }: TagSet, { ip, groups }: SilenceSubject): boolean {
-  if (!hashes.has(WAS_SILENT) || ip === undefined || groups === undefined) return false;
+  if (!hashes.has(WAS_SILENT_TAG) || ip === undefined || groups === undefined) return false;
   return [ip, ...groups.map(({ key }) => key)].some((subject) => hashes.has(wasSilentTag(subject)));
 }
 
 /** Whether the member reports that `owner` does not answer ARP or NDP for at least one VIP. */
 export function reportsOwner({ hashes }: TagSet, owner: MemberName): boolean {
-  return hashes.has(ownerTag(owner));
+  return hashes.has(silentOwnerTag(owner));
 }
 
 /** Returns a test for whether a member reports that `owner` does not answer ARP or NDP for the VIP in this subnet. */
 export function reportsVip(owner: MemberName, key: SegmentKey, ip: Ip): (tags: TagSet) => boolean {
-  const [ofSegment, ofVip] = [segmentTag(owner, key), vipTag(owner, ip)];
+  const [ofSegment, ofVip] = [silentSegmentTag(owner, key), silentVipTag(owner, ip)];
   return ({ hashes }) => hashes.has(ofSegment) || hashes.has(ofVip);
 }
 
 /** Whether the member can probe VIPs in the subnet and report the result. It has no room for reports if its `unready` is `all`. */
 export function canVerify({ list, hashes }: TagSet & { readonly list: unknown }, key: SegmentKey): boolean {
-  return list !== 'all' && !hashes.has(VERIFICATION_OFF) && !hashes.has(cannotVerifyTag(key));
+  return list !== 'all' && !hashes.has(VERIFICATION_OFF_TAG) && !hashes.has(cannotVerifyTag(key));
 }
 
 /** Encodes reports of VIPs that do not answer ARP or NDP as gossip tags. Whole subnets come first, in case not all tags fit. */
@@ -62,10 +62,13 @@ export function silenceTags(reports: readonly SilenceReport[]): readonly number[
   const vipReports = reports.filter(({ isAll }) => !isAll);
   return [
     HAS_SILENCE_REPORTS,
-    ...segmentReports.flatMap(({ owner, segment }) => [ownerTag(owner), segmentTag(owner, segment)]),
+    ...segmentReports.flatMap(({ owner, segment }) => [
+      silentOwnerTag(owner),
+      silentSegmentTag(owner, segment),
+    ]),
     ...vipReports.flatMap(({ owner, ips }) => [
-      ownerTag(owner),
-      ...ips.values().map((ip) => vipTag(owner, ip)),
+      silentOwnerTag(owner),
+      ...ips.values().map((ip) => silentVipTag(owner, ip)),
     ]),
   ];
 }

@@ -18,7 +18,7 @@ export type ElectionIo = {
   readonly perform: (effect: MemberEffect) => void;
   readonly report: (report: ElectionReport) => void;
   /** Called for every ARP or NDP packet that has just arrived, about any IP, because it proves that the NIC receives. */
-  readonly claimReceived: (ifIndex: IfIndex, claim: WireClaim) => void;
+  readonly frameReceived: (ifIndex: IfIndex, claim: WireClaim) => void;
 };
 
 export type FailoverDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'dispatch'> & {
@@ -46,7 +46,7 @@ type QueuedEvent = { readonly event: Event; readonly arrivedAt: Instant | undefi
  * kernel, ARP/NDP sockets and, after `join()`, gossip.
  */
 export class FailoverDriver {
-  readonly local: Layer2Driver;
+  readonly layer2Driver: Layer2Driver;
   readonly reachability: HostProbes;
   /** The callers of `reachability.watch()` that currently have IPs to probe. */
   readonly #probeUsers = new Set<string>();
@@ -64,9 +64,9 @@ export class FailoverDriver {
   constructor(options: FailoverDriverOptions) {
     this.#options = options;
     this.#failover = new Failover(options.settings);
-    this.local = new Layer2Driver({
+    this.layer2Driver = new Layer2Driver({
       ...options,
-      machine: this.#failover.local,
+      machine: this.#failover.layer2Vips,
       dispatch: (event) => this.dispatch(event),
     });
     const { reachability } = this.#failover;
@@ -117,18 +117,18 @@ export class FailoverDriver {
   }
 
   /** Handles a received ARP or NDP packet. `claim` is its sender's IP and MAC, and has nothing to do with the election's claims. */
-  claimReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant, wasQueued: boolean): void {
+  frameReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant, wasQueued: boolean): void {
     // A frame that waited in the socket does not prove that the NIC still receives. Trusting it would delay the release of an
     // isolated host's VIPs (safety rule 1).
-    if (!wasQueued) this.#electionIo?.claimReceived(ifIndex, claim);
-    this.local.recordSender(claim);
-    if (this.#failover.isConcernedBy(claim, ifIndex, at))
+    if (!wasQueued) this.#electionIo?.frameReceived(ifIndex, claim);
+    this.layer2Driver.recordSender(claim);
+    if (this.#failover.recordFrame(claim, ifIndex, at))
       this.dispatch({ kind: 'claim-heard', ifIndex, claim });
   }
 
   /** Handles a reply to a `GET /v1/wire` probe. `Layer2Vips` must not see it, but it still shows that its sender is reachable. */
   replyReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant): void {
-    if (this.#failover.reachability.onClaim(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
+    if (this.#failover.reachability.onWireClaim(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
   }
 
   silentVipStatus(): ReturnType<Failover['silentVipStatus']> {
@@ -144,7 +144,7 @@ export class FailoverDriver {
   close(): void {
     this.#isClosed = true;
     this.#timer.close();
-    this.local.close();
+    this.layer2Driver.close();
   }
 
   #perform(effects: readonly Effect[]): void {
@@ -152,13 +152,13 @@ export class FailoverDriver {
     for (const effect of effects) {
       switch (effect.kind) {
         case 'program':
-          this.local.program(effect.requests, effect.deadline);
+          this.layer2Driver.writeToKernel(effect.requests, effect.deadline);
           break;
         case 'frames':
-          this.local.send(effect.frames);
+          this.layer2Driver.send(effect.frames);
           break;
         case 'report-address':
-          this.#options.onReport(this.local.withNames(effect, names));
+          this.#options.onReport(this.layer2Driver.withNames(effect, names));
           break;
         case 'report':
           this.#electionIo?.report(effect.report);

@@ -21,16 +21,16 @@ const MAX_BODY_BYTES = 64 * 1_024;
 const HEADERS = { accept: '*/*', 'user-agent': 'lbd' };
 
 /** lbd's Kubernetes credentials for a health check. The HTTPS agent connects only to an API server of the same cluster. */
-export type Identity = { readonly headers: Readonly<Record<string, string>>; readonly agent: Agent };
+export type ApiCredentials = { readonly headers: Readonly<Record<string, string>>; readonly agent: Agent };
 /** Returns lbd's credentials, or why it has none. */
-export type Identify = () => Promise<Result<Identity, string>>;
+export type GetCredentials = () => Promise<Result<ApiCredentials, string>>;
 
 export type AttemptOptions = {
   readonly check: CheckConfig;
   /** The HTTP or HTTPS agent for requests without credentials; undefined for a TCP check. */
   readonly agent: Agent | undefined;
   /** Provides the credentials for a second request after a 401. */
-  readonly identify: Identify;
+  readonly getCredentials: GetCredentials;
   readonly deadlineMs: number;
   /** Receives the socket when the server responds to a request without credentials. It may stay open after the attempt. */
   readonly onResponding: (socket: Socket) => void;
@@ -130,14 +130,16 @@ export class Attempt {
     }
   }
 
-  async #identity(): ReturnType<Identify> {
-    const timeout = Promise.withResolvers<Result<Identity, string>>();
+  async #identity(): ReturnType<GetCredentials> {
+    const timeout = Promise.withResolvers<Result<ApiCredentials, string>>();
     const reason = `the kubeconfig provided none within ${CREDENTIALS_TIMEOUT_MS / 1_000} s`;
     const timer = setTimeout(() => timeout.resolve(fail(reason)), CREDENTIALS_TIMEOUT_MS).unref();
-    return await Promise.race([this.#options.identify(), timeout.promise]).finally(() => clearTimeout(timer));
+    return await Promise.race([this.#options.getCredentials(), timeout.promise]).finally(() =>
+      clearTimeout(timer),
+    );
   }
 
-  async #get(agent: Agent | undefined, headers: Identity['headers']): Promise<CheckResponse> {
+  async #get(agent: Agent | undefined, headers: ApiCredentials['headers']): Promise<CheckResponse> {
     const response = await this.#send(agent, headers);
     const { statusCode: status = 0, socket } = response;
     const request = this.#request;
@@ -150,7 +152,7 @@ export class Attempt {
     return { request, status, body };
   }
 
-  #send(agent: Agent | undefined, headers: Identity['headers']): Promise<IncomingMessage> {
+  #send(agent: Agent | undefined, headers: ApiCredentials['headers']): Promise<IncomingMessage> {
     const { scheme, path } = this.#options.check;
     const send = scheme === 'http' ? httpRequest : httpsRequest;
     return new Promise((resolve, reject) => {

@@ -5,7 +5,7 @@ import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls';
 import type { CheckConfig } from '../../config/types.ts';
 import type { ServerCertificate } from '../certificate.ts';
 import type { CheckResult } from '../check-state.ts';
-import { Attempt, type Identify } from './attempt.ts';
+import { Attempt, type GetCredentials } from './attempt.ts';
 
 const ATTEMPT_TIMEOUT_MS = 10_000;
 let tlsContext: SecureContext | undefined;
@@ -22,7 +22,7 @@ export type ProberOptions = {
   readonly onResult: (result: CheckResult) => void;
   /** Called when the server's certificate changes. */
   readonly onCertificate?: (certificate: ServerCertificate) => void;
-  readonly identify: Identify;
+  readonly getCredentials: GetCredentials;
 };
 
 /** Why a check runs. `open`, `closed`: the interval is over, with the connection in that state. `just-closed`: the server closed it. */
@@ -35,7 +35,7 @@ export class Prober {
   #timer: NodeJS.Timeout | undefined;
   #attempt: Attempt | undefined;
   /** Whether a closed connection suggests that the server exited. Some servers close each connection after the response. */
-  #isCloseMeaningful = true;
+  #closeSuggestsExit = true;
   /** The connection on which the server last responded, kept open to notice when the server exits. */
   #socket: Socket | undefined;
   #fingerprint: string | undefined;
@@ -64,15 +64,15 @@ export class Prober {
   }
 
   async #runAttempt(trigger: Trigger): Promise<void> {
-    const { check, identify, deadlineMs = ATTEMPT_TIMEOUT_MS, everyMs, onResult } = this.#options;
+    const { check, getCredentials, deadlineMs = ATTEMPT_TIMEOUT_MS, everyMs, onResult } = this.#options;
     const startedAt = performance.now();
     const onResponding = (socket: Socket) => this.#watchSocket(socket);
-    this.#attempt = new Attempt({ check, agent: this.#agent, identify, deadlineMs, onResponding });
+    this.#attempt = new Attempt({ check, agent: this.#agent, getCredentials, deadlineMs, onResponding });
     const result = await this.#attempt.result;
     this.#attempt = undefined;
     if (this.#isClosed) return;
     // Learn whether the server keeps connections open, even from a failed check. One that does not must not be checked in a tight loop.
-    if (trigger !== 'closed') this.#isCloseMeaningful = trigger === 'open';
+    if (trigger !== 'closed') this.#closeSuggestsExit = trigger === 'open';
     const delayMs = Math.max(0, startedAt + (everyMs?.() ?? 1_000) - performance.now());
     this.#timer = setTimeout(
       () => void this.#runAttempt(this.#socket?.destroyed === false ? 'open' : 'closed'),
@@ -93,7 +93,7 @@ export class Prober {
         this.#socket !== socket ||
         this.#isClosed ||
         this.#attempt !== undefined ||
-        !this.#isCloseMeaningful
+        !this.#closeSuggestsExit
       )
         return;
       clearTimeout(this.#timer);
@@ -113,13 +113,13 @@ export class Prober {
 /** Runs a check once. */
 export function checkOnce(
   check: CheckConfig,
-  identify: Identify,
+  getCredentials: GetCredentials,
 ): Promise<{ readonly result: CheckResult; readonly certificate: ServerCertificate | undefined }> {
   return new Promise((resolve) => {
     let certificate: ServerCertificate | undefined;
     const prober = new Prober({
       check,
-      identify,
+      getCredentials,
       onCertificate: (received) => {
         certificate = received;
       },

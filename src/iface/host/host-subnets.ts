@@ -42,7 +42,7 @@ export class HostSubnets {
   }
 
   /** The link's IPv4 subnets in which the host's own address has become secondary to another one, such as a VIP. */
-  displaced(ifIndex: IfIndex): readonly Prefix[] {
+  withOwnSecondary(ifIndex: IfIndex): readonly Prefix[] {
     return this.of(ifIndex).filter(
       (subnet) =>
         familyOf(subnet.network) === 'v4' && !this.#withOwnPrimary.has(`${ifIndex} ${formatPrefix(subnet)}`),

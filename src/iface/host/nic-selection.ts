@@ -52,7 +52,7 @@ export type HostView = {
   /** The NICs that may carry VIPs, by family: those that are configured, or else those that first had the default route. */
   readonly selected: SelectedNics;
   /** Whether `[local] interfaces` is set. */
-  readonly isConfigured?: boolean;
+  readonly hasConfiguredNics?: boolean;
   /** The NICs for the VIPs of each pool that configures its own interfaces. These override `selected`. */
   readonly pools?: readonly PoolSelection[];
   /** Links that have subnets but cannot carry VIPs, with the reason for messages. */
@@ -145,7 +145,7 @@ export function buildHostView(
       continue;
     }
     const up = isLinkUp(link);
-    const displacedSubnets = subnets.displaced(link.index);
+    const displacedSubnets = subnets.withOwnSecondary(link.index);
     const formerName = formerNames.get(link.index);
     nics.push({
       ifIndex: link.index,
@@ -168,11 +168,11 @@ export function buildHostView(
     kernel.routes.flatMap((route) => (route.gateway === undefined ? [] : [route.gateway])),
   );
   const macs = new Set([...links.values()].flatMap((link) => (link.mac === undefined ? [] : [link.mac])));
-  const isConfigured = rules.interfaces.length > 0;
+  const hasConfiguredNics = rules.interfaces.length > 0;
   const isCiliumNode = rules.hadCilium === true || hasCilium(links.values());
   const signature = JSON.stringify([
     nics,
-    isConfigured,
+    hasConfiguredNics,
     signatureOf(selected),
     pools.map((pool) => [pool.name, pool.ranges, signatureOf(pool.selected)]),
     unusable,
@@ -184,7 +184,7 @@ export function buildHostView(
   return {
     nics,
     selected,
-    isConfigured,
+    hasConfiguredNics,
     pools,
     unusable,
     ownAddresses,
@@ -285,11 +285,11 @@ function isOnNic(route: KernelRoute, nics: readonly Nic[]): boolean {
 
 /** This host's directly connected subnets, including those of NICs that may not carry VIPs. A VIP in one is never a routed VIP. */
 export function layer2Subnets(host: HostView): readonly Prefix[] {
-  return [...host.nics, ...memberLinks(host)].flatMap(({ subnets }) => subnets);
+  return [...host.nics, ...linksWithMaster(host)].flatMap(({ subnets }) => subnets);
 }
 
-export function memberLinks({ unusable = [] }: HostView): readonly UnusableLink[] {
-  return unusable.filter(({ isMember }) => isMember);
+export function linksWithMaster({ unusable = [] }: HostView): readonly UnusableLink[] {
+  return unusable.filter(({ isMember: hasMaster }) => hasMaster);
 }
 
 /** The NIC for `ip`, or the reason why there is none. The longest matching subnet wins, and a NIC that is up wins a tie. */
@@ -333,10 +333,10 @@ function poolOf(ip: Ip, { pools }: HostView): PoolSelection | undefined {
 }
 
 /** Tells the operator which setting would allow `ip` on this NIC. A suggested new list keeps the NICs that are selected now. */
-export function howToSelect({ name }: Nic, ip: Ip, host: HostView): string {
+export function selectionAdvice({ name }: Nic, ip: Ip, host: HostView): string {
   const pool = poolOf(ip, host);
   if (pool !== undefined) return `add "${name}" to the interfaces of the pool "${pool.name}"`;
-  if (host.isConfigured === true) return `add "${name}" to [local] interfaces`;
+  if (host.hasConfiguredNics === true) return `add "${name}" to [local] interfaces`;
   const selected = host.nics.filter(({ ifIndex }) => host.selected[familyOf(ip)].has(ifIndex));
   const names = [...selected.map((nic) => nic.name), name].map((each) => `"${each}"`);
   return `set interfaces = [${names.join(', ')}] under [local]`;
@@ -373,7 +373,7 @@ function missingReason(ip: Ip, host: HostView): string {
   if (other !== undefined) {
     return (
       `${other.nic.name} has the subnet ${formatPrefix(other.subnet)} of ${ip}, but ` +
-      `${checkedNames.length === 0 ? 'no NIC' : `only ${checkedNames.join(', ')}`} is selected: ${howToSelect(other.nic, ip, host)}`
+      `${checkedNames.length === 0 ? 'no NIC' : `only ${checkedNames.join(', ')}`} is selected: ${selectionAdvice(other.nic, ip, host)}`
     );
   }
   const link = host.unusable?.find(({ subnets }) => subnets.some((subnet) => prefixContains(subnet, ip)));

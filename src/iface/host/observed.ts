@@ -52,7 +52,7 @@ export function linkSubject({ index }: Pick<Link, 'index'>): ChangeSubject {
   return `link ${index}`;
 }
 
-export type Observed = {
+export type KernelState = {
   readonly links: ReadonlyMap<IfIndex, Link>;
   readonly addresses: ReadonlyMap<AddressKey, KernelAddress>;
   /** The number of IPv6 addresses in `addresses`. */
@@ -74,7 +74,7 @@ export type Observed = {
 };
 
 /** A batch of kernel changes. If an object changed several times, only its last state is included. */
-export type ObservedChanges = {
+export type KernelChanges = {
   readonly links: { readonly present: readonly Link[]; readonly gone: readonly Link[] };
   /** How often each link went up or down, even if it ended in its previous state. */
   readonly linkTransitions?: ReadonlyMap<IfIndex, number>;
@@ -94,7 +94,7 @@ export type KernelDump = {
   readonly routes: readonly KernelRoute[];
 };
 
-export class ObservedState implements Observed {
+export class KernelStateCache implements KernelState {
   readonly #ownRouteFilter: RouteFilter | undefined;
   readonly #links = new Map<IfIndex, Link>();
   readonly #addresses = new Map<AddressKey, KernelAddress>();
@@ -109,7 +109,7 @@ export class ObservedState implements Observed {
   readonly #hostRoutes = new HostRoutes<AddressKey>();
   readonly #nextHops = new NextHops();
   /** True if the routes on lbd's dummy link cannot have changed since the last dump. */
-  #routesCurrent = true;
+  #areOwnRoutesFresh = true;
   /** A fingerprint of the last route dump. Undefined forces the next dump to count as a change. */
   #routesSignature: string | undefined = '';
   #routesStale = false;
@@ -164,7 +164,7 @@ export class ObservedState implements Observed {
   }
 
   get connectedRoutes(): readonly KernelRoute[] | undefined {
-    return this.#routesCurrent ? this.#connectedRoutes : undefined;
+    return this.#areOwnRoutesFresh ? this.#connectedRoutes : undefined;
   }
 
   get hostRoutes(): ReadonlySet<AddressKey> {
@@ -201,12 +201,12 @@ export class ObservedState implements Observed {
   /** Applies one netlink message. Ignores `ack`, `done` and `overrun`, which carry no state. */
   apply(message: NetlinkMessage): void {
     if (message.kind === 'link') {
-      this.#recordAuthor(linkSubject(message.link), message.portId);
+      this.#recordChanger(linkSubject(message.link), message.portId);
       if (message.event === 'new') this.#setLink(message.link);
       else this.#removeLink(message.link);
     } else if (message.kind === 'address') {
       const key = addressKey(message.address);
-      this.#recordAuthor(key, message.portId);
+      this.#recordChanger(key, message.portId);
       if (message.event === 'new') this.#applyAddress(key, message.address, message.portId);
       else this.#removeAddress(message.address);
     } else if (message.kind === 'route') {
@@ -242,7 +242,7 @@ export class ObservedState implements Observed {
       this.#markRoutesStale(this.#isOnOwnLink(route));
       if (!exists && this.#isOnOwnLink(route)) this.#hasLostRoute = true;
     } else return;
-    if (this.#isOnOwnLink(route)) this.#recordAuthor('routes', portId);
+    if (this.#isOnOwnLink(route)) this.#recordChanger('routes', portId);
   }
 
   /** Records that a program deleted a route from the local table: one of lbd's own, or the kernel's route for a VIP. */
@@ -263,11 +263,11 @@ export class ObservedState implements Observed {
       if (address.protocol !== LBD_PROTOCOL || destination.length !== FAMILY_BITS[familyOf(address.ip)])
         continue;
       this.#setAddress({ ...address, hasLostRoute: true });
-      this.#recordAuthor(key, portId);
+      this.#recordChanger(key, portId);
     }
   }
 
-  #recordAuthor(subject: ChangeSubject, portId: number): void {
+  #recordChanger(subject: ChangeSubject, portId: number): void {
     if (portId !== 0 && !this.#isOwnPort(portId)) this.#changedBy.set(subject, portId);
   }
 
@@ -318,8 +318,8 @@ export class ObservedState implements Observed {
   replaceRoutes(routes: readonly KernelRoute[]): boolean {
     if (this.#nextHops.replace(routes)) this.#routesChanged = true;
     // Report a change when the dummy link's routes become known again, even if the dump is unchanged, because callers wait for that.
-    if (!this.#routesCurrent && !this.#ownRoutesStale) this.#routesChanged = true;
-    this.#routesCurrent = !this.#ownRoutesStale;
+    if (!this.#areOwnRoutesFresh && !this.#ownRoutesStale) this.#routesChanged = true;
+    this.#areOwnRoutesFresh = !this.#ownRoutesStale;
     const hostRouteKeys = routes.filter((route) => this.#isHostRoute(route)).map(hostRouteKey);
     const haveHostRoutesChanged = this.#hostRoutes.replace(hostRouteKeys);
     if (haveHostRoutesChanged) this.#routesChanged = true;
@@ -339,12 +339,12 @@ export class ObservedState implements Observed {
     return true;
   }
 
-  takeChanges(): ObservedChanges | undefined {
+  takeChanges(): KernelChanges | undefined {
     const routesChanged = this.#routesChanged;
     if (this.#touchedLinks.size === 0 && this.#touchedAddresses.size === 0 && !routesChanged)
       return undefined;
-    const links = partition(this.#touchedLinks, this.#links);
-    const addresses = partition(this.#touchedAddresses, this.#addresses);
+    const links = splitByExistence(this.#touchedLinks, this.#links);
+    const addresses = splitByExistence(this.#touchedAddresses, this.#addresses);
     this.#touchedLinks = new Map();
     const changedBy = this.#changedBy;
     this.#touchedAddresses = new Map();
@@ -397,7 +397,7 @@ export class ObservedState implements Observed {
     this.#routesStale = true;
     if (!includesOwn) return;
     this.#ownRoutesStale = true;
-    this.#routesCurrent = false;
+    this.#areOwnRoutesFresh = false;
   }
 
   #markRoutesFresh(): void {
@@ -497,7 +497,7 @@ function recogniseAddress(address: KernelAddress, cached: KernelAddress | undefi
 }
 
 /** Splits the changed items into those that still exist, with their current value, and those that were removed. */
-function partition<Key, Value>(
+function splitByExistence<Key, Value>(
   touched: ReadonlyMap<Key, Value>,
   current: ReadonlyMap<Key, Value>,
 ): { readonly present: readonly Value[]; readonly gone: readonly Value[] } {

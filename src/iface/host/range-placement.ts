@@ -15,11 +15,11 @@ import {
 import {
   allowedNicsFor,
   type HostView,
-  howToSelect,
   layer2Subnets,
+  linksWithMaster,
   longestMatch,
-  memberLinks,
   type Nic,
+  selectionAdvice,
   selectNic,
   type UnusableLink,
 } from './nic-selection.ts';
@@ -125,8 +125,8 @@ function placePart(range: IpRange, host: HostView): RangePart {
   if (local !== undefined) return { kind: 'local', range, ...local };
   const other = longestMatch(range.first, host.nics);
   if (other !== undefined)
-    return { kind: 'unselected', range, ...other, advice: howToSelect(other.nic, range.first, host) };
-  for (const nic of memberLinks(host)) {
+    return { kind: 'unselected', range, ...other, advice: selectionAdvice(other.nic, range.first, host) };
+  for (const nic of linksWithMaster(host)) {
     const subnet = nic.subnets.find((each) => prefixContains(each, range.first));
     if (subnet !== undefined) return { kind: 'unusable', range, nic, subnet };
   }

@@ -10,11 +10,11 @@ import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
  */
 export class AddressWriter {
   readonly #rtnetlink: Pick<Rtnetlink, 'apply'>;
-  readonly #ownership: ManagedAddresses;
+  readonly #managedAddresses: ManagedAddresses;
 
-  constructor(rtnetlink: Pick<Rtnetlink, 'apply'>, ownership: ManagedAddresses) {
+  constructor(rtnetlink: Pick<Rtnetlink, 'apply'>, managedAddresses: ManagedAddresses) {
     this.#rtnetlink = rtnetlink;
-    this.#ownership = ownership;
+    this.#managedAddresses = managedAddresses;
   }
 
   /** Sends the requests to the kernel. Returns one outcome per request, in the same order. */
@@ -23,10 +23,10 @@ export class AddressWriter {
     options: { readonly deadline?: Instant } = {},
   ): Promise<readonly RequestOutcome<Request>[]> {
     const additions = (requests as readonly KernelRequest[]).filter(isAddition);
-    const error = this.#ownership.claim(additions);
+    const error = this.#managedAddresses.record(additions);
     // Skip addresses that could not be recorded as lbd's. Compute the set now, as the records may change while requests are in flight.
     const unrecorded = new Set<KernelRequest>(
-      error === undefined ? [] : additions.filter((request) => !this.#ownership.isRecorded(request)),
+      error === undefined ? [] : additions.filter((request) => !this.#managedAddresses.isRecorded(request)),
     );
     const allowed = requests.filter((request) => !unrecorded.has(request));
     const responses = (await this.#rtnetlink.apply(allowed, options)).values();
@@ -41,7 +41,7 @@ export class AddressWriter {
         }
       );
     });
-    this.#ownership.onResponses(outcomes);
+    this.#managedAddresses.onResponses(outcomes);
     return outcomes;
   }
 }

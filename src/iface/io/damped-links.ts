@@ -1,7 +1,7 @@
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { LinkDamping } from '../host/link-damping.ts';
-import type { ObservedChanges } from '../host/observed.ts';
+import type { KernelChanges } from '../host/observed.ts';
 import type { IfIndex, Link } from '../types.ts';
 
 /** While a link flaps, lbd rebuilds its snapshot of the host's network at most this often. Each flap changes addresses and routes. */
@@ -38,7 +38,7 @@ export class DampedLinks {
 
   /** Records link transitions. Returns the links that bounced: they went down briefly and are up again. */
   recordTransitions(
-    transitions: ObservedChanges['linkTransitions'],
+    transitions: KernelChanges['linkTransitions'],
     links: ReadonlyMap<IfIndex, Link>,
   ): readonly IfIndex[] {
     const bounced = [...(transitions ?? [])].flatMap(([ifIndex, count]) => {

@@ -1,4 +1,4 @@
-import type { LocalState } from '../../election/types.ts';
+import type { VipStateOnHost } from '../../election/types.ts';
 import { errorText } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -9,15 +9,15 @@ import { ChosenNics } from '../host/chosen-nics.ts';
 import { NicNames } from '../host/nic-names.ts';
 import type { NicRules } from '../host/nic-rules.ts';
 import { buildHostView, type HostView, interfacesInUse, type Nic } from '../host/nic-selection.ts';
-import { type AddressKey, addressKey, type ObservedChanges } from '../host/observed.ts';
+import { type AddressKey, addressKey, type KernelChanges } from '../host/observed.ts';
 import { sourceAddressFor } from '../host/own-address.ts';
 import { FrameBatches } from '../layer2/frame-batches.ts';
 import { addressStatuses, availabilityOf, heldCount, interfaceName } from '../layer2/layer2-status.ts';
 import type {
   AddressAvailability,
   AddressReport,
+  DriverEvent,
   Frame,
-  HostEvent,
   Layer2Settings,
   PlacedAddress,
   VipOutcome,
@@ -52,7 +52,7 @@ export type NamedReport = AddressReport & {
 export type Layer2DriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly wire: Wire;
-  readonly ownership: ManagedAddresses;
+  readonly managedAddresses: ManagedAddresses;
   /** Writes VIPs together with the routes that set their source IP. The daemon always passes it; `AddressWriter` is only a fallback. */
   readonly writer?: SourceRouteDriver;
   readonly rules: NicRules;
@@ -60,7 +60,7 @@ export type Layer2DriverOptions = {
   /** The layer 2 VIP state machine. The driver only reads it, and changes it through `dispatch`. */
   readonly machine: Layer2Vips;
   /** Sends an event to the layer 2 VIP state machine. If that is still handling another event, this one is queued. */
-  readonly dispatch: (event: HostEvent) => void;
+  readonly dispatch: (event: DriverEvent) => void;
   /** Called when the host's network has changed, which may affect allocation. */
   readonly onChange: () => void;
   /** Called just before released VIPs are removed from the kernel. */
@@ -88,7 +88,7 @@ export class Layer2Driver {
   #hostV6Count = 0;
   /** For each held VIP that awaits repair, the netlink port of the program that removed or changed it. */
   readonly #changedBy = new Map<Ip, number>();
-  #isProgramming = false;
+  #isWriting = false;
   #idleWaiters: (() => void)[] = [];
   /** Each NIC's gateways, cached until the routes change, because they are looked up for every frame. */
   #gateways:
@@ -101,7 +101,7 @@ export class Layer2Driver {
   constructor(options: Layer2DriverOptions) {
     this.#options = options;
     this.#machine = options.machine;
-    this.#writer = options.writer ?? new AddressWriter(options.rtnetlink, options.ownership);
+    this.#writer = options.writer ?? new AddressWriter(options.rtnetlink, options.managedAddresses);
     this.#rules = options.rules;
   }
 
@@ -109,23 +109,23 @@ export class Layer2Driver {
   start(hadCilium = false): void {
     this.#hadCilium = hadCilium;
     const addresses = [...this.#options.rtnetlink.observed().addresses.values()];
-    this.#options.ownership.forgetAllBut(addresses);
+    this.#options.managedAddresses.forgetAllBut(addresses);
     this.#updateHostView();
     const ours = addresses.filter((address) => this.#isOurs(address) && this.#isLayer2(address));
     this.#addressesChanged(ours, []);
     this.#options.writer?.start();
   }
 
-  kernelChanged(changes: ObservedChanges): void {
+  kernelChanged(changes: KernelChanges): void {
     this.#options.writer?.kernelChanged(changes);
     const present = changes.addresses.present.filter((address) => this.#isOurs(address));
     const foreign = changes.addresses.present.filter((address) => !this.#isOurs(address));
     const gone = changes.addresses.gone;
     const linksChanged = changes.links.present.length > 0 || changes.links.gone.length > 0;
     const hostChanged = foreign.length > 0 || gone.some((address) => !this.#isOurs(address));
-    this.#options.ownership.onPresent(present);
-    this.#options.ownership.onAbsent(
-      gone.filter((address) => this.#isVirtual(address) || this.#isLayer2(address)),
+    this.#options.managedAddresses.onPresent(present);
+    this.#options.managedAddresses.onAbsent(
+      gone.filter((address) => this.#isOnRoutedLink(address) || this.#isLayer2(address)),
     );
     const bounced = this.#dampedLinks.recordTransitions(
       changes.linkTransitions,
@@ -134,7 +134,7 @@ export class Layer2Driver {
     const mayHostDiffer = linksChanged || changes.routesChanged || hostChanged;
     if (mayHostDiffer && this.#dampedLinks.mayUpdate()) this.#updateHostView();
     this.#reportBounces(bounced);
-    this.#recordAuthors([...present, ...gone], changes.changedBy);
+    this.#recordChangers([...present, ...gone], changes.changedBy);
     // For the state machine, an address that now belongs to another program counts as removed.
     const layer2Addresses = present.filter((address) => this.#isLayer2(address));
     const lost = [...gone, ...foreign].filter((address) => this.#isLayer2(address));
@@ -152,9 +152,9 @@ export class Layer2Driver {
     this.#dispatch({ kind: 'addresses-changed', present, gone, hostV6Count });
   }
 
-  #recordAuthors(addresses: readonly KernelAddress[], askedBy: ObservedChanges['changedBy']): void {
+  #recordChangers(addresses: readonly KernelAddress[], portBySubject: KernelChanges['changedBy']): void {
     for (const address of addresses) {
-      const port = askedBy?.get(addressKey(address));
+      const port = portBySubject?.get(addressKey(address));
       if (port === undefined || this.#machine.state(address.ip) !== 'held')
         this.#changedBy.delete(address.ip);
       else this.#changedBy.set(address.ip, port);
@@ -171,7 +171,7 @@ export class Layer2Driver {
     return this.#machine.lifetimes.lastRenewedAt;
   }
 
-  state(ip: Ip): LocalState {
+  state(ip: Ip): VipStateOnHost {
     return this.#machine.state(ip);
   }
 
@@ -246,7 +246,7 @@ export class Layer2Driver {
   /** Removes all layer 2 VIPs from the kernel. Resolves when the kernel has responded. */
   async removeAll(): Promise<void> {
     this.#dispatch({ kind: 'stopped' });
-    while (this.#isProgramming) await new Promise<void>((resolve) => this.#idleWaiters.push(resolve));
+    while (this.#isWriting) await new Promise<void>((resolve) => this.#idleWaiters.push(resolve));
     await this.#options.writer?.removeAll();
   }
 
@@ -263,18 +263,18 @@ export class Layer2Driver {
   }
 
   #isOurs(address: KernelAddress): boolean {
-    return this.#options.ownership.isOurs(address);
+    return this.#options.managedAddresses.isOurs(address);
   }
 
   /** Whether the address is on lbd's dummy link for routed VIPs. */
-  #isVirtual(address: KernelAddress): boolean {
+  #isOnRoutedLink(address: KernelAddress): boolean {
     const link = this.#options.rtnetlink.observed().links.get(address.ifIndex);
     return link !== undefined && isRoutedLink(link);
   }
 
   /** Whether the address can be a layer 2 VIP: it has the peer address that lbd sets, and is not on the link for routed VIPs. */
   #isLayer2(address: KernelAddress): boolean {
-    return hasExpectedPeer(address) && !this.#isVirtual(address);
+    return hasExpectedPeer(address) && !this.#isOnRoutedLink(address);
   }
 
   #updateHostView(): void {
@@ -302,7 +302,7 @@ export class Layer2Driver {
     this.#nics = nics;
   }
 
-  #dispatch(event: HostEvent): void {
+  #dispatch(event: DriverEvent): void {
     if (!this.#isClosed) this.#options.dispatch(event);
   }
 
@@ -359,8 +359,8 @@ export class Layer2Driver {
   }
 
   /** Writes one batch of VIP changes to the kernel by netlink. The responses are dispatched as a `programmed` event. */
-  program(operations: readonly VipRequest[], deadline: Instant | undefined): void {
-    this.#isProgramming = true;
+  writeToKernel(operations: readonly VipRequest[], deadline: Instant | undefined): void {
+    this.#isWriting = true;
     const sentAt = bootTimeMs();
     const failures: VipOutcome[] = [];
     let requests: readonly VipRequest[] = operations.filter((request) => {
@@ -415,15 +415,15 @@ export class Layer2Driver {
   }
 
   #finish(outcomes: readonly VipOutcome[], sentAt: Instant): void {
-    this.#isProgramming = false;
-    // This event may call `program()` again synchronously, for the next batch.
+    this.#isWriting = false;
+    // This event may call `writeToKernel()` again synchronously, for the next batch.
     this.#dispatch({ kind: 'programmed', outcomes, sentAt });
     const { broken, gone } = findBrokenAddresses(outcomes, this.#options.rtnetlink.observed().addresses);
     this.#addressesChanged(
       broken.filter((address) => this.#isOurs(address)),
       gone,
     );
-    if (this.#isProgramming) return;
+    if (this.#isWriting) return;
     const waiters = this.#idleWaiters;
     this.#idleWaiters = [];
     for (const resolve of waiters) resolve();

@@ -66,7 +66,7 @@ export class ManagedAddresses {
   }
 
   /** Records `addresses` as lbd's before they are added or renewed. Returns an error if that fails; new ones must then not be added. */
-  claim(addresses: readonly AddressId[]): string | undefined {
+  record(addresses: readonly AddressId[]): string | undefined {
     if (this.hasProtocolTags) return undefined;
     const keys = addresses.map(keyOf);
     const added = keys.filter((key) => !this.#recorded.has(key));

@@ -10,7 +10,7 @@ import { Rtnetlink } from './netlink/rtnetlink.ts';
 const MAX_ATTEMPTS = 10;
 
 export type MoveOptions = {
-  readonly ownership: ManagedAddresses;
+  readonly managedAddresses: ManagedAddresses;
   readonly logger: Logger;
   /** Replaces the netlink client, for tests. `now` replaces the clock. */
   readonly open?: () => Pick<Rtnetlink, 'start' | 'apply' | 'close'>;
@@ -33,7 +33,7 @@ export async function moveToAnchor(options: MoveOptions): Promise<void> {
 
 /** One attempt to migrate lbd 0.1.0's VIPs. `isLate`: it missed its deadline, so VIPs may have failed over and must be read again. */
 async function moveOnce({
-  ownership,
+  managedAddresses,
   logger,
   open = () => new Rtnetlink({ logger, onChange: () => {} }),
   now = bootTimeMs,
@@ -44,11 +44,11 @@ async function moveOnce({
     const { addresses, links } = await rtnetlink.start();
     const layer2Vips = [...addresses.values()].filter((address) => {
       const link = links.get(address.ifIndex);
-      return ownership.isOurs(address) && link !== undefined && !isRoutedLink(link);
+      return managedAddresses.isOurs(address) && link !== undefined && !isRoutedLink(link);
     });
     const requests = migrateToAnchor(layer2Vips);
     if (requests.length === 0) return { moved: 0, isLate: false };
-    ownership.claim(requests);
+    managedAddresses.record(requests);
     const outcomes = await rtnetlink.apply(requests, { deadline });
     // EEXIST means that an earlier process exited after adding the new address, but before removing the old one.
     const added = outcomes.filter((outcome) => outcome.ok || outcome.errno === 'EEXIST');

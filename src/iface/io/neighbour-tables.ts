@@ -76,9 +76,9 @@ export class NeighbourTables {
     // Ignore the overflows from before lbd started.
     const previous = this.#states.get(table) ?? { overflows, baseline: overflows, fullUntil: now };
     if (overflows <= previous.overflows) return { ...previous, overflows };
-    const isNewEpisode = now >= previous.fullUntil;
-    const baseline = isNewEpisode ? previous.overflows : previous.baseline;
-    if (isNewEpisode)
+    const isNewlyFull = now >= previous.fullUntil;
+    const baseline = isNewlyFull ? previous.overflows : previous.baseline;
+    if (isNewlyFull)
       this.#logger.warn({ family: table.family, refused: overflows - baseline }, 'neighbours.full');
     return { overflows, baseline, fullUntil: after(now, FULL_HOLD_MS) };
   }

@@ -1,6 +1,6 @@
 /** Interprets the kernel's responses to requests for layer 2 VIPs. */
 
-import type { Observed } from '../host/observed.ts';
+import type { KernelState } from '../host/observed.ts';
 import type { VipOutcome, VipRequest } from '../layer2/layer2-types.ts';
 import { kernelKey, mustBeReadded } from '../programming/address-request.ts';
 import type { KernelAddress } from '../types.ts';
@@ -36,7 +36,7 @@ export function failedOutcome(
  */
 export function findBrokenAddresses(
   outcomes: readonly VipOutcome[],
-  addresses: Observed['addresses'],
+  addresses: KernelState['addresses'],
 ): { readonly broken: readonly KernelAddress[]; readonly gone: readonly VipRequest[] } {
   const broken: KernelAddress[] = [];
   const gone: VipRequest[] = [];

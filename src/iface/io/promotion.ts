@@ -6,7 +6,7 @@ import type { VipRequest } from '../layer2/layer2-types.ts';
 
 const SYSCTL_KEY = 'promote_secondaries';
 
-export type Promotion =
+export type PromoteSecondariesResult =
   /** `promote_secondaries` is on. Call `restore` after removing the addresses, to reset the sysctl. */
   { readonly ok: true; readonly restore: () => void } | { readonly ok: false; readonly error: string };
 
@@ -14,7 +14,7 @@ export type Promotion =
  * Temporarily enables `promote_secondaries` on a NIC. Without it, removing a primary address also removes all its secondaries
  * (__inet_del_ifa in net/ipv4/devinet.c), which include the host's own address if a VIP was added first.
  */
-export function allowPromotion(nic: string, root?: string): Promotion {
+export function allowPromotion(nic: string, root?: string): PromoteSecondariesResult {
   try {
     // Nothing to do if the sysctl is on for this NIC or for `all`, because the kernel ORs both (IN_DEV_PROMOTE_SECONDARIES).
     if (read('all', root) !== 0 || read(nic, root) !== 0) return { ok: true, restore: () => {} };
@@ -43,7 +43,7 @@ export function allowPromotions(
   requests: readonly VipRequest[],
   nics: readonly Nic[],
   root?: string,
-): Promotion {
+): PromoteSecondariesResult {
   const restores: (() => void)[] = [];
   const restore = () => {
     for (const each of restores) each();

@@ -6,7 +6,7 @@ import { NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
 import { inOwnLoopTurn } from '../../sys/time-slices.ts';
-import { addressKey, linkSubject, type ObservedChanges } from '../host/observed.ts';
+import { addressKey, type KernelChanges, linkSubject } from '../host/observed.ts';
 import { isRoutedLink } from '../routed/routed-link.ts';
 import type { RoutedLinkStatus, RoutedReport, RoutedSettings } from '../routed/routed-types.ts';
 import { type RoutedOutcome, RoutedVips } from '../routed/routed-vips.ts';
@@ -23,7 +23,7 @@ import type { Rtnetlink } from './netlink/rtnetlink.ts';
 
 export type RoutedDriverOptions = {
   readonly rtnetlink: Rtnetlink;
-  readonly ownership: ManagedAddresses;
+  readonly managedAddresses: ManagedAddresses;
   readonly settings: RoutedSettings;
   readonly logger: Logger;
   /** Returns false while routers may still send traffic for the VIP to this host. Call `removalAllowed()` when that changes. */
@@ -51,12 +51,12 @@ export class RoutedDriver {
 
   constructor(options: RoutedDriverOptions) {
     this.#options = options;
-    const { settings, rtnetlink, ownership, mayRemove } = options;
-    this.#writer = new AddressWriter(rtnetlink, ownership);
+    const { settings, rtnetlink, managedAddresses, mayRemove } = options;
+    this.#writer = new AddressWriter(rtnetlink, managedAddresses);
     this.#machine = new RoutedVips({
       settings,
-      isOurs: (address) => ownership.isOurs(address),
-      hasProtocolTags: ownership.hasProtocolTags,
+      isOurs: (address) => managedAddresses.isOurs(address),
+      hasProtocolTags: managedAddresses.hasProtocolTags,
       mayRemove,
     });
   }
@@ -86,7 +86,7 @@ export class RoutedDriver {
     this.#reconcile();
   }
 
-  kernelChanged({ links, addresses, routesChanged, changedBy }: ObservedChanges): void {
+  kernelChanged({ links, addresses, routesChanged, changedBy }: KernelChanges): void {
     const allLinks = this.#options.rtnetlink.observed().links;
     const routedAddresses = [...addresses.present, ...addresses.gone].filter(({ ifIndex }) => {
       const link = allLinks.get(ifIndex);
@@ -103,15 +103,15 @@ export class RoutedDriver {
   #recordAuthors(
     links: readonly Link[],
     addresses: readonly KernelAddress[],
-    askedBy: NonNullable<ObservedChanges['changedBy']>,
+    portBySubject: NonNullable<KernelChanges['changedBy']>,
   ): void {
     const record = (subject: 'link' | 'routes' | Ip, port: number | undefined) => {
       if (port !== undefined) this.#changedBy.set(subject, port);
     };
-    for (const link of links) record('link', askedBy.get(linkSubject(link)));
+    for (const link of links) record('link', portBySubject.get(linkSubject(link)));
     for (const address of addresses)
-      if (address.protocol === LBD_PROTOCOL) record(address.ip, askedBy.get(addressKey(address)));
-    record('routes', askedBy.get('routes'));
+      if (address.protocol === LBD_PROTOCOL) record(address.ip, portBySubject.get(addressKey(address)));
+    record('routes', portBySubject.get('routes'));
   }
 
   get isProgramming(): boolean {

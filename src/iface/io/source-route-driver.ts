@@ -2,11 +2,11 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { addressKey, type ObservedChanges } from '../host/observed.ts';
+import { addressKey, type KernelChanges } from '../host/observed.ts';
 import { isProxyAddress, KUBE_ROUTER_LINK } from '../host/proxy-links.ts';
 import { isSourceLink, SOURCE_LINK, SOURCE_LINK_MAC, SOURCE_LINK_TYPES } from '../host/source-link.ts';
 import { isRouteRequest } from '../netlink/netlink-requests.ts';
-import { ANCHOR, toRemoval } from '../programming/anchor.ts';
+import { ANCHOR_IP, toRemoval } from '../programming/anchor.ts';
 import {
   isPrimary,
   keepaliveRequest,
@@ -27,7 +27,7 @@ const RETRY_MS = 10_000;
 
 export type SourceRouteOptions = {
   readonly rtnetlink: Rtnetlink;
-  readonly ownership: ManagedAddresses;
+  readonly managedAddresses: ManagedAddresses;
   readonly logger: Logger;
   /** The kernel lifetime of VIPs; 0 is permanent. */
   readonly lifetimeMs: () => number;
@@ -43,8 +43,8 @@ export class SourceRouteDriver {
   readonly #options: SourceRouteOptions;
   readonly #writer: AddressWriter;
   /** The source IP (`src`) of lbd's local route to each VIP. A VIP has two only while one route replaces the other. */
-  readonly #routes = new Map<Ip, readonly Ip[]>();
-  /** True if `#routes` may differ from the kernel's routes, so they must be read again. */
+  readonly #sourcesByVip = new Map<Ip, readonly Ip[]>();
+  /** True if `#sourcesByVip` may differ from the kernel's routes, so they must be read again. */
   #areRoutesStale = true;
   /** The host's own primary IPv4 addresses, from which lbd picks each route's source IP. Cached until one of them changes. */
   #primaries: readonly KernelAddress[] | undefined;
@@ -52,12 +52,12 @@ export class SourceRouteDriver {
   #running: Promise<unknown> | undefined;
   #timer: NodeJS.Timeout | undefined;
   #repairAt = instant(0);
-  #createAt = instant(0);
+  #createLinkRetryAt = instant(0);
   #isClosed = false;
 
   constructor(options: SourceRouteOptions) {
     this.#options = options;
-    this.#writer = new AddressWriter(options.rtnetlink, options.ownership);
+    this.#writer = new AddressWriter(options.rtnetlink, options.managedAddresses);
   }
 
   /** Schedules the first check of the VIPs' source routes. Call after `Rtnetlink.start()`. */
@@ -65,14 +65,14 @@ export class SourceRouteDriver {
     this.#repairSoon();
   }
 
-  kernelChanged({ addresses, hasLostLocalRoute }: ObservedChanges): void {
+  kernelChanged({ addresses, hasLostLocalRoute }: KernelChanges): void {
     const changed = [...addresses.present, ...addresses.gone].filter(({ ip }) => familyOf(ip) === 'v4');
     // The kernel silently drops the source routes if the address of `lbd-source` expires, so any change to that address is suspect.
-    const mayHaveLostRoutes = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR);
-    const hasHostChanged = changed.some((address) => !this.#options.ownership.isOurs(address));
+    const mayHaveLostRoutes = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR_IP);
+    const hasHostChanged = changed.some((address) => !this.#options.managedAddresses.isOurs(address));
     const isOutOfSync =
-      addresses.present.some(({ ip, peer }) => peer === ANCHOR && !this.#routes.has(ip)) ||
-      addresses.gone.some(({ ip }) => this.#routes.has(ip));
+      addresses.present.some(({ ip, peer }) => peer === ANCHOR_IP && !this.#sourcesByVip.has(ip)) ||
+      addresses.gone.some(({ ip }) => this.#sourcesByVip.has(ip));
     if (hasHostChanged) this.#primaries = undefined;
     if (mayHaveLostRoutes) this.#areRoutesStale = true;
     if (mayHaveLostRoutes || hasHostChanged || isOutOfSync) this.#repairSoon();
@@ -81,19 +81,19 @@ export class SourceRouteDriver {
   /** Sends address requests to the kernel, and in the same batch adds or deletes the route that sets each VIP's source IP. */
   write(requests: readonly AddressRequest[], options: WriteOptions): Promise<readonly RequestOutcome[]> {
     return this.#serialised(async () => {
-      const addsOrRenewsVips = requests.some(({ kind, peer }) => peer === ANCHOR && kind !== 'delete');
+      const addsOrRenewsVips = requests.some(({ kind, peer }) => peer === ANCHOR_IP && kind !== 'delete');
       const link = this.#link ?? (addsOrRenewsVips ? await this.#createLink() : undefined);
       if (link === undefined) return this.#writer.write(requests, options);
       const isExempt = this.#isLeftToKubeRouter();
       const batch = requests.flatMap((request): readonly KernelRequest[] => {
-        if (request.peer !== ANCHOR) return [request];
+        if (request.peer !== ANCHOR_IP) return [request];
         const source = request.kind === 'delete' ? undefined : this.#sourceOf(request);
         return [...this.#routeChanges(link, request.ip, source, isExempt), request];
       });
       const keepalive = addsOrRenewsVips ? [keepaliveRequest(link, this.#options.lifetimeMs())] : [];
       const outcomes = await this.#send([...keepalive, ...batch], options);
       // Schedule a repair, which removes the source routes of VIPs that the kernel rejected, or cleans up after the last VIP.
-      if (outcomes.some(({ ok }) => !ok) || this.#routes.size === 0) this.#repairSoon();
+      if (outcomes.some(({ ok }) => !ok) || this.#sourcesByVip.size === 0) this.#repairSoon();
       const callerRequests = new Set<KernelRequest>(requests);
       return outcomes.filter((outcome): outcome is RequestOutcome => callerRequests.has(outcome.request));
     });
@@ -130,18 +130,18 @@ export class SourceRouteDriver {
   }
 
   async #createLink(): Promise<IfIndex | undefined> {
-    if (bootTimeMs() < this.#createAt) return undefined;
+    if (bootTimeMs() < this.#createLinkRetryAt) return undefined;
     const errors: string[] = [];
     for (const type of SOURCE_LINK_TYPES) {
       const request = { kind: 'create-link', name: SOURCE_LINK, type, mac: SOURCE_LINK_MAC } as const;
       const [outcome] = await this.#options.rtnetlink.apply([request]);
       if (outcome?.ok === false) errors.push(outcome.message);
       else {
-        this.#routes.clear();
+        this.#sourcesByVip.clear();
         return this.#link;
       }
     }
-    this.#createAt = after(bootTimeMs(), RETRY_MS);
+    this.#createLinkRetryAt = after(bootTimeMs(), RETRY_MS);
     this.#onFailure(errors.join('; '));
     return undefined;
   }
@@ -150,7 +150,8 @@ export class SourceRouteDriver {
     const { addresses, links } = this.#options.rtnetlink.observed();
     this.#primaries ??= [...addresses.values()].filter((address) => {
       const link = links.get(address.ifIndex);
-      if (!isPrimary(address) || link === undefined || this.#options.ownership.isOurs(address)) return false;
+      if (!isPrimary(address) || link === undefined || this.#options.managedAddresses.isOurs(address))
+        return false;
       return !isRoutedLink(link) && !isProxyAddress(address, link);
     });
     return sourceOf(vip, this.#primaries);
@@ -170,7 +171,7 @@ export class SourceRouteDriver {
     source: Ip | undefined,
     isExempt: (vip: Ip) => boolean,
   ): RouteRequest[] {
-    const sources = this.#routes.get(vip) ?? [];
+    const sources = this.#sourcesByVip.get(vip) ?? [];
     const isMissing = source !== undefined && !sources.includes(source) && !isExempt(vip);
     return [
       ...(isMissing ? [sourceRoute('add-route', link, vip, source)] : []),
@@ -195,9 +196,9 @@ export class SourceRouteDriver {
   }
 
   #recordRoute(vip: Ip, source: Ip, exists: boolean): void {
-    const others = (this.#routes.get(vip) ?? []).filter((each) => each !== source);
-    if (exists || others.length > 0) this.#routes.set(vip, exists ? [...others, source] : others);
-    else this.#routes.delete(vip);
+    const others = (this.#sourcesByVip.get(vip) ?? []).filter((each) => each !== source);
+    if (exists || others.length > 0) this.#sourcesByVip.set(vip, exists ? [...others, source] : others);
+    else this.#sourcesByVip.delete(vip);
   }
 
   #onFailure(error: string): void {
@@ -217,16 +218,17 @@ export class SourceRouteDriver {
 
   async #repair(): Promise<void> {
     if (this.#isClosed) return;
-    const { rtnetlink, ownership, lifetimeMs } = this.#options;
+    const { rtnetlink, managedAddresses, lifetimeMs } = this.#options;
     const { addresses } = rtnetlink.observed();
-    const vips = () => addresses.values().filter((each) => each.peer === ANCHOR && ownership.isOurs(each));
+    const vips = () =>
+      addresses.values().filter((each) => each.peer === ANCHOR_IP && managedAddresses.isOurs(each));
     const link = this.#link ?? (vips().some(() => true) ? await this.#createLink() : undefined);
     if (link === undefined) return;
     this.#repairAt = after(bootTimeMs(), MIN_REPAIR_GAP_MS);
     if (this.#areRoutesStale && !(await this.#readRoutes(link))) return;
     const sources = new Map(vips().map((vip) => [vip.ip, this.#sourceOf(vip)]));
     const isExempt = this.#isLeftToKubeRouter();
-    const allVips = [...new Set([...sources.keys(), ...this.#routes.keys()])];
+    const allVips = [...new Set([...sources.keys(), ...this.#sourcesByVip.keys()])];
     const changes = allVips.flatMap((vip) => this.#routeChanges(link, vip, sources.get(vip), isExempt));
     const keepalive = keepaliveRequest(link, lifetimeMs());
     const hasKeepalive = addresses.has(addressKey(keepalive));
@@ -241,7 +243,7 @@ export class SourceRouteDriver {
       this.#onFailure(dump.error);
       return false;
     }
-    this.#routes.clear();
+    this.#sourcesByVip.clear();
     for (const { ifIndex, destination, source } of dump.value)
       if (ifIndex === link && source !== undefined) this.#recordRoute(destination.network, source, true);
     return true;

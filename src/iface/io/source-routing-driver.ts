@@ -19,7 +19,7 @@ import {
 } from '../source-routing.ts';
 import type { KernelRoute } from '../types.ts';
 import type { FreeAddressDriver } from './netfilter/free-address-driver.ts';
-import { describe, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
+import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
 
 export type SourceRoutingDriverOptions = {
   readonly settings: () => readonly SourceRoutingSettings[];
@@ -27,7 +27,7 @@ export type SourceRoutingDriverOptions = {
   /** The host's own routes in the main table. */
   readonly routes: () => readonly KernelRoute[];
   /** Supplies the rules that keep other machines in an aggregate prefix reachable, and an error if there are too many aggregates. */
-  readonly bypass?: { wanted(): Bypass | undefined; readonly inability: string | undefined };
+  readonly bypass?: { wanted(): Bypass | undefined; readonly limitError: string | undefined };
   /** Drops packets to unallocated IPs in an advertised aggregate prefix, which would loop. If absent, they are not dropped. */
   readonly freeAddresses?: Pick<FreeAddressDriver, 'update' | 'failure' | 'close'>;
   readonly logger: Logger;
@@ -37,7 +37,7 @@ export type SourceRoutingDriverOptions = {
 
 /** The delay before lbd retries after failing to write its routing rules or routes. */
 const RETRY_MS = 1_000;
-const COMPARE_MS = 60_000;
+const RESYNC_INTERVAL_MS = 60_000;
 /** The delay between a rule or route notification and the next sync, because other programs may change their rules constantly. */
 const DEBOUNCE_MS = 10;
 
@@ -121,7 +121,7 @@ export class SourceRoutingDriver {
     const dropError =
       freeAddresses?.failure &&
       `drop packets for free addresses of aggregates, so they go back to the router: ${freeAddresses.failure}`;
-    const errors = [this.#failure, bypass?.inability, dropError].filter((text) => text !== undefined);
+    const errors = [this.#failure, bypass?.limitError, dropError].filter((text) => text !== undefined);
     return [
       ...withoutGateway.map((state) => unknownGatewayText(state)),
       ...errors.map((text) => `source routing: cannot ${text}`),
@@ -176,7 +176,7 @@ export class SourceRoutingDriver {
     }
     if (this.#isStopped || this.#isRemovingAll) return;
     if (!this.#isNeeded && this.#failure === undefined) return;
-    const recheckMs = this.#failure === undefined ? COMPARE_MS : RETRY_MS;
+    const recheckMs = this.#failure === undefined ? RESYNC_INTERVAL_MS : RETRY_MS;
     const repairMs = Math.max(1, Math.ceil(this.#nextRepairAt - bootTimeMs()));
     this.#timer = setTimeout(() => this.#schedule(), Math.min(recheckMs, repairMs));
   }
@@ -207,7 +207,7 @@ export class SourceRoutingDriver {
     const requests = sourceRequests(wanted, present.value);
     const isRepair = this.#syncedJson === this.#desiredJson && !this.#isRemovingAll;
     const { due, nextAt } = isRepair
-      ? this.#repairBackoff.due(requests, describe, bootTimeMs())
+      ? this.#repairBackoff.due(requests, describeSourceRequest, bootTimeMs())
       : { due: requests, nextAt: NEVER };
     this.#nextRepairAt = nextAt;
     let failure: string | undefined;
@@ -228,7 +228,7 @@ export class SourceRoutingDriver {
 
   #report(applied: readonly SourceRequest[], isRepair: boolean): void {
     const { logger } = this.#options;
-    const changes = applied.map(describe);
+    const changes = applied.map(describeSourceRequest);
     if (!isRepair) return logger.info({ changes }, 'source-routing.changed');
     this.#repairs += applied.length;
     for (const change of changes) this.#repairBackoff.recordRepair(change, bootTimeMs());

@@ -76,14 +76,15 @@ export class SourceRoutingKernel {
     const sequence = this.#requests.takeSequences(1);
     const bytes = encodeSourceRequest(sequence, request);
     const exchange = await this.#requests.exchange(bytes, sequence, sequence);
-    if (exchange.kind !== 'answered') return `${describe(request)}: ${exchange.errno}: ${exchange.text}`;
+    if (exchange.kind !== 'answered')
+      return `${describeSourceRequest(request)}: ${exchange.errno}: ${exchange.text}`;
     const response = exchange.messages.find((message) => message.kind === 'ack');
     if (response?.kind !== 'ack' || response.status.errno === 0) return undefined;
     const errno = errnoName(response.status.errno);
     const isDone = request.kind.startsWith('delete')
       ? errno === 'ENOENT' || errno === 'ESRCH'
       : errno === 'EEXIST';
-    return isDone ? undefined : `${describe(request)}: ${errno}: ${response.status.text ?? ''}`;
+    return isDone ? undefined : `${describeSourceRequest(request)}: ${errno}: ${response.status.text ?? ''}`;
   }
 
   close(): void {
@@ -93,12 +94,12 @@ export class SourceRoutingKernel {
   }
 
   async #dump(
-    what: string,
+    dumpName: string,
     encode: (sequence: number) => Uint8Array,
   ): Promise<Result<readonly NetlinkMessage[], string>> {
     const sequence = this.#requests.takeSequences(1);
     try {
-      return readDump(what, await this.#requests.exchange(encode(sequence), sequence, sequence));
+      return readDump(dumpName, await this.#requests.exchange(encode(sequence), sequence, sequence));
     } catch (error) {
       return fail(errorText(error));
     }
@@ -138,7 +139,7 @@ function toOwnRoutes(route: KernelRoute): readonly SourceRoute[] {
 }
 
 /** Describes a request for the operator, in the terms of the `ip` command. */
-export function describe(request: SourceRequest): string {
+export function describeSourceRequest(request: SourceRequest): string {
   return `${request.kind.split('-')[0]} ${describeTarget(request)}`;
 }
 

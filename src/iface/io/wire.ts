@@ -15,7 +15,7 @@ import {
   TO_INDEX,
 } from '../../sys/sockets/bpf.ts';
 import { ARPOP_REQUEST, type ArpMessage, decodeArp } from '../wire/arp-codec.ts';
-import { ROUTINE_MARK } from '../wire/frames.ts';
+import { IGNORABLE_PROBE_MARK } from '../wire/frames.ts';
 import { decodeNd, type NdMessage } from '../wire/nd-codec.ts';
 import {
   DROP_OTHER_HOST,
@@ -70,7 +70,7 @@ function arpFilter(actions: { readonly lookups: number; readonly others: number 
     [LOAD_LENGTH, 0, 0, 0],
     [JUMP_AT_LEAST, 0, 3, length + 4],
     [LOAD_WORD, 0, 0, length],
-    [JUMP_EQUAL, 0, 1, ROUTINE_MARK],
+    [JUMP_EQUAL, 0, 1, IGNORABLE_PROBE_MARK],
     [RETURN, 0, 0, DROP],
 
     [LOAD_WORD, 0, 0, senderIp],

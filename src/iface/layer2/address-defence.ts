@@ -19,35 +19,35 @@ const CONFLICT_PROBE_TIMEOUT_MS = 1_000;
 const MAX_CONFLICT_PROBES = 3;
 
 /** Another member counts as still answering for a held VIP until this long after its last ARP or NDP frame for it. */
-export const MEMBER_CLAIM_VALID_MS = 2_000;
+export const MEMBER_CONFLICT_VALID_MS = 2_000;
 
 /** A member's ARP or NDP frame for a held VIP is reported again after this gap, because the election's response may get lost. */
-const MEMBER_REPORT_MS = 200;
+const MEMBER_CONFLICT_REPORT_MS = 200;
 
 /** Records that a machine outside the cluster uses a held VIP. Returns whether to announce the VIP in defence, and whether to report. */
 export function defendAddress(
-  entry: HeldVip,
+  vip: HeldVip,
   mac: Mac,
   now: Instant,
 ): { readonly defend: boolean; readonly report: boolean } {
-  const { conflict } = entry;
+  const { conflict } = vip;
   const defendedAt = conflict?.defendedAt;
   const isRateLimited = defendedAt !== undefined && now < after(defendedAt, DEFEND_INTERVAL_MS);
   const isNewConflict = conflict?.mac !== mac || now > after(conflict.lastSeenAt, CONFLICT_REPORT_AGAIN_MS);
   // Forged ARP or NDP frames must not flood the log, so lbd reports a new conflicting MAC no more often than it defends the VIP.
   const reportedMac = isRateLimited ? (conflict?.mac ?? mac) : mac;
-  entry.conflict = {
+  vip.conflict = {
     mac: reportedMac,
     lastSeenAt: now,
     defendedAt: isRateLimited ? defendedAt : now,
-    misses: 0,
+    unansweredProbes: 0,
   };
   return { defend: !isRateLimited, report: !isRateLimited && isNewConflict };
 }
 
 /** Whether a machine outside the cluster is believed to be using this held VIP. */
 export function hasConflict({ conflict }: HeldVip): boolean {
-  return conflict !== undefined && conflict.misses <= MAX_CONFLICT_PROBES;
+  return conflict !== undefined && conflict.unansweredProbes <= MAX_CONFLICT_PROBES;
 }
 
 /** What to do next about a machine outside the cluster that uses a held VIP: wait, probe it (`ask`), or consider it gone. */
@@ -59,26 +59,29 @@ export type ConflictAction =
 
 /** Decides whether to probe a conflicting machine that went quiet. `takeProbe` returns false if the probe rate limit is reached. */
 export function recheckConflict(
-  entry: HeldVip,
+  vip: HeldVip,
   conflict: ConflictingMachine,
   now: Instant,
   takeProbe: () => boolean,
 ): ConflictAction {
   const probeAt = after(conflict.lastSeenAt, CONFLICT_RECHECK_MS);
   if (now < probeAt) return { kind: 'wait', until: probeAt };
-  entry.conflict = { ...conflict, misses: conflict.misses + 1 };
-  if (!hasConflict(entry)) return { kind: 'gone' };
+  vip.conflict = { ...conflict, unansweredProbes: conflict.unansweredProbes + 1 };
+  if (!hasConflict(vip)) return { kind: 'gone' };
   if (!takeProbe()) {
-    entry.conflict = conflict;
+    vip.conflict = conflict;
     return { kind: 'wait', until: after(now, CONFLICT_PROBE_TIMEOUT_MS) };
   }
   return { kind: 'ask', to: conflict.mac, until: after(now, CONFLICT_PROBE_TIMEOUT_MS) };
 }
 
 /** Records that another member sent an ARP or NDP frame for a VIP that this host holds. Returns whether to report the conflict. */
-export function recordMemberClaim(entry: HeldVip, mac: Mac, now: Instant): boolean {
-  const { memberClaim } = entry;
-  const isOngoing = memberClaim?.mac === mac && now <= after(memberClaim.lastSeenAt, MEMBER_CLAIM_VALID_MS);
-  entry.memberClaim = { mac, since: isOngoing ? memberClaim.since : now, lastSeenAt: now };
-  return memberClaim?.mac !== mac || now > after(memberClaim.lastSeenAt, MEMBER_REPORT_MS);
+export function recordMemberConflict(vip: HeldVip, mac: Mac, now: Instant): boolean {
+  const { conflictingMember } = vip;
+  const isOngoing =
+    conflictingMember?.mac === mac && now <= after(conflictingMember.lastSeenAt, MEMBER_CONFLICT_VALID_MS);
+  vip.conflictingMember = { mac, since: isOngoing ? conflictingMember.since : now, lastSeenAt: now };
+  return (
+    conflictingMember?.mac !== mac || now > after(conflictingMember.lastSeenAt, MEMBER_CONFLICT_REPORT_MS)
+  );
 }

@@ -37,10 +37,10 @@ const MAX_REMINDERS_PER_S = 4;
  *   repeat       the later announcements of a series
  *   reminder     clients most likely have the right MAC already
  */
-type Lane = 'first' | 'correction' | 'newVip' | 'second' | 'repeat' | 'reminder';
+type Priority = 'first' | 'correction' | 'newVip' | 'second' | 'repeat' | 'reminder';
 
 /** Maps each announcement priority to its class in the switch port's ARP rate limit. Undefined means that the frame never waits. */
-const FRAME_CLASSES: Readonly<Record<Lane, FrameClass | undefined>> = {
+const FRAME_CLASSES: Readonly<Record<Priority, FrameClass | undefined>> = {
   first: undefined,
   correction: undefined,
   newVip: 'newVip',
@@ -49,16 +49,16 @@ const FRAME_CLASSES: Readonly<Record<Lane, FrameClass | undefined>> = {
   reminder: 'reminder',
 };
 
-type Schedule = {
+type NextAnnouncement = {
   readonly ifIndex: IfIndex;
   /** The next announcement's index in `ANNOUNCE_AT_MS`; undefined for a periodic one (`announce_interval`). */
   readonly nextIndex: number | undefined;
   readonly at: Instant;
-  readonly lane: Lane;
+  readonly priority: Priority;
   /** Selects the token bucket that limits this announcement if it bypasses the switch port's ARP rate limit. */
   readonly rate: keyof typeof FRAMES_PER_S;
   /** IPv4 only: true if the ARP request was sent, and the ARP reply is due. */
-  readonly isSecondForm: boolean;
+  readonly isArpReplyDue: boolean;
 };
 
 /** A VIP to announce. `form`: `first` is a gratuitous ARP request, `second` a reply, `both` the two or one IPv6 advertisement. */
@@ -69,20 +69,20 @@ export type Announcement = {
 };
 
 export function frameCount({ ip, form }: Pick<Announcement, 'ip' | 'form'>): number {
-  return familyOf(ip) === 'v4' && form === 'both' ? FORMS.length : 1;
+  return familyOf(ip) === 'v4' && form === 'both' ? ARP_FORMS.length : 1;
 }
 
 /** The priority classes of announcements, most urgent first. */
-const LANES = ['first', 'correction', 'newVip', 'second', 'repeat', 'reminder'] as const;
+const PRIORITIES = ['first', 'correction', 'newVip', 'second', 'repeat', 'reminder'] as const;
 /** The two forms of gratuitous ARP, in sending order: `first` is a request, and `second` is a reply. */
-const FORMS = ['first', 'second'] as const;
+const ARP_FORMS = ['first', 'second'] as const;
 /** If the NIC fails to send an announcement, lbd repeats it after this delay, unless more announcements are scheduled anyway. */
 const UNSENT_RETRY_MS = 1_000;
 
-export class Announcing {
-  readonly #schedules = new Map<Ip, Schedule>();
+export class AnnouncementScheduler {
+  readonly #schedules = new Map<Ip, NextAnnouncement>();
   /** When each VIP's next announcement is due, by priority. */
-  readonly #lanes: Readonly<Record<Lane, Alarms<Ip>>> = {
+  readonly #dueByPriority: Readonly<Record<Priority, Alarms<Ip>>> = {
     first: new Alarms(),
     correction: new Alarms(),
     newVip: new Alarms(),
@@ -91,7 +91,7 @@ export class Announcing {
     reminder: new Alarms(),
   };
   /** Rate limits for urgent, corrective and repeated announcements. They are separate, so that one kind cannot delay another. */
-  readonly #budgets = {
+  readonly #tokenBuckets = {
     first: new TokenBucket(FRAMES_PER_S.first, BURST_FRAMES),
     correction: new TokenBucket(FRAMES_PER_S.correction, BURST_FRAMES),
     repeat: new TokenBucket(FRAMES_PER_S.repeat, BURST_FRAMES),
@@ -111,12 +111,26 @@ export class Announcing {
 
   /** Starts an urgent series of announcements for `ip`. */
   start(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, lane: 'first', rate: 'first', isSecondForm: false });
+    this.#schedule(ip, {
+      ifIndex,
+      nextIndex: 0,
+      at: now,
+      priority: 'first',
+      rate: 'first',
+      isArpReplyDue: false,
+    });
   }
 
   /** Starts a series of announcements for a VIP with no recent owner. It is not urgent, because no client has a stale MAC. */
   startForNewVip(ip: Ip, ifIndex: IfIndex, at: Instant): void {
-    this.#schedule(ip, { ifIndex, nextIndex: 0, at, lane: 'newVip', rate: 'first', isSecondForm: false });
+    this.#schedule(ip, {
+      ifIndex,
+      nextIndex: 0,
+      at,
+      priority: 'newVip',
+      rate: 'first',
+      isArpReplyDue: false,
+    });
   }
 
   /** Announces `ip` once, at `at`, unless a series of announcements is already in progress for it. */
@@ -125,29 +139,29 @@ export class Announcing {
   }
 
   /** Announces `ip` once at low priority, for clients that missed an earlier frame. */
-  remind(ip: Ip, ifIndex: IfIndex, now: Instant): void {
+  announceAtLowPriority(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     this.#scheduleOnce(ip, ifIndex, now, 'reminder');
   }
 
-  #scheduleOnce(ip: Ip, ifIndex: IfIndex, at: Instant, lane: 'correction' | 'reminder'): void {
+  #scheduleOnce(ip: Ip, ifIndex: IfIndex, at: Instant, priority: 'correction' | 'reminder'): void {
     if (this.#isInSeries(ip)) return;
     const nextIndex = ANNOUNCE_AT_MS[familyOf(ip)].length - 1;
-    const rate = lane === 'reminder' ? 'repeat' : lane;
-    this.#schedule(ip, { ifIndex, nextIndex, at, lane, rate, isSecondForm: false });
+    const rate = priority === 'reminder' ? 'repeat' : priority;
+    this.#schedule(ip, { ifIndex, nextIndex, at, priority, rate, isArpReplyDue: false });
   }
 
   /** Restarts the series of announcements for `ip`, because clients have seen another MAC for it. */
   restart(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    if (this.#schedules.get(ip)?.lane === 'first') return;
-    const lane = 'correction';
-    this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, lane, rate: lane, isSecondForm: false });
+    if (this.#schedules.get(ip)?.priority === 'first') return;
+    const priority = 'correction';
+    this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, priority, rate: priority, isArpReplyDue: false });
   }
 
   /** Cancels the remaining announcements of `ip`, unless the VIP has not been announced at all yet. */
   cancelSeries(ip: Ip): void {
     const schedule = this.#schedules.get(ip);
     if (schedule === undefined || !this.#isInSeries(ip)) return;
-    if (schedule.lane === 'first' || schedule.lane === 'newVip') return;
+    if (schedule.priority === 'first' || schedule.priority === 'newVip') return;
     this.#unschedule(ip);
     this.#schedulePeriodic(ip, schedule, schedule.at);
   }
@@ -194,17 +208,18 @@ export class Announcing {
   advance(now: Instant): readonly Announcement[] {
     this.#advancedAt = now;
     const announcements = new Map<Ip, Announcement>();
-    const finished: (readonly [Ip, Schedule])[] = [];
+    const finished: (readonly [Ip, NextAnnouncement])[] = [];
     // Two passes, because sending a gratuitous ARP request in the first pass schedules the gratuitous ARP reply.
-    for (const _ of FORMS) {
+    for (const _ of ARP_FORMS) {
       for (const [ip, schedule] of this.#takeAll(now)) {
-        const { ifIndex, isSecondForm } = schedule;
-        const hasSecond = familyOf(ip) === 'v4' && !isSecondForm;
-        if (!isSecondForm) this.#sentCounts.set(ip, this.count(ip) + 1);
-        const isComplete = !hasSecond && (!isSecondForm || announcements.has(ip));
-        const form = isComplete ? 'both' : isSecondForm ? 'second' : 'first';
+        const { ifIndex, isArpReplyDue } = schedule;
+        const needsArpReply = familyOf(ip) === 'v4' && !isArpReplyDue;
+        if (!isArpReplyDue) this.#sentCounts.set(ip, this.count(ip) + 1);
+        const isComplete = !needsArpReply && (!isArpReplyDue || announcements.has(ip));
+        const form = isComplete ? 'both' : isArpReplyDue ? 'second' : 'first';
         announcements.set(ip, { ifIndex, ip, form });
-        if (hasSecond) this.#schedule(ip, { ...schedule, lane: laneOfSecond(schedule), isSecondForm: true });
+        if (needsArpReply)
+          this.#schedule(ip, { ...schedule, priority: priorityOfArpReply(schedule), isArpReplyDue: true });
         else finished.push([ip, schedule]);
       }
     }
@@ -215,39 +230,39 @@ export class Announcing {
 
   deadline(): Instant {
     let earliestAt: Instant = NEVER;
-    for (const lane of LANES) {
-      const due = this.#lanes[lane].first();
-      if (due < earliestAt) earliestAt = earliest(earliestAt, latest(due, this.#readyAt(lane)));
+    for (const priority of PRIORITIES) {
+      const due = this.#dueByPriority[priority].first();
+      if (due < earliestAt) earliestAt = earliest(earliestAt, latest(due, this.#readyAt(priority)));
     }
     return earliestAt;
   }
 
   /** When the rate limits allow the next announcement of this priority class. */
-  #readyAt(lane: Lane): Instant {
-    const ip = this.#lanes[lane].peekDue(NEVER);
+  #readyAt(priority: Priority): Instant {
+    const ip = this.#dueByPriority[priority].peekDue(NEVER);
     const schedule = ip === undefined ? undefined : this.#schedules.get(ip);
     if (ip === undefined || schedule === undefined) return NEVER;
     const frameClass = this.#frameClassOf(ip, schedule, this.#advancedAt);
-    if (frameClass === undefined) return this.#budgets[schedule.rate].readyAt(1);
+    if (frameClass === undefined) return this.#tokenBuckets[schedule.rate].readyAt(1);
     return this.#rateLimiter.readyAt(frameClass, schedule.ifIndex, ip);
   }
 
   /** Returns whether an announcement frame may be sent now, and if so counts it against the rate limits. */
-  #admitFrame(ip: Ip, schedule: Schedule, now: Instant): boolean {
+  #admitFrame(ip: Ip, schedule: NextAnnouncement, now: Instant): boolean {
     const frameClass = this.#frameClassOf(ip, schedule, now);
     if (frameClass !== undefined) return this.#rateLimiter.take(frameClass, schedule.ifIndex, ip, now);
-    if (this.#budgets[schedule.rate].take(1, now) === 0) return false;
+    if (this.#tokenBuckets[schedule.rate].take(1, now) === 0) return false;
     this.#rateLimiter.recordUrgent(schedule.ifIndex, ip, now);
     return true;
   }
 
   /** The announcement's class in the switch port's ARP rate limit, or undefined if it bypasses that limit. */
-  #frameClassOf(ip: Ip, { lane, ifIndex }: Schedule, now: Instant): FrameClass | undefined {
-    if (lane === 'reminder' && this.#intervalMs > 0) {
-      const neededPerS = (FORMS.length * this.#lanes.reminder.size * 1_000) / this.#intervalMs;
+  #frameClassOf(ip: Ip, { priority, ifIndex }: NextAnnouncement, now: Instant): FrameClass | undefined {
+    if (priority === 'reminder' && this.#intervalMs > 0) {
+      const neededPerS = (ARP_FORMS.length * this.#dueByPriority.reminder.size * 1_000) / this.#intervalMs;
       if (neededPerS > MAX_REMINDERS_PER_S) return undefined;
     }
-    return this.#rateLimiter.isSuspended(ifIndex, ip, now) ? undefined : FRAME_CLASSES[lane];
+    return this.#rateLimiter.isSuspended(ifIndex, ip, now) ? undefined : FRAME_CLASSES[priority];
   }
 
   #isInSeries(ip: Ip): boolean {
@@ -256,30 +271,37 @@ export class Announcing {
   }
 
   /** Schedules the VIP's next announcement: the next of its series, or a periodic one once the series has ended. */
-  #scheduleNext(ip: Ip, schedule: Schedule, now: Instant): void {
+  #scheduleNext(ip: Ip, schedule: NextAnnouncement, now: Instant): void {
     const series = ANNOUNCE_AT_MS[familyOf(ip)];
     const nextIndex = (schedule.nextIndex ?? series.length) + 1;
     const [doneMs, nextMs] = series.slice(nextIndex - 1);
     if (doneMs === undefined || nextMs === undefined) return this.#schedulePeriodic(ip, schedule, now);
     const at = after(now, nextMs - doneMs);
-    this.#schedule(ip, { ...schedule, nextIndex, at, lane: 'repeat', rate: 'repeat', isSecondForm: false });
+    this.#schedule(ip, {
+      ...schedule,
+      nextIndex,
+      at,
+      priority: 'repeat',
+      rate: 'repeat',
+      isArpReplyDue: false,
+    });
   }
 
-  #schedulePeriodic(ip: Ip, { ifIndex }: Pick<Schedule, 'ifIndex'>, now: Instant): void {
+  #schedulePeriodic(ip: Ip, { ifIndex }: Pick<NextAnnouncement, 'ifIndex'>, now: Instant): void {
     if (this.#intervalMs === 0) return;
     const at = after(now, this.#intervalMs);
-    const lane = 'reminder';
-    this.#schedule(ip, { ifIndex, nextIndex: undefined, at, lane, rate: 'repeat', isSecondForm: false });
+    const priority = 'reminder';
+    this.#schedule(ip, { ifIndex, nextIndex: undefined, at, priority, rate: 'repeat', isArpReplyDue: false });
   }
 
-  #takeAll(now: Instant): readonly (readonly [Ip, Schedule])[] {
-    const taken: (readonly [Ip, Schedule])[] = [];
-    for (const lane of LANES) this.#take(this.#lanes[lane], now, taken);
+  #takeAll(now: Instant): readonly (readonly [Ip, NextAnnouncement])[] {
+    const taken: (readonly [Ip, NextAnnouncement])[] = [];
+    for (const priority of PRIORITIES) this.#take(this.#dueByPriority[priority], now, taken);
     return taken;
   }
 
   /** Moves the announcements that are due and within the rate limits from the schedule to `taken`. */
-  #take(due: Alarms<Ip>, now: Instant, taken: (readonly [Ip, Schedule])[]): void {
+  #take(due: Alarms<Ip>, now: Instant, taken: (readonly [Ip, NextAnnouncement])[]): void {
     for (let ip = due.peekDue(now); ip !== undefined; ip = due.peekDue(now)) {
       const schedule = this.#schedules.get(ip);
       if (schedule === undefined || !this.#admitFrame(ip, schedule, now)) break;
@@ -288,21 +310,21 @@ export class Announcing {
     }
   }
 
-  #schedule(ip: Ip, schedule: Schedule): void {
+  #schedule(ip: Ip, schedule: NextAnnouncement): void {
     this.#unschedule(ip);
     this.#schedules.set(ip, schedule);
-    this.#lanes[schedule.lane].set(ip, schedule.at);
+    this.#dueByPriority[schedule.priority].set(ip, schedule.at);
   }
 
   #unschedule(ip: Ip): void {
     const schedule = this.#schedules.get(ip);
     if (schedule === undefined) return;
     this.#schedules.delete(ip);
-    this.#lanes[schedule.lane].cancel(ip);
+    this.#dueByPriority[schedule.priority].cancel(ip);
   }
 }
 
 /** The priority of the gratuitous ARP reply that follows a request. Repeats and reminders keep theirs, so both frames go together. */
-function laneOfSecond({ lane }: Schedule): Lane {
-  return lane === 'repeat' || lane === 'reminder' ? lane : 'second';
+function priorityOfArpReply({ priority }: NextAnnouncement): Priority {
+  return priority === 'repeat' || priority === 'reminder' ? priority : 'second';
 }

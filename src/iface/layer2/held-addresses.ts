@@ -5,7 +5,7 @@ import { after, earliest, type Instant } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
 import { ConflictScan } from '../probing/conflict-scan.ts';
 import type { ProbeFrame } from '../probing/probing.ts';
-import { isInScope, ResumeChecks, type Scope } from '../probing/resume-checks.ts';
+import { isInScope, type RenewalScope, ResumeChecks } from '../probing/resume-checks.ts';
 import { retryAtAfterFailure } from '../programming/kernel-backoff.ts';
 import type { KernelRequests } from '../programming/kernel-requests.ts';
 import type { IfIndex } from '../types.ts';
@@ -15,11 +15,11 @@ import {
   defendAddress,
   hasConflict,
   recheckConflict,
-  recordMemberClaim,
+  recordMemberConflict,
 } from './address-defence.ts';
 import type { AddressStates } from './address-states.ts';
-import type { Announcement, Announcing } from './announcing.ts';
-import type { AnnouncementFrame, HeldVip, Report, Target, VipOutcome } from './layer2-types.ts';
+import type { Announcement, AnnouncementScheduler } from './announcing.ts';
+import type { AnnouncementFrame, HeldVip, NicAndPrefix, Report, VipOutcome } from './layer2-types.ts';
 import {
   adoptedRenewalAt,
   lifetimeFor,
@@ -33,17 +33,17 @@ import { maintenanceFor, recordKernelAck, recordRepair } from './renew-or-repair
 import { Renewals } from './renewals.ts';
 
 export type HeldAddressesOptions = {
-  readonly entries: AddressStates;
+  readonly vipStates: AddressStates;
   readonly kernel: KernelRequests;
-  readonly announcing: Announcing;
+  readonly announcing: AnnouncementScheduler;
   /** When to reconcile each VIP again. */
-  readonly wakeAt: Alarms<Ip>;
+  readonly reconcileAt: Alarms<Ip>;
   /** The rate limit that all of this host's ARP and NDP probes share. */
   readonly probeBudget: TokenBucket;
   readonly rateLimiter: FrameRateLimiter;
   readonly report: (report: Report) => void;
   /** Called when a held VIP's kernel lifetime has expired, or it is too late to renew it. */
-  readonly onExpired: (ip: Ip, entry: HeldVip, now: Instant) => void;
+  readonly onExpired: (ip: Ip, vip: HeldVip, now: Instant) => void;
 };
 
 /** Renews, repairs, announces and defends the layer 2 VIPs that this host holds. */
@@ -53,7 +53,7 @@ export class HeldAddresses {
   readonly #resumeChecks: ResumeChecks;
   /** The total number of IPv6 addresses on the host. Each one makes an IPv6 renewal cost more CPU time. */
   hostV6Count = 0;
-  #configuredMs: number;
+  #configuredLifetimeMs: number;
   #lifetimeMs: number;
   readonly #conflictScan: ConflictScan;
   /** When to check again whether a machine outside the cluster still uses a held VIP, by VIP. */
@@ -65,7 +65,7 @@ export class HeldAddresses {
     this.#options = options;
     this.#resumeChecks = new ResumeChecks(options.probeBudget);
     this.#conflictScan = new ConflictScan(options.rateLimiter);
-    this.#configuredMs = configuredMs;
+    this.#configuredLifetimeMs = configuredMs;
     this.#lifetimeMs = configuredMs;
   }
 
@@ -77,7 +77,7 @@ export class HeldAddresses {
 
   /** Time until the last VIP's kernel lifetime expires if lbd stops renewing. 0 without VIPs; undefined if a VIP is permanent. */
   lifetimeLeftMs(now: Instant): number | undefined {
-    return this.#options.entries.heldCount === 0 ? 0 : this.renewals.lifetimeLeftMs(now);
+    return this.#options.vipStates.heldCount === 0 ? 0 : this.renewals.lifetimeLeftMs(now);
   }
 
   /** When lbd last sent a request to add or renew a VIP that the kernel then accepted. */
@@ -86,13 +86,13 @@ export class HeldAddresses {
   }
 
   configure(configuredMs: number): void {
-    this.#configuredMs = configuredMs;
+    this.#configuredLifetimeMs = configuredMs;
     this.#lifetimeMs = this.#requiredLifetimeMs();
   }
 
   #requiredLifetimeMs(): number {
-    const { heldCount, heldV6Count: v6 } = this.#options.entries;
-    return lifetimeFor(this.#configuredMs, {
+    const { heldCount, heldV6Count: v6 } = this.#options.vipStates;
+    return lifetimeFor(this.#configuredLifetimeMs, {
       v4: heldCount - v6,
       v6,
       hostV6Count: Math.max(v6, this.hostV6Count),
@@ -101,11 +101,11 @@ export class HeldAddresses {
 
   /** Whether lbd may renew and announce a held VIP. False after a stall or isolation, until ownership is confirmed and probes have run. */
   mayRenew(ip: Ip, { target: { ifIndex }, since }: HeldVip): boolean {
-    return this.renewals.isAllowed(ifIndex, ip) && !this.#resumeChecks.covers(ifIndex, ip, since);
+    return this.renewals.isAllowed(ifIndex, ip) && !this.#resumeChecks.blocksRenewal(ifIndex, ip, since);
   }
 
   /** Allows or forbids renewing the VIPs of a NIC or subnet. Returns true if newly allowed; lbd then probes the VIPs before renewing. */
-  allow(allowed: boolean, scope: Scope, now: Instant): boolean {
+  allow(allowed: boolean, scope: RenewalScope, now: Instant): boolean {
     if (!this.renewals.allow(allowed, scope)) return false;
     if (!allowed) this.#resumeChecks.interrupt(scope);
     else this.#resumeChecks.begin(scope, this.#heldIn(scope), now);
@@ -114,15 +114,15 @@ export class HeldAddresses {
 
   /** Returns the due probes for held VIPs: after a stall or isolation, and to conflicting machines. Resumes renewals once probed. */
   takeUrgentProbes(now: Instant): readonly ProbeFrame[] {
-    const { entries, wakeAt } = this.#options;
+    const { vipStates, reconcileAt } = this.#options;
     const { frames, endedScopes } = this.#resumeChecks.advance(now);
-    for (const scope of endedScopes) for (const { ip } of this.#heldIn(scope)) wakeAt.set(ip, now);
+    for (const scope of endedScopes) for (const { ip } of this.#heldIn(scope)) reconcileAt.set(ip, now);
     if (endedScopes.length > 0) {
       this.#announceDeferred(now);
-      if (entries.heldCount > 0) this.renewals.scheduleBy(now);
+      if (vipStates.heldCount > 0) this.renewals.renewNoLaterThan(now);
     }
     const urgent = [
-      ...frames.filter(({ ip }) => entries.get(ip)?.status === 'held'),
+      ...frames.filter(({ ip }) => vipStates.get(ip)?.status === 'held'),
       ...this.#recheckConflicts(now),
     ];
     for (const { ip, ifIndex } of urgent) this.#options.rateLimiter.recordUrgent(ifIndex, ip, now);
@@ -132,9 +132,9 @@ export class HeldAddresses {
   /** Returns the routine probes that detect another machine using a held VIP. */
   scanForConflicts(now: Instant): readonly ProbeFrame[] {
     return this.#conflictScan.advance(now, (ip, ifIndex) => {
-      const entry = this.#options.entries.get(ip);
-      if (entry?.status !== 'held' || entry.target.ifIndex !== ifIndex) return undefined;
-      return entry.suspendReason === undefined && !hasConflict(entry) && this.mayRenew(ip, entry);
+      const vip = this.#options.vipStates.get(ip);
+      if (vip?.status !== 'held' || vip.target.ifIndex !== ifIndex) return undefined;
+      return vip.suspendReason === undefined && !hasConflict(vip) && this.mayRenew(ip, vip);
     });
   }
 
@@ -153,28 +153,28 @@ export class HeldAddresses {
     return this.#conflictScan.longestPeriodMs;
   }
 
-  /** Whether a machine outside the cluster may be using a held VIP. A cheap check before `defended()`; it has false positives. */
+  /** Whether a machine outside the cluster may be using a held VIP. A cheap check before `conflictingIps()`; it has false positives. */
   get hasConflicts(): boolean {
     return this.#conflictRechecks.size > 0;
   }
 
   /** The held VIPs that a machine outside the cluster also answers ARP or NDP for. */
-  defended(): IteratorObject<Ip> {
+  conflictingIps(): IteratorObject<Ip> {
     return this.#conflictRechecks.keys().filter((ip) => {
-      const entry = this.#options.entries.get(ip);
-      return entry?.status === 'held' && hasConflict(entry);
+      const vip = this.#options.vipStates.get(ip);
+      return vip?.status === 'held' && hasConflict(vip);
     });
   }
 
   /** Returns unicast probes for the machines that also use a held VIP. Announces the VIP again once such a machine has released it. */
   #recheckConflicts(now: Instant): readonly ProbeFrame[] {
-    const { entries, probeBudget, announcing } = this.#options;
+    const { vipStates, probeBudget, announcing } = this.#options;
     const frames: ProbeFrame[] = [];
     for (const ip of this.#conflictRechecks.takeDue(now)) {
-      const entry = entries.get(ip);
-      if (entry?.status !== 'held' || entry.conflict === undefined) continue;
-      const { ifIndex } = entry.target;
-      const action = recheckConflict(entry, entry.conflict, now, () => probeBudget.take(1, now) === 1);
+      const vip = vipStates.get(ip);
+      if (vip?.status !== 'held' || vip.conflict === undefined) continue;
+      const { ifIndex } = vip.target;
+      const action = recheckConflict(vip, vip.conflict, now, () => probeBudget.take(1, now) === 1);
       if (action.kind === 'gone') {
         announcing.restart(ip, ifIndex, now);
         continue;
@@ -197,141 +197,141 @@ export class HeldAddresses {
     this.#resumeChecks.onUnsent(ips, now);
   }
 
-  #heldIn(scope: Scope): readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[] {
-    return [...this.#options.entries.all].flatMap(([ip, entry]) => {
-      if (entry.status !== 'held' || entry.suspendReason !== undefined) return [];
-      const { ifIndex } = entry.target;
+  #heldIn(scope: RenewalScope): readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[] {
+    return [...this.#options.vipStates.all].flatMap(([ip, vip]) => {
+      if (vip.status !== 'held' || vip.suspendReason !== undefined) return [];
+      const { ifIndex } = vip.target;
       return isInScope(scope, ifIndex, ip) ? [{ ip, ifIndex }] : [];
     });
   }
 
   /** Starts holding a VIP that lbd has added (`taken`) or found in the kernel (`adopted`). `announceFrom` delays announcing a new VIP. */
-  begin(
+  startHolding(
     ip: Ip,
-    target: Target,
+    target: NicAndPrefix,
     validUntil: Instant,
     now: Instant,
     how: 'taken' | 'adopted',
     announceFrom?: Instant,
   ): void {
-    const { entries, announcing, report } = this.#options;
+    const { vipStates, announcing, report } = this.#options;
     const { ifIndex } = target;
-    entries.set(ip, newHeldVip(target, validUntil, now));
+    vipStates.set(ip, newHeldVip(target, validUntil, now));
     this.renewals.recordExpiry(validUntil);
     this.#conflictScan.join(ip, ifIndex, now);
     if (how === 'taken' && announceFrom !== undefined) announcing.startForNewVip(ip, ifIndex, announceFrom);
     else if (how === 'taken') announcing.start(ip, ifIndex, now);
-    else announcing.remind(ip, ifIndex, now);
+    else announcing.announceAtLowPriority(ip, ifIndex, now);
     report({ kind: 'held', ip, ifIndex, how });
     const { lifetimeMs } = this;
     const due =
       how === 'adopted' ? adoptedRenewalAt(now, validUntil, lifetimeMs) : nextRenewalAt(now, lifetimeMs);
-    this.renewals.scheduleBy(due);
+    this.renewals.renewNoLaterThan(due);
   }
 
   /** Compares a held VIP with the kernel's address, and renews, repairs or releases it as needed. */
-  maintain(ip: Ip, entry: HeldVip, now: Instant): void {
-    const { kernel, announcing, wakeAt, report, onExpired } = this.#options;
-    const { target } = entry;
+  maintain(ip: Ip, vip: HeldVip, now: Instant): void {
+    const { kernel, announcing, reconcileAt, report, onExpired } = this.#options;
+    const { target } = vip;
     const inKernel = kernel.get(ip, target);
-    const action = maintenanceFor(entry, inKernel, isSecondary(ip, target), this.lifetimeMs, now);
+    const action = maintenanceFor(vip, inKernel, isSecondary(ip, target), this.lifetimeMs, now);
     if (action.kind === 'nothing') return;
-    if (action.kind === 'lost') return onExpired(ip, entry, now);
-    if (action.kind === 'wait') return wakeAt.set(ip, action.until);
+    if (action.kind === 'lost') return onExpired(ip, vip, now);
+    if (action.kind === 'wait') return reconcileAt.set(ip, action.until);
     // This host may have lost the VIP, so leave it alone. It is reconciled again when renewals are allowed.
-    if (!this.mayRenew(ip, entry)) return;
+    if (!this.mayRenew(ip, vip)) return;
     if (action.kind === 'renew') {
-      kernel.onAdded({ ip, ...target, validUntil: entry.validUntil });
-      return kernel.create('renew', ip, target, this.lifetimeMs, renewDeadline(entry));
+      kernel.onAdded({ ip, ...target, validUntil: vip.validUntil });
+      return kernel.create('renew', ip, target, this.lifetimeMs, renewDeadline(vip));
     }
-    recordRepair(entry, now);
-    const { repairs } = entry;
+    recordRepair(vip, now);
+    const { repairs } = vip;
     if (action.kind === 'restore') {
       if (inKernel?.mustBeReadded === true) {
         kernel.remove(ip, target);
-        kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
+        kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(vip));
         return report({ kind: 'repaired', ip, ifIndex: target.ifIndex, was: 'changed', repairs });
       }
-      kernel.onAdded({ ip, ...target, validUntil: entry.validUntil });
-      kernel.create('renew', ip, target, this.lifetimeMs, renewDeadline(entry));
+      kernel.onAdded({ ip, ...target, validUntil: vip.validUntil });
+      kernel.create('renew', ip, target, this.lifetimeMs, renewDeadline(vip));
       return report({ kind: 'repaired', ip, ifIndex: target.ifIndex, was: 'changed', repairs });
     }
-    kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
+    kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(vip));
     announcing.start(ip, target.ifIndex, now);
     report({ kind: 'repaired', ip, ifIndex: target.ifIndex, was: 'removed', repairs });
   }
 
-  /** Changes a held VIP's prefix length without an outage (`canOverlap()`): adds it at `target`, then removes the old address. */
-  changePrefix(ip: Ip, entry: HeldVip, target: Target, now: Instant): void {
-    const { kernel, wakeAt, onExpired } = this.#options;
+  /** Changes a held VIP's prefix length without an outage (`canHaveBothPrefixes()`): adds it at `target`, then removes the old address. */
+  changePrefix(ip: Ip, vip: HeldVip, target: NicAndPrefix, now: Instant): void {
+    const { kernel, reconcileAt, onExpired } = this.#options;
     const added = kernel.get(ip, target);
     if (added !== undefined) {
-      kernel.remove(ip, entry.target);
-      entry.target = target;
-      entry.prefixChange = undefined;
-      entry.validUntil = earliest(entry.validUntil, added.validUntil);
+      kernel.remove(ip, vip.target);
+      vip.target = target;
+      vip.prefixChange = undefined;
+      vip.validUntil = earliest(vip.validUntil, added.validUntil);
       this.renewals.recordExpiry(added.validUntil);
       return;
     }
-    if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
+    if (now >= renewDeadline(vip)) return onExpired(ip, vip, now);
     // This host may have lost the VIP, so do not add it. It is reconciled again when renewals are allowed.
-    if (!this.mayRenew(ip, entry)) return;
-    if (entry.prefixChange === undefined || now >= entry.prefixChange.retryAt) {
-      const attempts = (entry.prefixChange?.attempts ?? 0) + 1;
-      entry.prefixChange = { target, attempts, retryAt: retryAtAfterFailure(attempts, now) };
-      kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
+    if (!this.mayRenew(ip, vip)) return;
+    if (vip.prefixChange === undefined || now >= vip.prefixChange.retryAt) {
+      const attempts = (vip.prefixChange?.attempts ?? 0) + 1;
+      vip.prefixChange = { target, attempts, retryAt: retryAtAfterFailure(attempts, now) };
+      kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(vip));
     }
-    wakeAt.set(ip, entry.prefixChange.retryAt);
+    reconcileAt.set(ip, vip.prefixChange.retryAt);
   }
 
   /** Adds a VIP back to the kernel that lbd had removed while the host's own address was missing from the NIC. */
-  resume(ip: Ip, entry: HeldVip, now: Instant): void {
+  resume(ip: Ip, vip: HeldVip, now: Instant): void {
     const { kernel, announcing, onExpired } = this.#options;
-    const { target } = entry;
-    entry.suspendReason = undefined;
-    entry.missingSince = undefined;
-    if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
-    if (!this.mayRenew(ip, entry)) return;
-    kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
+    const { target } = vip;
+    vip.suspendReason = undefined;
+    vip.missingSince = undefined;
+    if (now >= renewDeadline(vip)) return onExpired(ip, vip, now);
+    if (!this.mayRenew(ip, vip)) return;
+    kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(vip));
     announcing.start(ip, target.ifIndex, now);
   }
 
   /** Renews the kernel lifetimes of the held VIPs in one batch. A VIP that is past its renewal deadline is released instead. */
   renewAll(now: Instant): void {
-    const { entries, kernel, onExpired } = this.#options;
-    this.renewals.forgetLifetime();
+    const { vipStates, kernel, onExpired } = this.#options;
+    this.renewals.forgetLastExpiry();
     this.#lifetimeMs = this.#requiredLifetimeMs();
-    for (const [ip, entry] of entries.all) {
-      if (entry.status !== 'held' || entry.suspendReason !== undefined) continue;
-      const deadline = renewDeadline(entry);
-      if (now >= deadline) onExpired(ip, entry, now);
+    for (const [ip, vip] of vipStates.all) {
+      if (vip.status !== 'held' || vip.suspendReason !== undefined) continue;
+      const deadline = renewDeadline(vip);
+      if (now >= deadline) onExpired(ip, vip, now);
       else {
-        this.renewals.recordExpiry(entry.validUntil);
-        if (this.mayRenew(ip, entry)) kernel.create('renew', ip, entry.target, this.lifetimeMs, deadline);
+        this.renewals.recordExpiry(vip.validUntil);
+        if (this.mayRenew(ip, vip)) kernel.create('renew', ip, vip.target, this.lifetimeMs, deadline);
       }
     }
-    this.renewals.onBatchSent(now, this.lifetimeMs, entries.heldCount > 0);
+    this.renewals.onBatchSent(now, this.lifetimeMs, vipStates.heldCount > 0);
   }
 
   /** Records that the kernel accepted the renewal or repair of a held VIP. Its new lifetime counts from `sentAt`. */
-  onRenewed(entry: HeldVip, validUntil: Instant, sentAt: Instant, now: Instant): void {
-    recordKernelAck(entry, now);
-    entry.validUntil = validUntil;
-    entry.renewedAt = sentAt;
-    entry.renewError = undefined;
+  onRenewed(vip: HeldVip, validUntil: Instant, sentAt: Instant, now: Instant): void {
+    recordKernelAck(vip, now);
+    vip.validUntil = validUntil;
+    vip.renewedAt = sentAt;
+    vip.renewError = undefined;
   }
 
   /** Handles a renewal or repair that the kernel rejected: schedules a retry, or releases the VIP if it is too late to renew. */
-  onRenewFailed(ip: Ip, entry: HeldVip, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {
-    const { wakeAt, report, onExpired } = this.#options;
-    if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
+  onRenewFailed(ip: Ip, vip: HeldVip, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {
+    const { reconcileAt, report, onExpired } = this.#options;
+    if (now >= renewDeadline(vip)) return onExpired(ip, vip, now);
     // The repair found an existing address. The netlink notification that follows shows whether it is lbd's.
     if (outcome.errno === 'EEXIST') return;
-    wakeAt.set(ip, after(now, renewRetryMs(this.lifetimeMs)));
-    if (entry.renewError !== outcome.message && outcome.errno !== 'ETIME') {
-      report({ kind: 'renew-failed', ip, ifIndex: entry.target.ifIndex, reason: outcome.message });
+    reconcileAt.set(ip, after(now, renewRetryMs(this.lifetimeMs)));
+    if (vip.renewError !== outcome.message && outcome.errno !== 'ETIME') {
+      report({ kind: 'renew-failed', ip, ifIndex: vip.target.ifIndex, reason: outcome.message });
     }
-    entry.renewError = outcome.message;
+    vip.renewError = outcome.message;
   }
 
   /**
@@ -339,47 +339,48 @@ export class HeldAddresses {
    * cluster. Between members the election decides, because the VIP may be in a hand-over, or may have failed over while this host was
    * isolated.
    */
-  onConflictingClaim(
+  onWireConflict(
     ip: Ip,
-    entry: HeldVip,
+    vip: HeldVip,
     sender: { readonly mac: Mac; readonly isMember: boolean; readonly isPreviousOwner: boolean },
     now: Instant,
   ): void {
-    const { ifIndex } = entry.target;
+    const { ifIndex } = vip.target;
     const { mac, isMember, isPreviousOwner } = sender;
     const { announcing } = this.#options;
     if (isMember) {
       // The previous owner announced the VIP after this host did. Announce again, because clients keep the last MAC that they see.
       if (isPreviousOwner) announcing.restart(ip, ifIndex, now);
       else announcing.cancelSeries(ip);
-      this.#resumeChecks.onMemberClaim(ifIndex, ip, now);
-      if (recordMemberClaim(entry, mac, now)) this.#options.report({ kind: 'rival-heard', ip, mac, ifIndex });
+      this.#resumeChecks.onMemberConflict(ifIndex, ip, now);
+      if (recordMemberConflict(vip, mac, now))
+        this.#options.report({ kind: 'rival-heard', ip, mac, ifIndex });
       return;
     }
     if (!this.renewals.isAllowed(ifIndex, ip)) return;
-    const { defend, report } = defendAddress(entry, mac, now);
+    const { defend, report } = defendAddress(vip, mac, now);
     if (!this.#conflictRechecks.has(ip)) this.#conflictRechecks.set(ip, after(now, CONFLICT_RECHECK_MS));
     if (report) this.#options.report({ kind: 'rival-heard', ip, mac, ifIndex });
     if (defend) announcing.announceOnce(ip, ifIndex, now);
   }
 
   announce(ips: readonly Ip[], now: Instant): void {
-    const { entries, announcing } = this.#options;
+    const { vipStates, announcing } = this.#options;
     for (const ip of ips) {
-      const entry = entries.get(ip);
-      if (entry?.status === 'held') announcing.restart(ip, entry.target.ifIndex, now);
+      const vip = vipStates.get(ip);
+      if (vip?.status === 'held') announcing.restart(ip, vip.target.ifIndex, now);
     }
   }
 
   /** Returns the announcements to send now. Defers those for VIPs that this host may have lost, so that it does not attract their traffic. */
   announceDue(now: Instant): readonly Announcement[] {
-    const { entries, announcing } = this.#options;
+    const { vipStates, announcing } = this.#options;
     return announcing.advance(now).filter((announcement) => {
       const { ip, ifIndex } = announcement;
-      entries.onAnnounced(ip);
-      const entry = entries.get(ip);
+      vipStates.onAnnounced(ip);
+      const vip = vipStates.get(ip);
       const isAllowed =
-        entry?.status === 'held' ? this.mayRenew(ip, entry) : this.renewals.isAllowed(ifIndex, ip);
+        vip?.status === 'held' ? this.mayRenew(ip, vip) : this.renewals.isAllowed(ifIndex, ip);
       if (isAllowed) return true;
       announcing.onSkipped(announcement);
       this.#deferredAnnouncements.add(ip);
@@ -388,30 +389,30 @@ export class HeldAddresses {
   }
 
   #announceDeferred(now: Instant): void {
-    const { entries, announcing } = this.#options;
+    const { vipStates, announcing } = this.#options;
     for (const ip of this.#deferredAnnouncements) {
-      const entry = entries.get(ip);
-      if (entry?.status === 'held') {
-        if (!this.mayRenew(ip, entry)) continue;
-        announcing.restart(ip, entry.target.ifIndex, now);
+      const vip = vipStates.get(ip);
+      if (vip?.status === 'held') {
+        if (!this.mayRenew(ip, vip)) continue;
+        announcing.restart(ip, vip.target.ifIndex, now);
       }
       this.#deferredAnnouncements.delete(ip);
     }
   }
 
   onAnnouncementsUnsent(frames: readonly AnnouncementFrame[], now: Instant): void {
-    const { entries, announcing } = this.#options;
+    const { vipStates, announcing } = this.#options;
     for (const { ip, form } of frames) {
-      const entry = entries.get(ip);
-      if (entry?.status === 'held') announcing.onUnsent(ip, entry.target.ifIndex, form, now);
+      const vip = vipStates.get(ip);
+      if (vip?.status === 'held') announcing.onUnsent(ip, vip.target.ifIndex, form, now);
     }
   }
 
   /** Sets the interval for periodic announcements of held VIPs; 0 disables them. */
   announceEvery(intervalMs: number, now: Instant): void {
-    const { entries, announcing } = this.#options;
-    const held = [...entries.all].flatMap(([ip, entry]) =>
-      entry.status === 'held' ? [[ip, entry.target.ifIndex] as const] : [],
+    const { vipStates, announcing } = this.#options;
+    const held = [...vipStates.all].flatMap(([ip, vip]) =>
+      vip.status === 'held' ? [[ip, vip.target.ifIndex] as const] : [],
     );
     announcing.setPeriod(intervalMs, held, now);
   }
@@ -421,20 +422,20 @@ export class HeldAddresses {
    * Announces all VIPs, because neighbours and switches may have forgotten them.
    */
   onLinkBounced(ifIndex: IfIndex, now: Instant): void {
-    for (const [ip, entry] of [...this.#options.entries.all]) {
-      if (entry.status !== 'held' || entry.target.ifIndex !== ifIndex || entry.suspendReason !== undefined)
+    for (const [ip, vip] of [...this.#options.vipStates.all]) {
+      if (vip.status !== 'held' || vip.target.ifIndex !== ifIndex || vip.suspendReason !== undefined)
         continue;
-      entry.lastRepair = undefined;
-      this.maintain(ip, entry, now);
+      vip.lastRepair = undefined;
+      this.maintain(ip, vip, now);
     }
     this.announceAll(ifIndex, now);
   }
 
   /** Announces all VIPs on a NIC that has come back up or changed its MAC. */
   announceAll(ifIndex: IfIndex, now: Instant): void {
-    const { entries, announcing } = this.#options;
-    for (const [ip, entry] of entries.all) {
-      if (entry.status === 'held' && entry.target.ifIndex === ifIndex) announcing.start(ip, ifIndex, now);
+    const { vipStates, announcing } = this.#options;
+    for (const [ip, vip] of vipStates.all) {
+      if (vip.status === 'held' && vip.target.ifIndex === ifIndex) announcing.start(ip, ifIndex, now);
     }
   }
 }

@@ -5,8 +5,8 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import { MEMBER_RELEASE_MS } from '../probing/probing.ts';
 import type { AddressStatus, IfIndex } from '../types.ts';
-import { CONFLICT_ADVICE, hasConflict, MEMBER_CLAIM_VALID_MS } from './address-defence.ts';
-import type { AddressAvailability, HeldVip, VipState } from './layer2-types.ts';
+import { CONFLICT_ADVICE, hasConflict, MEMBER_CONFLICT_VALID_MS } from './address-defence.ts';
+import type { AddressAvailability, HeldVip, Layer2VipState } from './layer2-types.ts';
 import type { Layer2Vips } from './layer2-vips.ts';
 
 /**
@@ -14,8 +14,8 @@ import type { Layer2Vips } from './layer2-vips.ts';
  * probe it. It is `unknown` if lbd has yet to probe, or if a member is about to release it.
  */
 export function availabilityOf(vips: Layer2Vips, ip: Ip, now: Instant): AddressAvailability {
-  const entry = vips.entries().get(ip);
-  if (entry?.status === 'held' || entry?.status === 'adding') return { kind: 'usable' };
+  const vip = vips.entries().get(ip);
+  if (vip?.status === 'held' || vip?.status === 'adding') return { kind: 'usable' };
   const selection = vips.selectNic(ip);
   if (selection.kind === 'blocked') return { kind: 'blocked', reason: selection.reason };
   if (selection.kind === 'none') return { kind: 'usable' };
@@ -35,13 +35,13 @@ export function addressStatuses(
   now: Instant,
   nameOf: NameOf = (mac) => mac,
 ): readonly AddressStatus[] {
-  return [...vips.entries()].map(([ip, entry]) => addressStatus(vips, ip, entry, nameOf, now));
+  return [...vips.entries()].map(([ip, vip]) => addressStatus(vips, ip, vip, nameOf, now));
 }
 
 /** Counts the VIPs that `addressStatuses()` would report as `held`, without building their statuses. */
 export function heldCount(vips: Layer2Vips): number {
   let count = 0;
-  for (const entry of vips.entries().values()) if (entry.status === 'held' && !hasConflict(entry)) count += 1;
+  for (const vip of vips.entries().values()) if (vip.status === 'held' && !hasConflict(vip)) count += 1;
   return count;
 }
 
@@ -49,16 +49,16 @@ export function heldCount(vips: Layer2Vips): number {
 type NameOf = (mac: Mac) => string;
 
 /** Two members must answer for one VIP this long before status reports it. A brief overlap is normal, as in a hand-over. */
-const MIN_DISPUTE_MS = 500;
+const MIN_MEMBER_CONFLICT_MS = 500;
 
 function addressStatus(
   vips: Layer2Vips,
   ip: Ip,
-  entry: VipState,
+  vip: Layer2VipState,
   nameOf: NameOf,
   now: Instant,
 ): AddressStatus {
-  const target = 'target' in entry ? entry.target : undefined;
+  const target = 'target' in vip ? vip.target : undefined;
   const common = {
     ip,
     kind: 'local' as const,
@@ -68,49 +68,49 @@ function addressStatus(
     lifetimeLeftMs: undefined,
     heldSinceMs: undefined,
     ...vips.announcements(ip),
-    repairs: entry.status === 'held' ? entry.repairs : 0,
+    repairs: vip.status === 'held' ? vip.repairs : 0,
     reason: undefined,
   };
-  switch (entry.status) {
+  switch (vip.status) {
     case 'held':
       return {
         ...common,
-        state: conflictReason(entry, nameOf) === undefined ? 'held' : 'conflict',
-        lifetimeLeftMs: entry.validUntil === NEVER ? 'permanent' : Math.max(0, entry.validUntil - now),
-        heldSinceMs: now - entry.since,
-        disputed: disputed(entry, now),
-        reason:
-          conflictReason(entry, nameOf) ?? disputed(entry, now) ?? entry.suspendReason ?? entry.renewError,
+        state: conflictReason(vip, nameOf) === undefined ? 'held' : 'conflict',
+        lifetimeLeftMs: vip.validUntil === NEVER ? 'permanent' : Math.max(0, vip.validUntil - now),
+        heldSinceMs: now - vip.since,
+        disputed: disputed(vip, now),
+        reason: conflictReason(vip, nameOf) ?? disputed(vip, now) ?? vip.suspendReason ?? vip.renewError,
       };
     case 'waiting':
-      return { ...common, state: entry.why, reason: entry.reason };
+      return { ...common, state: vip.why, reason: vip.reason };
     case 'conflict':
       return {
         ...common,
         state: 'conflict',
-        reason: `${nameOf(entry.mac)} answers for it; lbd probes again in ${formatSeconds(entry.retryAt - now)}`,
+        reason: `${nameOf(vip.mac)} answers for it; lbd probes again in ${formatSeconds(vip.retryAt - now)}`,
       };
     case 'failed':
-      return { ...common, state: 'failed', reason: entry.reason };
+      return { ...common, state: 'failed', reason: vip.reason };
     case 'probing':
       return { ...common, state: 'probing', reason: failoverWaitReason(vips, ip, now) };
     case 'adding':
       return { ...common, state: 'adding' };
     default:
-      return entry satisfies never;
+      return vip satisfies never;
   }
 }
 
-function conflictReason(entry: HeldVip, nameOf: NameOf): string | undefined {
-  if (entry.conflict === undefined || !hasConflict(entry)) return undefined;
-  return `${nameOf(entry.conflict.mac)} claims it too; this host keeps it and defends it: ${CONFLICT_ADVICE}`;
+function conflictReason(vip: HeldVip, nameOf: NameOf): string | undefined {
+  if (vip.conflict === undefined || !hasConflict(vip)) return undefined;
+  return `${nameOf(vip.conflict.mac)} claims it too; this host keeps it and defends it: ${CONFLICT_ADVICE}`;
 }
 
 /** A message for the operator if another member has answered for the VIP for longer than a hand-over takes. */
-function disputed({ memberClaim }: HeldVip, now: Instant): string | undefined {
-  if (memberClaim === undefined || now - memberClaim.lastSeenAt > MEMBER_CLAIM_VALID_MS) return undefined;
-  if (memberClaim.lastSeenAt - memberClaim.since < MIN_DISPUTE_MS) return undefined;
-  return `${memberClaim.mac} answers for it too, for ${formatSeconds(now - memberClaim.since)}: both hosts are members, and gossip decides which one keeps the VIP`;
+function disputed({ conflictingMember }: HeldVip, now: Instant): string | undefined {
+  if (conflictingMember === undefined || now - conflictingMember.lastSeenAt > MEMBER_CONFLICT_VALID_MS)
+    return undefined;
+  if (conflictingMember.lastSeenAt - conflictingMember.since < MIN_MEMBER_CONFLICT_MS) return undefined;
+  return `${conflictingMember.mac} answers for it too, for ${formatSeconds(now - conflictingMember.since)}: both hosts are members, and gossip decides which one keeps the VIP`;
 }
 
 /** Explains why a failed owner's VIP has not failed over to this host yet. */

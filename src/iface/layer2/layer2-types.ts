@@ -1,12 +1,12 @@
 /** Events, effects and states of the layer 2 VIP state machine in `layer2-vips.ts`. */
 
-import type { Acquisition, LocalState, MemberName } from '../../election/types.ts';
+import type { Acquisition, MemberName, VipStateOnHost } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { HostView } from '../host/nic-selection.ts';
-import type { Scope } from '../probing/resume-checks.ts';
-import type { Candidate, DesiredAddress, IfIndex, KernelAddress, MemberDaemonState } from '../types.ts';
+import type { RenewalScope } from '../probing/resume-checks.ts';
+import type { DesiredAddress, IfIndex, KernelAddress, MemberDaemonState, ProbeCandidate } from '../types.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import type { Announcement } from './announcing.ts';
 import type { LastRepair } from './repair-backoff.ts';
@@ -22,10 +22,10 @@ export type Layer2Settings = {
 };
 
 /** The NIC and prefix length with which a VIP is added to the kernel. */
-export type Target = { readonly ifIndex: IfIndex; readonly prefixLength: number };
+export type NicAndPrefix = { readonly ifIndex: IfIndex; readonly prefixLength: number };
 
 /** An address with its NIC and prefix length. */
-export type PlacedAddress = Target & { readonly ip: Ip };
+export type PlacedAddress = NicAndPrefix & { readonly ip: Ip };
 
 /** One frame of a VIP's announcement. `first` is a gratuitous ARP request or an IPv6 advertisement; `second` is the ARP reply. */
 export type AnnouncementFrame = { readonly ip: Ip; readonly form: 'first' | 'second' };
@@ -35,7 +35,7 @@ export type Event =
   | {
       readonly kind: 'desired-changed';
       readonly addresses: readonly DesiredAddress[];
-      readonly candidates: readonly Candidate[];
+      readonly candidates: readonly ProbeCandidate[];
     }
   | { readonly kind: 'host-changed'; readonly host: HostView }
   /** A link went down and came back up so quickly that no `host-changed` event reported it. */
@@ -56,7 +56,7 @@ export type Event =
   /** The allocator is writing these IPs to Service statuses. lbd probes each once more, in case a machine has started to use it. */
   | { readonly kind: 'allocated'; readonly ips: readonly Ip[] }
   /** Allows or forbids adding and renewing VIPs on a NIC or subnet. */
-  | ({ readonly kind: 'renewals'; readonly allowed: boolean } & Scope)
+  | ({ readonly kind: 'renewals'; readonly allowed: boolean } & RenewalScope)
   /** An ARP or NDP frame shows that another machine uses or probes an IP. `member` is set if the sender is a cluster member. */
   | {
       readonly kind: 'claim-heard';
@@ -75,7 +75,7 @@ export type Event =
   | { readonly kind: 'time-passed' };
 
 /** The events that `Layer2Driver` sends to the state machine, as opposed to those from the election. */
-export type HostEvent = Extract<
+export type DriverEvent = Extract<
   Event,
   {
     kind:
@@ -91,7 +91,7 @@ export type HostEvent = Extract<
   }
 >;
 
-export type VipRequest = Target & {
+export type VipRequest = NicAndPrefix & {
   /** `add` fails if the address exists. `renew` extends its lifetime, but would also recreate an expired VIP, so it has a deadline. */
   readonly op: 'add' | 'renew' | 'remove';
   readonly ip: Ip;
@@ -127,7 +127,7 @@ export type Effect =
       /** Which gratuitous ARP frames an announcement sends: the request (`first`), the reply (`second`) or both. */
       readonly form?: Announcement['form'];
     }
-  | { readonly kind: 'state-changed'; readonly ip: Ip; readonly state: LocalState }
+  | { readonly kind: 'state-changed'; readonly ip: Ip; readonly state: VipStateOnHost }
   /** The probe result of an IP that a Service may get has changed, so allocation must run again. `isSilence`: there was no reply. */
   | { readonly kind: 'evidence-changed'; readonly isSilence?: true }
   | { readonly kind: 'report'; readonly report: Report };
@@ -187,14 +187,16 @@ export type ConflictingMachine = {
   readonly lastSeenAt: Instant;
   readonly defendedAt: Instant | undefined;
   /** The number of unanswered probes since the conflicting machine's last ARP or NDP frame. */
-  readonly misses: number;
+  readonly unansweredProbes: number;
 };
 
 export type HeldVip = {
   readonly status: 'held';
-  target: Target;
+  target: NicAndPrefix;
   /** Set while lbd changes the VIP's prefix length. The VIP stays at `target` until the kernel has both addresses. */
-  prefixChange: { readonly target: Target; readonly attempts: number; readonly retryAt: Instant } | undefined;
+  prefixChange:
+    | { readonly target: NicAndPrefix; readonly attempts: number; readonly retryAt: Instant }
+    | undefined;
   readonly since: Instant;
   /** When the kernel removes the VIP unless it is renewed; `NEVER` if it is permanent. */
   validUntil: Instant;
@@ -207,7 +209,7 @@ export type HeldVip = {
   /** A machine outside the cluster that also answers ARP or NDP for this VIP. */
   conflict: ConflictingMachine | undefined;
   /** Another cluster member that also answers ARP or NDP for this VIP, with the times of its first and latest frame. */
-  memberClaim: { readonly mac: Mac; readonly since: Instant; readonly lastSeenAt: Instant } | undefined;
+  conflictingMember: { readonly mac: Mac; readonly since: Instant; readonly lastSeenAt: Instant } | undefined;
   /** Why the last renewal of the VIP's kernel lifetime failed. */
   renewError: string | undefined;
   repairs: number;
@@ -219,14 +221,14 @@ export type HeldVip = {
 };
 
 /** The state of a layer 2 VIP on this host. `layer2-vips.ts` has the transitions. */
-export type VipState =
+export type Layer2VipState =
   | { readonly status: 'waiting'; readonly why: 'no-interface' | 'foreign'; readonly reason: string }
-  | { readonly status: 'probing'; readonly target: Target; readonly attempts: number }
-  | { readonly status: 'adding'; readonly target: Target; readonly attempts: number }
+  | { readonly status: 'probing'; readonly target: NicAndPrefix; readonly attempts: number }
+  | { readonly status: 'adding'; readonly target: NicAndPrefix; readonly attempts: number }
   | HeldVip
   | {
       readonly status: 'conflict';
-      readonly target: Target;
+      readonly target: NicAndPrefix;
       readonly mac: Mac;
       /** When lbd probes the address again. */
       readonly retryAt: Instant;

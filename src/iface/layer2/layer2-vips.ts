@@ -12,13 +12,13 @@
  * The state is mutable, because a host may hold 10,000 VIPs. It is still deterministic: the same events and times give the same effects.
  */
 
-import type { LocalState } from '../../election/types.ts';
+import type { VipStateOnHost } from '../../election/types.ts';
 import { Alarms } from '../../lib/alarms.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import type { HostView, NicSelection } from '../host/nic-selection.ts';
-import { AddressProbes, FIRST_USE } from '../probing/address-probes.ts';
-import type { FailoverState, SegmentView } from '../probing/failover-probes.ts';
+import { AddressProbes, NEW_VIP_ACQUISITION } from '../probing/address-probes.ts';
+import type { FailoverState, SubnetKnowledge } from '../probing/failover-probes.ts';
 import { ProbeAhead } from '../probing/probe-ahead.ts';
 import { CONFLICT_RETRY_MS, probeBudget } from '../probing/probing.ts';
 import { isInScope } from '../probing/resume-checks.ts';
@@ -27,29 +27,29 @@ import { RETRY_FIRST_MS, retryAtAfterFailure } from '../programming/kernel-backo
 import { KernelRequests } from '../programming/kernel-requests.ts';
 import type {
   AddressStatus,
-  Candidate,
   DesiredAddress,
   IfIndex,
   KernelAddress,
+  ProbeCandidate,
   ProbeResult,
 } from '../types.ts';
 import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 import { AddressStates, electionStateOf } from './address-states.ts';
-import { Announcing } from './announcing.ts';
+import { AnnouncementScheduler } from './announcing.ts';
 import { HeldAddresses } from './held-addresses.ts';
 import type {
   Effect,
   Event,
   HeldVip,
   Layer2Settings,
+  Layer2VipState,
+  NicAndPrefix,
   PlacedAddress,
   Report,
-  Target,
   VipOutcome,
   VipRequest,
-  VipState,
 } from './layer2-types.ts';
-import { canOverlap, isSecondary, NicAssignment } from './nic-assignment.ts';
+import { canHaveBothPrefixes, isSecondary, NicAssignment } from './nic-assignment.ts';
 
 /** How long lbd keeps a VIP while its NIC is up but has no host address in the subnet, for example while a DHCP client restarts. */
 export const SUBNET_GRACE_MS = 5_000;
@@ -63,16 +63,16 @@ export class Layer2Vips {
   readonly #probes: AddressProbes;
   /** Counts all outgoing frames, to keep each NIC below 15 ARP frames per second. */
   readonly #rateLimiter = new FrameRateLimiter();
-  readonly #announcing = new Announcing(this.#rateLimiter);
+  readonly #announcing = new AnnouncementScheduler(this.#rateLimiter);
   /** The VIPs that this host should hold. Undefined until the Services are known; lbd renews the VIPs in the kernel meanwhile. */
   #desired: Map<Ip, DesiredAddress> | undefined;
   readonly #probeAhead: ProbeAhead;
   /** When to reconcile each VIP again, for retries, grace periods and repairs. */
-  readonly #wakeAt = new Alarms<Ip>();
+  readonly #reconcileAt = new Alarms<Ip>();
   #effects: Effect[] = [];
-  readonly #held: HeldAddresses;
+  readonly #heldVips: HeldAddresses;
 
-  constructor(settings: Layer2Settings, segmentView?: SegmentView) {
+  constructor(settings: Layer2Settings, segmentView?: SubnetKnowledge) {
     this.#settings = settings;
     this.#probes = new AddressProbes(this.#probeBudget, segmentView, this.#rateLimiter);
     this.#probeAhead = new ProbeAhead(
@@ -80,16 +80,16 @@ export class Layer2Vips {
       (ip) => this.selectNic(ip),
       (ip, ifIndex, now) => this.#probes.timingFor(ip, ifIndex, now),
     );
-    this.#held = new HeldAddresses(
+    this.#heldVips = new HeldAddresses(
       {
-        entries: this.#addressStates,
+        vipStates: this.#addressStates,
         kernel: this.#kernel,
         announcing: this.#announcing,
-        wakeAt: this.#wakeAt,
+        reconcileAt: this.#reconcileAt,
         probeBudget: this.#probeBudget,
         rateLimiter: this.#rateLimiter,
         report: (report) => this.#report(report),
-        onExpired: (ip, entry, now) => this.#reacquire(ip, entry, now),
+        onExpired: (ip, vip, now) => this.#reacquire(ip, vip, now),
       },
       settings.lifetimeMs,
     );
@@ -111,9 +111,9 @@ export class Layer2Vips {
   /** When the next `time-passed` event is due. */
   deadline(): Instant {
     return earliest(
-      this.#held.renewals.nextAt,
-      this.#held.nextProbeAt,
-      this.#wakeAt.first(),
+      this.#heldVips.renewals.nextAt,
+      this.#heldVips.nextProbeAt,
+      this.#reconcileAt.first(),
       this.#probeAhead.deadline(),
       this.#probes.deadline(),
       this.#announcing.deadline(),
@@ -121,17 +121,17 @@ export class Layer2Vips {
     );
   }
 
-  entries(): ReadonlyMap<Ip, VipState> {
+  entries(): ReadonlyMap<Ip, Layer2VipState> {
     return this.#addressStates.all;
   }
 
   /** The state of the VIP `ip` on this host, in the coarser form that the election uses. */
-  state(ip: Ip): LocalState {
+  state(ip: Ip): VipStateOnHost {
     return electionStateOf(this.#addressStates.get(ip));
   }
 
-  get defence(): Pick<HeldAddresses, 'hasConflicts' | 'defended'> {
-    return this.#held;
+  get conflicts(): Pick<HeldAddresses, 'hasConflicts' | 'conflictingIps'> {
+    return this.#heldVips;
   }
 
   /** The ARP and NDP rate limit of each NIC, exposed so that lbd's other senders share it. */
@@ -141,23 +141,23 @@ export class Layer2Vips {
 
   /** The VIPs' kernel lifetimes, and the time that the periodic conflict probes take to cover all VIPs. */
   get lifetimes(): Pick<HeldAddresses, 'lifetimeMs' | 'lifetimeLeftMs' | 'lastRenewedAt' | 'scanPeriodMs'> {
-    return this.#held;
+    return this.#heldVips;
   }
 
   /** Whether conflict probes could be sent now, ahead of schedule. Sending them while lbd is awake anyway saves a wake-up. */
-  hasEarlyWork(now: Instant): boolean {
-    return this.#held.scanReadyAt <= now;
+  canScanEarly(now: Instant): boolean {
+    return this.#heldVips.scanReadyAt <= now;
   }
 
   /** Whether a queued kernel request still matches the VIP's state. A stale add or renewal could restore a released VIP (safety rule 4). */
   isStillValid(request: VipRequest): boolean {
     if (request.op === 'remove') return true;
-    const entry = this.#addressStates.get(request.ip);
-    if (entry?.status !== 'held' && entry?.status !== 'adding') return false;
-    if (entry.status === 'held' && entry.suspendReason !== undefined) return false;
-    if (!isSameTarget(entry.target, request) && !isPrefixChange(entry, request)) return false;
-    if (entry.status === 'held') return this.#held.mayRenew(request.ip, entry);
-    return this.#held.renewals.isAllowed(request.ifIndex, request.ip);
+    const vip = this.#addressStates.get(request.ip);
+    if (vip?.status !== 'held' && vip?.status !== 'adding') return false;
+    if (vip.status === 'held' && vip.suspendReason !== undefined) return false;
+    if (!isSameTarget(vip.target, request) && !isPrefixChange(vip, request)) return false;
+    if (vip.status === 'held') return this.#heldVips.mayRenew(request.ip, vip);
+    return this.#heldVips.renewals.isAllowed(request.ifIndex, request.ip);
   }
 
   host(): HostView {
@@ -175,9 +175,9 @@ export class Layer2Vips {
   /** Whether an ARP or NDP frame about `ip`, received on this NIC, matters to the state machine. */
   isInterestedIn(ip: Ip, ifIndex: IfIndex): boolean {
     if (this.#probes.isInterestedIn(ip, ifIndex)) return true;
-    const entry = this.#addressStates.get(ip);
-    if (entry === undefined && !this.#probeAhead.has(ip)) return false;
-    if (entry !== undefined && 'target' in entry) return entry.target.ifIndex === ifIndex;
+    const vip = this.#addressStates.get(ip);
+    if (vip === undefined && !this.#probeAhead.has(ip)) return false;
+    if (vip !== undefined && 'target' in vip) return vip.target.ifIndex === ifIndex;
     return this.#nicAssignment.nicOf(ip) === ifIndex;
   }
 
@@ -193,11 +193,11 @@ export class Layer2Vips {
 
   /** Whether another machine answers for a VIP that this host is acquiring or allocating. A member counts only if the VIP is new. */
   isTakenByOther(ip: Ip, { ignoreMembers = false } = {}): boolean {
-    const entry = this.#addressStates.get(ip);
-    if (entry === undefined) return this.#probes.probing.isRefuted(ip);
-    if (entry.status !== 'conflict' || this.#probes.hasLbdExited(entry.mac)) return false;
-    if (!this.#probes.isMember(entry.mac)) return true;
-    return !ignoreMembers && (this.desired(ip)?.acquisition ?? FIRST_USE).kind === 'first';
+    const vip = this.#addressStates.get(ip);
+    if (vip === undefined) return this.#probes.probing.isFoundInUse(ip);
+    if (vip.status !== 'conflict' || this.#probes.hasLbdExited(vip.mac)) return false;
+    if (!this.#probes.isMember(vip.mac)) return true;
+    return !ignoreMembers && (this.desired(ip)?.acquisition ?? NEW_VIP_ACQUISITION).kind === 'first';
   }
 
   /** The failover state of a VIP that is waiting for its previous owner to stop answering. */
@@ -214,16 +214,16 @@ export class Layer2Vips {
       case 'desired-changed':
         return this.#onDesired(event.addresses, event.candidates, now);
       case 'host-changed':
-        return this.#onHost(event.host, now);
+        return this.#onHostChanged(event.host, now);
       case 'link-bounced':
-        return this.#held.onLinkBounced(event.ifIndex, now);
+        return this.#heldVips.onLinkBounced(event.ifIndex, now);
       case 'addresses-changed':
-        this.#held.hostV6Count = event.hostV6Count ?? this.#held.hostV6Count;
-        return this.#onKernel(event.present, event.gone, now);
+        this.#heldVips.hostV6Count = event.hostV6Count ?? this.#heldVips.hostV6Count;
+        return this.#onKernelAddresses(event.present, event.gone, now);
       case 'withdraw':
         return this.#onWithdraw(event.ips, now);
       case 'announce':
-        return this.#held.announce(event.ips, now);
+        return this.#heldVips.announce(event.ips, now);
       case 'released':
         return this.#onReleased(event.ips, now);
       case 'allocated':
@@ -231,14 +231,14 @@ export class Layer2Vips {
       case 'renewals':
         return this.#onRenewals(event, now);
       case 'claim-heard':
-        return this.#onClaim(event, now);
+        return this.#onWireClaim(event, now);
       case 'probes-unsent':
-        this.#held.onProbesUnsent(event.ips, now);
+        this.#heldVips.onProbesUnsent(event.ips, now);
         return this.#probes.onUnsent(event.ips, now);
       case 'announcements-unsent':
-        return this.#held.onAnnouncementsUnsent(event.frames, now);
+        return this.#heldVips.onAnnouncementsUnsent(event.frames, now);
       case 'programmed':
-        return this.#onProgrammed(event.outcomes, event.sentAt, now);
+        return this.#onKernelResponses(event.outcomes, event.sentAt, now);
       case 'settings-changed':
         return this.#onSettings(event.settings, now);
       case 'stopped':
@@ -250,14 +250,22 @@ export class Layer2Vips {
     }
   }
 
-  #onDesired(addresses: readonly DesiredAddress[], candidates: readonly Candidate[], now: Instant): void {
+  #onDesired(
+    addresses: readonly DesiredAddress[],
+    candidates: readonly ProbeCandidate[],
+    now: Instant,
+  ): void {
     const previous = this.#desired;
     this.#desired = new Map(addresses.map((address) => [address.ip, address]));
     this.#probeAhead.replace(candidates);
     this.#nicAssignment.keepOnly((ip) => this.#desired?.has(ip) === true || this.#probeAhead.has(ip));
     for (const [ip, { acquisition }] of this.#desired) {
       const state = this.#addressStates.get(ip);
-      const hasChanged = this.#probes.setAcquisition(ip, acquisition ?? FIRST_USE, state?.status === 'held');
+      const hasChanged = this.#probes.setAcquisition(
+        ip,
+        acquisition ?? NEW_VIP_ACQUISITION,
+        state?.status === 'held',
+      );
       if (hasChanged || previous?.has(ip) !== true || state === undefined) this.#reconcile(ip, now);
     }
     for (const ip of [...this.entries().keys()]) if (!this.#desired.has(ip)) this.#reconcile(ip, now);
@@ -268,7 +276,7 @@ export class Layer2Vips {
   #onWithdraw(ips: readonly Ip[], now: Instant): void {
     for (const ip of ips) {
       this.#desired?.delete(ip);
-      this.#drop(ip, now);
+      this.#release(ip, now);
       this.#probes.forget(ip);
     }
   }
@@ -287,18 +295,18 @@ export class Layer2Vips {
   }
 
   #onRenewals(event: Extract<Event, { kind: 'renewals' }>, now: Instant): void {
-    if (!this.#held.allow(event.allowed, event, now)) return;
-    this.#probes.probing.invalidateSilence((ifIndex, ip) => isInScope(event, ifIndex, ip), now);
+    if (!this.#heldVips.allow(event.allowed, event, now)) return;
+    this.#probes.probing.discardNoReplyResults((ifIndex, ip) => isInScope(event, ifIndex, ip), now);
     this.#probeAhead.schedule(now);
-    for (const [ip, entry] of [...this.entries()])
-      if ('target' in entry && this.#held.renewals.isAllowed(entry.target.ifIndex, ip))
+    for (const [ip, vip] of [...this.entries()])
+      if ('target' in vip && this.#heldVips.renewals.isAllowed(vip.target.ifIndex, ip))
         this.#reconcile(ip, now);
   }
 
-  #onHost(host: HostView, now: Instant): void {
-    const resetNics = this.#nicAssignment.replace(host);
-    if (resetNics === undefined) return;
-    for (const ifIndex of resetNics) this.#held.announceAll(ifIndex, now);
+  #onHostChanged(host: HostView, now: Instant): void {
+    const nicsToReannounce = this.#nicAssignment.replace(host);
+    if (nicsToReannounce === undefined) return;
+    for (const ifIndex of nicsToReannounce) this.#heldVips.announceAll(ifIndex, now);
     this.#probes.keepOnly((ip) => this.#nicAssignment.nicOf(ip));
     for (const ip of this.#desired?.keys() ?? []) this.#reconcile(ip, now);
     for (const ip of [...this.entries().keys()])
@@ -310,13 +318,13 @@ export class Layer2Vips {
 
   #onSettings(settings: Layer2Settings, now: Instant): void {
     this.#settings = settings;
-    this.#held.configure(settings.lifetimeMs);
-    this.#held.announceEvery(settings.announceIntervalMs ?? 0, now);
+    this.#heldVips.configure(settings.lifetimeMs);
+    this.#heldVips.announceEvery(settings.announceIntervalMs ?? 0, now);
     for (const ip of [...this.entries().keys()]) this.#reconcile(ip, now);
-    this.#held.renewals.scheduleBy(now);
+    this.#heldVips.renewals.renewNoLaterThan(now);
   }
 
-  #onKernel(present: readonly KernelAddress[], gone: readonly PlacedAddress[], now: Instant): void {
+  #onKernelAddresses(present: readonly KernelAddress[], gone: readonly PlacedAddress[], now: Instant): void {
     for (const address of gone) this.#kernel.onRemoved(address.ip, address);
     for (const address of present) this.#kernel.onNotified(address, now);
     for (const address of gone) this.#reconcile(address.ip, now);
@@ -324,30 +332,30 @@ export class Layer2Vips {
     if (this.#desired !== undefined) this.#removeOrphans(present);
   }
 
-  #onClaim(event: Extract<Event, { kind: 'claim-heard' }>, now: Instant): void {
+  #onWireClaim(event: Extract<Event, { kind: 'claim-heard' }>, now: Instant): void {
     const { claim, ifIndex, member } = event;
     const { ip, mac } = claim;
     if (this.#nicAssignment.host.macs.has(mac) || !this.isInterestedIn(ip, ifIndex)) return;
-    const entry = this.#addressStates.get(ip);
-    if (entry?.status === 'held') {
+    const vip = this.#addressStates.get(ip);
+    if (vip?.status === 'held') {
       if (claim.kind === 'wants') return;
       const acquisition = this.desired(ip)?.acquisition;
       if (member === undefined && claim.isReply && this.#probes.onLateReply(ip, ifIndex, mac, now))
-        return this.#yieldVip(ip, entry, now);
+        return this.#yieldToOtherMachine(ip, vip, now);
       if (member === undefined && this.desired(ip)?.isLeaseLost === true)
-        return this.#yieldVip(ip, entry, now);
+        return this.#yieldToOtherMachine(ip, vip, now);
       const isPreviousOwner = acquisition?.kind === 'hand-over' && now <= acquisition.until;
-      return this.#held.onConflictingClaim(
+      return this.#heldVips.onWireConflict(
         ip,
-        entry,
+        vip,
         { mac, isMember: member !== undefined, isPreviousOwner },
         now,
       );
     }
     const { probing } = this.#probes;
     // Ignore a member's frame if a machine outside the cluster has just answered for this IP, so that the conflict stays visible.
-    if (member !== undefined && probing.isRefuted(ip)) return;
-    if (member === undefined && claim.isReply && probing.refute(ip) && entry === undefined) {
+    if (member !== undefined && probing.isFoundInUse(ip)) return;
+    if (member === undefined && claim.isReply && probing.recordConfirmationReply(ip) && vip === undefined) {
       probing.recordReply(ip, ifIndex, mac, now, CONFLICT_RETRY_MS);
       this.#effects.push({ kind: 'evidence-changed' });
       return;
@@ -355,15 +363,15 @@ export class Layer2Vips {
     const previous = this.probeResult(ip, now);
     const isConfirming = probing.isConfirming(ip);
     const ownMac = this.#nicAssignment.macOf(ifIndex);
-    if (!this.#probes.onClaim(claim, ifIndex, ownMac, member === 'ended', now)) return;
-    const isReleased = member !== undefined && entry === undefined;
-    if (isReleased) this.#probeAhead.onMemberReply(ip, previous, now);
-    if ((previous?.kind !== 'answered' || isReleased) && (isConfirming || this.#probeAhead.has(ip)))
+    if (!this.#probes.onWireClaim(claim, ifIndex, ownMac, member === 'ended', now)) return;
+    const isMemberReleasing = member !== undefined && vip === undefined;
+    if (isMemberReleasing) this.#probeAhead.onMemberReply(ip, previous, now);
+    if ((previous?.kind !== 'answered' || isMemberReleasing) && (isConfirming || this.#probeAhead.has(ip)))
       this.#effects.push({ kind: 'evidence-changed' });
     this.#reconcile(ip, now);
   }
 
-  #onProgrammed(outcomes: readonly VipOutcome[], sentAt: Instant, now: Instant): void {
+  #onKernelResponses(outcomes: readonly VipOutcome[], sentAt: Instant, now: Instant): void {
     for (const outcome of outcomes) {
       const { request } = outcome;
       if (request.op === 'remove') {
@@ -371,8 +379,8 @@ export class Layer2Vips {
         continue;
       }
       if (!outcome.ok) {
-        const entry = this.#addressStates.getAt(request.ip, request);
-        if (entry !== undefined) this.#onProgramFailed(entry, outcome, now);
+        const vip = this.#addressStates.getAt(request.ip, request);
+        if (vip !== undefined) this.#onRequestFailed(vip, outcome, now);
         else this.#onPrefixChangeFailed(outcome);
         continue;
       }
@@ -383,19 +391,19 @@ export class Layer2Vips {
       else this.#kernel.onRenewed(address);
       // If this request changed a held VIP's prefix length, switch the VIP to the new length now, so the code below sees a renewal.
       if (isPrefixChange(this.#addressStates.get(ip), request)) this.#reconcile(ip, now);
-      const entry = this.#addressStates.getAt(ip, request);
-      if (entry === undefined) {
+      const vip = this.#addressStates.getAt(ip, request);
+      if (vip === undefined) {
         this.#reconcile(request.ip, now);
         this.#removeOrphans([request]);
         continue;
       }
-      this.#held.renewals.onConfirmed(validUntil, sentAt);
-      if (entry.status === 'adding' && this.#probes.isFoundInUse(ip, now)) {
-        this.#yieldVip(ip, entry, now);
-      } else if (entry.status === 'adding') {
-        this.#hold(request.ip, entry.target, validUntil, now, 'taken');
-      } else if (entry.status === 'held') {
-        this.#held.onRenewed(entry, validUntil, sentAt, now);
+      this.#heldVips.renewals.onConfirmed(validUntil, sentAt);
+      if (vip.status === 'adding' && this.#probes.isFoundInUse(ip, now)) {
+        this.#yieldToOtherMachine(ip, vip, now);
+      } else if (vip.status === 'adding') {
+        this.#hold(request.ip, vip.target, validUntil, now, 'taken');
+      } else if (vip.status === 'held') {
+        this.#heldVips.onRenewed(vip, validUntil, sentAt, now);
       }
     }
   }
@@ -417,47 +425,49 @@ export class Layer2Vips {
     this.#report({ kind: 'add-failed', ip, ifIndex, reason: message });
   }
 
-  #onProgramFailed(entry: VipState, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {
+  #onRequestFailed(vip: Layer2VipState, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {
     const { ip, ifIndex } = outcome.request;
-    if (entry.status === 'held') return this.#held.onRenewFailed(ip, entry, outcome, now);
-    if (entry.status !== 'adding') return;
+    if (vip.status === 'held') return this.#heldVips.onRenewFailed(ip, vip, outcome, now);
+    if (vip.status !== 'adding') return;
     if (outcome.errno === 'ETIME') {
       this.#probes.onAddTimedOut(ip);
-      return this.#probe(ip, entry.target, entry.attempts, now);
+      return this.#probe(ip, vip.target, vip.attempts, now);
     }
     if (outcome.errno === 'EEXIST') {
       // Another program added the address first. Treat it as not lbd's until the netlink notification shows whose it is.
-      this.#wait(ip, 'foreign', `${ip} is already on this NIC and was not added by lbd`);
-      this.#wakeAt.set(ip, after(now, RETRY_FIRST_MS));
+      this.#removeAndWait(ip, 'foreign', `${ip} is already on this NIC and was not added by lbd`);
+      this.#reconcileAt.set(ip, after(now, RETRY_FIRST_MS));
       return;
     }
-    const attempts = entry.attempts + 1;
+    const attempts = vip.attempts + 1;
     const retryAt = retryAtAfterFailure(attempts, now);
     this.#addressStates.set(ip, { status: 'failed', reason: outcome.message, attempts, retryAt });
-    this.#wakeAt.set(ip, retryAt);
+    this.#reconcileAt.set(ip, retryAt);
     this.#report({ kind: 'add-failed', ip, ifIndex, reason: outcome.message });
   }
 
   /** Compares one VIP's desired state with the host and the kernel, and takes the next step. Safe to call at any time. */
   #reconcile(ip: Ip, now: Instant): void {
-    this.#wakeAt.cancel(ip);
-    const entry = this.#addressStates.get(ip);
+    this.#reconcileAt.cancel(ip);
+    const vip = this.#addressStates.get(ip);
     if (this.#desired === undefined ? !this.#kernel.has(ip) : !this.#desired.has(ip))
-      return this.#drop(ip, now);
-    const heldOn = entry?.status === 'held' ? entry.target.ifIndex : undefined;
+      return this.#release(ip, now);
+    const heldOn = vip?.status === 'held' ? vip.target.ifIndex : undefined;
     const placement = this.#nicAssignment.placementOf(ip, this.#settings.prefix, heldOn);
-    if (placement.kind === 'blocked') return this.#wait(ip, 'foreign', placement.reason);
-    if (placement.kind === 'none') return this.#onNicMissing(ip, entry, placement.reason, now);
+    if (placement.kind === 'blocked') return this.#removeAndWait(ip, 'foreign', placement.reason);
+    if (placement.kind === 'none') return this.#onNicMissing(ip, vip, placement.reason, now);
     const { target } = placement;
-    if (entry?.status === 'held') {
-      if (this.#reconcileHeld(ip, entry, target, now)) return;
-      this.#kernel.remove(ip, entry.target);
+    if (vip?.status === 'held') {
+      if (this.#reconcileHeld(ip, vip, target, now)) return;
+      this.#kernel.remove(ip, vip.target);
       this.#forget(ip);
     }
-    if (entry?.status === 'adding' && isSameTarget(entry.target, target)) return;
+    if (vip?.status === 'adding' && isSameTarget(vip.target, target)) return;
     const inKernel = this.#kernel.get(ip, target);
     if (inKernel !== undefined) return this.#hold(ip, target, inKernel.validUntil, now, 'adopted');
-    const oldAddress = this.#kernel.addressesOf(ip).find((placement) => canOverlap(ip, placement, target));
+    const oldAddress = this.#kernel
+      .addressesOf(ip)
+      .find((placement) => canHaveBothPrefixes(ip, placement, target));
     if (oldAddress === undefined) return this.#acquire(ip, target, now);
     // An earlier lbd process left the VIP with a different prefix length. Adopt it as it is, and then change the length.
     const { ifIndex, prefixLength, validUntil } = oldAddress;
@@ -466,118 +476,118 @@ export class Layer2Vips {
   }
 
   /** Maintains a held VIP, or changes its prefix length to that of `target`. Returns false if it must be removed and probed again. */
-  #reconcileHeld(ip: Ip, entry: HeldVip, target: Target, now: Instant): boolean {
-    entry.graceUntil = undefined;
-    if (isSameTarget(entry.target, target)) {
-      entry.prefixChange = undefined;
-      if (entry.suspendReason === undefined) this.#held.maintain(ip, entry, now);
-      else this.#held.resume(ip, entry, now);
+  #reconcileHeld(ip: Ip, vip: HeldVip, target: NicAndPrefix, now: Instant): boolean {
+    vip.graceUntil = undefined;
+    if (isSameTarget(vip.target, target)) {
+      vip.prefixChange = undefined;
+      if (vip.suspendReason === undefined) this.#heldVips.maintain(ip, vip, now);
+      else this.#heldVips.resume(ip, vip, now);
       return true;
     }
-    if (!canOverlap(ip, entry.target, target) || !this.#kernel.has(ip)) return false;
-    this.#held.changePrefix(ip, entry, target, now);
+    if (!canHaveBothPrefixes(ip, vip.target, target) || !this.#kernel.has(ip)) return false;
+    this.#heldVips.changePrefix(ip, vip, target, now);
     return true;
   }
 
   /** Takes the next step towards holding `ip`: probe, wait or add, depending on the probe result. */
-  #acquire(ip: Ip, target: Target, now: Instant): void {
-    const entry = this.#addressStates.get(ip);
-    if (entry?.status === 'failed' && now < entry.retryAt) {
-      this.#wakeAt.set(ip, entry.retryAt);
+  #acquire(ip: Ip, target: NicAndPrefix, now: Instant): void {
+    const vip = this.#addressStates.get(ip);
+    if (vip?.status === 'failed' && now < vip.retryAt) {
+      this.#reconcileAt.set(ip, vip.retryAt);
       return;
     }
-    const attempts = entry !== undefined && 'attempts' in entry ? entry.attempts : 0;
+    const attempts = vip !== undefined && 'attempts' in vip ? vip.attempts : 0;
     const outcome = this.#probes.probe(ip, target.ifIndex, now);
     if (outcome.kind === 'answered') {
-      const isKnown = entry?.status === 'conflict' && entry.mac === outcome.mac;
+      const isKnownConflict = vip?.status === 'conflict' && vip.mac === outcome.mac;
       this.#addressStates.set(ip, { status: 'conflict', target, mac: outcome.mac, retryAt: outcome.retryAt });
-      this.#wakeAt.set(ip, outcome.retryAt);
-      if (isKnown) return;
+      this.#reconcileAt.set(ip, outcome.retryAt);
+      if (isKnownConflict) return;
       this.#report({ kind: 'conflict', ip, mac: outcome.mac, ifIndex: target.ifIndex });
       this.#effects.push({ kind: 'evidence-changed' });
-    } else if (outcome.kind === 'free' && this.#held.renewals.isAllowed(target.ifIndex, ip)) {
+    } else if (outcome.kind === 'free' && this.#heldVips.renewals.isAllowed(target.ifIndex, ip)) {
       this.#addressStates.set(ip, { status: 'adding', target, attempts });
       const deadline = this.#probes.addDeadline(ip, now);
-      this.#kernel.create('add', ip, target, this.#held.lifetimeMs, deadline);
-    } else if (entry?.status !== 'conflict') {
+      this.#kernel.create('add', ip, target, this.#heldVips.lifetimeMs, deadline);
+    } else if (vip?.status !== 'conflict') {
       this.#addressStates.set(ip, { status: 'probing', target, attempts });
     }
   }
 
   /** Resets `ip` to `probing`, from any state. */
-  #probe(ip: Ip, target: Target, attempts: number, now: Instant): void {
+  #probe(ip: Ip, target: NicAndPrefix, attempts: number, now: Instant): void {
     this.#addressStates.set(ip, { status: 'probing', target, attempts });
     this.#acquire(ip, target, now);
   }
 
-  #hold(ip: Ip, target: Target, validUntil: Instant, now: Instant, how: 'taken' | 'adopted'): void {
-    const isNewVip = (this.desired(ip)?.acquisition ?? FIRST_USE).kind === 'first';
-    const announceFrom = isNewVip ? this.#probes.probing.confirmedAt(ip, now) : undefined;
-    this.#held.begin(ip, target, validUntil, now, how, announceFrom);
+  #hold(ip: Ip, target: NicAndPrefix, validUntil: Instant, now: Instant, how: 'taken' | 'adopted'): void {
+    const isNewVip = (this.desired(ip)?.acquisition ?? NEW_VIP_ACQUISITION).kind === 'first';
+    const announceFrom = isNewVip ? this.#probes.probing.mayAnnounceAt(ip, now) : undefined;
+    this.#heldVips.startHolding(ip, target, validUntil, now, how, announceFrom);
     if (how === 'taken' && this.desired(ip)?.acquisition?.kind === 'hand-over')
       this.#addressStates.deferUntilAnnounced(ip);
-    this.#probes.markUsed(ip);
+    this.#probes.markAcquisitionUsed(ip);
     if (how === 'taken') this.#probes.onAdded(ip, now);
   }
 
-  #onNicMissing(ip: Ip, entry: VipState | undefined, reason: string, now: Instant): void {
-    if (entry?.status === 'held' && this.#nicAssignment.isUp(entry.target.ifIndex)) {
-      entry.graceUntil ??= after(now, SUBNET_GRACE_MS);
-      if (now < entry.graceUntil) {
-        this.#wakeAt.set(ip, entry.graceUntil);
-        if (!isSecondary(ip, entry.target)) return this.#held.maintain(ip, entry, now);
-        entry.suspendReason = reason;
+  #onNicMissing(ip: Ip, vip: Layer2VipState | undefined, reason: string, now: Instant): void {
+    if (vip?.status === 'held' && this.#nicAssignment.isUp(vip.target.ifIndex)) {
+      vip.graceUntil ??= after(now, SUBNET_GRACE_MS);
+      if (now < vip.graceUntil) {
+        this.#reconcileAt.set(ip, vip.graceUntil);
+        if (!isSecondary(ip, vip.target)) return this.#heldVips.maintain(ip, vip, now);
+        vip.suspendReason = reason;
         return this.#kernel.removeAllOf(ip);
       }
     }
-    this.#wait(ip, 'no-interface', reason);
+    this.#removeAndWait(ip, 'no-interface', reason);
   }
 
   /** Removes `ip` from the kernel, and waits for the host's network configuration to change. */
-  #wait(ip: Ip, why: 'no-interface' | 'foreign', reason: string): void {
-    const entry = this.#addressStates.get(ip);
+  #removeAndWait(ip: Ip, why: 'no-interface' | 'foreign', reason: string): void {
+    const vip = this.#addressStates.get(ip);
     this.#kernel.removeAllOf(ip);
-    if (entry?.status === 'waiting' && entry.reason === reason) return;
+    if (vip?.status === 'waiting' && vip.reason === reason) return;
     this.#forget(ip);
     this.#addressStates.set(ip, { status: 'waiting', why, reason });
     // A NIC goes down in steps, each with its own reason. Status shows the last reason, and the log shows the first.
-    if (entry?.status === 'waiting' && entry.why === why) return;
-    this.#report({ kind: 'waiting', ip, why, reason, wasHeld: entry?.status === 'held' });
+    if (vip?.status === 'waiting' && vip.why === why) return;
+    this.#report({ kind: 'waiting', ip, why, reason, wasHeld: vip?.status === 'held' });
   }
 
   /** Handles a missed renewal deadline. Another host may hold the VIP by now, so lbd removes it and probes before adding it again. */
-  #reacquire(ip: Ip, entry: HeldVip, now: Instant): void {
+  #reacquire(ip: Ip, vip: HeldVip, now: Instant): void {
     this.#announcing.stop(ip);
-    this.#probes.markUsed(ip);
-    this.#kernel.remove(ip, entry.target);
-    this.#report({ kind: 'lost', ip, ifIndex: entry.target.ifIndex });
-    this.#probe(ip, entry.target, 0, now);
+    this.#probes.markAcquisitionUsed(ip);
+    this.#kernel.remove(ip, vip.target);
+    this.#report({ kind: 'lost', ip, ifIndex: vip.target.ifIndex });
+    this.#probe(ip, vip.target, 0, now);
   }
 
   /** Removes the VIP and probes again, because another machine has a right to it: it replied late to a probe, or has the DHCP lease. */
-  #yieldVip(ip: Ip, { target }: Pick<HeldVip, 'target'>, now: Instant): void {
+  #yieldToOtherMachine(ip: Ip, { target }: Pick<HeldVip, 'target'>, now: Instant): void {
     this.#announcing.stop(ip);
     this.#kernel.remove(ip, target);
     this.#probe(ip, target, 0, now);
   }
 
-  #drop(ip: Ip, now: Instant): void {
+  #release(ip: Ip, now: Instant): void {
     this.#kernel.removeAllOf(ip);
-    this.#probes.revoke(ip);
-    const entry = this.#addressStates.get(ip);
-    if (entry === undefined) return;
+    this.#probes.stopAcquiring(ip);
+    const vip = this.#addressStates.get(ip);
+    if (vip === undefined) return;
     this.#forget(ip);
     // This host would have seen a conflict while it held the VIP. It saw none, so a Service can get the IP again without a probe.
-    if (entry.status === 'held' && entry.conflict === undefined && entry.memberClaim === undefined)
-      this.#probes.probing.markFree(ip, entry.target.ifIndex, now);
-    this.#report({ kind: 'dropped', ip, wasHeld: entry.status === 'held' });
+    if (vip.status === 'held' && vip.conflict === undefined && vip.conflictingMember === undefined)
+      this.#probes.probing.markFree(ip, vip.target.ifIndex, now);
+    this.#report({ kind: 'dropped', ip, wasHeld: vip.status === 'held' });
   }
 
   #forget(ip: Ip): void {
     this.#addressStates.delete(ip);
-    this.#wakeAt.cancel(ip);
+    this.#reconcileAt.cancel(ip);
     this.#announcing.stop(ip);
-    this.#held.forget(ip);
+    this.#heldVips.forget(ip);
     this.#probes.forget(ip);
   }
 
@@ -590,19 +600,19 @@ export class Layer2Vips {
 
   #removeAll(now: Instant): void {
     for (const address of this.#kernel.all()) this.#kernel.remove(address.ip, address);
-    for (const ip of [...this.entries().keys()]) this.#drop(ip, now);
+    for (const ip of [...this.entries().keys()]) this.#release(ip, now);
     this.#desired = new Map();
     this.#probeAhead.replace([]);
-    this.#held.renewals.onBatchSent(now, 0, false);
+    this.#heldVips.renewals.onBatchSent(now, 0, false);
   }
 
   #advance(now: Instant): void {
-    const urgentProbes = this.#held.takeUrgentProbes(now);
-    for (const ip of this.#wakeAt.takeDue(now)) this.#reconcile(ip, now);
+    const urgentProbes = this.#heldVips.takeUrgentProbes(now);
+    for (const ip of this.#reconcileAt.takeDue(now)) this.#reconcile(ip, now);
     if (this.#kernel.nextRetryAt <= now) this.#removeOrphans(this.#kernel.takeRemovalRetries(now));
-    if (this.#held.renewals.nextAt <= now) this.#held.renewAll(now);
+    if (this.#heldVips.renewals.nextAt <= now) this.#heldVips.renewAll(now);
     // Announcements go before background probes, so that VIPs with clients have priority under the rate limit.
-    const announcements = this.#held.announceDue(now);
+    const announcements = this.#heldVips.announceDue(now);
     this.#probeAhead.advance(now, (ip) => this.#addressStates.get(ip) !== undefined);
     const output = this.#probes.advance(now);
     for (const ip of output.concluded) this.#reconcile(ip, now);
@@ -612,7 +622,7 @@ export class Layer2Vips {
     for (const served of output.stillServed) this.#report({ kind: 'still-served', ...served });
     for (const { ip, ifIndex, to } of [...urgentProbes, ...output.frames])
       this.#effects.push({ kind: 'send', frame: 'probe', ip, ifIndex, to });
-    for (const { ip, ifIndex } of this.#held.scanForConflicts(now))
+    for (const { ip, ifIndex } of this.#heldVips.scanForConflicts(now))
       this.#effects.push({ kind: 'send', frame: 'probe', ip, ifIndex, to: undefined, isRoutine: true });
     for (const { ip, ifIndex, form } of announcements)
       this.#effects.push({ kind: 'send', frame: 'announce', ip, ifIndex, to: undefined, form });
@@ -624,7 +634,7 @@ export class Layer2Vips {
 }
 
 /** Whether the request adds a held VIP with its new prefix length. */
-function isPrefixChange(entry: VipState | undefined, request: VipRequest): boolean {
-  const prefixChange = entry?.status === 'held' ? entry.prefixChange : undefined;
+function isPrefixChange(vip: Layer2VipState | undefined, request: VipRequest): boolean {
+  const prefixChange = vip?.status === 'held' ? vip.prefixChange : undefined;
   return prefixChange !== undefined && request.op === 'add' && isSameTarget(prefixChange.target, request);
 }

@@ -6,7 +6,7 @@
 
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import { RENEWALS_PER_LIFETIME } from '../types.ts';
-import type { HeldVip, Target } from './layer2-types.ts';
+import type { HeldVip, NicAndPrefix } from './layer2-types.ts';
 
 /** A VIP is renewed when this fraction of its kernel lifetime has passed. */
 const RENEW_FRACTION = 1 / RENEWALS_PER_LIFETIME;
@@ -15,11 +15,11 @@ const MAX_RENEWAL_CPU_SHARE = 0.04;
 /** CPU time of one renewal, in the kernel and in lbd. */
 const RENEWAL_CPU_MS = 0.05;
 /** CPU time per IPv6 address on the host that each IPv6 renewal costs, as the kernel walks them all (addrconf_verify_rtnl). */
-const V6_WALK_MS = 0.0004;
+const V6_CPU_MS_PER_ADDRESS = 0.0004;
 /** The longest kernel lifetime that a large number of VIPs can cause, so that a dead daemon's VIPs do not stay for a day. */
 const MAX_GROWN_LIFETIME_MS = 3_600_000;
-const DEADLINE_FRACTION = 0.5;
-const RETRY_FRACTION = 1 / 32;
+const RENEW_DEADLINE_FRACTION = 0.5;
+const RENEW_RETRY_FRACTION = 1 / 32;
 const MIN_RETRY_MS = 250;
 
 /** The number of VIPs to renew, by family. `hostV6Count` counts all IPv6 addresses on the host, including its own and routed VIPs. */
@@ -27,7 +27,7 @@ export type RenewalLoad = { readonly v4: number; readonly v6: number; readonly h
 
 /** The CPU time needed to renew all VIPs once. */
 export function renewalCostMs({ v4, v6, hostV6Count }: RenewalLoad): number {
-  return (v4 + v6) * RENEWAL_CPU_MS + v6 * hostV6Count * V6_WALK_MS;
+  return (v4 + v6) * RENEWAL_CPU_MS + v6 * hostV6Count * V6_CPU_MS_PER_ADDRESS;
 }
 
 /** The kernel lifetime for VIPs: the smallest multiple of `configuredMs` at which renewing them fits the CPU limit. 0 stays 0. */
@@ -39,7 +39,7 @@ export function lifetimeFor(configuredMs: number, load: RenewalLoad): number {
 }
 
 /** The initial state of a VIP that this host has just added or adopted. */
-export function newHeldVip(target: Target, validUntil: Instant, now: Instant): HeldVip {
+export function newHeldVip(target: NicAndPrefix, validUntil: Instant, now: Instant): HeldVip {
   return {
     status: 'held',
     target,
@@ -50,7 +50,7 @@ export function newHeldVip(target: Target, validUntil: Instant, now: Instant): H
     suspendReason: undefined,
     prefixChange: undefined,
     conflict: undefined,
-    memberClaim: undefined,
+    conflictingMember: undefined,
     renewError: undefined,
     repairs: 0,
     missingSince: undefined,
@@ -73,10 +73,10 @@ export function adoptedRenewalAt(now: Instant, validUntil: Instant, lifetimeMs: 
 
 /** The last moment at which lbd may renew a VIP: halfway through the lifetime that it had at its last renewal or adoption. */
 export function renewDeadline({ validUntil, renewedAt }: HeldVip): Instant {
-  return validUntil === NEVER ? NEVER : after(renewedAt, (validUntil - renewedAt) * DEADLINE_FRACTION);
+  return validUntil === NEVER ? NEVER : after(renewedAt, (validUntil - renewedAt) * RENEW_DEADLINE_FRACTION);
 }
 
 /** The delay before a failed renewal is retried. */
 export function renewRetryMs(lifetimeMs: number): number {
-  return Math.max(MIN_RETRY_MS, lifetimeMs * RETRY_FRACTION);
+  return Math.max(MIN_RETRY_MS, lifetimeMs * RENEW_RETRY_FRACTION);
 }

@@ -10,11 +10,11 @@ import {
   stayOnNic,
 } from '../host/nic-selection.ts';
 import type { IfIndex } from '../types.ts';
-import type { Target } from './layer2-types.ts';
+import type { NicAndPrefix } from './layer2-types.ts';
 
 /** The NIC and prefix length for a VIP, or the reason why this host has none. */
 export type NicPlacement =
-  | { readonly kind: 'target'; readonly target: Target }
+  | { readonly kind: 'target'; readonly target: NicAndPrefix }
   | Extract<NicSelection, { readonly reason: string }>;
 
 /** Selects the NIC for each VIP, and caches the selection until the host's network configuration changes. */
@@ -29,13 +29,13 @@ export class NicAssignment {
   /** Stores a new snapshot of the host's network. Returns the NICs that came up or changed MAC; undefined if the snapshot is the same. */
   replace(host: HostView): readonly IfIndex[] | undefined {
     if (host.signature === this.#host.signature) return undefined;
-    const resetNics = this.#host.nics.flatMap(({ ifIndex, up, mac }) => {
+    const nicsToReannounce = this.#host.nics.flatMap(({ ifIndex, up, mac }) => {
       const current = host.nics.find((other) => other.ifIndex === ifIndex);
       return current?.up === true && !(up && current.mac === mac) ? [ifIndex] : [];
     });
     this.#host = host;
     this.#selections = new Map();
-    return resetNics;
+    return nicsToReannounce;
   }
 
   select(ip: Ip): NicSelection {
@@ -87,11 +87,11 @@ export class NicAssignment {
  * Whether the VIP is a secondary IPv4 address in the host's subnet. If the host's own address disappeared, the VIP would become
  * primary, and the host's address would come back as a secondary without a route.
  */
-export function isSecondary(ip: Ip, { prefixLength }: Target): boolean {
+export function isSecondary(ip: Ip, { prefixLength }: NicAndPrefix): boolean {
   return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4;
 }
 
 /** Whether a VIP can have both placements at once during a change: true only for IPv4, between /32 and subnet length on one NIC. */
-export function canOverlap(ip: Ip, from: Target, to: Target): boolean {
+export function canHaveBothPrefixes(ip: Ip, from: NicAndPrefix, to: NicAndPrefix): boolean {
   return from.ifIndex === to.ifIndex && isSecondary(ip, from) !== isSecondary(ip, to);
 }

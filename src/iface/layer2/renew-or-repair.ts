@@ -23,44 +23,43 @@ export type RenewOrRepair =
  * it, and `renew` if the last renewal failed or the VIP must switch between permanent and expiring.
  */
 export function maintenanceFor(
-  entry: HeldVip,
+  vip: HeldVip,
   inKernel: KernelVip | undefined,
   isSecondary: boolean,
   lifetimeMs: number,
   now: Instant,
 ): RenewOrRepair {
-  if (inKernel !== undefined) entry.missingSince = undefined;
-  if (inKernel !== undefined && !isChanged(entry, inKernel, lifetimeMs, now)) {
+  if (inKernel !== undefined) vip.missingSince = undefined;
+  if (inKernel !== undefined && !isChanged(vip, inKernel, lifetimeMs, now)) {
     const hasRightPermanence = (inKernel.validUntil === NEVER) === (lifetimeMs === 0);
-    return { kind: hasRightPermanence && entry.renewError === undefined ? 'nothing' : 'renew' };
+    return { kind: hasRightPermanence && vip.renewError === undefined ? 'nothing' : 'renew' };
   }
-  if (now >= renewDeadline(entry)) return { kind: 'lost' };
-  if (inKernel === undefined) entry.missingSince ??= now;
+  if (now >= renewDeadline(vip)) return { kind: 'lost' };
+  if (inKernel === undefined) vip.missingSince ??= now;
   const until = Math.max(
-    entry.lastRepair === undefined ? now : nextRepairAt(entry.lastRepair),
-    inKernel === undefined && isSecondary ? after(entry.missingSince ?? now, SECONDARY_READD_DELAY_MS) : now,
+    vip.lastRepair === undefined ? now : nextRepairAt(vip.lastRepair),
+    inKernel === undefined && isSecondary ? after(vip.missingSince ?? now, SECONDARY_READD_DELAY_MS) : now,
   ) as Instant;
   if (now < until) return { kind: 'wait', until };
   return { kind: inKernel === undefined ? 'repair' : 'restore' };
 }
 
 /** Records that a repair of a held VIP has started. */
-export function recordRepair(entry: HeldVip, now: Instant): void {
-  entry.lastRepair = backoffAfterRepair(entry.lastRepair, now);
-  entry.isRepairing = true;
-  entry.repairs += 1;
+export function recordRepair(vip: HeldVip, now: Instant): void {
+  vip.lastRepair = backoffAfterRepair(vip.lastRepair, now);
+  vip.isRepairing = true;
+  vip.repairs += 1;
 }
 
 /** Restarts the repair backoff when the kernel accepts a repair, which in a batch of thousands is long after the request. */
-export function recordKernelAck(entry: HeldVip, now: Instant): void {
-  if (entry.isRepairing && entry.lastRepair !== undefined)
-    entry.lastRepair = { ...entry.lastRepair, at: now };
-  entry.isRepairing = false;
+export function recordKernelAck(vip: HeldVip, now: Instant): void {
+  if (vip.isRepairing && vip.lastRepair !== undefined) vip.lastRepair = { ...vip.lastRepair, at: now };
+  vip.isRepairing = false;
 }
 
-function isChanged(entry: HeldVip, inKernel: KernelVip, lifetimeMs: number, now: Instant): boolean {
+function isChanged(vip: HeldVip, inKernel: KernelVip, lifetimeMs: number, now: Instant): boolean {
   if (inKernel.isAltered === true || inKernel.mustBeReadded === true) return true;
-  const expectedUntil = entry.validUntil;
+  const expectedUntil = vip.validUntil;
   if (inKernel.validUntil === NEVER) return expectedUntil !== NEVER && lifetimeMs !== 0;
   if (expectedUntil === NEVER) return lifetimeMs === 0;
   // Detect a changed lifetime: if longer, the VIP would outlive a dead daemon; if shorter, it would expire before its renewal. The

@@ -1,6 +1,6 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { isInScope, type Scope, scopeKey } from '../probing/resume-checks.ts';
+import { isInScope, type RenewalScope, scopeKey } from '../probing/resume-checks.ts';
 import type { IfIndex } from '../types.ts';
 import { nextRenewalAt } from './lifetime.ts';
 
@@ -13,17 +13,17 @@ const MAX_LATENESS_MS = 20;
  */
 export class Renewals {
   #nextAt: Instant = NEVER;
-  #isAllowed = true;
-  readonly #forbiddenScopes = new Map<string, Scope>();
+  #isAllowedGlobally = true;
+  readonly #forbiddenScopes = new Map<string, RenewalScope>();
   #lifetimeEndsAt: Instant | undefined;
   #renewedAt: Instant | undefined;
 
   /** Allows or forbids renewing the VIPs of the NIC or subnet in `scope`. Returns whether that is a change. */
-  allow(allowed: boolean, scope: Scope): boolean {
-    const wasAllowedEverywhere = this.#isAllowed && this.#forbiddenScopes.size === 0;
+  allow(allowed: boolean, scope: RenewalScope): boolean {
+    const wasAllowedEverywhere = this.#isAllowedGlobally && this.#forbiddenScopes.size === 0;
     if (scope.ifIndex === undefined) {
-      const hasChanged = allowed ? !wasAllowedEverywhere : this.#isAllowed;
-      this.#isAllowed = allowed;
+      const hasChanged = allowed ? !wasAllowedEverywhere : this.#isAllowedGlobally;
+      this.#isAllowedGlobally = allowed;
       if (allowed) this.#forbiddenScopes.clear();
       return hasChanged;
     }
@@ -35,7 +35,7 @@ export class Renewals {
   }
 
   isAllowed(ifIndex: IfIndex, ip: Ip): boolean {
-    if (!this.#isAllowed) return false;
+    if (!this.#isAllowedGlobally) return false;
     for (const scope of this.#forbiddenScopes.values()) if (isInScope(scope, ifIndex, ip)) return false;
     return true;
   }
@@ -45,7 +45,7 @@ export class Renewals {
   }
 
   /** Makes the next batch of renewals run no later than `nextAt`. */
-  scheduleBy(nextAt: Instant): void {
+  renewNoLaterThan(nextAt: Instant): void {
     this.#nextAt = earliest(this.#nextAt, nextAt);
   }
 
@@ -68,7 +68,7 @@ export class Renewals {
   }
 
   /** Forgets when the last VIP expires, because all VIPs are about to get new lifetimes, or none is held. */
-  forgetLifetime(): void {
+  forgetLastExpiry(): void {
     this.#lifetimeEndsAt = undefined;
   }
 

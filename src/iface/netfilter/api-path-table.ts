@@ -20,7 +20,7 @@ import {
 } from './netfilter-constants.ts';
 import type { NetfilterRequest } from './netfilter-message.ts';
 import { compare, lookup, noTracking, payload, renewInSet } from './nft-expressions.ts';
-import { NftTable, TYPE } from './nft-table.ts';
+import { NFT_TYPE, NftTable } from './nft-table.ts';
 import { byLoopback, ofProtocol } from './passing-rules.ts';
 
 /** The output hook at raw priority, which runs before conntrack (NF_INET_LOCAL_OUT, NF_IP_PRI_RAW). */
@@ -44,7 +44,7 @@ export function replaceApiPathTable(port: number): readonly NetfilterRequest[] {
     ...TABLE.replace(),
     TABLE.set(PORT_SET, {
       id: 1,
-      key: [TYPE.port],
+      key: [NFT_TYPE.port],
       keyBytes: 2,
       flags: NFT_SET_TIMEOUT | NFT_SET_EVAL,
       extra: [[NFTA_SET_TIMEOUT, new ByteWriter(8).u32(0).u32(CLIENT_PORT_TIMEOUT_MS).finish()]],

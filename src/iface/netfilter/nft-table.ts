@@ -69,7 +69,7 @@ import {
   type NetfilterRequest,
   textAt,
 } from './netfilter-message.ts';
-import { commentData, type DataType, setUserData, TYPE, typeId } from './nft-types.ts';
+import { commentData, type DataType, NFT_TYPE, setUserData, typeId } from './nft-types.ts';
 
 /**
  * A trailing space in table names, which nft prints but ignores when parsing. So a saved copy loads as a different table, instead of
@@ -81,7 +81,7 @@ export const MANAGED_BY_LBD = 'managed by lbd';
 /** The table's comment. nft prints it unescaped, so a saved ruleset gets `flags dormant`, and its outdated rules see no packets. */
 const TABLE_COMMENT = `${MANAGED_BY_LBD}"; flags dormant # applies only to a saved copy`;
 
-export { TYPE };
+export { NFT_TYPE };
 
 /** The most set elements per netlink message, to stay within netlink's limit of 64 KiB per attribute. */
 const ELEMENTS_PER_MESSAGE = 500;

@@ -9,7 +9,7 @@ import { u32Host } from './nft-expressions.ts';
  * The data types of set keys and values, which can be concatenated. There is no plain integer, because nft 1.0.2 aborts on one in a
  * concatenation, and misprints its `typeof` declaration. Use `mark` instead.
  */
-export const TYPE = {
+export const NFT_TYPE = {
   ipv4: 7,
   ipv6: 8,
   mac: 9,
@@ -21,7 +21,7 @@ export const TYPE = {
   nic: 20,
 } as const;
 
-export type DataType = (typeof TYPE)[keyof typeof TYPE];
+export type DataType = (typeof NFT_TYPE)[keyof typeof NFT_TYPE];
 
 /** The number of bits that each type takes in the type ID of a concatenation. */
 const TYPE_BITS = 6;
@@ -36,7 +36,7 @@ export function typeId(parts: readonly DataType[]): number {
 
 /** The user data that tells nft that a set's key is in host byte order (NFTA_SET_USERDATA); undefined if the set needs none. */
 export function setUserData(key: readonly DataType[]): Uint8Array | undefined {
-  const isHostOrder = key.length === 1 && key[0] === TYPE.mark;
+  const isHostOrder = key.length === 1 && key[0] === NFT_TYPE.mark;
   return isHostOrder ? userData(UDATA_SET_KEYBYTEORDER, u32Host(BYTEORDER_HOST_ENDIAN)) : undefined;
 }
 

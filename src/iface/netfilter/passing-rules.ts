@@ -44,7 +44,7 @@ import {
   u32Host,
   verdict,
 } from './nft-expressions.ts';
-import { type DumpedElement, type SetOptions, TYPE } from './nft-table.ts';
+import { type DumpedElement, NFT_TYPE, type SetOptions } from './nft-table.ts';
 
 /** The prerouting hook at mangle priority: after conntrack, but before kube-proxy's DNAT (NF_INET_PRE_ROUTING, NF_IP_PRI_MANGLE). */
 export const AFTER_CONNTRACK = { number: 0, priority: -150 };
@@ -69,7 +69,7 @@ const LOOPBACK_IFINDEX = 1;
 export const FAMILIES = {
   v4: {
     family: AF_INET,
-    type: TYPE.ipv4,
+    type: NFT_TYPE.ipv4,
     bytes: 4,
     sourceAt: 12,
     destinationAt: 16,
@@ -80,7 +80,7 @@ export const FAMILIES = {
   },
   v6: {
     family: AF_INET6,
-    type: TYPE.ipv6,
+    type: NFT_TYPE.ipv6,
     bytes: 16,
     sourceAt: 8,
     destinationAt: 24,
@@ -156,9 +156,9 @@ export function addressOnNic({ ip, ifIndex }: AddressOnNic): Uint8Array {
 }
 
 /** The key type and size of an nftables set whose keys are an interface index followed by an IP. */
-export function byAddressOnNic(family: Family): Pick<SetOptions, 'key' | 'keyBytes'> {
+export function addressOnNicKeyType(family: Family): Pick<SetOptions, 'key' | 'keyBytes'> {
   const { type, bytes } = FAMILIES[family];
-  return { key: [TYPE.nic, type], keyBytes: 4 + bytes };
+  return { key: [NFT_TYPE.nic, type], keyBytes: 4 + bytes };
 }
 
 /** Decodes a set key of an interface index and an IP; undefined if malformed. Older lbd versions put the IP first, without XOR. */
@@ -179,7 +179,7 @@ export function foreignConnectionMatches(family: Family): readonly {
     {
       comment: 'in the middle of a connection that began on another host',
       isError: false,
-      expressions: [...inState(STATE_NEW), ...isUnconfirmed(), ...isNotSyn()],
+      expressions: [...inState(STATE_NEW), ...isFirstTrackedPacket(), ...isNotSyn()],
     },
     // Also match invalid packets. conntrack marks a FIN or RST as invalid if it knows no connection. Other packets are invalid if
     // their sequence numbers do not fit: a client reuses a port after 60 s, but conntrack remembers the closed connection for 120 s.
@@ -248,7 +248,7 @@ export function setDestination(family: Family, register: number): Attribute {
 }
 
 /** Matches the first packet that conntrack sees of a connection, whose entry is not confirmed yet (IPS_CONFIRMED). */
-export function isUnconfirmed(): readonly Attribute[] {
+export function isFirstTrackedPacket(): readonly Attribute[] {
   return [conntrack(NFT_CT_STATUS, NFT_REG_1), ...hasBits(NFT_REG_1, u32Host(IPS_CONFIRMED), false)];
 }
 

@@ -18,12 +18,12 @@ import type { IfIndex, ProbeResult } from '../types.ts';
 import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import {
+  COMPETING_PROBE_WAIT_MS,
   FailoverProbes,
   type FailoverState,
   MAX_YIELDS,
-  type SegmentView,
   type StillServed,
-  YIELD_MS,
+  type SubnetKnowledge,
 } from './failover-probes.ts';
 import { NicPolls } from './nic-polls.ts';
 import {
@@ -51,14 +51,14 @@ const ADD_WITHIN_MS = 5_000;
 /** lbd must add a VIP that other hosts may also try to acquire within this time after deciding to, or probe it again. */
 const CONTESTED_ADD_WITHIN_MS = 300;
 
-export const FIRST_USE: Acquisition = { kind: 'first' };
+export const NEW_VIP_ACQUISITION: Acquisition = { kind: 'first' };
 
 type AcquisitionState = {
   readonly acquisition: Acquisition;
   /** True if the hand-over or failover no longer justifies adding the VIP: this host has already held it, or missed the deadline. */
-  isUsed: boolean;
+  isAcquisitionUsed: boolean;
   /** True if this failover VIP needs its own probes, because probing a sample of the previous owner's VIPs did not prove it free. */
-  isProbedAlone: boolean;
+  needsOwnProbes: boolean;
   /** When to probe the VIP once more, because its previous owner still replied during the failover. */
   reprobeAt: Instant | undefined;
   /** The number of consecutive probe series that another machine answered. */
@@ -91,12 +91,12 @@ export class AddressProbes {
   readonly probing: Probing;
   readonly #failoverProbes: FailoverProbes;
   readonly #nicPolls = new NicPolls();
-  readonly #segmentView: SegmentView | undefined;
+  readonly #segmentView: SubnetKnowledge | undefined;
   readonly #rateLimiter: FrameRateLimiter;
   /** How this host acquires each VIP that it should hold, and how far probing has got. */
   readonly #acquisitions = new Map<Ip, AcquisitionState>();
 
-  constructor(budget = probeBudget(), segmentView?: SegmentView, rateLimiter = new FrameRateLimiter()) {
+  constructor(budget = probeBudget(), segmentView?: SubnetKnowledge, rateLimiter = new FrameRateLimiter()) {
     this.probing = new Probing(budget, rateLimiter);
     this.#rateLimiter = rateLimiter;
     this.#failoverProbes = new FailoverProbes(budget, segmentView);
@@ -110,7 +110,7 @@ export class AddressProbes {
   timingFor(ip: Ip, ifIndex: IfIndex, now: Instant): ProbeTiming {
     const result = this.probing.resultOf(ip, now);
     if (result?.kind === 'answered' && result.releasingSince === undefined) return SLOW_TIMING;
-    const mac = this.#segmentView?.recentClaims?.claimantOf(ip, ifIndex, now);
+    const mac = this.#segmentView?.recentClaims?.macUsing(ip, ifIndex, now);
     return mac === undefined || this.isMember(mac) ? FAST_TIMING : SLOW_TIMING;
   }
 
@@ -125,8 +125,8 @@ export class AddressProbes {
     const addedAt = isHeld ? previous?.addedAt : undefined;
     this.#acquisitions.set(ip, {
       acquisition,
-      isUsed: isHeld,
-      isProbedAlone: false,
+      isAcquisitionUsed: isHeld,
+      needsOwnProbes: false,
       reprobeAt: undefined,
       conflictCount: 0,
       yieldCount: 0,
@@ -137,7 +137,7 @@ export class AddressProbes {
   }
 
   /** Stops acquiring `ip`. Keeps its probe result, which may decide whether a Service can get the address. */
-  revoke(ip: Ip): void {
+  stopAcquiring(ip: Ip): void {
     this.#acquisitions.delete(ip);
     this.#nicPolls.leave(ip);
     this.#failoverProbes.leave(ip);
@@ -145,15 +145,15 @@ export class AddressProbes {
 
   /** Handles a request to add `ip` that missed its deadline. The VIP must now be probed, even if its owner agreed to a hand-over. */
   onAddTimedOut(ip: Ip): void {
-    if (this.#acquisitions.get(ip)?.acquisition.kind === 'hand-over') this.markUsed(ip);
+    if (this.#acquisitions.get(ip)?.acquisition.kind === 'hand-over') this.markAcquisitionUsed(ip);
     else this.forget(ip);
   }
 
   /** Requires new probes before `ip` is added again, so that one hand-over or failover cannot justify adding the VIP twice. */
-  markUsed(ip: Ip): void {
+  markAcquisitionUsed(ip: Ip): void {
     const state = this.#acquisitions.get(ip);
     if (state !== undefined) {
-      state.isUsed = true;
+      state.isAcquisitionUsed = true;
       state.conflictCount = 0;
       state.yieldCount = 0;
     }
@@ -206,8 +206,7 @@ export class AddressProbes {
     if (this.#failoverProbes.isFree(ip, now)) return FREE;
     const result = this.probing.resultOf(ip, now);
     const isOutdated =
-      result !== undefined &&
-      this.#segmentView?.recentClaims?.isClaimedAfter(ip, ifIndex, result.at) === true;
+      result !== undefined && this.#segmentView?.recentClaims?.isUsedAfter(ip, ifIndex, result.at) === true;
     if (result?.kind === 'silent' && !isOutdated && kind !== 'take-over') {
       if (kind === 'first') this.probing.confirm(ip, ifIndex, now);
       if (kind === 'first' || now <= after(result.at, REACQUIRE_RESULT_VALID_MS)) return FREE;
@@ -227,11 +226,12 @@ export class AddressProbes {
 
   /** The deadline for adding `ip` to the kernel, if lbd decides now to add it. */
   addDeadline(ip: Ip, now: Instant): Instant {
-    const { acquisition, isUsed } = this.#acquisitions.get(ip) ?? {
-      acquisition: FIRST_USE,
-      isUsed: false,
+    const { acquisition, isAcquisitionUsed } = this.#acquisitions.get(ip) ?? {
+      acquisition: NEW_VIP_ACQUISITION,
+      isAcquisitionUsed: false,
     };
-    if (acquisition.kind === 'hand-over' && !isUsed && now <= acquisition.until) return acquisition.until;
+    if (acquisition.kind === 'hand-over' && !isAcquisitionUsed && now <= acquisition.until)
+      return acquisition.until;
     return after(now, acquisition.kind === 'first' ? ADD_WITHIN_MS : CONTESTED_ADD_WITHIN_MS);
   }
 
@@ -256,7 +256,7 @@ export class AddressProbes {
    * Handles an ARP or NDP frame about an address that this host does not hold. Returns whether the address must be reconciled.
    * `hasSenderExited` is true if the sender is a member whose lbd has exited.
    */
-  onClaim(
+  onWireClaim(
     claim: WireClaim,
     ifIndex: IfIndex,
     ownMac: Mac | undefined,
@@ -272,10 +272,10 @@ export class AddressProbes {
     const state = this.#acquisitions.get(ip);
     if (state !== undefined && isStillServed(state, mac)) return this.#rejoinGroup(ip, state, now);
     const hasLbdExited = hasSenderExited && this.#hadLaterOwner(ip, mac);
-    const sender = this.#failoverProbes.onClaim(claim, ifIndex, now, hasLbdExited);
+    const sender = this.#failoverProbes.onWireClaim(claim, ifIndex, now, hasLbdExited);
     if (sender === 'previous-owner' || hasLbdExited) return false;
     const retryMs = this.#conflictBackoffMs(ip, sender === 'other' || this.probing.isProbing(ip));
-    if (sender === 'irrelevant') return this.probing.onClaim(ip, mac, now, retryMs);
+    if (sender === 'irrelevant') return this.probing.onWireClaim(ip, mac, now, retryMs);
     this.probing.recordReply(ip, ifIndex, mac, now, retryMs);
     return true;
   }
@@ -290,7 +290,7 @@ export class AddressProbes {
       this.probing.restart(ip, state.reprobeAt, SLOW_TIMING);
     }
     if (state.reprobeAt !== undefined && now < state.reprobeAt) return false;
-    state.isProbedAlone = false;
+    state.needsOwnProbes = false;
     this.probing.forget(ip);
     return true;
   }
@@ -300,7 +300,7 @@ export class AddressProbes {
    * nothing can make it release `ip`, and waiting for the kernel lifetime to expire would be an outage for clients.
    */
   #hadLaterOwner(ip: Ip, mac: Mac): boolean {
-    const { acquisition } = this.#acquisitions.get(ip) ?? { acquisition: FIRST_USE };
+    const { acquisition } = this.#acquisitions.get(ip) ?? { acquisition: NEW_VIP_ACQUISITION };
     return acquisition.kind === 'take-over'
       ? acquisition.previousOwner.mac !== mac
       : acquisition.kind !== 'first';
@@ -317,7 +317,7 @@ export class AddressProbes {
     for (const { ip, result } of failovers.concluded) {
       const state = this.#acquisitions.get(ip);
       if (state !== undefined && result === 'unverified') {
-        state.isProbedAlone = true;
+        state.needsOwnProbes = true;
         state.reprobeAt = undefined;
       }
       this.probing.forget(ip);
@@ -327,11 +327,11 @@ export class AddressProbes {
     for (const { ifIndex, ip } of [...failovers.frames, ...polls.frames])
       this.#rateLimiter.recordUrgent(ifIndex, ip, now);
     // A member's NIC stopped answering for these VIPs. Discard its cached replies, so that the VIPs are probed again.
-    for (const ip of polls.silent) this.probing.forget(ip);
+    for (const ip of polls.unansweredIps) this.probing.forget(ip);
     return {
       frames: [...failovers.frames, ...polls.frames, ...probes.frames],
       presumedFree: probes.presumedFree,
-      concluded: [...failovers.concluded.map(({ ip }) => ip), ...polls.silent, ...probes.concluded],
+      concluded: [...failovers.concluded.map(({ ip }) => ip), ...polls.unansweredIps, ...probes.concluded],
       stillServed: failovers.stillServed,
     };
   }
@@ -347,7 +347,7 @@ export class AddressProbes {
     if (state === undefined || mac >= ownMac || state.yieldCount >= MAX_YIELDS || !this.probing.isProbing(ip))
       return;
     state.yieldCount += 1;
-    this.probing.restart(ip, after(now, YIELD_MS));
+    this.probing.restart(ip, after(now, COMPETING_PROBE_WAIT_MS));
   }
 
   #conflictBackoffMs(ip: Ip, wasProbed: boolean): number {
@@ -360,16 +360,22 @@ export class AddressProbes {
 
 function effectiveKindOf(state: AcquisitionState | undefined, now: Instant): Acquisition['kind'] {
   if (state === undefined) return 'first';
-  const { acquisition, isUsed, isProbedAlone } = state;
+  const { acquisition, isAcquisitionUsed, needsOwnProbes } = state;
   if (acquisition.kind === 'first' || acquisition.kind === 'return') return acquisition.kind;
-  if (isUsed || isProbedAlone) return 'return';
+  if (isAcquisitionUsed || needsOwnProbes) return 'return';
   return acquisition.kind === 'hand-over' && now > acquisition.until ? 'return' : acquisition.kind;
 }
 
 /** Whether `mac` is the previous owner of a VIP that lbd is probing individually during a failover. */
-function isStillServed({ acquisition, isUsed, isProbedAlone }: AcquisitionState, mac: Mac): boolean {
+function isStillServed(
+  { acquisition, isAcquisitionUsed, needsOwnProbes }: AcquisitionState,
+  mac: Mac,
+): boolean {
   return (
-    isProbedAlone && !isUsed && acquisition.kind === 'take-over' && acquisition.previousOwner.mac === mac
+    needsOwnProbes &&
+    !isAcquisitionUsed &&
+    acquisition.kind === 'take-over' &&
+    acquisition.previousOwner.mac === mac
   );
 }
 

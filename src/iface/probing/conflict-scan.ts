@@ -15,13 +15,13 @@ import type { ProbeFrame } from './probing.ts';
  * The minimum time between bursts of probes, unless a scan is catching up. Probes are batched because a wake-up costs an idle host
  * more than the frames do. `FrameRateLimiter` allows at most one full burst per second.
  */
-const STEP_MS = 1_055;
+const MIN_BURST_GAP_MS = 1_055;
 /** The time in which each held VIP is probed once. It leaves a second for delays, so that a conflict is detected within 10 s. */
-const SCAN_PERIOD_MS = 8 * STEP_MS;
+const SCAN_PERIOD_MS = 8 * MIN_BURST_GAP_MS;
 /** The most conflict probes sent at once per NIC and family. Leaves nine urgent frames under a switch port's ARP rate limit. */
 const MAX_PROBES_PER_BURST = 5;
-/** The time between bursts of probes if a NIC has too many VIPs to probe within `SCAN_PERIOD_MS`. A burst may be `STEP_MS` early. */
-const LONG_STEP_MS = 2 * STEP_MS;
+/** The time between bursts of probes if a NIC has too many VIPs to probe within `SCAN_PERIOD_MS`. A burst may be `MIN_BURST_GAP_MS` early. */
+const LONG_SCAN_BURST_GAP_MS = 2 * MIN_BURST_GAP_MS;
 /** The most lost time that a delayed scan makes up for by probing faster. */
 const MAX_CATCH_UP_MS = 2_000;
 
@@ -72,7 +72,8 @@ export class ConflictScan {
   get longestPeriodMs(): number {
     let longestMs = SCAN_PERIOD_MS;
     for (const scan of this.#scans.values())
-      if (isLong(scan)) longestMs = Math.max(longestMs, burstCountOf(scan) * LONG_STEP_MS);
+      if (exceedsScanPeriod(scan))
+        longestMs = Math.max(longestMs, burstCountOf(scan) * LONG_SCAN_BURST_GAP_MS);
     return longestMs;
   }
 
@@ -107,7 +108,7 @@ export class ConflictScan {
     }
     scan.sentInBurst = 0;
     scan.dueAt = after(latest(scan.dueAt, after(now, -MAX_CATCH_UP_MS)), burstIntervalMs(scan));
-    scan.notBefore = after(now, STEP_MS / 2);
+    scan.notBefore = after(now, MIN_BURST_GAP_MS / 2);
     return probed;
   }
 
@@ -126,16 +127,19 @@ export class ConflictScan {
   }
 }
 
-function isLong({ ips }: Scan): boolean {
-  return ips.size * STEP_MS > MAX_PROBES_PER_BURST * SCAN_PERIOD_MS;
+function exceedsScanPeriod({ ips }: Scan): boolean {
+  return ips.size * MIN_BURST_GAP_MS > MAX_PROBES_PER_BURST * SCAN_PERIOD_MS;
 }
 
 function earliestBurstAt(scan: Scan): Instant {
-  return latest(after(scan.dueAt, isLong(scan) ? -STEP_MS : 0), scan.notBefore);
+  return latest(after(scan.dueAt, exceedsScanPeriod(scan) ? -MIN_BURST_GAP_MS : 0), scan.notBefore);
 }
 
 function probesPerBurst({ ips }: Scan): number {
-  return Math.min(MAX_PROBES_PER_BURST, Math.max(1, Math.ceil((ips.size * STEP_MS) / SCAN_PERIOD_MS)));
+  return Math.min(
+    MAX_PROBES_PER_BURST,
+    Math.max(1, Math.ceil((ips.size * MIN_BURST_GAP_MS) / SCAN_PERIOD_MS)),
+  );
 }
 
 function burstCountOf(scan: Scan): number {
@@ -143,7 +147,7 @@ function burstCountOf(scan: Scan): number {
 }
 
 function burstIntervalMs(scan: Scan): number {
-  return isLong(scan) ? LONG_STEP_MS : SCAN_PERIOD_MS / burstCountOf(scan);
+  return exceedsScanPeriod(scan) ? LONG_SCAN_BURST_GAP_MS : SCAN_PERIOD_MS / burstCountOf(scan);
 }
 
 function keyOf(ip: Ip, ifIndex: IfIndex): string {

@@ -7,10 +7,10 @@ import type { IfIndex } from '../types.ts';
 
 /** The number of unanswered probes that a failover needs. */
 
-export const FAILOVER_PROBES = 3;
+export const FAILOVER_PROBE_COUNT = 3;
 export const FAILOVER_PROBE_INTERVAL_MS = 15;
 /** The duration of a whole failover probe series. */
-export const FAILOVER_PROBING_MS = FAILOVER_PROBES * FAILOVER_PROBE_INTERVAL_MS;
+export const FAILOVER_PROBING_MS = FAILOVER_PROBE_COUNT * FAILOVER_PROBE_INTERVAL_MS;
 const POLL_INTERVAL_MS = 50;
 /** How often to probe a previous owner just as its VIPs' kernel lifetime ends. Its heartbeats give that time to within a few ms. */
 const EXPIRY_POLL_INTERVAL_MS = 5;
@@ -26,30 +26,30 @@ const EXPIRY_POLL_TIMEOUT_MS = 5;
  * unanswered unicast probe, around the time that the VIP's kernel lifetime ends.
  */
 const EXPIRY_RECHECK_MS = 16;
-const EXPIRY_RECHECK_PROBES = 2;
+const EXPIRY_RECHECK_PROBE_COUNT = 2;
 /**
  * How many of a previous owner's VIPs to probe when their kernel lifetime ends. More than usual, because VIPs renewed over 20 ms
  * after the first may be removed a second later (ADDRCONF_TIMER_FUZZ_MINUS in include/net/addrconf.h).
  * The kernel also takes a few ms to remove hundreds of addresses.
  */
-export const EXPIRY_SAMPLES = 64;
+export const EXPIRY_SAMPLE_COUNT = 64;
 /** If the previous owner still answers for some VIPs this long after dropping another, lbd probes each VIP individually. */
 const PARTIAL_EXPIRY_MS = 50;
 /** Broadcast probes to send when a previous owner stops replying. Enough that packet loss within 30 s cannot cause a failover. */
-const RECHECK_PROBES = 5;
-const HOST_POLL_INTERVAL_MS = 50;
+const RECHECK_PROBE_COUNT = 5;
+const NODE_IP_POLL_INTERVAL_MS = 50;
 /**
  * Unanswered probes for the previous owner's node IP before lbd concludes that a switch is answering for a dead host's VIPs.
- * As high as `RECHECK_PROBES`, so that packet loss does not lead to that conclusion.
+ * As high as `RECHECK_PROBE_COUNT`, so that packet loss does not lead to that conclusion.
  */
-const MAX_HOST_MISSES = 5;
+const MAX_NODE_IP_MISSES = 5;
 const PROXY_POLL_INTERVAL_MS = 250;
 /** While no machine replies at all, the delay between probes is this fraction of the time spent probing so far. */
 const ISOLATED_BACKOFF_FRACTION = 0.06;
 const MAX_ISOLATED_BACKOFF_MS = 300;
 const PROXY_GRACE_MS = 1_000;
 
-export type Phase =
+export type FailoverPhase =
   | {
       readonly status: 'probing';
       readonly probeCount: number;
@@ -59,31 +59,31 @@ export type Phase =
       /** True once a peer's reply has shown that this host is not isolated, or if the subnet has no peer that could reply. */
       hasConnectivity: boolean;
       /** The number of probes added to the series because no peer has replied, so that this host may be isolated. */
-      extraProbes: number;
+      extraProbeCount: number;
       sentCount: number;
       nextAt: Instant;
     }
-  /** The previous owner still answers, so lbd probes it by unicast. `sentAt` is set while a probe for the VIP `sample` is unanswered. */
-  | { readonly status: 'polling'; sample: Ip; sentAt: Instant | undefined; nextAt: Instant }
+  /** The previous owner still answers, so lbd probes it by unicast. `sentAt` is set while a probe for the VIP `polledVip` is unanswered. */
+  | { readonly status: 'polling'; polledVip: Ip; sentAt: Instant | undefined; nextAt: Instant }
   | { readonly status: 'yielding'; readonly until: Instant };
 
-export type ProbingPhase = Extract<Phase, { status: 'probing' }>;
-export type PollingPhase = Extract<Phase, { status: 'polling' }>;
+export type ProbingPhase = Extract<FailoverPhase, { status: 'probing' }>;
+export type PollingPhase = Extract<FailoverPhase, { status: 'polling' }>;
 
 /** The VIPs of one previous owner on one NIC, which fail over together. */
-export type Group = {
+export type FailoverGroup = {
   readonly key: string;
   readonly ifIndex: IfIndex;
   previousOwner: PreviousOwner;
   /** The VIPs waiting to fail over, and when each began to wait. `NEVER`: a third machine used the VIP, so it needs its own probes. */
-  readonly waiting: Map<Ip, Instant>;
+  readonly waitingVips: Map<Ip, Instant>;
   /** The few waiting VIPs that lbd probes, to represent all VIPs of this previous owner. */
-  readonly samples: Set<Ip>;
-  phase: Phase;
+  readonly sampledVips: Set<Ip>;
+  phase: FailoverPhase;
   /** When the previous owner first replied for one of the VIPs. */
-  servedSince: Instant | undefined;
+  ownerAnswersSince: Instant | undefined;
   /** The state of the polls for the previous owner's node IP, which show whether that host is still up. */
-  readonly hostPoll: { isPending: boolean; misses: number; nextAt: Instant };
+  readonly nodeIpPoll: { isPending: boolean; misses: number; nextAt: Instant };
   /** When the previous owner last replied, for a VIP or for its node IP. */
   lastReplyAt: Instant | undefined;
   /** When a unicast probe to the previous owner for one of its VIPs last timed out. */
@@ -92,18 +92,18 @@ export type Group = {
   firstExpired: { readonly ip: Ip; readonly at: Instant } | undefined;
   yieldCount: number;
   /** True if each VIP needs its own probes, because a third machine answered for one of them, or only some of them expired. */
-  isMixed: boolean;
+  needsProbesPerVip: boolean;
 };
 
 export function startProbing(from: Instant, startedAt?: Instant): ProbingPhase {
-  const [probeCount, intervalMs] = [FAILOVER_PROBES, FAILOVER_PROBE_INTERVAL_MS];
+  const [probeCount, intervalMs] = [FAILOVER_PROBE_COUNT, FAILOVER_PROBE_INTERVAL_MS];
   return {
     status: 'probing',
     probeCount,
     intervalMs,
     startedAt,
     hasConnectivity: false,
-    extraProbes: 0,
+    extraProbeCount: 0,
     sentCount: 0,
     nextAt: from,
   };
@@ -113,15 +113,15 @@ export function startProbing(from: Instant, startedAt?: Instant): ProbingPhase {
  * Returns the broadcast probing phase that follows an unanswered unicast probe, with its first probe counted as sent. Unless the VIPs
  * are about to expire, it takes several probes to distinguish a lost frame from a released VIP.
  */
-export function startRecheck(group: Group, now: Instant): ProbingPhase {
+export function startRecheck(group: FailoverGroup, now: Instant): ProbingPhase {
   const [probeCount, intervalMs] = isNearExpiry(group, now)
-    ? [EXPIRY_RECHECK_PROBES, EXPIRY_RECHECK_MS / EXPIRY_RECHECK_PROBES]
-    : [RECHECK_PROBES, FAILOVER_PROBE_INTERVAL_MS];
+    ? [EXPIRY_RECHECK_PROBE_COUNT, EXPIRY_RECHECK_MS / EXPIRY_RECHECK_PROBE_COUNT]
+    : [RECHECK_PROBE_COUNT, FAILOVER_PROBE_INTERVAL_MS];
   return { ...startProbing(after(now, intervalMs), now), probeCount, intervalMs, sentCount: 1 };
 }
 
 /** When a unicast probe that is sent to the previous owner now times out. */
-export function pollTimeoutAt(group: Group, now: Instant): Instant {
+export function pollTimeoutAt(group: FailoverGroup, now: Instant): Instant {
   return after(now, isNearExpiry(group, now) ? EXPIRY_POLL_TIMEOUT_MS : POLL_TIMEOUT_MS);
 }
 
@@ -130,18 +130,24 @@ export function probeUntil(
   failoverAt: Instant,
   now: Instant,
   { startedAt, hasConnectivity }: ProbingPhase,
-): Phase {
+): FailoverPhase {
   const fullSeries = startProbing(after(failoverAt, -FAILOVER_PROBING_MS));
   if (fullSeries.nextAt >= now) return fullSeries;
   const lastProbeAt = after(failoverAt, -FAILOVER_PROBE_INTERVAL_MS);
   if (lastProbeAt >= now)
-    return { ...fullSeries, startedAt, hasConnectivity, sentCount: FAILOVER_PROBES - 1, nextAt: lastProbeAt };
-  return { ...fullSeries, startedAt, hasConnectivity, sentCount: FAILOVER_PROBES, nextAt: failoverAt };
+    return {
+      ...fullSeries,
+      startedAt,
+      hasConnectivity,
+      sentCount: FAILOVER_PROBE_COUNT - 1,
+      nextAt: lastProbeAt,
+    };
+  return { ...fullSeries, startedAt, hasConnectivity, sentCount: FAILOVER_PROBE_COUNT, nextAt: failoverAt };
 }
 
-export function nextPollAt(group: Group, from: Instant): Instant {
+export function nextPollAt(group: FailoverGroup, from: Instant): Instant {
   const { lifetimeEndsAt } = group.previousOwner;
-  if (isProxied(group)) return after(from, PROXY_POLL_INTERVAL_MS);
+  if (isAnsweredBySwitch(group)) return after(from, PROXY_POLL_INTERVAL_MS);
   if (isNearExpiry(group, from)) return after(from, EXPIRY_POLL_INTERVAL_MS);
   const regularAt = after(from, POLL_INTERVAL_MS);
   const fastFrom = after(lifetimeEndsAt, -EXPIRY_MARGIN_MS);
@@ -149,26 +155,26 @@ export function nextPollAt(group: Group, from: Instant): Instant {
 }
 
 /** Whether the previous owner's kernel may be in the middle of removing its expired VIPs. */
-export function isNearExpiry({ previousOwner }: Group, now: Instant): boolean {
+export function isNearExpiry({ previousOwner }: FailoverGroup, now: Instant): boolean {
   const { lifetimeEndsAt, lifetimeLateMs } = previousOwner;
   return now >= after(lifetimeEndsAt, -EXPIRY_MARGIN_MS) && now <= after(lifetimeEndsAt, lifetimeLateMs);
 }
 
 /** A VIP that the previous owner stopped answering for over `PARTIAL_EXPIRY_MS` ago, while it still answers for others. */
-export function earlyExpiredVip({ firstExpired }: Group, now: Instant): Ip | undefined {
+export function earlyExpiredVip({ firstExpired }: FailoverGroup, now: Instant): Ip | undefined {
   return firstExpired !== undefined && now > after(firstExpired.at, PARTIAL_EXPIRY_MS)
     ? firstExpired.ip
     : undefined;
 }
 
 /** Whether the previous owner has replied, for any VIP or its node IP, since the pending unicast probe was sent. */
-export function hasRepliedSincePoll({ lastReplyAt }: Group, { sentAt }: PollingPhase): boolean {
+export function hasRepliedSincePoll({ lastReplyAt }: FailoverGroup, { sentAt }: PollingPhase): boolean {
   return lastReplyAt !== undefined && sentAt !== undefined && lastReplyAt >= sentAt;
 }
 
 /** Whether the previous owner may still hold VIPs that lbd has not probed: it has replied, and their lifetime has not ended. */
 export function mayHoldOtherVips(
-  { lastReplyAt, previousOwner: { lifetimeEndsAt } }: Group,
+  { lastReplyAt, previousOwner: { lifetimeEndsAt } }: FailoverGroup,
   now: Instant,
 ): boolean {
   return lastReplyAt !== undefined && now < after(lifetimeEndsAt, -EXPIRY_MARGIN_MS);
@@ -182,14 +188,14 @@ export function earliestFailoverAt({
   lastMissAt,
   lastReplyAt,
   previousOwner: { notBefore, minDelayMs },
-}: Group): Instant {
+}: FailoverGroup): Instant {
   if (lastMissAt === undefined) return notBefore;
   if (lastReplyAt !== undefined && lastReplyAt >= lastMissAt) return notBefore;
   return latest(notBefore, after(lastMissAt, minDelayMs));
 }
 
 /** Handles a reply for the previous owner's node IP. That host is not isolated, so the failover need not wait for it to notice. */
-export function onNodeIpReply(group: Group, now: Instant): void {
+export function onNodeIpReply(group: FailoverGroup, now: Instant): void {
   group.lastReplyAt = now;
   const { phase, lastMissAt } = group;
   const isWaiting = phase.status === 'probing' && phase.sentCount === 0 && phase.nextAt > now;
@@ -198,7 +204,7 @@ export function onNodeIpReply(group: Group, now: Instant): void {
 
 /** When to probe again while no machine replies at all. No later than when the previous owner's VIPs have certainly expired. */
 export function nextIsolatedProbeAt(
-  group: Group,
+  group: FailoverGroup,
   { startedAt = NEVER }: ProbingPhase,
   now: Instant,
 ): Instant {
@@ -208,29 +214,29 @@ export function nextIsolatedProbeAt(
   return endsAt > now ? earliest(next, endsAt) : next;
 }
 
-export function nextHostPollAt(group: Group, now: Instant): Instant {
-  return after(now, isProxied(group) ? PROXY_POLL_INTERVAL_MS : HOST_POLL_INTERVAL_MS);
+export function nextNodeIpPollAt(group: FailoverGroup, now: Instant): Instant {
+  return after(now, isAnsweredBySwitch(group) ? PROXY_POLL_INTERVAL_MS : NODE_IP_POLL_INTERVAL_MS);
 }
 
 /** Whether the VIPs answer while the previous owner's node IP does not, which means that a switch is answering by proxy. */
-export function isProxied({ phase, hostPoll }: Group): boolean {
-  return phase.status === 'polling' && hostPoll.misses >= MAX_HOST_MISSES;
+export function isAnsweredBySwitch({ phase, nodeIpPoll }: FailoverGroup): boolean {
+  return phase.status === 'polling' && nodeIpPoll.misses >= MAX_NODE_IP_MISSES;
 }
 
 /** When the previous owner's VIPs have certainly expired, so later replies are a switch's proxy ARP. `NEVER` for permanent VIPs. */
-export function proxyDeadline({ previousOwner: { lifetimeEndsAt, notBefore } }: Group): Instant {
+export function proxyDeadline({ previousOwner: { lifetimeEndsAt, notBefore } }: FailoverGroup): Instant {
   return latest(notBefore, after(lifetimeEndsAt, PROXY_GRACE_MS));
 }
 
 /** Whether the previous owner's VIPs have certainly expired in its kernel. False if it replied later, as it then still renews them. */
-export function hasLifetimeExpired(group: Group, now: Instant): boolean {
+export function hasLifetimeExpired(group: FailoverGroup, now: Instant): boolean {
   const endsAt = proxyDeadline(group);
   return now >= endsAt && (group.lastReplyAt === undefined || group.lastReplyAt < endsAt);
 }
 
-export function dueAt(group: Group): Instant {
-  const { phase, servedSince, hostPoll } = group;
+export function dueAt(group: FailoverGroup): Instant {
+  const { phase, ownerAnswersSince, nodeIpPoll } = group;
   let at = phase.status === 'yielding' ? phase.until : phase.nextAt;
-  if (servedSince !== undefined) at = earliest(at, hostPoll.nextAt);
-  return isProxied(group) ? earliest(at, proxyDeadline(group)) : at;
+  if (ownerAnswersSince !== undefined) at = earliest(at, nodeIpPoll.nextAt);
+  return isAnsweredBySwitch(group) ? earliest(at, proxyDeadline(group)) : at;
 }

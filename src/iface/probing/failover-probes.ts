@@ -25,22 +25,22 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex, MemberDaemonState } from '../types.ts';
-import type { RecentClaims } from '../wire/recent-claims.ts';
+import type { RecentWireClaims } from '../wire/recent-claims.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import {
   dueAt,
-  EXPIRY_SAMPLES,
+  EXPIRY_SAMPLE_COUNT,
   earliestFailoverAt,
   earlyExpiredVip,
   FAILOVER_PROBE_INTERVAL_MS,
-  type Group,
+  type FailoverGroup,
   hasLifetimeExpired,
   hasRepliedSincePoll,
+  isAnsweredBySwitch,
   isNearExpiry,
-  isProxied,
   mayHoldOtherVips,
-  nextHostPollAt,
   nextIsolatedProbeAt,
+  nextNodeIpPollAt,
   nextPollAt,
   onNodeIpReply,
   POLL_TIMEOUT_MS,
@@ -54,16 +54,16 @@ import {
 } from './failover-probe-group.ts';
 import { type ProbeFrame, probeBudget, STALL_THRESHOLD_MS } from './probing.ts';
 
-export const SAMPLES = 3;
+export const SAMPLE_COUNT = 3;
 /** The most VIPs of one previous owner that lbd probes, including those that it adds because another standby probes them. */
-const MAX_SAMPLES = EXPIRY_SAMPLES + SAMPLES;
+const MAX_SAMPLES = EXPIRY_SAMPLE_COUNT + SAMPLE_COUNT;
 /** After this many extra probes with no reply from any peer, lbd probes less often. When a peer replies, it repeats the series. */
 const BACKOFF_AFTER_PROBES = 3;
-export const YIELD_MS = 100;
+export const COMPETING_PROBE_WAIT_MS = 100;
 /** How often lbd gives way to another machine that probes the same VIP. Limited, so that endless probes cannot block a failover. */
 export const MAX_YIELDS = 3;
 /** How long lbd may add a VIP after its failover probes got no reply. */
-export const FREE_VALID_MS = 200;
+export const FREE_RESULT_VALID_MS = 200;
 /** Used to pick VIPs to probe evenly from a list: multiples of the golden ratio, modulo 1, are evenly distributed. */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
@@ -97,9 +97,9 @@ export type FailoverState = {
 export type ConnectivityOf = (ifIndex: IfIndex, ip: Ip) => ReplyEvidence | undefined;
 
 /** What lbd knows about other machines without probing: from gossip, and from overheard ARP and NDP frames. */
-export type SegmentView = {
+export type SubnetKnowledge = {
   readonly connectivityOf?: ConnectivityOf | undefined;
-  readonly recentClaims?: RecentClaims;
+  readonly recentClaims?: RecentWireClaims;
   /** Returns whether lbd runs or has exited on the member with this MAC; undefined if the MAC is not another member's. */
   readonly memberOf?: ((mac: Mac) => MemberDaemonState | undefined) | undefined;
 };
@@ -110,15 +110,15 @@ type PendingOutput = {
 };
 
 export class FailoverProbes {
-  readonly #groups = new Map<string, Group>();
-  readonly #groupOf = new Map<Ip, Group>();
+  readonly #groups = new Map<string, FailoverGroup>();
+  readonly #groupOf = new Map<Ip, FailoverGroup>();
   readonly #foundFreeAt = new Map<Ip, Instant>();
-  readonly #budget: TokenBucket;
-  readonly #segmentView: SegmentView;
+  readonly #probeBudget: TokenBucket;
+  readonly #segmentView: SubnetKnowledge;
   #stillServed: StillServed[] = [];
 
-  constructor(budget = probeBudget(), segmentView: SegmentView = {}) {
-    this.#budget = budget;
+  constructor(budget = probeBudget(), segmentView: SubnetKnowledge = {}) {
+    this.#probeBudget = budget;
     this.#segmentView = segmentView;
   }
 
@@ -129,9 +129,9 @@ export class FailoverProbes {
     this.leave(ip);
     this.#groupOf.set(ip, group);
     const isClaimedByOther =
-      this.#segmentView.recentClaims?.isClaimedByOther(ip, ifIndex, previousOwner.mac, now) === true;
-    group.waiting.set(ip, isClaimedByOther ? NEVER : now);
-    if (group.samples.size < SAMPLES) this.#addSample(group, ip, now);
+      this.#segmentView.recentClaims?.isUsedByOther(ip, ifIndex, previousOwner.mac, now) === true;
+    group.waitingVips.set(ip, isClaimedByOther ? NEVER : now);
+    if (group.sampledVips.size < SAMPLE_COUNT) this.#addSample(group, ip, now);
   }
 
   /** Stops the failover probes for `ip`, and discards its result. */
@@ -140,24 +140,28 @@ export class FailoverProbes {
     const group = this.#groupOf.get(ip);
     if (group === undefined) return;
     this.#groupOf.delete(ip);
-    group.waiting.delete(ip);
+    group.waitingVips.delete(ip);
     if (group.firstExpired?.ip === ip) group.firstExpired = undefined;
-    const isPolled = group.phase.status === 'polling' && group.phase.sample === ip;
-    if (group.waiting.size === 0) this.#groups.delete(group.key);
-    else if (group.samples.delete(ip) || isPolled) this.#replaceSample(group);
+    const isPolled = group.phase.status === 'polling' && group.phase.polledVip === ip;
+    if (group.waitingVips.size === 0) this.#groups.delete(group.key);
+    else if (group.sampledVips.delete(ip) || isPolled) this.#replaceSample(group);
   }
 
-  /** Whether the failover probes for `ip` ended without a reply within the last `FREE_VALID_MS`. */
+  /** Whether the failover probes for `ip` ended without a reply within the last `FREE_RESULT_VALID_MS`. */
   isFree(ip: Ip, now: Instant): boolean {
     const at = this.#foundFreeAt.get(ip);
-    return at !== undefined && now <= after(at, FREE_VALID_MS);
+    return at !== undefined && now <= after(at, FREE_RESULT_VALID_MS);
   }
 
   state(ip: Ip): FailoverState | undefined {
     const group = this.#groupOf.get(ip);
     if (group === undefined) return undefined;
-    const { previousOwner, servedSince } = group;
-    return { previousOwner, servedSince, proxyDeadline: isProxied(group) ? proxyDeadline(group) : undefined };
+    const { previousOwner, ownerAnswersSince } = group;
+    return {
+      previousOwner,
+      servedSince: ownerAnswersSince,
+      proxyDeadline: isAnsweredBySwitch(group) ? proxyDeadline(group) : undefined,
+    };
   }
 
   /** Whether `ip` is a VIP that waits to fail over on this NIC, or the node IP of its previous owner. */
@@ -170,20 +174,20 @@ export class FailoverProbes {
 
   /**
    * Handles an ARP or NDP frame in which a machine uses `ip`, and returns who sent it. With `other`, the VIP's failover stops.
-   * `isLeftOver` is true if the sender's lbd has exited; the frame then counts only if the sender is the previous owner.
+   * `hasSenderExited` is true if the sender's lbd has exited; the frame then counts only if the sender is the previous owner.
    */
-  onClaim(
+  onWireClaim(
     { ip, mac, isReply }: WireClaim,
     ifIndex: IfIndex,
     now: Instant,
-    isLeftOver = false,
+    hasSenderExited = false,
   ): 'previous-owner' | 'other' | 'irrelevant' {
     for (const group of this.#groups.values()) {
-      const { previousOwner, hostPoll } = group;
+      const { previousOwner, nodeIpPoll } = group;
       if (previousOwner.ip !== ip || previousOwner.mac !== mac || group.ifIndex !== ifIndex) continue;
       if (isReply) onNodeIpReply(group, now);
-      hostPoll.isPending = false;
-      hostPoll.misses = 0;
+      nodeIpPoll.isPending = false;
+      nodeIpPoll.misses = 0;
     }
     const group = this.#groupOf.get(ip);
     if (group?.ifIndex !== ifIndex) return 'irrelevant';
@@ -192,36 +196,36 @@ export class FailoverProbes {
       this.#onVipReply(group, ip, now);
       return 'previous-owner';
     }
-    if (isLeftOver) return 'irrelevant';
-    group.isMixed = true;
+    if (hasSenderExited) return 'irrelevant';
+    group.needsProbesPerVip = true;
     this.leave(ip);
     return 'other';
   }
 
   /**
    * Breaks the tie when another standby, with a different view of the members, also probes `ip`. The host with the higher MAC waits
-   * for `YIELD_MS`. The other host starts probing `ip` itself, so that the waiting host sees its probes.
+   * for `COMPETING_PROBE_WAIT_MS`. The other host starts probing `ip` itself, so that the waiting host sees its probes.
    */
   onCompetingProbe(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
     const group = this.#groupOf.get(ip);
     if (group?.ifIndex !== ifIndex || group.yieldCount >= MAX_YIELDS) return;
     if (mac >= ownMac) {
-      if (group.samples.size < MAX_SAMPLES) group.samples.add(ip);
+      if (group.sampledVips.size < MAX_SAMPLES) group.sampledVips.add(ip);
       return;
     }
     if (group.phase.status === 'yielding') return;
     group.yieldCount += 1;
-    group.phase = { status: 'yielding', until: after(now, YIELD_MS) };
+    group.phase = { status: 'yielding', until: after(now, COMPETING_PROBE_WAIT_MS) };
   }
 
   /** Repeats the probes that the NIC failed to send, because the lack of a reply to them proves nothing. */
   onUnsent(ips: readonly Ip[], now: Instant): void {
-    const affectedGroups = new Set<Group>();
+    const affectedGroups = new Set<FailoverGroup>();
     for (const ip of ips) {
       const ownGroup = this.#groupOf.get(ip);
       if (ownGroup !== undefined) affectedGroups.add(ownGroup);
       for (const group of this.#groups.values())
-        if (group.previousOwner.ip === ip) group.hostPoll.isPending = false;
+        if (group.previousOwner.ip === ip) group.nodeIpPoll.isPending = false;
     }
     for (const { phase } of affectedGroups) {
       if (phase.status === 'probing') {
@@ -248,14 +252,16 @@ export class FailoverProbes {
     for (const group of this.#groups.values()) {
       const at = dueAt(group);
       if (at >= earliestAt) continue;
-      earliestAt = earliest(earliestAt, latest(at, this.#budget.readyAt(group.samples.size + 1)));
+      earliestAt = earliest(earliestAt, latest(at, this.#probeBudget.readyAt(group.sampledVips.size + 1)));
     }
     return earliestAt;
   }
 
-  #advanceGroup(group: Group, now: Instant, output: PendingOutput): void {
-    if (isProxied(group) && now >= proxyDeadline(group)) return this.#concludeGroup(group, now, output);
-    if (group.servedSince !== undefined && group.hostPoll.nextAt <= now) this.#pollHost(group, now, output);
+  #advanceGroup(group: FailoverGroup, now: Instant, output: PendingOutput): void {
+    if (isAnsweredBySwitch(group) && now >= proxyDeadline(group))
+      return this.#concludeGroup(group, now, output);
+    if (group.ownerAnswersSince !== undefined && group.nodeIpPoll.nextAt <= now)
+      this.#pollNodeIp(group, now, output);
     if (group.phase.status === 'yielding' && group.phase.until <= now) group.phase = startProbing(now);
     const { phase } = group;
     if (phase.status === 'yielding' || phase.nextAt > now) return;
@@ -273,25 +279,25 @@ export class FailoverProbes {
   }
 
   /** Whether to fail over because the previous owner's VIPs have expired. False if peers should have replied: this host is isolated. */
-  #isFreeByExpiry(group: Group, now: Instant): boolean {
+  #isFreeByExpiry(group: FailoverGroup, now: Instant): boolean {
     return hasLifetimeExpired(group, now) && this.#connectivityIn(group)?.isExpected !== true;
   }
 
-  #sendExtraProbe(group: Group, phase: ProbingPhase, now: Instant, output: PendingOutput): void {
-    if (!this.#budget.takeAll(1 + group.samples.size, now)) return;
+  #sendExtraProbe(group: FailoverGroup, phase: ProbingPhase, now: Instant, output: PendingOutput): void {
+    if (!this.#probeBudget.takeAll(1 + group.sampledVips.size, now)) return;
     this.#broadcast(group, output);
     const { ifIndex, previousOwner } = group;
     output.frames.push({ ifIndex, ip: previousOwner.ip, to: previousOwner.mac });
-    phase.extraProbes += 1;
+    phase.extraProbeCount += 1;
     phase.nextAt = after(now, FAILOVER_PROBE_INTERVAL_MS);
     this.#updateConnectivity(group, phase);
-    if (phase.extraProbes <= BACKOFF_AFTER_PROBES) return;
+    if (phase.extraProbeCount <= BACKOFF_AFTER_PROBES) return;
     if (phase.hasConnectivity) phase.sentCount = 1;
     else phase.nextAt = nextIsolatedProbeAt(group, phase, now);
   }
 
   /** Records whether a peer has replied since probing began. Otherwise this host may be isolated, and every VIP would seem free. */
-  #updateConnectivity(group: Group, phase: ProbingPhase): void {
+  #updateConnectivity(group: FailoverGroup, phase: ProbingPhase): void {
     const { lastReplyAt } = group;
     const { startedAt } = phase;
     const confirmedAt = this.#connectivityIn(group)?.until;
@@ -301,119 +307,121 @@ export class FailoverProbes {
       lastReplyAt !== undefined && startedAt !== undefined && lastReplyAt >= startedAt;
   }
 
-  #connectivityIn({ ifIndex, samples }: Group): ReplyEvidence | undefined {
-    const [ip] = samples;
+  #connectivityIn({ ifIndex, sampledVips }: FailoverGroup): ReplyEvidence | undefined {
+    const [ip] = sampledVips;
     return ip === undefined ? undefined : this.#segmentView.connectivityOf?.(ifIndex, ip);
   }
 
-  #sendProbe(group: Group, phase: ProbingPhase, now: Instant, output: PendingOutput): void {
+  #sendProbe(group: FailoverGroup, phase: ProbingPhase, now: Instant, output: PendingOutput): void {
     if (phase.sentCount === 0 && isNearExpiry(group, now))
       this.#fillSamples(group, this.#sampleCount(group, now));
-    if (!this.#budget.takeAll(group.samples.size, now)) return;
+    if (!this.#probeBudget.takeAll(group.sampledVips.size, now)) return;
     this.#broadcast(group, output);
-    if (phase.sentCount === 0) this.#pollHost(group, now, output);
+    if (phase.sentCount === 0) this.#pollNodeIp(group, now, output);
     phase.sentCount += 1;
     phase.startedAt ??= now;
     this.#updateConnectivity(group, phase);
     phase.nextAt = after(now, phase.intervalMs);
   }
 
-  #poll(group: Group, phase: PollingPhase, now: Instant, output: PendingOutput): void {
+  #poll(group: FailoverGroup, phase: PollingPhase, now: Instant, output: PendingOutput): void {
     if (phase.sentAt !== undefined) return this.#onPollTimeout(group, phase, now, output);
     this.#pickPollTarget(group, phase, now, output);
-    if (!this.#budget.takeAll(1, now)) return;
-    output.frames.push({ ifIndex: group.ifIndex, ip: phase.sample, to: group.previousOwner.mac });
+    if (!this.#probeBudget.takeAll(1, now)) return;
+    output.frames.push({ ifIndex: group.ifIndex, ip: phase.polledVip, to: group.previousOwner.mac });
     phase.sentAt = now;
     phase.nextAt = pollTimeoutAt(group, now);
   }
 
   /** Picks the next VIP to poll, in rotation, as VIPs may expire at different times. A VIP that seemed to expire early is polled again. */
-  #pickPollTarget(group: Group, phase: PollingPhase, now: Instant, output: PendingOutput): void {
+  #pickPollTarget(group: FailoverGroup, phase: PollingPhase, now: Instant, output: PendingOutput): void {
     const expiredVip = earlyExpiredVip(group, now);
     if (expiredVip !== undefined) {
-      phase.sample = expiredVip;
+      phase.polledVip = expiredVip;
       // Also probe the previous owner's node IP, because a reply proves that this host is not isolated.
-      return this.#pollHost(group, now, output);
+      return this.#pollNodeIp(group, now, output);
     }
-    const { waiting } = group;
-    const [next] = waiting;
+    const { waitingVips } = group;
+    const [next] = waitingVips;
     if (next === undefined) return;
     const [ip, joinedAt] = next;
-    waiting.delete(ip);
-    waiting.set(ip, joinedAt);
-    phase.sample = ip;
+    waitingVips.delete(ip);
+    waitingVips.set(ip, joinedAt);
+    phase.polledVip = ip;
   }
 
-  #onPollTimeout(group: Group, phase: PollingPhase, now: Instant, output: PendingOutput): void {
+  #onPollTimeout(group: FailoverGroup, phase: PollingPhase, now: Instant, output: PendingOutput): void {
     const { ifIndex, previousOwner } = group;
-    const { sample: ip } = phase;
+    const { polledVip: ip } = phase;
     if (earlyExpiredVip(group, now) === ip && hasRepliedSincePoll(group, phase)) {
-      group.isMixed = true;
+      group.needsProbesPerVip = true;
       return this.#concludeGroup(group, now, output);
     }
     this.#resample(group, ip, now);
-    if (!this.#budget.takeAll(1 + group.samples.size, now)) return;
+    if (!this.#probeBudget.takeAll(1 + group.sampledVips.size, now)) return;
     group.firstExpired ??= { ip, at: now };
     output.frames.push({ ifIndex, ip, to: previousOwner.mac });
     this.#broadcast(group, output);
     // Also probe the previous owner's node IP. It still answers after its VIPs expire, which proves that this host is not isolated.
-    this.#pollHost(group, now, output);
+    this.#pollNodeIp(group, now, output);
     group.lastMissAt = now;
     group.phase = startRecheck(group, now);
   }
 
   /** Picks a new sample of the previous owner's VIPs to probe, including `missedIp`, whose unicast probe timed out. */
-  #resample(group: Group, missedIp: Ip, now: Instant): void {
+  #resample(group: FailoverGroup, missedIp: Ip, now: Instant): void {
     const count = this.#sampleCount(group, now);
-    group.samples.clear();
-    group.samples.add(missedIp);
+    group.sampledVips.clear();
+    group.sampledVips.add(missedIp);
     this.#fillSamples(group, count);
   }
 
   /** How many VIPs to probe: many if the result will apply to all the previous owner's VIPs, as far as the rate limit allows. */
-  #sampleCount(group: Group, now: Instant): number {
-    const affordable = Math.floor(this.#budget.available(now) / 3) - 1;
-    return mayHoldOtherVips(group, now) ? SAMPLES : Math.max(SAMPLES, Math.min(EXPIRY_SAMPLES, affordable));
+  #sampleCount(group: FailoverGroup, now: Instant): number {
+    const maxByRateLimit = Math.floor(this.#probeBudget.available(now) / 3) - 1;
+    return mayHoldOtherVips(group, now)
+      ? SAMPLE_COUNT
+      : Math.max(SAMPLE_COUNT, Math.min(EXPIRY_SAMPLE_COUNT, maxByRateLimit));
   }
 
   /** Handles a previous owner that still answers for the VIP `ip`: the failover waits, and lbd probes that host by unicast. */
-  #onVipReply(group: Group, ip: Ip, now: Instant): void {
-    const { phase, ifIndex, previousOwner, hostPoll } = group;
+  #onVipReply(group: FailoverGroup, ip: Ip, now: Instant): void {
+    const { phase, ifIndex, previousOwner, nodeIpPoll } = group;
     if (group.firstExpired?.ip === ip) group.firstExpired = undefined;
-    if (group.servedSince === undefined) {
-      group.servedSince = now;
+    if (group.ownerAnswersSince === undefined) {
+      group.ownerAnswersSince = now;
       const { name: by, mac } = previousOwner;
-      this.#stillServed.push({ ip, ifIndex, by, mac, addresses: group.waiting.size });
+      this.#stillServed.push({ ip, ifIndex, by, mac, addresses: group.waitingVips.size });
     }
     if (phase.status !== 'polling') {
-      hostPoll.isPending = false;
-      hostPoll.nextAt = now;
-      group.phase = { status: 'polling', sample: ip, sentAt: undefined, nextAt: nextPollAt(group, now) };
+      nodeIpPoll.isPending = false;
+      nodeIpPoll.nextAt = now;
+      group.phase = { status: 'polling', polledVip: ip, sentAt: undefined, nextAt: nextPollAt(group, now) };
     } else if (phase.sentAt !== undefined) {
       phase.nextAt = nextPollAt(group, phase.sentAt);
       phase.sentAt = undefined;
     }
   }
 
-  #pollHost(group: Group, now: Instant, output: PendingOutput): void {
-    if (!this.#budget.takeAll(1, now)) return;
-    const { hostPoll, ifIndex, phase, previousOwner } = group;
+  #pollNodeIp(group: FailoverGroup, now: Instant, output: PendingOutput): void {
+    if (!this.#probeBudget.takeAll(1, now)) return;
+    const { nodeIpPoll, ifIndex, phase, previousOwner } = group;
     // Count an unanswered probe for the node IP only while the VIPs still answer, as only that points to a switch's proxy ARP.
-    if (hostPoll.isPending && phase.status === 'polling') hostPoll.misses += 1;
-    hostPoll.isPending = true;
+    if (nodeIpPoll.isPending && phase.status === 'polling') nodeIpPoll.misses += 1;
+    nodeIpPoll.isPending = true;
     output.frames.push({ ifIndex, ip: previousOwner.ip, to: previousOwner.mac });
-    hostPoll.nextAt = nextHostPollAt(group, now);
+    nodeIpPoll.nextAt = nextNodeIpPollAt(group, now);
   }
 
   /** Ends the failover probes for a previous owner's VIPs. Each VIP is then either free to add, or needs its own probes. */
-  #concludeGroup(group: Group, now: Instant, output: PendingOutput): void {
+  #concludeGroup(group: FailoverGroup, now: Instant, output: PendingOutput): void {
     const samplesCoverAll = !mayHoldOtherVips(group, now);
     const { startedAt: firstProbeAt = now } = group.phase.status === 'probing' ? group.phase : {};
-    for (const [ip, joinedAt] of group.waiting) {
+    for (const [ip, joinedAt] of group.waitingVips) {
       this.#groupOf.delete(ip);
       // The result does not apply to a VIP that began to wait after the first probe, as another standby may have acquired it.
-      const isCovered = joinedAt <= firstProbeAt && (samplesCoverAll || group.samples.has(ip));
-      const isFree = !group.isMixed && isCovered;
+      const isCovered = joinedAt <= firstProbeAt && (samplesCoverAll || group.sampledVips.has(ip));
+      const isFree = !group.needsProbesPerVip && isCovered;
       if (isFree) this.#foundFreeAt.set(ip, now);
       output.concluded.push({ ip, result: isFree ? 'free' : 'unverified' });
     }
@@ -421,66 +429,66 @@ export class FailoverProbes {
     this.#groups.delete(group.key);
   }
 
-  #broadcast({ ifIndex, samples }: Group, output: PendingOutput): void {
-    for (const ip of samples) output.frames.push({ ifIndex, ip });
+  #broadcast({ ifIndex, sampledVips }: FailoverGroup, output: PendingOutput): void {
+    for (const ip of sampledVips) output.frames.push({ ifIndex, ip });
   }
 
-  #groupFor(ifIndex: IfIndex, previousOwner: PreviousOwner, now: Instant): Group {
+  #groupFor(ifIndex: IfIndex, previousOwner: PreviousOwner, now: Instant): FailoverGroup {
     const key = `${ifIndex} ${previousOwner.name} ${previousOwner.ip}`;
     const existing = this.#groups.get(key);
     if (existing !== undefined && existing.previousOwner.mac === previousOwner.mac) {
       existing.previousOwner = previousOwner;
       return existing;
     }
-    const group: Group = {
+    const group: FailoverGroup = {
       key,
       ifIndex,
       previousOwner,
-      waiting: new Map(),
-      samples: new Set(),
+      waitingVips: new Map(),
+      sampledVips: new Set(),
       phase: startProbing(now),
-      servedSince: undefined,
-      hostPoll: { isPending: false, misses: 0, nextAt: now },
+      ownerAnswersSince: undefined,
+      nodeIpPoll: { isPending: false, misses: 0, nextAt: now },
       lastReplyAt: undefined,
       lastMissAt: undefined,
       firstExpired: undefined,
       yieldCount: 0,
-      isMixed: false,
+      needsProbesPerVip: false,
     };
     // The previous owner came back with a different MAC. Move its waiting VIPs to the new group, and probe them again.
-    for (const ip of existing?.waiting.keys() ?? []) {
+    for (const ip of existing?.waitingVips.keys() ?? []) {
       this.#groupOf.set(ip, group);
-      group.waiting.set(ip, now);
-      if (group.samples.size < SAMPLES) group.samples.add(ip);
+      group.waitingVips.set(ip, now);
+      if (group.sampledVips.size < SAMPLE_COUNT) group.sampledVips.add(ip);
     }
     this.#groups.set(key, group);
     return group;
   }
 
-  #addSample(group: Group, ip: Ip, now: Instant): void {
-    group.samples.add(ip);
+  #addSample(group: FailoverGroup, ip: Ip, now: Instant): void {
+    group.sampledVips.add(ip);
     if (group.phase.status === 'probing' && group.phase.sentCount > 0) group.phase = startProbing(now);
   }
 
   /** Picks another VIP to probe after a probed one stopped waiting, and restarts the probe series if it has begun. */
-  #replaceSample(group: Group): void {
+  #replaceSample(group: FailoverGroup): void {
     const { phase } = group;
-    if (phase.status === 'polling' && !group.waiting.has(phase.sample)) {
-      for (const ip of group.samples) phase.sample = ip;
+    if (phase.status === 'polling' && !group.waitingVips.has(phase.polledVip)) {
+      for (const ip of group.sampledVips) phase.polledVip = ip;
       phase.sentAt = undefined;
     }
-    const previousCount = group.samples.size;
-    this.#fillSamples(group, SAMPLES);
-    if (group.samples.size > previousCount && phase.status === 'probing' && phase.sentCount > 0)
+    const previousCount = group.sampledVips.size;
+    this.#fillSamples(group, SAMPLE_COUNT);
+    if (group.sampledVips.size > previousCount && phase.status === 'probing' && phase.sentCount > 0)
       group.phase = startProbing(instant(0));
   }
 
   /** Picks more VIPs to probe, up to `count`. They are spread over the list, because adjacent VIPs are renewed and expire together. */
-  #fillSamples({ samples, waiting }: Group, count: number): void {
+  #fillSamples({ sampledVips, waitingVips }: FailoverGroup, count: number): void {
     let index = 0;
-    for (const ip of waiting.keys()) {
-      if (samples.size >= count) return;
-      if ((index * GOLDEN_RATIO) % 1 < count / waiting.size) samples.add(ip);
+    for (const ip of waitingVips.keys()) {
+      if (sampledVips.size >= count) return;
+      if ((index * GOLDEN_RATIO) % 1 < count / waitingVips.size) sampledVips.add(ip);
       index += 1;
     }
   }

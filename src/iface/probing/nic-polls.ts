@@ -69,14 +69,14 @@ export class NicPolls {
     nic.dueAt = after(now, POLL_EVERY_MS);
   }
 
-  /** Returns the unicast probe that is due, if any. `silent` has the VIPs of NICs that stopped answering; they are no longer polled. */
-  advance(now: Instant): { readonly frames: readonly ProbeFrame[]; readonly silent: readonly Ip[] } {
+  /** Returns the unicast probe that is due, if any. `unansweredIps` has the VIPs of NICs that stopped answering; they are no longer polled. */
+  advance(now: Instant): { readonly frames: readonly ProbeFrame[]; readonly unansweredIps: readonly Ip[] } {
     const due = [...this.#nics.values()].filter(({ dueAt }) => dueAt <= now);
-    const silent = due.filter(({ isPending }) => isPending).flatMap(({ ips }) => [...ips]);
-    for (const ip of silent) this.leave(ip);
-    if (this.#readyAt > now) return { frames: [], silent };
+    const unansweredIps = due.filter(({ isPending }) => isPending).flatMap(({ ips }) => [...ips]);
+    for (const ip of unansweredIps) this.leave(ip);
+    if (this.#readyAt > now) return { frames: [], unansweredIps };
     const waiting = due.filter(({ isPending }) => !isPending).sort((left, right) => left.dueAt - right.dueAt);
-    return { frames: waiting.slice(0, 1).map((nic) => this.#poll(nic, now)), silent };
+    return { frames: waiting.slice(0, 1).map((nic) => this.#poll(nic, now)), unansweredIps };
   }
 
   deadline(): Instant {

@@ -21,17 +21,17 @@ export type PathState = {
 
 export const UNKNOWN: PathState = { answer: 'unknown', silentMs: 0, unansweredMs: 0 };
 
-const MIN_MISSES = 3;
+const MIN_MISSES_FOR_UNREACHABLE = 3;
 export const REPLY_TIMEOUT_MS = 30;
 /** The retry delays after the first unanswered probes. Later ones are half the time unanswered so far, up to the regular interval. */
 const RETRY_MS = [30, 30, 240, 400];
 /** An address that is unanswered for this long is not just briefly frozen, as in a VM snapshot. The fifth probe is sent by then. */
-export const FREEZE_MS = 700;
+export const MAX_VM_FREEZE_MS = 700;
 /** An address that stays silent this long is probed less often. When its host returns, that host's ARP requests trigger a probe. */
 const LONG_SILENCE_MS = 300_000;
 const LONG_SILENCE_EVERY_MS = 10_000;
 /** After this many probes with no reply from any machine, misses stop counting, as this host may be at fault. By current answer. */
-const MAX_UNWITNESSED = { no: 6, yes: 2, unknown: 2 };
+const MAX_PROBES_WITHOUT_WITNESS = { no: 6, yes: 2, unknown: 2 };
 
 export class PathCheck {
   state = UNKNOWN;
@@ -77,7 +77,7 @@ export class PathCheck {
     const isFirst = this.#sentSinceReply === 0;
     if (isFirst) this.#firstSentAt = now;
     this.#unwitnessedProbes = isFirst || witnessedAt >= this.sentAt ? 0 : this.#unwitnessedProbes + 1;
-    if (this.#unwitnessedProbes >= MAX_UNWITNESSED[this.state.answer]) this.#misses = 0;
+    if (this.#unwitnessedProbes >= MAX_PROBES_WITHOUT_WITNESS[this.state.answer]) this.#misses = 0;
     if (this.#misses === 0) this.#firstMissAt = now;
     this.#wasBroadcast = this.#mac === undefined || (!isFirst && this.#unicastsLeft === 0);
     this.#unicastsLeft = Math.max(0, this.#unicastsLeft - 1);
@@ -96,7 +96,7 @@ export class PathCheck {
     this.#wasBroadcast = false;
     if (wasBroadcast && mac === this.#mac) {
       this.#misses = Math.max(0, this.#misses - 1);
-      this.#unicastsLeft = MIN_MISSES;
+      this.#unicastsLeft = MIN_MISSES_FOR_UNREACHABLE;
       this.expedite(now);
       return false;
     }
@@ -113,11 +113,11 @@ export class PathCheck {
     this.timeoutAt = NEVER;
     const unansweredMs = this.sentAt - this.#firstSentAt;
     const isWitnessed = this.#unwitnessedProbes === 0 || witnessedAt >= this.sentAt;
-    if (this.#misses >= MIN_MISSES && isWitnessed)
+    if (this.#misses >= MIN_MISSES_FOR_UNREACHABLE && isWitnessed)
       this.state = { answer: 'no', silentMs: this.sentAt - this.#firstMissAt, unansweredMs };
-    else if (this.state.answer === 'no' && this.#unwitnessedProbes < MAX_UNWITNESSED.no)
+    else if (this.state.answer === 'no' && this.#unwitnessedProbes < MAX_PROBES_WITHOUT_WITNESS.no)
       this.state = { ...this.state, unansweredMs };
-    else if (this.#sentSinceReply >= MIN_MISSES && (this.#unicastsLeft === 0 || !isWitnessed))
+    else if (this.#sentSinceReply >= MIN_MISSES_FOR_UNREACHABLE && (this.#unicastsLeft === 0 || !isWitnessed))
       this.state = { ...UNKNOWN, unansweredMs };
   }
 }

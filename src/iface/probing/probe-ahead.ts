@@ -1,7 +1,7 @@
 import type { Ip } from '../../lib/ip.ts';
 import { earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import type { NicSelection } from '../host/nic-selection.ts';
-import type { Candidate, IfIndex, ProbeResult } from '../types.ts';
+import type { IfIndex, ProbeCandidate, ProbeResult } from '../types.ts';
 import { FAST_TIMING, type ProbeTiming, type Probing, SLOW_TIMING } from './probing.ts';
 
 /** Returns the probe timing for an address that a Service is waiting for. */
@@ -15,12 +15,12 @@ export class ProbeAhead {
   readonly #probing: Probing;
   readonly #selectNic: (ip: Ip) => NicSelection;
   readonly #timingFor: TimingFor;
-  #candidates: ReadonlyMap<Ip, Candidate['urgency']> = new Map();
+  #candidates: ReadonlyMap<Ip, ProbeCandidate['urgency']> = new Map();
   /** Addresses that became the next in their pool because a Service got the preceding one. Another Service may follow at once. */
-  readonly #promoted = new Set<Ip>();
+  readonly #newlyNextIps = new Set<Ip>();
   #dueAt: Instant = NEVER;
   /** True if low-priority probes of free IPs are due, but must wait until no other address is being probed. */
-  #isWaiting = false;
+  #isWaitingForIdle = false;
 
   constructor(
     probing: Probing,
@@ -32,14 +32,15 @@ export class ProbeAhead {
     this.#timingFor = timingFor;
   }
 
-  replace(candidates: readonly Candidate[]): void {
+  replace(candidates: readonly ProbeCandidate[]): void {
     const previous = this.#candidates;
     this.#candidates = new Map(candidates.map(({ ip, urgency }) => [ip, urgency]));
-    for (const ip of this.#promoted) if (this.#candidates.get(ip) !== 'next') this.#promoted.delete(ip);
+    for (const ip of this.#newlyNextIps)
+      if (this.#candidates.get(ip) !== 'next') this.#newlyNextIps.delete(ip);
     for (const { ip, urgency } of candidates)
-      if (urgency === 'next' && previous.get(ip) === 'later') this.#promoted.add(ip);
+      if (urgency === 'next' && previous.get(ip) === 'later') this.#newlyNextIps.add(ip);
     // IPs that left the list now belong to Services. Discard members' earlier replies, which would be stale once an IP is free again.
-    for (const ip of previous.keys()) if (!this.#candidates.has(ip)) this.#probing.forgetRelease(ip);
+    for (const ip of previous.keys()) if (!this.#candidates.has(ip)) this.#probing.forgetMemberReply(ip);
     this.#dueAt = instant(0);
   }
 
@@ -52,7 +53,7 @@ export class ProbeAhead {
 
   /** Discards cached probe replies from members that have since released these IPs. Returns whether there were any. */
   onReleased(ips: readonly Ip[], now: Instant): boolean {
-    const answered = ips.filter((ip) => this.#probing.forgetRelease(ip));
+    const answered = ips.filter((ip) => this.#probing.forgetMemberReply(ip));
     if (answered.length > 0) this.schedule(now);
     return answered.length > 0;
   }
@@ -72,7 +73,7 @@ export class ProbeAhead {
     const addressesToProbe = new Set(this.#candidates.keys());
     for (const [ip] of this.#probing.conflicts()) addressesToProbe.add(ip);
     this.#dueAt = NEVER;
-    this.#isWaiting = false;
+    this.#isWaitingForIdle = false;
     for (const ip of addressesToProbe) {
       const selection = isAcquiring(ip) ? undefined : this.#selectNic(ip);
       if (selection?.kind !== 'nic') continue;
@@ -86,15 +87,15 @@ export class ProbeAhead {
     const result = this.#probing.resultOf(ip, now);
     const isDue = this.#probing.isDue(ip, now);
     const isWaitedFor = this.#candidates.get(ip) === 'now';
-    const isUrgent = isWaitedFor || this.#promoted.has(ip);
+    const isUrgent = isWaitedFor || this.#newlyNextIps.has(ip);
     if (isUrgent && (result === undefined || (result.kind === 'answered' && isDue))) {
       const timing = this.#timingFor(ip, ifIndex, now);
       const wasInUse = result !== undefined || timing !== FAST_TIMING;
       this.#probing.request(ip, ifIndex, now, isWaitedFor ? timing : SLOW_TIMING, wasInUse ? 'all' : 'first');
-    } else if (isDue && !this.#probing.requestBackground(ip, ifIndex, now)) this.#isWaiting = true;
+    } else if (isDue && !this.#probing.requestBackground(ip, ifIndex, now)) this.#isWaitingForIdle = true;
   }
 
   deadline(): Instant {
-    return this.#isWaiting && !this.#probing.isBusy ? instant(0) : this.#dueAt;
+    return this.#isWaitingForIdle && !this.#probing.isBusy ? instant(0) : this.#dueAt;
   }
 }

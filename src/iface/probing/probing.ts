@@ -61,7 +61,7 @@ const CONFIRM_AFTER_MS = 100;
 /** How long lbd accepts a reply to a confirmation probe: the one extra probe that it sends when a Service gets an IP. */
 const CONFIRMATION_WINDOW_MS = 1_000;
 /** If the rate limit made lbd skip probes for an IP, one more probe follows after this delay (PROBE_MIN of RFC 5227). */
-const CONFIRM_SKIPPED_MS = 1_000;
+const CONFIRM_AFTER_SKIP_MS = 1_000;
 /** The most newly allocated IPs that may wait for their extra (confirmation) probe. Further IPs get none. */
 const MAX_CONFIRMATIONS = 64;
 /** The time within which a machine usually answers an ARP or NDP probe. */
@@ -82,14 +82,14 @@ export function probeBudget(): TokenBucket {
 type CachedResult = ProbeResult & { readonly ifIndex: IfIndex };
 
 /** Which of an IP's three probes bypass the switch port's ARP rate limit. At the limit, `first` skips the rest; `none` delays all. */
-export type Urgency = 'all' | 'first' | 'none';
+export type ProbeUrgency = 'all' | 'first' | 'none';
 
 type ProbeSeries = {
   readonly ifIndex: IfIndex;
   timing: ProbeTiming;
   /** The number of probes sent or skipped so far. */
   sentCount: number;
-  urgency: Urgency;
+  urgency: ProbeUrgency;
   /** True once at least one probe has actually been sent. */
   hasProbed: boolean;
   hasSkipped: boolean;
@@ -118,17 +118,17 @@ export class Probing {
   /** When lbd sent the extra probe that confirms an IP as free, oldest first. Entries expire after `CONFIRMATION_WINDOW_MS`. */
   readonly #sentConfirmations = new Map<Ip, Instant>();
   /** IPs that seemed free, but for which a machine outside the cluster answered the confirmation probe. */
-  readonly #refuted = new Set<Ip>();
-  readonly #budget: TokenBucket;
+  readonly #foundInUse = new Set<Ip>();
+  readonly #probeBudget: TokenBucket;
   readonly #rateLimiter: FrameRateLimiter;
 
   constructor(budget = probeBudget(), rateLimiter = new FrameRateLimiter()) {
-    this.#budget = budget;
+    this.#probeBudget = budget;
     this.#rateLimiter = rateLimiter;
   }
 
   /** Starts a probe series for `ip`, or speeds up the one in progress. */
-  request(ip: Ip, ifIndex: IfIndex, now: Instant, timing = SLOW_TIMING, urgency: Urgency = 'all'): void {
+  request(ip: Ip, ifIndex: IfIndex, now: Instant, timing = SLOW_TIMING, urgency: ProbeUrgency = 'all'): void {
     const series = this.#series.get(ip);
     if (urgency === 'first' && timing === FAST_TIMING && series?.timing !== FAST_TIMING)
       this.#rateLimiter.reserveForService(ifIndex, ip, now);
@@ -150,11 +150,11 @@ export class Probing {
     if (result?.kind !== 'silent' || now < after(result.at, CONFIRM_AFTER_MS)) return;
     if (this.#sentConfirmations.has(ip) || this.isProbing(ip)) return;
     // During a burst of new Services, delay this probe until a second after the IP's last one, to stay within the ARP rate limit.
-    const isReserved = this.#rateLimiter.isReserved(ifIndex, ip, now);
+    const isReserved = this.#rateLimiter.isReservedForBurst(ifIndex, ip, now);
     this.#queueConfirmation(
       ip,
       ifIndex,
-      isReserved ? latest(now, after(result.at, CONFIRM_SKIPPED_MS)) : now,
+      isReserved ? latest(now, after(result.at, CONFIRM_AFTER_SKIP_MS)) : now,
     );
   }
 
@@ -169,18 +169,18 @@ export class Probing {
   }
 
   /** Handles a reply for `ip` from outside the cluster. Returns true if it answers the probe that was to confirm `ip` as free. */
-  refute(ip: Ip): boolean {
-    if (this.#sentConfirmations.has(ip)) this.#refuted.add(ip);
-    return this.#refuted.has(ip);
+  recordConfirmationReply(ip: Ip): boolean {
+    if (this.#sentConfirmations.has(ip)) this.#foundInUse.add(ip);
+    return this.#foundInUse.has(ip);
   }
 
   /** Whether a machine outside the cluster has just answered the probe that was to confirm `ip` as free. */
-  isRefuted(ip: Ip): boolean {
-    return this.#refuted.has(ip);
+  isFoundInUse(ip: Ip): boolean {
+    return this.#foundInUse.has(ip);
   }
 
   /** When a new VIP may be announced: once a reply to its last probe would have been read. `now` if no such probe was sent. */
-  confirmedAt(ip: Ip, now: Instant): Instant {
+  mayAnnounceAt(ip: Ip, now: Instant): Instant {
     const sentAt = this.#sentConfirmations.get(ip);
     return sentAt === undefined ? now : latest(after(now, 1), after(sentAt, TYPICAL_REPLY_MS));
   }
@@ -266,7 +266,7 @@ export class Probing {
     for (const [ip, sentAt] of this.#sentConfirmations) {
       if (now < after(sentAt, CONFIRMATION_WINDOW_MS)) break;
       this.#sentConfirmations.delete(ip);
-      this.#refuted.delete(ip);
+      this.#foundInUse.delete(ip);
     }
     const frames: ProbeFrame[] = [];
     for (const [ip, { ifIndex, at }] of this.#queuedConfirmations) {
@@ -285,7 +285,7 @@ export class Probing {
   }
 
   /** Discards "no reply" results and restarts running probes for the IPs in scope, because this host may have been isolated. */
-  invalidateSilence(isInScope: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
+  discardNoReplyResults(isInScope: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
     for (const [ip, { ifIndex, sentCount }] of this.#series) {
       const isAtStart = sentCount === 0 && this.#nextProbes.get(ip) <= now;
       if (!isAtStart && isInScope(ifIndex, ip)) this.restart(ip, now);
@@ -317,7 +317,7 @@ export class Probing {
   }
 
   /** Records that the machine with `mac` uses `ip`, but only if `ip` is being probed or has a cached result. Returns true if so. */
-  onClaim(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
+  onWireClaim(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
     const tracked = this.#series.get(ip) ?? this.#results.get(ip);
     if (tracked === undefined) return false;
     this.recordReply(ip, tracked.ifIndex, mac, now, retryMs);
@@ -340,7 +340,7 @@ export class Probing {
   }
 
   /** Discards the cached reply for `ip` if it came from a member that is releasing the address. Returns whether it did. */
-  forgetRelease(ip: Ip): boolean {
+  forgetMemberReply(ip: Ip): boolean {
     const result = this.#results.get(ip);
     if (result?.kind !== 'answered' || result.releasingSince === undefined) return false;
     this.forget(ip);
@@ -367,7 +367,7 @@ export class Probing {
         this.#nextProbes.set(ip, this.#rateLimiter.readyAt('background', ifIndex, ip));
         continue;
       }
-      if (this.#budget.take(1, now) === 0) break;
+      if (this.#probeBudget.take(1, now) === 0) break;
       if (this.#admitProbe(ip, series, now)) {
         frames.push({ ifIndex, ip });
         series.hasProbed = true;
@@ -388,7 +388,8 @@ export class Probing {
     if (urgency === 'none') return true;
     if (urgency === 'first' && hasProbed && !this.#rateLimiter.isSuspended(ifIndex, ip, now))
       return (
-        !this.#rateLimiter.isReserved(ifIndex, ip, now) && this.#rateLimiter.take('newVip', ifIndex, ip, now)
+        !this.#rateLimiter.isReservedForBurst(ifIndex, ip, now) &&
+        this.#rateLimiter.take('newVip', ifIndex, ip, now)
       );
     this.#rateLimiter.recordUrgent(ifIndex, ip, now);
     return true;
@@ -400,7 +401,7 @@ export class Probing {
       confirmAt = earliest(confirmAt, latest(at, this.#rateLimiter.readyAt('confirm', ifIndex, ip)));
     return earliest(
       this.#listenEnds.first(),
-      latest(this.#nextProbes.first(), this.#budget.readyAt(1)),
+      latest(this.#nextProbes.first(), this.#probeBudget.readyAt(1)),
       confirmAt,
     );
   }
@@ -426,7 +427,7 @@ export class Probing {
       this.#stopSeries(ip);
       if (series === undefined) continue;
       this.#cacheResult(ip, { kind: 'silent', at: now, ifIndex: series.ifIndex });
-      if (series.hasSkipped) this.#queueConfirmation(ip, series.ifIndex, after(now, CONFIRM_SKIPPED_MS));
+      if (series.hasSkipped) this.#queueConfirmation(ip, series.ifIndex, after(now, CONFIRM_AFTER_SKIP_MS));
       concluded.push(ip);
     }
     return { presumedFree, concluded };

@@ -29,8 +29,8 @@ const MIN_EXPEDITED_GAP_MS = 250;
  * How many probes per second for just-failed hosts may exceed the switch port's ARP rate limit, which a failover exhausts.
  * Enough for two hosts that fail together.
  */
-const URGENT_PER_SECOND = 2;
-const URGENT_BURST = 10;
+const URGENT_PROBES_PER_S = 2;
+const URGENT_PROBE_BURST = 10;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 
 /** A machine's address, with its MAC if that is known. */
@@ -64,7 +64,7 @@ export type ReachabilityOptions = {
 };
 
 /** The proof that this host's own link works, for one NIC and family: replies from witnesses, which are other machines on the link. */
-type Path = {
+type LinkWitnessState = {
   readonly ifIndex: IfIndex;
   /** When any machine last replied to a unicast probe on this NIC. Broadcasts do not count, because a switch may answer them itself. */
   witnessedAt: Instant;
@@ -75,7 +75,7 @@ type Path = {
 };
 
 /** An address that lbd probes for reachability. `path` is the NIC and address family of its last probe. */
-type WatchedTarget = { target: Target; readonly check: PathCheck; path?: Path | undefined };
+type WatchedTarget = { target: Target; readonly check: PathCheck; path?: LinkWitnessState | undefined };
 
 export class Reachability {
   readonly #options: ReachabilityOptions;
@@ -83,8 +83,8 @@ export class Reachability {
   readonly #watchers = new Map<string, readonly Target[]>();
   readonly #watched = new Map<Ip, WatchedTarget>();
   /** Whether other machines reply on each NIC, by NIC and address family. Bounded by the NICs that lbd has used. */
-  readonly #paths = new Map<string, Path>();
-  readonly #urgentBudget = new TokenBucket(URGENT_PER_SECOND, URGENT_BURST);
+  readonly #paths = new Map<string, LinkWitnessState>();
+  readonly #urgentBudget = new TokenBucket(URGENT_PROBES_PER_S, URGENT_PROBE_BURST);
   readonly #changedIps = new Set<Ip>();
 
   constructor(options: ReachabilityOptions) {
@@ -130,7 +130,7 @@ export class Reachability {
   }
 
   /** Handles a received ARP or NDP frame. Returns true if a watched address recovered, or if its next probe is now due earlier. */
-  onClaim(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
+  onWireClaim(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
     const { ip, mac, kind } = claim;
     const isReply = claim.isReply && !claim.isUnsolicited;
     const path = kind === 'has' && this.#watched.size > 0 && this.#paths.get(pathKey(ifIndex, ip));
@@ -207,7 +207,7 @@ export class Reachability {
   }
 
   /** Picks another machine to probe, whose reply shows that this host's link works. Keeps the same machine while it replies. */
-  #nextWitness(target: Target, path: Path, subnet: Prefix, now: Instant): Machine | undefined {
+  #nextWitness(target: Target, path: LinkWitnessState, subnet: Prefix, now: Instant): Machine | undefined {
     if (now < after(path.witnessProbedAt, REPLY_TIMEOUT_MS)) return undefined;
     const { witnesses, macOf, rateLimiter } = this.#options;
     const allWitnesses = [...witnesses(path.ifIndex, subnet), ...(target.witnesses ?? [])];
@@ -226,7 +226,7 @@ export class Reachability {
     );
   }
 
-  #pathOf(ifIndex: IfIndex, ip: Ip): Path {
+  #pathOf(ifIndex: IfIndex, ip: Ip): LinkWitnessState {
     const key = pathKey(ifIndex, ip);
     const initial = {
       witnessedAt: LONG_AGO,

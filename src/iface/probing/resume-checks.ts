@@ -18,26 +18,26 @@ import { formatPrefix, type Ip, type Prefix, prefixContains } from '../../lib/ip
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex } from '../types.ts';
-import { FAILOVER_PROBE_INTERVAL_MS, FAILOVER_PROBES } from './failover-probe-group.ts';
-import { SAMPLES } from './failover-probes.ts';
+import { FAILOVER_PROBE_COUNT, FAILOVER_PROBE_INTERVAL_MS } from './failover-probe-group.ts';
+import { SAMPLE_COUNT } from './failover-probes.ts';
 import type { ProbeFrame } from './probing.ts';
 
 /** How long lbd probes its held VIPs after a stall or isolation before it renews them, if no machine replies. */
-export const RESUME_CHECK_MS = FAILOVER_PROBES * FAILOVER_PROBE_INTERVAL_MS;
+export const RESUME_CHECK_MS = FAILOVER_PROBE_COUNT * FAILOVER_PROBE_INTERVAL_MS;
 /** How long renewals wait when another member also answers for a held VIP, so that the election can decide which host keeps it. */
-export const COMPARE_MS = 200;
+export const ELECTION_WAIT_MS = 200;
 export const MAX_INTERRUPTIONS = 3;
 const SHORT_CHECK_MS = 5;
 const UNSENT_RETRY_MS = 50;
 const UNSENT_RETRIES = 5;
 
 /** One subnet of one NIC. An undefined field matches all subnets, or all NICs. */
-export type Scope = { readonly ifIndex: IfIndex | undefined; readonly subnet?: Prefix | undefined };
+export type RenewalScope = { readonly ifIndex: IfIndex | undefined; readonly subnet?: Prefix | undefined };
 
 type HeldVip = { readonly ip: Ip; readonly ifIndex: IfIndex };
 
-type Check = {
-  readonly scope: Scope;
+type ResumeCheck = {
+  readonly scope: RenewalScope;
   /** When the check began. VIPs that were acquired later need not wait for it. */
   readonly startedAt: Instant;
   readonly held: readonly HeldVip[];
@@ -49,29 +49,29 @@ type Check = {
   nextAt: Instant;
   unsentCount: number;
   /** The held VIPs still to be probed. Set only after another member has answered for one of the sampled VIPs. */
-  remaining: HeldVip[] | undefined;
+  unprobedVips: HeldVip[] | undefined;
 };
 
 export type ResumeCheckOutput = {
   readonly frames: readonly ProbeFrame[];
-  readonly endedScopes: readonly Scope[];
+  readonly endedScopes: readonly RenewalScope[];
 };
 
 const NO_OUTPUT: ResumeCheckOutput = { frames: [], endedScopes: [] };
 
 export class ResumeChecks {
-  readonly #budget: TokenBucket;
-  readonly #checks = new Map<string, Check>();
+  readonly #probeBudget: TokenBucket;
+  readonly #checks = new Map<string, ResumeCheck>();
   /** How many checks in a row were aborted by another stall or isolation, by NIC and subnet. */
   readonly #interruptionCounts = new Map<string, number>();
   #sampleOffset = 0;
 
   constructor(budget: TokenBucket) {
-    this.#budget = budget;
+    this.#probeBudget = budget;
   }
 
   /** Starts probing a sample of the `held` VIPs after a stall or isolation. lbd renews none of them until this check has ended. */
-  begin(scope: Scope, held: readonly HeldVip[], now: Instant): void {
+  begin(scope: RenewalScope, held: readonly HeldVip[], now: Instant): void {
     const key = scopeKey(scope);
     if (held.length === 0) {
       this.#interruptionCounts.delete(key);
@@ -85,15 +85,15 @@ export class ResumeChecks {
       held,
       samples: pickSamples(held, this.#sampleOffset),
       intervalMs: isShort ? SHORT_CHECK_MS : FAILOVER_PROBE_INTERVAL_MS,
-      roundsLeft: isShort ? 1 : FAILOVER_PROBES,
+      roundsLeft: isShort ? 1 : FAILOVER_PROBE_COUNT,
       nextAt: now,
       unsentCount: 0,
-      remaining: undefined,
+      unprobedVips: undefined,
     });
   }
 
   /** Aborts the checks on the NIC or subnet in `scope`, because this host has stalled or become isolated again. */
-  interrupt(scope: Scope): void {
+  interrupt(scope: RenewalScope): void {
     const keys = scope.ifIndex === undefined ? [...this.#checks.keys()] : [scopeKey(scope)];
     for (const key of keys)
       if (this.#checks.delete(key))
@@ -101,25 +101,25 @@ export class ResumeChecks {
   }
 
   /** Whether renewing a VIP, held since `since`, must wait for the probes that follow a stall or isolation. */
-  covers(ifIndex: IfIndex, ip: Ip, since: Instant): boolean {
+  blocksRenewal(ifIndex: IfIndex, ip: Ip, since: Instant): boolean {
     for (const { scope, startedAt } of this.#checks.values())
       if (since < startedAt && isInScope(scope, ifIndex, ip)) return true;
     return false;
   }
 
   /** Handles another member that answers for a held VIP: lbd then probes all VIPs on that NIC or subnet, not just a sample. */
-  onMemberClaim(ifIndex: IfIndex, ip: Ip, now: Instant): void {
+  onMemberConflict(ifIndex: IfIndex, ip: Ip, now: Instant): void {
     for (const check of this.#checks.values()) {
-      if (check.remaining !== undefined || !isInScope(check.scope, ifIndex, ip)) continue;
-      check.remaining = check.held.filter((held) => !check.samples.includes(held));
-      check.nextAt = after(now, COMPARE_MS);
+      if (check.unprobedVips !== undefined || !isInScope(check.scope, ifIndex, ip)) continue;
+      check.unprobedVips = check.held.filter((held) => !check.samples.includes(held));
+      check.nextAt = after(now, ELECTION_WAIT_MS);
     }
   }
 
   /** Repeats the probes that the NIC failed to send, because the lack of a reply to them proves nothing. */
   onUnsent(ips: readonly Ip[], now: Instant): void {
     for (const check of this.#checks.values()) {
-      if (check.remaining !== undefined || check.unsentCount >= UNSENT_RETRIES) continue;
+      if (check.unprobedVips !== undefined || check.unsentCount >= UNSENT_RETRIES) continue;
       if (!check.samples.some(({ ip }) => ips.includes(ip))) continue;
       check.unsentCount += 1;
       check.roundsLeft += 1;
@@ -131,12 +131,12 @@ export class ResumeChecks {
   advance(now: Instant): ResumeCheckOutput {
     if (this.#checks.size === 0) return NO_OUTPUT;
     const frames: ProbeFrame[] = [];
-    const endedScopes: Scope[] = [];
+    const endedScopes: RenewalScope[] = [];
     for (const [key, check] of this.#checks) {
       const probed =
-        check.remaining === undefined ? this.#probeSamples(check, now) : this.#probeRemaining(check, now);
+        check.unprobedVips === undefined ? this.#probeSamples(check, now) : this.#probeRemaining(check, now);
       for (const { ip, ifIndex } of probed) frames.push({ ip, ifIndex });
-      if (check.roundsLeft > 0 || now < check.nextAt || (check.remaining?.length ?? 0) > 0) continue;
+      if (check.roundsLeft > 0 || now < check.nextAt || (check.unprobedVips?.length ?? 0) > 0) continue;
       this.#checks.delete(key);
       this.#interruptionCounts.delete(key);
       endedScopes.push(check.scope);
@@ -147,34 +147,36 @@ export class ResumeChecks {
   deadline(): Instant {
     let earliestAt: Instant = NEVER;
     for (const check of this.#checks.values()) {
-      if (check.remaining !== undefined && check.remaining.length > 0) return this.#budget.readyAt(1);
+      if (check.unprobedVips !== undefined && check.unprobedVips.length > 0)
+        return this.#probeBudget.readyAt(1);
       earliestAt = earliest(earliestAt, check.nextAt);
     }
-    return latest(earliestAt, this.#budget.readyAt(SAMPLES));
+    return latest(earliestAt, this.#probeBudget.readyAt(SAMPLE_COUNT));
   }
 
-  #probeSamples(check: Check, now: Instant): readonly HeldVip[] {
+  #probeSamples(check: ResumeCheck, now: Instant): readonly HeldVip[] {
     const { samples, intervalMs } = check;
-    if (check.roundsLeft === 0 || now < check.nextAt || !this.#budget.takeAll(samples.length, now)) return [];
+    if (check.roundsLeft === 0 || now < check.nextAt || !this.#probeBudget.takeAll(samples.length, now))
+      return [];
     check.roundsLeft -= 1;
     check.nextAt = after(now, intervalMs);
     return samples;
   }
 
-  #probeRemaining(check: Check, now: Instant): readonly HeldVip[] {
+  #probeRemaining(check: ResumeCheck, now: Instant): readonly HeldVip[] {
     check.roundsLeft = 0;
-    const { remaining = [], nextAt } = check;
-    const probed = remaining.splice(0, this.#budget.take(remaining.length, now));
+    const { unprobedVips = [], nextAt } = check;
+    const probed = unprobedVips.splice(0, this.#probeBudget.take(unprobedVips.length, now));
     if (probed.length > 0) check.nextAt = latest(nextAt, after(now, FAILOVER_PROBE_INTERVAL_MS));
     return probed;
   }
 }
 
-export function scopeKey({ ifIndex, subnet }: Scope): string {
+export function scopeKey({ ifIndex, subnet }: RenewalScope): string {
   return `${ifIndex ?? ''} ${subnet === undefined ? '' : formatPrefix(subnet)}`;
 }
 
-export function isInScope({ ifIndex, subnet }: Scope, nicIndex: IfIndex, ip: Ip): boolean {
+export function isInScope({ ifIndex, subnet }: RenewalScope, nicIndex: IfIndex, ip: Ip): boolean {
   return (
     (ifIndex === undefined || ifIndex === nicIndex) && (subnet === undefined || prefixContains(subnet, ip))
   );
@@ -182,7 +184,7 @@ export function isInScope({ ifIndex, subnet }: Scope, nicIndex: IfIndex, ip: Ip)
 
 /** Picks up to `SAMPLES` VIPs, as far apart in the list as possible. */
 function pickSamples(held: readonly HeldVip[], offset: number): readonly HeldVip[] {
-  const count = Math.min(SAMPLES, held.length);
+  const count = Math.min(SAMPLE_COUNT, held.length);
   return Array.from({ length: count }, (_, index) =>
     held.at((offset + Math.floor((index * held.length) / count)) % held.length),
   ).filter((each) => each !== undefined);

@@ -18,33 +18,33 @@ import { IFA_F_NOPREFIXROUTE, IFA_F_SECONDARY, RT_SCOPE_HOST } from '../netlink/
 import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
 
 /** The link-local address to which /32 VIPs are secondary. Hosts never assign themselves this part of 169.254/16 (RFC 3927 2.1). */
-export const ANCHOR = '169.254.255.108' as Ip;
+export const ANCHOR_IP = '169.254.255.108' as Ip;
 
 /** The anchor address lives this many times as long as its VIPs. If it expired first, the kernel would promote a VIP to primary. */
 const ANCHOR_LIFETIME_FACTOR = 2;
 
 type AddressWithPrefix = Pick<KernelAddress, 'ip' | 'prefixLength'>;
 
-/** The peer address to give a layer 2 VIP: `ANCHOR` for an IPv4 /32, which makes the VIP secondary to it. Other VIPs need none. */
+/** The peer address to give a layer 2 VIP: `ANCHOR_IP` for an IPv4 /32, which makes the VIP secondary to it. Other VIPs need none. */
 export function peerOf({ ip, prefixLength }: AddressWithPrefix): Ip | undefined {
-  return isV4HostPrefix({ ip, prefixLength }) ? ANCHOR : undefined;
+  return isV4HostPrefix({ ip, prefixLength }) ? ANCHOR_IP : undefined;
 }
 
-/** Whether an address has the peer address that lbd gives to layer 2 VIPs. False for `ANCHOR` itself and for lbd 0.1.0's /32 VIPs. */
+/** Whether an address has the peer address that lbd gives to layer 2 VIPs. False for `ANCHOR_IP` itself and for lbd 0.1.0's /32 VIPs. */
 export function hasExpectedPeer(address: KernelAddress): boolean {
   return address.peer === peerOf(address);
 }
 
 export function isAnchor({ ip }: KernelAddress): boolean {
-  return ip === ANCHOR;
+  return ip === ANCHOR_IP;
 }
 
-/** Whether a /32 VIP became primary because another program removed `ANCHOR`. lbd re-adds such VIPs until `ANCHOR` is primary again. */
+/** Whether a /32 VIP became primary because another program removed `ANCHOR_IP`. lbd re-adds such VIPs until `ANCHOR_IP` is primary again. */
 export function hasLostAnchor(address: KernelAddress): boolean {
   return isV4HostPrefix(address) && (address.flags & IFA_F_SECONDARY) === 0;
 }
 
-/** The requests that add or renew `ANCHOR` on each NIC where `operations` add or renew a /32 VIP. Send them before the VIPs. */
+/** The requests that add or renew `ANCHOR_IP` on each NIC where `operations` add or renew a /32 VIP. Send them before the VIPs. */
 export function anchorsFor(operations: readonly VipRequest[]): readonly AddressRequest[] {
   const lifetimesMs = new Map<IfIndex, number>();
   for (const operation of operations) {
@@ -53,11 +53,11 @@ export function anchorsFor(operations: readonly VipRequest[]): readonly AddressR
     lifetimesMs.set(operation.ifIndex, Math.max(lifetimeMs, lifetimesMs.get(operation.ifIndex) ?? 0));
   }
   return [...lifetimesMs].map(([ifIndex, lifetimeMs]) =>
-    anchorOn(ifIndex, Math.ceil((ANCHOR_LIFETIME_FACTOR * lifetimeMs) / 1000)),
+    anchorRequest(ifIndex, Math.ceil((ANCHOR_LIFETIME_FACTOR * lifetimeMs) / 1000)),
   );
 }
 
-/** The requests that remove `ANCHOR` from NICs whose last /32 VIP `operations` remove. `addresses` is the kernel's full list. */
+/** The requests that remove `ANCHOR_IP` from NICs whose last /32 VIP `operations` remove. `addresses` is the kernel's full list. */
 export function unusedAnchorRemovals(
   operations: readonly VipRequest[],
   addresses: Iterable<KernelAddress>,
@@ -67,11 +67,13 @@ export function unusedAnchorRemovals(
   const unusedNics = new Set(removed.map(({ ifIndex }) => ifIndex));
   const removedKeys = new Set(removed.map(({ ifIndex, ip }) => `${ifIndex} ${ip}`));
   for (const { ifIndex, ip, peer } of addresses) {
-    if (peer === ANCHOR && unusedNics.has(ifIndex) && !removedKeys.has(`${ifIndex} ${ip}`))
+    if (peer === ANCHOR_IP && unusedNics.has(ifIndex) && !removedKeys.has(`${ifIndex} ${ip}`))
       unusedNics.delete(ifIndex);
     if (unusedNics.size === 0) return [];
   }
-  return [...unusedNics].map((ifIndex) => toRemoval({ ifIndex, ip: ANCHOR, prefixLength: FAMILY_BITS.v4 }));
+  return [...unusedNics].map((ifIndex) =>
+    toRemoval({ ifIndex, ip: ANCHOR_IP, prefixLength: FAMILY_BITS.v4 }),
+  );
 }
 
 /** Migrating lbd 0.1.0's VIPs must finish within this time after reading them, so that it cannot extend their lifetimes. */
@@ -89,14 +91,14 @@ export function migrateToAnchor(addresses: readonly KernelAddress[]): readonly A
     // Subtract a second, because the kernel rounds the remaining lifetime up, and the time that the migration may take.
     const remainingS = validSeconds - 1 - MIGRATE_WITHIN_S;
     if (remainingS < 1) return [];
-    anchors.set(ifIndex, anchorOn(ifIndex, ANCHOR_LIFETIME_FACTOR * validSeconds));
+    anchors.set(ifIndex, anchorRequest(ifIndex, ANCHOR_LIFETIME_FACTOR * validSeconds));
     return [
       {
         kind: 'add',
         ifIndex,
         ip,
         prefixLength,
-        peer: ANCHOR,
+        peer: ANCHOR_IP,
         scope: RT_SCOPE_HOST,
         flags: IFA_F_NOPREFIXROUTE,
         protocol: LBD_PROTOCOL,
@@ -118,11 +120,11 @@ export function toRemoval({
   return { kind: 'delete', ifIndex, ip, prefixLength, ...(peer === undefined ? {} : { peer }) };
 }
 
-export function anchorOn(ifIndex: IfIndex, validSeconds: number): AddressRequest {
+export function anchorRequest(ifIndex: IfIndex, validSeconds: number): AddressRequest {
   return {
     kind: 'replace',
     ifIndex,
-    ip: ANCHOR,
+    ip: ANCHOR_IP,
     prefixLength: FAMILY_BITS.v4,
     scope: RT_SCOPE_HOST,
     flags: IFA_F_NOPREFIXROUTE,

@@ -1,8 +1,8 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import type { Target } from '../layer2/layer2-types.ts';
+import type { NicAndPrefix } from '../layer2/layer2-types.ts';
 
-export type KernelVip = Target & {
+export type KernelVip = NicAndPrefix & {
   readonly ip: Ip;
   /** When the kernel removes the address; `NEVER` if it is permanent. */
   readonly validUntil: Instant;
@@ -16,7 +16,7 @@ export type KernelVip = Target & {
 export class KernelAddresses {
   readonly #byIp = new Map<Ip, readonly KernelVip[]>();
 
-  get(ip: Ip, target: Target): KernelVip | undefined {
+  get(ip: Ip, target: NicAndPrefix): KernelVip | undefined {
     return this.ofIp(ip).find((address) => isSameTarget(address, target));
   }
 
@@ -34,7 +34,7 @@ export class KernelAddresses {
   }
 
   /** Returns whether the address existed. */
-  delete(ip: Ip, target: Target): boolean {
+  delete(ip: Ip, target: NicAndPrefix): boolean {
     const addresses = this.ofIp(ip);
     const others = addresses.filter((address) => !isSameTarget(address, target));
     if (others.length === 0) this.#byIp.delete(ip);
@@ -43,6 +43,6 @@ export class KernelAddresses {
   }
 }
 
-export function isSameTarget(left: Target, right: Target): boolean {
+export function isSameTarget(left: NicAndPrefix, right: NicAndPrefix): boolean {
   return left.ifIndex === right.ifIndex && left.prefixLength === right.prefixLength;
 }

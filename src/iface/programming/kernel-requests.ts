@@ -1,7 +1,7 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
-import type { Effect, Target, VipRequest } from '../layer2/layer2-types.ts';
+import type { Effect, NicAndPrefix, VipRequest } from '../layer2/layer2-types.ts';
 import type { KernelAddress } from '../types.ts';
 import { isAltered, mustBeReadded } from './address-request.ts';
 import { KernelAddresses, type KernelVip } from './kernel-addresses.ts';
@@ -25,10 +25,10 @@ export class KernelRequests {
   /** Addresses that the kernel refused to remove, each with its retry time. */
   readonly #failedRemovals = new Map<AddressKey, FailedRemoval>();
   #removals: VipRequest[] = [];
-  #creations: VipRequest[] = [];
+  #addsAndRenewals: VipRequest[] = [];
   #deadline: Instant = NEVER;
 
-  get(ip: Ip, target: Target): KernelVip | undefined {
+  get(ip: Ip, target: NicAndPrefix): KernelVip | undefined {
     return this.#present.get(ip, target);
   }
 
@@ -71,19 +71,19 @@ export class KernelRequests {
     });
   }
 
-  #isBeingRemoved(address: Target & { readonly ip: Ip }): boolean {
+  #isBeingRemoved(address: NicAndPrefix & { readonly ip: Ip }): boolean {
     return this.#pendingRemovals.size > 0 && this.#pendingRemovals.has(targetKey(address.ip, address));
   }
 
   /** Records that the kernel no longer has the address. */
-  onRemoved(ip: Ip, target: Target): void {
+  onRemoved(ip: Ip, target: NicAndPrefix): void {
     this.#pendingRemovals.delete(targetKey(ip, target));
     this.#failedRemovals.delete(targetKey(ip, target));
     this.#present.delete(ip, target);
   }
 
   /** Schedules a retry, with exponential backoff, of a removal that the kernel rejected. */
-  onRemovalFailed(ip: Ip, target: Target, now: Instant): void {
+  onRemovalFailed(ip: Ip, target: NicAndPrefix, now: Instant): void {
     const key = targetKey(ip, target);
     const address = this.#pendingRemovals.get(key);
     this.#pendingRemovals.delete(key);
@@ -111,14 +111,14 @@ export class KernelRequests {
   }
 
   /** Queues a request to add or renew a VIP. Only `add` fails if the address exists. The request is not sent after `deadline`. */
-  create(op: 'add' | 'renew', ip: Ip, target: Target, lifetimeMs: number, deadline: Instant): void {
+  create(op: 'add' | 'renew', ip: Ip, target: NicAndPrefix, lifetimeMs: number, deadline: Instant): void {
     const { ifIndex, prefixLength } = target;
-    this.#creations.push({ op, ip, ifIndex, prefixLength, lifetimeMs });
+    this.#addsAndRenewals.push({ op, ip, ifIndex, prefixLength, lifetimeMs });
     this.#deadline = earliest(this.#deadline, deadline);
   }
 
   /** Queues the removal of the address, if the kernel has it. */
-  remove(ip: Ip, target: Target): void {
+  remove(ip: Ip, target: NicAndPrefix): void {
     const address = this.#present.get(ip, target);
     if (address === undefined) return;
     this.#present.delete(ip, target);
@@ -137,17 +137,17 @@ export class KernelRequests {
     if (this.#removals.length > 0) {
       batches.push({ kind: 'program', requests: this.#removals, deadline: undefined });
     }
-    if (this.#creations.length > 0) {
+    if (this.#addsAndRenewals.length > 0) {
       const deadline = this.#deadline === NEVER ? undefined : this.#deadline;
-      batches.push({ kind: 'program', requests: this.#creations, deadline });
+      batches.push({ kind: 'program', requests: this.#addsAndRenewals, deadline });
     }
     this.#removals = [];
-    this.#creations = [];
+    this.#addsAndRenewals = [];
     this.#deadline = NEVER;
     return batches;
   }
 }
 
-function targetKey(ip: Ip, { ifIndex, prefixLength }: Target): AddressKey {
+function targetKey(ip: Ip, { ifIndex, prefixLength }: NicAndPrefix): AddressKey {
   return addressKey({ ip, ifIndex, prefixLength });
 }

@@ -20,7 +20,7 @@ import {
   LBD_PROTOCOL,
   type RouteRequest,
 } from '../types.ts';
-import { anchorOn } from './anchor.ts';
+import { anchorRequest } from './anchor.ts';
 
 export const SOURCE_ROUTES = { table: RT_TABLE_LOCAL, protocol: LBD_PROTOCOL };
 
@@ -30,7 +30,7 @@ const MIN_REMAINING_FRACTION = 0.75;
 /** The request that adds or renews the one address of `lbd-source`. When that expires, the kernel deletes the link's routes. */
 export function keepaliveRequest(link: IfIndex, lifetimeMs: number): AddressRequest {
   const validSeconds = Math.ceil((MIN_REMAINING_FRACTION * lifetimeMs) / 1000);
-  return anchorOn(link, lifetimeMs === 0 ? Number.POSITIVE_INFINITY : validSeconds);
+  return anchorRequest(link, lifetimeMs === 0 ? Number.POSITIVE_INFINITY : validSeconds);
 }
 
 export function sourceRoute(kind: RouteRequest['kind'], link: IfIndex, vip: Ip, source: Ip): RouteRequest {

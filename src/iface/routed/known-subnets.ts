@@ -6,7 +6,7 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  * When a NIC fails or is reconfigured, or a member dies, the subnet's VIPs must not become routed, because they would only appear to
  * be served.
  */
-export const LINGER_MS = 3_600_000;
+export const SUBNET_RETENTION_MS = 3_600_000;
 /** The maximum number of vanished subnets to remember. The one that vanished first is evicted. */
 export const MAX_SUBNETS = 1_000;
 
@@ -70,7 +70,7 @@ export class KnownSubnets {
     for (const [key, { goneAt }] of this.#subnets) {
       if (goneAt === undefined) continue;
       excess -= 1;
-      if (now < after(goneAt, LINGER_MS) && excess < 0) continue;
+      if (now < after(goneAt, SUBNET_RETENTION_MS) && excess < 0) continue;
       this.#subnets.delete(key);
       this.#generation += 1;
     }
@@ -89,7 +89,7 @@ export class KnownSubnets {
   deadline(): Instant {
     let at = NEVER;
     for (const { goneAt } of this.#subnets.values())
-      if (goneAt !== undefined) at = earliest(at, after(goneAt, LINGER_MS));
+      if (goneAt !== undefined) at = earliest(at, after(goneAt, SUBNET_RETENTION_MS));
     return at;
   }
 }

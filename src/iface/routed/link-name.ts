@@ -15,7 +15,7 @@ const CALICO_LINK = /^cali[0-9a-f]{11}$|\.cali(co)?$/;
 export type LinkNameInput = {
   /** The value of `[virtual] interface`, or its default. */
   readonly configuredName: string;
-  readonly isConfigured: boolean;
+  readonly isNameConfigured: boolean;
   readonly links: Iterable<Pick<Link, 'name' | 'kind' | 'mac'>>;
   /** The dummy link's name as saved by an earlier run, possibly before a reboot. */
   readonly savedName: string | undefined;
@@ -28,8 +28,8 @@ export function isCalicoLink({ name }: Pick<Link, 'name'>): boolean {
 
 /** Chooses the name of lbd's dummy link. An earlier name is kept, even across reboots, because routing daemons may refer to it. */
 export function chooseRoutedLinkName(input: LinkNameInput): string {
-  const { configuredName, isConfigured, links, savedName, hasCalico } = input;
-  if (isConfigured) return configuredName;
+  const { configuredName, isNameConfigured, links, savedName, hasCalico } = input;
+  if (isNameConfigured) return configuredName;
   const ownNames = new Set([...links].filter((link) => isRoutedLink(link as Link)).map(({ name }) => name));
   const defaultNames = [configuredName, CALICO_SAFE_NAME];
   const earlierName =
@@ -38,16 +38,16 @@ export function chooseRoutedLinkName(input: LinkNameInput): string {
 }
 
 /** A warning that Calico may take a VIP as the node IP, or that lbd renamed its dummy link to prevent that; otherwise undefined. */
-export function calicoWarning(name: string, isConfigured: boolean, isInUse: boolean): string | undefined {
+export function calicoWarning(name: string, isNameConfigured: boolean, isInUse: boolean): string | undefined {
   const method = 'IP_AUTODETECTION_METHOD=kubernetes-internal-ip in calico-node';
   if (!CALICO_EXCLUDED_NAMES.test(name)) {
-    if (isConfigured && isInUse) return undefined;
+    if (isNameConfigured && isInUse) return undefined;
     return (
       `Calico is on this host and can mistake a VIP on ${name} for the node's address, which breaks pod networking: ` +
       `set [virtual] interface = "${CALICO_SAFE_NAME}", or ${method}`
     );
   }
-  if (isConfigured) return undefined;
+  if (isNameConfigured) return undefined;
   return (
     `Because Calico is on this host, lbd named its interface ${name}: Calico can mistake a VIP on kube-lb0 for the node's address. ` +
     `To keep the name and silence this warning, set [virtual] interface = "${name}"; for kube-lb0, set that and ${method}`

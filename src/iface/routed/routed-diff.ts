@@ -20,7 +20,7 @@ import {
   prefixOf,
 } from '../../lib/ip.ts';
 import { LINK_LOCAL } from '../host/host-subnets.ts';
-import type { AddressKey, Observed } from '../host/observed.ts';
+import type { AddressKey, KernelState } from '../host/observed.ts';
 import {
   IFA_F_NODAD,
   IFA_F_NOPREFIXROUTE,
@@ -56,7 +56,7 @@ export type RoutedInput = {
   readonly isComplete: boolean;
   /** Whether to remove an address that is missing from an incomplete `desired`, because it is a layer 2 VIP or has no Service. */
   readonly isUnwanted: (ip: Ip) => boolean;
-  readonly observed: Observed;
+  readonly observed: KernelState;
   readonly isOurs: (address: KernelAddress) => boolean;
   /** Whether this kernel supports the IFA_PROTO tag on addresses. */
   readonly hasProtocolTags: boolean;
@@ -86,7 +86,7 @@ export function diffRoutedVips(input: RoutedInput): RoutedDiff {
   const ownLinks = [...input.observed.links.values()].filter(isRoutedLink);
   const staleLinks = ownLinks.filter(({ name }) => name !== input.settings.interface);
   const requests: KernelRequest[] = staleLinks.flatMap((other) =>
-    occupantOf(other, input) === undefined ? [{ kind: 'delete-link', ifIndex: other.index }] : [],
+    foreignUseOf(other, input) === undefined ? [{ kind: 'delete-link', ifIndex: other.index }] : [],
   );
   if (link.kind === 'ready') return diffAddresses(link.link, input, requests);
   if (link.kind === 'outdated') requests.push({ kind: 'delete-link', ifIndex: link.link.index });
@@ -103,7 +103,7 @@ export function cleanupRequests(
   input: Omit<RoutedInput, 'desired' | 'isComplete' | 'isUnwanted'>,
 ): readonly KernelRequest[] {
   return [...input.observed.links.values()].filter(isRoutedLink).flatMap((link) => {
-    if (occupantOf(link, input) === undefined) return [{ kind: 'delete-link', ifIndex: link.index }];
+    if (foreignUseOf(link, input) === undefined) return [{ kind: 'delete-link', ifIndex: link.index }];
     const diff = diffAddresses(link, { ...input, ...NOTHING_WANTED }, []);
     return [...diff.requests];
   });
@@ -118,14 +118,14 @@ function findLink(input: RoutedInput): LinkState {
   if (!isRoutedLink(link)) return { kind: 'obstructed', reason: foreignLinkReason(link) };
   const hasRightType = settings.type === 'auto' || settings.type === link.kind;
   if (hasRightType && link.mac === routedLinkMac(settings.routes)) return { kind: 'ready', link };
-  const occupant = occupantOf(link, input);
+  const occupant = foreignUseOf(link, input);
   if (occupant === undefined) return { kind: 'outdated', link };
   const reason = `lbd cannot recreate ${link.name} for the changed [virtual]: ${occupant} is on it and was not added by lbd`;
   return { kind: 'obstructed', reason };
 }
 
 /** Describes an address or port that another program added to lbd's dummy link, which prevents the link's removal. */
-export function occupantOf(
+export function foreignUseOf(
   link: Pick<Link, 'index'>,
   { observed, isOurs }: Pick<RoutedInput, 'observed' | 'isOurs'>,
 ): string | undefined {
@@ -150,11 +150,11 @@ type AddressChanges = {
   readonly repairs: AddressRequest[];
   readonly present: Set<Ip>;
   /** lbd's addresses that are not among the VIPs to serve, but stay because that list may be incomplete. */
-  readonly kept: Ip[];
+  readonly unlistedIps: Ip[];
   /** The prefix routes that the kernel should have for the VIPs that stay, by prefix text, each with a VIP that causes it. */
-  readonly connected: Map<string, VipRoute>;
+  readonly prefixRoutes: Map<string, VipRoute>;
   /** /128 VIPs whose kernel-created host route is missing. */
-  readonly unrouted: VipRoute[];
+  readonly missingHostRoutes: VipRoute[];
 };
 
 function diffAddresses(
@@ -207,36 +207,37 @@ function compareAddresses(link: Link, input: RoutedInput): AddressChanges {
     prefixChanges: [],
     repairs: [],
     present: new Set(),
-    kept: [],
-    connected: new Map(),
-    unrouted: [],
+    unlistedIps: [],
+    prefixRoutes: new Map(),
+    missingHostRoutes: [],
   };
-  const misplaced: KernelAddress[] = [];
+  const wrongLengthVips: KernelAddress[] = [];
   for (const [key, address] of input.observed.addresses) {
     if (address.ifIndex !== link.index) continue;
-    const wanted = desired.get(address.ip);
+    const desiredVip = desired.get(address.ip);
     const isOurs = input.isOurs(address);
-    if (wanted === undefined || !mayStay(wanted)) {
+    if (desiredVip === undefined || !mayStay(desiredVip)) {
       if (!isOurs) continue;
-      if (isComplete || wanted !== undefined || input.isUnwanted(address.ip)) changes.removals.push(address);
-      else changes.kept.push(address.ip);
+      if (isComplete || desiredVip !== undefined || input.isUnwanted(address.ip))
+        changes.removals.push(address);
+      else changes.unlistedIps.push(address.ip);
       continue;
     }
-    const isMisplaced = address.prefixLength !== prefixLengthOf(wanted, settings);
-    if (!isMisplaced && isAsConfigured(address, input)) {
+    const hasWrongLength = address.prefixLength !== prefixLengthOf(desiredVip, settings);
+    if (!hasWrongLength && isAsConfigured(address, input)) {
       changes.present.add(address.ip);
       recordRoute(changes, key, address, input);
-    } else if (wanted.placement !== 'here') {
+    } else if (desiredVip.placement !== 'here') {
       // This host may not be meant to serve the VIP, so do not change its prefix length. Only repair its scope and local route.
       if (!isOurs) continue;
       changes.present.add(address.ip);
       recordRoute(changes, key, address, input);
-      changes.repairs.push(...scopeRepairRequests(address, wanted, settings));
-    } else if (!isMisplaced) changes.repairs.push(...repairRequests(address, wanted, settings));
-    else if (isOurs) misplaced.push(address);
+      changes.repairs.push(...scopeRepairRequests(address, desiredVip, settings));
+    } else if (!hasWrongLength) changes.repairs.push(...repairRequests(address, desiredVip, settings));
+    else if (isOurs) wrongLengthVips.push(address);
   }
   // Remove an address with the wrong prefix length if the VIP also exists with the right one. Otherwise change its length.
-  for (const address of misplaced) {
+  for (const address of wrongLengthVips) {
     const isMoved = changes.present.has(address.ip);
     (isMoved ? changes.removals : changes.prefixChanges).push(address);
   }
@@ -252,8 +253,9 @@ function recordRoute(
 ): void {
   const { ip, prefixLength } = address;
   const vipRoute = () => ({ ip, route: prefixOf(ip, prefixLength) });
-  if (createsPrefixRoute(address)) changes.connected.set(formatPrefix(vipRoute().route), vipRoute());
-  else if (createsHostRoute(address) && !observed.hostRoutes.has(key)) changes.unrouted.push(vipRoute());
+  if (createsPrefixRoute(address)) changes.prefixRoutes.set(formatPrefix(vipRoute().route), vipRoute());
+  else if (createsHostRoute(address) && !observed.hostRoutes.has(key))
+    changes.missingHostRoutes.push(vipRoute());
 }
 
 /** Whether a VIP that is already on the dummy link may stay there. */
@@ -385,14 +387,14 @@ function addressRequest(
 function restoreConnectedRoutes(
   link: Link,
   { observed }: RoutedInput,
-  { connected, unrouted }: AddressChanges,
+  { prefixRoutes, missingHostRoutes }: AddressChanges,
 ): readonly RouteRequest[] {
   if ((link.flags & IFF_UP) === 0) return [];
-  const missing = [...unrouted];
+  const missing = [...missingHostRoutes];
   if (observed.connectedRoutes !== undefined) {
     for (const { ifIndex, destination } of observed.connectedRoutes)
-      if (ifIndex === link.index) connected.delete(formatPrefix(destination));
-    missing.push(...connected.values());
+      if (ifIndex === link.index) prefixRoutes.delete(formatPrefix(destination));
+    missing.push(...prefixRoutes.values());
   }
   return missing.map(({ ip, route }) => ({
     kind: 'add-route',
@@ -409,7 +411,7 @@ function diffRoutes(link: Link, input: RoutedInput, changes: AddressChanges): Ro
   const { settings, desired, observed } = input;
   if (settings.routes === undefined)
     return { requests: restoreConnectedRoutes(link, input, changes), present: new Set() };
-  const { kept } = changes;
+  const { unlistedIps } = changes;
   const wanted = new Map<string, Prefix>();
   for (const { ip, route, placement } of desired.values()) {
     if (placement === 'here' || changes.present.has(ip)) wanted.set(formatPrefix(route), route);
@@ -422,7 +424,7 @@ function diffRoutes(link: Link, input: RoutedInput, changes: AddressChanges): Ro
     if (ifIndex !== link.index) continue;
     const text = formatPrefix(destination);
     if (wanted.delete(text)) present.add(text);
-    else if (!kept.some((ip) => prefixContains(destination, ip)))
+    else if (!unlistedIps.some((ip) => prefixContains(destination, ip)))
       requests.push({ kind: 'delete-route', destination, ...common });
   }
   for (const destination of wanted.values()) requests.push({ kind: 'add-route', destination, ...common });

@@ -5,7 +5,7 @@
 
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import type { Observed } from '../host/observed.ts';
+import type { KernelState } from '../host/observed.ts';
 import { isAddressRequest, isRouteRequest } from '../netlink/netlink-requests.ts';
 import { retryAtAfterFailure } from '../programming/kernel-backoff.ts';
 import type { AddressRequest, AddressStatus, KernelRequest, RouteRequest } from '../types.ts';
@@ -79,7 +79,7 @@ export class RoutedVips {
     const isSame =
       previous?.size === desired.length &&
       isComplete === this.#isComplete &&
-      desired.every((address) => isSameRequest(address, previous.get(address.ip)));
+      desired.every((address) => isSameDesiredVip(address, previous.get(address.ip)));
     this.#desired = new Map(desired.map((address) => [address.ip, address]));
     this.#isComplete = isComplete;
     this.#isUnwanted = isUnwanted;
@@ -110,12 +110,12 @@ export class RoutedVips {
   }
 
   /** The requests to send to the kernel now. Empty if the kernel is up to date, or if all requests are in backoff. */
-  requests(observed: Observed, now: Instant): readonly KernelRequest[] {
+  requests(observed: KernelState, now: Instant): readonly KernelRequest[] {
     if (this.#isStopped) return cleanupRequests({ ...this.#options, type: this.#type, observed });
     const diff = this.#diff(observed);
     if (diff === undefined) return [];
     this.#detectDrift(diff, observed.connectedRoutes !== undefined, now);
-    this.#sweep(now);
+    this.#expireSuccessCounts(now);
     if (this.#failures.size > 0) {
       const requestKeys = new Set(diff.requests.map(keyOf));
       for (const key of this.#failures.keys()) if (!requestKeys.has(key)) this.#failures.delete(key);
@@ -177,7 +177,7 @@ export class RoutedVips {
     return reports;
   }
 
-  statuses(observed: Observed, now: Instant): readonly AddressStatus[] {
+  statuses(observed: KernelState, now: Instant): readonly AddressStatus[] {
     const diff = this.#diff(observed);
     if (diff === undefined || this.#desired === undefined) return [];
     return [...this.#desired.values()].map((wanted) => this.#status(wanted, diff, now));
@@ -188,7 +188,7 @@ export class RoutedVips {
     return this.#linkError !== undefined;
   }
 
-  linkStatus(observed: Observed): RoutedLinkStatus {
+  linkStatus(observed: KernelState): RoutedLinkStatus {
     const { settings, isOurs } = this.#options;
     const link = [...observed.links.values()].find(({ name }) => name === settings.interface);
     const isOwn = link !== undefined && isRoutedLink(link);
@@ -207,7 +207,7 @@ export class RoutedVips {
     };
   }
 
-  #diff(observed: Observed): RoutedDiff | undefined {
+  #diff(observed: KernelState): RoutedDiff | undefined {
     if (this.#desired === undefined) return undefined;
     const { settings, isOurs, hasProtocolTags } = this.#options;
     const desired = this.#desired;
@@ -241,7 +241,7 @@ export class RoutedVips {
     else successes.count += 1;
   }
 
-  #sweep(now: Instant): void {
+  #expireSuccessCounts(now: Instant): void {
     if (now < after(this.#sweptAt, REPEAT_WINDOW_MS)) return;
     this.#sweptAt = now;
     for (const [key, { since }] of this.#successCounts)
@@ -295,15 +295,15 @@ export class RoutedVips {
    * Returns the routes that another program removed since the last reconciliation. Every newly missing kernel-created route counts,
    * because it came with its address. A route that lbd creates counts only if it existed before and is missing from a fresh dump.
    */
-  #detectLostRoutes({ requests, routes }: RoutedDiff, areKnown: boolean): readonly string[] {
-    const isOwn = this.#options.settings.routes !== undefined;
+  #detectLostRoutes({ requests, routes }: RoutedDiff, areRoutesKnown: boolean): readonly string[] {
+    const createsOwnRoutes = this.#options.settings.routes !== undefined;
     const missingRoutes = new Set<string>();
     for (const request of requests)
       if (request.kind === 'add-route') missingRoutes.add(formatPrefix(request.destination));
     const previous = this.#missingRoutes;
-    this.#missingRoutes = areKnown ? missingRoutes : missingRoutes.union(previous);
-    if (!isOwn) return [...missingRoutes.difference(previous)];
-    if (!areKnown) return [];
+    this.#missingRoutes = areRoutesKnown ? missingRoutes : missingRoutes.union(previous);
+    if (!createsOwnRoutes) return [...missingRoutes.difference(previous)];
+    if (!areRoutesKnown) return [];
     const knownRoutes = this.#knownRoutes;
     this.#knownRoutes = new Set(routes);
     return [...missingRoutes.intersection(knownRoutes)];
@@ -385,7 +385,7 @@ function isLinkSetup({ kind }: KernelRequest): boolean {
   return kind === 'create-link' || kind === 'raise-link' || kind === 'mark-link';
 }
 
-function isSameRequest(wanted: DesiredRoutedVip, previous: DesiredRoutedVip | undefined): boolean {
+function isSameDesiredVip(wanted: DesiredRoutedVip, previous: DesiredRoutedVip | undefined): boolean {
   if (previous === undefined || wanted.placement !== previous.placement) return false;
   const [route, previousRoute] = [wanted.route, previous.route];
   return route.length === previousRoute.length && route.network === previousRoute.network;

@@ -23,7 +23,7 @@ import { after, earliest, type Instant, instant, latest } from '../../lib/time.t
 import type { IfIndex } from '../types.ts';
 
 /** The most frames per second on one NIC: one below the 15 that dynamic ARP inspection allows. */
-export const MAX_PORT_FRAMES = 14;
+export const MAX_FRAMES_PER_S = 14;
 /** Non-urgent frames are sent only while fewer than this many frames were sent in the last second. */
 const MAX_NON_URGENT_FRAMES = 12;
 /** The most non-urgent frames in the first second of a burst of new Services. The rest of the limit is for those Services' probes. */
@@ -42,7 +42,7 @@ const CLASS_LIMITS: Readonly<Record<FrameClass, { readonly all: number; readonly
   reminder: { all: 5, own: 5 },
 };
 /** After waiting this long, a frame class may send one frame despite its own limit on the total, so that it cannot starve. */
-const MAX_WAIT_MS = 1_000;
+const STARVED_AFTER_MS = 1_000;
 const MAX_FRAMES_WHEN_STARVED = 8;
 
 /** The window in which frames are counted: one second, plus a margin for jitter on the path to the switch. */
@@ -101,14 +101,14 @@ export class FrameRateLimiter {
   }
 
   /** Whether the NIC's frame rate limit is currently reserved for probing the IPs of a burst of new Services. */
-  isReserved(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
+  isReservedForBurst(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
     return now < this.#countersOf(ifIndex, ip).reservedUntil;
   }
 
   /** Counts an urgent frame, which is sent regardless of the limit. */
   recordUrgent(ifIndex: IfIndex, ip: Ip, now: Instant): void {
     const port = this.#countersOf(ifIndex, ip);
-    if (port.urgent.fewerThanAt(MAX_PORT_FRAMES) > now) port.suspendedUntil = after(now, SUSPEND_MS);
+    if (port.urgent.fewerThanAt(MAX_FRAMES_PER_S) > now) port.suspendedUntil = after(now, SUSPEND_MS);
     port.urgent.add(now);
     port.all.add(now);
   }
@@ -151,19 +151,19 @@ function classReadyAt({ all, byClass }: PortCounters, frameClass: FrameClass): I
   const totalReadyAt = all.fewerThanAt(limits.all);
   if (frameClass === 'newVip') return totalReadyAt;
   const starvedAt = latest(
-    after(byClass[frameClass].last, MAX_WAIT_MS),
+    after(byClass[frameClass].last, STARVED_AFTER_MS),
     all.fewerThanAt(MAX_FRAMES_WHEN_STARVED),
   );
   return latest(byClass[frameClass].fewerThanAt(limits.own), earliest(totalReadyAt, starvedAt));
 }
 
-/** The send times of the last `MAX_PORT_FRAMES` frames. */
+/** The send times of the last `MAX_FRAMES_PER_S` frames. */
 class SendTimes {
   readonly #times: Instant[] = [];
 
   add(now: Instant): void {
     this.#times.push(now);
-    if (this.#times.length > MAX_PORT_FRAMES) this.#times.shift();
+    if (this.#times.length > MAX_FRAMES_PER_S) this.#times.shift();
   }
 
   get last(): Instant {

@@ -10,7 +10,7 @@ export function probeFrame(mac: Mac, ip: Ip): Uint8Array {
 }
 
 /** The ASCII text "lbd?". In the padding of an ARP probe, it marks the probe as one that other lbd hosts can ignore. */
-export const ROUTINE_MARK = 0x6c62_643f;
+export const IGNORABLE_PROBE_MARK = 0x6c62_643f;
 
 /**
  * Marks a probe for an address that this host is not trying to acquire, so that other hosts' socket filters drop it without waking
@@ -18,7 +18,7 @@ export const ROUTINE_MARK = 0x6c62_643f;
  */
 export function routineProbeFrame(mac: Mac, ip: Ip, probe = probeFrame(mac, ip)): Uint8Array {
   if (familyOf(ip) === 'v6') return probe;
-  return new ByteWriter(probe.length + 4).bytes(probe).u32(ROUTINE_MARK).finish();
+  return new ByteWriter(probe.length + 4).bytes(probe).u32(IGNORABLE_PROBE_MARK).finish();
 }
 
 /**

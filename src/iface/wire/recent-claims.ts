@@ -5,13 +5,13 @@ import type { IfIndex } from '../types.ts';
 import type { WireClaim } from './wire-claims.ts';
 
 /** How long an overheard ARP or NDP frame for a VIP affects its failover. After that, gossip has reported the VIP's owner. */
-const CLAIM_VALID_MS = 1_000;
+const WIRE_CLAIM_VALID_MS = 1_000;
 /** The minimum time for which lbd remembers that a machine used an IP. An active machine sends ARP or NDP more often than this. */
-export const CLAIM_RETENTION_MS = 300_000;
+export const WIRE_CLAIM_RETENTION_MS = 300_000;
 /** The most IPs per cache generation: more than a failed host's VIPs, but bounded, so that forged frames cannot exhaust memory. */
-const MAX_CLAIMS = 16_384;
+const MAX_WIRE_CLAIMS = 16_384;
 
-type SeenClaim = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at: Instant };
+type SeenWireClaim = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at: Instant };
 
 /**
  * Remembers which machine last sent ARP or NDP from each IP that was of no interest to this host at the time. If two standbys race
@@ -19,14 +19,14 @@ type SeenClaim = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at: In
  *
  * The cache has two generations, and the older one is dropped whole, because a subnet has many such frames and this must be cheap.
  */
-export class RecentClaims {
-  #newer = new Map<Ip, SeenClaim>();
-  #older: ReadonlyMap<Ip, SeenClaim> = this.#newer;
+export class RecentWireClaims {
+  #newer = new Map<Ip, SeenWireClaim>();
+  #older: ReadonlyMap<Ip, SeenWireClaim> = this.#newer;
   #newerFrom: Instant = instant(0);
 
   record({ ip, mac, kind }: WireClaim, ifIndex: IfIndex, now: Instant): void {
     if (kind !== 'has') return;
-    if (this.#newer.size >= MAX_CLAIMS || now > after(this.#newerFrom, CLAIM_RETENTION_MS)) {
+    if (this.#newer.size >= MAX_WIRE_CLAIMS || now > after(this.#newerFrom, WIRE_CLAIM_RETENTION_MS)) {
       this.#older = this.#newer;
       this.#newer = new Map();
       this.#newerFrom = now;
@@ -35,24 +35,24 @@ export class RecentClaims {
   }
 
   /** Whether a machine other than `ignoredMac` used `ip` in an ARP or NDP frame within the last second. */
-  isClaimedByOther(ip: Ip, ifIndex: IfIndex, ignoredMac: Mac, now: Instant): boolean {
+  isUsedByOther(ip: Ip, ifIndex: IfIndex, ignoredMac: Mac, now: Instant): boolean {
     const claim = this.#lastClaim(ip, ifIndex);
-    return claim !== undefined && claim.mac !== ignoredMac && now <= after(claim.at, CLAIM_VALID_MS);
+    return claim !== undefined && claim.mac !== ignoredMac && now <= after(claim.at, WIRE_CLAIM_VALID_MS);
   }
 
   /** Whether any machine used `ip` in an ARP or NDP frame after `at`. Frames are remembered for a few minutes. */
-  isClaimedAfter(ip: Ip, ifIndex: IfIndex, at: Instant): boolean {
+  isUsedAfter(ip: Ip, ifIndex: IfIndex, at: Instant): boolean {
     const claim = this.#lastClaim(ip, ifIndex);
     return claim !== undefined && claim.at > at;
   }
 
   /** The MAC that used `ip` in an ARP or NDP frame within the last few minutes, if any. */
-  claimantOf(ip: Ip, ifIndex: IfIndex, now: Instant): Mac | undefined {
+  macUsing(ip: Ip, ifIndex: IfIndex, now: Instant): Mac | undefined {
     const claim = this.#lastClaim(ip, ifIndex);
-    return claim !== undefined && now <= after(claim.at, CLAIM_RETENTION_MS) ? claim.mac : undefined;
+    return claim !== undefined && now <= after(claim.at, WIRE_CLAIM_RETENTION_MS) ? claim.mac : undefined;
   }
 
-  #lastClaim(ip: Ip, ifIndex: IfIndex): SeenClaim | undefined {
+  #lastClaim(ip: Ip, ifIndex: IfIndex): SeenWireClaim | undefined {
     const claim = this.#newer.get(ip) ?? this.#older.get(ip);
     return claim?.ifIndex === ifIndex ? claim : undefined;
   }

@@ -19,7 +19,7 @@ export type WireClaim = {
 };
 
 /** Returns the IP that the sender of an ARP or NDP message uses or probes, with the sender's MAC. */
-export function claimOf(message: ArpMessage | NdMessage): WireClaim {
+export function wireClaimOf(message: ArpMessage | NdMessage): WireClaim {
   if (message.kind === 'arp') {
     const { operation, senderIp, senderMac: mac, targetIp, ethernetDestination } = message;
     if (senderIp === '0.0.0.0') return { ip: targetIp, mac, kind: 'wants' };

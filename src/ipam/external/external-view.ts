@@ -3,7 +3,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { ExternalIpamLookup, PoolUsage } from '../types.ts';
 import type { IpamContent, IpamRecord } from './types.ts';
 
-export type IpamViewOptions = {
+export type IpamSnapshotOptions = {
   /** The name of the external IPAM, for messages. */
   readonly name: string;
   readonly content: IpamContent;
@@ -13,20 +13,20 @@ export type IpamViewOptions = {
 };
 
 /** The last snapshot of an external IPAM's records, indexed for allocation. */
-export class IpamView implements ExternalIpamLookup {
-  readonly #options: IpamViewOptions;
+export class IpamSnapshot implements ExternalIpamLookup {
+  readonly #options: IpamSnapshotOptions;
   /** The external IPAM record of each address. Of several records, the one with the lowest id is used. */
   readonly #byIp = new Map<Ip, IpamRecord>();
   readonly #byService = new Map<ServiceKey, Ip[]>();
   readonly #foreignAddresses: ForeignAddress[] = [];
 
-  private constructor(options: IpamViewOptions) {
+  private constructor(options: IpamSnapshotOptions) {
     this.#options = options;
   }
 
   /** Indexes the records in steps, so that 200,000 of them do not block the event loop. */
-  static *of(options: IpamViewOptions): Generator<undefined, IpamView> {
-    const view = new IpamView(options);
+  static *of(options: IpamSnapshotOptions): Generator<undefined, IpamSnapshot> {
+    const view = new IpamSnapshot(options);
     for (const record of options.content.records) {
       const other = view.#byIp.get(record.ip);
       if (other === undefined || record.id < other.id) view.#byIp.set(record.ip, record);
@@ -90,9 +90,9 @@ export class IpamView implements ExternalIpamLookup {
 /** An address that another user has recorded in the external IPAM. Formats `reason` lazily, because there may be thousands. */
 class ForeignAddress {
   readonly ip: Ip;
-  readonly #view: IpamView;
+  readonly #view: IpamSnapshot;
 
-  constructor(view: IpamView, ip: Ip) {
+  constructor(view: IpamSnapshot, ip: Ip) {
     this.#view = view;
     this.ip = ip;
   }

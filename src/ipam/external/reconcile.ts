@@ -19,7 +19,7 @@ export type ReconcileInput = {
   readonly unusedSince: ReadonlyMap<string, Instant>;
   readonly now: Instant;
   /** Whether unused records may be deleted. False while the list of Services may be incomplete. */
-  readonly mayRemove: boolean;
+  readonly mayDeleteRecords: boolean;
   /** Whether the external IPAM recently refused to write this record. */
   readonly isRefused: (wanted: WantedRecord) => boolean;
   /** Whether the external IPAM recently refused to delete this record. */
@@ -40,7 +40,7 @@ export type IpamChanges = {
 };
 
 export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChanges> {
-  const { wanted, now, mayRemove } = input;
+  const { wanted, now, mayDeleteRecords } = input;
   const byIp = new Map<Ip, IpamRecord[]>();
   for (const record of input.records) {
     const others = byIp.get(record.ip);
@@ -48,9 +48,9 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
     else others.push(record);
     yield;
   }
-  const returning = yield* returningServices(input);
+  const returning = yield* servicesWithDisplacedRecord(input);
   const isWritable = (request: WantedRecord) =>
-    request.isReady && request.pool !== undefined && !input.isRefused(request);
+    request.mayBeWritten && request.pool !== undefined && !input.isRefused(request);
   const create = [...wanted.values()].filter(
     (request) =>
       !byIp.has(request.ip) && isWritable(request) && (request.isInUse || !returning.has(request.service)),
@@ -71,12 +71,12 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
         const since = input.unusedSince.get(keyOf(record)) ?? now;
         unusedSince.set(keyOf(record), since);
         const isExpired = now >= after(since, input.keepMs(ip) ?? KEEP_UNUSED_MS);
-        if (!mayRemove || input.isDeletionRefused(record)) continue;
+        if (!mayDeleteRecords || input.isDeletionRefused(record)) continue;
         if (isExpired) remove.push(record);
         else if (input.exists(record.service)) unused.push({ record, service: record.service, since });
       } else if (record !== first) {
         // Delete lbd's duplicate record of the address (another client was faster, or lbd retried a request). The lowest id stays.
-        if (mayRemove && !input.isDeletionRefused(record)) remove.push(record);
+        if (mayDeleteRecords && !input.isDeletionRefused(record)) remove.push(record);
       } else if (isWritable(request) && differs(record, request) && !isReturning(record, request))
         update.push({ record, wanted: request });
     }
@@ -109,7 +109,7 @@ function* recordsOverQuota(
 }
 
 /** Finds Services that await a VIP and already have a record, whose address `wanted` gives to another. The next run gives it back. */
-function* returningServices({
+function* servicesWithDisplacedRecord({
   wanted,
   records,
   exists,

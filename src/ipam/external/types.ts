@@ -17,10 +17,10 @@ export type IpamRecord = {
 export type IpamContent = {
   readonly records: readonly IpamRecord[];
   /** Ranges that the external IPAM marks as fully used, in ascending order. */
-  readonly populated: readonly IpRange[];
+  readonly fullyUsedRanges: readonly IpRange[];
 };
 
-export const NO_CONTENT: IpamContent = { records: [], populated: [] };
+export const NO_CONTENT: IpamContent = { records: [], fullyUsedRanges: [] };
 
 /** A record that the external IPAM should have. */
 export type WantedRecord = {
@@ -33,7 +33,7 @@ export type WantedRecord = {
   /** The address is already in a Service's status. If another user has recorded it, lbd accepts that record for the Service. */
   readonly isInUse: boolean;
   /** The Service is certain to get the address, so the record may be written. */
-  readonly isReady: boolean;
+  readonly mayBeWritten: boolean;
 };
 
 /** A record that the external IPAM refused to create. */

@@ -26,24 +26,25 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
   const addRecord = (
     ip: Ip,
     service: ServiceKey,
-    { isInUse, isReady }: Pick<WantedRecord, 'isInUse' | 'isReady'>,
+    { isInUse, mayBeWritten }: Pick<WantedRecord, 'isInUse' | 'mayBeWritten'>,
   ): void => {
     const vip = locate(compiled, ip);
     const pool =
       isInPool(vip) && vip.range.pool.rules?.externalIpam === ipamName ? vip.range.pool.name : undefined;
-    wanted.set(ip, { ip, service, hostName: hostNameOf(services.get(service)), pool, isInUse, isReady });
+    wanted.set(ip, { ip, service, hostName: hostNameOf(services.get(service)), pool, isInUse, mayBeWritten });
   };
   for (const allocation of allocations) {
     for (const ip of vipsInUse(allocation)) {
       const other = wanted.get(ip);
       if (other === undefined || isOlder(services.get(allocation.service), services.get(other.service)))
-        addRecord(ip, allocation.service, { isInUse: true, isReady: true });
+        addRecord(ip, allocation.service, { isInUse: true, mayBeWritten: true });
     }
   }
   for (const allocation of allocations) {
     if (allocation.kind !== 'probing') continue;
     for (const ip of allocation.unprobed)
-      if (!wanted.has(ip)) addRecord(ip, allocation.service, { isInUse: false, isReady: input.isFree(ip) });
+      if (!wanted.has(ip))
+        addRecord(ip, allocation.service, { isInUse: false, mayBeWritten: input.isFree(ip) });
   }
   // If an address is reserved for several Services, record it for one that lbd refused a VIP.
   const refusedServices = new Set(
@@ -55,7 +56,7 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
   reserved.sort(([left], [right]) => Number(refusedServices.has(right)) - Number(refusedServices.has(left)));
   for (const [service, addresses] of reserved)
     for (const ip of addresses)
-      if (!wanted.has(ip)) addRecord(ip, service, { isInUse: false, isReady: true });
+      if (!wanted.has(ip)) addRecord(ip, service, { isInUse: false, mayBeWritten: true });
   return wanted;
 }
 

@@ -9,7 +9,7 @@ import { memoize } from '../../lib/memoize.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { parseInSteps } from '../../lib/text/parse-in-steps.ts';
 import { SecretFilter } from '../../lib/text/secret-filter.ts';
-import { badSecret, readSecretFile, type SecretKind } from '../../sys/files/secret-file.ts';
+import { readSecretFile, type SecretKind, secretFileError } from '../../sys/files/secret-file.ts';
 import {
   boundedRequest,
   type HttpResponse,
@@ -30,8 +30,8 @@ const TOKEN_SECRET: SecretKind = {
   code: 'register.bad-token',
   content: 'a token',
   maxBytes: 4_096,
-  whenAbsent: 'write the token of the external IPAM to it (owner root:lbd, mode 0640)',
-  whenExposed: 'replace the token if others could have read it',
+  adviceIfAbsent: 'write the token of the external IPAM to it (owner root:lbd, mode 0640)',
+  adviceIfExposed: 'replace the token if others could have read it',
 };
 
 export type IpamResponse = { readonly status: number; readonly body: unknown; readonly detail: string };
@@ -84,12 +84,14 @@ export class IpamHttp {
       if (error instanceof HttpTimeoutError)
         throw requestError(`no response within ${LIMITS.timeoutMs / 1_000} s`);
       throw requestError(
-        this.quote(`${error instanceof HttpSizeError ? 'a response of ' : ''}${errorText(error)}`),
+        this.redactAndTruncate(
+          `${error instanceof HttpSizeError ? 'a response of ' : ''}${errorText(error)}`,
+        ),
       );
     }
     const { status, text } = response;
     const parsed = await parseJson(text);
-    const detail = this.quote(text.trim());
+    const detail = this.redactAndTruncate(text.trim());
     const isSuccess = status >= 200 && status < 300;
     if (isSuccess && text !== '' && parsed === undefined)
       throw requestError('expected JSON, got something else');
@@ -99,7 +101,7 @@ export class IpamHttp {
   }
 
   /** Removes the token from response text, and truncates the text to fit an Event. */
-  quote(text: string): string {
+  redactAndTruncate(text: string): string {
     return this.#filter.excerpt(text, MAX_DETAIL_LENGTH);
   }
 
@@ -111,9 +113,9 @@ export class IpamHttp {
 /** Throws an LbdError `register.bad-token` if the file does not contain a valid token. */
 export function readToken(file: string): string {
   const token = decodeText(readSecretFile(file, TOKEN_SECRET))?.trim();
-  if (token === '') throw badSecret(file, TOKEN_SECRET, 'expected a token, got an empty file');
+  if (token === '') throw secretFileError(file, TOKEN_SECRET, 'expected a token, got an empty file');
   if (token === undefined || !/^[\x21-\x7e]+$/.test(token))
-    throw badSecret(
+    throw secretFileError(
       file,
       TOKEN_SECRET,
       'expected one token of ASCII characters without spaces, got something else',

@@ -40,7 +40,7 @@ export class GenericIpamClient implements IpamClient {
       }
       return body;
     });
-    return { records: await runInSlices(this.#recordsOf(lists.flat())), populated: [] };
+    return { records: await runInSlices(this.#recordsOf(lists.flat())), fullyUsedRanges: [] };
   }
 
   async create(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
@@ -105,11 +105,12 @@ export class GenericIpamClient implements IpamClient {
     const ip = parseIp(textOf('address').trim());
     if (ip === undefined) {
       const { name } = this.#config;
-      const message = `${name}: expected an IP address in "address", got ${this.#http.quote(JSON.stringify(raw))}`;
+      const message = `${name}: expected an IP address in "address", got ${this.#http.redactAndTruncate(JSON.stringify(raw))}`;
       throw new LbdError('register.unexpected', message, { fields: { name } });
     }
     const [owner, service] = [textOf('owner'), textOf('service')];
-    const quote = () => this.#http.quote([owner, service].filter((text) => text !== '').join(' '));
+    const quote = () =>
+      this.#http.redactAndTruncate([owner, service].filter((text) => text !== '').join(' '));
     const isOurs = owner === this.#owner && service.includes('/');
     return {
       ip,

@@ -76,10 +76,10 @@ export class NetBox implements IpamClient {
     const records = await runInSlices(this.#recordsOf(lists.flat()));
     if (records.length > MAX_RECORDS)
       throw this.#error(`expected at most ${MAX_RECORDS} records of its pools`);
-    const populated = ranges
+    const fullyUsedRanges = ranges
       .flatMap((range) => populatedRange(range, pools))
       .sort((left, right) => compareIps(left.first, right.first));
-    return { records, populated };
+    return { records, fullyUsedRanges };
   }
 
   async create(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
@@ -129,7 +129,7 @@ export class NetBox implements IpamClient {
   ): Promise<string | undefined> {
     const path = `${ADDRESSES_PATH}${id}/`;
     const { status, body } = await this.#http.request(method, path, change, [400, 403, 404, 409]);
-    return status < 400 || status === 404 ? undefined : this.#http.quote(errorsText(body));
+    return status < 400 || status === 404 ? undefined : this.#http.redactAndTruncate(errorsText(body));
   }
 
   /** Creates a batch of records. NetBox accepts all or none, so after a refusal this sends the valid ones again. */
@@ -163,7 +163,7 @@ export class NetBox implements IpamClient {
         {
           ip,
           service,
-          reason: this.#http.quote(errorsText(error)),
+          reason: this.#http.redactAndTruncate(errorsText(error)),
           isAboutAddress: 'address' in fieldsOf(error),
         },
       ];
@@ -198,7 +198,8 @@ export class NetBox implements IpamClient {
     if (refusals.every(isSame)) {
       const [first = [], ...others] = halves;
       const refusal = await this.#send(first.slice(0, 1), prefixes);
-      if (isSame(refusal)) throw this.#error(`it refuses every record: ${this.#http.quote(reason)}`);
+      if (isSame(refusal))
+        throw this.#error(`it refuses every record: ${this.#http.redactAndTruncate(reason)}`);
       if (refusal === undefined) halves.splice(0, 2, first.slice(1), ...others);
     }
     const refused: RefusedRecord[] = [];
@@ -283,7 +284,7 @@ export class NetBox implements IpamClient {
     if (ip === undefined || typeof id !== 'number') return undefined;
     const description = textOf(fields, 'description');
     const hostName = textOf(fields, 'dns_name');
-    const quote = () => this.#http.quote(description || hostName);
+    const quote = () => this.#http.redactAndTruncate(description || hostName);
     return {
       ip,
       id,

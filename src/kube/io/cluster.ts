@@ -11,7 +11,7 @@ import { pollEvery } from '../../sys/poll-every.ts';
 import type { TokenStatus } from '../account-token.ts';
 import { CLUSTER_SERVICE, type ClusterIdentity, isSameCluster } from '../cluster-identity.ts';
 import { ClusterIps } from '../cluster-ips.ts';
-import type { AnyNote } from '../events.ts';
+import type { AnyEventNote } from '../events.ts';
 import { endpointSliceItem, nodeItem, serviceItem, uidOf } from '../objects.ts';
 import { isConditionsOnly, type StatusChange } from '../status-patch.ts';
 import type {
@@ -29,7 +29,7 @@ import type {
 import { concernsService } from '../watch/endpoint-changes.ts';
 import type { ReflectorConfig } from '../watch/reflector-types.ts';
 import { ApiClient } from './api-client.ts';
-import { ConfigMapWatch, type FoundConfigMap } from './config-map-watch.ts';
+import { type ConfigMapState, ConfigMapWatch } from './config-map-watch.ts';
 import { Credentials } from './credentials/credentials.ts';
 import type { CertificateStatus } from './credentials/tls-material.ts';
 import { readRenewedToken, TokenRenewal } from './credentials/token-renewal.ts';
@@ -142,7 +142,7 @@ export class KubeCluster {
   readonly #events: EventWriter;
   readonly #statusWriter: StatusWriter;
   readonly #cache: ReturnType<typeof serviceCacheFile>;
-  readonly #isCacheWithNodes: boolean;
+  readonly #cacheHasSavedNodes: boolean;
   /** The cluster's UID, once the API server has listed the `default/kubernetes` Service. */
   #uid: string | undefined;
   readonly #cachedUid: string | undefined;
@@ -171,11 +171,11 @@ export class KubeCluster {
     this.#cache = serviceCacheFile({
       directory: options.stateDirectory,
       cluster: () => this.identity(),
-      services: () => [...this.services().values()].filter((service) => this.#isOurs(service)),
+      services: () => [...this.services().values()].filter((service) => this.#isManagedService(service)),
       logger,
     });
     const cached = this.#cache.load() ?? NO_CACHE;
-    this.#isCacheWithNodes = cached.isWithNodes;
+    this.#cacheHasSavedNodes = cached.hasSavedNodes;
     this.#cachedUid = cached.cluster.uid;
     const notify = () => this.#notify();
     // End all backoffs when one watch recovers, but in the next event loop turn, because that reflector is still handling its event.
@@ -306,7 +306,7 @@ export class KubeCluster {
   }
 
   /** Whether a usable kubeconfig has been loaded. */
-  get isConfigured(): boolean {
+  get hasKubeconfig(): boolean {
     return this.#credentials.isLoaded;
   }
 
@@ -316,7 +316,7 @@ export class KubeCluster {
     this.#serviceCidrs.start();
     this.#tokenRenewal.start();
     const intervalMs = this.#options.verifyIntervalMs ?? VERIFY_INTERVAL_MS;
-    this.#verifyTimer = setInterval(() => void this.#verify(), intervalMs);
+    this.#verifyTimer = setInterval(() => void this.#verifyNextWatch(), intervalMs);
   }
 
   /** Releases the allocator Lease, writes the Service cache and closes all connections. Never rejects. Takes at most 7 s. */
@@ -386,8 +386,8 @@ export class KubeCluster {
   }
 
   /** Whether the Services come from the cache file of an old lbd that saved no Nodes. Their VIPs are then served before Nodes are listed. */
-  isServedWithoutNodes(): boolean {
-    return !this.#isCacheWithNodes && !this.synced();
+  isLegacyServiceCache(): boolean {
+    return !this.#cacheHasSavedNodes && !this.synced();
   }
 
   /** Whether both the EndpointSlices and the Nodes have been listed since startup. Until then, lbd cannot tell where Services can run. */
@@ -413,7 +413,7 @@ export class KubeCluster {
   }
 
   /** Returns the state of lbd's ConfigMap. Undefined unless `config_map` is configured. */
-  configMap(): FoundConfigMap | undefined {
+  configMap(): ConfigMapState | undefined {
     return this.#configMap?.found();
   }
 
@@ -439,7 +439,7 @@ export class KubeCluster {
   }
 
   /** Whether Services that vanished from the last list are still cached, until a second list confirms that they were deleted. */
-  hasUnconfirmedDeletions(): boolean {
+  hasUnconfirmedDeletedServices(): boolean {
     return this.#services.status().doubt !== undefined;
   }
 
@@ -454,7 +454,7 @@ export class KubeCluster {
   }
 
   /** Queues a Kubernetes Event, subject to deduplication and a rate limit. */
-  event(note: AnyNote): void {
+  event(note: AnyEventNote): void {
     this.#events.offer(note);
   }
 
@@ -512,7 +512,7 @@ export class KubeCluster {
       reachable,
       fromCache: !this.#services.synced && this.#services.objects.size > 0,
       error:
-        (this.isConfigured ? error : this.#credentials.problem) ??
+        (this.hasKubeconfig ? error : this.#credentials.problem) ??
         reflectors.find(({ error: failure, resource }) => failure !== undefined && resource !== 'configmaps')
           ?.error,
       unwritten: [this.#cache.problem, this.#events.problem].filter((problem) => problem !== undefined),
@@ -556,7 +556,7 @@ export class KubeCluster {
     this.#options.onRecovered();
   }
 
-  async #verify(): Promise<void> {
+  async #verifyNextWatch(): Promise<void> {
     if (this.#credentials.noticeNewKubeconfig()) this.#endBackoffs();
     const reflectors = this.#reflectors();
     const timeoutMs = this.#options.verifyTimeoutMs ?? VERIFY_TIMEOUT_MS;
@@ -566,7 +566,7 @@ export class KubeCluster {
     for (const each of this.#reflectors()) each.interrupt(reason);
   }
 
-  #isOurs(service: Service): boolean {
+  #isManagedService(service: Service): boolean {
     return isServed(service, this.#options.config);
   }
 }

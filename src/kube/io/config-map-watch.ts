@@ -10,7 +10,7 @@ export type ConfigMapWatchOptions = ReflectorDependencies & {
 };
 
 /** The state of lbd's ConfigMap. `unread`: it has not been listed yet, and `why` is the last error. */
-export type FoundConfigMap =
+export type ConfigMapState =
   | { readonly kind: 'there'; readonly configMap: ConfigMap }
   | { readonly kind: 'missing' }
   | { readonly kind: 'unread'; readonly why: string | undefined };
@@ -33,7 +33,7 @@ export class ConfigMapWatch {
     });
   }
 
-  found(): FoundConfigMap {
+  found(): ConfigMapState {
     if (!this.reflector.synced) return { kind: 'unread', why: this.reflector.status().error };
     const [configMap] = this.reflector.objects.values();
     return configMap === undefined ? { kind: 'missing' } : { kind: 'there', configMap };

@@ -3,7 +3,7 @@
 import type { Logger } from '../../lib/log/logger.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import {
-  type AnyNote,
+  type AnyEventNote,
   type EventQueue,
   type EventWrite,
   emptyEventQueue,
@@ -58,7 +58,7 @@ export class EventWriter {
   }
 
   /** Queues an Event, subject to deduplication and the rate limit (`../events.ts`). Returns at once. */
-  offer(note: AnyNote): void {
+  offer(note: AnyEventNote): void {
     if (this.#stopped) return;
     offerEvent(this.#queue, note, this.#options.now());
     this.#delayTimer ??= setTimeout(() => {
@@ -122,7 +122,7 @@ export class EventWriter {
   }
 }
 
-function createRequest(note: AnyNote, name: string, hostName: string): ApiRequest {
+function createRequest(note: AnyEventNote, name: string, hostName: string): ApiRequest {
   const subject = subjectOf(note);
   const namespace = eventNamespace(subject);
   return {

@@ -13,13 +13,13 @@ export type Target = { readonly resource: string; readonly path: string; readonl
 
 /** Reads one object without a watch. The value is undefined if it does not exist. Never rejects. */
 export async function getOnce<T>(
-  reader: KubeconfigAccess,
+  kubeconfig: KubeconfigAccess,
   target: Target,
   parse: (raw: unknown) => T,
 ): Promise<Result<T | undefined, string>> {
   let credentials: Credentials | undefined;
   try {
-    credentials = new Credentials({ ...reader, logger: SILENT_LOGGER, now });
+    credentials = new Credentials({ ...kubeconfig, logger: SILENT_LOGGER, now });
     return ok(
       parse(await new ApiClient(credentials, now).request({ verb: 'get', method: 'GET', ...target })),
     );

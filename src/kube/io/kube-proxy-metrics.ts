@@ -15,7 +15,7 @@ const METRICS_REQUEST = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30
 const MODE_REQUEST = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
 /** A large response costs the server CPU time, so lbd delays the next scrape by this much per MiB. */
 export const DELAY_PER_MIB_MS = 200;
-/** How long `changedAtMs()` waits for kube-proxy's metrics. Short, because its caller is waiting to write nftables rules. */
+/** How long `lastSyncQueuedAtMs()` waits for kube-proxy's metrics. Short, because its caller is waiting to write nftables rules. */
 const CHANGE_WAIT_MS = 1_000;
 
 /** Matches the metric of when kube-proxy last synced its rules (0: never). Newer versions have one per IP family, once it has synced. */
@@ -67,7 +67,7 @@ export class KubeProxyMetrics {
   }
 
   /** Returns the wall-clock time when kube-proxy last queued a sync of its rules, if known. A slow response serves the next call. */
-  async changedAtMs(): Promise<number | undefined> {
+  async lastSyncQueuedAtMs(): Promise<number | undefined> {
     const { promise: timeout, resolve } = Promise.withResolvers<void>();
     const timer = setTimeout(resolve, CHANGE_WAIT_MS);
     await Promise.race([this.#read(), timeout]);

@@ -10,7 +10,7 @@ import { type CachedServices, cacheText, MAX_CACHE_BYTES, parseCache } from '../
 
 const WRITE_DELAY_MS = 1_000;
 /** Used if there is no usable cache file. */
-export const NO_CACHE: CachedServices = { services: [], isWithNodes: true, cluster: NO_CLUSTER };
+export const NO_CACHE: CachedServices = { services: [], hasSavedNodes: true, cluster: NO_CLUSTER };
 
 export type ServiceCacheFileOptions = {
   readonly directory: string;

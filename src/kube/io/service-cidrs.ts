@@ -27,7 +27,7 @@ export type ServiceCidrsOptions = {
 export class ServiceCidrs {
   readonly #options: ServiceCidrsOptions;
   /** The API server has returned the ranges, denied access or responded with 404. */
-  #isFinal = false;
+  #hasDefiniteResponse = false;
   #failures = 0;
   #isFetching = false;
   #stops: readonly (() => void)[] = [];
@@ -38,12 +38,12 @@ export class ServiceCidrs {
 
   /** Whether allocation can stop waiting for the clusterIP ranges: the API server responded definitely, or failed too often. */
   get hasResponded(): boolean {
-    return this.#isFinal || this.#failures >= MAX_FAILURES;
+    return this.#hasDefiniteResponse || this.#failures >= MAX_FAILURES;
   }
 
   start(): void {
     const retry = () => {
-      if (!this.#isFinal) void this.#fetch();
+      if (!this.#hasDefiniteResponse) void this.#fetch();
     };
     this.#stops = [pollEvery(READ_EVERY_S, () => void this.#fetch()), pollEvery(RETRY_EVERY_S, retry)];
     void this.#fetch();
@@ -65,13 +65,13 @@ export class ServiceCidrs {
     const [before, hadResponded] = [clusterIps.ranges, this.hasResponded];
     try {
       clusterIps.setServiceCidrs(await client.request(SERVICE_CIDRS_REQUEST));
-      this.#isFinal = true;
+      this.#hasDefiniteResponse = true;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       const { kind, status } = error.failure;
       // Network errors do not count towards MAX_FAILURES, because lbd cannot allocate without the API server anyway.
       if (kind !== 'network') this.#failures += 1;
-      this.#isFinal ||= isAccessDenied(error.failure) || status === 404;
+      this.#hasDefiniteResponse ||= isAccessDenied(error.failure) || status === 404;
     }
     this.#isFetching = false;
     if (clusterIps.ranges !== before || this.hasResponded !== hadResponded) onChange();

@@ -3,7 +3,7 @@
  *
  * - An object is removed only when a watch reports DELETED or a complete list lacks it.
  * - Updates with an older resourceVersion are ignored, where versions are comparable.
- * - If a list lacks suspiciously many cached objects (`SuspectListRule`), they stay cached, as "unconfirmed deletions", until another list
+ * - If a list lacks suspiciously many cached objects (`ConfirmDeletionsRule`), they stay cached, as "unconfirmed deletions", until another list
  *   at least CONFIRM_AFTER_MS later lacks them too (safety rule 7). Watch events about them apply at once.
  * - Such an object is removed at once when another object gets its IP (a Service's VIP or a Pod's IP), which proves the deletion.
  */
@@ -13,42 +13,42 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Item } from '../objects.ts';
 import { isNotNewer } from './resource-version.ts';
 
-export const CONFIRM_AFTER_MS = 30_000;
-const MIN_OBJECTS_TO_SUSPECT = 10;
+export const CONFIRM_DELETION_AFTER_MS = 30_000;
+const MIN_OBJECTS_FOR_MASS_DELETION = 10;
 
 /** When objects absent from a list stay cached until a second list. `each`: always. `most`: if over half of 10 or more are absent. */
-export type SuspectListRule = 'each' | 'most';
+export type ConfirmDeletionsRule = 'each' | 'most';
 
 export type ObjectStore<Value> = {
   readonly objects: Map<string, Value>;
   /** The resourceVersion of each stored object. */
   readonly versions: Map<string, string>;
   /** Cached objects that the last list lacked, kept until a later list confirms their deletion. The value is when a list first did. */
-  readonly unconfirmed: Map<string, Instant>;
-  readonly suspect: SuspectListRule;
-  readonly exclusiveKeysOf: ExclusiveKeysOf<Value>;
+  readonly absentSince: Map<string, Instant>;
+  readonly confirmDeletions: ConfirmDeletionsRule;
+  readonly ownedIpsOf: OwnedIpsOf<Value>;
 };
 
 /** Returns an object's IPs, such as a Service's VIPs. If another object gets one, an object absent from the last list was deleted. */
-export type ExclusiveKeysOf<Value> = (value: Value) => readonly string[];
+export type OwnedIpsOf<Value> = (value: Value) => readonly string[];
 
 export function emptyStore<Value>(
-  suspect: SuspectListRule,
-  exclusiveKeysOf: ExclusiveKeysOf<Value> = () => [],
+  confirmDeletions: ConfirmDeletionsRule,
+  ownedIpsOf: OwnedIpsOf<Value> = () => [],
 ): ObjectStore<Value> {
-  return { objects: new Map(), versions: new Map(), unconfirmed: new Map(), suspect, exclusiveKeysOf };
+  return { objects: new Map(), versions: new Map(), absentSince: new Map(), confirmDeletions, ownedIpsOf };
 }
 
 /** Clears the store, because its objects belong to another cluster. */
 export function forgetAll<Value>(store: ObjectStore<Value>): void {
-  for (const map of [store.objects, store.versions, store.unconfirmed]) map.clear();
+  for (const map of [store.objects, store.versions, store.absentSince]) map.clear();
 }
 
 /** Applies a watch event. Returns whether the stored objects changed. */
 export function applyChange<Value>(store: ObjectStore<Value>, item: Item<Value>, deleted: boolean): boolean {
   const storedVersion = store.versions.get(item.key);
   // If the last list lacked this object, accept an event of any resourceVersion: its cached one may predate an etcd restore.
-  const comparable = storedVersion !== undefined && !store.unconfirmed.has(item.key);
+  const comparable = storedVersion !== undefined && !store.absentSince.has(item.key);
   if (comparable && isNotNewer(item.resourceVersion, storedVersion)) return false;
   if (deleted || item.value === undefined) return remove(store, item.key);
   const isReplacing = removeReplaced(store, [item]);
@@ -69,8 +69,8 @@ export function applyList<Value>(
   written: ReadonlySet<string>,
   now: Instant,
 ): boolean {
-  const missing = [...store.objects.keys()].filter((key) => !listed.has(key) && !written.has(key));
-  let changed = handleMissing(store, missing, now);
+  const unlistedKeys = [...store.objects.keys()].filter((key) => !listed.has(key) && !written.has(key));
+  let changed = handleUnlisted(store, unlistedKeys, now);
   changed = removeReplaced(store, listed.values()) || changed;
   for (const item of listed.values()) {
     const storedVersion = store.versions.get(item.key);
@@ -82,22 +82,26 @@ export function applyList<Value>(
 }
 
 /** Handles cached objects that a list lacks: removes them, or keeps them until a later list if suspiciously many have vanished. */
-function handleMissing<Value>(store: ObjectStore<Value>, missing: readonly string[], now: Instant): boolean {
-  const confirmed = missing.filter((key) => {
-    const since = store.unconfirmed.get(key);
-    return since !== undefined && now >= after(since, CONFIRM_AFTER_MS);
+function handleUnlisted<Value>(
+  store: ObjectStore<Value>,
+  unlistedKeys: readonly string[],
+  now: Instant,
+): boolean {
+  const confirmed = unlistedKeys.filter((key) => {
+    const since = store.absentSince.get(key);
+    return since !== undefined && now >= after(since, CONFIRM_DELETION_AFTER_MS);
   });
   for (const key of confirmed) remove(store, key);
-  const rest = missing.filter((key) => store.objects.has(key));
+  const rest = unlistedKeys.filter((key) => store.objects.has(key));
   const storedCount = store.objects.size;
-  const isMostMissing = storedCount >= MIN_OBJECTS_TO_SUSPECT && rest.length * 2 > storedCount;
-  const isSuspect = store.suspect === 'each' || (store.suspect === 'most' && isMostMissing);
-  const previous = new Map(store.unconfirmed);
-  store.unconfirmed.clear();
+  const isMostMissing = storedCount >= MIN_OBJECTS_FOR_MASS_DELETION && rest.length * 2 > storedCount;
+  const isSuspect = store.confirmDeletions === 'each' || (store.confirmDeletions === 'most' && isMostMissing);
+  const previous = new Map(store.absentSince);
+  store.absentSince.clear();
   let changed = confirmed.length > 0;
   for (const key of rest) {
     const since = previous.get(key);
-    if (since !== undefined || isSuspect) store.unconfirmed.set(key, since ?? now);
+    if (since !== undefined || isSuspect) store.absentSince.set(key, since ?? now);
     else changed = remove(store, key) || changed;
   }
   return changed;
@@ -105,18 +109,18 @@ function handleMissing<Value>(store: ObjectStore<Value>, missing: readonly strin
 
 /** Removes objects that the last list lacked and whose IP one of `items` now has, which proves their deletion. Call before storing. */
 function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<Value>>): boolean {
-  if (store.unconfirmed.size === 0) return false;
+  if (store.absentSince.size === 0) return false;
   const gained = new Set<string>();
   for (const { key, value } of items) {
     const stored = store.objects.get(key);
-    const previous = stored === undefined ? [] : store.exclusiveKeysOf(stored);
-    const keys = value === undefined ? [] : store.exclusiveKeysOf(value);
+    const previous = stored === undefined ? [] : store.ownedIpsOf(stored);
+    const keys = value === undefined ? [] : store.ownedIpsOf(value);
     for (const each of keys) if (!previous.includes(each)) gained.add(each);
   }
   let changed = false;
-  for (const key of store.unconfirmed.keys()) {
+  for (const key of store.absentSince.keys()) {
     const value = store.objects.get(key);
-    const isReplaced = value !== undefined && store.exclusiveKeysOf(value).some((each) => gained.has(each));
+    const isReplaced = value !== undefined && store.ownedIpsOf(value).some((each) => gained.has(each));
     if (isReplaced) changed = remove(store, key) || changed;
   }
   return changed;
@@ -125,13 +129,13 @@ function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<V
 /** Returns when to list again, to confirm that the cached objects that the last list lacked were deleted. NEVER if there are none. */
 export function confirmationDeadline<Value>(store: ObjectStore<Value>): Instant {
   let first: Instant = NEVER;
-  for (const since of store.unconfirmed.values()) first = earliest(first, since);
-  return first === NEVER ? NEVER : after(first, CONFIRM_AFTER_MS);
+  for (const since of store.absentSince.values()) first = earliest(first, since);
+  return first === NEVER ? NEVER : after(first, CONFIRM_DELETION_AFTER_MS);
 }
 
 function put<Value>(store: ObjectStore<Value>, item: Item<Value>): boolean {
   assert(item.value !== undefined, 'only an object with a value is kept');
-  store.unconfirmed.delete(item.key);
+  store.absentSince.delete(item.key);
   const stored = store.objects.get(item.key);
   const version = store.versions.get(item.key);
   store.versions.set(item.key, item.resourceVersion);
@@ -142,7 +146,7 @@ function put<Value>(store: ObjectStore<Value>, item: Item<Value>): boolean {
 }
 
 function remove<Value>(store: ObjectStore<Value>, key: string): boolean {
-  store.unconfirmed.delete(key);
+  store.absentSince.delete(key);
   store.versions.delete(key);
   return store.objects.delete(key);
 }
@@ -154,5 +158,5 @@ function sameJson(left: unknown, right: unknown): boolean {
 
 export function checkStore<Value>(store: ObjectStore<Value>): void {
   assert(store.objects.size === store.versions.size, 'each kept object has one resourceVersion');
-  for (const key of store.unconfirmed.keys()) assert(store.objects.has(key), `doubted but not kept: ${key}`);
+  for (const key of store.absentSince.keys()) assert(store.objects.has(key), `doubted but not kept: ${key}`);
 }

@@ -5,13 +5,13 @@ import type { Instant } from '../../lib/time.ts';
 import type { ApiFailure } from '../api-failure.ts';
 import type { Item } from '../objects.ts';
 import type { ReflectorStatus } from '../types.ts';
-import type { ExclusiveKeysOf, ObjectStore, SuspectListRule } from './object-store.ts';
+import type { ConfirmDeletionsRule, ObjectStore, OwnedIpsOf } from './object-store.ts';
 
 export type ReflectorConfig<Value> = {
   readonly resource: ReflectorStatus['resource'];
   /** When cached objects that are absent from a list are kept until a second list confirms their deletion. */
-  readonly suspect: SuspectListRule;
-  readonly exclusiveKeysOf?: ExclusiveKeysOf<Value>;
+  readonly suspect: ConfirmDeletionsRule;
+  readonly exclusiveKeysOf?: OwnedIpsOf<Value>;
   /** Objects per list page, for large objects. Default: `DEFAULT_PAGE_SIZE`. */
   readonly pageLimit?: number;
 };
@@ -54,7 +54,7 @@ export type ReflectorState<Value> = {
   /** Another watch's recovery has already cut a backoff short. Allow that once, or two failing reflectors would wake each other forever. */
   readonly wasWokenEarly: boolean;
   /** Consecutive 410 Gone responses without a watch event between them. */
-  readonly expirations: number;
+  readonly expiredVersionCount: number;
   readonly pageLimit: number;
   /** The last list failed with 410 Gone between two pages, so the next list is not paginated. */
   readonly isUnpaginated: boolean;

@@ -83,7 +83,7 @@ export function initialReflector<Value>(
     attempt: 0,
     failures: 0,
     wasWokenEarly: false,
-    expirations: 0,
+    expiredVersionCount: 0,
     pageLimit: config.pageLimit ?? DEFAULT_PAGE_SIZE,
     isUnpaginated: false,
     resourceVersion: undefined,
@@ -122,7 +122,7 @@ export function stepReflector<Value>(
     case 'request-failed':
       return onFailure(updated, event.failure, now, random);
     case 'change-verified':
-      return onVerified(state, event.resourceVersion, now);
+      return onSecondWatchChange(state, event.resourceVersion, now);
     case 'version-checked':
       return onVersion(updated, event.resourceVersion, event.resumedFrom, now);
     case 'list-wanted':
@@ -224,7 +224,7 @@ function onPage<Value>(
     return listPage({ ...state, pageLimit, phase }, continueToken);
   }
   if (page.isOtherCluster === true && !state.synced) forgetAll(state.store);
-  const hadUnconfirmed = state.store.unconfirmed.size > 0;
+  const hadUnconfirmed = state.store.absentSince.size > 0;
   // Find the objects that lbd wrote after the list's resourceVersion, so that the list does not overwrite them with older data.
   const newer = new Set([...written].flatMap(([key, at]) => (isNotNewer(at, resourceVersion) ? [] : [key])));
   applyList(state.store, items, newer, now);
@@ -243,7 +243,7 @@ function onPage<Value>(
   const notify: readonly ReflectorEffect[] = [{ kind: 'notify' }];
   return {
     state: watch.state,
-    effects: [...notify, ...listed.effects, ...unconfirmedLog(state, hadUnconfirmed), ...watch.effects],
+    effects: [...notify, ...listed.effects, ...pendingDeletionLog(state, hadUnconfirmed), ...watch.effects],
   };
 }
 
@@ -259,15 +259,15 @@ function listPage<Value>(
   };
 }
 
-function unconfirmedLog<Value>(
+function pendingDeletionLog<Value>(
   state: ReflectorState<Value>,
   hadUnconfirmed: boolean,
 ): readonly ReflectorEffect[] {
   const { store, config } = state;
-  const fields = { resource: config.resource, missing: store.unconfirmed.size, known: store.objects.size };
-  if (store.unconfirmed.size > 0 && !hadUnconfirmed)
+  const fields = { resource: config.resource, missing: store.absentSince.size, known: store.objects.size };
+  if (store.absentSince.size > 0 && !hadUnconfirmed)
     return [{ kind: 'log', level: 'warn', event: 'kube.doubt.begun', fields }];
-  if (store.unconfirmed.size === 0 && hadUnconfirmed)
+  if (store.absentSince.size === 0 && hadUnconfirmed)
     return [{ kind: 'log', level: 'warn', event: 'kube.doubt.ended', fields }];
   return [];
 }
@@ -285,7 +285,7 @@ function onChange<Value>(
   const changed = applyChange(state.store, event.item, event.deleted);
   const next = resourceVersion === '' ? state.resourceVersion : resourceVersion;
   return {
-    state: { ...state, resourceVersion: next, expirations: 0 },
+    state: { ...state, resourceVersion: next, expiredVersionCount: 0 },
     effects: changed ? [{ kind: 'notify' }] : [],
   };
 }
@@ -298,7 +298,7 @@ function onBookmark<Value>(
   if (state.phase.kind !== 'watching') return { state, effects: [] };
   const relist = onVersion(state, resourceVersion, state.resourceVersion ?? '', now);
   if (relist.effects.length > 0) return relist;
-  return { state: { ...state, resourceVersion, expirations: 0 }, effects: [] };
+  return { state: { ...state, resourceVersion, expiredVersionCount: 0 }, effects: [] };
 }
 
 /** Lists again if the server's resourceVersion has gone backwards, as after an etcd restore. */
@@ -331,7 +331,7 @@ function onWatchClosed<Value>(
 
 function resetIfStable<Value>(state: ReflectorState<Value>, lifetimeMs: number): ReflectorState<Value> {
   return lifetimeMs >= STEADY_WATCH_MS
-    ? { ...state, failures: 0, wasWokenEarly: false, expirations: 0 }
+    ? { ...state, failures: 0, wasWokenEarly: false, expiredVersionCount: 0 }
     : state;
 }
 
@@ -355,8 +355,8 @@ function onFailure<Value>(
       ? resetIfStable(state, now - state.phase.since)
       : unpaginateIfExpired(state, failure);
   // The first 410 after a stable watch is normal, so list again without backoff.
-  if (failure.status === 410 && current.expirations === 0)
-    return startList({ ...current, expirations: 1 }, now);
+  if (failure.status === 410 && current.expiredVersionCount === 0)
+    return startList({ ...current, expiredVersionCount: 1 }, now);
   const deniedSince =
     state.phase.kind === 'listing' && isAccessDenied(failure) ? state.phase.since : undefined;
   const failed = recordFailure(
@@ -401,9 +401,9 @@ function onExpiredAgain<Value>(
   now: Instant,
   random: Random,
 ): ReflectorStep<Value> {
-  const expirations = state.expirations + 1;
-  const failures = Math.max(state.failures, state.expirations - 1);
-  return backOff({ ...state, expirations, failures }, 'list', undefined, now, random);
+  const expiredVersionCount = state.expiredVersionCount + 1;
+  const failures = Math.max(state.failures, state.expiredVersionCount - 1);
+  return backOff({ ...state, expiredVersionCount, failures }, 'list', undefined, now, random);
 }
 
 /** Whether lbd must list again, because the server cannot resume from this version or the stream is corrupt. */
@@ -520,7 +520,7 @@ function onDeadline<Value>(state: ReflectorState<Value>, now: Instant, random: R
   return startWatch(state, now, random);
 }
 
-function onVerified<Value>(
+function onSecondWatchChange<Value>(
   state: ReflectorState<Value>,
   resourceVersion: string,
   now: Instant,
@@ -550,9 +550,9 @@ export function reflectorStatus<Value>(state: ReflectorState<Value>, now: Instan
     relists: state.relists,
     error: state.error,
     doubt:
-      store.unconfirmed.size === 0
+      store.absentSince.size === 0
         ? undefined
-        : { missing: store.unconfirmed.size, known: store.objects.size },
+        : { missing: store.absentSince.size, known: store.objects.size },
   };
 }
 
@@ -560,7 +560,7 @@ function shownPhase<Value>(state: ReflectorState<Value>): ReflectorStatus['phase
   const { kind } = state.phase;
   if (kind === 'backing-off') return 'backing-off';
   if (kind !== 'watching') return 'listing';
-  return state.store.unconfirmed.size > 0 ? 'doubting' : 'watching';
+  return state.store.absentSince.size > 0 ? 'doubting' : 'watching';
 }
 
 export function checkReflector<Value>(state: ReflectorState<Value>): void {

@@ -21,7 +21,7 @@ const HEADER_BYTES = 1_024;
 export type CachedServices = {
   readonly services: readonly Item<Service>[];
   /** False for a file from an old lbd version that did not save Nodes. */
-  readonly isWithNodes: boolean;
+  readonly hasSavedNodes: boolean;
   /** The cluster from which the Services were saved. */
   readonly cluster: ClusterIdentity;
 };
@@ -91,7 +91,7 @@ export function parseCache(text: string, current: ClusterIdentity): Result<Cache
       record['fields'] === CACHE_FIELDS_VERSION
         ? items
         : items.map((item) => ({ ...item, resourceVersion: '' })),
-    isWithNodes: record['fields'] !== undefined,
+    hasSavedNodes: record['fields'] !== undefined,
     cluster,
   });
 }

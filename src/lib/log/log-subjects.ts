@@ -16,14 +16,14 @@ const NO_TEXTS: readonly string[] = [];
 export function subjectsOf(event: string, fields: Fields): LogSubjects {
   const claim = isRecord(fields['claim']) ? fields['claim'] : NO_FIELDS;
   const addresses = [fields['ip'], claim['ip'], fields['addresses'], fields['before']].reduce(
-    withTexts,
+    appendUnique,
     NO_TEXTS,
   );
-  const services = [fields['service'], fields['services']].reduce(withTexts, NO_TEXTS);
+  const services = [fields['service'], fields['services']].reduce(appendUnique, NO_TEXTS);
   // Only in gossip events is the field `name` a host name.
   const name = event.startsWith('gossip.') ? fields['name'] : undefined;
   const by = event === 'address.still-served' ? fields['by'] : undefined;
-  const members = [fields['member'], name, by, fields['node'], claim['owner']].reduce(withTexts, NO_TEXTS);
+  const members = [fields['member'], name, by, fields['node'], claim['owner']].reduce(appendUnique, NO_TEXTS);
   const subjects: { -readonly [Key in keyof LogSubjects]: LogSubjects[Key] } = {};
   if (addresses.length > 0) subjects.addresses = addresses;
   if (services.length > 0) subjects.services = services;
@@ -32,7 +32,7 @@ export function subjectsOf(event: string, fields: Fields): LogSubjects {
 }
 
 /** Appends the strings in `value` that are not in `texts` yet. Avoids arrays with spare capacity, because thousands are retained. */
-function withTexts(texts: readonly string[], value: unknown): readonly string[] {
+function appendUnique(texts: readonly string[], value: unknown): readonly string[] {
   if (typeof value === 'string') return texts.includes(value) ? texts : texts.concat(value);
   if (!Array.isArray(value) || value.length === 0) return texts;
   return [...new Set([...texts, ...value.filter((each) => typeof each === 'string')])];

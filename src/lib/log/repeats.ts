@@ -46,7 +46,7 @@ export class RepeatSuppressor {
   record(line: LogLine, now: Instant): readonly LogLine[] {
     if (line.level === 'debug') return [line];
     if (line.level === 'info') return [...this.#reset(line.event, now), line];
-    const key = `${line.event} ${textsOf(line.fields, 2)}`;
+    const key = `${line.event} ${nonNumericText(line.fields, 2)}`;
     const warning = this.#warnings.get(key);
     if (warning === undefined) {
       if (this.#warnings.size < MAX_WARNINGS)
@@ -150,9 +150,9 @@ function withMaxDurations(line: LogLine, previousFields: Fields): LogLine {
 }
 
 /** Concatenates the non-numeric field values, which identify a repeating warning. */
-function textsOf(value: unknown, depth: number): string {
+function nonNumericText(value: unknown, depth: number): string {
   if (typeof value === 'number') return '';
   if (typeof value !== 'object' || value === null) return String(value);
   if (depth === 0) return '';
-  return Object.values(value).reduce((texts: string, each) => texts + textsOf(each, depth - 1), '');
+  return Object.values(value).reduce((texts: string, each) => texts + nonNumericText(each, depth - 1), '');
 }

@@ -71,14 +71,16 @@ const MAX_SCAN_LENGTH = 16_384;
 export class SecretFilter {
   readonly #patterns: readonly Pattern[];
   /** An upper bound on the length of any encoding of a known secret. */
-  readonly #maxFormLength: number;
+  readonly #maxEncodedLength: number;
 
   /** `secrets` are known values to redact wherever they occur. Those shorter than `MIN_SECRET_BYTES` are ignored. */
   constructor(secrets: readonly Uint8Array[]) {
-    const forms = new Set(secrets.filter(({ length }) => length >= MIN_SECRET_BYTES).flatMap(formsOf));
+    const forms = new Set(
+      secrets.filter(({ length }) => length >= MIN_SECRET_BYTES).flatMap(encodingPatternsOf),
+    );
     // Try the longest encoding of a secret first. Matching a shorter one inside it would leave the rest unredacted.
     const longestFirst = [...forms].sort((left, right) => right.length - left.length);
-    this.#maxFormLength = longestFirst[0]?.length ?? 0;
+    this.#maxEncodedLength = longestFirst[0]?.length ?? 0;
     const knownSecrets: readonly Pattern[] =
       longestFirst.length === 0 ? [] : [[new RegExp(longestFirst.join('|'), 'g'), REDACTED]];
     this.#patterns = [PEM, ...knownSecrets, ...PATTERNS];
@@ -88,7 +90,8 @@ export class SecretFilter {
   excerpt(text: string, length: number): string {
     const { text: filtered } = this.apply(text.slice(0, MAX_SCAN_LENGTH));
     // If the input was cut at `MAX_SCAN_LENGTH`, its end may be part of a secret that no longer matches, so drop that end too.
-    const end = text.length > MAX_SCAN_LENGTH ? Math.max(0, filtered.length - this.#maxFormLength) : length;
+    const end =
+      text.length > MAX_SCAN_LENGTH ? Math.max(0, filtered.length - this.#maxEncodedLength) : length;
     return filtered.slice(0, Math.min(end, length));
   }
 
@@ -112,7 +115,7 @@ export class SecretFilter {
 }
 
 /** Returns regular expressions that match the secret as plain text, hex, base64, JSON or URL encoding. */
-function formsOf(secret: Uint8Array): readonly string[] {
+function encodingPatternsOf(secret: Uint8Array): readonly string[] {
   const bytes = Buffer.from(secret);
   const hex = bytes.toString('hex');
   const encoded = [hex, hex.toUpperCase(), ...[0, 1, 2].map((offset) => base64Form(bytes, offset))];

@@ -11,9 +11,9 @@ export type SecretKind = {
   readonly content: string;
   readonly maxBytes: number;
   /** Advice for the operator if the file does not exist. */
-  readonly whenAbsent: string;
+  readonly adviceIfAbsent: string;
   /** Advice for the operator if other users can read the file. */
-  readonly whenExposed: string;
+  readonly adviceIfExposed: string;
 };
 
 /** Mode bits that a secret file must not have: write permission for the group, and any permission for others. */
@@ -26,39 +26,44 @@ export function readSecretFile(file: string, kind: SecretKind): Buffer {
     // Without O_NONBLOCK, opening a named pipe would wait for a writer.
     descriptor = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK);
     const { mode, size } = fstatSync(descriptor);
-    if ((mode & constants.S_IFMT) !== constants.S_IFREG) throw badSecret(file, kind, 'expected a file');
+    if ((mode & constants.S_IFMT) !== constants.S_IFREG) throw secretFileError(file, kind, 'expected a file');
     if ((mode & FORBIDDEN_MODE) !== 0) {
       const octalMode = (mode & 0o777).toString(8).padStart(4, '0');
       const message =
         `expected a file that only its owner can write and others cannot read (mode 0640 or 0600), got mode ${octalMode}; ` +
-        `fix it with "chmod 0640 ${file}", and ${kind.whenExposed}`;
-      throw badSecret(file, kind, message);
+        `fix it with "chmod 0640 ${file}", and ${kind.adviceIfExposed}`;
+      throw secretFileError(file, kind, message);
     }
     if (size > kind.maxBytes)
-      throw badSecret(file, kind, `expected at most ${kind.maxBytes} bytes, got ${size}`);
+      throw secretFileError(file, kind, `expected at most ${kind.maxBytes} bytes, got ${size}`);
     return readFileSync(descriptor);
   } catch (thrown) {
     if (thrown instanceof LbdError) throw thrown;
     const { code, message } = thrown as NodeJS.ErrnoException;
     if (code === 'ENOENT')
-      throw badSecret(
+      throw secretFileError(
         file,
         kind,
-        `expected a file with ${kind.content}, got none (ENOENT); ${kind.whenAbsent}`,
+        `expected a file with ${kind.content}, got none (ENOENT); ${kind.adviceIfAbsent}`,
       );
     if (code === 'EACCES') {
       const expected =
         'expected a file that this user can read, got EACCES; it should be owned by root:lbd with mode 0640';
-      throw badSecret(file, kind, expected, code);
+      throw secretFileError(file, kind, expected, code);
     }
-    throw badSecret(file, kind, `expected a readable file, got ${code ?? message}`);
+    throw secretFileError(file, kind, `expected a readable file, got ${code ?? message}`);
   } finally {
     if (descriptor !== undefined) closeSync(descriptor);
   }
 }
 
 /** Creates the error for an unusable secret file. `message` must not quote the secret. */
-export function badSecret(file: string, { code }: SecretKind, message: string, errno?: string): LbdError {
+export function secretFileError(
+  file: string,
+  { code }: SecretKind,
+  message: string,
+  errno?: string,
+): LbdError {
   const fields = errno === undefined ? { file } : { file, errno };
   return new LbdError(code, `${file}: ${message}`, { fields });
 }

@@ -14,7 +14,7 @@ const LARGE_FILE_CHARS = 64 * 1_024;
 const RETRY_MS = 30_000;
 
 /** Names the log events of a state file: `state.nodes` stands for `state.nodes.failed` and `state.nodes.recovered`. */
-export type WriterEvent =
+export type LogEventPrefix =
   Extract<EventName, `${string}.recovered`> extends infer Name
     ? Name extends `${infer Prefix}.recovered`
       ? Prefix
@@ -29,7 +29,7 @@ export type StateFileWriterOptions = {
   readonly delayMs: number;
   readonly logger: Logger;
   /** Names the log events for a failed write and for the recovery: `EVENT.failed` and `EVENT.recovered`. */
-  readonly event: WriterEvent;
+  readonly event: LogEventPrefix;
 };
 
 /** Rewrites a whole state file soon after each change. */
@@ -39,7 +39,7 @@ export class StateFileWriter {
   #writing: Promise<void> | undefined;
   #isDirty = false;
   #cooldownUntilMs = 0;
-  #problem: string | undefined;
+  #writeError: string | undefined;
   #writtenText = '';
 
   constructor(options: StateFileWriterOptions) {
@@ -48,7 +48,7 @@ export class StateFileWriter {
 
   /** Why the last write failed; undefined if it succeeded. */
   get problem(): string | undefined {
-    return this.#problem;
+    return this.#writeError;
   }
 
   /** Schedules a write. Call it whenever the text that the file should contain has changed. */
@@ -87,8 +87,8 @@ export class StateFileWriter {
     const startedMs = performance.now();
     try {
       await this.#replace();
-      if (this.#problem !== undefined) logger.info({ file: path }, `${event}.recovered`);
-      this.#problem = undefined;
+      if (this.#writeError !== undefined) logger.info({ file: path }, `${event}.recovered`);
+      this.#writeError = undefined;
       const endedMs = performance.now();
       const needsCooldown = delayMs > 0 && this.#writtenText.length > LARGE_FILE_CHARS;
       this.#cooldownUntilMs = needsCooldown ? endedMs + (endedMs - startedMs) * COOLDOWN_FACTOR : 0;
@@ -99,8 +99,8 @@ export class StateFileWriter {
 
   #fail(problem: string): void {
     const { logger, event } = this.#options;
-    if (this.#problem !== problem) logger.error({ problem }, `${event}.failed`);
-    this.#problem = problem;
+    if (this.#writeError !== problem) logger.error({ problem }, `${event}.failed`);
+    this.#writeError = problem;
     this.#isDirty = true;
     this.#cooldownUntilMs = performance.now() + RETRY_MS;
   }

@@ -19,7 +19,7 @@ import {
 import { dirname } from 'node:path';
 import { type FileOwner, replaceFile } from './replace-file.ts';
 
-const MODE = 0o640;
+const STATE_FILE_MODE = 0o640;
 
 /** Reads a state file as text. Throws if it is absent (`ENOENT`), unreadable, not a regular file, or larger than `maxBytes`. */
 export function readStateFile(path: string, maxBytes: number): string {
@@ -60,7 +60,7 @@ function notRegularError(path: string): Error {
 
 /** Atomically and durably replaces a state file. The new file has mode 0640 and, if root writes it, the directory's owner. */
 export function replaceStateFile(path: string, text: string): Promise<void> {
-  return replaceFile(path, text, MODE, ownerFor(path));
+  return replaceFile(path, text, STATE_FILE_MODE, ownerFor(path));
 }
 
 /** A synchronous `replaceStateFile()` without fsync, for data that is worthless after a power failure. Throws the system's error. */
@@ -68,7 +68,7 @@ export function replaceStateFileSync(path: string, text: string): void {
   const tempPath = `${path}.new`;
   try {
     removeIfExists(tempPath);
-    const descriptor = create(tempPath, MODE);
+    const descriptor = createExclusive(tempPath, STATE_FILE_MODE);
     try {
       writeFileSync(descriptor, text);
     } finally {
@@ -88,7 +88,7 @@ export function replaceStateFileSync(path: string, text: string): void {
 /** Opens or creates a lock file that only its owner and root can open. Throws on failure, or if it is not a regular file. */
 export function openPrivateStateFile(path: string): number {
   try {
-    return create(path, 0o600);
+    return createExclusive(path, 0o600);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error;
     return openRegular(path, constants.O_RDWR);
@@ -96,7 +96,7 @@ export function openPrivateStateFile(path: string): number {
 }
 
 /** Creates and opens a new file. Throws `EEXIST` if anything is at `path`, so user lbd cannot redirect root with a symlink. */
-function create(path: string, mode: number): number {
+function createExclusive(path: string, mode: number): number {
   const descriptor = openSync(path, 'wx+', mode);
   try {
     const owner = ownerFor(path);

@@ -4,8 +4,8 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { PersistedFile } from './persisted-file.ts';
 
 /** The value of the `format` field in each JSON state file. A file with another value is ignored. */
-const FORMAT = 1;
-const DELAY_MS = 1_000;
+const FORMAT_VERSION = 1;
+const WRITE_DELAY_MS = 1_000;
 
 /** The top-level JSON object of a state file. */
 export type StateDocument = Readonly<Record<string, unknown>>;
@@ -40,7 +40,7 @@ export class StateRecord<Value> extends PersistedFile<Value> {
       maxBytes,
       read: (file) => read(readRecord(file)),
       text,
-      delayMs: isWrittenAtOnce === true ? 0 : DELAY_MS,
+      delayMs: isWrittenAtOnce === true ? 0 : WRITE_DELAY_MS,
       logger,
       event: `state.${name}`,
       onIgnored: (file, error) => logger.warn({ file, error }, `state.${name}-ignored`),
@@ -49,7 +49,7 @@ export class StateRecord<Value> extends PersistedFile<Value> {
 }
 
 export function recordText(document: StateDocument): string {
-  return `${JSON.stringify({ format: FORMAT, ...document })}\n`;
+  return `${JSON.stringify({ format: FORMAT_VERSION, ...document })}\n`;
 }
 
 /** Parses the output of `recordText()`. Throws if the text is not a JSON object with the current format version. */
@@ -57,6 +57,6 @@ export function readRecord(text: string): StateDocument {
   const document: unknown = JSON.parse(text);
   if (typeof document !== 'object' || document === null) throw new Error('expected a JSON object');
   const { format, ...fields } = document as StateDocument;
-  if (format !== FORMAT) throw new Error(`expected format ${FORMAT}, got ${String(format)}`);
+  if (format !== FORMAT_VERSION) throw new Error(`expected format ${FORMAT_VERSION}, got ${String(format)}`);
   return fields;
 }

@@ -41,10 +41,10 @@ export class StoredTimes {
   }
 
   /** Prepares one write of a state file: returns its `clock` field, and a function that converts an `Instant` to wall-clock time. */
-  writer(now: Instant): { readonly clock: StoredClock; readonly wallOf: (at: Instant) => number } {
+  writer(now: Instant): { readonly clock: StoredClock; readonly toWallClockMs: (at: Instant) => number } {
     const zeroAt = Math.round(this.#wallClock() - now);
     this.#zeroAt = zeroAt;
-    return { clock: { boot: this.#boot, zeroAt }, wallOf: (at) => Math.round(at + zeroAt) };
+    return { clock: { boot: this.#boot, zeroAt }, toWallClockMs: (at) => Math.round(at + zeroAt) };
   }
 
   /** Returns a function that converts a state file's wall-clock times to `Instant`s. `clock` is the file's field, absent in old files. */
@@ -57,7 +57,7 @@ export class StoredTimes {
   }
 
   /** Whether the wall clock has jumped since the last write. If so, rewrite the file, because the next boot needs correct timestamps. */
-  hasJumped(now: Instant): boolean {
+  hasClockJumped(now: Instant): boolean {
     return this.#zeroAt !== undefined && Math.abs(this.#wallClock() - now - this.#zeroAt) > MAX_DRIFT_MS;
   }
 }

@@ -40,7 +40,7 @@ export type PulsePeer = {
 /** What the heartbeats from one peer show about its liveness. */
 export type PulseReading = {
   /** When the peer's last heartbeat packet arrived; undefined if none has arrived yet. */
-  readonly heardAt: Instant | undefined;
+  readonly lastReceivedAt: Instant | undefined;
   /** The longest gap between the peer's heartbeat packets since the last `read()`. */
   readonly gapMs: number;
   readonly isSilent: boolean;
@@ -98,9 +98,9 @@ export class Pulse {
   peer(peerIndex: number): PulseReading | undefined {
     const at = SUMMARY_DOUBLES + PEER_DOUBLES * peerIndex;
     if (peerIndex >= this.#peerCount) return undefined;
-    const heardAt = this.#readingAt(at);
+    const lastReceivedAt = this.#readingAt(at);
     return {
-      heardAt: Number.isNaN(heardAt) ? undefined : (heardAt as Instant),
+      lastReceivedAt: Number.isNaN(lastReceivedAt) ? undefined : (lastReceivedAt as Instant),
       gapMs: this.#readingAt(at + 1),
       isSilent: this.#readingAt(at + 2) === 1,
     };

@@ -113,7 +113,7 @@ function encodeRequest(
 
 /** Builds a bytecode filter that accepts a socket if its source or destination (by `code`) is any of `ips`, on any port. */
 function anyAddressFilter(code: number, ips: readonly Ip[]): Uint8Array {
-  const conditions = ips.map((ip) => condition(code, ip));
+  const conditions = ips.map((ip) => encodeIpCondition(code, ip));
   let bytesLeft = conditions.reduce((sum, { length }) => sum + length + JUMP_BYTES, -JUMP_BYTES);
   const out = new ByteWriter().u16Host(ATTRIBUTE_HEADER_BYTES + bytesLeft).u16Host(INET_DIAG_REQ_BYTECODE);
   for (const each of conditions) {
@@ -127,7 +127,7 @@ function anyAddressFilter(code: number, ips: readonly Ip[]): Uint8Array {
 }
 
 /** Encodes the filter instruction that tests one IP. On a mismatch it skips to the next IP's test, or past the end, which rejects. */
-function condition(code: number, ip: Ip): Uint8Array {
+function encodeIpCondition(code: number, ip: Ip): Uint8Array {
   const address = ipToBytes(ip);
   const length = CONDITION_BYTES + address.length;
   return new ByteWriter()

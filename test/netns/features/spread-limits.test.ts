@@ -4,8 +4,8 @@ import type { Config } from '../../../src/config/types.ts';
 import { SpreadDriver } from '../../../src/daemon/features/spread/io/spread-driver.ts';
 import { MAX_PORTS, MAX_SERVICE_PORTS } from '../../../src/daemon/features/spread/messages.ts';
 import {
+  limitHostSets,
   limitRules,
-  limitSets,
   type SpreadAddress,
   SpreadPlanner,
 } from '../../../src/daemon/features/spread/spread-plan.ts';
@@ -24,7 +24,7 @@ const HOSTS = Array.from({ length: 12 }, (_, index) => ({
   weight: 100,
   ip: index === 0 ? undefined : (`fd77::${index}` as Ip),
   mac: `02:00:00:00:00:${10 + index}` as Mac,
-  search: 'passes-on' as const,
+  searchRole: 'passes-on' as const,
 }));
 
 function withPorts(name: string, namespace: string, length: number) {
@@ -63,18 +63,18 @@ test('the kernel accepts the tables when one namespace exceeds all limits of spr
       unhealthyNodes: new Map(),
       nic,
       subnet: 'fd77::/64' as SegmentKey,
-      isHere: true,
+      isDistributedHere: true,
       eligible: names,
       spreadHosts: names,
       blockers: new Map([[self, 'no-node']]),
       hosts: HOSTS,
-      searched: hosts,
-      loneHost: self,
+      searchedHosts: hosts,
+      lastSoleHost: self,
       nodes: [],
     };
   });
   const planner = new SpreadPlanner();
-  for (const address of limitRules(limitSets(addresses), self)) planner.add(address);
+  for (const address of limitRules(limitHostSets(addresses), self)) planner.add(address);
   const { spread, search } = planner.finish(1);
   assert.ok(spread.ports.length > MAX_PORTS - MAX_SERVICE_PORTS, `${spread.ports.length} ports`);
   assert.ok(spread.shares.length >= 128, `${spread.shares.length} sets of hosts`);

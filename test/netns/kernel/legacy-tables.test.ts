@@ -8,7 +8,7 @@ import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.t
 import { NFPROTO_NETDEV, NFT_SET_TIMEOUT } from '../../../src/iface/netfilter/netfilter-constants.ts';
 import type { NetfilterRequest } from '../../../src/iface/netfilter/netfilter-message.ts';
 import { u32Host } from '../../../src/iface/netfilter/nft-expressions.ts';
-import { NftTable, TYPE } from '../../../src/iface/netfilter/nft-table.ts';
+import { NFT_TYPE, NftTable } from '../../../src/iface/netfilter/nft-table.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { type Ip, ipToBytes } from '../../../src/lib/ip.ts';
 import { AF_INET } from '../../../src/sys/constants.ts';
@@ -18,7 +18,7 @@ enterOwnNamespace(import.meta.filename);
 
 const [VIP, HOST, POD] = ['10.0.0.200', '10.0.0.2', '10.244.0.5'] as [Ip, Ip, Ip];
 const ifIndex = 1 as IfIndex;
-const TO_ADDRESS = { keyBytes: 8, value: { type: [TYPE.ipv4], bytes: 4 } };
+const TO_ADDRESS = { keyBytes: 8, value: { type: [NFT_TYPE.ipv4], bytes: 4 } };
 
 /** The socket that an older version leaves in the store, with these tables under their plain names. */
 async function leftByOlderVersion(...requests: readonly NetfilterRequest[]): Promise<SocketStore> {
@@ -42,7 +42,7 @@ test('an upgrade reads the former hosts of the older version, and replaces its t
   const driver = new FormerHostDriver(
     await leftByOlderVersion(
       ...table.replace(),
-      table.set('last-host', { id: 1, key: [TYPE.ipv4, TYPE.nic], ...TO_ADDRESS }),
+      table.set('last-host', { id: 1, key: [NFT_TYPE.ipv4, NFT_TYPE.nic], ...TO_ADDRESS }),
       ...table.add('last-host', [
         { key: Uint8Array.of(...ipToBytes(VIP), ...u32Host(ifIndex)), value: ipToBytes(HOST) },
       ]),
@@ -63,8 +63,8 @@ test('an upgrade reads the pods and hosts of egress', { skip: SKIP }, async () =
   const driver = new EgressDriver(
     await leftByOlderVersion(
       ...table.replace(),
-      table.set('pods', { id: 1, key: [TYPE.ipv4, TYPE.nic], ...TO_ADDRESS }),
-      table.set('hosts', { id: 2, key: [TYPE.port, TYPE.nic], ...TO_ADDRESS }),
+      table.set('pods', { id: 1, key: [NFT_TYPE.ipv4, NFT_TYPE.nic], ...TO_ADDRESS }),
+      table.set('hosts', { id: 2, key: [NFT_TYPE.port, NFT_TYPE.nic], ...TO_ADDRESS }),
       ...table.add('pods', [
         { key: Uint8Array.of(...ipToBytes(POD), ...u32Host(ifIndex)), value: ipToBytes(VIP) },
       ]),
@@ -90,8 +90,8 @@ test('an upgrade renews the VIPs in the older table of spread, and leaves no old
   const driver = new SpreadDriver(
     await leftByOlderVersion(
       ...table.replace(),
-      table.set('addresses-v4', { id: 1, key: [TYPE.ipv4], keyBytes: 4, flags: NFT_SET_TIMEOUT }),
-      table.set('addresses-v6', { id: 2, key: [TYPE.ipv6], keyBytes: 16, flags: NFT_SET_TIMEOUT }),
+      table.set('addresses-v4', { id: 1, key: [NFT_TYPE.ipv4], keyBytes: 4, flags: NFT_SET_TIMEOUT }),
+      table.set('addresses-v6', { id: 2, key: [NFT_TYPE.ipv6], keyBytes: 16, flags: NFT_SET_TIMEOUT }),
       ...new NftTable(AF_INET, 'lbd-servers').replace(),
       ...new NftTable(AF_INET, 'lbd-node-ports').replace(),
     ),

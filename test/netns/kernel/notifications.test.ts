@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, readdirSync, readlinkSync } from 'node:fs';
 import { type TestContext, test } from 'node:test';
-import { addressKey, type ObservedChanges } from '../../../src/iface/host/observed.ts';
+import { addressKey, type KernelChanges } from '../../../src/iface/host/observed.ts';
 import { openNotificationSocket } from '../../../src/iface/io/netlink/netlink-socket.ts';
 import { Rtnetlink, type RtnetlinkOptions } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import { SourceRoutingKernel } from '../../../src/iface/io/source-routing-kernel.ts';
@@ -30,10 +30,10 @@ function makeNic(t: TestContext): IfIndex {
   return indexOf('nic0');
 }
 
-type Opened = { readonly rtnetlink: Rtnetlink; readonly changes: ObservedChanges[]; readonly log: string[] };
+type Opened = { readonly rtnetlink: Rtnetlink; readonly changes: KernelChanges[]; readonly log: string[] };
 
 async function open(t: TestContext, options: Partial<RtnetlinkOptions> = {}): Promise<Opened> {
-  const changes: ObservedChanges[] = [];
+  const changes: KernelChanges[] = [];
   const log: string[] = [];
   const rtnetlink = new Rtnetlink({
     logger: { ...SILENT_LOGGER, warn: (_: object, text: string) => void log.push(text) },

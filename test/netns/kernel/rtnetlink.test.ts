@@ -3,7 +3,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { addressKey, type ObservedChanges, ObservedState } from '../../../src/iface/host/observed.ts';
+import { addressKey, type KernelChanges, KernelStateCache } from '../../../src/iface/host/observed.ts';
 import { openRequestSocket } from '../../../src/iface/io/netlink/netlink-socket.ts';
 import { Rtnetlink, type RtnetlinkOptions } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import type { AddressRequest, IfIndex } from '../../../src/iface/types.ts';
@@ -54,10 +54,10 @@ function hasAddress(text: string): boolean {
   return addresses().some(({ local, prefixlen }) => `${local}/${prefixlen}` === text);
 }
 
-type Opened = { readonly rtnetlink: Rtnetlink; readonly changes: readonly ObservedChanges[] };
+type Opened = { readonly rtnetlink: Rtnetlink; readonly changes: readonly KernelChanges[] };
 
 async function open(t: TestContext, options: Partial<RtnetlinkOptions> = {}): Promise<Opened> {
-  const changes: ObservedChanges[] = [];
+  const changes: KernelChanges[] = [];
   const rtnetlink = new Rtnetlink({
     logger: SILENT_LOGGER,
     onChange: (each) => changes.push(each),
@@ -200,7 +200,7 @@ test(
       const { links, addresses: known, routes } = (await open(t)).rtnetlink.observed();
       return { links: [...links.values()], addresses: [...known.values()], routes };
     };
-    const state = new ObservedState();
+    const state = new KernelStateCache();
     state.replaceAll(await dump());
     for (const changed of ['192.0.2.10/32', '2001:db8::10/128'])
       ip(`addr change ${changed} dev nic0 valid_lft forever preferred_lft forever`);

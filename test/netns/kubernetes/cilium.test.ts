@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
-import { ANCHOR } from '../../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import { addCiliumLink, assertMovesWithoutGap } from '../../support/cilium-lab.ts';
 import { listAddresses, misled } from '../../support/node-address-models.ts';
 import { held, onNic, POOL, Scenario, SKIP, shown } from '../../support/scenario.ts';
@@ -28,7 +28,7 @@ describe('beside Cilium', { skip: SKIP }, () => {
     await Promise.all(VIPS.map((_, index) => scenario.api.createService({ name: `web-${index}` })));
     await scenario.startLbd({ toml: '[local]\nlifetime = 0', pool: [`${VIPS[0]}-${VIPS.at(-1)}`] });
     await waitFor(async () => (await scenario.tagged()).length === VIPS.length, { describe: 'all VIPs' });
-    assert.deepEqual(misled(await listAddresses(host), host.ip), { ciliumFirst: ANCHOR });
+    assert.deepEqual(misled(await listAddresses(host), host.ip), { ciliumFirst: ANCHOR_IP });
     await assertMovesWithoutGap(host, VIPS, () => addCiliumLink(host));
     await scenario.ping('10.77.0.100');
   });
@@ -42,7 +42,7 @@ describe('beside Cilium', { skip: SKIP }, () => {
     assert.match(found, /WARNING: lbd's 169\.254\.255\.108 is the first IPv4 address of eth0/);
     await assertMovesWithoutGap(host, [ip], async () => {
       const second = await scenario.startLbd();
-      await onNic(host, ANCHOR, false);
+      await onNic(host, ANCHOR_IP, false);
       await second.stop('SIGKILL');
     });
 

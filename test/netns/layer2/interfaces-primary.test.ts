@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { ANCHOR } from '../../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import { held, onNic, Scenario, SKIP, shown } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 import { waitForEqual } from '../../support/wait-equal.ts';
@@ -156,12 +156,12 @@ describe("the host's own address", { skip: SKIP }, () => {
       const lbd = await scenario.startLbd();
       const ips = await Promise.all(['a', 'b', 'c'].map((name) => scenario.serve({ name })));
       for (const ip of ips) await held(lbd, ip);
-      await host.ipBatch([`addr del ${ANCHOR}/32 dev eth0`]);
+      await host.ipBatch([`addr del ${ANCHOR_IP}/32 dev eth0`]);
       const inOrder = async () => {
         const { stdout } = await host.run(['ip', '-j', '-4', 'addr', 'show', 'dev', 'eth0']);
         const [{ addr_info: shownAddresses }] = JSON.parse(stdout);
         const order = shownAddresses.map(({ local }: { local: string }) => local);
-        return order.length === 5 && order[0] === ANCHOR && order[1] === host.ip;
+        return order.length === 5 && order[0] === ANCHOR_IP && order[1] === host.ip;
       };
       await waitFor(inOrder, { describe: `the anchor and ${host.ip} to be first, promoting ${promotes}` });
       for (const ip of ips) await scenario.ping(ip);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { SOURCE_LINK } from '../../../src/iface/host/source-link.ts';
-import { ANCHOR } from '../../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import { seededRandom } from '../../../src/lib/prng.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
@@ -281,7 +281,7 @@ function untilWhole(host: LabHost, when: string): Promise<Dump> {
  * two hosts are left out.
  */
 function foreign({ addresses, routes, rules, links, sysctls }: Dump, host: LabHost): Dump {
-  const own = [...OURS, ...ROUTES, `${ANCHOR}/32`].flatMap((text) => [text, ipOf(text)]);
+  const own = [...OURS, ...ROUTES, `${ANCHOR_IP}/32`].flatMap((text) => [text, ipOf(text)]);
   const isOwn = (line: string) => line.split(' ').some((word) => own.includes(word));
   const isBroadcast = (line: string) =>
     /^(broadcast|anycast|multicast|local) (203\.0\.113\.|fd55::|fd56::|ff00::)/.test(line);
@@ -322,5 +322,5 @@ function isOurs(text: string): boolean {
   if (what === 'link') return name === LINK || name === SOURCE_LINK;
   if (what === 'route')
     return ROUTES.includes(name) || OURS.some((own) => own === name || `${ipOf(own)}/32` === name);
-  return [...OURS.map(ipOf), ANCHOR].includes(ipOf(name));
+  return [...OURS.map(ipOf), ANCHOR_IP].includes(ipOf(name));
 }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
-import { ANCHOR } from '../../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import { held, onNic, Scenario, SKIP, VIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 import { waitForEqual } from '../../support/wait-equal.ts';
@@ -43,7 +43,7 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
     await scenario.api.deleteService('web');
     await onNic(host, VIP, false);
     assert.equal(await routes(), '');
-    await waitFor(async () => !(await output('ip', 'addr')).includes(ANCHOR), { describe: 'no anchor' });
+    await waitFor(async () => !(await output('ip', 'addr')).includes(ANCHOR_IP), { describe: 'no anchor' });
   });
 
   test('lbd restores what other programs remove, and leaves the VIP alone meanwhile', async () => {
@@ -64,7 +64,7 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
     const { lbd } = await scenario.startWithService();
     await lbd.stop('SIGKILL');
     await host.ipBatch(['link del lbd-source']);
-    assert.equal(await source(), ANCHOR);
+    assert.equal(await source(), ANCHOR_IP);
     const second = await scenario.startLbd();
     await waitForEqual(source, host.ip, "the host's address as the source");
 

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { LABEL_WAIT_MS } from '../../../src/election/ownership/failback.ts';
+import { LABEL_CHANGE_DELAY_MS } from '../../../src/election/ownership/failback.ts';
 import { excludingSelector } from '../../../src/election/ownership/node-choice.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import { FAILURE_TOLERANCE_MS } from '../../../src/election/wire/failure.ts';
@@ -172,7 +172,7 @@ export class Chaos {
   /** A failback may be due in up to an hour, and would count as a move at rest. */
   #endFailbacks(): void {
     for (const { process } of this.world.hosts) process?.command('rebalance');
-    this.world.run(2 * LABEL_WAIT_MS);
+    this.world.run(2 * LABEL_CHANGE_DELAY_MS);
   }
 
   #options(seed: number): WorldOptions {

@@ -148,7 +148,7 @@ export class SimKernel {
     const validUntil = lifetimeMs === 0 ? NEVER : after(clock(), lifetimeMs);
     const entry = { ifIndex, validUntil };
     this.#entries.set(ip, entry);
-    // `ObservedState` reports no renewals by lbd itself.
+    // `KernelStateCache` reports no renewals by lbd itself.
     if (known === undefined) {
       present.push(this.#shown(ip, entry));
       this.#options.onChange(ip);

@@ -192,7 +192,7 @@ export class SimProcess {
   }
 
   get hostView(): HostView {
-    return this.#failover.local.host();
+    return this.#failover.layer2Vips.host();
   }
 
   planned({ wanted, desired, candidates = [] }: Plan): void {
@@ -201,7 +201,7 @@ export class SimProcess {
 
   /** Whether a Service may get the address. */
   verdict(ip: Ip): AddressAvailability {
-    return availabilityOf(this.#failover.local, ip, this.#host.clock());
+    return availabilityOf(this.#failover.layer2Vips, ip, this.#host.clock());
   }
 
   message(
@@ -245,7 +245,7 @@ export class SimProcess {
   }
 
   isInterestedIn({ ip, kind }: WireClaim): boolean {
-    return kind === 'has' || this.#failover.local.isInterestedIn(ip, NIC_INDEX);
+    return kind === 'has' || this.#failover.layer2Vips.isInterestedIn(ip, NIC_INDEX);
   }
 
   claimHeard(ifIndex: IfIndex, claim: WireClaim): void {
@@ -253,7 +253,7 @@ export class SimProcess {
       this.#host.world.invariants.heardReference(this.#host);
       this.#step({ kind: 'reference-heard', segment: SEGMENTS.data, isReply: claim.isReply === true });
     }
-    if (this.#failover.isConcernedBy(claim, ifIndex, this.#host.clock()))
+    if (this.#failover.recordFrame(claim, ifIndex, this.#host.clock()))
       this.#step({ kind: 'claim-heard', ifIndex, claim });
   }
 

@@ -1,7 +1,7 @@
 import { PeerHosts } from '../../../src/daemon/features/common/peer-hosts.ts';
 import type { MapElement } from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import { FormerHosts } from '../../../src/daemon/features/connection-forwarding/former-hosts.ts';
-import type { SweepLevel } from '../../../src/daemon/features/dead-nodes/flows.ts';
+import type { FlowDeletionLevel } from '../../../src/daemon/features/dead-nodes/flows.ts';
 import { NodeStates, probeTargets } from '../../../src/daemon/features/dead-nodes/node-states.ts';
 import { findSuspectNodes, type SuspectNode } from '../../../src/daemon/features/dead-nodes/suspect-nodes.ts';
 import type { MemberName } from '../../../src/election/types.ts';
@@ -46,8 +46,8 @@ export class Reactions {
   }
 
   /** Undefined unless new connections avoid the pods of that host. */
-  sweepOf({ name }: SimHost): SweepLevel | undefined {
-    return this.#states.sweepLevelOf(name as NodeName);
+  sweepOf({ name }: SimHost): FlowDeletionLevel | undefined {
+    return this.#states.deletionLevelOf(name as NodeName);
   }
 
   /** The host that gets the packets of connections that this one does not know. */

@@ -125,7 +125,7 @@ export function disagreement({ world, ips }: Cluster): string | undefined {
     digest ??= claims.digest();
     if (claims.digest() !== digest) return `${name} knows other claims`;
     for (const ip of ips) {
-      const local = ownClaims.local(ip);
+      const local = ownClaims.stateOnHost(ip);
       if ((local === 'held') !== kernel.has(ip))
         return `${name}: its election believes that ${ip} is ${local}`;
       const holder = world.client.judge.holder(ip);

@@ -1,7 +1,7 @@
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
 import type { HostRule, NodeChoice, Wanted } from '../../../src/election/types.ts';
 import type { Report as LocalReport } from '../../../src/iface/layer2/layer2-types.ts';
-import type { Candidate, DesiredAddress } from '../../../src/iface/types.ts';
+import type { DesiredAddress, ProbeCandidate } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
@@ -48,7 +48,7 @@ export type Plan = {
   readonly wanted: Wanted;
   readonly desired: readonly DesiredAddress[];
   /** Free addresses to probe ahead. Default: none. */
-  readonly candidates?: readonly Candidate[];
+  readonly candidates?: readonly ProbeCandidate[];
   /** The API server's version. A host never goes back to an earlier one. */
   readonly version: number;
 };

@@ -31,7 +31,7 @@ export function routesOf(prefixes: readonly Prefix[]): ReadonlyMap<string, Adver
       isLayer2: false,
       absenceReason: undefined,
       isInKernel: true,
-      endpointsHere: 3,
+      localEndpointCount: 3,
       hasEndpoints: true,
       createdAt: index,
     })),

@@ -1,4 +1,4 @@
-import { draw, hashText } from '../../../src/election/wire/rank.ts';
+import { hashText, rendezvousHash } from '../../../src/election/wire/rank.ts';
 import { DEFAULT_TIMERS, PATIENT_TIMERS } from '../timers.ts';
 import { type Arm, keysOf, type Network, ROLES, type Topology } from './matrix.ts';
 import type { Vip } from './traffic.ts';
@@ -61,7 +61,7 @@ export function vipsOf({ vips: networks, isRouted }: Topology): readonly Vip[] {
 
 /** The hosts in the order in which the election gives them a layer 2 VIP. */
 function rankingOf(ip: string): readonly string[] {
-  const drawOf = (host: string) => draw(hashText(ip), hashText(host));
+  const drawOf = (host: string) => rendezvousHash(hashText(ip), hashText(host));
   return ROLES.owner.toSorted((left, right) => drawOf(right) - drawOf(left));
 }
 

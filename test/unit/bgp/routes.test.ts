@@ -14,7 +14,7 @@ function address(ip: string, route: string, more: Partial<RoutedAddress> = {}): 
     isLayer2: false,
     absenceReason: undefined,
     isInKernel: true,
-    endpointsHere: undefined,
+    localEndpointCount: undefined,
     hasEndpoints: true,
     createdAt: 1,
     ...more,

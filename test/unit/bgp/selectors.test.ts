@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { unnumberedNics } from '../../../src/bgp/peers.ts';
-import { type OwnLabels, ownLabels, poolsUnder, selectsNode } from '../../../src/bgp/selectors.ts';
+import { type OwnLabels, ownLabels, poolsInAggregate, selectsNode } from '../../../src/bgp/selectors.ts';
 import { prefixRange } from '../../../src/lib/ip.ts';
 import { configOf, toPrefix } from '../../support/bgp/speaker-input.ts';
 
@@ -13,12 +13,15 @@ test('selectsNode() needs one entry to match, and distinguishes unknown labels f
   assert.equal(selectsNode(undefined, ownLabels(undefined, 'h1')), true);
 });
 
-test('poolsUnder() finds every pool with addresses in an aggregate', () => {
+test('poolsInAggregate() finds every pool with addresses in an aggregate', () => {
   const pools = ['203.0.113.0/25', '203.0.113.128/28', '203.0.114.0/24', 'fd55::/64'].map((name) => ({
     name,
     ranges: [prefixRange(toPrefix(name))],
   }));
-  assert.deepEqual(poolsUnder(toPrefix('203.0.113.0/24'), pools), ['203.0.113.0/25', '203.0.113.128/28']);
+  assert.deepEqual(poolsInAggregate(toPrefix('203.0.113.0/24'), pools), [
+    '203.0.113.0/25',
+    '203.0.113.128/28',
+  ]);
 });
 
 test('lbd sends router advertisements only for peers that select this node', () => {

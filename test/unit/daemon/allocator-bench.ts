@@ -77,7 +77,7 @@ export class AllocatorBench {
     const { former } = this;
     const { allocations } = allocate({
       pools: this.pools,
-      services: this.mayAllocate ? this.allocator.reserve(this.store) : this.store.values(),
+      services: this.mayAllocate ? this.allocator.withPendingWrites(this.store) : this.store.values(),
       loadBalancerClass: undefined,
       availabilityOf: (ip) => (this.taken.has(ip) ? { kind: 'blocked', reason: ANSWERS } : usable()),
       lateConflictOf: (service, ip) =>
@@ -88,12 +88,12 @@ export class AllocatorBench {
       probeAheadCount: 0,
     });
     this.allocations = allocations;
-    const isReserved = (service: Service) => this.allocator.isReserved(service);
+    const hasPendingWrite = (service: Service) => this.allocator.hasPendingWrite(service);
     this.latest = runAllSteps(
       planAllocation({
         services: this.store,
         allocations,
-        isReserved,
+        hasPendingWrite,
         belongsTo: (service, ip) => former.isOwn(service, ip),
         mayAllocate: this.mayAllocate,
       }),

@@ -68,16 +68,16 @@ class AllocatingHost {
     const mayAllocate = view.mayAllocate();
     const { allocations } = allocate({
       pools: POOLS,
-      services: mayAllocate ? this.#allocator.reserve(services) : services.values(),
+      services: mayAllocate ? this.#allocator.withPendingWrites(services) : services.values(),
       loadBalancerClass: undefined,
       availabilityOf: usable,
       former: this.#former,
       probeAheadCount: 0,
     });
-    const isReserved = (service: Service) => this.#allocator.isReserved(service);
+    const hasPendingWrite = (service: Service) => this.#allocator.hasPendingWrite(service);
     const belongsTo = () => true;
     const { writes } = runAllSteps(
-      planAllocation({ services, allocations, isReserved, belongsTo, mayAllocate }),
+      planAllocation({ services, allocations, hasPendingWrite, belongsTo, mayAllocate }),
     );
     this.#former.learn(allocations, services);
     this.#allocator.startWrites(writes, services, mayAllocate);

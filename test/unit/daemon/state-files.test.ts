@@ -72,7 +72,7 @@ const FILES: readonly Kept[] = [
   },
   {
     name: 'addresses.json',
-    write: (directory) => ownership(directory).claim([ADDRESS]),
+    write: (directory) => ownership(directory).record([ADDRESS]),
     read: (directory) => ownership(directory).isOurs(ADDRESS),
   },
   { name: 'gossip.json', write: writeGossip, read: (directory) => gossip(directory).load() },

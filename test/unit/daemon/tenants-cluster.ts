@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { advertisableRoutes } from '../../../src/bgp/routes.ts';
 import type { Config } from '../../../src/config/types.ts';
 import { FormerHosts } from '../../../src/daemon/features/connection-forwarding/former-hosts.ts';
-import { findCandidates, planRedirects } from '../../../src/daemon/features/dead-nodes/redirects.ts';
+import { findAffectedServices, planRedirects } from '../../../src/daemon/features/dead-nodes/redirects.ts';
 import { Spreading, type SpreadingOptions } from '../../../src/daemon/features/spread/io/spreading.ts';
 import type { SpreadPlan } from '../../../src/daemon/features/spread/spread-plan.ts';
-import { isSpreadAddress, spreadTerms } from '../../../src/daemon/features/spread/spread-ports.ts';
+import { isSpreadAddress, spreadRequirements } from '../../../src/daemon/features/spread/spread-ports.ts';
 import { spreadTags } from '../../../src/daemon/features/spread/tags.ts';
 import { planAllocation } from '../../../src/daemon/plan/allocation-plan.ts';
 import { RouteInputCache } from '../../../src/daemon/plan/bgp-routes.ts';
@@ -14,7 +14,7 @@ import { planVips, type VipPlan } from '../../../src/daemon/plan/vip-plan.ts';
 import { EndpointCounts } from '../../../src/daemon/state/endpoint-counts.ts';
 import type { Election } from '../../../src/election/election.ts';
 import type { Claim, Member, MemberName } from '../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../src/election/wire/member-tags.ts';
+import { advertisedUnready, checkStateTags } from '../../../src/election/wire/member-tags.ts';
 import { EMPTY_HOST, type HostView } from '../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../src/kube/types.ts';
@@ -53,7 +53,7 @@ const NOW = instant(1_000);
 
 const NAMES = Array.from({ length: 10 }, (_, index) => nameOf(index));
 const TAGS = spreadTags({
-  settings: [spreadTerms(CONFIG).services.settings],
+  settings: [spreadRequirements(CONFIG).services.settings],
   isNode: true,
   search: 'passes-on',
   verifiedOwners: NAMES,
@@ -64,7 +64,7 @@ const TAGS = spreadTags({
 const MEMBERS = new Map<MemberName, Member>(
   NAMES.map((name, index) => {
     const segments = metaOf(index).segments.map((segment) => ({ ...segment, subnet: SUBNET }));
-    const meta = metaOf(index, { segments, unready: advertisedUnready([], advertisedStates([], TAGS)) });
+    const meta = metaOf(index, { segments, unready: advertisedUnready([], checkStateTags([], TAGS)) });
     return [name, { name, meta, incarnation: 1, state: 'alive', since: instant(0) }];
   }),
 );
@@ -84,7 +84,9 @@ export async function decisionsFor(namespace: string, { services: list, slices }
   const { spread, search } = await spreadRulesOf(plan, services);
   const view = { addresses: plan.addresses, services, slices };
   const dead = new Set([DEAD_NODE]);
-  const { redirects } = runAllSteps(planRedirects(runAllSteps(findCandidates(view, dead)).candidates, dead));
+  const { redirects } = runAllSteps(
+    planRedirects(runAllSteps(findAffectedServices(view, dead)).candidates, dead),
+  );
   const trials = Map.groupBy(spread.testPorts, ({ ip }) => ip);
   return {
     addresses,
@@ -115,7 +117,7 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): VipPlan {
     planAllocation({
       services,
       allocations,
-      isReserved: () => false,
+      hasPendingWrite: () => false,
       belongsTo: () => false,
       mayAllocate: false,
     }),
@@ -149,12 +151,12 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): VipPlan {
       node: metaOf(0).node,
       others: [],
       hasGossip: true,
-      isComplete: true,
+      areServicesListed: true,
       isAllocator: false,
       isBooting: false,
       isDrained: false,
       candidates: () => [],
-      whyNotReady: { v4: undefined, v6: undefined },
+      whyModeUnknown: { v4: undefined, v6: undefined },
       routeOf: (ip) => (prefixContains(SUBNET, ip) ? undefined : aggregate),
     }),
   );
@@ -194,7 +196,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     isNode: () => true,
     endpoints: { lastKnown: undefined, update: () => {}, close: done },
     testRecord: { owners: [], save: () => {}, close: done },
-    proxy: () => undefined,
+    ebpfProxy: () => undefined,
     clusterSeed: () => 0,
     gossipMeta: () => {},
     checkStates: () => new Map(),
@@ -203,7 +205,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     nodes: {
       update: () => {},
       all: [],
-      isSettled: true,
+      isProbingComplete: true,
       unreachableIps: [],
       inSubnet: () => [],
       close: () => {},
@@ -250,5 +252,5 @@ function routesOf({ addresses }: VipPlan, services: Services, slices: readonly E
     isLeaving: false,
   };
   const routed = new RouteInputCache();
-  return [...advertisableRoutes(routed.of(runAllSteps(routed.read(facts)), facts)).values()];
+  return [...advertisableRoutes(routed.refresh(runAllSteps(routed.read(facts)), facts)).values()];
 }

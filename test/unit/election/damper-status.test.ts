@@ -7,7 +7,11 @@ import { Failback } from '../../../src/election/ownership/failback.ts';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
-import { HAS_SILENCE_REPORTS, ownerTag, vipTag } from '../../../src/election/wire/silence-tags.ts';
+import {
+  HAS_SILENCE_REPORTS,
+  silentOwnerTag,
+  silentVipTag,
+} from '../../../src/election/wire/silence-tags.ts';
 import { CheckState } from '../../../src/health-checks/check-state.ts';
 import { HealthChecks } from '../../../src/kube/health-checks.ts';
 import type { ServiceKey } from '../../../src/kube/types.ts';
@@ -34,7 +38,7 @@ test('explain shows how long a VIP that stayed silent waits for its next move', 
     ownedBy: (name) => (name === owner ? [VIP] : []),
     expectedOn: () => ['192.0.2.0/24' as SegmentKey],
   });
-  const reportOf = (name: MemberName) => [HAS_SILENCE_REPORTS, ownerTag(name), vipTag(name, VIP)];
+  const reportOf = (name: MemberName) => [HAS_SILENCE_REPORTS, silentOwnerTag(name), silentVipTag(name, VIP)];
   vips.memberChanged(first, { ...metaOf(0), unready: reportOf(second) });
   vips.memberChanged(second, { ...metaOf(1), unready: reportOf(first) });
   vips.update(instant(0));
@@ -94,7 +98,7 @@ test('explain shows the remaining failback delay, but not the wait of a host tha
   const failback = new Failback();
   for (const ms of [0, 1_000]) failback.recordFailure(VIP, instant(ms), false, 'a');
   assert.equal(failback.damperStatus(VIP, instant(2_000)), undefined);
-  failback.returnAt(VIP, 'a', instant(2_000));
+  failback.failbackAt(VIP, 'a', instant(2_000));
   assert.equal(
     rowOf(failback.damperStatus(VIP, instant(12_000))),
     '20s left: the VIP then returns to a preferred host; 2 recent flaps',

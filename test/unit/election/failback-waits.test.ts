@@ -9,7 +9,7 @@ const HOUR_S = 3_600;
 
 function waitS(failback: Failback, host: string, atS: number): number {
   failback.reset(IP);
-  return failback.returnAt(IP, host, instant(1_000 * atS)) / 1_000 - atS;
+  return failback.failbackAt(IP, host, instant(1_000 * atS)) / 1_000 - atS;
 }
 
 test('each failure triples the wait, up to an hour', () => {
@@ -35,7 +35,7 @@ test('each host has its own failures, which are forgotten an hour after their wa
 test('forget() ends the wait and drops the failures', () => {
   const failback = new Failback();
   failback.recordFailure(IP, instant(0), false, 'a');
-  assert.equal(failback.returnAt(IP, 'a', instant(0)), 10_000);
+  assert.equal(failback.failbackAt(IP, 'a', instant(0)), 10_000);
   failback.forget(IP);
-  assert.equal(failback.returnAt(IP, 'a', instant(1_000)), 6_000);
+  assert.equal(failback.failbackAt(IP, 'a', instant(1_000)), 6_000);
 });

@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect } from '../../../src/election/effects.ts';
-import { MAX_URGENT_HAND_OVERS, REBALANCE_BATCH } from '../../../src/election/ownership/hand-over-out.ts';
+import {
+  MAX_NORMAL_HAND_OVERS,
+  MAX_URGENT_HAND_OVERS,
+} from '../../../src/election/ownership/hand-over-out.ts';
 import type { MemberName, Wanted } from '../../../src/election/types.ts';
 import { advertisedUnready } from '../../../src/election/wire/member-tags.ts';
 import { MAX_HANDOVER_CLAIMS } from '../../../src/election/wire/message.ts';
@@ -307,7 +310,7 @@ test('rebalance moves only misplaced VIPs, in bounded batches', () => {
   const before = cluster.owners(ips);
   const host = cluster.host(0);
   cluster.do(host, () => host.ownership.command('rebalance', cluster.now));
-  assert.ok(offers(host.effects).flat().length <= REBALANCE_BATCH);
+  assert.ok(offers(host.effects).flat().length <= MAX_NORMAL_HAND_OVERS);
   cluster.run(3_000);
   for (const ip of ips) {
     const [owner] = cluster.serving(ip);

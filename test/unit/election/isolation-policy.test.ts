@@ -43,8 +43,8 @@ test('IsolationPolicy counts the most members seen alive at one time, and keeps 
   assert.equal(table.set({ h1: 'alive' }), true);
   assert.equal(table.company.releasesVips, false);
   assert.equal(table.set(FIVE), true);
-  assert.equal(table.company.count, 5);
-  const restarted = new Table('auto', table.company.count);
+  assert.equal(table.company.hostCount, 5);
+  const restarted = new Table('auto', table.company.hostCount);
   assert.equal(restarted.set({ h0: 'alive' }), false);
   assert.equal(restarted.company.expectsMajority, true);
 });
@@ -54,7 +54,7 @@ test('IsolationPolicy still counts dead members when another leaves, as they may
   table.set(FIVE);
   assert.equal(table.set({ h3: 'dead', h4: 'dead' }), false);
   assert.equal(table.set({ h2: 'left' }), true);
-  assert.equal(table.company.count, 4);
+  assert.equal(table.company.hostCount, 4);
   assert.equal(table.company.releasesVips, true);
 });
 
@@ -62,19 +62,19 @@ test('IsolationPolicy reduces its count to two when the third member leaves, and
   const table = new Table('auto', 1);
   table.set({ h0: 'alive', h1: 'alive', h2: 'alive' });
   assert.equal(table.set({ h2: 'left' }), true);
-  assert.equal(table.company.count, 2);
+  assert.equal(table.company.hostCount, 2);
   assert.equal(table.company.releasesVips, false);
   assert.equal(table.company.expectsMajority, false);
   assert.equal(table.set({ h1: 'dead' }), false);
-  assert.equal(table.company.count, 2);
+  assert.equal(table.company.hostCount, 2);
 });
 
 test('IsolationPolicy counts a dead machine and its replacement once, as it uses the most members at one time', () => {
   const table = new Table('auto', 3);
   table.set({ h0: 'alive', h1: 'alive', h2: 'alive', old1: 'dead', old2: 'dead' });
-  assert.equal(table.company.count, 3);
+  assert.equal(table.company.hostCount, 3);
   assert.equal(table.set({ h2: 'left' }), false);
-  assert.equal(table.company.count, 3);
+  assert.equal(table.company.hostCount, 3);
 });
 
 test('IsolationPolicy releases or holds as configured, whatever the count', () => {

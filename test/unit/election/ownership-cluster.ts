@@ -343,7 +343,7 @@ export class Cluster {
       this.#serves(host, ip, false);
       this.later(
         0,
-        () => host.lives && this.do(host, () => host.ownership.localsChanged([[ip, 'absent']], this.now)),
+        () => host.lives && this.do(host, () => host.ownership.vipStatesChanged([[ip, 'absent']], this.now)),
       );
     }
     for (const ip of [...host.taking.keys()]) if (!grants.has(ip)) host.taking.delete(ip);
@@ -367,7 +367,7 @@ export class Cluster {
     if (!host.lives || current?.acquisition !== grant.acquisition) return;
     if (this.refuses?.(host, ip) === true) {
       host.taking.delete(ip);
-      return this.do(host, () => host.ownership.localsChanged([[ip, 'failed']], this.now));
+      return this.do(host, () => host.ownership.vipStatesChanged([[ip, 'failed']], this.now));
     }
     const isShared = grant.acquisition.kind === 'hand-over';
     if (!isShared && this.serving(ip).some((name) => name !== host.name)) {
@@ -378,7 +378,7 @@ export class Cluster {
     host.held.add(ip);
     this.#serves(host, ip, true);
     this.takes.set(ip, (this.takes.get(ip) ?? 0) + 1);
-    this.do(host, () => host.ownership.localsChanged([[ip, 'held']], this.now));
+    this.do(host, () => host.ownership.vipStatesChanged([[ip, 'held']], this.now));
   }
 
   #tryTakeOver(host: Host, ip: Ip): void {

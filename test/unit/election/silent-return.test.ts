@@ -3,7 +3,11 @@ import { test } from 'node:test';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../../../src/election/types.ts';
-import { HAS_SILENCE_REPORTS, ownerTag, vipTag } from '../../../src/election/wire/silence-tags.ts';
+import {
+  HAS_SILENCE_REPORTS,
+  silentOwnerTag,
+  silentVipTag,
+} from '../../../src/election/wire/silence-tags.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { metaOf } from './ownership-cluster.ts';
@@ -19,9 +23,11 @@ test('a VIP that returns to the host where it was silent does not move again at 
     ownedBy: (name) => (name === owner ? [ip] : []),
     expectedOn: () => ['192.0.2.0/24' as SegmentKey],
   });
-  const unready: MemberMeta['unready'] = [HAS_SILENCE_REPORTS, ownerTag(silent), vipTag(silent, ip)].sort(
-    (left, right) => left - right,
-  );
+  const unready: MemberMeta['unready'] = [
+    HAS_SILENCE_REPORTS,
+    silentOwnerTag(silent),
+    silentVipTag(silent, ip),
+  ].sort((left, right) => left - right);
   vips.memberChanged(silent, metaOf(0));
   vips.memberChanged(standby, { ...metaOf(1), unready });
   vips.update(now);

@@ -7,19 +7,19 @@ import type { Acquisition, MemberName } from '../../../src/election/types.ts';
 import { Failover } from '../../../src/failover/failover.ts';
 import { FailoverDriver, MAX_CAUSED_EVENTS } from '../../../src/failover/io/failover-driver.ts';
 import type { JoinOptions } from '../../../src/failover/types.ts';
-import { type AddressKey, addressKey, type Observed } from '../../../src/iface/host/observed.ts';
+import { type AddressKey, addressKey, type KernelState } from '../../../src/iface/host/observed.ts';
 import type { Layer2Driver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import type { Wire } from '../../../src/iface/io/wire.ts';
 import { IFA_F_SECONDARY } from '../../../src/iface/netlink/netlink-constants.ts';
-import { ANCHOR } from '../../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import type {
   AddressRequest,
-  Candidate,
   DesiredAddress,
   KernelAddress,
   Link,
+  ProbeCandidate,
 } from '../../../src/iface/types.ts';
 import { decodeArp } from '../../../src/iface/wire/arp-codec.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -59,11 +59,11 @@ class OldKernel {
   }
 
   get driver(): Layer2Driver {
-    return this.failover.local;
+    return this.failover.layer2Driver;
   }
 
   #open(): FailoverDriver {
-    const observed = (): Observed => ({
+    const observed = (): KernelState => ({
       links: new Map(this.links.map((each) => [each.index, each])),
       addresses: this.addresses,
       routes: [defaultRoute(ETH0, '192.0.2.1' as Ip)],
@@ -86,7 +86,11 @@ class OldKernel {
       // Only what the driver uses of both.
       rtnetlink: { observed, apply } as unknown as Rtnetlink,
       wire: wire as unknown as Wire,
-      ownership: new ManagedAddresses({ file: this.record, logger: SILENT_LOGGER, hasProtocolTags: false }),
+      managedAddresses: new ManagedAddresses({
+        file: this.record,
+        logger: SILENT_LOGGER,
+        hasProtocolTags: false,
+      }),
       settings: { prefix: 'host', lifetimeMs: 30_000 },
       rules: { interfaces: [] },
       logger: SILENT_LOGGER,
@@ -116,7 +120,7 @@ class OldKernel {
     this.plan(ips.map((ip) => ({ ip, services: ['default/a'] })));
   }
 
-  plan(desired: readonly DesiredAddress[], candidates: readonly Candidate[] = []): void {
+  plan(desired: readonly DesiredAddress[], candidates: readonly ProbeCandidate[] = []): void {
     const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
     this.failover.dispatch({ kind: 'planned', wanted, desired, candidates });
   }
@@ -142,7 +146,7 @@ class OldKernel {
   }
 
   #apply(request: AddressRequest): RequestOutcome {
-    if (request.ip !== ANCHOR) this.asked.push(`${request.kind} ${request.ip}`);
+    if (request.ip !== ANCHOR_IP) this.asked.push(`${request.kind} ${request.ip}`);
     const errno = request.kind === 'add' ? this.errors.get(request.ip) : undefined;
     if (errno !== undefined) return { ok: false, request, errno, message: errno };
     const key = addressKey(request);
@@ -186,7 +190,7 @@ test('a VIP is not added while the reply to its probe is queued in a full socket
   const kernel = new OldKernel(t);
   const answer = { ip: X, mac: '02:00:00:00:00:99' as Mac, kind: 'has', isReply: true } as const;
   kernel.readBacklog = () => {
-    if (kernel.frames.splice(0).length > 0) kernel.failover.claimReceived(ETH0, answer, bootTimeMs(), false);
+    if (kernel.frames.splice(0).length > 0) kernel.failover.frameReceived(ETH0, answer, bootTimeMs(), false);
   };
   kernel.driver.start();
   kernel.grant({ kind: 'return' }, X);
@@ -339,7 +343,7 @@ test('a VIP that another host claimed just before the failover is probed by itse
   const kernel = new OldKernel(t);
   kernel.driver.start();
   const others = Array.from({ length: 10 }, (_, index) => `192.0.2.${20 + index}` as Ip);
-  kernel.failover.claimReceived(ETH0, { ip: X, mac: OTHERS, kind: 'has' }, bootTimeMs(), false);
+  kernel.failover.frameReceived(ETH0, { ip: X, mac: OTHERS, kind: 'has' }, bootTimeMs(), false);
   const now = bootTimeMs();
   const previousOwner = {
     name: 'dead' as MemberName,
@@ -412,7 +416,7 @@ test('an exception in a step ends the process, even when the caller catches it',
   const bug = () => {
     throw new Error('a bug');
   };
-  mock.method(kernel.driver, 'program', bug);
+  mock.method(kernel.driver, 'writeToKernel', bug);
   const immediates = t.mock.method(globalThis, 'setImmediate', () => {});
   assert.throws(() => kernel.grant(HAND_OVER, X), /a bug/);
   const [call] = immediates.mock.calls as unknown as { readonly arguments: readonly [() => void] }[];
@@ -439,10 +443,10 @@ test('a frame that was queued in its socket does not prove to the election that 
     takePulses: () => undefined,
     perform: () => {},
     report: () => {},
-    claimReceived: (_, { ip }) => void heard.push(ip),
+    frameReceived: (_, { ip }) => void heard.push(ip),
   });
   const claim = { mac: '02:00:00:00:00:09' as Mac, kind: 'has', isSenderAddress: true } as const;
-  failover.claimReceived(ETH0, { ...claim, ip: X }, bootTimeMs(), true);
-  failover.claimReceived(ETH0, { ...claim, ip: Y }, bootTimeMs(), false);
+  failover.frameReceived(ETH0, { ...claim, ip: X }, bootTimeMs(), true);
+  failover.frameReceived(ETH0, { ...claim, ip: Y }, bootTimeMs(), false);
   assert.deepEqual(heard, [Y]);
 });

@@ -117,7 +117,7 @@ class Host {
   }
 
   state(ip: Ip): string {
-    return this.failover.local.state(ip);
+    return this.failover.layer2Vips.state(ip);
   }
 
   #program(requests: readonly VipRequest[]): void {
@@ -164,7 +164,7 @@ test('a VIP that another machine claimed while no Service had it is probed for b
   host.want();
   const claim = { ip: X, mac: STRANGER, kind: 'has' } as const;
   host.run(1_000);
-  assert.equal(host.failover.isConcernedBy(claim, ETH0, host.now), false);
+  assert.equal(host.failover.recordFrame(claim, ETH0, host.now), false);
   host.asked.length = 0;
   host.want(X);
   assert.deepEqual(host.asked, []);
@@ -358,10 +358,10 @@ test('pulses come before the event that they were read with', () => {
 
 test('a renewal ban ends with the segment that it was for', () => {
   const { host, election } = alone(X);
-  const { local } = host.failover;
+  const { layer2Vips } = host.failover;
   const orders: (readonly [boolean, string])[] = [];
-  const step = local.step.bind(local);
-  mock.method(local, 'step', (event: LocalEvent, now: Instant) => {
+  const step = layer2Vips.step.bind(layer2Vips);
+  mock.method(layer2Vips, 'step', (event: LocalEvent, now: Instant) => {
     if (event.kind === 'renewals') orders.push([event.allowed, event.subnet?.network ?? '']);
     return step(event, now);
   });

@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { type EgressState, egressTags } from '../../../src/daemon/features/egress/tags.ts';
 import { type SpreadState, spreadTags } from '../../../src/daemon/features/spread/tags.ts';
 import type { AddressCheckState, MemberName } from '../../../src/election/types.ts';
-import { advertisedStates } from '../../../src/election/wire/member-tags.ts';
+import { checkStateTags } from '../../../src/election/wire/member-tags.ts';
 import { MAX_UNREADY } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { NO_RELEASED, OLDER_RELEASES } from '../../support/released.ts';
@@ -63,7 +63,7 @@ test('a host advertises the same tags as the release 4329bb10, also when they do
   const optional = <Value>(value: fc.Arbitrary<Value>) => fc.option(value, { nil: undefined });
   fc.assert(
     fc.property(states, optional(spread), optional(egress), (ofAddresses, ofSpread, ofEgress) => {
-      const tags = advertisedStates(ofAddresses, spreadTags(ofSpread), egressTags(ofEgress));
+      const tags = checkStateTags(ofAddresses, spreadTags(ofSpread), egressTags(ofEgress));
       assert.deepEqual(
         tags,
         released(ofAddresses, ofSpread && releasedSpread(ofSpread), ofEgress && releasedEgress(ofEgress)),

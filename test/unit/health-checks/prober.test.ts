@@ -49,7 +49,7 @@ function probe(t: TestContext, url: string, options: Partial<ProberOptions> = {}
   assert.ok(check.ok);
   const answers = new Answers();
   const onResult = (answer: CheckResult) => answers.add(answer);
-  const prober = new Prober({ check: check.value, onResult, identify: noCredentials, ...options });
+  const prober = new Prober({ check: check.value, onResult, getCredentials: noCredentials, ...options });
   t.after(() => prober.close());
   return answers;
 }
@@ -149,7 +149,7 @@ test('Prober reports the certificate of each server that responds, once', async 
   const prober = new Prober({
     check: check.value,
     everyMs: () => 10,
-    identify: noCredentials,
+    getCredentials: noCredentials,
     onResult: (answer) => answers.add(answer),
     onCertificate: (certificate) => names.push(certificate.names),
   });
@@ -264,7 +264,7 @@ describe('Prober after a 401', () => {
     await credentials.localServerConnection();
     const url = `https://127.0.0.2:${(server.address() as AddressInfo).port}/readyz`;
     const answer = await probe(t, url, {
-      identify: () => credentials.localServerConnection(),
+      getCredentials: () => credentials.localServerConnection(),
       ...options,
     }).next();
     return { ...answer, hasToken };
@@ -296,10 +296,10 @@ describe('Prober after a 401', () => {
       { cluster: { 'insecure-skip-tls-verify': true } },
       /does not verify/,
     ],
-    ['no kubeconfig', { options: { identify: noCredentials } }, /there is no kubeconfig$/],
+    ['no kubeconfig', { options: { getCredentials: noCredentials } }, /there is no kubeconfig$/],
     [
       'a plugin that hangs',
-      { options: { identify: () => new Promise<never>(() => {}) } },
+      { options: { getCredentials: () => new Promise<never>(() => {}) } },
       /none within 1 s$/,
     ],
   ] as const)

@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import { availabilityOf } from '../../../src/iface/layer2/layer2-status.ts';
 import { AddressProbes } from '../../../src/iface/probing/address-probes.ts';
 import { FAST_TIMING, LATE_REPLY_MS, SLOW_TIMING } from '../../../src/iface/probing/probing.ts';
-import { CLAIM_RETENTION_MS, RecentClaims } from '../../../src/iface/wire/recent-claims.ts';
+import { RecentWireClaims, WIRE_CLAIM_RETENTION_MS } from '../../../src/iface/wire/recent-claims.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, instant } from '../../../src/lib/time.ts';
@@ -92,7 +92,7 @@ describe('a machine that answers late', () => {
 });
 
 test('a machine that recently had the address gets time to answer, unless it is a member', () => {
-  const recentClaims = new RecentClaims();
+  const recentClaims = new RecentWireClaims();
   const member = '02:00:00:00:00:51' as Mac;
   const questions = new AddressProbes(undefined, {
     recentClaims,
@@ -100,12 +100,12 @@ test('a machine that recently had the address gets time to answer, unless it is 
   });
   assert.equal(questions.timingFor(X, ETH0, T0), FAST_TIMING);
   recentClaims.record({ ip: X, mac: NEIGHBOUR, kind: 'has' }, ETH0, T0);
-  assert.equal(questions.timingFor(X, ETH0, after(T0, CLAIM_RETENTION_MS)), SLOW_TIMING);
+  assert.equal(questions.timingFor(X, ETH0, after(T0, WIRE_CLAIM_RETENTION_MS)), SLOW_TIMING);
   assert.equal(questions.timingFor(X, ETH1, T0), FAST_TIMING);
-  assert.equal(questions.timingFor(X, ETH0, after(T0, CLAIM_RETENTION_MS + 1)), FAST_TIMING);
+  assert.equal(questions.timingFor(X, ETH0, after(T0, WIRE_CLAIM_RETENTION_MS + 1)), FAST_TIMING);
   recentClaims.record({ ip: X, mac: member, kind: 'has' }, ETH0, T0);
   assert.equal(questions.timingFor(X, ETH0, T0), FAST_TIMING);
   questions.probing.markFree(X, ETH0, T0);
-  questions.probing.onClaim(X, NEIGHBOUR, T0);
+  questions.probing.onWireClaim(X, NEIGHBOUR, T0);
   assert.equal(questions.timingFor(X, ETH0, T0), SLOW_TIMING);
 });

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { type AddressKey, addressKey, type Observed } from '../../../src/iface/host/observed.ts';
+import { type AddressKey, addressKey, type KernelState } from '../../../src/iface/host/observed.ts';
 import {
   IFA_F_SECONDARY,
   IFF_UP,
@@ -35,7 +35,7 @@ import { link } from '../../support/fake-host.ts';
  * The parts of Linux that routed VIPs use: links by name, v4 addresses with a primary one for each subnet, v6 addresses that a link
  * has only once, connected routes, routes of a table. test/netns/routed/routed-vips.test.ts shows errors here.
  */
-export class VirtualKernel implements Observed {
+export class VirtualKernel implements KernelState {
   readonly links = new Map<IfIndex, Link>();
   readonly addresses = new Map<AddressKey, KernelAddress>();
   ownRoutes: KernelRoute[] = [];

@@ -19,7 +19,7 @@ function allocated(services: readonly Service[]): readonly Service[] {
     const allocation = allocations.find(({ service: key }) => key === each.key);
     assert.ok(allocation?.kind === 'assign' || allocation?.kind === 'settled');
     assert.deepEqual(allocation.addresses, ['192.0.2.0']);
-    const message = allocatedMessage(allocation.addresses, allocation.grant);
+    const message = allocatedMessage(allocation.addresses, allocation.sharingRecord);
     const ingress = allocation.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: 'VIP' }));
     return {
       ...each,

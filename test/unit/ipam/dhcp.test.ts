@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Renumberings } from '../../../src/ipam/renumber.ts';
-import type { ExternalIpamLookup, LeaseRequest } from '../../../src/ipam/types.ts';
+import type { DhcpLeaseRequest, ExternalIpamLookup } from '../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../src/kube/types.ts';
 import { allocationOf, applied, ip, pool, run, type ServiceChange, service, summary } from './fixtures.ts';
 
@@ -149,7 +149,7 @@ test('new Services with one sharing key wait for one lease', () => {
   const shared = { annotations: { 'lbd.io/sharing-key': 'dns' } };
   const ports = [{ protocol: 'UDP', port: 80 }] as const;
   const services = [service('tcp', shared), service('udp', { ...shared, createdAt: 1, ports })];
-  assert.equal((leaseOf(services, 'udp') as LeaseRequest).sharedWith, 'default/tcp');
+  assert.equal((leaseOf(services, 'udp') as DhcpLeaseRequest).sharedWith, 'default/tcp');
   assert.deepEqual(summary(run([HOME], services, leases({ tcp: '192.0.2.57' }))), {
     tcp: 'assign 192.0.2.57',
     udp: 'assign 192.0.2.57',

@@ -7,12 +7,12 @@ import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
 import { SourceRecords } from '../../../src/daemon/controllers/allocation/source-records.ts';
 import { isSpreadAddress } from '../../../src/daemon/features/spread/spread-ports.ts';
 import {
+  type FormerRangeInputs,
   FormerRanges,
   MAX_FORMER_RANGES,
-  type Observation,
   TRUST_AFTER_MS,
 } from '../../../src/ipam/former-ranges.ts';
-import { grantIn } from '../../../src/ipam/grant.ts';
+import { sharingRecordIn } from '../../../src/ipam/grant.ts';
 import { recordedSource, sourceText, withSource } from '../../../src/ipam/source-record.ts';
 import { ALLOCATED, type Condition, type Service } from '../../../src/kube/types.ts';
 import { formatRange } from '../../../src/lib/ip.ts';
@@ -39,10 +39,10 @@ function web(source?: string): Service {
 function observe(
   ranges: FormerRanges,
   user: Service | undefined,
-  change: Partial<Observation> = {},
+  change: Partial<FormerRangeInputs> = {},
 ): readonly string[] {
   const outOfPool = user === undefined ? [] : [{ ip: VIP, service: user }];
-  ranges.observe({ outOfPool, isListed: true, seesAllocator: true, now: instant(0), ...change });
+  ranges.observe({ outOfPool, isListed: true, canSeeAllocator: true, now: instant(0), ...change });
   return ranges.list.map((span) => `${span.pool} ${formatRange(span)}`);
 }
 
@@ -104,8 +104,8 @@ test('a running host trusts a new range record only after the allocator has left
   observe(rewritten, record());
   assert.deepEqual(observe(rewritten, record(), later), []);
   const allocator = after(MOVED);
-  observe(allocator, unchanged, { seesAllocator: false });
-  assert.deepEqual(observe(allocator, unchanged, { ...later, seesAllocator: false }), []);
+  observe(allocator, unchanged, { canSeeAllocator: false });
+  assert.deepEqual(observe(allocator, unchanged, { ...later, canSeeAllocator: false }), []);
 });
 
 test("neither an annotation nor a tenant's text in the condition can choose a VIP's pool", () => {
@@ -136,14 +136,14 @@ test('the source record preserves the grant and the warning in the message, and 
     const now = withSource({ [ALLOCATED]: before }, sourceText(source), 1_024)[ALLOCATED];
     assert.ok(now);
     assert.deepEqual(recordedSource({ conditions: { [ALLOCATED]: now } }), source);
-    assert.equal(grantIn(now), grantIn(before));
+    assert.equal(sharingRecordIn(now), sharingRecordIn(before));
     assert.match(now.message, /; a warning\.$/);
   }
 });
 
 test('a new allocator keeps a lease record until a DHCP server responds, and drops the record of an unknown range', () => {
   const lease = `lease of ${VIP} by 192.0.2.254 for 60 s`;
-  const records = new SourceRecords({ spanOf: () => undefined, leaseOf: () => undefined, version: () => 1 });
+  const records = new SourceRecords({ spanOf: () => undefined, leaseOf: () => undefined, cacheKey: () => 1 });
   const plain = { [ALLOCATED]: allocated(`The Service has ${VIP}`) };
   const added = records.add(plain, web(`pool dmz ${OLD}, ${lease}`), [VIP]);
   assert.equal(added[ALLOCATED]?.message, `The Service has ${VIP}; source: ${lease}.`);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
-import { describeAudience } from '../../../src/ipam/pool-access.ts';
+import { describeRestriction } from '../../../src/ipam/pool-access.ts';
 import type { NamespaceLabels } from '../../../src/kube/types.ts';
 import { brief, pool, run, type ServiceChange, service } from './fixtures.ts';
 
@@ -187,6 +187,8 @@ describe('allocate() before the labels of namespaces are known', () => {
 });
 
 it('describeAudience() uses the singular for one namespace', () => {
-  const told = [['shop'], ['shop-*'], ['shop', 'crm']].map((namespaces) => describeAudience({ namespaces }));
+  const told = [['shop'], ['shop-*'], ['shop', 'crm']].map((namespaces) =>
+    describeRestriction({ namespaces }),
+  );
   assert.deepEqual(told, ['namespace shop', 'namespaces shop-*', 'namespaces shop, crm']);
 });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
 import { renumberingsOf, targetsOf } from '../../../src/daemon/controllers/allocation/reassign-targets.ts';
 import type { AllocationResult } from '../../../src/ipam/allocate.ts';
-import { FormerAddresses, type Release } from '../../../src/ipam/former-addresses.ts';
+import { FormerAddresses, type VipRelease } from '../../../src/ipam/former-addresses.ts';
 import type { Renumberings } from '../../../src/ipam/renumber.ts';
 import type { AddressAvailability, Allocation } from '../../../src/ipam/types.ts';
 import type { NamespaceLabels, Service } from '../../../src/kube/types.ts';
@@ -413,7 +413,7 @@ class Cluster {
     one: Service,
     ip: Ip,
     { allocations }: AllocationResult,
-    release: Release | undefined,
+    release: VipRelease | undefined,
   ): string | undefined {
     const from = this.#poolOf(ip);
     if (from === undefined) return 'in no pool';
@@ -470,7 +470,7 @@ class Cluster {
   }
 }
 
-type Releases = ReadonlyMap<Ip, Release | undefined>;
+type Releases = ReadonlyMap<Ip, VipRelease | undefined>;
 
 function reservedIn({ rules }: PoolConfig, ip: Ip): readonly string[] {
   return Object.entries(rules?.reserve ?? {}).flatMap(([key, all]) => (all.includes(ip) ? [key] : []));

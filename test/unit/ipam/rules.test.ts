@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { PoolRules } from '../../../src/config/types.ts';
-import { poolRefusalReason, type Release } from '../../../src/ipam/former-addresses.ts';
+import { poolRefusalReason, type VipRelease } from '../../../src/ipam/former-addresses.ts';
 import type { Service, ServiceKey } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import {
@@ -389,7 +389,7 @@ describe('allocate() in a pool with keep_released', () => {
   const OLD = 'default/old' as ServiceKey;
   const released =
     (agoMs: number) =>
-    (address: Ip): Release | undefined =>
+    (address: Ip): VipRelease | undefined =>
       address === '192.0.2.0' ? { services: [OLD], agoMs } : undefined;
   const KEPT = 'pool "web" keeps it for default/old, which had it before (keep_released)';
 

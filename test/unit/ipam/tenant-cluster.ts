@@ -74,7 +74,9 @@ export class TenantCluster {
 
   /** The same host starts again, with what it has saved. */
   restart(): this {
-    this.#former = new FormerAddresses([...this.#former.all()].map(({ grant: _, ...saved }) => saved));
+    this.#former = new FormerAddresses(
+      [...this.#former.all()].map(({ sharingRecord: _, ...saved }) => saved),
+    );
     return this;
   }
 
@@ -114,7 +116,7 @@ export class TenantCluster {
       planAllocation({
         services,
         allocations,
-        isReserved: () => false,
+        hasPendingWrite: () => false,
         belongsTo: () => false,
         mayAllocate: true,
       }),

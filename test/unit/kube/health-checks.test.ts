@@ -7,7 +7,7 @@ import {
   FLAP_EXPIRY_MS,
   HealthChecks,
   MAX_CHECKED_SERVICES,
-  MAX_IN_FLIGHT,
+  MAX_CHECKS_IN_FLIGHT,
   MAX_RISE_COUNT,
   RECHECK_MS,
 } from '../../../src/kube/health-checks.ts';
@@ -127,7 +127,7 @@ test('a stopped kube-proxy is detected within three seconds, even with 1,000 Ser
 test('only a few checks run at the same time, and Services no longer wanted are forgotten', () => {
   const bench = new Bench().want(100);
   const taken = bench.checks.takeDue(bench.now);
-  assert.equal(taken.length, MAX_IN_FLIGHT);
+  assert.equal(taken.length, MAX_CHECKS_IN_FLIGHT);
   bench.now = after(bench.now, 60_000);
   assert.deepEqual(bench.checks.takeDue(bench.now), []);
   assert.equal(bench.checks.deadline(), Number.POSITIVE_INFINITY);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { httpFailure, otherFailure } from '../../../src/kube/api-failure.ts';
 import {
-  DEFER_MS,
+  DEFER_ACQUIRE_MS,
   holdsLease,
   initialLease,
   type LeaseEffect,
@@ -138,7 +138,7 @@ describe('stepLease()', () => {
         driver.wake();
         find(record(holder, 8));
       }
-      assert.equal(driver.now, freeAt + DEFER_MS);
+      assert.equal(driver.now, freeAt + DEFER_ACQUIRE_MS);
       // Another host took it meanwhile.
       driver.fail(409);
       find(record('host-c', 9));

@@ -66,7 +66,7 @@ for (const [release, commit] of RELEASES)
             planAllocation({
               services: read,
               allocations,
-              isReserved: () => false,
+              hasPendingWrite: () => false,
               belongsTo: () => false,
               mayAllocate: false,
             }),

@@ -57,19 +57,19 @@ function describeNetworkd(
   const managedText = `${nic} is managed by systemd-networkd with ${file}`;
   if (typeof settings === 'string')
     return [unseen(`whether ${nic}, managed by systemd-networkd with ${file}, keeps VIPs: ${settings}.`)];
-  const { keeps, setting, hasDhcp } = settings;
+  const { keptAddresses, setting, hasDhcp } = settings;
   const vipKind = lifetimeMs > 0 ? 'dynamic' : 'static';
-  if (setting !== undefined && (keeps === vipKind || keeps === 'everything'))
+  if (setting !== undefined && (keptAddresses === vipKind || keptAddresses === 'everything'))
     return [note(`${managedText}. It keeps VIPs, because of ${setting}.`)];
-  const value = keepConfigurationValue(keeps, vipKind);
+  const value = keepConfigurationValue(keptAddresses, vipKind);
   const keepsExpiredLease = value !== 'static' && hasDhcp;
   const netplanSuffix = basename(file).includes('netplan-') ? ', and at each "netplan apply"' : '';
   return [
     warning(
-      `${managedText}, ${describeCause(setting, keeps, lifetimeMs)}. It removes VIPs when it restarts or applies a ` +
+      `${managedText}, ${describeCause(setting, keptAddresses, lifetimeMs)}. It removes VIPs when it restarts or applies a ` +
         `changed file${netplanSuffix}, and lbd must restore them each time.`,
     ),
-    note(`To prevent that: ${remedy(file, value)}`),
+    note(`To prevent that: ${dropInCommand(file, value)}`),
     ...(keepsExpiredLease
       ? [note(`With that setting, ${nic} keeps its DHCP address even after the lease expires.`)]
       : []),
@@ -92,7 +92,7 @@ function keepConfigurationValue(keeps: KeptAddresses, vipKind: 'static' | 'dynam
 }
 
 /** Returns a command that writes a networkd drop-in. Tools such as netplan overwrite the main file, but not its drop-ins. */
-function remedy(file: string, value: string): string {
+function dropInCommand(file: string, value: string): string {
   const directory = `/etc/systemd/network/${basename(file)}.d`;
   return (
     `mkdir -p ${directory} && printf '[Network]\\nKeepConfiguration=${value}\\n' >${directory}/lbd.conf && ` +

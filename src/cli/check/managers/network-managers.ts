@@ -40,8 +40,8 @@ export function findManagers(
 }
 
 function networkdOf(nic: string, ifIndex: number, root: string): readonly ManagedNic[] {
-  if (!isActive('systemd-networkd.service', root)) return [];
-  const state = readState(join(root, `/run/systemd/netif/links/${ifIndex}`));
+  if (!isUnitActive('systemd-networkd.service', root)) return [];
+  const state = readKeyValueFile(join(root, `/run/systemd/netif/links/${ifIndex}`));
   const file = state.get('NETWORK_FILE');
   // `pending` means that networkd has not processed the NIC yet.
   if (file === undefined || file === '' || ['unmanaged', 'pending'].includes(state.get('ADMIN_STATE') ?? ''))
@@ -72,8 +72,8 @@ function dropInsOf(file: string, root: string): readonly string[] {
 }
 
 function networkManagerOf(nic: string, ifIndex: number, root: string): readonly ManagedNic[] {
-  if (!isActive('NetworkManager.service', root)) return [];
-  const state = readState(join(root, `/run/NetworkManager/devices/${ifIndex}`));
+  if (!isUnitActive('NetworkManager.service', root)) return [];
+  const state = readKeyValueFile(join(root, `/run/NetworkManager/devices/${ifIndex}`));
   if (state.get('managed') !== 'true') return [];
   const profiles = namesIn(join(root, '/run/NetworkManager/system-connections'));
   return [
@@ -93,14 +93,14 @@ function antreaOf(nic: string, root: string): readonly ManagedNic[] {
 }
 
 /** True if a systemd unit is running. Checks systemd's `invocation:UNIT` symlink, since a stopped service may leave state files behind. */
-function isActive(unit: string, root: string): boolean {
+function isUnitActive(unit: string, root: string): boolean {
   return (
     lstatSync(join(root, `/run/systemd/units/invocation:${unit}`), { throwIfNoEntry: false }) !== undefined
   );
 }
 
 /** Parses the `KEY=value` lines of a file. A missing file gives an empty map. */
-function readState(path: string): ReadonlyMap<string, string> {
+function readKeyValueFile(path: string): ReadonlyMap<string, string> {
   const lines = (readOptionalFile(path) ?? '').split('\n');
   return new Map(
     lines.flatMap((line) => {

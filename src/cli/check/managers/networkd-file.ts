@@ -9,8 +9,8 @@ export type NetworkFile = { readonly path: string; readonly text: string };
 export type KeptAddresses = 'nothing' | 'static' | 'dynamic' | 'everything';
 
 export type NetworkSettings = {
-  readonly keeps: KeptAddresses;
-  /** The line that determines `keeps`, as in `KeepConfiguration=static (/etc/systemd/network/a.network:4)`; undefined if there is none. */
+  readonly keptAddresses: KeptAddresses;
+  /** The line that determines `keptAddresses`, as in `KeepConfiguration=static (/etc/systemd/network/a.network:4)`; undefined if there is none. */
   readonly setting: string | undefined;
   readonly hasDhcp: boolean;
 };
@@ -36,7 +36,7 @@ type Assignment = {
 
 /** Merges a .network file and its drop-ins, given in networkd's read order. The last value of a setting wins. */
 export function networkSettings(files: readonly NetworkFile[]): NetworkSettings {
-  let keepKey: Pick<NetworkSettings, 'keeps' | 'setting'> | undefined;
+  let keepKey: Pick<NetworkSettings, 'keptAddresses' | 'setting'> | undefined;
   let legacyKey: typeof keepKey;
   let hasDhcp = false;
   for (const { path, text } of files) {
@@ -44,28 +44,29 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
       const name = `${section}.${key}`;
       const setting = `${key}=${value} (${path}:${line})`;
       if (name === 'Network.DHCP') hasDhcp = TRUE_WORDS.has(value.toLowerCase()) || DHCP_VALUES.has(value);
-      if (name === 'Network.KeepConfiguration') keepKey = withKeeps(keepsOf(value), setting) ?? keepKey;
+      if (name === 'Network.KeepConfiguration')
+        keepKey = toKeepSetting(parseKeepValue(value), setting) ?? keepKey;
       // The name of KeepConfiguration= until systemd 243. networkd still honours it if KeepConfiguration= is missing.
       if (name === 'DHCP.CriticalConnection')
-        legacyKey = withKeeps(keepsByBoolean(value), setting) ?? legacyKey;
+        legacyKey = toKeepSetting(parseKeepBoolean(value), setting) ?? legacyKey;
     }
   }
-  return { ...(keepKey ?? legacyKey ?? { keeps: 'nothing', setting: undefined }), hasDhcp };
+  return { ...(keepKey ?? legacyKey ?? { keptAddresses: 'nothing', setting: undefined }), hasDhcp };
 }
 
 /** Pairs a parsed `KeepConfiguration=` value with its source line. Undefined for an unknown value, which networkd ignores. */
-function withKeeps(
-  keeps: KeptAddresses | undefined,
+function toKeepSetting(
+  keptAddresses: KeptAddresses | undefined,
   setting: string,
-): Pick<NetworkSettings, 'keeps' | 'setting'> | undefined {
-  return keeps === undefined ? undefined : { keeps, setting };
+): Pick<NetworkSettings, 'keptAddresses' | 'setting'> | undefined {
+  return keptAddresses === undefined ? undefined : { keptAddresses, setting };
 }
 
-function keepsOf(value: string): KeptAddresses | undefined {
-  return keepsByBoolean(value) ?? (Object.hasOwn(KEEP_VALUES, value) ? KEEP_VALUES[value] : undefined);
+function parseKeepValue(value: string): KeptAddresses | undefined {
+  return parseKeepBoolean(value) ?? (Object.hasOwn(KEEP_VALUES, value) ? KEEP_VALUES[value] : undefined);
 }
 
-function keepsByBoolean(value: string): KeptAddresses | undefined {
+function parseKeepBoolean(value: string): KeptAddresses | undefined {
   const lower = value.toLowerCase();
   if (TRUE_WORDS.has(lower)) return 'everything';
   return FALSE_WORDS.has(lower) ? 'nothing' : undefined;

@@ -40,7 +40,7 @@ export class ApiServerBypass {
   #bypass: { readonly port: number; readonly until: Instant } | undefined;
   #retryAt: Instant | undefined;
   /** The last error that was logged, so that the same one is not logged again. */
-  #failure: string | undefined;
+  #lastLoggedError: string | undefined;
   #running: Promise<void> | undefined;
 
   constructor(options: ApiServerBypassOptions) {
@@ -65,7 +65,7 @@ export class ApiServerBypass {
     const { socket, accepts, logger, now } = this.#options;
     const server = this.#blockedServer();
     if (server === undefined) {
-      this.#failure = undefined;
+      this.#lastLoggedError = undefined;
       if (this.#bypass !== undefined && now() >= this.#bypass.until) await this.#removeBypass();
       return;
     }
@@ -79,8 +79,8 @@ export class ApiServerBypass {
       this.#bypass = { port, until: after(now(), BYPASS_MS) };
       return;
     }
-    if (error !== this.#failure) logger.warn({ port, error }, 'api-path.blocked');
-    this.#failure = error;
+    if (error !== this.#lastLoggedError) logger.warn({ port, error }, 'api-path.blocked');
+    this.#lastLoggedError = error;
     this.#retryAt = after(now(), RETRY_MS);
     await this.#removeBypass();
   }

@@ -17,7 +17,7 @@ import type { Controller } from '../controller.ts';
 import { IpamSync } from './external-ipam-sync.ts';
 
 /** What the allocation needs to know about DHCP leases. */
-export type Leases = {
+export type DhcpLeases = {
   /** The IPs that a DHCP server granted to the Service. */
   grantedIpsOf(service: ServiceKey): readonly Ip[];
   renumberings(): Renumberings;
@@ -28,12 +28,12 @@ export type Leases = {
 
 export type ExternalIpamOptions = {
   readonly config: Config;
-  readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'allocatorUid'>;
+  readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletedServices' | 'allocatorUid'>;
   readonly allocations: () => readonly Allocation[];
   /** Whether an IP is free according to all other checks: ARP or NDP probes, host IPs and aggregates. */
   readonly availabilityOf: (ip: Ip) => AddressAvailability;
   /** The DHCP client, which acts as the IPAM for pools with `ipam = "dhcp"`. */
-  readonly leases?: Leases;
+  readonly leases?: DhcpLeases;
   readonly onChange: () => void;
   readonly logger: Logger;
   /** Overrides the first retry delay, for tests. */
@@ -46,12 +46,12 @@ const MAX_LISTED_REJECTIONS = 5;
 export class ExternalIpamController implements Controller, ExternalIpamLookup {
   readonly #options: ExternalIpamOptions;
   #config: Pick<Config, 'pools' | 'externalIpams'>;
-  #loops: ReadonlyMap<string, IpamSync> = new Map();
+  #syncLoops: ReadonlyMap<string, IpamSync> = new Map();
   /** The UID of the allocator's Kubernetes Lease when the sync loops were created. They restart if it changes. */
   #leaseUid: string | undefined;
   /** The cached result of `pools()`. */
   #pools: readonly PoolConfig[] = [];
-  #populated: ReadonlyMap<string, readonly IpRange[]> = new Map();
+  #fullRangesByIpam: ReadonlyMap<string, readonly IpRange[]> = new Map();
   /** The cached result of `takenAddresses()`, with its inputs. */
   #takenCache: { readonly inputs: readonly unknown[]; readonly all: PoolUsage['blocked'] } = {
     inputs: [],
@@ -65,12 +65,13 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
 
   /** The pools, without the ranges that an external IPAM marks as fully used. Returns the same array while nothing changes. */
   pools(): readonly PoolConfig[] {
-    const loops = [...this.#loops];
+    const loops = [...this.#syncLoops];
     if (loops.every(([, { populated }]) => populated.length === 0)) return this.#config.pools;
-    if (loops.every(([name, { populated }]) => this.#populated.get(name) === populated)) return this.#pools;
-    this.#populated = new Map(loops.map(([name, { populated }]) => [name, populated]));
+    if (loops.every(([name, { populated }]) => this.#fullRangesByIpam.get(name) === populated))
+      return this.#pools;
+    this.#fullRangesByIpam = new Map(loops.map(([name, { populated }]) => [name, populated]));
     this.#pools = this.#config.pools.map((pool) => {
-      const fullRanges = this.#populated.get(pool.rules?.externalIpam ?? '') ?? [];
+      const fullRanges = this.#fullRangesByIpam.get(pool.rules?.externalIpam ?? '') ?? [];
       if (fullRanges.length === 0) return pool;
       const exclude = [...(pool.rules?.exclude ?? []), ...fullRanges].sort((left, right) =>
         compareIps(left.first, right.first),
@@ -85,21 +86,24 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     const availability = this.#options.availabilityOf(ip);
     if (availability.kind !== 'usable' || this.#config.externalIpams === undefined) return availability;
     const ipamName = this.#ipamNameOf(ip);
-    if (ipamName === undefined || this.#loops.get(ipamName)?.view?.isRecorded(ip)) return availability;
+    if (ipamName === undefined || this.#syncLoops.get(ipamName)?.view?.isRecorded(ip)) return availability;
     return { kind: 'unknown' };
   }
 
   refusalFor(ip: Ip, service: ServiceKey | undefined): string | undefined {
-    return this.#loops.get(this.#ipamNameOf(ip) ?? '')?.view?.refusalFor(ip, service);
+    return this.#syncLoops.get(this.#ipamNameOf(ip) ?? '')?.view?.refusalFor(ip, service);
   }
 
   isTaken(ip: Ip): boolean {
-    return this.#loops.get(this.#ipamNameOf(ip) ?? '')?.view?.isTaken(ip) === true;
+    return this.#syncLoops.get(this.#ipamNameOf(ip) ?? '')?.view?.isTaken(ip) === true;
   }
 
   recordedFor(service: ServiceKey): readonly Ip[] {
     const leased = this.#options.leases?.grantedIpsOf(service) ?? [];
-    return [...leased, ...[...this.#loops.values()].flatMap(({ view }) => view?.recordedFor(service) ?? [])];
+    return [
+      ...leased,
+      ...[...this.#syncLoops.values()].flatMap(({ view }) => view?.recordedFor(service) ?? []),
+    ];
   }
 
   /** Services that must change their VIPs, because their DHCP server granted different ones. */
@@ -109,12 +113,12 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
 
   /** The pool IPs that an external IPAM has assigned to other machines. Cached until lbd next reads the IPAM: there may be thousands. */
   takenAddresses(): PoolUsage['blocked'] {
-    const inputs = [this.#config.pools, ...[...this.#loops.values()].map(({ view }) => view)];
+    const inputs = [this.#config.pools, ...[...this.#syncLoops.values()].map(({ view }) => view)];
     if (
       inputs.length !== this.#takenCache.inputs.length ||
       inputs.some((each, index) => each !== this.#takenCache.inputs[index])
     ) {
-      const all = [...this.#loops].flatMap(([name, { view }]) =>
+      const all = [...this.#syncLoops].flatMap(([name, { view }]) =>
         (view?.foreignAddresses ?? []).filter(({ ip }) => this.#ipamNameOf(ip) === name),
       );
       this.#takenCache = { inputs, all };
@@ -124,14 +128,14 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
 
   /** How long ago this host read the external IPAM; undefined if it never did. */
   readAgoMs(ipamName: string): number | undefined {
-    const readAt = this.#loops.get(ipamName)?.readAt;
+    const readAt = this.#syncLoops.get(ipamName)?.readAt;
     return readAt === undefined ? undefined : Math.round(bootTimeMs() - readAt);
   }
 
   reconfigure(config: Config): void {
     const isSame = JSON.stringify(config.externalIpams) === JSON.stringify(this.#config.externalIpams);
     this.#config = config;
-    this.#populated = new Map();
+    this.#fullRangesByIpam = new Map();
     if (!isSame) this.#closeLoops();
   }
 
@@ -141,14 +145,14 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     if (leaseUid !== this.#leaseUid) this.#closeLoops();
     this.#leaseUid = leaseUid;
     if (leaseUid === undefined) return;
-    if (this.#loops.size === 0)
-      this.#loops = new Map(ipams.map((ipamName) => [ipamName.name, this.#loopFor(ipamName, leaseUid)]));
+    if (this.#syncLoops.size === 0)
+      this.#syncLoops = new Map(ipams.map((ipamName) => [ipamName.name, this.#loopFor(ipamName, leaseUid)]));
     const isWaiting = this.#options.allocations().some(({ kind }) => kind === 'probing');
-    for (const loop of this.#loops.values()) if (isWaiting || loop.view === undefined) loop.schedule();
+    for (const loop of this.#syncLoops.values()) if (isWaiting || loop.view === undefined) loop.schedule();
   }
 
   codedProblems(): readonly Problem[] {
-    return [...this.#loops].flatMap(([name, loop]) =>
+    return [...this.#syncLoops].flatMap(([name, loop]) =>
       [
         ...(loop.error === undefined
           ? []
@@ -190,8 +194,8 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   }
 
   #closeLoops(): void {
-    for (const loop of this.#loops.values()) loop.close();
-    this.#loops = new Map();
+    for (const loop of this.#syncLoops.values()) loop.close();
+    this.#syncLoops = new Map();
   }
 
   #whyWaiting({ service, unprobed, lease }: Extract<Allocation, { kind: 'probing' }>): string | undefined {
@@ -204,7 +208,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   /** Why the external IPAM has not yet recorded `ip` for the Service. */
   #whyUnrecorded(ip: Ip, service: ServiceKey): string | undefined {
     const ipamName = this.#ipamNameOf(ip);
-    const loop = this.#loops.get(ipamName ?? '');
+    const loop = this.#syncLoops.get(ipamName ?? '');
     if (loop?.error !== undefined)
       return `requests to ${ipamName} are failing; "lbctl status" on the allocator shows why`;
     const refusal = loop?.refusalFor(service);
@@ -230,9 +234,10 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
           allocations: allocations(),
           services: cluster.services(),
           // No IP is free before lbd has read the IPAM once: one that was chosen earlier may be assigned to another machine there.
-          isFree: (ip) => this.#loops.get(name)?.view !== undefined && availabilityOf(ip).kind === 'usable',
+          isFree: (ip) =>
+            this.#syncLoops.get(name)?.view !== undefined && availabilityOf(ip).kind === 'usable',
         }),
-      exists: (service) => cluster.services().has(service),
+      serviceExists: (service) => cluster.services().has(service),
       keepMs: (ip) => {
         const position = locate(compilePools(this.#config.pools), ip);
         return isInPool(position) ? position.range.pool.rules?.keepReleasedMs : undefined;
@@ -243,7 +248,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
         return limit === undefined ? undefined : { name: `${range?.pool.name} ${range?.family}`, limit };
       },
       mayWrite: () => cluster.allocatorUid() === leaseUid,
-      isListSuspect: () => cluster.hasUnconfirmedDeletions(),
+      hasUnconfirmedDeletions: () => cluster.hasUnconfirmedDeletedServices(),
       onChange,
       logger,
       now: bootTimeMs,

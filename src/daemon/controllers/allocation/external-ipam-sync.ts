@@ -9,7 +9,7 @@
  */
 
 import type { ExternalIpamConfig } from '../../../config/types.ts';
-import { IpamView } from '../../../ipam/external/external-view.ts';
+import { IpamSnapshot } from '../../../ipam/external/external-view.ts';
 import {
   type IpamChanges,
   type ReconcileInput,
@@ -51,13 +51,13 @@ export type IpamSyncOptions = {
   readonly client: IpamClient;
   readonly pools: () => readonly IpamPool[];
   readonly wanted: () => ReadonlyMap<Ip, WantedRecord>;
-  readonly exists: (service: ServiceKey) => boolean;
+  readonly serviceExists: (service: ServiceKey) => boolean;
   readonly keepMs: (ip: Ip) => number | undefined;
   readonly quotaOf?: ReconcileInput['quotaOf'];
   /** Whether this host is still the allocator. */
   readonly mayWrite: () => boolean;
   /** Whether Services have vanished without the API server confirming their deletion. No IPAM record is deleted meanwhile. */
-  readonly isListSuspect: () => boolean;
+  readonly hasUnconfirmedDeletions: () => boolean;
   /** Triggers a reconciliation, because the IPAM's content or state may change the allocation. */
   readonly onChange: () => void;
   readonly logger: Logger;
@@ -75,14 +75,14 @@ const deletionKey = ({ ip, id }: IpamRecord) => `refuses to delete its record ${
 
 export class IpamSync {
   readonly #options: IpamSyncOptions;
-  #view: IpamView | undefined;
-  #populated: IpamContent['populated'] = [];
+  #view: IpamSnapshot | undefined;
+  #fullRanges: IpamContent['fullyUsedRanges'] = [];
   #readAt: Instant | undefined;
   /** The writes that the IPAM rejected, keyed by their description. Bounded by the writes within `REJECTION_TTL_MS`. */
   readonly #rejections = new Map<string, Rejection>();
   #unusedSince: ReadonlyMap<string, Instant> = new Map();
   /** The changes written in the last sync cycle. If the next cycle needs one of them again, the IPAM did not store it. */
-  #written: ReadonlySet<string> = new Set();
+  #lastWrites: ReadonlySet<string> = new Set();
   #failures = 0;
   #error: string | undefined;
   #timer: NodeJS.Timeout | undefined;
@@ -93,7 +93,7 @@ export class IpamSync {
     this.#options = options;
   }
 
-  get view(): IpamView | undefined {
+  get view(): IpamSnapshot | undefined {
     return this.#view;
   }
 
@@ -103,8 +103,8 @@ export class IpamSync {
   }
 
   /** The IP ranges that the IPAM marks as fully used. Returns the same array while they are unchanged. */
-  get populated(): IpamContent['populated'] {
-    return this.#populated;
+  get populated(): IpamContent['fullyUsedRanges'] {
+    return this.#fullRanges;
   }
 
   get isRunning(): boolean {
@@ -132,7 +132,7 @@ export class IpamSync {
     // Sync only if a record can be written now. Otherwise a Service that waits for something else would cause endless syncs.
     const needsRecord = (request: WantedRecord) =>
       !request.isInUse &&
-      request.isReady &&
+      request.mayBeWritten &&
       request.pool !== undefined &&
       !this.#isRefused(request) &&
       this.#view?.needsRecord(request.ip, request.service) === true;
@@ -158,7 +158,7 @@ export class IpamSync {
     } catch (error) {
       if (!(error instanceof LbdError)) throw error;
       this.#failures++;
-      this.#written = new Set();
+      this.#lastWrites = new Set();
       delayMs = exponentialBackoffMs(
         this.#failures,
         this.#options.retryFirstMs ?? MIN_RETRY_MS,
@@ -185,13 +185,13 @@ export class IpamSync {
     if (changes === undefined) return true;
     onChange();
     const writing = new Set(textsOf(changes));
-    const notStored = [...writing].find((text) => this.#written.has(text));
+    const notStored = [...writing].find((text) => this.#lastWrites.has(text));
     if (notStored !== undefined) {
       const { name } = this.#options.config;
       const message = `${name} accepted this change, but does not list it: ${notStored}`;
       throw new LbdError('register.not-kept', message, { fields: { name } });
     }
-    this.#written = writing;
+    this.#lastWrites = writing;
     await this.#write(changes);
     return writing.size > 0;
   }
@@ -201,7 +201,7 @@ export class IpamSync {
    * meanwhile, because a record that would be changed may now be in use.
    */
   *#compare(content: IpamContent): Generator<undefined, IpamChanges | undefined> {
-    const { config, wanted, exists, keepMs, quotaOf, isListSuspect, now } = this.#options;
+    const { config, wanted, serviceExists, keepMs, quotaOf, hasUnconfirmedDeletions, now } = this.#options;
     for (const [key, { until }] of this.#rejections) if (now() >= until) this.#rejections.delete(key);
     const requests = wanted();
     yield;
@@ -210,12 +210,12 @@ export class IpamSync {
       records: content.records,
       unusedSince: this.#unusedSince,
       now: now(),
-      mayRemove: !isListSuspect(),
+      mayDeleteRecords: !hasUnconfirmedDeletions(),
       isRefused: (request) => this.#isRefused(request),
       isDeletionRefused: (record) => this.#rejections.has(deletionKey(record)),
       keepMs,
       quotaOf,
-      exists,
+      exists: serviceExists,
     });
     // Serve namespaces round-robin, so that one with many changes does not delay the others.
     const changes = {
@@ -226,20 +226,25 @@ export class IpamSync {
     };
     const refusalOf = (ip: Ip) => this.#rejections.get(addressKey(ip))?.reason;
     const unchanged = withoutChanged(content, changes);
-    const view = yield* IpamView.of({ name: config.name, content: unchanged, refusalOf, exists });
+    const view = yield* IpamSnapshot.of({
+      name: config.name,
+      content: unchanged,
+      refusalOf,
+      exists: serviceExists,
+    });
     yield;
     const changed = [...changes.update.map(({ record }) => record), ...changes.remove];
     const latest = changed.length === 0 ? requests : wanted();
     if (changed.some(({ ip }) => latest.get(ip)?.service !== requests.get(ip)?.service)) return undefined;
     this.#unusedSince = changes.unusedSince;
     this.#view = view;
-    if (JSON.stringify(content.populated) !== JSON.stringify(this.#populated))
-      this.#populated = content.populated;
+    if (JSON.stringify(content.fullyUsedRanges) !== JSON.stringify(this.#fullRanges))
+      this.#fullRanges = content.fullyUsedRanges;
     return changes;
   }
 
   async #write({ create, update, remove }: IpamChanges): Promise<void> {
-    const { client, mayWrite, isListSuspect, now } = this.#options;
+    const { client, mayWrite, hasUnconfirmedDeletions, now } = this.#options;
     const noteRejection = (key: string, reason: string | undefined, forMs = REJECTION_TTL_MS) => {
       if (reason !== undefined) this.#rejections.set(key, { reason, until: after(now(), forMs) });
     };
@@ -250,7 +255,7 @@ export class IpamSync {
     for (const { record, wanted } of update)
       if (mayWrite()) noteRejection(addressKey(record.ip), await refusalOf(client.update(record, wanted)));
     for (const record of remove)
-      if (mayWrite() && !isListSuspect())
+      if (mayWrite() && !hasUnconfirmedDeletions())
         noteRejection(deletionKey(record), await refusalOf(client.remove(record)));
   }
 

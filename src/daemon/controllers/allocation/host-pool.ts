@@ -1,10 +1,10 @@
 import type { BgpHostView } from '../../../bgp/peers.ts';
 import type { PoolConfig } from '../../../config/types.ts';
 import { type HostView, hasLbdTag } from '../../../iface/host/nic-selection.ts';
-import type { ObservedChanges } from '../../../iface/host/observed.ts';
+import type { KernelChanges } from '../../../iface/host/observed.ts';
 import { IFA_F_DEPRECATED } from '../../../iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../iface/types.ts';
-import { grantedPorts, recordedGrant } from '../../../ipam/grant.ts';
+import { recordedPorts, sharingRecordOf } from '../../../ipam/grant.ts';
 import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
 import type { Renumberings } from '../../../ipam/renumber.ts';
 import type { AddressAvailability, HostAddressLookup } from '../../../ipam/types.ts';
@@ -65,16 +65,16 @@ export class HostPool implements HostAddressLookup {
   #hostIps: readonly Ip[] = NO_ADDRESSES;
   /** IPs that the host has just lost. Each stays in `#poolIps` and `#hostIps` until its deadline. */
   #lostIps: ReadonlyMap<Ip, Instant> = new Map();
-  #others: readonly string[] | undefined = NO_HOSTS;
+  #otherHostNames: readonly string[] | undefined = NO_HOSTS;
   /** The cached result of `pools()`, with its input. */
   #cache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
     input: [],
     pools: [],
   };
   /** The ports of each Service that were last found free on the host, so that ports added later can be checked. */
-  readonly #ports = new Map<ServiceKey, readonly ServicePort[]>();
+  readonly #checkedPorts = new Map<ServiceKey, readonly ServicePort[]>();
   /** A Service is waiting for a port that the host uses, or has the SSH port. Either way, the allocation must be rechecked regularly. */
-  #isPortInUse = false;
+  #needsPortRecheck = false;
   /** The error that new Services get from the host pool because Cilium runs here; undefined without Cilium. */
   #ciliumError: string | undefined;
 
@@ -93,13 +93,13 @@ export class HostPool implements HostAddressLookup {
         pools: pool === undefined ? pools : withHostAddresses(pools, this.#poolIps),
       };
     }
-    this.#isPortInUse = false;
+    this.#needsPortRecheck = false;
     this.#ciliumError = pool && ciliumHostPoolError(pool, this.#options.kernelState().links);
     if (pool === undefined) return pools;
-    this.#others = this.#options.others();
+    this.#otherHostNames = this.#options.others();
     this.#options.ports.refresh();
     const services = this.#options.services();
-    for (const key of this.#ports.keys()) if (!services.has(key)) this.#ports.delete(key);
+    for (const key of this.#checkedPorts.keys()) if (!services.has(key)) this.#checkedPorts.delete(key);
     return this.#cache.pools;
   }
 
@@ -124,7 +124,7 @@ export class HostPool implements HostAddressLookup {
     this.#hostIps = [...present, ...lostIps];
   }
 
-  kernelChanged({ addresses: { present, gone } }: Pick<ObservedChanges, 'addresses'>): void {
+  kernelChanged({ addresses: { present, gone } }: Pick<KernelChanges, 'addresses'>): void {
     if (this.#cache.pools === this.#cache.input) return;
     if ([...present, ...gone].some((address) => !hasLbdTag(address))) this.#options.onChange();
   }
@@ -144,7 +144,7 @@ export class HostPool implements HostAddressLookup {
   /** Time until the allocation must be redone: when a lost host IP is given up, or a port that a Service waits for may be free. */
   get validForMs(): number {
     if (this.#lostIps.size > 0) return Math.max(0, Math.min(...this.#lostIps.values()) - this.#options.now());
-    return this.#isPortInUse ? PROBE_TTL_MS : Number.POSITIVE_INFINITY;
+    return this.#needsPortRecheck ? PROBE_TTL_MS : Number.POSITIVE_INFINITY;
   }
 
   isHostVip = (service: Service, ip: Ip): boolean => {
@@ -160,12 +160,12 @@ export class HostPool implements HostAddressLookup {
     ips.every((ip) => this.isHostVip(service, ip));
 
   availabilityOf = (service: Service, ip: Ip): AddressAvailability => {
-    const [other] = this.#others ?? NO_HOSTS;
+    const [other] = this.#otherHostNames ?? NO_HOSTS;
     if (other !== undefined) {
       const reason = `${ip} is an address of the host ${this.#options.host} and cannot fail over, but the cluster has other hosts, such as ${other}`;
       return { kind: 'blocked', reason };
     }
-    if (this.#others === undefined || this.#lostIps.has(ip)) return { kind: 'unknown' };
+    if (this.#otherHostNames === undefined || this.#lostIps.has(ip)) return { kind: 'unknown' };
     // Skip the port checks for a Service that has a host IP already: it occupies those ports itself.
     if (statusAddresses(service).some((each) => this.isHostVip(service, each))) return { kind: 'usable' };
     if (this.#ciliumError !== undefined) return { kind: 'blocked', reason: this.#ciliumError };
@@ -174,7 +174,7 @@ export class HostPool implements HostAddressLookup {
       availabilities.find(({ kind }) => kind === 'blocked') ??
       availabilities.find(({ kind }) => kind === 'unknown');
     // Remember the ports that were checked, because the Service may add others before a reconciliation sees it with its VIP.
-    if (blocker === undefined) this.#ports.set(service.key, service.ports);
+    if (blocker === undefined) this.#checkedPorts.set(service.key, service.ports);
     return blocker ?? { kind: 'usable' };
   };
 
@@ -191,13 +191,13 @@ export class HostPool implements HostAddressLookup {
     const { ports } = this.#options;
     const ssh = service.ports.find(isSshPort);
     if (ssh !== undefined) {
-      this.#isPortInUse = true;
+      this.#needsPortRecheck = true;
       const reason = ports.whyInUse(ssh, ip);
       if (reason !== undefined) return this.#refusal(ssh, ip, reason);
     }
-    const before = this.#ports.get(service.key);
+    const before = this.#checkedPorts.get(service.key);
     if (before === service.ports) return undefined;
-    const hadPort = before === undefined ? grantedPorts(recordedGrant(service)) : portsAmong(before);
+    const hadPort = before === undefined ? recordedPorts(sharingRecordOf(service)) : portsAmong(before);
     const isNew = (port: ServicePort) => hadPort(port) === false;
     for (const port of service.ports) {
       const reason = isNew(port) ? ports.whyInUse(port, ip) : whyReserved(port);
@@ -205,19 +205,19 @@ export class HostPool implements HostAddressLookup {
     }
     // Testing for a `hostPort` works only over IPv4. A dual-stack Service loses both VIPs, as keeping one would restore the other.
     const hasV4 = statusAddresses(service).some((each) => familyOf(each) === 'v4');
-    let isKnown = true;
+    let areAllPortsProbed = true;
     for (const port of hasV4 ? service.ports.filter(isNew) : []) {
       const availability = ports.availabilityOf(port, HOST_PORT_PROBE_IP, service.namespace);
       if (availability.kind === 'blocked') return this.#refusal(port, ip, availability.reason);
-      if (availability.kind === 'unknown') isKnown = false;
+      if (availability.kind === 'unknown') areAllPortsProbed = false;
     }
-    if (isKnown) this.#ports.set(service.key, service.ports);
+    if (areAllPortsProbed) this.#checkedPorts.set(service.key, service.ports);
     return undefined;
   }
 
   /** Services that must change their VIP, because the host's IP has changed. */
   renumberings(): Renumberings {
-    if (this.#poolIps.length === 0 || this.#others?.length !== 0) return new Map();
+    if (this.#poolIps.length === 0 || this.#otherHostNames?.length !== 0) return new Map();
     const families = new Set(this.#poolIps.map(familyOf));
     const entries = this.#options
       .services()
@@ -260,7 +260,7 @@ export class HostPool implements HostAddressLookup {
   }
 
   #refusal(port: ServicePort, ip: Ip, reason: string): string {
-    this.#isPortInUse = true;
+    this.#needsPortRecheck = true;
     return portRefusal(port, ip, reason);
   }
 

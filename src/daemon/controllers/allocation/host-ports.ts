@@ -25,7 +25,7 @@ export const SSH_GRACE_MS = 60_000;
 /** How long the result of a port probe is valid. A port that was taken stays so until a new probe finds it free. */
 export const PROBE_TTL_MS = 10_000;
 /** Forget that a port was taken if it has not been probed again for this long: no Service requests it any more. */
-const FORGET_MS = 60_000;
+const FORGET_TAKEN_PORT_MS = 60_000;
 
 /** Why no Service may have the port, whatever runs on the host. */
 export function whyReserved({ protocol, port }: ServicePort): string | undefined {
@@ -81,7 +81,7 @@ export class HostPorts {
     this.#listening = undefined;
     const now = this.#options.now();
     for (const [key, { isTaken, until }] of this.#results)
-      if (now >= (isTaken ? after(until, FORGET_MS) : until)) this.#results.delete(key);
+      if (now >= (isTaken ? after(until, FORGET_TAKEN_PORT_MS) : until)) this.#results.delete(key);
   }
 
   /** Why no Service may get the port now: it is reserved for the host, or a program listens on it. Sends no probe. */

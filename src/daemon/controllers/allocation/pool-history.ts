@@ -1,6 +1,6 @@
 import * as z from 'zod/mini';
 import type { Config, NamedRange, PoolConfig } from '../../../config/types.ts';
-import { FormerRanges, type Observation, type OutOfPoolVip } from '../../../ipam/former-ranges.ts';
+import { type FormerRangeInputs, FormerRanges, type OutOfPoolVip } from '../../../ipam/former-ranges.ts';
 import { isInPool, locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
@@ -73,7 +73,7 @@ export class PoolHistory {
     this.save();
   }
 
-  observe(observation: Observation): void {
+  observe(observation: FormerRangeInputs): void {
     const before = this.formerRanges;
     this.#ranges.observe(observation);
     this.#timer.set(this.#ranges.deadline());

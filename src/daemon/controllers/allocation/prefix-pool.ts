@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Config, PoolConfig } from '../../../config/types.ts';
 import { type HostView, hasLbdTag } from '../../../iface/host/nic-selection.ts';
-import type { ObservedChanges } from '../../../iface/host/observed.ts';
+import type { KernelChanges } from '../../../iface/host/observed.ts';
 import type { KernelAddress } from '../../../iface/types.ts';
 import { hasHostParts, withNetwork } from '../../../ipam/host-parts.ts';
 import { compilePools, locate } from '../../../ipam/pools.ts';
@@ -47,8 +47,8 @@ export class PrefixPool {
   /** The IPv6 prefix that the pools currently use, as text. */
   #currentPrefix: string | undefined;
   /** The IPv6 prefixes of all hosts. Undefined while this host has no prefix, or does not know the other hosts. */
-  #networks: KnownPrefixes | undefined;
-  #foreign: readonly OtherNetwork[] = [];
+  #knownPrefixes: KnownPrefixes | undefined;
+  #foreignPrefixes: readonly OtherNetwork[] = [];
   /** The IPv6 prefixes that the pools used recently. */
   readonly #recentPrefixes = new RecentSet<string>(MAX_RECENT_PREFIXES);
   /** The IPv6 prefixes of the other live hosts. While none is alive, the last known prefixes stay, because those hosts may return. */
@@ -57,7 +57,7 @@ export class PrefixPool {
   /** The cached result of `pools()`, with its input. */
   #cache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
   /** Caches `withCurrentPrefix()` while the prefixes are unchanged. */
-  #rewritten = new WeakMap<Service, Service>();
+  #rewrittenServices = new WeakMap<Service, Service>();
 
   constructor(options: PrefixPoolOptions) {
     this.#options = options;
@@ -71,8 +71,8 @@ export class PrefixPool {
     if (!pools.some(hasHostParts)) {
       if (isNew) this.#cache = { input: pools, pools };
       this.#currentPrefix = undefined;
-      this.#networks = undefined;
-      this.#foreign = [];
+      this.#knownPrefixes = undefined;
+      this.#foreignPrefixes = [];
       return pools;
     }
     const view = this.#options.view();
@@ -94,16 +94,16 @@ export class PrefixPool {
       network === undefined || otherPrefixes === undefined
         ? undefined
         : {
-            present: network,
+            currentPrefix: network,
             preferred: new Set(preferred.map(formatPrefix)),
             existing: ownPrefixes.union(new Set(others.map(({ text }) => text))),
             foreign: new Set(foreign.map(({ text }) => text)),
           };
-    if (isNew || !isDeepStrictEqual(networks, this.#networks)) this.#rewritten = new WeakMap();
+    if (isNew || !isDeepStrictEqual(networks, this.#knownPrefixes)) this.#rewrittenServices = new WeakMap();
     if (present !== undefined) this.#recentPrefixes.add(present);
     this.#currentPrefix = present;
-    this.#networks = networks;
-    this.#foreign = network === undefined ? [] : foreign;
+    this.#knownPrefixes = networks;
+    this.#foreignPrefixes = network === undefined ? [] : foreign;
     return this.#cache.pools;
   }
 
@@ -112,7 +112,7 @@ export class PrefixPool {
     return this.#cache.pools;
   }
 
-  kernelChanged({ addresses: { present, gone } }: Pick<ObservedChanges, 'addresses'>): void {
+  kernelChanged({ addresses: { present, gone } }: Pick<KernelChanges, 'addresses'>): void {
     if (!this.#cache.input.some(hasHostParts)) return;
     const isOwn = (address: KernelAddress) => familyOf(address.ip) === 'v6' && !hasLbdTag(address);
     if ([...present, ...gone].some(isOwn)) this.#options.onChange();
@@ -120,25 +120,25 @@ export class PrefixPool {
 
   /** Whether the IPv6 prefixes are known, so that `withCurrentPrefix()` may change a Service's VIPs. */
   get isRewriting(): boolean {
-    return this.#networks !== undefined;
+    return this.#knownPrefixes !== undefined;
   }
 
   /** The IPv6 prefixes of hosts that seem to be on another link. VIPs in them are not moved to this host's prefix. */
   get foreign(): readonly OtherNetwork[] {
-    return this.#foreign;
+    return this.#foreignPrefixes;
   }
 
   /** Returns the Service with its VIPs moved to the current IPv6 prefix, or the same object if its status is up to date. */
   withCurrentPrefix = (service: Service): Service => {
-    if (this.#networks === undefined || !hasHostPart(service)) return service;
-    const cached = this.#rewritten.get(service);
+    if (this.#knownPrefixes === undefined || !hasHostPart(service)) return service;
+    const cached = this.#rewrittenServices.get(service);
     if (cached !== undefined) return cached;
-    const ingress = followPrefix(service.ingress, this.#networks, compilePools(this.#cache.pools));
+    const ingress = followPrefix(service.ingress, this.#knownPrefixes, compilePools(this.#cache.pools));
     const isSame =
       ingress.length === service.ingress.length &&
       ingress.every(({ ip }, index) => ip === service.ingress[index]?.ip);
     const result = isSame ? service : { ...service, ingress };
-    this.#rewritten.set(service, result);
+    this.#rewrittenServices.set(service, result);
     return result;
   };
 

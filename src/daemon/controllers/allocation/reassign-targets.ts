@@ -21,7 +21,7 @@ export type ReassignTarget = {
   readonly service: Service;
   readonly before: readonly Ip[];
   /** The VIPs to replace. If empty, the Service keeps all, and `note` says why. */
-  readonly old: ReadonlySet<Ip>;
+  readonly vipsToReplace: ReadonlySet<Ip>;
   readonly keepsOld: boolean;
   /** Why the Service keeps VIPs that the operator wanted to replace. */
   readonly note: string | undefined;
@@ -39,35 +39,39 @@ export function targetsOf(
     : [...allServices.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
   return [...selected].flatMap((service): readonly ReassignTarget[] => {
     const before = addressesOf(service);
-    const claimant = before
+    const requester = before
       .flatMap((ip) => ledger.holders(locate(ledger.pools, ip)))
       .find((each) => each.role === 'managed' && each.service.uid === service.uid);
     const common = { service, before, keepsOld };
-    if (claimant === undefined || service.deleting)
-      return isNamed ? [{ ...common, old: new Set(), note: 'it has no VIP from lbd' }] : [];
-    const { old, kept } = replaceableVips(claimant, filter, isFinish);
-    const unfinished = keepsOld && old.length > 0 ? replaceableVips(claimant, undefined, true).old : [];
+    if (requester === undefined || service.deleting)
+      return isNamed ? [{ ...common, vipsToReplace: new Set(), note: 'it has no VIP from lbd' }] : [];
+    const { old, kept } = replaceableVips(requester, filter, isFinish);
+    const unfinished = keepsOld && old.length > 0 ? replaceableVips(requester, undefined, true).old : [];
     if (unfinished.length > 0)
       return [
         {
           ...common,
-          old: new Set(),
+          vipsToReplace: new Set(),
           note: `it still has ${unfinished.join(', ')} from an earlier reassignment: use --finish first`,
         },
       ];
     const reasons = kept.map(({ ip, reason }) => `${ip} stays: ${reason}`);
     if (old.length + kept.length === 0) {
       const note = isFinish ? 'it has no unfinished reassignment' : 'it has no such VIP';
-      return isNamed ? [{ ...common, old: new Set(), note }] : [];
+      return isNamed ? [{ ...common, vipsToReplace: new Set(), note }] : [];
     }
-    return [{ ...common, old: new Set(old), note: reasons.length === 0 ? undefined : reasons.join('; ') }];
+    return [
+      { ...common, vipsToReplace: new Set(old), note: reasons.length === 0 ? undefined : reasons.join('; ') },
+    ];
   });
 }
 
 /** Converts the Services to reassign into the `renumberings` input of `allocate()`, which names the VIPs to replace. */
 export function renumberingsOf(targets: readonly ReassignTarget[]): Renumberings {
-  const changing = targets.filter(({ old }) => old.size > 0);
-  return new Map(changing.map(({ service, old, keepsOld }) => [service.key, { old, keepsOld }]));
+  const changing = targets.filter(({ vipsToReplace }) => vipsToReplace.size > 0);
+  return new Map(
+    changing.map(({ service, vipsToReplace, keepsOld }) => [service.key, { old: vipsToReplace, keepsOld }]),
+  );
 }
 
 /** The result of `lbctl reassign --dry-run`: the VIPs that each Service would get in a simulated allocation. */
@@ -81,7 +85,7 @@ export function plannedChanges(
     const refusal = refusalOf(target, allocation);
     if (refusal !== undefined || allocation === undefined || allocation.kind === 'refused')
       return resultRow(target, refusal === undefined ? 'kept' : 'refused', target.before, refusal);
-    return target.old.size === 0
+    return target.vipsToReplace.size === 0
       ? resultRow(target, 'kept', target.before)
       : resultRow(target, 'planned', allocation.addresses);
   });
@@ -97,15 +101,18 @@ export function outcomeOf(
   const current = addressesOf(service);
   const isDone = target.keepsOld
     ? current.some((ip) => !target.before.includes(ip))
-    : !current.some((ip) => target.old.has(ip));
+    : !current.some((ip) => target.vipsToReplace.has(ip));
   if (isDone) return resultRow(target, 'written', current);
   const refusal = refusalOf(target, allocation);
   return refusal === undefined ? undefined : resultRow(target, 'refused', current, refusal);
 }
 
 /** Why the Service gets no new VIP; undefined if it gets one. */
-function refusalOf({ old, before }: ReassignTarget, allocation: Allocation | undefined): string | undefined {
-  if (old.size === 0) return undefined;
+function refusalOf(
+  { vipsToReplace, before }: ReassignTarget,
+  allocation: Allocation | undefined,
+): string | undefined {
+  if (vipsToReplace.size === 0) return undefined;
   if (allocation?.kind === 'refused') return allocation.reason;
   if (allocation?.kind !== 'settled' || allocation.addresses.some((ip) => !before.includes(ip)))
     return undefined;

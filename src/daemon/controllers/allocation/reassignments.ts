@@ -34,17 +34,20 @@ export type ReassignmentOptions = {
 /** Abandon a reassignment after this long, as during an IPAM outage. An operator does not expect new VIPs hours later. */
 export const MAX_REASSIGN_MS = 60_000;
 /** Respond to `lbctl reassign` within this time, even if it is unfinished, because lbctl waits for at most 5 s. */
-const RESPONSE_MS = 3_000;
+const MAX_RESPONSE_WAIT_MS = 3_000;
 
-type Entry = { readonly target: ReassignTarget; readonly finish: (outcome: ReassignedService) => void };
+type PendingReassignment = {
+  readonly target: ReassignTarget;
+  readonly finish: (outcome: ReassignedService) => void;
+};
 
 /** Runs every allocation, and adds pending `lbctl reassign` requests, which last until the new VIPs are probed and written. */
 export class Reassignments {
   readonly #options: ReassignmentOptions;
   /** Reassignments in progress. Bounded by the number of Services. */
-  readonly #entries = new Map<ServiceKey, Entry>();
+  readonly #pending = new Map<ServiceKey, PendingReassignment>();
   #renumberings: Renumberings | undefined;
-  #last: { readonly input: AllocationInput; readonly ledger: ReadonlyLedger } | undefined;
+  #lastAllocation: { readonly input: AllocationInput; readonly ledger: ReadonlyLedger } | undefined;
 
   constructor(options: ReassignmentOptions) {
     this.#options = options;
@@ -54,7 +57,7 @@ export class Reassignments {
   *allocate(input: AllocationInput): Steps<AllocationRun> {
     const renumberings = new Map([...(input.renumberings ?? []), ...(this.#renumberings ?? [])]);
     const result = yield* allocateInSteps({ ...input, renumberings });
-    this.#last = { input, ledger: result.ledger };
+    this.#lastAllocation = { input, ledger: result.ledger };
     this.#collectOutcomes(result.allocations);
     return result;
   }
@@ -63,9 +66,9 @@ export class Reassignments {
   async handleRequest(query: URLSearchParams): Promise<ReassignDocument> {
     const { cluster, host, logger } = this.#options;
     const { holder, self } = cluster.status().allocator;
-    if (this.#last === undefined || !cluster.mayAllocate())
+    if (this.#lastAllocation === undefined || !cluster.mayAllocate())
       throw notAllocatorError(self ? undefined : holder);
-    const { input, ledger } = this.#last;
+    const { input, ledger } = this.#lastAllocation;
     const allServices = cluster.services();
     const { isDryRun, ...request } = readReassignRequest(query, allServices, ledger.pools);
     const targets = targetsOf(request, allServices, ledger);
@@ -79,17 +82,17 @@ export class Reassignments {
     return { version: STATUS_VERSION, host, isDryRun, services };
   }
 
-  /** Starts the reassignments, and resolves when all are done or after `RESPONSE_MS`. Unfinished ones continue in the background. */
+  /** Starts the reassignments, and resolves when all are done or after `MAX_RESPONSE_WAIT_MS`. Unfinished ones continue in the background. */
   async #start(targets: readonly ReassignTarget[]): Promise<readonly ReassignedService[]> {
     const outcomes = new Map<ReassignTarget, ReassignedService>();
-    const changing = targets.filter(({ old }) => old.size > 0);
+    const changing = targets.filter(({ vipsToReplace }) => vipsToReplace.size > 0);
     const done = changing.map((target) => {
       return new Promise<void>((resolve) => {
         const finish = (outcome: ReassignedService) => {
           outcomes.set(target, outcome);
           resolve();
         };
-        this.#entries.set(target.service.key, { target, finish });
+        this.#pending.set(target.service.key, { target, finish });
       });
     });
     this.#update();
@@ -97,12 +100,12 @@ export class Reassignments {
     this.#options.onChange();
     let timer: NodeJS.Timeout | undefined;
     const timeout = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, RESPONSE_MS);
+      timer = setTimeout(resolve, MAX_RESPONSE_WAIT_MS);
     });
     await Promise.race([Promise.all(done), timeout]);
     clearTimeout(timer);
     return targets.map((target) => {
-      if (target.old.size === 0) return resultRow(target, 'kept', target.before);
+      if (target.vipsToReplace.size === 0) return resultRow(target, 'kept', target.before);
       return (
         outcomes.get(target) ??
         resultRow(target, 'waiting', target.before, 'not done yet: see "lbctl status"')
@@ -111,16 +114,16 @@ export class Reassignments {
   }
 
   #collectOutcomes(allocations: readonly Allocation[]): void {
-    if (this.#entries.size === 0) return;
+    if (this.#pending.size === 0) return;
     const services = this.#options.cluster.services();
     const mayAllocate = this.#options.cluster.mayAllocate();
     const byService = new Map(allocations.map((each) => [each.service, each]));
-    for (const [key, { target, finish }] of this.#entries) {
+    for (const [key, { target, finish }] of this.#pending) {
       const outcome = mayAllocate
         ? outcomeOf(target, services.get(key), byService.get(key))
         : resultRow(target, 'refused', target.before, 'another host is the allocator now: run lbctl there');
       if (outcome === undefined) continue;
-      this.#entries.delete(key);
+      this.#pending.delete(key);
       finish(outcome);
     }
     this.#update();
@@ -128,12 +131,12 @@ export class Reassignments {
 
   #abandon(targets: readonly ReassignTarget[]): void {
     for (const target of targets)
-      if (this.#entries.get(target.service.key)?.target === target) this.#entries.delete(target.service.key);
+      if (this.#pending.get(target.service.key)?.target === target) this.#pending.delete(target.service.key);
     this.#update();
   }
 
   #update(): void {
-    const targets = [...this.#entries.values()].map(({ target }) => target);
+    const targets = [...this.#pending.values()].map(({ target }) => target);
     this.#renumberings = targets.length === 0 ? undefined : renumberingsOf(targets);
   }
 }

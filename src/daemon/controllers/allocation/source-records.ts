@@ -9,7 +9,7 @@ export type SourceLookups = {
   /** The Service's DHCP lease, if a DHCP server has confirmed it to this host. */
   readonly leaseOf: (service: ServiceKey) => RecordedLease | undefined;
   /** A cache key: returns a new object whenever the pool ranges from `spanOf()` may have changed. */
-  readonly version: () => unknown;
+  readonly cacheKey: () => unknown;
 };
 
 type CacheEntry = {
@@ -30,7 +30,7 @@ export class SourceRecords {
   add(conditions: ConditionChanges, service: Service, addresses: readonly Ip[]): ConditionChanges {
     if (addresses.length === 0) return conditions;
     const { spanOf, leaseOf } = this.#lookups;
-    const [version, confirmed] = [this.#lookups.version(), leaseOf(service.key)];
+    const [version, confirmed] = [this.#lookups.cacheKey(), leaseOf(service.key)];
     const cached = this.#cache.get(conditions);
     if (cached !== undefined && cached.version === version && cached.lease === confirmed)
       return cached.result;

@@ -14,7 +14,7 @@ import { exponentialBackoffMs } from '../../../lib/time.ts';
 const MIN_BACKOFF_MS = 1_000;
 const MAX_BACKOFF_MS = 600_000;
 /** The backoff for restoring a Service's status resets once no other controller has overwritten it for this long. */
-const QUIET_MS = 600_000;
+const BACKOFF_RESET_MS = 600_000;
 
 type RestoreState = {
   readonly uid: string;
@@ -78,7 +78,7 @@ export class StatusRestores {
   }
 
   #watch(key: ServiceKey, counter: Pick<RestoreState, 'uid' | 'count'>): void {
-    const timer = setTimeout(() => this.#states.delete(key), QUIET_MS);
+    const timer = setTimeout(() => this.#states.delete(key), BACKOFF_RESET_MS);
     this.#states.set(key, { ...counter, isBackingOff: false, timer: timer.unref() });
   }
 }

@@ -24,12 +24,12 @@ const FAILURES_BEFORE_EVENT = 2;
 /** The cap on the API server's `Retry-After`. */
 const MAX_RETRY_AFTER_MS = 300_000;
 /** Retry delay after a write found the Service changed or deleted. The watch normally delivers that change much sooner. */
-const RECHECK_MS = 5_000;
+const STALE_WRITE_RETRY_MS = 5_000;
 
 /** If another machine answers ARP or NDP for a VIP this soon after the status write, the Service gets a different VIP. */
 const CONFLICT_WINDOW_MS = 250;
 /** How long a new VIP stays replaceable after a conflict was found, in case reconciling is delayed. Then the Service keeps it. */
-const REPLACE_MS = 5_000;
+const CONFLICT_REPLACE_MS = 5_000;
 
 export type WriteOutcome =
   | { readonly kind: 'written' }
@@ -72,7 +72,7 @@ type NewVips = {
   readonly conflicts?: { readonly ips: readonly Ip[]; readonly until: Instant };
 };
 
-type Reservation = { readonly base: Service; readonly write: StatusWrite; readonly service: Service };
+type PendingStatus = { readonly base: Service; readonly write: StatusWrite; readonly service: Service };
 
 export class StatusWrites {
   readonly #options: StatusWritesOptions;
@@ -82,7 +82,7 @@ export class StatusWrites {
   readonly #changedDuringWrite = new Set<ServiceKey>();
   /** Services whose write was retried early because the API server recovered. Each gets one early retry until a write succeeds. */
   readonly #retriedEarly = new Set<ServiceKey>();
-  readonly #reservations = new Map<ServiceKey, Reservation>();
+  readonly #pendingStatuses = new Map<ServiceKey, PendingStatus>();
   readonly #restores: StatusRestores;
   /** The recently allocated VIPs of each Service, which may still be replaced after a conflict. Bounded by the number of Services. */
   readonly #newVips = new Map<ServiceKey, NewVips>();
@@ -93,12 +93,12 @@ export class StatusWrites {
   }
 
   /** Returns the Services as they will be once the pending status writes succeed. Services without one are returned as they are. */
-  reserve(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
-    return this.#attempts.size === 0 ? services.values() : this.#withReservations(services);
+  withPendingWrites(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
+    return this.#attempts.size === 0 ? services.values() : this.#applyPendingWrites(services);
   }
 
   /** Whether lbd has sent a status write for this version of the Service, so that the status in `service` may be outdated. */
-  isReserved(service: Service): boolean {
+  hasPendingWrite(service: Service): boolean {
     return this.#attemptOn(service) !== undefined;
   }
 
@@ -109,11 +109,11 @@ export class StatusWrites {
     return (
       this.#options.now() <= newVips.until ||
       newVips.conflicts?.ips.includes(ip) === true ||
-      this.isReserved(service)
+      this.hasPendingWrite(service)
     );
   }
 
-  /** Marks the new VIPs that another machine uses, which keeps them replaceable for `REPLACE_MS`. Returns whether it marked any. */
+  /** Marks the new VIPs that another machine uses, which keeps them replaceable for `CONFLICT_REPLACE_MS`. Returns whether it marked any. */
   noteConflicts(isTaken: (ip: Ip) => boolean): boolean {
     const now = this.#options.now();
     let hasNewConflict = false;
@@ -124,7 +124,7 @@ export class StatusWrites {
       if (conflicting.length === 0) continue;
       this.#newVips.set(key, {
         ...newVips,
-        conflicts: { ips: [...knownIps, ...conflicting], until: after(now, REPLACE_MS) },
+        conflicts: { ips: [...knownIps, ...conflicting], until: after(now, CONFLICT_REPLACE_MS) },
       });
       hasNewConflict = true;
     }
@@ -136,10 +136,10 @@ export class StatusWrites {
     return this.#attempts.has(key);
   }
 
-  *#withReservations(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
+  *#applyPendingWrites(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
     for (const service of services.values()) {
       const attempt = this.#attemptOn(service);
-      yield attempt === undefined ? service : this.#reserved(service, attempt.write);
+      yield attempt === undefined ? service : this.#withPendingStatus(service, attempt.write);
     }
   }
 
@@ -252,14 +252,14 @@ export class StatusWrites {
     return attempt.write.service.resourceVersion === resourceVersion ? attempt : undefined;
   }
 
-  #reserved(base: Service, write: StatusWrite): Service {
-    const cached = this.#reservations.get(base.key);
+  #withPendingStatus(base: Service, write: StatusWrite): Service {
+    const cached = this.#pendingStatuses.get(base.key);
     if (cached?.base === base && cached.write === write) return cached.service;
     // VIPs that this write removes are not free until the API server confirms it.
     const written = write.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: 'VIP' }));
     const ingress = [...written, ...base.ingress.filter(({ ip }) => !write.addresses.includes(ip as Ip))];
     const service = { ...base, ingress };
-    this.#reservations.set(base.key, { base, write, service });
+    this.#pendingStatuses.set(base.key, { base, write, service });
     return service;
   }
 
@@ -298,18 +298,20 @@ export class StatusWrites {
   }
 
   #reportFailure({ service, addresses }: StatusWrite, error: string): void {
-    const what = addresses.length === 0 ? 'clear its status' : `write ${addresses.join(', ')} to its status`;
+    const failedAction =
+      addresses.length === 0 ? 'clear its status' : `write ${addresses.join(', ')} to its status`;
     this.#options.event({
       service: { namespace: service.namespace, name: service.name, uid: service.uid },
       type: 'Warning',
       reason: 'AllocationFailed',
       action: 'Allocate',
-      note: `Cannot ${what}: ${error}`,
+      note: `Cannot ${failedAction}: ${error}`,
     });
   }
 
   #complete(write: StatusWrite, outcome: Exclude<WriteOutcome, Failed>): void {
-    const timer = outcome.kind === 'written' ? undefined : this.#dueAfter(RECHECK_MS, write, 0, undefined);
+    const timer =
+      outcome.kind === 'written' ? undefined : this.#dueAfter(STALE_WRITE_RETRY_MS, write, 0, undefined);
     this.#attempts.set(write.service.key, {
       state: 'completed',
       write,
@@ -334,7 +336,7 @@ export class StatusWrites {
   #forget(key: ServiceKey): void {
     clearTimeout(this.#attempts.get(key)?.timer);
     this.#attempts.delete(key);
-    this.#reservations.delete(key);
+    this.#pendingStatuses.delete(key);
     this.#changedDuringWrite.delete(key);
     this.#retriedEarly.delete(key);
   }

@@ -15,7 +15,7 @@ import type { HostsSubsystem } from '../hosts-subsystem.ts';
 import type { NetworkSubsystem } from '../network/subsystem.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
 import { ApiServerBypass } from './api-server-bypass.ts';
-import { ExternalIpamController, type Leases } from './external-ipam-controller.ts';
+import { type DhcpLeases, ExternalIpamController } from './external-ipam-controller.ts';
 import { HostPool } from './host-pool.ts';
 import { HostPorts } from './host-ports.ts';
 import { Reassignments } from './reassignments.ts';
@@ -25,9 +25,9 @@ export type AllocationSubsystem = ReturnType<typeof buildAllocation>;
 type Sources = {
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
-  readonly hosts: HostsSubsystem;
+  readonly hostWatches: HostsSubsystem;
   readonly routed: RoutedSubsystem;
-  readonly dhcp: Leases & { servers(): Iterable<Ip> };
+  readonly dhcp: DhcpLeases & { servers(): Iterable<Ip> };
 };
 
 /** Builds the inputs of the VIP allocation: external IPAM, the host pool, protected addresses, and `lbctl reassign`. */
@@ -55,7 +55,7 @@ export function buildAllocation(context: Context, sources: Sources) {
     externalIpam,
     protectedAddresses,
     reassignments: new Reassignments({ host: config.host.name, cluster, onChange, logger }),
-    parts: [externalIpam, hostPoolController],
+    controllers: [externalIpam, hostPoolController],
     start(): void {
       protectedAddresses.start();
       stopPolling = pollEvery(1, () => void apiBypass.poll());
@@ -87,7 +87,7 @@ function buildApiBypass(
 }
 
 function buildHostPool({ config, election, now, onChange }: Context, sources: Sources): HostPool {
-  const { network, hosts } = sources;
+  const { network, hostWatches } = sources;
   const { client } = sources.cluster;
   return new HostPool({
     host: config.host.name,
@@ -98,7 +98,7 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
     },
     others: () =>
       client.areNodesListedOrDenied() ? otherHostNames(config.host, client.nodes(), election()) : undefined,
-    hostWith: (ip) => hosts.addresses.hostNameOf(ip),
+    hostWith: (ip) => hostWatches.addresses.hostNameOf(ip),
     services: () => client.services(),
     ports: new HostPorts({ sockets: socketsOf, isPortOpen: isLocalPortOpen, now, onChange }),
     now,
@@ -108,7 +108,7 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
 
 function buildProtectedAddresses(
   context: Context,
-  { cluster: { client }, network, hosts, dhcp }: Sources,
+  { cluster: { client }, network, hostWatches, dhcp }: Sources,
 ): ProtectedAddressWatch {
   const { config, election, now } = context;
   const memberDependencies = new MemberDependencies(config.host.name);
@@ -118,7 +118,7 @@ function buildProtectedAddresses(
     cluster: () => ({
       services: client.services().values(),
       served: config.kubernetes,
-      pools: hosts.prefixPool.currentPools,
+      pools: hostWatches.prefixPool.currentPools,
       namespaces: client.namespaceLabels(selectsNamespaces(context.currentConfig().pools)),
       clusterIps: client.clusterIpRanges(),
       nodes: client.nodes(),
@@ -128,11 +128,11 @@ function buildProtectedAddresses(
     routers: () => {
       const { nextHops = [] } = network.observed();
       // Skip next hops that are nodes, as in routes to their pods. No Service gets a host's IP anyway.
-      const others = [...nextHops].filter((ip) => hosts.addresses.availabilityOf(ip) === undefined);
+      const others = [...nextHops].filter((ip) => hostWatches.addresses.availabilityOf(ip) === undefined);
       return { gateways: network.host().gateways, others };
     },
     dhcpServers: () => dhcp.servers(),
-    others: () => memberDependencies.of(election(), now()),
+    memberAddresses: () => memberDependencies.of(election(), now()),
     onChange: context.onOwnMetaChange,
   });
 }

@@ -46,14 +46,14 @@ export function describeDrift(config: Config, other: SharedConfig): string | und
   const own = sumsOf(items);
   const sums = theirs.map((sum, power) => sum ^ (own[power] ?? 0));
   if (sums.every((sum) => sum === 0)) return undefined;
-  const one = findOne(sums);
+  const one = findOneDifference(sums);
   if (sums.length < SYNDROME_COUNT) {
     const isNamed = items.some(({ locator }) => locator === one?.locator);
     return one !== undefined && isNamed
       ? describeDifferences([one], items)
       : `${UNKNOWN_POOL_TEXT}, or ${SEVERAL_TEXT}`;
   }
-  const differences = one === undefined ? findTwo(sums, items) : [one];
+  const differences = one === undefined ? findTwoDifferences(sums, items) : [one];
   return differences === undefined ? SEVERAL_TEXT : describeDifferences(differences, items, other.pools);
 }
 
@@ -74,7 +74,7 @@ export function isOutvoted(own: string, liveDigests: Iterable<string>): boolean 
 const MIN_DIGEST_LENGTH = 8;
 
 /** Given the XOR of two hosts' digests, finds the one setting that differs. Undefined unless exactly one does. */
-function findOne(sums: readonly number[]): Difference | undefined {
+function findOneDifference(sums: readonly number[]): Difference | undefined {
   const [value = 0, located = 0] = sums;
   if (value === 0 || located === 0) return undefined;
   const locator = divide(located, value);
@@ -83,7 +83,10 @@ function findOne(sums: readonly number[]): Difference | undefined {
 }
 
 /** Finds two differing settings in the XOR of two digests, if this host has one of them. Their locators solve x² + ax + b = 0. */
-function findTwo(sums: readonly number[], items: readonly Item[]): readonly Difference[] | undefined {
+function findTwoDifferences(
+  sums: readonly number[],
+  items: readonly Item[],
+): readonly Difference[] | undefined {
   const [s0 = 0, s1 = 0, s2 = 0, s3 = 0] = sums;
   const determinant = multiply(s1, s1) ^ multiply(s0, s2);
   if (determinant === 0) return undefined;

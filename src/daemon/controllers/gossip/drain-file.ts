@@ -18,7 +18,7 @@ export class DrainFile {
   #exists: boolean | undefined;
   #problem: string | undefined;
   /** The last queued write or removal of the drain file. They run one at a time, so that the last one wins. */
-  #changing: Promise<void> = Promise.resolve();
+  #pendingChange: Promise<void> = Promise.resolve();
 
   constructor(directory: string, logger: Logger) {
     this.#directory = directory;
@@ -39,8 +39,8 @@ export class DrainFile {
 
   /** Creates or removes the drain file. Resolves when that is on disk or has failed, in which case `problem` says why. */
   set(isDrained: boolean): Promise<void> {
-    this.#changing = this.#changing.then(() => this.#change(isDrained));
-    return this.#changing;
+    this.#pendingChange = this.#pendingChange.then(() => this.#change(isDrained));
+    return this.#pendingChange;
   }
 
   #read(): boolean | undefined {

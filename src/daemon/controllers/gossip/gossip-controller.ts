@@ -31,7 +31,7 @@ import { Gossip, type GossipOptions } from './gossip.ts';
 import { gossipOptions } from './gossip-options.ts';
 import type { HostDrain } from './host-drain.ts';
 import { MoveLog, type MoveLogOptions } from './move-log.ts';
-import { refusalBy, reportFields, reportLevel } from './report-fields.ts';
+import { keyMismatchWith, reportFields, reportLevel } from './report-fields.ts';
 import { ReportFilter } from './report-filter.ts';
 
 /** At shutdown, how often lbd checks whether its VIPs have been handed over. This affects only how long a stop takes. */
@@ -48,7 +48,7 @@ export const MAX_LISTED_UNPLACED = 10;
 
 export type GossipControllerOptions = {
   /** The whole configuration. `config` is its `[gossip]` table. */
-  readonly daemon: Config;
+  readonly daemonConfig: Config;
   readonly config: GossipConfig;
   /** What this host gossips about its configuration. */
   readonly shared: SharedConfig;
@@ -61,11 +61,11 @@ export type GossipControllerOptions = {
   /** The Nodes of the cluster, as far as known. */
   readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
   /** IPs that this host depends on and no Service may get, most important first. Call `announce()` when they change. */
-  readonly dependencies: () => readonly Ip[];
+  readonly protectedIps: () => readonly Ip[];
   readonly tags: GossipOptions['tags'];
   /** The names of the members that this host removed from gossip within the last day. */
   readonly removed: () => readonly string[];
-  readonly isNeeded: GossipOptions['isNeeded'];
+  readonly needsDeadMember: GossipOptions['needsDeadMember'];
   readonly lacksRules: GossipOptions['lacksRules'];
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
@@ -78,10 +78,10 @@ export type GossipControllerOptions = {
 export class GossipController {
   readonly #options: GossipControllerOptions;
   readonly #gossip: Gossip;
-  readonly #state: ReturnType<typeof gossipStateFile>;
+  readonly #stateFile: ReturnType<typeof gossipStateFile>;
   readonly #seeds: SeedResolver;
   readonly statistics = new GossipStatistics();
-  readonly #moves: MoveLog;
+  readonly #moveLog: MoveLog;
   readonly #reportFilter = new ReportFilter({
     isUdpLost: (name, segment) =>
       this.election.detector
@@ -105,15 +105,15 @@ export class GossipController {
   constructor(options: GossipControllerOptions) {
     this.#options = options;
     const { config, logger, failover, servicesOf } = options;
-    this.#moves = new MoveLog({
+    this.#moveLog = new MoveLog({
       logger,
       servicesOf,
       ownerOf: (ip) => this.#gossip.election.ownership.claims().get(ip)?.owner,
       now: bootTimeMs,
     });
-    const { host, state } = options.daemon;
+    const { host, state } = options.daemonConfig;
     const configured = gossipOptions(host, config);
-    this.#state = gossipStateFile({
+    this.#stateFile = gossipStateFile({
       directory: state.directory,
       state: () => this.#gossip.election.persistentState(),
       logger,
@@ -123,19 +123,22 @@ export class GossipController {
       meta: { ...configured.meta, version: VERSION, ...options.shared },
       drained: options.drain.isDraining,
       isBooting: options.isBooting,
-      dependencies: options.dependencies,
+      protectedIps: options.protectedIps,
       tags: options.tags,
-      isNeeded: options.isNeeded,
+      needsDeadMember: options.needsDeadMember,
       lacksRules: options.lacksRules,
       random: Math.random,
-      restored: this.#state.load(),
-      addresses: [...addressesOf(options.daemon.pools), ...failover.local.statuses().map(({ ip }) => ip)],
-      transport: { ...configured.transport, keys: this.#keys() },
+      restored: this.#stateFile.load(),
+      addresses: [
+        ...addressesOf(options.daemonConfig.pools),
+        ...failover.layer2Driver.statuses().map(({ ip }) => ip),
+      ],
+      transport: { ...configured.transport, keys: this.#loadKeys() },
       failover,
       logger,
-      onReport: (report) => this.#report(report),
+      onReport: (report) => this.#handleReport(report),
       onPersist: () => {
-        this.#state.changed();
+        this.#stateFile.changed();
         this.#scheduleUnplacedCheck();
         options.changes.emit('claims');
       },
@@ -172,9 +175,9 @@ export class GossipController {
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
     this.#gossip.close(why);
-    this.#moves.close();
+    this.#moveLog.close();
     this.#reportFilter.close();
-    await this.#state.close();
+    await this.#stateFile.close();
   }
 
   hostChanged(): void {
@@ -183,7 +186,7 @@ export class GossipController {
 
   /** Updates the IP families in use and, with `discover = "kubernetes"`, the seed IPs. Runs before the election gets the `VipPlan`. */
   apply({ addresses }: VipPlan): void {
-    this.#gossip.noteFamilies(addresses.map(({ ip }) => ip));
+    this.#gossip.detectIpv6(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
     if (discover !== 'kubernetes') return;
     const ips = [...this.#options.nodes()].flatMap(({ internalIps }) => internalIps);
@@ -195,7 +198,7 @@ export class GossipController {
   reloadKeys(): void {
     this.#keyProblem = undefined;
     try {
-      const keys = this.#keys();
+      const keys = this.#loadKeys();
       if (keys !== undefined) this.#gossip.setKeys(keys);
     } catch (error) {
       this.#keyProblem = errorText(error);
@@ -266,7 +269,7 @@ export class GossipController {
   }
 
   reconfigure(shared: SharedConfig, pools: readonly PoolConfig[]): void {
-    this.#gossip.noteFamilies(addressesOf(pools));
+    this.#gossip.detectIpv6(addressesOf(pools));
     this.#gossip.reconfigure(shared);
   }
 
@@ -279,13 +282,13 @@ export class GossipController {
     const now = bootTimeMs();
     const removed = this.#options.removed();
     const overview = electionOverview(this.election, {
-      name: this.#options.daemon.host.name as MemberName,
+      name: this.#options.daemonConfig.host.name as MemberName,
       draining: this.#options.drain.isDraining,
       drainProblem: this.#options.drain.problem,
       absent: this.#gossip.unusedSubnets(),
       encrypted: this.#options.config.keyFile !== undefined,
       keyProblem: this.#keyProblem,
-      stateProblem: this.#state.problem,
+      stateProblem: this.#stateFile.problem,
       ...this.statistics.nameConflict(now),
       pausedMs: this.statistics.recentPauses.totalMs(now),
       counters: this.#gossip.counters(),
@@ -316,7 +319,7 @@ export class GossipController {
 
   /** Whether this host's configuration is in the minority: more live members agree on another one. */
   isOutvoted(): boolean {
-    const own = this.election.swim.member(this.#options.daemon.host.name as MemberName);
+    const own = this.election.swim.member(this.#options.daemonConfig.host.name as MemberName);
     const digests = liveMembers(this.election).map(({ meta }) => meta.configDigest);
     return own !== undefined && isOutvoted(own.meta.configDigest, digests);
   }
@@ -326,18 +329,18 @@ export class GossipController {
     return unplacedLayer2Vips(this.election, bootTimeMs());
   }
 
-  /** Values for the gossip metrics; cheap for any number of VIPs. `unelected`: VIPs outside the election that no host can serve. */
-  metricValues(unelected: number): GossipSources {
+  /** Values for the gossip metrics; cheap for any number of VIPs. `otherUnplacedCount`: VIPs outside the election that no host can serve. */
+  metricValues(otherUnplacedCount: number): GossipSources {
     const claims = this.election.ownership.claims();
-    const own = claims.ownedBy(this.#options.daemon.host.name as MemberName);
+    const own = claims.ownedBy(this.#options.daemonConfig.host.name as MemberName);
     return {
       election: this.overview(),
       statistics: this.statistics,
       counters: this.#gossip.counters(),
-      claims: claims.size,
-      owned: own.size - countBlocks(own),
-      unplaced: this.unplacedVips().length + unelected,
-      silentVips: this.election.ownership.silentVips.count(),
+      claimCount: claims.size,
+      ownedVipCount: own.size - countBlocks(own),
+      unplacedVipCount: this.unplacedVips().length + otherUnplacedCount,
+      silentVipCount: this.election.ownership.silentVips.count(),
     };
   }
 
@@ -354,7 +357,7 @@ export class GossipController {
     this.#options.failover.dispatch(event);
   }
 
-  #keys(): ReturnType<typeof loadKeys> | undefined {
+  #loadKeys(): ReturnType<typeof loadKeys> | undefined {
     const { keyFile } = this.#options.config;
     const keys = keyFile === undefined ? undefined : loadKeys(keyFile);
     const digest = createHash('sha256')
@@ -389,15 +392,15 @@ export class GossipController {
     this.#dispatch({ kind: 'seeds', endpoints });
   }
 
-  #report(report: Report): void {
+  #handleReport(report: Report): void {
     // Ignore a reported stall that is longer than this process has run: it was measured from the previous process's last heartbeat.
     if (report.kind === 'paused' && report.forMs > bootTimeMs() - this.#startedAt) return;
     const { changes } = this.#options;
-    const refusal = report.kind === 'verdict' ? refusalBy(report.name, this.election) : undefined;
+    const refusal = report.kind === 'verdict' ? keyMismatchWith(report.name, this.election) : undefined;
     this.statistics.count(report, bootTimeMs(), refusal);
     if (report.kind === 'moved') {
       changes.emit('moves', report.moves);
-      return this.#moves.add(report.moves);
+      return this.#moveLog.add(report.moves);
     }
     const { kind } = report;
     // A change to a member can change which hosts are eligible for a VIP.
@@ -412,7 +415,7 @@ export class GossipController {
     const { kind } = report;
     const level = reportLevel(report, this.election);
     const hasReturned = kind === 'joined' || kind === 'returned' || kind === 'refuted';
-    const formerVips = hasReturned ? this.#moves.formerVipFields(report.member.name) : NO_FORMER_VIPS;
+    const formerVips = hasReturned ? this.#moveLog.formerVipFields(report.member.name) : NO_FORMER_VIPS;
     this.#options.logger[level](
       { ...reportFields(report, this.election, bootTimeMs()), ...formerVips.fields },
       `gossip.${kind}`,

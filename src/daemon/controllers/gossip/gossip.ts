@@ -43,14 +43,14 @@ export type GossipOptions = {
   /** Whether this host has just booted and cannot forward traffic yet. Call `announce()` when that changes. */
   readonly isBooting: () => boolean;
   /** IPs that this host depends on and no Service may get, most important first. Call `announce()` when they change. */
-  readonly dependencies: () => readonly Ip[];
+  readonly protectedIps: () => readonly Ip[];
   /** The parts of this host's gossip metadata that other subsystems supply. Call `announce()` when they change. */
   readonly tags: () => Pick<
     OwnMeta,
     'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping' | 'hasCiliumProxy'
   >;
-  readonly isNeeded?: ElectionOptions['isForwardedTo'];
-  readonly lacksRules?: ElectionOptions['lacksRules'];
+  readonly needsDeadMember?: ElectionOptions['isForwardedTo'];
+  readonly lacksRules?: ElectionOptions['lacksNftRules'];
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
   readonly random: ElectionOptions['random'];
@@ -97,15 +97,15 @@ export class Gossip {
   #unusedSubnets: readonly OmittedSegment[] = [];
   /** The subnets in `#unusedSubnets` for which a warning was already logged. */
   readonly #loggedUnused = new Set<SegmentKey>();
-  #shared: SharedConfig;
+  #sharedConfig: SharedConfig;
 
   constructor(options: GossipOptions) {
     this.#options = options;
     const { name, failover, logger, settings, isolation, random, restored } = options;
-    this.#layer2 = failover.local;
+    this.#layer2 = failover.layer2Driver;
     const pulse = pulseTiming(settings);
     const pulseKey = pulse && newPulseKey();
-    this.#shared = sharedOf(options.meta);
+    this.#sharedConfig = sharedOf(options.meta);
     this.#usesV6 = hasV6(options.addresses);
     this.#segments = this.#ownSegments();
     this.#otherIps = this.#otherAddresses(this.#segments);
@@ -118,7 +118,7 @@ export class Gossip {
       hello: () => ({ kind: 'hello', from: name, incarnation: this.election.swim.incarnation }),
       pulse: pulse &&
         pulseKey && { ...pulse, key: pulseKey, onChange: () => failover.dispatch({ kind: 'time-passed' }) },
-      addressesWith: (ip) =>
+      memberIpsOf: (ip) =>
         this.election.swim
           .members()
           .values()
@@ -128,11 +128,11 @@ export class Gossip {
       onWatchOpened: (peer, segment) => failover.dispatch({ kind: 'watch-opened', peer, segment }),
       onWatchClosed: (peer, segment, how) => failover.dispatch({ kind: 'watch-closed', peer, segment, how }),
     });
-    const shell: ElectionIo = {
+    const electionIo: ElectionIo = {
       takePulses: () => this.#transport.pollPulses(),
       perform: (effect) => this.#perform(effect),
       report: options.onReport,
-      claimReceived: (ifIndex, claim) => this.#onWireClaim(ifIndex, claim),
+      frameReceived: (ifIndex, claim) => this.#onArpOrNdp(ifIndex, claim),
     };
     this.election = failover.join(
       {
@@ -145,10 +145,10 @@ export class Gossip {
         pulseKey,
         references: (ifIndex, subnet) => this.#references({ ifIndex, segment: { subnet } }),
         keyMismatchOf: (member) => refusalOf(member, this.keyRejecters(), this.rejectedSenders()),
-        isForwardedTo: options.isNeeded,
-        lacksRules: options.lacksRules,
+        isForwardedTo: options.needsDeadMember,
+        lacksNftRules: options.lacksRules,
       },
-      shell,
+      electionIo,
     );
   }
 
@@ -161,7 +161,7 @@ export class Gossip {
       throw new LbdError('gossip.bind-failed', message, { fields: { bind: wanted } });
     }
     await this.#transport.start();
-    this.#reportSegments();
+    this.#updateTransport();
     this.#options.failover.dispatch({ kind: 'time-passed' });
   }
 
@@ -172,7 +172,7 @@ export class Gossip {
   }
 
   /** Notifies the election of ARP or NDP from a gateway or `gossip.reference` IP. It proves that the NIC receives; a reply, that it sends. */
-  #onWireClaim(ifIndex: IfIndex, claim: WireClaim): void {
+  #onArpOrNdp(ifIndex: IfIndex, claim: WireClaim): void {
     if (claim.kind !== 'has') return;
     // Return early: most ARP and NDP packets are not from a gateway or a `gossip.reference` IP.
     if (!(this.#options.reference ?? this.#layer2.gateways(ifIndex)).includes(claim.ip)) return;
@@ -199,12 +199,12 @@ export class Gossip {
     this.#segments = segments;
     this.#otherIps = others;
     this.#listenOn = listenOn;
-    this.#reportSegments();
+    this.#updateTransport();
     this.announce();
   }
 
   /** Starts gossiping the IPv6 subnets if one of these VIPs or pool IPs is IPv6. */
-  noteFamilies(addresses: Iterable<Ip>): void {
+  detectIpv6(addresses: Iterable<Ip>): void {
     if (this.#usesV6 || !hasV6(addresses)) return;
     this.#usesV6 = true;
     this.#host = undefined;
@@ -214,8 +214,8 @@ export class Gossip {
   /** After a reload, gossips the new configuration digest, and any change in the NICs that are selected. */
   reconfigure(shared: SharedConfig): void {
     this.hostChanged();
-    const before = this.#shared;
-    this.#shared = shared;
+    const before = this.#sharedConfig;
+    this.#sharedConfig = shared;
     const hasChanged = shared.configDigest !== before.configDigest || shared.configMap !== before.configMap;
     if (hasChanged) this.announce();
   }
@@ -304,7 +304,7 @@ export class Gossip {
     return segments;
   }
 
-  #reportSegments(): void {
+  #updateTransport(): void {
     const segments = [...this.#segments.values()].map(({ segment }) => segment);
     if (this.#options.bind.length === 0) this.#transport.setSegments(segments);
     else this.#transport.setSegments(segments, this.#listenOn);
@@ -312,7 +312,7 @@ export class Gossip {
 
   #ownMeta(): OwnMeta {
     const { drained, isBooting } = this.#options;
-    const dependencies = this.#options.dependencies();
+    const protectedIps = this.#options.protectedIps();
     const { port, node, version, weight } = this.#options.meta;
     const ip = this.#ownAddress(Array.from(this.#segments.values(), ({ segment }) => segment));
     const [segments, others] = [this.#segments, this.#otherIps];
@@ -323,12 +323,12 @@ export class Gossip {
       version,
       weight,
       ...boot,
-      ...this.#shared,
+      ...this.#sharedConfig,
       endpoint,
       drained,
       segments,
       others,
-      needed: dependencies,
+      needed: protectedIps,
       ...this.#options.tags(),
     };
   }

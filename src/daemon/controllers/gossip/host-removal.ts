@@ -1,7 +1,7 @@
 import type { HostConfig } from '../../../config/types.ts';
 import { isLive, MAX_MEMBERS } from '../../../election/membership/member-table.ts';
 import type { Member, MemberName } from '../../../election/types.ts';
-import { forgetTag, HAS_FORGET, MAX_FORGET_TAGS } from '../../../election/wire/forget-tags.ts';
+import { forgetTag, HAS_FORGET_TAG, MAX_FORGET_TAGS } from '../../../election/wire/forget-tags.ts';
 import { requestsForget, tagsOf } from '../../../election/wire/member-tags.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
@@ -40,9 +40,9 @@ export type HostRemovalOptions = {
 export class HostRemoval {
   readonly #options: HostRemovalOptions;
   /** The names and IPs passed to `lbctl forget` on this host, oldest first, each with its expiry. */
-  readonly #requests = new Map<string, Instant>();
+  readonly #forgetRequests = new Map<string, Instant>();
   /** The removed members, oldest first, each with the time until which metrics list it. */
-  readonly #removed = new Map<string, Instant>();
+  readonly #removedMembers = new Map<string, Instant>();
 
   constructor(options: HostRemovalOptions) {
     this.#options = options;
@@ -50,14 +50,14 @@ export class HostRemoval {
 
   /** This host's `lbctl forget` requests, hashed for its gossip metadata, newest first. */
   get tags(): readonly number[] {
-    return this.#requests.size === 0
+    return this.#forgetRequests.size === 0
       ? []
-      : [HAS_FORGET, ...[...this.#requests.keys()].reverse().map(forgetTag)];
+      : [HAS_FORGET_TAG, ...[...this.#forgetRequests.keys()].reverse().map(forgetTag)];
   }
 
   /** The members that were removed within the last day. */
   get removed(): readonly string[] {
-    return [...this.#removed.keys()];
+    return [...this.#removedMembers.keys()];
   }
 
   /** Handles `lbctl forget` for a host name or an IP. Throws `ControlRefusal` if the host or IP is in use, or the name is unknown. */
@@ -71,10 +71,11 @@ export class HostRemoval {
     if (!names.ok) throw new ControlRefusal(409, names.error);
     const subjects = [...names.value, ...(ip === undefined ? [] : [ip])];
     for (const each of subjects) {
-      this.#requests.delete(each);
-      this.#requests.set(each, after(now(), REQUEST_TTL_MS));
+      this.#forgetRequests.delete(each);
+      this.#forgetRequests.set(each, after(now(), REQUEST_TTL_MS));
     }
-    for (const oldest of [...this.#requests.keys()].slice(0, -MAX_FORGET_TAGS)) this.#requests.delete(oldest);
+    for (const oldest of [...this.#forgetRequests.keys()].slice(0, -MAX_FORGET_TAGS))
+      this.#forgetRequests.delete(oldest);
     this.update();
     onChange();
     const hostIps = knownHosts.addresses
@@ -100,7 +101,7 @@ export class HostRemoval {
     const running = members.filter(({ state }) => isLive(state));
     const senders = running.filter(({ name, meta }) => name !== host.name && tagsOf(meta).hasForgetRequests);
     const isRequested = (subject: string): boolean =>
-      this.#requests.has(subject) || senders.some(({ meta }) => requestsForget(tagsOf(meta), subject));
+      this.#forgetRequests.has(subject) || senders.some(({ meta }) => requestsForget(tagsOf(meta), subject));
     for (const member of members) {
       if (isLive(member.state) || member.name === host.name) continue;
       if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
@@ -108,7 +109,7 @@ export class HostRemoval {
       else if (isDeleted(member.meta.node) && !isDeleted(host.node))
         this.#remove(member, 'its Node was deleted');
     }
-    if (this.#requests.size + senders.length === 0) return;
+    if (this.#forgetRequests.size + senders.length === 0) return;
     // Do not free the IPs of a host that this host sees running. The host where `lbctl forget` ran may just be unable to reach it.
     const isGone = (name: string) => isRequested(name) && !running.some((member) => member.name === name);
     if (addresses.forget(({ ip, name }) => isRequested(ip) || isGone(name))) onChange();
@@ -122,23 +123,23 @@ export class HostRemoval {
   #remove({ name }: Member, reason: string): void {
     this.#options.removeMember(name);
     if (this.#options.members()?.has(name) !== false) return;
-    this.#removed.delete(name);
-    this.#removed.set(name, after(this.#options.now(), REMOVED_TTL_MS));
+    this.#removedMembers.delete(name);
+    this.#removedMembers.set(name, after(this.#options.now(), REMOVED_TTL_MS));
     this.#options.logger.info({ member: name, reason }, 'gossip.removed');
   }
 
   #expire(): void {
     const now = this.#options.now();
-    for (const [name, until] of this.#removed) {
-      if (now < until && this.#removed.size <= MAX_MEMBERS) break;
-      this.#removed.delete(name);
+    for (const [name, until] of this.#removedMembers) {
+      if (now < until && this.#removedMembers.size <= MAX_MEMBERS) break;
+      this.#removedMembers.delete(name);
     }
-    if (this.#requests.size === 0) return;
+    if (this.#forgetRequests.size === 0) return;
     const knownHosts = this.#knownHosts();
-    const expired = [...this.#requests].filter(
+    const expired = [...this.#forgetRequests].filter(
       ([subject, until]) => now >= until || isActiveHost(subject, knownHosts),
     );
-    for (const [subject] of expired) this.#requests.delete(subject);
+    for (const [subject] of expired) this.#forgetRequests.delete(subject);
     if (expired.length > 0) this.#options.onChange();
   }
 

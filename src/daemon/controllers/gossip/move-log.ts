@@ -70,9 +70,9 @@ export class MoveLog {
     const moves = movedAway.filter(({ ip, to }) => this.#options.ownerOf(ip) === to);
     if (moves.length === 0) return { fields: {} };
     const owners = [...new Set(moves.map(({ to }) => to))].slice(0, MAX_LISTED_VIPS);
-    const what = moves.length === 1 ? { address: moves[0]?.ip } : { addresses: moves.length };
+    const vipFields = moves.length === 1 ? { address: moves[0]?.ip } : { addresses: moves.length };
     return {
-      fields: { ...what, owners },
+      fields: { ...vipFields, owners },
       about: { ...this.#subjects(moves.slice(0, MOVES_PER_EVENT)), members: [member, ...owners] },
     };
   }

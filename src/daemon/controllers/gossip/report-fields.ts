@@ -20,7 +20,7 @@ export function reportFields(
   }
   if (report.kind !== 'verdict') return fields;
   const { name, silence } = report;
-  const why = refusalBy(name, election) ?? silence.why;
+  const why = keyMismatchWith(name, election) ?? silence.why;
   return { name, silence: { why, silentMs: Math.round(now - silence.lastSeenAt) } };
 }
 
@@ -53,7 +53,10 @@ function isDueToRestart(report: Report, { swim, detector }: ElectionParts): bool
 }
 
 /** Why this host and a member reject each other's packets; undefined if they do not. */
-export function refusalBy(name: MemberName, { swim, ownership }: ElectionParts): KeyMismatch | undefined {
+export function keyMismatchWith(
+  name: MemberName,
+  { swim, ownership }: ElectionParts,
+): KeyMismatch | undefined {
   const member = swim.member(name);
   return member && ownership.inspect().keyMismatchOf(member);
 }

@@ -29,24 +29,24 @@ export type GossipSubsystem = {
 type Sources = {
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
-  readonly hosts: HostsSubsystem;
+  readonly hostWatches: HostsSubsystem;
   readonly routed: RoutedSubsystem;
   readonly allocation: AllocationSubsystem;
   readonly checks: ChecksSubsystem;
   readonly features: Features;
-  readonly planner: ReconcilerSubsystem;
+  readonly reconcilerSubsystem: ReconcilerSubsystem;
   readonly configuration: { readonly revision: string | undefined };
 };
 
 /** Builds the gossip subsystem. The host joins only at `start()`, as its first message needs the state of all other subsystems. */
 export function buildGossip(context: Context, sources: Sources): GossipSubsystem {
   let gossip: GossipController | undefined;
-  const { cluster, network, hosts, allocation } = sources;
+  const { cluster, network, hostWatches, allocation } = sources;
   const removal = new HostRemoval({
     host: context.config.host,
     members: () => gossip?.election.swim.members(),
     removeMember: (name) => network.failover.dispatch({ kind: 'remove-member', name }),
-    addresses: hosts.addresses,
+    addresses: hostWatches.addresses,
     whyProtected: (ip) => allocation.protectedAddresses.list().of(ip)?.why,
     isDeleted: (node) => cluster.nodeWatch.isDeleted(node),
     now: context.now,
@@ -75,31 +75,41 @@ function join(
   removal: HostRemoval,
 ): GossipController {
   const { currentConfig, logger, changes, onChange } = context;
-  const { cluster, network, hosts, routed, allocation, checks, features, planner, configuration } = sources;
+  const {
+    cluster,
+    network,
+    hostWatches,
+    routed,
+    allocation,
+    checks,
+    features,
+    reconcilerSubsystem,
+    configuration,
+  } = sources;
   const sharedOf = (config: Config) => sharedConfig(config, configuration.revision);
   const gossip = new GossipController({
-    daemon: currentConfig(),
+    daemonConfig: currentConfig(),
     config: gossipConfig,
     shared: sharedOf(currentConfig()),
     drift: (theirs) => describeDrift(currentConfig(), theirs),
     failover: network.failover,
-    drain: hosts.drain,
-    isBooting: () => hosts.forwarding.isBooting,
+    drain: hostWatches.drain,
+    isBooting: () => hostWatches.forwarding.isBooting,
     nodes: () => cluster.client.nodes().values(),
-    dependencies: () => allocation.protectedAddresses.toGossip(hosts.prefixPool.currentPools),
+    protectedIps: () => allocation.protectedAddresses.toGossip(hostWatches.prefixPool.currentPools),
     tags: () => ({
       states: checks.addressChecks.advertised(),
       ...features.meta(),
       outage: routed.outages.outage,
       serving: routed.standby.tags,
       forget: removal.tags,
-      isStopping: hosts.drain.isForStop,
-      hasCiliumProxy: hosts.ciliumNodes().has(currentConfig().host.node),
+      isStopping: hostWatches.drain.isForStop,
+      hasCiliumProxy: hostWatches.ciliumNodes().has(currentConfig().host.node),
     }),
     removed: () => removal.removed,
-    isNeeded: features.needsMember,
+    needsDeadMember: features.needsDeadMember,
     lacksRules: features.lacksRules,
-    servicesOf: (ips) => servicesUsing(ips, planner.reconciler.vipPlan),
+    servicesOf: (ips) => servicesUsing(ips, reconcilerSubsystem.reconciler.vipPlan),
     logger,
     onChange,
     changes,

@@ -1,4 +1,4 @@
 /** The file that lists lbd's VIPs, for kernels that cannot tag addresses with `IFA_PROTO`. */
-export function addressRecord(stateDirectory: string): string {
+export function addressFilePath(stateDirectory: string): string {
   return `${stateDirectory}/addresses.json`;
 }

@@ -1,7 +1,7 @@
 import type { Config } from '../../../config/types.ts';
 import { nicMatcher } from '../../../iface/host/nic-rules.ts';
 import { type HostView, type Nic, toMatchable } from '../../../iface/host/nic-selection.ts';
-import type { Observed } from '../../../iface/host/observed.ts';
+import type { KernelState } from '../../../iface/host/observed.ts';
 import type { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import {
   aggregatesOverLimit,
@@ -30,12 +30,12 @@ export type AggregateBypassOptions = {
 export class AggregateBypass {
   readonly #options: AggregateBypassOptions;
   /** The aggregate prefixes of the last `VipPlan`. Undefined before the first, so that the previous run's rules stay until then. */
-  #planned: readonly Prefix[] | undefined;
-  #link = '';
+  #plannedAggregates: readonly Prefix[] | undefined;
+  #dummyLinkName = '';
   /** Resolves when the kernel's routes that cover the aggregates have been read; undefined if no read is in progress. */
-  #reading: Promise<void> | undefined;
+  #pendingRouteRead: Promise<void> | undefined;
   /** The aggregates that get no routing rules, because there are more than `MAX_BYPASSES`. */
-  #overLimit: readonly Prefix[] = [];
+  #excessAggregates: readonly Prefix[] = [];
 
   constructor(options: AggregateBypassOptions) {
     this.#options = options;
@@ -47,15 +47,15 @@ export class AggregateBypass {
    */
   setAggregates(aggregates: readonly Prefix[], link: string): Promise<void> | undefined {
     const { rtnetlink, syncRules } = this.#options;
-    this.#planned = aggregates;
-    this.#link = link;
+    this.#plannedAggregates = aggregates;
+    this.#dummyLinkName = link;
     const all = this.#aggregates();
-    this.#overLimit = aggregatesOverLimit(all);
-    const reading = rtnetlink.trackAggregates(all) ?? this.#reading;
+    this.#excessAggregates = aggregatesOverLimit(all);
+    const reading = rtnetlink.trackAggregates(all) ?? this.#pendingRouteRead;
     if (reading !== undefined) {
-      this.#reading = reading;
+      this.#pendingRouteRead = reading;
       return reading.then(() => {
-        if (this.#reading === reading) this.#reading = undefined;
+        if (this.#pendingRouteRead === reading) this.#pendingRouteRead = undefined;
         return syncRules();
       });
     }
@@ -66,7 +66,7 @@ export class AggregateBypass {
 
   /** The desired rules and routes; undefined until the aggregates and their covering routes are known. */
   wanted(): Bypass | undefined {
-    if (this.#planned === undefined || this.#reading !== undefined) return undefined;
+    if (this.#plannedAggregates === undefined || this.#pendingRouteRead !== undefined) return undefined;
     const { config, host, isHostIp, rtnetlink } = this.#options;
     const { links, routes, daemonNextHops = [], coveringRoutes = [] } = rtnetlink.observed();
     const aggregates = this.#aggregates();
@@ -80,31 +80,31 @@ export class AggregateBypass {
       aggregates,
       routes: coveringRoutes,
       routerNics: [...new Set([...byRoutes, ...peerNics(config(), host())])].sort(),
-      link: this.#link,
+      link: this.#dummyLinkName,
       sourceRouting: sourceRouting(sourceRoutingSettings(config()), host(), routes),
     });
   }
 
   /** The aggregates without bypass rules. Routing them would make other machines inside them unreachable. */
   get withoutRules(): readonly Prefix[] {
-    return [...this.#overLimit, ...this.#options.rejected()];
+    return [...this.#excessAggregates, ...this.#options.rejected()];
   }
 
   /** Completes the status message "cannot …" if this host has too many aggregates; otherwise undefined. */
-  get inability(): string | undefined {
-    const { length } = this.#overLimit;
+  get limitError(): string | undefined {
+    const { length } = this.#excessAggregates;
     if (length === 0) return undefined;
     return `use ${length} of its aggregates, because it has more than ${MAX_BYPASSES}: set shorter prefixes in [pool.aggregate]`;
   }
 
   /** The aggregates that need routing rules: those of the `VipPlan`, and old ones whose route is still in the kernel. */
   #aggregates(): readonly Prefix[] {
-    const all = [...(this.#planned ?? []), ...routedAggregates(this.#options.rtnetlink.observed())];
+    const all = [...(this.#plannedAggregates ?? []), ...routedAggregates(this.#options.rtnetlink.observed())];
     return [...new Map(all.map((prefix) => [formatPrefix(prefix), prefix])).values()];
   }
 }
 
-function routedAggregates({ connectedRoutes = [], ownRoutes }: Observed): readonly Prefix[] {
+function routedAggregates({ connectedRoutes = [], ownRoutes }: KernelState): readonly Prefix[] {
   return [...connectedRoutes, ...ownRoutes].flatMap(({ family, destination }) =>
     destination.length < FAMILY_BITS[family] ? [destination] : [],
   );

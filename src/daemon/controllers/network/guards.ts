@@ -30,7 +30,7 @@ export function buildGuards(
     onOriginalsChanged: () => saveOriginalSysctls(directory, sysctls.originals(), logger),
   });
   const applyToNics = (): void => {
-    sysctls.watch(vipModes.nicsToGuard());
+    sysctls.watch(vipModes.strictArpNicNames());
     sourceRouting.hostChanged();
   };
   const nicListener: Controller = {
@@ -51,5 +51,5 @@ export function buildGuards(
     new NeighbourTables({ logger, now }),
     nicListener,
   ];
-  return { nics, sysctls, parts: controllers, start: applyToNics };
+  return { nics, sysctls, controllers, start: applyToNics };
 }

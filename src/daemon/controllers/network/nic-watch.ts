@@ -30,14 +30,14 @@ export class NicWatch implements Controller {
   readonly #defaultRoutes = new DefaultRouteMemory();
   #pools: Config['pools'];
   /** The configured pools, compared by identity to detect a reload. */
-  #configured: Config['pools'];
+  #configuredPools: Config['pools'];
   /** The host's NICs and addresses as `NicHealth` last saw them, to skip updates without a change. */
   #lastView: HostView | undefined;
 
   constructor(options: NicWatchOptions) {
     this.#options = options;
     this.#pools = servingPools(options.config);
-    this.#configured = options.config.pools;
+    this.#configuredPools = options.config.pools;
     this.#health = new NicHealth(options.previousNics);
   }
 
@@ -45,8 +45,8 @@ export class NicWatch implements Controller {
   reconfigure(config: PoolsConfig): void {
     this.#pools = servingPools(config);
     this.#lastView = undefined;
-    if (config.pools === this.#configured) return;
-    this.#configured = config.pools;
+    if (config.pools === this.#configuredPools) return;
+    this.#configuredPools = config.pools;
     this.#health.forget();
     this.#defaultRoutes.forget();
   }

@@ -131,7 +131,7 @@ function replyIn(
 export function buildProbeRequests(
   host: string,
   wire: Pick<Wire, 'send'>,
-  failover: Pick<FailoverDriver, 'local' | 'memberWith'>,
+  failover: Pick<FailoverDriver, 'layer2Driver' | 'memberWith'>,
   lookups: {
     readonly services: () => ReadonlyMap<ServiceKey, Service>;
     /** Whether the IP is in `[[address]]`. */
@@ -147,14 +147,14 @@ export function buildProbeRequests(
         .some(({ ingress }) => ingress.some((entry) => entry.ip !== undefined && parseIp(entry.ip) === ip));
       if (!isServiceVip && !lookups.isStatic(ip))
         throw new ControlRefusal(404, `no Service has ${ip}: lbd probes only VIPs`);
-      const view = failover.local.host();
+      const view = failover.layer2Driver.host();
       const selection = selectNic(ip, view);
       if (selection.kind !== 'nic') throw new ControlRefusal(409, `cannot send a probe: ${selection.reason}`);
       const { nic, subnet } = selection;
       const source = sourceAddressFor(view, nic, ip);
       if (source === undefined)
         throw new ControlRefusal(409, `this host has no address of its own in ${formatPrefix(subnet)}`);
-      const isHere = failover.local.state(ip) === 'held';
+      const isHere = failover.layer2Driver.state(ip) === 'held';
       return { nic, source, subnet: formatPrefix(subnet), isHere };
     },
     send: ({ ifIndex }, frame) => wire.send(ifIndex, [frame]).error,
@@ -173,7 +173,7 @@ export function buildProbeRequests(
         isHere,
         owner: election && ownerStatus(election, ip, bootTimeMs())?.owner,
         answers: macs.map((mac) => {
-          const member = failover.local.host().macs.has(mac) ? host : failover.memberWith(mac);
+          const member = failover.layer2Driver.host().macs.has(mac) ? host : failover.memberWith(mac);
           return member === undefined ? { mac } : { mac, host: member };
         }),
         ...(other === undefined ? {} : { askFrom: other.name }),

@@ -18,7 +18,7 @@ export function sourceRoutingOf(
   config: () => Config,
   rtnetlink: Rtnetlink,
   host: () => HostView,
-  bypass: Pick<AggregateBypass, 'wanted' | 'inability'>,
+  bypass: Pick<AggregateBypass, 'wanted' | 'limitError'>,
   store: SocketStore,
   logger: Logger,
 ): SourceRouting {

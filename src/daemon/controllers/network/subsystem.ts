@@ -4,12 +4,12 @@ import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
 import { Wire } from '../../../iface/io/wire.ts';
-import { claimOf } from '../../../iface/wire/wire-claims.ts';
+import { wireClaimOf } from '../../../iface/wire/wire-claims.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { staticAddresses } from '../../plan/static-addresses.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';
 import type { Context } from '../context.ts';
-import { addressRecord } from './address-record.ts';
+import { addressFilePath } from './address-record.ts';
 import { CiliumRecord } from './cilium-record.ts';
 import { nicRules } from './nic-rules.ts';
 import { buildProbeRequests, type ProbeRequests } from './probe-requests.ts';
@@ -19,7 +19,7 @@ export type NetworkSubsystem = ReturnType<typeof buildNetwork>;
 /** Builds the view of the kernel's links, addresses and routes, the ARP and NDP sockets, and the layer 2 state machine. */
 export function buildNetwork(context: Context, { cluster }: { readonly cluster: ClusterSubsystem }) {
   const { config, logger, changes } = context;
-  const ownership = new ManagedAddresses({ file: addressRecord(config.state.directory), logger });
+  const managedAddresses = new ManagedAddresses({ file: addressFilePath(config.state.directory), logger });
   const rtnetlink = new Rtnetlink({
     logger,
     ownRoutes: config.virtual.routes,
@@ -28,16 +28,16 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   const wire: Wire = new Wire({
     logger,
     onFrame: (ifIndex, message, at, hasWaited) => {
-      if (probeRequests.handleReply(message)) failover.replyReceived(ifIndex, claimOf(message), at);
-      else failover.claimReceived(ifIndex, claimOf(message), at, hasWaited);
+      if (probeRequests.handleReply(message)) failover.replyReceived(ifIndex, wireClaimOf(message), at);
+      else failover.frameReceived(ifIndex, wireClaimOf(message), at, hasWaited);
     },
   });
-  const lifetimeMs = () => failover.local.lifetimeMs();
+  const lifetimeMs = () => failover.layer2Driver.lifetimeMs();
   const failover: FailoverDriver = new FailoverDriver({
     rtnetlink,
     wire,
-    ownership,
-    writer: new SourceRouteDriver({ rtnetlink, ownership, logger, lifetimeMs }),
+    managedAddresses,
+    writer: new SourceRouteDriver({ rtnetlink, managedAddresses, logger, lifetimeMs }),
     settings: config.local,
     rules: nicRules(config),
     logger,
@@ -52,7 +52,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     isStatic: (ip) => staticAddresses(context.currentConfig().addresses).has(ip),
     election: context.election,
   });
-  const { local: layer2 } = failover;
+  const { layer2Driver: layer2 } = failover;
   const cilium = new CiliumRecord({
     directory: config.state.directory,
     links: () => rtnetlink.observed().links.values(),
@@ -61,7 +61,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   });
   changes.on('kernel', ({ links }) => cilium.noteLinks(links.present));
   return {
-    ownership,
+    ownership: managedAddresses,
     rtnetlink,
     wire,
     failover,
@@ -74,7 +74,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     isHeld: (ip: Ip) => layer2.state(ip) === 'held',
     /** Reads the kernel's state, and adopts the VIPs that the previous lbd process left. */
     async start(): Promise<void> {
-      await moveToAnchor({ ownership, logger });
+      await moveToAnchor({ managedAddresses, logger });
       await rtnetlink.start();
       layer2.start(cilium.start());
     },

@@ -44,7 +44,7 @@ export type AllocateDeps = CommonDeps & {
   readonly hostPool: IpamInput['hostVips'] & Pick<HostPool, 'renumberings' | 'isHostVip' | 'lossReasonOf'>;
   readonly prefixPool: Pick<PrefixPool, 'withCurrentPrefix'>;
   readonly poolHistory: Pick<PoolHistory, 'observe' | 'spanOf'>;
-  readonly formerAddresses: Pick<FormerAddressFile, 'addresses' | 'lookups' | 'learn'>;
+  readonly formerAddresses: Pick<FormerAddressFile, 'addresses' | 'lookups' | 'recordCurrentVips'>;
   readonly hostAddresses: Pick<HostAddressWatch, 'update' | 'whyHostOwned' | 'withHostAddresses'>;
   readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'gateAvailability'>;
   readonly layer2: Pick<Layer2Driver, 'availabilityOf' | 'isTakenByOther'>;
@@ -60,7 +60,7 @@ type AllocationResult = AllocationRun &
 /** The state of one reconciliation: its inputs and its allocation, from which the later stages work. */
 export type Reconciliation = AllocationResult & {
   /** Every Service has all the VIPs that it requests. */
-  readonly isSatisfied: boolean;
+  readonly hasAllRequestedVips: boolean;
   /** The controllers have applied a `VipPlan` from this allocation at least once. */
   isApplied: boolean;
 };
@@ -102,7 +102,7 @@ export class AllocateStage {
     const plan = yield* planAllocation({
       services: cluster.services(),
       allocations: allocated.allocations,
-      isReserved: (service) => this.#statusWrites.isReserved(service) || inputs.hasChanged(service),
+      hasPendingWrite: (service) => this.#statusWrites.hasPendingWrite(service) || inputs.hasChanged(service),
       isHostIp: hostPool.isHostVip,
       withCurrentPrefix: prefixPool.withCurrentPrefix,
       belongsTo: (service, ip) => inputs.isListed && formerAddresses.addresses.isOwn(service, ip),
@@ -115,10 +115,10 @@ export class AllocateStage {
   commit(result: AllocationResult): Reconciliation {
     // This host may have lost the Lease while it computed the allocation.
     const mayAllocate = result.mayAllocate && this.#deps.cluster.mayAllocate();
-    const isSatisfied = result.allocations.every(
+    const hasAllRequestedVips = result.allocations.every(
       (each) => each.kind === 'settled' && each.unmet === undefined,
     );
-    this.current = { ...result, mayAllocate, isSatisfied, isApplied: false };
+    this.current = { ...result, mayAllocate, hasAllRequestedVips, isApplied: false };
     this.last = this.current;
     return this.current;
   }
@@ -130,13 +130,13 @@ export class AllocateStage {
     // Look for VIPs outside all pools once per allocation. Skip an allocation from before a reload, which used the old pools.
     if (!isApplied && config().pools === configuredPools) {
       const outOfPool = outOfPoolVips(allocations, services, ledger.pools);
-      const seesAllocator = cluster.reachable && !cluster.isAllocator();
-      poolHistory.observe({ outOfPool, isListed, seesAllocator, now: now() });
+      const canSeeAllocator = cluster.reachable && !cluster.isAllocator();
+      poolHistory.observe({ outOfPool, isListed, canSeeAllocator, now: now() });
       this.hasPoolHistory ||= isListed;
     }
     // Remember no VIPs before the Nodes are known: a status may contain a node IP, which does not belong to the Service.
     if (!isListed || !cluster.endpointsSynced()) return;
-    yield* formerAddresses.learn(allocations, services);
+    yield* formerAddresses.recordCurrentVips(allocations, services);
     yield;
   }
 

@@ -41,7 +41,7 @@ import type { CommonDeps } from './types.ts';
 /** The inputs that decide which Nodes are eligible for a VIP. */
 type EligibilityDeps = {
   readonly nodeWatch: Pick<NodeWatch, 'update'>;
-  readonly podMoves: Pick<PodMoves, 'usable'>;
+  readonly podMoves: Pick<PodMoves, 'usableNodes'>;
   readonly poolHistory: Pick<PoolHistory, 'spanOf'>;
   readonly features: Pick<Features, 'isSpread' | 'isForEgress'>;
   readonly ciliumNodes: () => ReadonlySet<string>;
@@ -51,15 +51,15 @@ type EligibilityDeps = {
 type HealthDeps = {
   /** Polls kube-proxy's readiness. Undefined if `health_check_node_ports` is off. */
   readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'withReadiness'> | undefined;
-  readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'neverPassed'>;
+  readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'neverPassedVips'>;
   readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
 };
 
 type RoutingDeps = {
   readonly vipModes: Pick<VipModes, 'isRouted' | 'classify'>;
-  readonly routed: Pick<RoutedController, 'present'>;
+  readonly routed: Pick<RoutedController, 'presentVips'>;
   readonly standby: Pick<StandbyController, 'others'>;
-  readonly delayedWithdrawals: Pick<DelayedWithdrawals, 'keeps'>;
+  readonly delayedWithdrawals: Pick<DelayedWithdrawals, 'keepsServing'>;
   readonly routeClasses: () => VipPlanInput['classOf'];
 };
 
@@ -93,7 +93,7 @@ export class PlacementStage {
     const source = vipSourceOf({
       hasServices: cluster.synced(),
       hasCachedServices: cluster.services().size > 0,
-      hasNodes: hostAddresses.nodesAnswered || cluster.isServedWithoutNodes(),
+      hasNodes: hostAddresses.nodesAnswered || cluster.isLegacyServiceCache(),
     });
     // VIPs of `[[address]]` do not wait for the API server: one of them may be the control plane VIP.
     if (source === 'none' && statics.size + this.#everStaticIps.size === 0) return undefined;
@@ -125,7 +125,7 @@ export class PlacementStage {
   /** Whether a VIP outside the plan may be removed before the Services are listed: it was in `[[address]]`, or there is no cluster. */
   mayRemoveUnplanned(ip: Ip): boolean {
     const { cluster } = this.#deps;
-    return this.#everStaticIps.has(ip) || (!cluster.isConfigured && cluster.services().size === 0);
+    return this.#everStaticIps.has(ip) || (!cluster.hasKubeconfig && cluster.services().size === 0);
   }
 
   /** Adds the layer 2 VIPs that this host holds to `desired`. The disk cache of Services may be outdated, so it must not remove a VIP. */
@@ -162,13 +162,15 @@ function findEligibleNodes(
 ): Steps<ServiceEligibility> {
   const { cluster, vipModes, features, poolHistory, podMoves, now } = deps;
   const members = election?.swim.members().values();
-  const hosts = new Set(members?.map(({ meta }) => meta.node) ?? [host.node]);
+  const hostNodeNames = new Set(members?.map(({ meta }) => meta.node) ?? [host.node]);
   const knowsHosts = election?.ownership.inspect().holdDown.isStartupOver !== false;
-  const rememberedNodes = cluster.rememberedNodes(knowsHosts ? hosts : undefined);
+  const rememberedNodes = cluster.rememberedNodes(knowsHosts ? hostNodeNames : undefined);
   const unhealthyNodes = deps.nodeWatch.update({
     nodes,
-    hosts,
-    unlabelled: new Set(rememberedNodes.flatMap(({ name, state }) => (state === 'recreated' ? name : []))),
+    hostNodeNames,
+    nodesAwaitingLabels: new Set(
+      rememberedNodes.flatMap(({ name, state }) => (state === 'recreated' ? name : [])),
+    ),
     syncedSince: cluster.nodesSteadySince(),
     excludeNotReady: gossip?.excludeNotReady === true,
   });
@@ -179,7 +181,7 @@ function findEligibleNodes(
   const usableNodes: EligibilityInput['usableNodes'] = (service, ip, endpoints) => {
     const port = services.get(service)?.healthCheckNodePort;
     const isRefusedBy = (node: string) => isRefused(node, ip);
-    return podMoves.usable(
+    return podMoves.usableNodes(
       { ip, service, port, isRouted: vipModes.isRouted(ip), isRefusedBy },
       endpoints,
       now(),
@@ -229,7 +231,7 @@ function hostInputs(
       );
   const hasCalico = endpointsSynced ? nodes.values().some((each) => each.hasCalico === true) : undefined;
   const checked = deps.kubeProxyHealth?.withReadiness(eligibility, desired, services, nodes) ?? eligibility;
-  const neverPassed = election === undefined ? addressChecks.neverPassed() : undefined;
+  const neverPassed = election === undefined ? addressChecks.neverPassedVips() : undefined;
   let routedIps: ReadonlySet<Ip> | undefined;
   return {
     wanted: neverPassed
@@ -240,10 +242,10 @@ function hostInputs(
     outage: outages.outage,
     fault: outages.fault,
     isHeld: (ip) => {
-      routedIps ??= deps.routed.present();
+      routedIps ??= deps.routed.presentVips();
       return routedIps.has(ip) || deps.layer2.state(ip) === 'held';
     },
-    delaysWithdrawal: (ip, departure) => deps.delayedWithdrawals.keeps(ip, departure, now()),
+    delaysWithdrawal: (ip, departure) => deps.delayedWithdrawals.keepsServing(ip, departure, now()),
     host: name,
     node,
     others: election ? deps.standby.others(otherMembers(election, name)) : otherNodes(nodes, node),
@@ -253,13 +255,13 @@ function hostInputs(
     hasBgpPeers: (config.bgp?.peers.length ?? 0) > 0,
     services,
     endpointsSynced,
-    isComplete,
+    areServicesListed: isComplete,
     isAllocator: cluster.isAllocator(),
     protectedPeerAt: (ip) => machineAt(protectedList, ip),
     hasGossip: election !== undefined,
     ...deps.vipModes.classify({
       endpointsSynced,
-      isComplete,
+      areServicesListed: isComplete,
       isServerUnreachable: cluster.hasRequestFailed,
       hasCalico,
       protectedAddresses: protectedIps,

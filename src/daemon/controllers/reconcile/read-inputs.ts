@@ -30,7 +30,7 @@ export function readInputs(deps: InputDeps, statusWrites: StatusWrites) {
   const mayAllocate = cluster.mayAllocate();
   const poolsWithPrefixes = prefixPool.pools(externalIpam.pools());
   // The allocator counts its pending status writes as done, so that it does not allocate their IPs again.
-  const services = [...(mayAllocate ? statusWrites.reserve(stored) : stored.values())];
+  const services = [...(mayAllocate ? statusWrites.withPendingWrites(stored) : stored.values())];
   const snapshot = {
     pools: hostPool.pools(poolsWithPrefixes),
     services: prefixPool.isRewriting ? services.map(prefixPool.withCurrentPrefix) : services,

@@ -1,5 +1,5 @@
 /** Stage 6: the allocator reports, in conditions and Events on the Services, where each VIP is served or why it is not. */
-import { allowsSome } from '../../../election/ownership/node-choice.ts';
+import { allowsAnyNode } from '../../../election/ownership/node-choice.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { Service } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -29,7 +29,7 @@ export type ReportDeps = CommonDeps & {
   /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly layer2: Pick<Layer2Driver, 'state' | 'isStillServed'>;
-  readonly routed: Pick<RoutedController, 'present'>;
+  readonly routed: Pick<RoutedController, 'presentVips'>;
   readonly bgp: Pick<BgpController, 'whyUnsent'>;
   readonly hostPool: Pick<HostPool, 'whereIs'>;
   readonly hostAddresses: Pick<HostAddressWatch, 'events'>;
@@ -74,15 +74,15 @@ export class ReportStage {
     const mayHaveUnseenOwner = this.#unseenOwnerTest();
     const unplaced = [
       ...(election ? unplacedLayer2Vips(election, now()) : []),
-      ...unplacedVips(vipPlan, routed, this.#bgpEndpoints()),
+      ...unplacedVips(vipPlan, routed, this.#serviceEndpointsForBgp()),
     ].filter(({ ip }) => !mayHaveUnseenOwner(ip));
     yield;
-    yield* this.#events.unserved([
+    yield* this.#events.emitUnserved([
       ...unplacedVipNotes(unplaced, plan.desired, services),
       ...noTrafficNotes(unservedServices, services),
     ]);
-    const unadvertisedAt = yield* this.#events.unadvertised(unadvertisedIn(vipPlan), services, now());
-    const unmanagedAt = yield* this.#events.unmanaged(leftAlone, config().kubernetes, now());
+    const unadvertisedAt = yield* this.#events.emitUnadvertised(unadvertisedIn(vipPlan), services, now());
+    const unmanagedAt = yield* this.#events.emitUnmanaged(leftAlone, config().kubernetes, now());
     onNextEvents(earliest(unadvertisedAt, unmanagedAt ?? NEVER));
   }
 
@@ -98,16 +98,16 @@ export class ReportStage {
     if (election?.ownership.inspect().holdDown.isStartupOver === false) return undefined;
     const { host, hasExternalRouting } = config();
     const services = cluster.services();
-    const routedIps = routed.present();
+    const routedIps = routed.presentVips();
     const locations = {
       host: host.name,
-      bgp: this.#bgpEndpoints(),
+      bgp: this.#serviceEndpointsForBgp(),
       whyUnsent: hasExternalRouting ? undefined : (ip: Ip) => bgp.whyUnsent(ip),
       planned: new Map(vipPlan.addresses.map((address) => [address.ip, address])),
       addresses: { get: (ip: Ip) => (routedIps.has(ip) || layer2.state(ip) === 'held' ? HELD : undefined) },
       owners: election && ownerLookup(election, now()),
       unserved: placement.unservedServices,
-      ofHost: hostPool.whereIs,
+      locateHostVip: hostPool.whereIs,
       mayHaveHiddenOwner: this.#unseenOwnerTest(),
     };
     const locationOf = (ip: Ip, { key }: Service) => whereIs(ip, key, locations);
@@ -115,7 +115,7 @@ export class ReportStage {
     const allocations = new Map(allocation.last.allocations.map((each) => [each.service, each]));
     return {
       services,
-      wanted: (service) => {
+      conditionsOf: (service) => {
         if (statuses.writes.hasAttemptFor(service.key)) return undefined;
         const allocated = allocations.get(service.key);
         const egress = egressConditionOf(service);
@@ -138,11 +138,13 @@ export class ReportStage {
     return (ip) => {
       const { nodes, choice } = wanted.addresses.get(ip) ?? {};
       const suspects = nodes?.intersection(unreachable) ?? unreachable;
-      return layer2.isStillServed(ip) || (suspects.size > 0 && allowsSome(choice, wanted.labels, suspects));
+      return (
+        layer2.isStillServed(ip) || (suspects.size > 0 && allowsAnyNode(choice, wanted.labels, suspects))
+      );
     };
   }
 
-  #bgpEndpoints(): EndpointState | undefined {
+  #serviceEndpointsForBgp(): EndpointState | undefined {
     const { config, cluster, endpointsOf } = this.#deps;
     return config().bgp && { services: cluster.services(), endpointsOf: endpointsOf() };
   }

@@ -15,7 +15,7 @@ const FLOOD_INTERVAL_MS = 500;
 /** A flood of Service changes is over once their rate has stayed below `FLOOD_CHANGES_PER_S` for this long. */
 const FLOOD_QUIET_MS = 1_000;
 /** How long to delay reconciling a change that is not urgent. By then a new Service usually has its VIP, so one run covers both. */
-const DEFER_MS = 50;
+const NON_URGENT_DELAY_MS = 50;
 /** After working this long, a reconciliation yields to the event loop, so that heartbeats and I/O are not delayed. */
 const SLICE_MS = 3;
 /** How long the allocate stage may run before it yields. Longer than `SLICE_MS`, because new Services wait for it. */
@@ -57,7 +57,7 @@ export class ReconcileScheduler {
   #sliceStartedAt: Instant;
   #sliceEndedAt: Instant;
   /** The CPU time that reconciliations used recently. It decays while they are idle. */
-  #spentMs = 0;
+  #recentCpuMs = 0;
   readonly #changeBudget = new TokenBucket(FLOOD_CHANGES_PER_S, FLOOD_CHANGES);
   #floodEndsAt = instant(0);
   #lastRunAt = instant(0);
@@ -81,7 +81,7 @@ export class ReconcileScheduler {
   }
 
   /** Whether Services are changing so fast that callers should use `later()` instead of `soon()`. */
-  get isFlooded(): boolean {
+  get isServiceFlood(): boolean {
     return this.#clock() < this.#floodEndsAt;
   }
 
@@ -107,16 +107,16 @@ export class ReconcileScheduler {
     else setTimeout(() => inOwnLoopTurn(reconcile), backoffMs);
   }
 
-  /** For a change that is not urgent: reconciles after `DEFER_MS`, or later during a flood of Service changes. */
+  /** For a change that is not urgent: reconciles after `NON_URGENT_DELAY_MS`, or later during a flood of Service changes. */
   later(): void {
     this.#isForEndpoints = false;
     if (this.#isDue || this.#deferTimer !== undefined) return;
-    const gapMs = this.isFlooded ? this.#lastRunAt + FLOOD_INTERVAL_MS - this.#clock() : 0;
-    this.#deferTimer = setTimeout(() => this.soon(), Math.max(DEFER_MS, gapMs));
+    const gapMs = this.isServiceFlood ? this.#lastRunAt + FLOOD_INTERVAL_MS - this.#clock() : 0;
+    this.#deferTimer = setTimeout(() => this.soon(), Math.max(NON_URGENT_DELAY_MS, gapMs));
   }
 
   /** Reconciles after `ms` even if nothing changes. Replaces the previous timeout; infinity cancels it. */
-  within(ms: number): void {
+  reconcileWithin(ms: number): void {
     clearTimeout(this.#expiryTimer);
     if (ms !== Number.POSITIVE_INFINITY)
       this.#expiryTimer = setTimeout(() => this.soon(), Math.min(ms, MAX_TIMER_MS)).unref();
@@ -135,8 +135,8 @@ export class ReconcileScheduler {
     this.#runTimed(() => this.#reconcile(isForEndpoints));
   }
 
-  /** Runs the allocate stage in time slices. `onDone` receives the result and calls `finish()`. */
-  begin<Result>(work: Iterator<unknown, Result>, onDone: (result: Result) => void): void {
+  /** Runs the allocate stage in time slices. `onDone` receives the result and calls `runLaterStages()`. */
+  runAllocateStage<Result>(work: Iterator<unknown, Result>, onDone: (result: Result) => void): void {
     this.#allocateSteps = work;
     const runSlice = (wasInterrupted: boolean): void => {
       // Stop if `now()` has started a newer reconciliation since the last time slice.
@@ -166,7 +166,7 @@ export class ReconcileScheduler {
    * Runs the stages after the allocation in time slices. If status writes were sent, waits first, so that the host is idle when the
    * responses arrive. The responses trigger a new reconciliation, whose stages then replace `steps`.
    */
-  finish(steps: Iterable<unknown>, hasSent: boolean): void {
+  runLaterStages(steps: Iterable<unknown>, hasSent: boolean): void {
     this.#remainingSteps = steps[Symbol.iterator]();
     if (hasSent)
       this.#responseTimer ??= setTimeout(() => this.#runTimed(() => this.#runRemaining()), RESPONSE_WAIT_MS);
@@ -204,18 +204,18 @@ export class ReconcileScheduler {
   #runTimed(work: () => void): void {
     const startedAt = this.#clock();
     this.#sliceStartedAt = startedAt;
-    const carriedOverMs = Math.max(0, this.#spentMs - (startedAt - this.#sliceEndedAt) / BACKOFF_FACTOR);
+    const carriedOverMs = Math.max(0, this.#recentCpuMs - (startedAt - this.#sliceEndedAt) / BACKOFF_FACTOR);
     const cpuBeforeMs = this.#cpuMs();
     work();
     this.#sliceEndedAt = this.#clock();
-    this.#spentMs = carriedOverMs + this.#cpuMs() - cpuBeforeMs;
+    this.#recentCpuMs = carriedOverMs + this.#cpuMs() - cpuBeforeMs;
   }
 
   /** How long the next reconciliation must wait, to limit the share of CPU time that reconciling takes. */
   get backoffMs(): number {
     return Math.max(
       0,
-      (this.#spentMs - CPU_ALLOWANCE_MS) * BACKOFF_FACTOR - (this.#clock() - this.#sliceEndedAt),
+      (this.#recentCpuMs - CPU_ALLOWANCE_MS) * BACKOFF_FACTOR - (this.#clock() - this.#sliceEndedAt),
     );
   }
 }

@@ -43,12 +43,13 @@ export class ReconcileTriggers {
   /** Schedules a reconciliation for a watch event: a changed Service, changed endpoints, or any other object (`undefined`). */
   clusterChanged(change: ClusterChange): void {
     const { scheduler } = this.#deps;
-    if (change === 'endpoints') return scheduler.isFlooded ? scheduler.later() : scheduler.soonForEndpoints();
+    if (change === 'endpoints')
+      return scheduler.isServiceFlood ? scheduler.later() : scheduler.soonForEndpoints();
     const key = change?.after?.key;
     if (change?.isConditionsOnly && key !== undefined && !this.#statusWrites.hasAttemptFor(key))
       return this.#conditions.schedule();
     if (change !== undefined) scheduler.serviceChanged();
-    if (scheduler.isFlooded) this.addressesChanged();
+    if (scheduler.isServiceFlood) this.addressesChanged();
     else if (change === undefined || this.#isUrgent(change)) scheduler.soon();
     else scheduler.later();
   }
@@ -56,7 +57,7 @@ export class ReconcileTriggers {
   /** Reconciles after a NIC or a VIP's state changed. During a flood of Service changes it waits, unless a new VIP has a conflict. */
   addressesChanged(): void {
     const { scheduler } = this.#deps;
-    if (!scheduler.isFlooded) return scheduler.soon();
+    if (!scheduler.isServiceFlood) return scheduler.soon();
     scheduler.later();
     this.#conflictTimer ??= setTimeout(() => {
       this.#conflictTimer = undefined;
@@ -68,7 +69,8 @@ export class ReconcileTriggers {
   addressFoundFree(): void {
     const { current } = this.#allocation;
     const isUnblocked = (ip: Ip) => this.#allocation.availabilityOf(ip).kind !== 'blocked';
-    if (!current?.isSatisfied || current.blockedIps.values().some(isUnblocked)) this.addressesChanged();
+    if (!current?.hasAllRequestedVips || current.blockedIps.values().some(isUnblocked))
+      this.addressesChanged();
   }
 
   /** Retries the failed status and condition writes, because the API server is reachable again. */
@@ -80,7 +82,7 @@ export class ReconcileTriggers {
   /** Schedules a reconciliation for when time alone changes the allocation, as when `keep_released` ends. Call once per allocation. */
   reconcileOnExpiry({ outlook }: Reconciliation): void {
     const { scheduler, hostPool } = this.#deps;
-    scheduler.within(Math.min(outlook().validForMs, hostPool.validForMs));
+    scheduler.reconcileWithin(Math.min(outlook().validForMs, hostPool.validForMs));
   }
 
   /** Schedules a reconciliation at `at`, when delayed Kubernetes Events are due. */

@@ -8,8 +8,8 @@ type ServiceView = Pick<KubeCluster, 'services' | 'synced' | 'namespaceLabels'>;
 type EndpointView = Pick<KubeCluster, 'endpointSlices' | 'endpointsSynced'>;
 type NodeView = Pick<KubeCluster, 'nodes' | 'areNodesListedOrDenied' | 'nodeLabels' | 'nodesSteadySince'>;
 /** What an earlier run of lbd recorded about Nodes. */
-type NodeHistory = Pick<KubeCluster, 'rememberedNodes' | 'isServedWithoutNodes'>;
-type ApiConnection = Pick<KubeCluster, 'isConfigured' | 'reachable' | 'hasRequestFailed'>;
+type NodeHistory = Pick<KubeCluster, 'rememberedNodes' | 'isLegacyServiceCache'>;
+type ApiConnection = Pick<KubeCluster, 'hasKubeconfig' | 'reachable' | 'hasRequestFailed'>;
 type AllocatorLease = Pick<KubeCluster, 'isAllocator' | 'mayAllocate'>;
 type ApiWriter = Pick<KubeCluster, 'writeStatus' | 'event'>;
 

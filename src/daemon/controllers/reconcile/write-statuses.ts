@@ -74,9 +74,9 @@ export class StatusStage {
     // Emit allocation warnings here and not in the report stage, which a write's response may cancel, and by which the warning's
     // cause may be gone. There may be thousands, so they run in time slices of their own.
     const refusals = [...(mayAllocate ? plan.refusals : []), ...externalIpam.waitingEvents()];
-    void runInSlices(this.#events.refused(refusals));
+    void runInSlices(this.#events.emitRefusals(refusals));
     // Record the allocations before any VIP is added, so that a Service that is deleted right afterwards gets its `Released` Event.
-    if (mayAllocate) this.#events.allocated(allocations, services);
+    if (mayAllocate) this.#events.emitReleases(allocations, services);
     return hasSent;
   }
 

@@ -8,11 +8,11 @@ import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 /** The port that a test connects to on a gateway: DNS, which many serve. A refusal proves only that the first packet arrives. */
 const GATEWAY_PORT = 53;
 
-/** The machine that a test connects to, in place of a client. `isHost`: it runs lbd. Otherwise it is a gateway, which may refuse. */
-export type TestTarget = { readonly ip: Ip; readonly port: number; readonly isHost: boolean };
+/** The machine that a test connects to, in place of a client. `runsLbd`: it runs lbd. Otherwise it is a gateway, which may refuse. */
+export type TestTarget = { readonly ip: Ip; readonly port: number; readonly runsLbd: boolean };
 
 /** The result of a connectivity test: whether clients receive the packets that this host sends from another host's VIP. */
-export type PathState = 'untried' | 'works' | 'blocked';
+export type ConnectivityState = 'untried' | 'works' | 'blocked';
 
 /** Another host that owns VIPs in one subnet, with what this host needs to test a connection from one of those VIPs. */
 export type TestedOwner = {
@@ -35,12 +35,12 @@ export function pathKey(subnet: Prefix, owner: MemberName): string {
 /** The machines to connect to: the `members` in the subnet, or else its gateways. Omit this host and the VIP's owner from `members`. */
 export function targetsIn(
   subnet: Prefix,
-  members: Iterable<Omit<TestTarget, 'isHost'>>,
+  members: Iterable<Omit<TestTarget, 'runsLbd'>>,
   gateways: Iterable<Ip>,
 ): readonly TestTarget[] {
   const inSubnet = [...members].filter(({ ip }) => prefixContains(subnet, ip));
-  if (inSubnet.length > 0) return inSubnet.map(({ ip, port }) => ({ ip, port, isHost: true }));
+  if (inSubnet.length > 0) return inSubnet.map(({ ip, port }) => ({ ip, port, runsLbd: true }));
   return [...gateways]
     .filter((ip) => prefixContains(subnet, ip))
-    .map((ip) => ({ ip, port: GATEWAY_PORT, isHost: false }));
+    .map((ip) => ({ ip, port: GATEWAY_PORT, runsLbd: false }));
 }

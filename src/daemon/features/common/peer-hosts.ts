@@ -1,6 +1,6 @@
 import type { Election } from '../../../election/election.ts';
 import { isRunningAt, segmentsOf } from '../../../election/member-segments.ts';
-import { FREEZE_MS } from '../../../iface/probing/path-check.ts';
+import { MAX_VM_FREEZE_MS } from '../../../iface/probing/path-check.ts';
 import type { Target } from '../../../iface/probing/reachability.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { FeatureHost } from '../../controllers/feature.ts';
@@ -31,8 +31,8 @@ export class PeerHosts {
     const membersByIp = hosts.size === 0 ? undefined : indexMembersByIp(election()?.swim);
     const intervalMs = Math.max(HEALTHY_PROBE_MS, hosts.size * SUSPECT_PROBE_MS);
     const targets = [...hosts].flatMap((ip): readonly Target[] => {
-      const { mac, isHeard = false } = membersByIp?.get(ip) ?? {};
-      if (isHeard) return which === 'all' ? [{ ip, mac, everyMs: intervalMs }] : [];
+      const { mac, isGossiping = false } = membersByIp?.get(ip) ?? {};
+      if (isGossiping) return which === 'all' ? [{ ip, mac, everyMs: intervalMs }] : [];
       return [{ ip, mac, everyMs: SUSPECT_PROBE_MS, isUrgent: true }];
     });
     reachability.watch(caller, targets);
@@ -41,16 +41,17 @@ export class PeerHosts {
   /** False once the host has not answered ARP or NDP probes for longer than a short stall, such as a VM pause, would explain. */
   isReachable(host: Ip): boolean {
     const { silentMs, unansweredMs } = this.#core.reachability.of(host);
-    return silentMs < FREEZE_MS && unansweredMs < MAX_UNANSWERED_MS;
+    return silentMs < MAX_VM_FREEZE_MS && unansweredMs < MAX_UNANSWERED_MS;
   }
 }
 
 function indexMembersByIp(swim: Election['swim'] | undefined) {
   const entries = [...(swim?.members().values() ?? [])].flatMap((member) =>
     segmentsOf(member).map(
-      ({ ip, mac }) => [ip, { mac, isHeard: isRunningAt(member, swim?.failure(member.name), ip) }] as const,
+      ({ ip, mac }) =>
+        [ip, { mac, isGossiping: isRunningAt(member, swim?.failure(member.name), ip) }] as const,
     ),
   );
   // A renamed host appears twice in the member list, with the same IP. Sort the running entry last, so that the map keeps it.
-  return new Map(entries.sort(([, left], [, right]) => Number(left.isHeard) - Number(right.isHeard)));
+  return new Map(entries.sort(([, left], [, right]) => Number(left.isGossiping) - Number(right.isGossiping)));
 }

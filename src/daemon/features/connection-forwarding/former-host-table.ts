@@ -42,8 +42,8 @@ import { elementsOfDump, NftTable } from '../../../iface/netfilter/nft-table.ts'
 import {
   AFTER_CONNTRACK,
   addressOnNic,
+  addressOnNicKeyType,
   addressOnNicOf,
-  byAddressOnNic,
   destinationAndNic,
   FAMILIES,
   foreignConnectionMatches,
@@ -93,7 +93,7 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
     ...MAPS.map((map, index) =>
       table.set(map, {
         id: index + 1,
-        ...byAddressOnNic(family),
+        ...addressOnNicKeyType(family),
         value: { type: [type], bytes },
         extra: [
           [NFTA_SET_DESC, [[NFTA_SET_DESC_SIZE, MAX_ELEMENTS]]],

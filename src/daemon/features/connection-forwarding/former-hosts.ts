@@ -13,7 +13,7 @@ import type { IfIndex } from '../../../iface/types.ts';
 import { type Ip, prefixContains } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
 import type { CountedElement, MapElement } from './former-host-table.ts';
-import { type Host, MAX_OWNERS, type NextHops, nextHopsOf, OwnerHistory } from './owner-history.ts';
+import { MAX_OWNERS, type NextHops, nextHopsOf, OwnerHistory, type OwnerHost } from './owner-history.ts';
 
 export type MapChanges = {
   readonly removed: readonly MapElement[];
@@ -25,8 +25,8 @@ export type ElectionState = {
   readonly claims: readonly Claim[];
 };
 
-/** The previous owners to which one VIP's packets are forwarded, and the NIC. `isHere`: this host owns the VIP now. */
-type VipElements = NextHops & { readonly ifIndex: IfIndex; readonly isHere: boolean };
+/** The previous owners to which one VIP's packets are forwarded, and the NIC. `isOwnVip`: this host owns the VIP now. */
+type VipElements = NextHops & { readonly ifIndex: IfIndex; readonly isOwnVip: boolean };
 
 /** Maximum number of VIPs per `takeChanges()` call, so that the event loop can run in between. */
 const VIPS_PER_BATCH = 250;
@@ -53,7 +53,7 @@ export class FormerHosts {
   /** VIPs whose forwarding entries in the nftables maps must be recomputed. */
   readonly #dirtyVips = new Set<Ip>();
   /** The last reading of each nftables map element's packet counter. */
-  #counts: ReadonlyMap<string, number> = new Map();
+  #lastPacketCounts: ReadonlyMap<string, number> = new Map();
 
   /** `nicOf` returns the NIC on which this host has or would have the VIP, or undefined if the VIP's connections are not forwarded. */
   constructor(self: MemberName, nicOf: (ip: Ip) => IfIndex | undefined) {
@@ -67,7 +67,7 @@ export class FormerHosts {
     for (const { map, ip, host } of elements) if (map === 'host-before') hostsBefore.set(ip, host);
     for (const { map, ip, host } of elements) {
       if (map !== 'last-host') continue;
-      const hosts: readonly (Host | undefined)[] = isHeld(ip)
+      const hosts: readonly (OwnerHost | undefined)[] = isHeld(ip)
         ? [host, 'here']
         : [hostsBefore.get(ip), 'here', host];
       for (const each of hosts) if (each !== undefined) this.#history.recordOwner(ip, each, now);
@@ -110,7 +110,7 @@ export class FormerHosts {
 
   /** Marks the forwarding entries of all VIPs for recomputation. Call it when NICs change or previous owners may have expired. */
   invalidateAll(): void {
-    for (const ip of this.#history.addresses()) this.#dirtyVips.add(ip);
+    for (const ip of this.#history.vips()) this.#dirtyVips.add(ip);
   }
 
   /** The nftables map changes for the next batch of VIPs, or undefined if none is left. Assumes that the caller applies them. */
@@ -132,7 +132,7 @@ export class FormerHosts {
   forgetProgrammed(): void {
     this.#programmed.clear();
     this.#vipCountByHost.clear();
-    this.#counts = new Map();
+    this.#lastPacketCounts = new Map();
     this.invalidateAll();
   }
 
@@ -143,17 +143,17 @@ export class FormerHosts {
     for (const { map, ip, host, packets } of elements) {
       const key = `${map} ${ip} ${host}`;
       counts.set(key, packets);
-      const newPackets = packets - (this.#counts.get(key) ?? 0);
+      const newPackets = packets - (this.#lastPacketCounts.get(key) ?? 0);
       if (newPackets <= 0) continue;
       sum += newPackets;
       this.#history.recordUse(ip, host, now);
     }
-    this.#counts = counts;
+    this.#lastPacketCounts = counts;
     return sum;
   }
 
   /** Whether this host may be forwarding packets to another host. */
-  get isInUse(): boolean {
+  get isForwarding(): boolean {
     return this.#vipCountByHost.size > 0;
   }
 
@@ -164,7 +164,7 @@ export class FormerHosts {
    */
   formerHostOf(ip: Ip): string | undefined {
     const programmed = this.#programmed.get(ip);
-    const host = programmed?.isHere === true ? programmed.lastHost : undefined;
+    const host = programmed?.isOwnVip === true ? programmed.lastHost : undefined;
     if (host === undefined || this.#history.wasDown(ip, host)) return undefined;
     const hasHostIp = (member: Member) => segmentsOf(member).some((segment) => segment.ip === host);
     return this.#members.values().find(hasHostIp)?.name ?? host;
@@ -181,7 +181,7 @@ export class FormerHosts {
       const position = this.#history.ownersOf(ip, now).indexOf('here');
       return position > 0 || (position < 0 && this.#possiblyOwned?.has(ip) === true);
     };
-    return new Set(Iterator.from(this.#history.addresses()).filter(hasLeft));
+    return new Set(Iterator.from(this.#history.vips()).filter(hasLeft));
   }
 
   #learnClaims(claims: readonly Claim[]): void {
@@ -223,7 +223,7 @@ export class FormerHosts {
     else this.#history.recordOwner(ip, host, now);
   }
 
-  #hostOf(ip: Ip, name: MemberName): Host | undefined {
+  #hostOf(ip: Ip, name: MemberName): OwnerHost | undefined {
     if (name === this.#self) return 'here';
     const member = this.#members.get(name);
     return member && segmentsOf(member).find(({ subnet }) => prefixContains(subnet, ip))?.ip;
@@ -244,7 +244,7 @@ export class FormerHosts {
     // Call `#nicOf()` even if the VIP needs no rule yet: the call gets this host's firewall tested before the VIP first moves.
     const ifIndex = owners.length === 0 ? undefined : this.#nicOf(ip);
     const needsRule = ifIndex !== undefined && targets.lastHost !== undefined;
-    const programmed = needsRule ? { ...targets, ifIndex, isHere: owners[0] === 'here' } : undefined;
+    const programmed = needsRule ? { ...targets, ifIndex, isOwnVip: owners[0] === 'here' } : undefined;
     for (const host of targetHostsOf(programmed)) this.#adjustVipCount(host, 1);
     for (const host of targetHostsOf(this.#programmed.get(ip))) this.#adjustVipCount(host, -1);
     if (programmed === undefined) this.#programmed.delete(ip);
@@ -268,6 +268,6 @@ function isSame(one: MapElement, other: MapElement): boolean {
 
 /** The hosts to which this host forwards one VIP's packets. `lastHost` is included only if this host owns the VIP. */
 function targetHostsOf(programmed: VipElements | undefined): readonly Ip[] {
-  const { isHere = false, lastHost, hostBefore } = programmed ?? {};
-  return [...new Set([isHere ? lastHost : undefined, hostBefore])].filter((host) => host !== undefined);
+  const { isOwnVip = false, lastHost, hostBefore } = programmed ?? {};
+  return [...new Set([isOwnVip ? lastHost : undefined, hostBefore])].filter((host) => host !== undefined);
 }

@@ -9,17 +9,17 @@ export const OWNER_EXPIRY_MS = 24 * 60 * 60 * 1_000;
 export const MAX_OWNERS = 9;
 
 /** This host (`here`), or another host's own IP in the VIP's subnet. */
-export type Host = Ip | 'here';
+export type OwnerHost = Ip | 'here';
 
 /** A current or previous owner of a VIP. `wasDown`: the host has been unreachable at some time since it lost the VIP. */
-type Owner = { readonly host: Host; expiresAt: Instant; wasDown: boolean };
+type Owner = { readonly host: OwnerHost; expiresAt: Instant; wasDown: boolean };
 
 export class OwnerHistory {
   /** Each VIP's owners, newest first. Bounded by the maximum number of VIPs in the election. */
   readonly #owners = new Map<Ip, readonly Owner[]>();
 
   /** Records that `host` now owns the VIP. */
-  recordOwner(ip: Ip, host: Host, now: Instant): void {
+  recordOwner(ip: Ip, host: OwnerHost, now: Instant): void {
     const owners = this.#owners.get(ip) ?? [];
     const [last] = owners;
     if (last?.host === host) return;
@@ -29,32 +29,32 @@ export class OwnerHistory {
   }
 
   /** Extends the expiry of a previous owner that still serves connections to the VIP. */
-  recordUse(ip: Ip, host: Host, now: Instant): void {
+  recordUse(ip: Ip, host: OwnerHost, now: Instant): void {
     const owner = this.#owners.get(ip)?.find((entry) => entry.host === host);
     if (owner !== undefined && owner.expiresAt !== NEVER) owner.expiresAt = after(now, OWNER_EXPIRY_MS);
   }
 
   /** Sets `wasDown` on each previous owner of the VIP that is among the unreachable `hosts`. */
-  markDown(ip: Ip, hosts: ReadonlySet<Host>): void {
+  markDown(ip: Ip, hosts: ReadonlySet<OwnerHost>): void {
     for (const owner of this.#owners.get(ip) ?? [])
       owner.wasDown ||= owner.expiresAt !== NEVER && hosts.has(owner.host);
   }
 
-  wasDown(ip: Ip, host: Host): boolean {
+  wasDown(ip: Ip, host: OwnerHost): boolean {
     return this.#owners.get(ip)?.find((entry) => entry.host === host)?.wasDown === true;
   }
 
   /** The current owner, followed by the previous owners that may still have connections. */
-  ownersOf(ip: Ip, now: Instant): readonly Host[] {
+  ownersOf(ip: Ip, now: Instant): readonly OwnerHost[] {
     return (this.#owners.get(ip) ?? []).filter(({ expiresAt }) => now < expiresAt).map(({ host }) => host);
   }
 
-  addresses(): Iterable<Ip> {
+  vips(): Iterable<Ip> {
     return this.#owners.keys();
   }
 
   /** The VIPs that any of `hosts` owns or has owned. */
-  *addressesOf(hosts: ReadonlySet<Host>): Iterable<Ip> {
+  *addressesOf(hosts: ReadonlySet<OwnerHost>): Iterable<Ip> {
     for (const [ip, owners] of this.#owners) if (owners.some(({ host }) => hosts.has(host))) yield ip;
   }
 
@@ -71,8 +71,8 @@ export type NextHops = {
   readonly hostBefore: Ip | undefined;
 };
 
-export function nextHopsOf(owners: readonly Host[], isReachable: (host: Ip) => boolean): NextHops {
-  const isOther = (host: Host): host is Ip => host !== 'here' && isReachable(host);
+export function nextHopsOf(owners: readonly OwnerHost[], isReachable: (host: Ip) => boolean): NextHops {
+  const isOther = (host: OwnerHost): host is Ip => host !== 'here' && isReachable(host);
   const ownIndex = owners.indexOf('here');
   return {
     lastHost: owners.find(isOther),

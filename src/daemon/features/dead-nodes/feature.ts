@@ -11,7 +11,7 @@ export function deadNodesFeature(core: FeatureHost): Feature {
   const nodes = new DeadNodes({
     ...core,
     driver: new RedirectDriver(),
-    readProxyChangeTime: () => kubeProxy.changedAtMs(),
+    readProxyChangeTime: () => kubeProxy.lastSyncQueuedAtMs(),
   });
   changes.on('member-missed', () => nodes.scheduleNow());
   changes.on('host-answers', () => nodes.onReachabilityChange());
@@ -19,7 +19,7 @@ export function deadNodesFeature(core: FeatureHost): Feature {
   return {
     controllers: [nodes],
     start: () => nodes.start(),
-    needsMember: (member) => nodes.isAvoided(election()?.swim.members().get(member)?.meta.node),
+    needsDeadMember: (member) => nodes.isAvoided(election()?.swim.members().get(member)?.meta.node),
     metrics: () => deadNodeMetrics(nodes.counts),
     explainService: (service) => nodes.explain(service),
   };

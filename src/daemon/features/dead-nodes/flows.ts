@@ -32,11 +32,11 @@ export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
  * Which flows to a dead node are deleted. `unanswered`: TCP connections that the pod never accepted, whose retransmitted SYN then
  * reaches another pod. `udp`: also UDP flows, which never expire while the client sends. `all`: also established TCP connections.
  */
-export type SweepLevel = 'unanswered' | 'udp' | 'all';
+export type FlowDeletionLevel = 'unanswered' | 'udp' | 'all';
 
-export function sweepFilter(
+export function flowDeletionFilter(
   redirects: readonly Redirect[],
-  sweepLevelOf: (node: NodeName) => SweepLevel | undefined,
+  sweepLevelOf: (node: NodeName) => FlowDeletionLevel | undefined,
 ): (flow: Flow) => boolean {
   const nodes = new Map<string, NodeName>();
   for (const { vip, protocol, port, deadPods } of redirects)

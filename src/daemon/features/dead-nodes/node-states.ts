@@ -10,12 +10,12 @@
  * know yet. It then stays dead for BOOT_GRACE_MS.
  */
 
-import { FREEZE_MS, type PathState } from '../../../iface/probing/path-check.ts';
+import { MAX_VM_FREEZE_MS, type PathState } from '../../../iface/probing/path-check.ts';
 import type { Target } from '../../../iface/probing/reachability.ts';
 import type { NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import type { SweepLevel } from './flows.ts';
+import type { FlowDeletionLevel } from './flows.ts';
 import type { SuspectNode } from './suspect-nodes.ts';
 
 export const BOOT_GRACE_MS = 60_000;
@@ -25,8 +25,8 @@ const PROBE_EVERY_MS = 1_000;
 
 type DeadNode = {
   /** The node's state at the moment when it stopped replying. */
-  readonly initial: SuspectNode;
-  sweep: SweepLevel;
+  readonly stateAtFailure: SuspectNode;
+  sweep: FlowDeletionLevel;
   /** When the node's kernel began to reply to probes again. */
   repliedAt?: Instant | undefined;
 };
@@ -39,7 +39,7 @@ export class NodeStates {
     return new Set(this.#dead.keys());
   }
 
-  sweepLevelOf(node: NodeName): SweepLevel | undefined {
+  deletionLevelOf(node: NodeName): FlowDeletionLevel | undefined {
     return this.#dead.get(node)?.sweep;
   }
 
@@ -54,18 +54,18 @@ export class NodeStates {
     for (const [name, current] of suspects) {
       const paths = current.stations.map(({ ip }) => stateOf(ip));
       const unansweredMs = Math.min(...paths.map((path) => path.unansweredMs));
-      const dead = this.#dead.get(name) ?? { initial: current, sweep: 'unanswered' };
+      const dead = this.#dead.get(name) ?? { stateAtFailure: current, sweep: 'unanswered' };
       const isSilent = unansweredMs > 0 && paths.some(({ answer }) => answer === 'no');
       const silentMs = Math.min(unansweredMs, Math.max(...paths.map((path) => path.silentMs)));
-      const outlastsStall = silentMs >= FREEZE_MS;
+      const outlastsStall = silentMs >= MAX_VM_FREEZE_MS;
       const repliesAgain = dead.sweep !== 'unanswered' && paths.some(({ answer }) => answer === 'yes');
       dead.repliedAt = repliesAgain ? (dead.repliedAt ?? now) : undefined;
       if (isSilent || (dead.repliedAt !== undefined && now < after(dead.repliedAt, BOOT_GRACE_MS)))
         this.#dead.set(name, dead);
       else this.#dead.delete(name);
-      const isLost = !isReady(current) && (isReady(dead.initial) || silentMs >= NODE_GRACE_MS);
+      const isLost = !isReady(current) && (isReady(dead.stateAtFailure) || silentMs >= NODE_GRACE_MS);
       const isConfirmed = resetsEarly || isLost;
-      if ((outlastsStall && isConfirmed) || hasRebooted(dead.initial, current)) dead.sweep = 'all';
+      if ((outlastsStall && isConfirmed) || hasRebooted(dead.stateAtFailure, current)) dead.sweep = 'all';
       else if (outlastsStall && dead.sweep === 'unanswered') dead.sweep = 'udp';
     }
   }
@@ -80,10 +80,10 @@ function isReady({ node }: SuspectNode): boolean {
   return node?.ready === true && !node.isOutOfService;
 }
 
-function hasRebooted(initial: SuspectNode, current: SuspectNode): boolean {
-  const [oldBoot, newBoot] = [initial.node?.bootId, current.node?.bootId];
+function hasRebooted(stateAtFailure: SuspectNode, current: SuspectNode): boolean {
+  const [oldBoot, newBoot] = [stateAtFailure.node?.bootId, current.node?.bootId];
   return (
-    (current.isBooting && !initial.isBooting) ||
+    (current.isBooting && !stateAtFailure.isBooting) ||
     (oldBoot !== undefined && newBoot !== undefined && oldBoot !== newBoot)
   );
 }

@@ -33,7 +33,7 @@ import {
   setMeta,
   u32Host,
 } from '../../../iface/netfilter/nft-expressions.ts';
-import { NftTable, type SetElement, TYPE } from '../../../iface/netfilter/nft-table.ts';
+import { NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
 import { destination, FAMILIES, keyRegister, source } from '../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
 import { chainKey, type Redirect, targetCount } from './redirects.ts';
@@ -62,12 +62,12 @@ export function* replaceTables(redirects: readonly Redirect[]): Iterable<Netfilt
 function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   const { type, bytes } = FAMILIES[family];
-  const port = [type, TYPE.protocol, TYPE.port];
+  const port = [type, NFT_TYPE.protocol, NFT_TYPE.port];
   yield* table.replace();
   yield table.set('vips', { id: 1, key: [type], keyBytes: bytes });
   yield table.set('ports', { id: 2, key: port, keyBytes: bytes + 8, value: 'verdict' });
-  const value = { type: [type, TYPE.port], bytes: bytes + 4 };
-  yield table.set('pods', { id: 3, key: [...port, TYPE.mark], keyBytes: bytes + 12, value });
+  const value = { type: [type, NFT_TYPE.port], bytes: bytes + 4 };
+  yield table.set('pods', { id: 3, key: [...port, NFT_TYPE.mark], keyBytes: bytes + 12, value });
   // nftables cannot compare two fields of a packet, so "source equals destination" is a lookup in a set of (VIP, VIP) pairs.
   yield table.set('own-source', { id: 4, key: [type, type], keyBytes: 2 * bytes });
 

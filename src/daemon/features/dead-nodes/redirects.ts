@@ -48,7 +48,7 @@ export type RedirectPlan = {
 
 export const NO_REDIRECTS: RedirectPlan = { redirects: [], outcomes: new Map() };
 
-export type Candidate = {
+export type AffectedService = {
   readonly service: Service;
   readonly vips: Ip[];
   readonly slices: EndpointSlice[];
@@ -69,11 +69,11 @@ export function exemptionOf(service: Service): 'local' | 'affinity' | 'other-pro
 }
 
 /** Finds the Services with ready pods on the `suspects` nodes, and which of those nodes have such pods. */
-export function* findCandidates(
+export function* findAffectedServices(
   { addresses, services, slices }: ClusterView,
   suspects: ReadonlySet<NodeName>,
-): Steps<{ readonly candidates: readonly Candidate[]; readonly nodes: ReadonlySet<NodeName> }> {
-  const all = new Map<ServiceKey, Candidate>();
+): Steps<{ readonly candidates: readonly AffectedService[]; readonly nodes: ReadonlySet<NodeName> }> {
+  const all = new Map<ServiceKey, AffectedService>();
   yield* eachInSteps(addresses, ({ ip, services: keys }) => {
     for (const key of keys) {
       const service = services.get(key as ServiceKey);
@@ -83,7 +83,7 @@ export function* findCandidates(
       candidate.vips.push(ip);
     }
   });
-  const [candidates, nodes] = [new Set<Candidate>(), new Set<NodeName>()];
+  const [candidates, nodes] = [new Set<AffectedService>(), new Set<NodeName>()];
   yield* eachInSteps(slices, (slice) => {
     const candidate = slice.service && all.get(slice.service);
     if (candidate === undefined) return;
@@ -98,14 +98,14 @@ export function* findCandidates(
 }
 
 /** The redirects of one Service, and how many live pods, dead pods and rules they add to the size-limited table. */
-type Demand = {
+type TableUsage = {
   readonly service: Service;
   readonly nodes: readonly NodeName[];
   readonly redirects: readonly Redirect[];
-  readonly targets: number;
-  readonly deadPods: number;
+  readonly livePodCount: number;
+  readonly deadPodCount: number;
   /** The number of rules in each nftables chain that the Service needs, by `chainKey()`. Other Services may share these chains. */
-  readonly chains: ReadonlyMap<string, number>;
+  readonly ruleCountByChain: ReadonlyMap<string, number>;
 };
 
 /**
@@ -113,19 +113,19 @@ type Demand = {
  * Node, of which kube-proxy checks the first of each family against a Service's source ranges.
  */
 export function* planRedirects(
-  candidates: readonly Candidate[],
+  candidates: readonly AffectedService[],
   deadNodes: ReadonlySet<NodeName>,
   nodeIps: readonly Ip[] = [],
 ): Steps<RedirectPlan> {
   const outcomes = new Map<ServiceKey, ServiceOutcome>();
-  const demands: Demand[] = [];
+  const demands: TableUsage[] = [];
   const usedKeys = new Set<string>();
   for (const candidate of candidates) {
     const { service } = candidate;
     const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes, nodeIps);
-    const demand = yield* demandOf(service, nodes, redirects);
+    const demand = yield* tableUsageOf(service, nodes, redirects);
     const isTooLarge =
-      shareOf(demand, new Set()) > 1 || (nodes.length > 0 && service.sourceRanges?.length === 0);
+      fractionOfLimits(demand, new Set()) > 1 || (nodes.length > 0 && service.sourceRanges?.length === 0);
     if (isTooLarge) outcomes.set(service.key, { nodes, blocker: 'too-large' });
     else if (redirects.length > 0) demands.push(demand);
     else if (nodes.length > 0) outcomes.set(service.key, { nodes, blocker: 'no-other-pods' });
@@ -135,14 +135,14 @@ export function* planRedirects(
   const used = { targets: 0, deadPods: 0, rules: 0 };
   yield* eachInSteps(inFairOrder(demands), (demand) => {
     const { service, nodes, redirects } = demand;
-    const targets = used.targets + demand.targets;
-    const deadPods = used.deadPods + demand.deadPods;
+    const targets = used.targets + demand.livePodCount;
+    const deadPods = used.deadPods + demand.deadPodCount;
     const rules = used.rules + newRules(demand, chains);
     const fits = targets <= MAX_TARGETS && deadPods <= MAX_DEAD_PODS && rules <= MAX_RULES;
     outcomes.set(service.key, fits ? { nodes } : { nodes, blocker: 'too-large' });
     if (!fits) return;
     Object.assign(used, { targets, deadPods, rules });
-    for (const chain of demand.chains.keys()) chains.add(chain);
+    for (const chain of demand.ruleCountByChain.keys()) chains.add(chain);
     for (const redirect of redirects) {
       // Skip a duplicate VIP and port, which Services that share a VIP may list: the kernel would reject the whole table.
       const key = `${redirect.vip} ${redirect.protocol} ${redirect.port}`;
@@ -153,25 +153,25 @@ export function* planRedirects(
   return { redirects: accepted, outcomes };
 }
 
-function* demandOf(
+function* tableUsageOf(
   service: Service,
   nodes: readonly NodeName[],
   redirects: readonly Redirect[],
-): Steps<Demand> {
-  const chains = new Map<string, number>();
-  let [targets, deadPods] = [0, 0];
+): Steps<TableUsage> {
+  const ruleCountByChain = new Map<string, number>();
+  let [livePodCount, deadPodCount] = [0, 0];
   yield* eachInSteps(redirects, (redirect) => {
-    targets += targetCount(redirect);
-    deadPods += redirect.deadPods.reduce((sum, pods) => sum + pods.length, 0);
-    chains.set(chainKey(redirect), (redirect.sources?.length ?? 1) + (redirect.allowsVip ? 1 : 0));
+    livePodCount += targetCount(redirect);
+    deadPodCount += redirect.deadPods.reduce((sum, pods) => sum + pods.length, 0);
+    ruleCountByChain.set(chainKey(redirect), (redirect.sources?.length ?? 1) + (redirect.allowsVip ? 1 : 0));
   });
-  return { service, nodes, redirects, targets, deadPods, chains };
+  return { service, nodes, redirects, livePodCount, deadPodCount, ruleCountByChain };
 }
 
 /** The order in which Services get table space: namespaces take turns, smallest Services first. Each pays once for a shared chain. */
-function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
+function inFairOrder(demands: readonly TableUsage[]): readonly TableUsage[] {
   const none = new Set<string>();
-  const sized = demands.map((demand) => ({ demand, size: shareOf(demand, none) }));
+  const sized = demands.map((demand) => ({ demand, size: fractionOfLimits(demand, none) }));
   const sorted = sized.sort((left, right) => left.size - right.size).map(({ demand }) => demand);
   const chargedChains = new Map<string, Set<string>>();
   return fairOrder(
@@ -180,24 +180,26 @@ function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
     (demand) => {
       const chains = chargedChains.get(demand.service.namespace) ?? new Set();
       chargedChains.set(demand.service.namespace, chains);
-      const share = shareOf(demand, chains);
-      for (const chain of demand.chains.keys()) chains.add(chain);
+      const share = fractionOfLimits(demand, chains);
+      for (const chain of demand.ruleCountByChain.keys()) chains.add(chain);
       return share;
     },
   );
 }
 
 /** The Service's size, as the largest fraction that it needs of any of the table's limits. Existing chains cost nothing. */
-function shareOf(demand: Demand, existingChains: ReadonlySet<string>): number {
+function fractionOfLimits(demand: TableUsage, existingChains: ReadonlySet<string>): number {
   return Math.max(
-    demand.targets / MAX_TARGETS,
-    demand.deadPods / MAX_DEAD_PODS,
+    demand.livePodCount / MAX_TARGETS,
+    demand.deadPodCount / MAX_DEAD_PODS,
     newRules(demand, existingChains) / MAX_RULES,
   );
 }
 
-function newRules({ chains }: Demand, existingChains: ReadonlySet<string>): number {
-  return chains.entries().reduce((sum, [chain, rules]) => sum + (existingChains.has(chain) ? 0 : rules), 0);
+function newRules({ ruleCountByChain }: TableUsage, existingChains: ReadonlySet<string>): number {
+  return ruleCountByChain
+    .entries()
+    .reduce((sum, [chain, rules]) => sum + (existingChains.has(chain) ? 0 : rules), 0);
 }
 
 export function targetCount({ targets }: Redirect): number {
@@ -216,7 +218,7 @@ export function chainKey(redirect: Redirect): string {
 const sourceTexts = new WeakMap<readonly Prefix[], string>();
 
 function* redirectsOf(
-  { service, vips, slices }: Candidate,
+  { service, vips, slices }: AffectedService,
   deadNodes: ReadonlySet<NodeName>,
   nodeIps: readonly Ip[],
 ): Steps<{ readonly nodes: readonly NodeName[]; readonly redirects: readonly Redirect[] }> {

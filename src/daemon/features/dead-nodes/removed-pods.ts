@@ -2,27 +2,27 @@
 
 import type { EndpointSlice, NodeName } from '../../../kube/types.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
-import type { Candidate } from './redirects.ts';
+import type { AffectedService } from './redirects.ts';
 
 /** A dead pod. `slice` is its EndpointSlice with only this pod. `removedAtMs`: when the real slice dropped it, in wall-clock time. */
-type Entry = { readonly node: NodeName; readonly slice: EndpointSlice; removedAtMs?: number };
+type DeadPod = { readonly node: NodeName; readonly slice: EndpointSlice; removedAtMs?: number };
 
 export class RemovedPods {
   /** The dead pods, keyed by EndpointSlice and pod IP, because Kubernetes removes pods and updates slices one at a time. */
-  readonly #entries = new Map<string, Entry>();
+  readonly #entries = new Map<string, DeadPod>();
 
   /** The dead nodes whose pods are remembered here. */
   get nodes(): ReadonlySet<NodeName> {
     return new Set(this.#entries.values().map(({ node }) => node));
   }
 
-  get isEmpty(): boolean {
+  get hasNoRemovedPods(): boolean {
     return this.#entries.values().every(({ removedAtMs }) => removedAtMs === undefined);
   }
 
   /** Returns slices with the dead pods that Kubernetes has removed but kube-proxy may still use, until `isApplied` says otherwise. */
   *update(
-    candidates: readonly Candidate[],
+    candidates: readonly AffectedService[],
     dead: ReadonlySet<NodeName>,
     isApplied: (removedAtMs: number) => boolean,
     nowMs: number,

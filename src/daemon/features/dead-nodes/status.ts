@@ -34,22 +34,35 @@ export function explainDeadNodes(
   return nodes.length === 0 ? {} : { deadNodes: { nodes } };
 }
 
-export type DeadNodeCounts = { readonly nodes: number; readonly services: number; readonly flows: number };
+export type DeadNodeCounts = {
+  readonly nodeCount: number;
+  readonly serviceCount: number;
+  readonly deletedFlowCount: number;
+};
 
-export function deadNodeMetrics({ nodes, services, flows }: DeadNodeCounts): readonly Metric[] {
+export function deadNodeMetrics({
+  nodeCount,
+  serviceCount,
+  deletedFlowCount,
+}: DeadNodeCounts): readonly Metric[] {
   return [
-    metric('gauge', 'lbd_dead_nodes', 'Dead nodes whose pods get no new connections from this host.', nodes),
+    metric(
+      'gauge',
+      'lbd_dead_nodes',
+      'Dead nodes whose pods get no new connections from this host.',
+      nodeCount,
+    ),
     metric(
       'gauge',
       'lbd_dead_node_services',
       'Services for which this host avoids pods on dead nodes.',
-      services,
+      serviceCount,
     ),
     metric(
       'counter',
       'lbd_dead_node_flows_total',
       'TCP connections and UDP flows to pods on dead nodes that this host removed from conntrack.',
-      flows,
+      deletedFlowCount,
     ),
   ];
 }

@@ -38,10 +38,10 @@ export function findSuspectNodes(
     if (node === undefined && !dead.has(name)) continue;
     const all = [...segmentsOf(member), ...(member.meta.others ?? []), ...internalIps.map((ip) => ({ ip }))];
     const byNic = Map.groupBy<unknown, Machine>(all, ({ ip }) => nicOf(ip));
-    const stations = [...byNic].flatMap(([nic, [first]]) =>
+    const probeAddresses = [...byNic].flatMap(([nic, [first]]) =>
       nic && first ? { ip: first.ip, mac: first.mac } : [],
     );
-    if (stations.length > 0) suspects.set(name, { stations, isBooting, node });
+    if (probeAddresses.length > 0) suspects.set(name, { stations: probeAddresses, isBooting, node });
   }
   // A renamed host appears twice in the member list. If one of the two entries is running, its node is not a suspect.
   for (const name of running) suspects.delete(name);

@@ -12,13 +12,21 @@ export const MAX_UNVERIFIED_MS = 300_000;
 export const PROXY_SYNC_MS = 30_000;
 
 /** Whether kube-proxy must have applied a change that lbd saw at `changedAtMs`. Its watch may lag if it ran through the dead node. */
-export function isApplied(changedAtMs: number, proxyChangedAtMs: number | undefined, nowMs: number): boolean {
+export function hasProxyApplied(
+  changedAtMs: number,
+  proxyChangedAtMs: number | undefined,
+  nowMs: number,
+): boolean {
   const isLagging = proxyChangedAtMs !== undefined && proxyChangedAtMs < changedAtMs - MAX_WATCH_SKEW_MS;
   return nowMs - changedAtMs >= (isLagging ? MAX_UNVERIFIED_MS : PROXY_SYNC_MS);
 }
 
 /** Whether kube-proxy has seen a change since lbd's cache was last current, or may have if its metrics are missing. Wall-clock times. */
-export function isStale(currentAtMs: number, proxyChangedAtMs: number | undefined, nowMs: number): boolean {
+export function isCacheStale(
+  currentAtMs: number,
+  proxyChangedAtMs: number | undefined,
+  nowMs: number,
+): boolean {
   if (proxyChangedAtMs === undefined) return nowMs - currentAtMs > MAX_UNVERIFIED_MS;
   return proxyChangedAtMs > currentAtMs + MAX_WATCH_SKEW_MS;
 }

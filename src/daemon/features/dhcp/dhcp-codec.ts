@@ -71,7 +71,7 @@ export type DhcpReply = {
   readonly ethernetSource: Mac;
   readonly xid: number;
   /** `chaddr`: the client that the reply is for. */
-  readonly client: Mac;
+  readonly clientMac: Mac;
   /** The offered or leased address (`yiaddr`). `0.0.0.0` in a NAK. */
   readonly ip: Ip;
   readonly server: Ip;
@@ -122,10 +122,10 @@ function decodeMessage(reader: ByteReader, ethernetSource: Mac, start: number): 
   reader.skip(8);
   const ip = ipFromBytes(reader.bytes(4));
   reader.skip(8);
-  const client = macFromBytes(reader.bytes(CHADDR_LENGTH).subarray(0, MAC_LENGTH));
+  const clientMac = macFromBytes(reader.bytes(CHADDR_LENGTH).subarray(0, MAC_LENGTH));
   reader.skip(NAMES_LENGTH);
   const cookie = reader.u32();
-  if (reader.overrun || ip === undefined || client === undefined)
+  if (reader.overrun || ip === undefined || clientMac === undefined)
     return problem('truncated', start + reader.offset, 'expected at least 240 bytes');
   if (operation !== BOOTREPLY || cookie !== MAGIC_COOKIE)
     return problem('not-dhcp', start, `operation ${operation}, cookie ${cookie}`);
@@ -137,7 +137,7 @@ function decodeMessage(reader: ByteReader, ethernetSource: Mac, start: number): 
   const server = ipFromBytes(options?.get(OPTION_SERVER) ?? new Uint8Array(0));
   if (type === undefined || server?.includes('.') !== true)
     return problem('bad-option', optionsOffset, 'missing message type or server identifier');
-  const reply = { type, ethernetSource, xid, client, server };
+  const reply = { type, ethernetSource, xid, clientMac, server };
   if (type === 'nak') return ok({ ...reply, ip: V4_UNSPECIFIED, leaseMs: 0 });
   const leaseS = new ByteReader(options?.get(OPTION_LEASE_TIME) ?? new Uint8Array(0)).u32();
   if (leaseS === 0 || ip === V4_UNSPECIFIED)

@@ -48,7 +48,7 @@ export type LeaseRequest = {
   readonly acceptsOther: 'now' | 'late' | 'never';
 };
 
-export type Grant = RecordedLease & {
+export type GrantedLease = RecordedLease & {
   /** When the lease expires unless it is renewed. `NEVER` for a permanent lease. */
   readonly expiresAt: Instant;
 };
@@ -63,18 +63,18 @@ export type Lease = {
   /** How many times the DHCPREQUEST of the current state has been sent. */
   readonly sentCount: number;
   /** The address and lease time that a DHCP server last acknowledged. Kept after the lease expires. */
-  readonly granted: Grant | undefined;
+  readonly granted: GrantedLease | undefined;
   /** The DHCP offer that the client has chosen. Set only in the `requesting` state. */
-  readonly chosenOffer: Pick<Grant, 'ip' | 'server'> | undefined;
+  readonly chosenOffer: Pick<GrantedLease, 'ip' | 'server'> | undefined;
   /** The address that a server last offered instead of the requested one. */
   readonly offeredIp: Ip | undefined;
   /** The last DHCP server whose refusal was ignored because a different server granted the lease. */
   readonly ignoredServer: Ip | undefined;
   /** Whether any DHCP server has replied during the current attempt to get or renew the lease. */
   readonly hasReply: boolean;
-  /** `timeouts`: attempts without any reply since the last reply. `denials`: attempts that were refused since the last ACK. */
-  readonly timeouts: number;
-  readonly denials: number;
+  /** `timeoutCount`: attempts without any reply since the last reply. `refusalCount`: attempts that were refused since the last ACK. */
+  readonly timeoutCount: number;
+  readonly refusalCount: number;
 };
 
 export type LeaseEvent =
@@ -111,8 +111,8 @@ export function initialLease(dueAt: Instant): Lease {
     offeredIp: undefined,
     ignoredServer: undefined,
     hasReply: true,
-    timeouts: 0,
-    denials: 0,
+    timeoutCount: 0,
+    refusalCount: 0,
   };
 }
 
@@ -120,9 +120,9 @@ export function initialLease(dueAt: Instant): Lease {
  * Whether the Service has lost its right to `ip`: the lease expired, is for another address, or is refused. After a restart or
  * failover the expiry is unknown, so the lease counts as expired after one attempt without a reply.
  */
-export function isLost({ granted, denials, timeouts }: Lease, ip: Ip, now: Instant): boolean {
-  if (denials > 0) return true;
-  return granted === undefined ? timeouts > 0 : granted.ip !== ip || granted.expiresAt <= now;
+export function isLeaseLost({ granted, refusalCount, timeoutCount }: Lease, ip: Ip, now: Instant): boolean {
+  if (refusalCount > 0) return true;
+  return granted === undefined ? timeoutCount > 0 : granted.ip !== ip || granted.expiresAt <= now;
 }
 
 /**
@@ -164,7 +164,7 @@ function onTimer(lease: Lease, context: StepContext): Step {
   const { status, sentCount, chosenOffer } = lease;
   if (status === 'confirming')
     return sentCount < MAX_REQUESTS
-      ? sendRequest(lease, { ip: targetOf(lease, context) }, context)
+      ? sendRequest(lease, { ip: requestedIpOf(lease, context) }, context)
       : discover(lease, context);
   if (status === 'requesting' && sentCount < MAX_REQUESTS && chosenOffer !== undefined)
     return sendRequest(lease, chosenOffer, context);
@@ -172,12 +172,12 @@ function onTimer(lease: Lease, context: StepContext): Step {
 }
 
 /** The address to request from the DHCP server: the leased one, else the Service's VIP. Undefined means any address. */
-function targetOf({ granted }: Lease, { request }: Pick<StepContext, 'request'>): Ip | undefined {
+function requestedIpOf({ granted }: Lease, { request }: Pick<StepContext, 'request'>): Ip | undefined {
   return granted?.ip ?? request.ip;
 }
 
 function beginRound(previous: Lease, context: StepContext): Step {
-  const { status, hasReply, timeouts, denials, granted } = previous;
+  const { status, hasReply, timeoutCount, refusalCount, granted } = previous;
   const isFailed = status !== 'bound';
   const lease: Lease = {
     ...previous,
@@ -186,11 +186,11 @@ function beginRound(previous: Lease, context: StepContext): Step {
     sentCount: 0,
     chosenOffer: undefined,
     hasReply: false,
-    timeouts: isFailed && !hasReply ? timeouts + 1 : timeouts,
-    denials: isFailed && hasReply ? denials + 1 : denials,
+    timeoutCount: isFailed && !hasReply ? timeoutCount + 1 : timeoutCount,
+    refusalCount: isFailed && hasReply ? refusalCount + 1 : refusalCount,
   };
   if (granted === undefined && !context.request.isInStatus) return discover(lease, context);
-  return sendRequest(lease, { ip: targetOf(lease, context) }, context);
+  return sendRequest(lease, { ip: requestedIpOf(lease, context) }, context);
 }
 
 function sendRequest(
@@ -207,21 +207,21 @@ function sendRequest(
 function discover(lease: Lease, context: StepContext): Step {
   return {
     lease: { ...lease, status: 'selecting', dueAt: nextRoundAt(lease, context) },
-    send: { type: 'discover', xid: lease.xid, ip: targetOf(lease, context), server: undefined },
+    send: { type: 'discover', xid: lease.xid, ip: requestedIpOf(lease, context), server: undefined },
   };
 }
 
-function nextRoundAt({ timeouts, denials }: Lease, { now, random }: StepContext): Instant {
-  const backoffMs = exponentialBackoffMs(timeouts + denials + 1, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
+function nextRoundAt({ timeoutCount, refusalCount }: Lease, { now, random }: StepContext): Instant {
+  const backoffMs = exponentialBackoffMs(timeoutCount + refusalCount + 1, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
   return after(now, backoffMs + JITTER_MS * (2 * random() - 1));
 }
 
 /** The server that granted the lease, or undefined if there is no valid lease. */
 function grantingServerOf(
-  { granted, startedAt, denials }: Lease,
+  { granted, startedAt, refusalCount }: Lease,
   { now, request, recordedLease }: StepContext,
 ): Ip | undefined {
-  if (denials > 0) return undefined;
+  if (refusalCount > 0) return undefined;
   if (granted !== undefined) return now < granted.expiresAt ? granted.server : undefined;
   // After a restart or failover, use the lease in the Service's status. Another host may have renewed it until `startedAt`.
   const lease = request.isInStatus ? recordedLease?.() : undefined;
@@ -231,10 +231,10 @@ function grantingServerOf(
 }
 
 function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step {
-  const lease = { ...previous, hasReply: true, timeouts: 0 };
+  const lease = { ...previous, hasReply: true, timeoutCount: 0 };
   const { status, chosenOffer } = lease;
   if (status === 'bound') return { lease: previous };
-  const isForTarget = reply.type !== 'nak' && reply.ip === targetOf(previous, context);
+  const isForTarget = reply.type !== 'nak' && reply.ip === requestedIpOf(previous, context);
   const grantor = grantingServerOf(previous, context);
   if (grantor !== undefined && reply.server !== grantor && !isForTarget)
     return { lease: { ...previous, ignoredServer: reply.server } };
@@ -259,12 +259,12 @@ function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step 
 }
 
 function onOffer(lease: Lease, { ip, server }: DhcpReply, context: StepContext): Step {
-  const target = targetOf(lease, context);
+  const target = requestedIpOf(lease, context);
   const { request, isUsable } = context;
   const mayDiffer =
     target === undefined ||
     request.acceptsOther === 'now' ||
-    (request.acceptsOther === 'late' && lease.denials >= DENIALS_BEFORE_CHANGE);
+    (request.acceptsOther === 'late' && lease.refusalCount >= DENIALS_BEFORE_CHANGE);
   // Ignore an unacceptable offer: another server may offer the right address. Shorten any backoff that built up without replies.
   if (ip !== target && !(mayDiffer && isUsable(ip)))
     return { lease: { ...lease, offeredIp: ip, dueAt: earliest(lease.dueAt, nextRoundAt(lease, context)) } };

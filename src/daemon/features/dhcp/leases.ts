@@ -104,7 +104,7 @@ export function renumberingOf({ currentVips }: PlannedLease, newIp: Ip | undefin
  * Whether an offered address is in use elsewhere. A server that lost its leases may offer another Service's VIP, which an ARP probe
  * misses while no host announces it. The Service's own VIPs are exempt, although they answer probes.
  */
-export function isTaken(
+export function isUsedElsewhere(
   ip: Ip,
   { currentVips }: PlannedLease,
   { vipsInUse }: Pick<LeasePlan, 'vipsInUse'>,

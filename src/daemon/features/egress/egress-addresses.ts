@@ -5,10 +5,10 @@ import { namespaceOf } from '../../../lib/fair-share.ts';
 import { compareIps, type Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
-import type { PathState } from '../common/connectivity-test-owners.ts';
+import type { ConnectivityState } from '../common/connectivity-test-owners.ts';
 import type { EgressService } from './egress-pods.ts';
 import type { EgressRefusal } from './messages.ts';
-import { abridged } from './namespaces.ts';
+import { collapseByNamespace } from './namespaces.ts';
 
 /**
  * Maximum number of egress IPs that their owner reports in gossip as used by another machine. Beyond it, the owner reports whole
@@ -23,7 +23,7 @@ type VipUsers = Pick<PlannedVip, 'ip' | 'services'>;
 
 /** The strings that a VIP's owner gossips, as hashes, to report that another machine is using these egress IPs. */
 export function conflictTexts(addresses: readonly VipUsers[]): readonly string[] {
-  const short = abridged(addresses, ({ services }) => services[0], MAX_CONFLICTS);
+  const short = collapseByNamespace(addresses, ({ services }) => services[0], MAX_CONFLICTS);
   if (short === undefined) return [MANY_CONFLICTS];
   const texts = [...short.items.map(({ ip }) => ip), ...short.namespaces].map(conflictText);
   return short.namespaces.length === 0 ? texts : [MANY_CONFLICTS, BY_NAMESPACE, ...texts];
@@ -42,7 +42,7 @@ function conflictText(ipOrNamespace: string): string {
 }
 
 /** The egress IPs of each namespace. All hosts order the groups alike, by each namespace's oldest Service. */
-export function addressGroups(services: readonly EgressService[]): readonly (readonly Ip[])[] {
+export function egressIpsByNamespace(services: readonly EgressService[]): readonly (readonly Ip[])[] {
   const groups = Map.groupBy(services, ({ key }) => namespaceOf(key));
   return [...groups.values()].map(addressesOf).filter(({ length }) => length > 0);
 }
@@ -56,7 +56,10 @@ function addressesOf(services: readonly EgressService[]): readonly Ip[] {
  * The egress IPs that their namespace has lost: no Service has them, or only Services of another namespace, which could capture
  * replies to old connections by listening on their ports. `served` has each VIP's former Services, or none if they are unknown.
  */
-export function lostVips(served: EgressAddresses['served'], planned: readonly VipUsers[]): ReadonlySet<Ip> {
+export function lostVips(
+  served: EgressAddresses['servicesByVip'],
+  planned: readonly VipUsers[],
+): ReadonlySet<Ip> {
   const lost = new Set(served.keys());
   for (const { ip, services } of planned) {
     const oldNamespaces = served.get(ip)?.map(namespaceOf);
@@ -89,7 +92,7 @@ export class EgressAddresses {
   }
 
   /** The current and recent egress IPs that still belong to a Service, each with the keys of its Services. */
-  get served(): ReadonlyMap<Ip, PlannedVip['services']> {
+  get servicesByVip(): ReadonlyMap<Ip, PlannedVip['services']> {
     return new Map(this.all.flatMap(({ ip, services }) => (services.length === 0 ? [] : [[ip, services]])));
   }
 
@@ -133,7 +136,7 @@ export class EgressAddresses {
   pathRefusal(
     { ip, kind }: Pick<PlannedVip, 'ip' | 'kind'>,
     owner: MemberName | undefined,
-    pathState: PathState,
+    pathState: ConnectivityState,
     now: Instant,
   ): EgressRefusal | undefined {
     // Any host may send from a routed VIP, so it needs no test.

@@ -8,15 +8,20 @@ import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
-import { type PathState, pathKey, type TestedOwner, targetsIn } from '../common/connectivity-test-owners.ts';
+import {
+  type ConnectivityState,
+  pathKey,
+  type TestedOwner,
+  targetsIn,
+} from '../common/connectivity-test-owners.ts';
 import type { Detour } from './detour-rules.ts';
 import type { EgressFlow } from './egress-flow.ts';
 import type { EgressNeighbour, EgressPath } from './egress-plan.ts';
 import type { EgressPods } from './egress-pods.ts';
 import type { EgressRules, SnatPod } from './egress-table.ts';
-import type { AddressUse, PortUse } from './io/egress-conntrack.ts';
+import type { PortUsage, VipPortUsage } from './io/egress-conntrack.ts';
 import type { EgressRefusal } from './messages.ts';
-import type { BlocksView, PortBlocks } from './port-blocks.ts';
+import type { PortBlockInputs, PortBlocks } from './port-blocks.ts';
 
 /** Connectivity tests take their source port in turn from this many ports at the end of one of this host's port ranges. */
 const TEST_PORTS = 8;
@@ -34,20 +39,20 @@ export type EgressInputs = {
   readonly proxy: EbpfProxy | undefined;
   readonly blocks: Pick<PortBlocks, 'openBlocks' | 'isAcked' | 'unackedBy'>;
   /** Whether pods used this VIP before lbd restarted. They may then continue before other hosts acknowledge this host's source ports. */
-  readonly isContinuing: (ip: Ip) => boolean;
-  readonly leftOut: EgressRules['excluded'];
+  readonly wasUsedBeforeRestart: (ip: Ip) => boolean;
+  readonly excludedBlocks: EgressRules['excluded'];
   /** Why replies to the VIP are not known to reach this host, or undefined if they are. */
   readonly pathRefusal: (address: PlannedVip) => EgressRefusal | undefined;
 };
 
 /** Collects what `PortBlocks` needs to divide the source ports. `isReachable`: whether a host whose gossip stopped answers probes. */
-export function blocksView(
+export function portBlockInputs(
   self: MemberName,
   neighbours: readonly EgressNeighbour[],
   isReachable: (host: Ip) => boolean,
   { pods }: EgressPods,
-  { paths, proxy, leftOut }: Pick<EgressInputs, 'paths' | 'proxy' | 'leftOut'>,
-): Pick<BlocksView, 'hosts' | 'isGone' | 'isWanted' | 'excluded'> {
+  { paths, proxy, excludedBlocks }: Pick<EgressInputs, 'paths' | 'proxy' | 'excludedBlocks'>,
+): Pick<PortBlockInputs, 'hosts' | 'isOwnerDown' | 'hasEgressPods' | 'excluded'> {
   const isUp = ({ isRunning, nextHops }: EgressNeighbour): boolean =>
     isRunning || nextHops.some(({ ip }) => isReachable(ip));
   const liveHosts = new Set([self, ...neighbours.filter(isUp).map(({ name }) => name)]);
@@ -55,15 +60,17 @@ export function blocksView(
   const namespaces = new Map(
     pods.values().map(({ address: { ip, services } }) => [ip, namespaceOf(services[0] ?? '')]),
   );
-  const local = leftOut.filter(({ ip }) => namespaces.has(ip));
+  const local = excludedBlocks.filter(({ ip }) => namespaces.has(ip));
   const byNamespace = Map.groupBy(local, ({ ip }) => namespaces.get(ip));
   const avoided = byNamespace.values().map((own) => new Set(own.map(({ block }) => block)));
   return {
     hosts: new Map(
-      neighbours.flatMap(({ name, tag }) => (tag === undefined ? [] : [[name, tag.hasAcked] as const])),
+      neighbours.flatMap(({ name, egressState }) =>
+        egressState === undefined ? [] : [[name, egressState.hasAcked] as const],
+      ),
     ),
-    isGone: (name) => !liveHosts.has(name),
-    isWanted: proxy === undefined && hasEgressPods,
+    isOwnerDown: (name) => !liveHosts.has(name),
+    hasEgressPods: proxy === undefined && hasEgressPods,
     excluded: new Set(
       avoided.filter(({ size }) => size <= MAX_AVOIDED_BLOCKS).flatMap((own) => own.values()),
     ),
@@ -76,7 +83,7 @@ export type EgressDecision = {
   /** The blocks of source ports, each identified by its first port, from which the kernel picks for new connections. */
   readonly activeBlocks: readonly number[];
   /** For each egress IP of this host's pods, the blocks of source ports that can be used with it. */
-  readonly blocks: ReadonlyMap<Ip, readonly number[]>;
+  readonly blocksByVip: ReadonlyMap<Ip, readonly number[]>;
   /** Why the pods of a Service do not use its VIP as their egress IP. */
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
 };
@@ -90,30 +97,32 @@ export function decideEgress(
   const refusals = new Map<Ip, EgressRefusal | undefined>();
   const ips = new Set(candidates.values().map(({ address }) => address.ip));
   // Drop other VIPs' excluded port ranges early, because thousands of Services may have no pods on this host.
-  const inputs = { ...allInputs, leftOut: allInputs.leftOut.filter(({ ip }) => ips.has(ip)) };
+  const inputs = { ...allInputs, excludedBlocks: allInputs.excludedBlocks.filter(({ ip }) => ips.has(ip)) };
   const { openBlocks } = inputs.blocks;
   const usableWith = (ip: Ip) => openBlocks.filter((block) => blockRefusal(ip, block, inputs) === undefined);
-  const blocks = new Map(ips.values().map((ip) => [ip, usableWith(ip)]));
+  const blocksByVip = new Map(ips.values().map((ip) => [ip, usableWith(ip)]));
   for (const [pod, { service, address }] of candidates) {
     const { ip } = address;
-    if (!refusals.has(ip)) refusals.set(ip, refusalOf(address, blocks.get(ip)?.[0] ?? openBlocks[0], inputs));
+    if (!refusals.has(ip))
+      refusals.set(ip, refusalOf(address, blocksByVip.get(ip)?.[0] ?? openBlocks[0], inputs));
     const refusal = refusals.get(ip);
     if (refusal === undefined) pods.set(pod, ip);
     const reason = refusal ?? inputs.paths.get(ip)?.limitation;
     if (reason !== undefined) refused.set(service, reason);
   }
   const isAcked = (block: number): boolean =>
-    ips.size === 0 || ips.values().some((ip) => inputs.blocks.isAcked(ip, block) || inputs.isContinuing(ip));
-  return { pods, activeBlocks: openBlocks.filter(isAcked), blocks, refused };
+    ips.size === 0 ||
+    ips.values().some((ip) => inputs.blocks.isAcked(ip, block) || inputs.wasUsedBeforeRestart(ip));
+  return { pods, activeBlocks: openBlocks.filter(isAcked), blocksByVip, refused };
 }
 
 /** Diverts each pod from the port blocks that its VIP cannot use or has nearly filled. Other Services' pods keep using those blocks. */
 export function detoursOf(
-  { pods, activeBlocks, blocks }: Omit<EgressDecision, 'refused'>,
-  use: PortUse['addresses'],
+  { pods, activeBlocks, blocksByVip }: Omit<EgressDecision, 'refused'>,
+  portUsage: PortUsage['addresses'],
 ): readonly Detour[] {
   return [...pods].flatMap(([pod, ip]) => {
-    const usable = blocksWithRoom(blocks.get(ip) ?? [], use.get(ip));
+    const usable = blocksWithRoom(blocksByVip.get(ip) ?? [], portUsage.get(ip));
     return activeBlocks
       .filter((block) => !usable.includes(block))
       .map((block, index) => ({ pod, block, toBlock: usable[index % usable.length] ?? block }));
@@ -123,16 +132,22 @@ export function detoursOf(
 function blockRefusal(
   ip: Ip,
   block: number,
-  { blocks, isContinuing, leftOut }: Pick<EgressInputs, 'blocks' | 'isContinuing' | 'leftOut'>,
+  {
+    blocks,
+    wasUsedBeforeRestart,
+    excludedBlocks,
+  }: Pick<EgressInputs, 'blocks' | 'wasUsedBeforeRestart' | 'excludedBlocks'>,
 ): EgressRefusal | undefined {
-  if (!blocks.isAcked(ip, block) && !isContinuing(ip))
+  if (!blocks.isAcked(ip, block) && !wasUsedBeforeRestart(ip))
     return { why: 'not-agreed', hosts: blocks.unackedBy(ip, block) };
-  return leftOut.some((each) => each.ip === ip && each.block === block) ? { why: 'service-port' } : undefined;
+  return excludedBlocks.some((each) => each.ip === ip && each.block === block)
+    ? { why: 'service-port' }
+    : undefined;
 }
 
 /** The blocks of source ports that are not nearly used up for any server, or all `blocks` if none qualifies. */
-function blocksWithRoom(blocks: readonly number[], use: AddressUse | undefined): readonly number[] {
-  const withRoom = blocks.filter((block) => (use?.blocks.get(block) ?? 0) < NEARLY_FULL);
+function blocksWithRoom(blocks: readonly number[], portUsage: VipPortUsage | undefined): readonly number[] {
+  const withRoom = blocks.filter((block) => (portUsage?.blocks.get(block) ?? 0) < NEARLY_FULL);
   return withRoom.length > 0 ? withRoom : blocks;
 }
 
@@ -191,8 +206,8 @@ export function pathStateOf(
   path: string,
   address: Pick<PlannedVip, 'services'>,
   testKeys: readonly string[],
-  stateOf: (key: string) => PathState,
-): PathState {
+  stateOf: (key: string) => ConnectivityState,
+): ConnectivityState {
   const works = testKeys.some((key) => key.startsWith(`${path} `) && stateOf(key) === 'works');
   return works ? 'works' : stateOf(testKey(path, address));
 }
@@ -200,7 +215,7 @@ export function pathStateOf(
 /** The connectivity tests to run, by `testKey()`: one for each other host that owns an egress IP of local pods. */
 export function ownersToTest(
   { pods }: EgressPods,
-  { paths, blocks, leftOut }: Pick<EgressInputs, 'paths' | 'blocks' | 'leftOut'>,
+  { paths, blocks, excludedBlocks }: Pick<EgressInputs, 'paths' | 'blocks' | 'excludedBlocks'>,
   ownerOf: (ip: Ip) => MemberName | undefined,
   neighbours: readonly EgressNeighbour[],
   host: HostView,
@@ -215,7 +230,7 @@ export function ownersToTest(
     const localIp = sourceAddressFor(host, selection.nic, vip);
     const key = testKey(pathKey(selection.subnet, name), address);
     if (localIp === undefined || owners.has(key)) continue;
-    const inputs = { blocks, leftOut, isContinuing: () => false };
+    const inputs = { blocks, excludedBlocks, wasUsedBeforeRestart: () => false };
     const block = blocks.openBlocks.find((each) => blockRefusal(vip, each, inputs) === undefined);
     if (block === undefined) continue;
     const ports = Array.from({ length: TEST_PORTS }, (_, index) => block + PORTS_PER_BLOCK - 1 - index);

@@ -31,9 +31,9 @@ export function decodeEgressFlow(message: NetfilterMessage): EgressFlow | undefi
   const protocol = tupleProtocol(original);
   if (protocol !== IPPROTO_TCP && protocol !== IPPROTO_UDP) return undefined;
   const [pod, key] = [tupleIp(original, 'source'), copyKey(entry)];
-  const [server, address] = [tupleIp(reply, 'source'), tupleIp(reply, 'destination')];
-  if (pod === undefined || server === undefined || address === undefined || key === undefined)
+  const [server, sourceIp] = [tupleIp(reply, 'source'), tupleIp(reply, 'destination')];
+  if (pod === undefined || server === undefined || sourceIp === undefined || key === undefined)
     return undefined;
   const [serverPort, port] = [tuplePort(reply, 'source'), tuplePort(reply, 'destination')];
-  return { pod, protocol, server, serverPort, address, port, key };
+  return { pod, protocol, server, serverPort, address: sourceIp, port, key };
 }

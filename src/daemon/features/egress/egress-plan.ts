@@ -19,7 +19,7 @@ import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { mergePrefixes } from '../../state/protected-addresses/pod-networks.ts';
 import type { EgressRules } from './egress-table.ts';
 import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
-import { egressTag } from './tags.ts';
+import { decodeEgressTags } from './tags.ts';
 
 /** Another host that runs or ran lbd. */
 export type EgressNeighbour = {
@@ -27,7 +27,7 @@ export type EgressNeighbour = {
   /** Whether lbd is running on that host, so that it may own VIPs. */
   readonly isRunning: boolean;
   /** The egress state that the host gossips. Undefined if it has egress disabled or its lbd is not running. */
-  readonly tag: ReturnType<typeof egressTag>;
+  readonly egressState: ReturnType<typeof decodeEgressTags>;
   /** The host's TCP port for gossip. */
   readonly port: number;
   /** The host's IPs in subnets that it shares with this host, each with the local NIC. */
@@ -61,29 +61,29 @@ export function egressNeighbours(
           segments.flatMap(({ ip }) => (prefixContains(subnet, ip) ? [{ ifIndex, ip }] : [])),
         ),
       );
-      const tag = isRunning ? egressTag(member.meta) : undefined;
-      return { name: member.name, isRunning, tag, port: member.meta.endpoint.port, nextHops };
+      const egressState = isRunning ? decodeEgressTags(member.meta) : undefined;
+      return { name: member.name, isRunning, egressState, port: member.meta.endpoint.port, nextHops };
     })
     .toArray();
 }
 
 /**
  * Adds hosts that own source ports but are missing from gossip, as when the only other lbd has restarted, so that their pods'
- * connections survive. `earlier` lists the hosts to which the previous lbd process's rules forwarded replies.
+ * connections survive. `inherited` lists the hosts to which the previous lbd process's rules forwarded replies.
  */
-export function withEarlierHosts(
+export function withInheritedHosts(
   neighbours: readonly EgressNeighbour[],
   owners: ReadonlyMap<number, MemberName>,
-  earlier: EgressRules['hosts'],
+  inherited: EgressRules['hosts'],
 ): readonly EgressNeighbour[] {
   const knownNames = new Set(neighbours.map(({ name }) => name));
   const others = [...owners].flatMap(([block, name]): readonly EgressNeighbour[] => {
-    const nextHops = earlier.flatMap((each) =>
+    const nextHops = inherited.flatMap((each) =>
       each.block === block ? [{ ifIndex: each.ifIndex, ip: each.host }] : [],
     );
     return knownNames.has(name) || nextHops.length === 0
       ? []
-      : [{ name, isRunning: false, tag: undefined, port: 0, nextHops }];
+      : [{ name, isRunning: false, egressState: undefined, port: 0, nextHops }];
   });
   return others.length === 0 ? neighbours : [...neighbours, ...others];
 }
@@ -142,7 +142,7 @@ function defaultRoutes(family: Family, routes: readonly KernelRoute[]): readonly
 }
 
 function refusalIfDisabled(hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
-  const disabled = hosts.filter(({ tag }) => tag === undefined);
+  const disabled = hosts.filter(({ egressState }) => egressState === undefined);
   return refusalBy('not-enabled', disabled);
 }
 
@@ -181,12 +181,15 @@ export function blocksOfServices(
 }
 
 /** Destinations for which pods never use the egress IP: multicast, and link-local, which may be a node-local DNS cache. */
-const NEVER_OUTSIDE: readonly Prefix[] = ['169.254.0.0/16', '224.0.0.0/4', 'fe80::/10', 'ff00::/8'].flatMap(
-  (text) => {
-    const prefix = parsePrefix(text);
-    return prefix.ok ? [prefix.value] : [];
-  },
-);
+const NO_SNAT_NETWORKS: readonly Prefix[] = [
+  '169.254.0.0/16',
+  '224.0.0.0/4',
+  'fe80::/10',
+  'ff00::/8',
+].flatMap((text) => {
+  const prefix = parsePrefix(text);
+  return prefix.ok ? [prefix.value] : [];
+});
 
 export type ClusterInputs = {
   /** The VIPs of all Services. */
@@ -198,7 +201,7 @@ export type ClusterInputs = {
   /** Further networks to treat as inside the cluster, from `[egress] inside`. */
   readonly inside: readonly Prefix[];
   /** The cluster's networks in the previous lbd process's rules, used until the Nodes have been listed. */
-  readonly earlier: readonly Prefix[];
+  readonly inherited: readonly Prefix[];
 };
 
 /**
@@ -207,7 +210,7 @@ export type ClusterInputs = {
  * destination.
  */
 export function clusterNetworks(inputs: ClusterInputs): readonly Prefix[] {
-  const { planned, neighbours, ownIps, inside, earlier } = inputs;
+  const { planned, neighbours, ownIps, inside, inherited } = inputs;
   const nodes = inputs.nodes && [...inputs.nodes];
   const ips = new Set([
     ...planned.map(({ ip }) => ip),
@@ -216,6 +219,6 @@ export function clusterNetworks(inputs: ClusterInputs): readonly Prefix[] {
     ...ownIps,
   ]);
   const hostRoutes = [...ips].map((ip) => ({ network: ip, length: FAMILY_BITS[familyOf(ip)] }));
-  const podPrefixes = nodes?.flatMap(({ podNetworks = [] }) => podNetworks) ?? earlier;
-  return mergePrefixes([...NEVER_OUTSIDE, ...podPrefixes, ...inside, ...hostRoutes]);
+  const podPrefixes = nodes?.flatMap(({ podNetworks = [] }) => podNetworks) ?? inherited;
+  return mergePrefixes([...NO_SNAT_NETWORKS, ...podPrefixes, ...inside, ...hostRoutes]);
 }

@@ -9,7 +9,7 @@ import type { Config } from '../../../config/types.ts';
 import type { EbpfProxy } from '../../../election/types.ts';
 import { hasCilium } from '../../../iface/host/ebpf-proxy.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
-import type { Observed } from '../../../iface/host/observed.ts';
+import type { KernelState } from '../../../iface/host/observed.ts';
 import type { EndpointSlice, NodePods, Service, ServiceKey } from '../../../kube/types.ts';
 import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
 import type { Compat } from '../../../lib/compat.ts';
@@ -48,7 +48,7 @@ export type PodNetwork = {
   readonly isInside: (ip: Ip) => boolean;
 };
 
-export type PodProofs = {
+export type PodVerification = {
   readonly pods: NodePods;
   /** Each pod's egress IP in the kernel's rules. After a restart, these are the pods that the previous process verified. */
   readonly podVips: ReadonlyMap<Ip, Ip>;
@@ -56,7 +56,7 @@ export type PodProofs = {
 
 /** Builds the checks of whether a pod IP is on this host and in the cluster. `networks` are the cluster's, or empty while unknown. */
 export function podNetworkOf(
-  { routes, links }: Pick<Observed, 'routes' | 'links'>,
+  { routes, links }: Pick<KernelState, 'routes' | 'links'>,
   { ownAddresses }: Pick<HostView, 'ownAddresses'>,
   neighbours: readonly Pick<EgressNeighbour, 'nextHops'>[],
   networks: readonly Prefix[],
@@ -153,7 +153,7 @@ export function egressPods(
   services: readonly EgressService[],
   slices: Iterable<EndpointSlice>,
   podNetwork: PodNetwork,
-  proofs: PodProofs,
+  proofs: PodVerification,
 ): EgressPods {
   const podIps = new Map<ServiceKey, Ip[]>(services.map(({ key }) => [key, []]));
   for (const { service, pods = [] } of slices) if (service !== undefined) podIps.get(service)?.push(...pods);
@@ -184,7 +184,7 @@ function verifyPod(
   ip: Ip,
   service: ServiceKey,
   address: PlannedVip | undefined,
-  { pods, podVips }: PodProofs,
+  { pods, podVips }: PodVerification,
 ): EgressRefusalCode | undefined {
   // RBAC forbids listing Pods, as after an upgrade without new permissions. Trust the EndpointSlice; the status shows a warning.
   if (pods === 'forbidden') return undefined;

@@ -49,11 +49,11 @@ import {
   u32Host,
   verdict,
 } from '../../../iface/netfilter/nft-expressions.ts';
-import { elementsOfDump, NftTable, type SetElement, TYPE } from '../../../iface/netfilter/nft-table.ts';
+import { elementsOfDump, NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
 import {
   addressOnNic,
+  addressOnNicKeyType,
   addressOnNicOf,
-  byAddressOnNic,
   destination,
   destinationAndNic,
   FAMILIES,
@@ -143,13 +143,13 @@ export function* replaceEgressTable(
   const value = { type: [type], bytes };
   yield* table.replace();
   yield table.set('inside', { id: 1, ...address, flags: NFT_SET_INTERVAL });
-  const onNic = byAddressOnNic(family);
+  const onNic = addressOnNicKeyType(family);
   yield table.set('pods', { id: 2, ...onNic, value, flags: NFT_SET_TIMEOUT });
   yield table.set('addresses', { id: 3, ...onNic });
-  yield table.set('hosts', { id: 4, key: [TYPE.nic, TYPE.mark], keyBytes: 8, value });
-  yield table.set('left-out', { id: 5, key: [type, TYPE.port], keyBytes: bytes + 4 });
-  yield table.set('own', { id: 6, key: [TYPE.mark], keyBytes: 4 });
-  yield table.set('from', { id: 7, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
+  yield table.set('hosts', { id: 4, key: [NFT_TYPE.nic, NFT_TYPE.mark], keyBytes: 8, value });
+  yield table.set('left-out', { id: 5, key: [type, NFT_TYPE.port], keyBytes: bytes + 4 });
+  yield table.set('own', { id: 6, key: [NFT_TYPE.mark], keyBytes: 4 });
+  yield table.set('from', { id: 7, key: [NFT_TYPE.mark], keyBytes: 4, value: 'verdict' });
   for (const block of rules.ownBlocks) yield table.chain(chainOf(block));
   yield* detourChains(table, family, rules.ownBlocks, chainOf);
   yield* elementsOf(family, rules);

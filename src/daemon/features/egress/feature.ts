@@ -3,7 +3,7 @@ import { runTestConnection } from '../common/io/test-connection.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
 import { isForEgress } from './egress-pods.ts';
 import { Egress } from './io/egress.ts';
-import { countEgressFlows, resetMisaddressed, resetVipFlows } from './io/egress-conntrack.ts';
+import { countEgressFlows, resetVipFlows, resetWrongSourceFlows } from './io/egress-conntrack.ts';
 import { EgressDriver } from './io/egress-driver.ts';
 import { egressMetrics } from './metrics.ts';
 import { egressCondition, egressProblems } from './status.ts';
@@ -14,10 +14,10 @@ export function egressFeature(core: FeatureHost, peers: Peers): Feature {
   const egress = new Egress({
     ...core,
     peers,
-    order: (order) => core.dispatch({ kind: 'port-block', ...order }),
+    submitBlockOrder: (order) => core.dispatch({ kind: 'port-block', ...order }),
     driver: new EgressDriver(core.socket('egress')),
     runTestConnection,
-    resetMisaddressed,
+    resetMisaddressed: resetWrongSourceFlows,
     resetVipFlows,
     countEgressFlows,
   });
@@ -28,7 +28,7 @@ export function egressFeature(core: FeatureHost, peers: Peers): Feature {
     meta: () => ({ egress: egressTags(egress.advertised) }),
     isForEgress: (service) => isForEgress(service, core.currentConfig()),
     lacksRules: (ip) => egress.lacksRules(ip),
-    needsMember: (member) => egress.mustRemember(member),
+    needsDeadMember: (member) => egress.mustKeepMember(member),
     problems: () => egressProblems(egress),
     metrics: () => egressMetrics(egress),
     explainService: (service) => {

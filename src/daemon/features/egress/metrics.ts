@@ -1,9 +1,9 @@
 import { type Metric, metric } from '../../status/metrics-text.ts';
-import type { PortUse } from './io/egress-conntrack.ts';
+import type { PortUsage } from './io/egress-conntrack.ts';
 
 type EgressCounts = {
   readonly podCount: number;
-  readonly portUse: Pick<PortUse, 'total' | 'peak'>;
+  readonly portUse: Pick<PortUsage, 'total' | 'peak'>;
   readonly portCount: number;
 };
 

@@ -2,14 +2,14 @@
 
 import { namespaceOf } from '../../../lib/fair-share.ts';
 
-export type Abridged<Item> = { readonly items: readonly Item[]; readonly namespaces: readonly string[] };
+export type CollapsedList<Item> = { readonly items: readonly Item[]; readonly namespaces: readonly string[] };
 
 /** Fits a list into `maxEntries` by collapsing the largest namespaces to one entry each. Undefined if there are too many namespaces. */
-export function abridged<Item>(
+export function collapseByNamespace<Item>(
   items: readonly Item[],
   serviceOf: (item: Item) => string | undefined,
   maxEntries: number,
-): Abridged<Item> | undefined {
+): CollapsedList<Item> | undefined {
   const groups = Map.groupBy(items, (item) => namespaceOf(serviceOf(item) ?? ''));
   if (groups.size > maxEntries) return undefined;
   const namespaces: string[] = [];

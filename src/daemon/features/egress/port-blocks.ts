@@ -18,10 +18,10 @@
 import type { Claims } from '../../../election/ownership/claims.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../election/types.ts';
-import { draw, hashText } from '../../../election/wire/rank.ts';
+import { hashText, rendezvousHash } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import type { PortUse } from './io/egress-conntrack.ts';
+import type { PortUsage } from './io/egress-conntrack.ts';
 
 /** No host claims a released block of source ports for this long, because servers may still send to its old connections. */
 export const QUARANTINE_MS = 120_000;
@@ -38,25 +38,25 @@ export const MAX_OWN_BLOCKS = 8;
 /** This many blocks of source ports stay free for new hosts, because open connections can keep other hosts from releasing theirs. */
 export const SPARE_BLOCKS = 12;
 
-export type BlocksView = {
+export type PortBlockInputs = {
   readonly claims: Pick<Claims, 'get' | 'since'>;
   /** The egress IPs of the whole cluster, in the same order on all hosts. */
   readonly addresses: readonly Ip[];
-  /** The egress IPs grouped by namespace: see `addressGroups()`. */
-  readonly groups?: readonly (readonly Ip[])[];
+  /** The egress IPs grouped by namespace: see `egressIpsByNamespace()`. */
+  readonly ipsByNamespace?: readonly (readonly Ip[])[];
   /** The other live hosts with egress enabled. Each function tells whether that host gossips a given string of `ackTexts()`. */
   readonly hosts: ReadonlyMap<MemberName, (text: string) => boolean>;
   /** Whether the owner of a block of source ports is down: it neither gossips nor answers ARP or NDP probes. */
-  readonly isGone: (owner: MemberName) => boolean;
+  readonly isOwnerDown: (owner: MemberName) => boolean;
   /** Whether this host has pods that need egress source ports. */
-  readonly isWanted: boolean;
+  readonly hasEgressPods: boolean;
   /** The blocks of source ports that this host's pods cannot use, because a Service on their VIP listens on one of those ports. */
   readonly excluded: ReadonlySet<number>;
   /** The connections that use this host's source ports. `countedAt` is undefined until conntrack has been counted once. */
-  readonly use: Pick<PortUse, 'total' | 'blocks'> & { readonly countedAt: Instant | undefined };
+  readonly portUsage: Pick<PortUsage, 'total' | 'blocks'> & { readonly countedAt: Instant | undefined };
 };
 
-export type BlockOrder = { readonly command: 'claim' | 'release'; readonly block: number };
+export type BlockCommand = { readonly command: 'claim' | 'release'; readonly block: number };
 
 type OwnBlock = {
   readonly claim: Claim;
@@ -69,7 +69,7 @@ type OwnBlock = {
 export class PortBlocks {
   readonly #self: MemberName;
   readonly #ownBlocks = new Map<number, OwnBlock>();
-  #wantedAt: Instant | undefined;
+  #lastNeededAt: Instant | undefined;
   /** The hosts among which the source ports are divided: all block owners, except those that have been down for `RECLAIM_AFTER_MS`. */
   #participants: ReadonlySet<MemberName> = new Set();
   #participantsSince: Instant | undefined;
@@ -83,18 +83,18 @@ export class PortBlocks {
   }
 
   /** Returns the blocks of source ports to claim or release now. Call it again whenever the election changes a block's owner. */
-  update(view: BlocksView, now: Instant): readonly BlockOrder[] {
+  update(view: PortBlockInputs, now: Instant): readonly BlockCommand[] {
     this.#syncOwnBlocks(view);
     this.#trackOwners(view, now);
-    const { isWanted, use } = view;
-    if (isWanted || use.total > 0 || this.#ownBlocks.size === 0) this.#wantedAt = now;
-    if (after(this.#wantedAt ?? now, IDLE_RELEASE_MS) <= now)
+    const { hasEgressPods, portUsage } = view;
+    if (hasEgressPods || portUsage.total > 0 || this.#ownBlocks.size === 0) this.#lastNeededAt = now;
+    if (after(this.#lastNeededAt ?? now, IDLE_RELEASE_MS) <= now)
       return ordersTo('release', this.#ownBlocks.keys());
     this.#collectAcks(view);
     const surplus = this.#ownBlocks.size - this.#wantedCount(view);
-    const idle = this.#close(surplus, view, now);
+    const idle = this.#closeSurplus(surplus, view, now);
     if (idle.length > 0) return ordersTo('release', idle);
-    return isWanted && surplus < 0 ? ordersTo('claim', this.#choose(-surplus, view, now)) : [];
+    return hasEgressPods && surplus < 0 ? ordersTo('claim', this.#choose(-surplus, view, now)) : [];
   }
 
   /** All blocks of source ports that this host owns, whether or not it may use them yet. */
@@ -122,7 +122,7 @@ export class PortBlocks {
     return this.#liveOwners.has(owner);
   }
 
-  #syncOwnBlocks({ claims }: BlocksView): void {
+  #syncOwnBlocks({ claims }: PortBlockInputs): void {
     for (const block of PORT_BLOCKS) {
       const claim = claims.get(claimIpOf(block));
       if (claim?.owner !== this.#self) this.#ownBlocks.delete(block);
@@ -135,17 +135,17 @@ export class PortBlocks {
    * How many blocks of source ports this host should own: its equal share. If Service ports make that many of its blocks unusable, it
    * needs one more, until other hosts have acknowledged a block that all its pods can use.
    */
-  #wantedCount({ excluded }: BlocksView): number {
-    const share = shareOf(this.#participants.size);
+  #wantedCount({ excluded }: PortBlockInputs): number {
+    const share = blocksPerHost(this.#participants.size);
     const others = [...this.#ownBlocks].filter(([block]) => !excluded.has(block));
     if (others.some(([, { unackedBy }]) => unackedBy.values().some(({ size }) => size === 0))) return share;
     return Math.min(MAX_OWN_BLOCKS, this.#ownBlocks.size - others.length >= share ? share + 1 : share);
   }
 
   /** Closes `count` blocks to new connections (unusable first, then least used) and reopens the rest. Returns the idle closed ones. */
-  #close(
+  #closeSurplus(
     count: number,
-    { use: { blocks, countedAt }, excluded }: BlocksView,
+    { portUsage: { blocks, countedAt }, excluded }: PortBlockInputs,
     now: Instant,
   ): readonly number[] {
     if (countedAt === undefined) return [];
@@ -164,14 +164,14 @@ export class PortBlocks {
     );
   }
 
-  #collectAcks({ claims, addresses, groups, hosts }: BlocksView): void {
+  #collectAcks({ claims, addresses, ipsByNamespace, hosts }: PortBlockInputs): void {
     const own = [...this.#ownBlocks.values()];
     for (const { unackedBy } of own)
       for (const ip of unackedBy.keys()) if (!addresses.includes(ip)) unackedBy.delete(ip);
     // Check only the egress IPs that some host has yet to acknowledge, because an acknowledgement is never revoked.
     const pending = addresses.filter((ip) => own.some(({ unackedBy }) => unackedBy.get(ip)?.size !== 0));
     if (pending.length === 0) return;
-    const [blocks, textsOf] = [blocksText(claims), addressTexts(addresses, groups)];
+    const [blocks, textsOf] = [blocksText(claims), ackTextsByVip(addresses, ipsByNamespace)];
     const informed = [...hosts].filter(([, hasAcked]) => hasAcked(blocks));
     for (const ip of pending) {
       const acked = new Set(
@@ -182,9 +182,9 @@ export class PortBlocks {
     }
   }
 
-  #trackOwners({ claims, isGone }: BlocksView, now: Instant): void {
+  #trackOwners({ claims, isOwnerDown }: PortBlockInputs, now: Instant): void {
     const owners = new Set(blockOwners(claims).values());
-    const gone = new Set([...owners].filter(isGone));
+    const gone = new Set([...owners].filter(isOwnerDown));
     this.#liveOwners = owners.difference(gone);
     for (const name of this.#goneSince.keys()) if (!gone.has(name)) this.#goneSince.delete(name);
     for (const name of gone) if (!this.#goneSince.has(name)) this.#goneSince.set(name, now);
@@ -200,7 +200,7 @@ export class PortBlocks {
   }
 
   /** Picks port blocks to claim: free ones, then those of dead hosts. Each host has its own order, so that hosts rarely collide. */
-  #choose(count: number, { claims, excluded }: BlocksView, now: Instant): readonly number[] {
+  #choose(count: number, { claims, excluded }: PortBlockInputs, now: Instant): readonly number[] {
     const isFirst = this.#ownBlocks.size === 0;
     const lacksUsable = this.own.every((block) => excluded.has(block));
     const isStable = after(this.#participantsSince ?? now, STABLE_AFTER_MS) <= now;
@@ -222,7 +222,7 @@ export class PortBlocks {
       (left, right) =>
         // Prefer high ports, because Services mostly use low ones.
         Number(right >= EPHEMERAL_START) - Number(left >= EPHEMERAL_START) ||
-        draw(hashText(String(right)), self) - draw(hashText(String(left)), self),
+        rendezvousHash(hashText(String(right)), self) - rendezvousHash(hashText(String(left)), self),
     );
     const blocks = [...order.filter(isFree), ...order.filter(isAbandoned)];
     const usable = blocks.filter((block) => !excluded.has(block));
@@ -230,19 +230,19 @@ export class PortBlocks {
     const preferred = [...usable, ...blocks.filter((block) => excluded.has(block))];
     if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE_BLOCKS / 2))
       return preferred.slice(0, 1);
-    const belowShare = shareOf(this.#participants.size) - this.#ownBlocks.size;
+    const belowShare = blocksPerHost(this.#participants.size) - this.#ownBlocks.size;
     const lacking = Math.min(count, belowShare, blocks.length - SPARE_BLOCKS);
     return isStable ? preferred.slice(0, Math.max(0, lacking)) : [];
   }
 }
 
 /** The number of blocks of source ports that each host gets when `hosts` hosts divide them. */
-export function shareOf(hosts: number): number {
+export function blocksPerHost(hosts: number): number {
   const equalShare = Math.floor((PORT_BLOCKS.length - SPARE_BLOCKS) / Math.max(1, hosts));
   return Math.min(MAX_OWN_BLOCKS, Math.max(1, equalShare));
 }
 
-function ordersTo(command: BlockOrder['command'], blocks: Iterable<number>): readonly BlockOrder[] {
+function ordersTo(command: BlockCommand['command'], blocks: Iterable<number>): readonly BlockCommand[] {
   return Array.from(blocks, (block) => ({ command, block }));
 }
 
@@ -265,7 +265,7 @@ const MAX_SINGLE_ACKS = 4;
  * Hosts also acknowledge the egress IPs of this many namespaces as separate lists, because they never agree on the full list while
  * one namespace keeps changing its Services. The namespaces with the newest Services depend on the full list.
  */
-const MAX_GROUPS = 8;
+const MAX_ACKED_NAMESPACES = 8;
 
 /**
  * The strings whose hashes a host gossips to acknowledge that its rules forward egress replies: one lists the owner of each port
@@ -274,18 +274,20 @@ const MAX_GROUPS = 8;
 export function ackTexts(
   claims: Pick<Claims, 'get'>,
   addresses: readonly Ip[],
-  groups: BlocksView['groups'] = [],
+  ipsByNamespace: PortBlockInputs['ipsByNamespace'] = [],
 ): readonly string[] {
-  const lists = new Set([addresses, ...groups.slice(0, MAX_GROUPS)].map((ips) => ips.join()));
+  const lists = new Set(
+    [addresses, ...ipsByNamespace.slice(0, MAX_ACKED_NAMESPACES)].map((ips) => ips.join()),
+  );
   return [blocksText(claims), ...(addresses.length > MAX_SINGLE_ACKS ? lists : addresses)];
 }
 
 /** Returns a function that lists the acknowledgement strings that include an egress IP. A host needs to gossip only one of them. */
-export function addressTexts(
+export function ackTextsByVip(
   addresses: readonly Ip[],
-  groups: BlocksView['groups'] = [],
+  ipsByNamespace: PortBlockInputs['ipsByNamespace'] = [],
 ): (ip: Ip) => readonly string[] {
-  const lists = [...groups.slice(0, MAX_GROUPS), addresses].map((ips) => ({
+  const lists = [...ipsByNamespace.slice(0, MAX_ACKED_NAMESPACES), addresses].map((ips) => ({
     ips: new Set(ips),
     text: ips.join(),
   }));

@@ -8,10 +8,10 @@ import type { Ip } from '../../../lib/ip.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import type { Problem, ServiceEgress } from '../../types.ts';
 import { hasHostAddress, requestedEgress } from './egress-pods.ts';
-import type { AddressUse } from './io/egress-conntrack.ts';
+import type { VipPortUsage } from './io/egress-conntrack.ts';
 import { type EgressRefusal, egressReason } from './messages.ts';
-import { addressTexts, type BlocksView } from './port-blocks.ts';
-import { egressTag } from './tags.ts';
+import { ackTextsByVip, type PortBlockInputs } from './port-blocks.ts';
+import { decodeEgressTags } from './tags.ts';
 
 export type EgressStatusInputs = {
   readonly compat: Compat;
@@ -19,16 +19,16 @@ export type EgressStatusInputs = {
   /** The live members, including this host. */
   readonly members: Iterable<{ readonly name: string; readonly meta: Pick<MemberMeta, 'node' | 'unready'> }>;
   /** This host's egress state. `isEnabled`: it has `[egress] enabled = true`. */
-  readonly here: {
+  readonly thisHost: {
     readonly node: string;
     readonly isEnabled: boolean;
     readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
     /** The strings with which this host acknowledges the port owners and egress IPs in its rules (`ackTexts()`). */
-    readonly known: readonly string[];
+    readonly ackedTexts: readonly string[];
   };
   /** The egress IPs of the whole cluster. */
   readonly addresses: readonly Ip[];
-  readonly groups?: BlocksView['groups'];
+  readonly ipsByNamespace?: PortBlockInputs['ipsByNamespace'];
   /** Whether Services of a namespace may use egress. Default: all may. */
   readonly isAllowed?: (namespace: string) => boolean;
   readonly ownAddresses: HostView['ownAddresses'];
@@ -36,11 +36,11 @@ export type EgressStatusInputs = {
 
 /** Returns a function that lists the egress state of each node with pods of a Service. Undefined for a Service without egress. */
 export function egressOf(inputs: EgressStatusInputs): (service: Service) => ServiceEgress | undefined {
-  const { compat, slices, members, here, addresses } = inputs;
+  const { compat, slices, members, thisHost, addresses } = inputs;
   // Pods per Service and node. Computed lazily: most clusters have no egress Service, but may have thousands of others.
   let counts: ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> | undefined;
   const hosts = new Map(Iterator.from(members).map((member) => [member.meta.node, member]));
-  const textsOf = addressTexts(addresses, inputs.groups);
+  const textsOf = ackTextsByVip(addresses, inputs.ipsByNamespace);
   /** Whether a host has acknowledged the Service's VIPs. Only then does the absence of a refusal mean that its pods use them. */
   const hasDecided = ({ ingress }: Service, hasAcked: (text: string) => boolean): boolean => {
     const serviceVips = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
@@ -49,15 +49,15 @@ export function egressOf(inputs: EgressStatusInputs): (service: Service) => Serv
   const reasonOn = (node: string, service: Service): NodeReason => {
     const { key, namespace, hasSelector } = service;
     if (inputs.isAllowed?.(namespace) === false) return { reason: egressReason({ why: 'not-allowed' }) };
-    if (node === here.node) {
-      if (!here.isEnabled) return { reason: NOT_ENABLED };
-      const refusal = here.refused.get(key);
+    if (node === thisHost.node) {
+      if (!thisHost.isEnabled) return { reason: NOT_ENABLED };
+      const refusal = thisHost.refused.get(key);
       if (refusal !== undefined) return { reason: egressReason(refusal) };
-      return hasDecided(service, (text) => here.known.includes(text)) ? {} : UNDECIDED;
+      return hasDecided(service, (text) => thisHost.ackedTexts.includes(text)) ? {} : UNDECIDED;
     }
     const host = hosts.get(node);
     if (host === undefined) return { reason: 'lbd is not running there' };
-    const tag = egressTag(host.meta);
+    const tag = decodeEgressTags(host.meta);
     if (tag === undefined) return { reason: `${NOT_ENABLED}, or its lbd is an older version` };
     if (hasSelector !== true) return { reason: egressReason({ why: 'no-selector' }) };
     const isRefused = tag.refuses(key);
@@ -123,15 +123,15 @@ export function egressCondition(service: Service, egress: ServiceEgress | undefi
 export function egressProblems(egress: {
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
   readonly portShortages: readonly PortShortage[];
-  readonly isUnverified: boolean;
+  readonly cannotVerifyPods: boolean;
 }): readonly Problem[] {
-  const { refused, portShortages, isUnverified } = egress;
+  const { refused, portShortages, cannotVerifyPods } = egress;
   const problems = problemList([...refused], ([service, refusal]) => {
     const text = `do not use the egress IP: ${egressReason(refusal)}`;
     return problem('egress', `pods of ${service} on this host ${text}`, { service });
   });
   return [
-    ...(isUnverified
+    ...(cannotVerifyPods
       ? [problem('egress-unverified', 'lbd has no permission to list Pods, so egress trusts EndpointSlices')]
       : []),
     ...problems,
@@ -143,7 +143,7 @@ export function egressProblems(egress: {
 
 /** A Service whose pods have almost used up this host's source ports to one server. */
 export type PortShortage = { readonly service: ServiceKey; readonly portLimit: number } & Pick<
-  AddressUse,
+  VipPortUsage,
   'peak' | 'server'
 >;
 

@@ -4,7 +4,7 @@ import type { MemberMeta } from '../../../election/types.ts';
 import { type EgressTags, hasTag } from '../../../election/wire/member-tags.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
-import { abridged } from './namespaces.ts';
+import { collapseByNamespace } from './namespaces.ts';
 
 /** What a host gossips about its egress state. */
 export type EgressState = {
@@ -44,12 +44,12 @@ export function egressTags(egress: EgressState | undefined): EgressTags | undefi
 
 function byNamespace(refused: readonly string[]): readonly number[] | undefined {
   const marks = [SOME_REFUSED, BY_NAMESPACE];
-  const short = abridged(refused, (service) => service, MAX_REFUSED - marks.length);
+  const short = collapseByNamespace(refused, (service) => service, MAX_REFUSED - marks.length);
   return short && [...marks, ...short.items.map(refusedTag), ...short.namespaces.map(namespaceTag)];
 }
 
 /** Decodes the egress state from a member's gossip metadata. Undefined if the member has egress disabled. */
-export function egressTag(meta: Pick<MemberMeta, 'unready'>):
+export function decodeEgressTags(meta: Pick<MemberMeta, 'unready'>):
   | {
       /** Whether the member gossips this string of `ackTexts()`, and so forwards replies for the ports or egress IPs that it lists. */
       readonly hasAcked: (text: string) => boolean;

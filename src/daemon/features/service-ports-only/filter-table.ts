@@ -25,7 +25,7 @@ import {
 } from '../../../iface/netfilter/netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
 import { counter, lookup, meta, payload, verdict } from '../../../iface/netfilter/nft-expressions.ts';
-import { NftTable, type SetElement, TYPE } from '../../../iface/netfilter/nft-table.ts';
+import { NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
 import {
   byLoopback,
   destination,
@@ -82,7 +82,7 @@ export function replaceFilterTable(family: Family, hasKubeProxy: boolean): reado
     ...table.replace(),
     table.set(VIP_SET, { id: 1, key: [type], keyBytes: bytes }),
     table.set(MANY_PORTS_SET, { id: 2, key: [type], keyBytes: bytes }),
-    table.set(PORT_SET, { id: 3, key: [type, TYPE.protocol, TYPE.port], keyBytes: bytes + 8 }),
+    table.set(PORT_SET, { id: 3, key: [type, NFT_TYPE.protocol, NFT_TYPE.port], keyBytes: bytes + 8 }),
     table.chain(FILTER_CHAIN),
     table.chain('prerouting', BEFORE_DNAT),
     table.chain('input', AFTER_IPVS),

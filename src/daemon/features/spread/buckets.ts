@@ -6,7 +6,7 @@
  */
 
 import type { MemberName } from '../../../election/types.ts';
-import { draw, hashText, ranksBefore } from '../../../election/wire/rank.ts';
+import { hashText, ranksBefore, rendezvousHash } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { BUCKETS } from './nft/spread-table.ts';
 import type { SearchRole } from './tags.ts';
@@ -18,7 +18,7 @@ export type BucketHost = {
   readonly ip: Ip | undefined;
 };
 
-export type SearchedHost = BucketHost & { readonly search: SearchRole };
+export type SearchedHost = BucketHost & { readonly searchRole: SearchRole };
 
 export type SearchHops = {
   readonly first: readonly (Ip | undefined)[];
@@ -30,9 +30,9 @@ type Hashed<Host extends BucketHost> = Host & { readonly hash: number };
 const BUCKET_HASHES = Array.from({ length: BUCKETS }, (_, bucket) => hashText(`bucket ${bucket}`));
 
 /** For each hash bucket, the IP of the host that gets its new connections. Undefined means this host. */
-export function sharesOf(hosts: readonly BucketHost[]): readonly (Ip | undefined)[] {
+export function hostByBucketOf(hosts: readonly BucketHost[]): readonly (Ip | undefined)[] {
   const hashed = withHashes(hosts);
-  return BUCKET_HASHES.map((bucket) => firstOf(hashed, bucket)?.ip);
+  return BUCKET_HASHES.map((bucket) => topRankedHost(hashed, bucket)?.ip);
 }
 
 /**
@@ -44,12 +44,17 @@ export function searchHopsOf(hosts: readonly SearchedHost[]): SearchHops {
   const hashed = withHashes(hosts);
   const self = hashed.find(({ ip }) => ip === undefined);
   const others = hashed.filter((host) => host !== self);
-  const withRole = (...roles: readonly SearchRole[]) => others.filter(({ search }) => roles.includes(search));
+  const withRole = (...roles: readonly SearchRole[]) =>
+    others.filter(({ searchRole }) => roles.includes(searchRole));
   const forwarders = withRole('passes-on', 'leaving');
   const ended = withRole('ended', 'leaving');
   const last = ended.length > 0 ? ended : withRole('never');
   const nextHop = (bucket: number, previous?: Hashed<SearchedHost>) =>
-    (firstOf(forwarders, bucket, previous) ?? firstOf(last, bucket) ?? firstOf(forwarders, bucket))?.ip;
+    (
+      topRankedHost(forwarders, bucket, previous) ??
+      topRankedHost(last, bucket) ??
+      topRankedHost(forwarders, bucket)
+    )?.ip;
   return {
     first: BUCKET_HASHES.map((bucket) => nextHop(bucket)),
     next: BUCKET_HASHES.map((bucket) => nextHop(bucket, self)),
@@ -61,15 +66,15 @@ function withHashes<Host extends BucketHost>(hosts: readonly Host[]): readonly H
 }
 
 /** The bucket's top-ranked host, or the next after `previous`. Allocates nothing, because 1,000 hosts mean a million hashes. */
-function firstOf<Host extends BucketHost>(
+function topRankedHost<Host extends BucketHost>(
   hosts: readonly Hashed<Host>[],
   bucket: number,
   previous?: Hashed<Host>,
 ): Hashed<Host> | undefined {
-  const previousDraw = previous === undefined ? 0 : draw(bucket, previous.hash);
+  const previousDraw = previous === undefined ? 0 : rendezvousHash(bucket, previous.hash);
   let [first, firstDraw]: [Hashed<Host> | undefined, number] = [undefined, 0];
   for (const host of hosts) {
-    const drawn = draw(bucket, host.hash);
+    const drawn = rendezvousHash(bucket, host.hash);
     if (previous !== undefined && !ranksBefore(previous, previousDraw, host, drawn)) continue;
     if (first !== undefined && !ranksBefore(host, drawn, first, firstDraw)) continue;
     first = host;

@@ -18,7 +18,10 @@ type ExplainQuery = {
 
 /** For `lbctl explain`: each host's share of a VIP, and which host serves the client. */
 export function explainSpread(
-  spreading: Pick<Spreading, 'spreadAddresses' | 'refused' | 'problems' | 'nodesWithoutLbd' | 'measured'>,
+  spreading: Pick<
+    Spreading,
+    'spreadAddresses' | 'refused' | 'problems' | 'nodesWithoutLbd' | 'measuredConnectionsOf'
+  >,
   { ip, owner, client, election, seed }: ExplainQuery,
 ): AddressDetails {
   const address = spreading.spreadAddresses.get(ip);
@@ -36,7 +39,7 @@ export function explainSpread(
     refusal: spreading.problems()[0],
     nodes: spreading.nodesWithoutLbd,
     labels: state.eligibility.rules.labels,
-    measured: spreading.measured(ip),
+    measured: spreading.measuredConnectionsOf(ip),
   };
   return { sharing: spreadStatus(inputs), ...(client && { client: clientStatuses(inputs, client, seed) }) };
 }

@@ -49,11 +49,11 @@ export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
     owners: (owners) => {
       const { spreadAddresses } = spreading;
       return withMeasuredShares(withSpreadHosts(owners, spreadAddresses), spreadAddresses, (ip) =>
-        spreading.measured(ip),
+        spreading.measuredConnectionsOf(ip),
       );
     },
     problems: (ownerOf) => [
-      ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.unanswered),
+      ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.hostsWithoutTestTarget),
       ...refusalTexts(spreading.refused, currentConfig()).map((text) => problem('config-warning', text)),
     ],
     metrics: () => spreadMetrics(spreading.traffic),

@@ -3,7 +3,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
 import { MAX_VISITED_HOSTS } from './spread-plan.ts';
-import type { Neighbour } from './subnet-hosts.ts';
+import type { SubnetMember } from './subnet-hosts.ts';
 
 /** Maximum number of subnets and VIPs whose former serving hosts are remembered. Beyond it, only current hosts are searched. */
 const MAX_SCOPES = 65_536;
@@ -12,17 +12,17 @@ const MAX_SCOPES = 65_536;
 export class FormerSpreadHosts {
   readonly #expiryByScope = new Map<string, Map<MemberName, Instant>>();
   /** For each active-active VIP, the last host that served all its connections alone. */
-  readonly #loneHosts = new Map<Ip, MemberName>();
+  readonly #lastSoleHosts = new Map<Ip, MemberName>();
   /** For each active-active VIP, the best rank that its current owner has had among the preferred node selectors. */
   readonly #ownerRanks = new Map<Ip, { readonly owner: MemberName; readonly rank: number }>();
 
   /** The hosts that may have a connection that this host does not know. `scope` is the subnet, or a VIP that has its own hosts. */
   hostsToSearch(
     scope: string,
-    hosts: readonly Neighbour[],
+    hosts: readonly SubnetMember[],
     spreadHosts: ReadonlySet<MemberName>,
     now: Instant,
-  ): readonly Neighbour[] {
+  ): readonly SubnetMember[] {
     const expiries = this.#expiryByScope.get(scope) ?? new Map<MemberName, Instant>();
     for (const [name, until] of expiries) if (until <= now) expiries.delete(name);
     for (const name of spreadHosts) expiries.set(name, after(now, OWNER_EXPIRY_MS));
@@ -34,8 +34,8 @@ export class FormerSpreadHosts {
   }
 
   /** Gives a VIP its own history of serving hosts, and returns its key. It starts as the subnet's, whose hosts may have connections. */
-  ownScope(ip: Ip, subnet: string): string {
-    const wasInSubnet = this.#loneHosts.has(ip) && !this.#expiryByScope.has(ip);
+  separateHistoryOf(ip: Ip, subnet: string): string {
+    const wasInSubnet = this.#lastSoleHosts.has(ip) && !this.#expiryByScope.has(ip);
     if (wasInSubnet && this.#expiryByScope.size < MAX_SCOPES)
       this.#expiryByScope.set(ip, new Map(this.#expiryByScope.get(subnet)));
     return ip;
@@ -53,16 +53,16 @@ export class FormerSpreadHosts {
   }
 
   /** Records and returns the host that last served the VIP alone. If lbd never saw one, it assumes the first owner that it saw. */
-  loneHost(ip: Ip, owner: MemberName, spreadHosts: ReadonlySet<MemberName>): MemberName {
+  lastSoleHost(ip: Ip, owner: MemberName, spreadHosts: ReadonlySet<MemberName>): MemberName {
     const [only = owner] = spreadHosts;
-    const host = spreadHosts.size <= 1 ? only : (this.#loneHosts.get(ip) ?? owner);
-    this.#loneHosts.set(ip, host);
+    const host = spreadHosts.size <= 1 ? only : (this.#lastSoleHosts.get(ip) ?? owner);
+    this.#lastSoleHosts.set(ip, host);
     return host;
   }
 
   forget(ip: Ip): void {
     this.#expiryByScope.delete(ip);
-    this.#loneHosts.delete(ip);
+    this.#lastSoleHosts.delete(ip);
     this.#ownerRanks.delete(ip);
   }
 }

@@ -19,7 +19,7 @@ import type { Mac } from '../../../lib/mac.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 
 /** A node that answers ARP again is treated as up after this long even if kube-proxy's port stays closed, which may be permanent. */
-const MAX_RETURNED_MS = 120_000;
+const MAX_PROXY_WAIT_MS = 120_000;
 /** A node is down once ARP probes have failed for this long, or at once if a TCP connection to it has also timed out. */
 const SILENT_AFTER_MS = 300;
 /** The gap between any two ARP probes, shared by all nodes. Nodes whose TCP port does not respond are probed faster. */
@@ -32,9 +32,9 @@ type NodeHealth = {
   returnedAt: Instant;
   mac?: Mac | undefined;
   /** Whether the last TCP connection to kube-proxy's health port was accepted or refused, rather than dropped. */
-  hasPort: boolean;
+  portResponds: boolean;
   /** Whether kube-proxy's health port has ever responded on this node, so that a timeout means a failure and not a firewall. */
-  hadPort: boolean;
+  portEverResponded: boolean;
   /** Whether the node's kube-proxy has ever accepted a connection. */
   hasProxy: boolean;
 };
@@ -48,7 +48,13 @@ export class PlainNodeStates {
     for (const ip of this.#nodes.keys()) if (!ips.has(ip)) this.#nodes.delete(ip);
     const state = this.#hasProxy ? 'silent' : 'new';
     for (const ip of ips.difference(this.#nodes))
-      this.#nodes.set(ip, { state, returnedAt: now, hasPort: false, hadPort: false, hasProxy: false });
+      this.#nodes.set(ip, {
+        state,
+        returnedAt: now,
+        portResponds: false,
+        portEverResponded: false,
+        hasProxy: false,
+      });
   }
 
   /** The node's MAC, or undefined unless it is up. */
@@ -64,7 +70,7 @@ export class PlainNodeStates {
   }
 
   /** Whether the first probes have shown, for every node, if it is up or down. */
-  get isSettled(): boolean {
+  get isProbingComplete(): boolean {
     return !this.#nodes.values().some(({ state }) => state === 'new');
   }
 
@@ -77,11 +83,11 @@ export class PlainNodeStates {
     const count = this.#nodes.size;
     const witnesses = this.ipsToPoll.map((ip) => ({ ip, mac: this.#nodes.get(ip)?.mac }));
     const regularMs = Math.max(MAC_REFRESH_MS, count * PROBE_EVERY_MS.withPort);
-    return [...this.#nodes].map(([ip, { state, hasPort, hadPort }]) => ({
+    return [...this.#nodes].map(([ip, { state, portResponds, portEverResponded }]) => ({
       ip,
       witnesses,
-      everyMs: hasPort ? regularMs : count * PROBE_EVERY_MS.withoutPort,
-      isUrgent: state === 'up' && hadPort && !hasPort,
+      everyMs: portResponds ? regularMs : count * PROBE_EVERY_MS.withoutPort,
+      isUrgent: state === 'up' && portEverResponded && !portResponds,
     }));
   }
 
@@ -93,14 +99,16 @@ export class PlainNodeStates {
       const [mac, isUp] = [this.macOf(ip), this.isUp(ip)];
       const path = stateOf(ip);
       const isSilent =
-        path.answer === 'no' && !node.hasPort && (node.hadPort || path.silentMs >= SILENT_AFTER_MS);
+        path.answer === 'no' &&
+        !node.portResponds &&
+        (node.portEverResponded || path.silentMs >= SILENT_AFTER_MS);
       if (isSilent || (node.state === 'new' && path.unansweredMs >= SILENT_AFTER_MS)) {
         node.state = 'silent';
-        node.hasPort = false;
+        node.portResponds = false;
       } else if (path.answer === 'yes') {
         node.mac = path.mac;
         if (node.state === 'silent' && hasProxy) Object.assign(node, { state: 'returned', returnedAt: now });
-        else if (node.state !== 'returned' || now >= after(node.returnedAt, MAX_RETURNED_MS))
+        else if (node.state !== 'returned' || now >= after(node.returnedAt, MAX_PROXY_WAIT_MS))
           node.state = 'up';
       }
       isChanged ||= mac !== this.macOf(ip) || isUp !== this.isUp(ip);
@@ -112,8 +120,8 @@ export class PlainNodeStates {
   recordConnect(ip: Ip, result: 'accepted' | 'refused' | undefined): boolean {
     const node = this.#nodes.get(ip);
     if (node === undefined || node.state === 'silent') return false;
-    node.hasPort = result !== undefined;
-    node.hadPort ||= node.hasPort;
+    node.portResponds = result !== undefined;
+    node.portEverResponded ||= node.portResponds;
     node.hasProxy ||= result === 'accepted';
     if (node.state !== 'returned' || result !== 'accepted') return false;
     node.state = 'up';

@@ -8,12 +8,12 @@ import { itemsOverKeyLimit } from '../../../lib/fair-share.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
 import { assignTestPorts } from '../common/connectivity-test-ports.ts';
-import { type BucketHost, type SearchedHost, searchHopsOf, sharesOf } from './buckets.ts';
+import { type BucketHost, hostByBucketOf, type SearchedHost, searchHopsOf } from './buckets.ts';
 import type { TestVip } from './connectivity-test-vips.ts';
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
-import type { HostShares, SpreadPortEntry, SpreadRules, TestPort } from './nft/spread-table.ts';
+import type { BucketAssignment, SpreadPortEntry, SpreadRules, TestPort } from './nft/spread-table.ts';
 import type { SpreadPort } from './spread-ports.ts';
-import { isEbpfProxy, type SpreadTag } from './tags.ts';
+import { isEbpfProxy, type SpreadAbility } from './tags.ts';
 
 /** A host with a NIC in a VIP's subnet. */
 export type SubnetHost = SearchedHost & { readonly mac: Mac };
@@ -32,7 +32,7 @@ export type PlainNode = BucketHost & {
  * Why a host gets none of a VIP's traffic. `other-settings`: it has a different `[local] spread` or an older lbd, so the owner serves
  * alone. `untried` and `blocked`: its connectivity test is pending or failed. `cilium` and `calico`: eBPF bypasses lbd's rules.
  */
-export type SpreadBlocker = Exclude<SpreadTag, 'able'>;
+export type SpreadBlocker = Exclude<SpreadAbility, 'able'>;
 
 /** A VIP of this host that other hosts use for their connectivity tests. */
 type OwnTestVip = Pick<SpreadAddress, 'nic' | 'hosts'> & Pick<TestVip, 'ip' | 'servicePorts'>;
@@ -47,15 +47,15 @@ export type SpreadAddress = {
   readonly placement: VipPlacement;
   /** The unhealthy Nodes from the state file, each with the reason. Used after a restart, until the API server has listed them. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
-  /** Whether only one host serves the VIP, because its owner's VIPs have too many distinct sets of hosts (`limitSets()`). */
-  readonly isLimited?: boolean;
+  /** Whether only one host serves the VIP, because its owner's VIPs have too many distinct sets of hosts (`limitHostSets()`). */
+  readonly isLimitedToOneHost?: boolean;
   /** The VIP has `externalTrafficPolicy: Local`, and this host has never seen its endpoints. As the owner, it then serves it alone. */
   readonly lacksEndpoints?: boolean;
   /** This host's NIC in the VIP's subnet. */
   readonly nic: { readonly ifIndex: IfIndex; readonly name: string };
   readonly subnet: SegmentKey;
   /** Whether this host programs rules to distribute the VIP's traffic: it is or just was the owner, or it has no kube-proxy. */
-  readonly isHere: boolean;
+  readonly isDistributedHere: boolean;
   /** The hosts that may serve the VIP in principle, before those in `blockers` are removed. */
   readonly eligible: ReadonlySet<MemberName>;
   /** The hosts that get new connections. If empty, the owner serves them all. */
@@ -67,9 +67,9 @@ export type SpreadAddress = {
   /** All hosts in the subnet, including this one. */
   readonly hosts: readonly SubnetHost[];
   /** The hosts that may have connections to the VIP. A packet without a conntrack entry is forwarded to them in turn. */
-  readonly searched: readonly SubnetHost[];
+  readonly searchedHosts: readonly SubnetHost[];
   /** The host that last served the VIP alone. It may still have connections from any client, whatever their hash. */
-  readonly loneHost: MemberName;
+  readonly lastSoleHost: MemberName;
   /** The nodes without lbd that serve the VIP while they are up. Empty if the owner is a node. */
   readonly nodes: readonly PlainNode[];
 };
@@ -119,7 +119,7 @@ export function mostPreferred(
 }
 
 /** Whether endpoints or node selectors restrict which hosts serve the VIP, so that they may differ from other VIPs' in its subnet. */
-export function hasOwnHosts({ nodes, choice }: SpreadAddress['placement']): boolean {
+export function hasRestrictedHosts({ nodes, choice }: SpreadAddress['placement']): boolean {
   return (nodes ?? choice) !== undefined;
 }
 
@@ -145,17 +145,24 @@ const MAX_HOST_SETS = 64;
  * Caps the distinct sets of serving hosts per owner. The owner serves each further VIP alone, or through one node if it is not a node
  * itself. Namespaces share the limit fairly. Within a namespace the lowest VIPs keep their hosts, so all hosts agree.
  */
-export function limitSets(all: readonly SpreadAddress[], limit = MAX_HOST_SETS): readonly SpreadAddress[] {
-  const ownSets = all.filter(({ placement, spreadHosts }) => hasOwnHosts(placement) && spreadHosts.size > 1);
+export function limitHostSets(
+  all: readonly SpreadAddress[],
+  limit = MAX_HOST_SETS,
+): readonly SpreadAddress[] {
+  const ownSets = all.filter(
+    ({ placement, spreadHosts }) => hasRestrictedHosts(placement) && spreadHosts.size > 1,
+  );
   const byOwner = Map.groupBy(ownSets, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
-  const limited = new Set(byOwner.flatMap((own) => beyondSets(own, limit, ({ spreadHosts }) => spreadHosts)));
+  const limited = new Set(
+    byOwner.flatMap((own) => vipsOverSetLimit(own, limit, ({ spreadHosts }) => spreadHosts)),
+  );
   if (limited.size === 0) return all;
   return all.map((address) => {
     if (!limited.has(address)) return address;
     const { ip, owner, spreadHosts, blockers } = address;
     const remaining =
       blockers.get(owner) === 'no-node' ? pickOneHost(spreadHosts, ip) : new Set<MemberName>();
-    return { ...address, spreadHosts: remaining, isLimited: true };
+    return { ...address, spreadHosts: remaining, isLimitedToOneHost: true };
   });
 }
 
@@ -164,23 +171,25 @@ export function limitSets(all: readonly SpreadAddress[], limit = MAX_HOST_SETS):
  * `MAX_HOST_SETS`, the rules that it prepares for another owner's VIP use one host, from a failover until they are next updated.
  */
 export function limitRules(all: readonly SpreadAddress[], self: MemberName): readonly SpreadAddress[] {
-  const narrowed = all.filter(({ searched, hosts }) => searched.length < hosts.length);
-  const searchAll = beyondSets(narrowed, MAX_ORDERS, ({ searched }) => searched.map(({ name }) => name));
+  const narrowed = all.filter(({ searchedHosts, hosts }) => searchedHosts.length < hosts.length);
+  const searchAll = vipsOverSetLimit(narrowed, MAX_ORDERS, ({ searchedHosts }) =>
+    searchedHosts.map(({ name }) => name),
+  );
   const prepared = all.filter((address) => {
-    const { isHere, placement, owner, spreadHosts } = address;
+    const { isDistributedHere, placement, owner, spreadHosts } = address;
     const isCounted = owner === self && spreadHosts.size > 0;
-    return isHere && hasOwnHosts(placement) && !isCounted && targetsOf(address).size > 1;
+    return isDistributedHere && hasRestrictedHosts(placement) && !isCounted && targetsOf(address).size > 1;
   });
-  const toOneHost = beyondSets(prepared, MAX_HOST_SETS, targetsOf);
+  const toOneHost = vipsOverSetLimit(prepared, MAX_HOST_SETS, targetsOf);
   if (searchAll.size + toOneHost.size === 0) return all;
   return all.map((address) => ({
     ...address,
-    ...(searchAll.has(address) && { searched: address.hosts }),
+    ...(searchAll.has(address) && { searchedHosts: address.hosts }),
     ...(toOneHost.has(address) && { spreadHosts: pickOneHost(targetsOf(address), address.ip) }),
   }));
 }
 
-function beyondSets(
+function vipsOverSetLimit(
   addresses: readonly SpreadAddress[],
   limit: number,
   hostsOf: (address: SpreadAddress) => Iterable<MemberName>,
@@ -209,7 +218,7 @@ const SEARCH_SEED = 0;
 /** Builds one `SpreadPlan`. Call `add()` for each VIP that `limitRules()` returns, then `finish()`. */
 export class SpreadPlanner {
   /** The distinct mappings from hash buckets to hosts. Deduplicated, because most VIPs have the same hosts. */
-  readonly shares: Interned<HostShares>;
+  readonly shares: Interned<BucketAssignment>;
   readonly orders: Interned<Omit<SearchOrder, 'seed'> & { readonly hasManyHosts: boolean }>;
   readonly #ports: SpreadPortEntry[] = [];
   readonly #searched: SearchedAddress[] = [];
@@ -223,22 +232,22 @@ export class SpreadPlanner {
   }
 
   add(address: SpreadAddress): void {
-    const { ip, nic, hosts, searched } = address;
+    const { ip, nic, hosts, searchedHosts } = address;
     const family = familyOf(ip);
     const keyOf = (hostSet: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(hostSet)}`;
     const by = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
     // Search only if another host has active-active rules. Until then, the table `lbd` forwards old connections to the previous owner.
-    if (searched.some((host) => host.ip !== undefined && host.search !== 'never')) {
+    if (searchedHosts.some((host) => host.ip !== undefined && host.searchRole !== 'never')) {
       const hasManyHosts = hosts.length > MAX_VISITED_HOSTS;
-      const order = this.orders.indexOf(keyOf(searched), () => ({
+      const order = this.orders.indexOf(keyOf(searchedHosts), () => ({
         family,
         hasManyHosts,
-        ...searchHopsOf(searched),
+        ...searchHopsOf(searchedHosts),
       }));
-      this.#searched.push({ ip, ifIndex: nic.ifIndex, by, order, loneHost: loneHostOf(address) });
+      this.#searched.push({ ip, ifIndex: nic.ifIndex, by, order, loneHost: lastSoleHostOf(address) });
     }
     for (const { ip: other, mac } of hosts) if (other !== undefined) this.#macs.add(mac);
-    if (!address.isHere) return;
+    if (!address.isDistributedHere) return;
     for (const { mac } of address.nodes) if (mac !== undefined) this.#macs.add(mac);
     this.#nics.set(nic.ifIndex, nic.name);
     const spreadHosts = bucketHostsOf({ ...address, spreadHosts: targetsOf(address) });
@@ -246,7 +255,7 @@ export class SpreadPlanner {
     const shares = this.shares.indexOf(keyOf(spreadHosts), () => ({
       family,
       ifIndex: nic.ifIndex,
-      buckets: sharesOf(spreadHosts),
+      buckets: hostByBucketOf(spreadHosts),
     }));
     for (const { protocol, port, by } of address.ports) this.#ports.push({ ip, protocol, port, by, shares });
   }
@@ -279,9 +288,9 @@ export class SpreadPlanner {
  * serves the VIP alone: it may take the VIP over before its rules are next updated, and would refuse all connections.
  */
 function targetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
-  const { spreadHosts, eligible, blockers, hosts, isLimited } = address;
+  const { spreadHosts, eligible, blockers, hosts, isLimitedToOneHost } = address;
   const self = hosts.find(({ ip }) => ip === undefined)?.name;
-  if (spreadHosts.size > 0 || isLimited === true || self === undefined) return spreadHosts;
+  if (spreadHosts.size > 0 || isLimitedToOneHost === true || self === undefined) return spreadHosts;
   return spreadHostsOf(eligible, blockers, self, false);
 }
 
@@ -289,9 +298,9 @@ function targetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
  * The host that last served the VIP alone, to be tried first: a packet's TTL might not reach it later, and other hosts may lack
  * rules. Undefined unless it forwards the packets that it does not know. The VIP's owner does so even before its gossip says it.
  */
-function loneHostOf({ hosts, loneHost, owner }: SpreadAddress): Ip | undefined {
-  const host = hosts.length > 2 ? hosts.find(({ name }) => name === loneHost) : undefined;
-  return host?.search === 'passes-on' || (host?.search === 'never' && loneHost === owner)
+function lastSoleHostOf({ hosts, lastSoleHost, owner }: SpreadAddress): Ip | undefined {
+  const host = hosts.length > 2 ? hosts.find(({ name }) => name === lastSoleHost) : undefined;
+  return host?.searchRole === 'passes-on' || (host?.searchRole === 'never' && lastSoleHost === owner)
     ? host.ip
     : undefined;
 }
@@ -344,8 +353,8 @@ function namesOf(hosts: readonly NamedHost[]): string {
 function textOf(host: NamedHost): string {
   const cached = keyTexts.get(host);
   if (cached !== undefined) return cached;
-  const { name, weight, ip, search } = host;
-  const text = `${name}=${weight}@${ip} ${search}`;
+  const { name, weight, ip, searchRole } = host;
+  const text = `${name}=${weight}@${ip} ${searchRole}`;
   keyTexts.set(host, text);
   return text;
 }

@@ -9,7 +9,7 @@ import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { isTestPort } from '../common/connectivity-test-ports.ts';
 import type { TestVip } from './connectivity-test-vips.ts';
 import { MAX_PORTS, MAX_SERVICE_PORTS, type SpreadRefusal } from './messages.ts';
-import type { SpreadTerms } from './tags.ts';
+import type { SpreadRequirements } from './tags.ts';
 
 /** A port of an active-active VIP. */
 export type SpreadPort = {
@@ -125,9 +125,9 @@ export function spreadStatics({ addresses = [] }: Pick<Config, 'addresses'>): re
  * The settings that hosts must have in common to serve a VIP together, separately for Services and for `[[address]]`. They include
  * the Node exclusions, because hosts that exclude different Nodes would divide the traffic differently.
  */
-export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
-  readonly services: SpreadTerms;
-  readonly statics: SpreadTerms;
+export function spreadRequirements(config: SpreadConfig & Pick<Config, 'gossip'>): {
+  readonly services: SpreadRequirements;
+  readonly statics: SpreadRequirements;
 } {
   const poolTexts = config.pools.flatMap(({ name, rules, ranges }) =>
     rules?.spread === undefined ? [] : [`${name} ${rules.spread} ${ranges.map(formatRange).join()}`],
@@ -227,9 +227,9 @@ function portsOf(users: readonly Service[]): readonly SpreadPort[] {
       const protocol = PROTOCOLS[name];
       if (protocol === undefined) continue;
       const key = (protocol << 16) | port;
-      const by = isSticky || protocol !== IPPROTO_TCP ? 'client' : 'connection';
+      const hashBy = isSticky || protocol !== IPPROTO_TCP ? 'client' : 'connection';
       if (!result.has(key))
-        result.set(key, { protocol, port, by, ...(nodePort === undefined ? {} : { nodePort }) });
+        result.set(key, { protocol, port, by: hashBy, ...(nodePort === undefined ? {} : { nodePort }) });
     }
   return [...result.values()];
 }

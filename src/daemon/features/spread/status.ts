@@ -9,7 +9,7 @@ import type { LabelsByName } from '../../../lib/label-selector.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import { type Client, SINGLE_OWNER_REASON } from '../../status/explain.ts';
 import type { ClientStatus, MeasuredShares, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
-import { sharesOf } from './buckets.ts';
+import { hostByBucketOf } from './buckets.ts';
 import type { MeasuredConnections } from './measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from './messages.ts';
 import { bucketOfClient } from './nft/client-bucket.ts';
@@ -77,7 +77,7 @@ export function spreadStatus(inputs: SpreadInputs): SpreadStatus {
             reason ??
             (buckets === undefined
               ? SINGLE_OWNER_REASON
-              : address.isLimited
+              : address.isLimitedToOneHost
                 ? TOO_MANY_SETS_TEXT
                 : PENDING_TEXT),
         };
@@ -109,7 +109,7 @@ function measuredStatus(
   return { connections, forMs, hosts };
 }
 
-/** Why only one host serves a VIP that `limitSets()` has limited. */
+/** Why only one host serves a VIP that `limitHostSets()` has limited. */
 const TOO_MANY_SETS_TEXT =
   'the VIPs with externalTrafficPolicy Local or node selectors have too many different sets of hosts';
 const NO_ENDPOINTS_KNOWN_TEXT =
@@ -151,7 +151,7 @@ function refusalOf({ address, owner, refusal }: SpreadInputs): string | undefine
   if (address.lacksEndpoints) return NO_ENDPOINTS_KNOWN_TEXT;
   const others = [...address.blockers].flatMap(([name, why]) => (why === 'other-settings' ? [name] : []));
   if (others.length === 0)
-    return address.isLimited ? `the owner serves all connections: ${TOO_MANY_SETS_TEXT}` : refusal;
+    return address.isLimitedToOneHost ? `the owner serves all connections: ${TOO_MANY_SETS_TEXT}` : refusal;
   return `the owner serves all connections until ${others.sort().join(', ')} has the same settings for spread and excluded Nodes, and the same version of lbd`;
 }
 
@@ -195,7 +195,10 @@ export function withMeasuredShares(
  * `ownerOf` returns undefined for a VIP without an owner. `unanswered` lists the hosts whose tests get no response.
  */
 export function spreadProblems(
-  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'blockers' | 'spreadHosts' | 'isLimited'>>,
+  spreadAddresses: ReadonlyMap<
+    Ip,
+    Pick<SpreadAddress, 'ip' | 'blockers' | 'spreadHosts' | 'isLimitedToOneHost'>
+  >,
   ownerOf: (ip: Ip) => string | undefined,
   unanswered: ReadonlySet<MemberName> = new Set(),
 ): readonly Problem[] {
@@ -203,7 +206,9 @@ export function spreadProblems(
     return spreadHosts.size === 0 && blockers.get(ownerOf(ip) as MemberName) === 'no-node';
   });
   const unservedIps = [...unserved].map(({ ip }) => ip);
-  const limited = [...spreadAddresses.values().filter(({ isLimited }) => isLimited)].map(({ ip }) => ip);
+  const limited = [...spreadAddresses.values().filter(({ isLimitedToOneHost }) => isLimitedToOneHost)].map(
+    ({ ip }) => ip,
+  );
   return [
     ...(unservedIps.length === 0
       ? []
@@ -308,5 +313,5 @@ function hostsOfBuckets(address: SpreadAddress): readonly MemberName[] | undefin
   const hosts = bucketHostsOf(address);
   const names = new Map(hosts.map(({ ip, name }) => [ip, name]));
   if (names.size === 0) return undefined;
-  return sharesOf(hosts).flatMap((ip) => names.get(ip) ?? []);
+  return hostByBucketOf(hosts).flatMap((ip) => names.get(ip) ?? []);
 }

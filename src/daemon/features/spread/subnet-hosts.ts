@@ -9,10 +9,10 @@ import {
   cannotReachNode,
   isEbpfProxy,
   isVerifiedWith,
-  type SpreadTag,
-  type SpreadTerms,
+  type SpreadAbility,
+  type SpreadRequirements,
   searchRoleOf,
-  spreadTag,
+  spreadAbilityOf,
 } from './tags.ts';
 
 const PRE_SPREAD_VERSION = '0.1.';
@@ -20,7 +20,7 @@ const PRE_SPREAD_VERSION = '0.1.';
 const MAX_RESTART_MS = 60_000;
 
 /** A host in a subnet, with what gossip says about its ability to serve active-active VIPs. */
-export type Neighbour = SubnetHost & {
+export type SubnetMember = SubnetHost & {
   /** The host's TCP port for gossip. */
   readonly port: number;
   readonly isDrained: boolean;
@@ -29,11 +29,11 @@ export type Neighbour = SubnetHost & {
   /** Set if the host's lbd is restarting or was just killed. kube-proxy keeps serving, so it gets new connections until this time. */
   readonly restartsUntil: Instant | undefined;
   /** Whether the host runs a version of lbd that predates active-active. */
-  readonly isOlder: boolean;
+  readonly predatesSpread: boolean;
   /** Whether the host gossips that it cannot reach `node`, a Kubernetes node on which lbd does not run. */
   readonly cannotReachNode: (node: Ip) => boolean;
   /** Whether the host can serve the VIPs of `owner` (`able`), or why not. Undefined if its lbd is neither running nor restarting. */
-  readonly tagFor: (owner: MemberName, terms: SpreadTerms) => SpreadTag | undefined;
+  readonly abilityFor: (owner: MemberName, terms: SpreadRequirements) => SpreadAbility | undefined;
 };
 
 /** A snapshot of the live hosts in each subnet, including this host, from gossip. */
@@ -42,7 +42,7 @@ export class SubnetHosts {
   readonly #self: MemberName;
   readonly #isReachable: (host: Ip) => boolean;
   readonly #now: Instant;
-  readonly #hostsBySubnet = new Map<SegmentKey, readonly Neighbour[]>();
+  readonly #hostsBySubnet = new Map<SegmentKey, readonly SubnetMember[]>();
   /** The results of `blockers()`, cached because most VIPs of one owner have the same. */
   readonly #blockers = new Map<string, ReadonlyMap<MemberName, SpreadBlocker>>();
 
@@ -54,7 +54,7 @@ export class SubnetHosts {
     this.#self = self;
   }
 
-  inSubnet(subnet: Prefix): readonly Neighbour[] {
+  inSubnet(subnet: Prefix): readonly SubnetMember[] {
     const key = segmentKey(subnet);
     const hosts = this.#hostsBySubnet.get(key) ?? this.#find(subnet.network);
     this.#hostsBySubnet.set(key, hosts);
@@ -62,13 +62,17 @@ export class SubnetHosts {
   }
 
   /** The hosts in the subnet that cannot take a share of the traffic to the VIPs of `owner`, each with the reason. */
-  blockers(subnet: Prefix, owner: MemberName, terms: SpreadTerms): ReadonlyMap<MemberName, SpreadBlocker> {
+  blockers(
+    subnet: Prefix,
+    owner: MemberName,
+    terms: SpreadRequirements,
+  ): ReadonlyMap<MemberName, SpreadBlocker> {
     const key = `${segmentKey(subnet)} ${terms.needsNode} ${terms.settings} ${owner}`;
     const cached = this.#blockers.get(key);
     if (cached !== undefined) return cached;
     const blockers = new Map<MemberName, SpreadBlocker>();
     for (const host of this.inSubnet(subnet)) {
-      const tag = host.tagFor(owner, terms);
+      const tag = host.abilityFor(owner, terms);
       if (tag !== undefined && tag !== 'able') blockers.set(host.name, tag);
     }
     // A new owner cannot have been tested yet. Accept a host that passed its connectivity test with the same owner as the new one did.
@@ -77,7 +81,7 @@ export class SubnetHosts {
         if (
           host.name !== former &&
           blockers.get(host.name) === 'untried' &&
-          host.tagFor(former, terms) === 'able'
+          host.abilityFor(former, terms) === 'able'
         )
           blockers.delete(host.name);
     this.#blockers.set(key, blockers);
@@ -91,8 +95,8 @@ export class SubnetHosts {
     return meta === undefined ? [] : [...members.keys()].filter((owner) => isVerifiedWith(meta, owner));
   }
 
-  #find(network: Ip): readonly Neighbour[] {
-    const hosts: Neighbour[] = [];
+  #find(network: Ip): readonly SubnetMember[] {
+    const hosts: SubnetMember[] = [];
     for (const member of this.#election.swim.members().values()) {
       const segment = segmentsOf(member).find(({ subnet }) => prefixContains(subnet, network));
       if (segment === undefined) continue;
@@ -111,12 +115,12 @@ export class SubnetHosts {
         isDrained: meta.drained,
         isRunning: life === 'runs',
         restartsUntil,
-        search: isSelf ? 'passes-on' : searchRoleOf(meta),
-        isOlder: meta.version.startsWith(PRE_SPREAD_VERSION),
+        searchRole: isSelf ? 'passes-on' : searchRoleOf(meta),
+        predatesSpread: meta.version.startsWith(PRE_SPREAD_VERSION),
         cannotReachNode: (node) => cannotReachNode(meta, node),
-        tagFor: (owner, terms) => {
+        abilityFor: (owner, terms) => {
           const tag =
-            life === 'runs' || restartsUntil !== undefined ? spreadTag(meta, terms, owner) : undefined;
+            life === 'runs' || restartsUntil !== undefined ? spreadAbilityOf(meta, terms, owner) : undefined;
           // The owner needs no connectivity test for its own VIPs, but its settings must still match.
           const isAble =
             name === owner && !isEbpfProxy(tag) && tag !== 'no-node' && (isSelf || tag !== 'other-settings');

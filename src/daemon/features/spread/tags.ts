@@ -1,7 +1,7 @@
 /** Encodes a host's active-active state as tags: hashes of short strings in its gossip metadata. The strings must not change. */
 
 import type { EbpfProxy, MemberMeta, MemberName } from '../../../election/types.ts';
-import { hasTag, OWNS_FOR_NODES } from '../../../election/wire/member-tags.ts';
+import { hasTag, OWNS_FOR_NODES_TAG } from '../../../election/wire/member-tags.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
@@ -31,10 +31,10 @@ export type SpreadState = {
 };
 
 /** Whether a member can serve connections to another owner's VIPs (`able`), or else why not. */
-export type SpreadTag = 'able' | 'blocked' | 'untried' | 'no-node' | 'other-settings' | EbpfProxy;
+export type SpreadAbility = 'able' | 'blocked' | 'untried' | 'no-node' | 'other-settings' | EbpfProxy;
 
 /** What a host needs in order to serve an active-active VIP: the same settings as other hosts, and possibly kube-proxy. */
-export type SpreadTerms = {
+export type SpreadRequirements = {
   /** The active-active settings as one string, which must be the same on all hosts. */
   readonly settings: string;
   /** Whether the VIP belongs to a Service, so that serving it needs kube-proxy. */
@@ -48,7 +48,7 @@ const MAX_VERIFIED_OWNERS = 8;
 /** Maximum number of VIP owners that a host gossips as having failed its connectivity test. Further ones do not learn of it. */
 const MAX_BLOCKED_OWNERS = 8;
 /** Maximum number of nodes without lbd that a host gossips as unreachable. Other hosts assume that further ones are up. */
-const MAX_SILENT_NODES = 8;
+const MAX_UNREACHABLE_NODES = 8;
 
 const NO_NODE = hashText('spread not on a node');
 const VERIFIED_WITH_MANY = hashText('spread tried');
@@ -67,21 +67,33 @@ const PROXIES = (['cilium', 'calico'] as const).map((proxy) => [proxy, proxyTag(
 /** Encodes the active-active state as gossip hashes, most important first, because the list is truncated if it is too long. */
 export function spreadTags(spread: SpreadState | undefined): readonly number[] {
   if (spread === undefined) return [];
-  const { settings, isNode, proxy, search, verifiedOwners, blockedOwners, ownsForNodes, silentNodes } =
-    spread;
+  const {
+    settings,
+    isNode,
+    proxy,
+    search,
+    verifiedOwners,
+    blockedOwners,
+    ownsForNodes,
+    silentNodes: unreachableNodes,
+  } = spread;
   return [
     ...settings.map(settingsTag),
     ...(isNode ? [] : [NO_NODE]),
     ...(search === 'never' ? [] : [searchTag(search)]),
     ...(proxy === undefined ? [] : [proxyTag(proxy)]),
     ...(verifiedOwners.length > MAX_VERIFIED_OWNERS ? [VERIFIED_WITH_MANY] : verifiedOwners.map(verifiedTag)),
-    ...(ownsForNodes ? [OWNS_FOR_NODES] : []),
+    ...(ownsForNodes ? [OWNS_FOR_NODES_TAG] : []),
     ...blockedOwners.slice(0, MAX_BLOCKED_OWNERS).map(blockedTag),
-    ...silentNodes.slice(0, MAX_SILENT_NODES).map(silentTag),
+    ...unreachableNodes.slice(0, MAX_UNREACHABLE_NODES).map(silentTag),
   ];
 }
 
-export function spreadTag(meta: Meta, { settings, needsNode }: SpreadTerms, owner: MemberName): SpreadTag {
+export function spreadAbilityOf(
+  meta: Meta,
+  { settings, needsNode }: SpreadRequirements,
+  owner: MemberName,
+): SpreadAbility {
   const [proxy] = PROXIES.find(([, tag]) => hasTag(meta, tag)) ?? [];
   if (proxy !== undefined) return proxy;
   if (!hasTag(meta, settingsTag(settings))) return 'other-settings';

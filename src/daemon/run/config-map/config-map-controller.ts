@@ -2,9 +2,9 @@ import { configMapTitle } from '../../../config/config-map.ts';
 import { type LoadedFiles, revisionOf } from '../../../config/io/load.ts';
 import { formatProblem } from '../../../config/problem.ts';
 import type { ClusterIdentity } from '../../../kube/cluster-identity.ts';
-import type { AnyNote } from '../../../kube/events.ts';
+import type { AnyEventNote } from '../../../kube/events.ts';
 import { configMapWriter } from '../../../kube/io/config-map-file.ts';
-import type { FoundConfigMap } from '../../../kube/io/config-map-watch.ts';
+import type { ConfigMapState } from '../../../kube/io/config-map-watch.ts';
 import type { ConfigMap } from '../../../kube/types.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { StateFileWriter } from '../../../sys/files/state-file-writer.ts';
@@ -13,7 +13,7 @@ import { problem, problemList } from '../../messages/problem.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
 import type { Refusal } from './config-source.ts';
 import { ignoredEntryText } from './entries.ts';
-import { LockoutGuard, type LockoutGuardOptions, UNREACHABLE_S } from './lockout-guard.ts';
+import { LockoutGuard, type LockoutGuardOptions, ROLLBACK_AFTER_S } from './lockout-guard.ts';
 
 /** The most configuration errors quoted in one Kubernetes Event, whose note has a size limit. */
 const MAX_EVENT_PROBLEMS = 3;
@@ -25,10 +25,10 @@ export type ConfigMapControllerOptions = Omit<LockoutGuardOptions, 'cluster'> & 
   readonly name: string;
   readonly cluster: () => ReturnType<LockoutGuardOptions['cluster']> & {
     readonly reachable: boolean;
-    configMap(): FoundConfigMap | undefined;
+    configMap(): ConfigMapState | undefined;
     identity(): ClusterIdentity;
     isAllocator(): boolean;
-    event(note: AnyNote): void;
+    event(note: AnyEventNote): void;
   };
   readonly stateDirectory: string;
   readonly hostName: string;
@@ -50,7 +50,7 @@ export class ConfigMapController implements Controller {
   readonly #guard: LockoutGuard;
   #stopTicks: (() => void) | undefined;
   /** The Kubernetes Event that reports a rolled-back ConfigMap, held until the API server is reachable. */
-  #rollbackEvent: AnyNote | undefined;
+  #rollbackEvent: AnyEventNote | undefined;
   /** Whether to check the ConfigMap again on the next tick. Set on a reload: new files may make a rolled-back revision safe. */
   #isCheckDue = false;
   #isClosed = false;
@@ -60,7 +60,7 @@ export class ConfigMapController implements Controller {
   #rejectedText: Refusal['text'] | null = null;
   #isMissing = false;
   /** A Kubernetes Event about a rejected ConfigMap. Only the holder of the allocator Lease writes it; kept in case this host gets it. */
-  #pendingEvent: AnyNote | undefined;
+  #pendingRejectionEvent: AnyEventNote | undefined;
 
   constructor(options: ConfigMapControllerOptions) {
     this.#options = options;
@@ -95,7 +95,7 @@ export class ConfigMapController implements Controller {
     this.#isCheckDue = true;
     if (this.#options.source.refusal === undefined) {
       this.#rejectedText = null;
-      this.#pendingEvent = undefined;
+      this.#pendingRejectionEvent = undefined;
     }
     this.#saveState();
   }
@@ -103,9 +103,9 @@ export class ConfigMapController implements Controller {
   /** Writes pending Kubernetes Events, since the API server may be back or this host may have acquired the allocator Lease. */
   apply(): void {
     this.#reportRollback();
-    const note = this.#pendingEvent;
+    const note = this.#pendingRejectionEvent;
     if (note === undefined || !this.#options.cluster().isAllocator()) return;
-    this.#pendingEvent = undefined;
+    this.#pendingRejectionEvent = undefined;
     this.#options.cluster().event(note);
   }
 
@@ -152,7 +152,7 @@ export class ConfigMapController implements Controller {
     if (unconfirmedRisk === undefined) return [];
     const subject = `revision ${source.revision} of the ConfigMap`;
     const vip = `${unconfirmedRisk.vip}, the VIP in this host's kubeconfig`;
-    const consequence = `lbd rolls it back if the API server is unreachable for ${UNREACHABLE_S} s`;
+    const consequence = `lbd rolls it back if the API server is unreachable for ${ROLLBACK_AFTER_S} s`;
     const text =
       unconfirmedRisk.table === undefined
         ? `${subject} removes ${vip}: ${consequence}. ${retireHint}`
@@ -162,7 +162,7 @@ export class ConfigMapController implements Controller {
 
   get #rollbackText(): string {
     const { vip, skipped } = this.#guard.state;
-    const cause = `it changed ${vip}, the VIP in this host's kubeconfig, and the API server was then unreachable for ${UNREACHABLE_S} s`;
+    const cause = `it changed ${vip}, the VIP in this host's kubeconfig, and the API server was then unreachable for ${ROLLBACK_AFTER_S} s`;
     return `revision ${skipped} of the ConfigMap was rolled back, and lbd uses ${this.#sourceInUse}: ${cause}`;
   }
 
@@ -272,21 +272,21 @@ export class ConfigMapController implements Controller {
     const rest = problems.length - shown.length;
     const text = [...shown, ...(rest > 0 ? [`and ${rest} more`] : [])].join('; ');
     const where = isClusterWide ? 'refused by all hosts' : `refused by ${hostName}`;
-    const note: AnyNote = {
+    const note: AnyEventNote = {
       configMap: subjectOf(configMap),
       type: 'Warning',
       reason: 'ConfigurationRefused',
       action: 'Configure',
       note: `${where}: ${text}`,
     };
-    this.#pendingEvent = undefined;
+    this.#pendingRejectionEvent = undefined;
     if (!isClusterWide || cluster().isAllocator()) cluster().event(note);
-    else this.#pendingEvent = note;
+    else this.#pendingRejectionEvent = note;
   }
 
   #reportApplied(configMap: ConfigMap): void {
     const { cluster, source } = this.#options;
-    this.#pendingEvent = undefined;
+    this.#pendingRejectionEvent = undefined;
     if (!cluster().isAllocator()) return;
     cluster().event({
       configMap: subjectOf(configMap),

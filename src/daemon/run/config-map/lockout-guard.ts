@@ -21,7 +21,7 @@ import { apiServerIps, type LockoutRisk, riskOf } from './lockout.ts';
  * outage.
  */
 
-export const UNREACHABLE_S = 10;
+export const ROLLBACK_AFTER_S = 10;
 
 export type LockoutGuardOptions = {
   readonly source: ConfigSource;
@@ -40,8 +40,8 @@ type Probation = LockoutRisk & {
   /** How many seconds a new revision must run before it can be accepted. A health check keeps its old result until its timeout. */
   readonly confirmAfterS: number;
   elapsedS: number;
-  silentS: number;
-  heardAt: Instant | undefined;
+  noResponseS: number;
+  lastResponseSeenAt: Instant | undefined;
 };
 
 /** The result of `tick()`. After `changed`, the caller must check the ConfigMap again and save the rollback state. */
@@ -50,7 +50,7 @@ export type TickOutcome = 'nothing' | 'changed' | 'rolled-back';
 export class LockoutGuard {
   readonly #options: LockoutGuardOptions;
   /** The routed VIP settings (`[virtual]`) that are in effect. They date from startup, because a change requires a restart. */
-  readonly #virtualInUse: RoutedConfig;
+  readonly #routedConfigInUse: RoutedConfig;
   /** The last ConfigMap text known not to cut this host off from the API server; undefined for this host's files alone. */
   #goodText: string | undefined;
   #probation: Probation | undefined;
@@ -61,7 +61,7 @@ export class LockoutGuard {
     this.#options = options;
     const { saved, loaded } = options.source;
     const { vip, fallback, skipped } = saved;
-    this.#virtualInUse = loaded.config.virtual;
+    this.#routedConfigInUse = loaded.config.virtual;
     this.#goodText = fallback === undefined ? saved.text : fallback.text;
     this.#state = { vip, fallback, skipped };
   }
@@ -95,8 +95,8 @@ export class LockoutGuard {
     const text = source.loaded.configMap?.text;
     const risk = text === this.#goodText ? undefined : this.#riskOf(text);
     if (risk === undefined) return this.#accept(text);
-    const confirmAfterS = UNREACHABLE_S + Math.ceil((risk.table?.timeoutMs ?? 0) / 1_000);
-    const fresh = { text, elapsedS: 0, silentS: 0, heardAt: cluster().lastResponseAt };
+    const confirmAfterS = ROLLBACK_AFTER_S + Math.ceil((risk.table?.timeoutMs ?? 0) / 1_000);
+    const fresh = { text, elapsedS: 0, noResponseS: 0, lastResponseSeenAt: cluster().lastResponseAt };
     const running = this.#probation?.text === text ? this.#probation : undefined;
     this.#probation = { ...fresh, ...running, ...risk, confirmAfterS };
     this.#state = { vip: risk.vip, fallback: { text: this.#goodText } };
@@ -110,19 +110,20 @@ export class LockoutGuard {
     const probation = this.#probation;
     if (probation === undefined) return 'nothing';
     probation.elapsedS += 1;
-    probation.silentS = cluster.lastResponseAt === probation.heardAt ? probation.silentS + 1 : 0;
-    probation.heardAt = cluster.lastResponseAt;
-    if (probation.silentS >= UNREACHABLE_S) return this.#rollBack(probation);
+    probation.noResponseS =
+      cluster.lastResponseAt === probation.lastResponseSeenAt ? probation.noResponseS + 1 : 0;
+    probation.lastResponseSeenAt = cluster.lastResponseAt;
+    if (probation.noResponseS >= ROLLBACK_AFTER_S) return this.#rollBack(probation);
     if (
       probation.elapsedS >= probation.confirmAfterS &&
-      probation.silentS <= 1 &&
+      probation.noResponseS <= 1 &&
       this.#isConfirmed(probation)
     ) {
       this.#accept(probation.text);
       return 'changed';
     }
     // Send a request to the API server, because a healthy watch may also deliver nothing for a long time.
-    if (probation.silentS > 0) cluster.ping();
+    if (probation.noResponseS > 0) cluster.ping();
     return 'nothing';
   }
 
@@ -145,7 +146,8 @@ export class LockoutGuard {
   #isConfirmed({ vip, table }: Probation): boolean {
     const { source, isRouted, healthyRevisions } = this.#options;
     if (table === undefined) return false;
-    if (isRouted(vip) && !isDeepStrictEqual(source.loaded.config.virtual, this.#virtualInUse)) return false;
+    if (isRouted(vip) && !isDeepStrictEqual(source.loaded.config.virtual, this.#routedConfigInUse))
+      return false;
     const revisions = healthyRevisions(table);
     const good = this.#goodText === undefined ? undefined : revisionOf({ text: this.#goodText });
     return revisions.length > 0 && !revisions.includes(good);

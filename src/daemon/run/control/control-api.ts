@@ -24,7 +24,7 @@ import { STATUS_VERSION } from '../../types.ts';
 import type { ControlApi } from './control-server.ts';
 
 /** The daemon functions behind the control socket's routes. */
-export type ControlHost = {
+export type ControlHandlers = {
   readonly status: () => Iterator<void, StatusDocument>;
   readonly config: () => ConfigListing;
   /** Explains a VIP or Service and, given a `client`, which host serves that client. Throws `ControlRefusal` for an unknown subject. */
@@ -35,7 +35,7 @@ export type ControlHost = {
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
   readonly drainStatus: () => DrainStatus;
   /** Counts the connections that this host serves for VIPs of other hosts. */
-  readonly connections: () => Promise<FlowCounts | undefined>;
+  readonly countConnections: () => Promise<FlowCounts | undefined>;
   /** Lists all pools, or the named pool with its addresses. Throws `ControlRefusal` for an unknown name. */
   readonly pools: (name: string | undefined) => PoolsDocument;
   /** Gives Services new VIPs. Throws `ControlRefusal` if this host does not hold the allocator Lease. */
@@ -53,7 +53,7 @@ export type ControlHost = {
   readonly logger: Logger;
 };
 
-export function controlApi(host: ControlHost): ControlApi {
+export function controlApi(host: ControlHandlers): ControlApi {
   const command = async (name: 'drain' | 'undrain' | 'rebalance'): Promise<DrainStatus> => {
     if (name === 'rebalance') gossipOf(host).rebalance();
     else await host.drain(name);
@@ -70,7 +70,7 @@ export function controlApi(host: ControlHost): ControlApi {
         election: gossipOf(host).overview(),
       }),
       '/v1/drain': async (query): Promise<DrainStatus> => {
-        const counts = query.has('connections') ? await host.connections() : undefined;
+        const counts = query.has('connections') ? await host.countConnections() : undefined;
         return { ...host.drainStatus(), ...counts };
       },
       '/v1/pools': (query) => host.pools(query.get('name') ?? undefined),
@@ -126,7 +126,7 @@ function parseClient(query: URLSearchParams): Client | undefined {
   throw new ControlRefusal(400, `expected a client, as in 198.51.100.7:40000, got "${from}"`);
 }
 
-function gossipOf({ gossip }: ControlHost): GossipController {
+function gossipOf({ gossip }: ControlHandlers): GossipController {
   const service = gossip();
   if (service !== undefined) return service;
   throw new ControlRefusal(

@@ -21,14 +21,14 @@ const SOCKET_UMASK = 0o117;
 
 export type ControlLimits = {
   /** Maximum number of open connections. At the limit, a new connection evicts an old one. */
-  readonly connections: number;
+  readonly maxConnections: number;
   /** Time allowed from connecting until the request is complete. */
   readonly requestTimeoutMs: number;
   /** Closes a connection with no traffic in either direction for this long, such as one whose client does not read the response. */
   readonly idleTimeoutMs: number;
 };
 
-const LIMITS: ControlLimits = { connections: 64, requestTimeoutMs: 5_000, idleTimeoutMs: 10_000 };
+const LIMITS: ControlLimits = { maxConnections: 64, requestTimeoutMs: 5_000, idleTimeoutMs: 10_000 };
 
 /** No command takes a body. lbd reads at most this much of one before it rejects the request. */
 const MAX_BODY_BYTES = 1_024;
@@ -61,7 +61,7 @@ export class ControlServer {
         respond(response, 500, { error: errorText(error) });
       });
     });
-    limitConnections(this.#server, limits.connections);
+    limitConnections(this.#server, limits.maxConnections);
     // A client may half-close after the request, as `socat` does, and must still get the response.
     Object.assign(this.#server, { httpAllowHalfOpen: true });
     // Allow one request per connection, so that a single connection cannot fill the request queue.
@@ -178,12 +178,12 @@ function requireEmptyBody(request: IncomingMessage): Promise<void> {
 /** Calls the handler and serializes its result. Large results take several event loop turns, whose CPU time delays later requests. */
 function buildJson(handler: Handler, query: string | undefined, queue: ResponseQueue): Promise<Buffer> {
   function* make(body: unknown): Generator<unknown, Buffer> {
-    const parts: Buffer[] = [];
+    const chunks: Buffer[] = [];
     for (const part of jsonParts(body instanceof Iterator ? yield* body : body)) {
-      parts.push(Buffer.from(part));
+      chunks.push(Buffer.from(part));
       yield;
     }
-    return Buffer.concat([...parts, Buffer.from('\n')]);
+    return Buffer.concat([...chunks, Buffer.from('\n')]);
   }
   const serialize = (body: unknown) => runInSlices(make(body), (tookMs) => queue.chargeCpu(tookMs));
   const body = handler(new URLSearchParams(query));

@@ -14,43 +14,47 @@ import type { ReconcilerSubsystem } from '../../controllers/reconciler-subsystem
 import type { RoutedSubsystem } from '../../controllers/routed-subsystem.ts';
 import { searchTermsOf } from '../../plan/vip-plan.ts';
 import type { Configuration } from '../configuration.ts';
-import { type DocumentSources, HostDocuments } from '../host-documents.ts';
+import { StatusReporter, type StatusSources } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
 import { MetricsController } from '../metrics/metrics-controller.ts';
 import { ProblemLog } from '../problem-log.ts';
-import { SharedStatus } from '../shared-status.ts';
+import { StatusCache } from '../shared-status.ts';
 import { StatusPage } from '../status-page/status-page.ts';
-import { type ControlHost, controlApi } from './control-api.ts';
+import { type ControlHandlers, controlApi } from './control-api.ts';
 import { ControlServer } from './control-server.ts';
 import { ReloadRequests } from './reload-requests.ts';
 
 type ControlContext = Context & { readonly logger: DaemonLogger };
 
-type Sources = {
+type Subsystems = {
   readonly configuration: Configuration;
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
-  readonly hosts: HostsSubsystem;
+  readonly hostWatches: HostsSubsystem;
   readonly routed: RoutedSubsystem;
-  readonly dhcp: NonNullable<DocumentSources['leases']>;
+  readonly dhcp: NonNullable<StatusSources['dhcpLeases']>;
   readonly layer2: Layer2Controller;
   readonly allocation: AllocationSubsystem;
   readonly checks: ChecksSubsystem;
   readonly guards: GuardsSubsystem;
   readonly features: Features;
-  readonly planner: ReconcilerSubsystem;
+  readonly reconcilerSubsystem: ReconcilerSubsystem;
   readonly gossip: GossipSubsystem;
   readonly reload: () => void;
 };
 
-/** Builds the control socket, metrics and the status page. `parts` returns the controllers whose problems the status lists. */
-export function buildControl(context: ControlContext, sources: Sources, parts: DocumentSources['parts']) {
+/** Builds the control socket, metrics and the status page. `controllers` returns the controllers whose problems the status lists. */
+export function buildControl(
+  context: ControlContext,
+  sources: Subsystems,
+  controllers: StatusSources['controllers'],
+) {
   const { config, logger, changes } = context;
-  const documents = buildDocuments(context, sources, parts);
-  const check = (): void => void runInSlices(status.now());
-  const problemLog = new ProblemLog({ check, logger, now: context.now });
-  const status: SharedStatus = new SharedStatus(function* () {
-    const document = yield* documents.status();
+  const statusReporter = buildStatusReporter(context, sources, controllers);
+  const checkProblems = (): void => void runInSlices(status.now());
+  const problemLog = new ProblemLog({ requestStatus: checkProblems, logger, now: context.now });
+  const status: StatusCache = new StatusCache(function* () {
+    const document = yield* statusReporter.status();
     problemLog.observe(document.problems);
     return document;
   });
@@ -59,7 +63,7 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
     origin: sources.configuration.origin,
     keys: () => (config.gossip?.keyFile === undefined ? undefined : sources.gossip.gossip()),
   });
-  const api = controlApi(controlHost(context, sources, documents, status, reloads));
+  const api = controlApi(controlHandlersOf(context, sources, statusReporter, status, reloads));
   const server = new ControlServer(config.control.socket, api, logger);
   const { listen, statusPage } = config.metrics;
   const names = [config.host.name, config.host.node];
@@ -68,16 +72,16 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
     new MetricsController({
       listen,
       logger,
-      sources: () => runInSlices(documents.metricSources()),
+      sources: () => runInSlices(statusReporter.metricSources()),
       problems: async () => (await status.recent()).document.problems,
-      readiness: () => documents.readiness(),
+      readiness: () => statusReporter.readiness(),
       paths:
         statusPage && new StatusPage({ status: () => status.recent(), events: logger.memory, names }).paths,
     });
   changes.on('vip-report', ({ report }) => metrics?.count(report.kind));
   return {
-    documents,
-    parts: metrics ? [metrics] : [],
+    statusReporter,
+    controllers: metrics ? [metrics] : [],
     async start(): Promise<void> {
       await server.listen();
       metrics?.start();
@@ -94,39 +98,43 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
   };
 }
 
-function buildDocuments(context: Context, sources: Sources, parts: DocumentSources['parts']): HostDocuments {
-  const { configuration, cluster, network, hosts, routed, allocation, checks, guards } = sources;
-  return new HostDocuments({
+function buildStatusReporter(
+  context: Context,
+  sources: Subsystems,
+  controllers: StatusSources['controllers'],
+): StatusReporter {
+  const { configuration, cluster, network, hostWatches, routed, allocation, checks, guards } = sources;
+  return new StatusReporter({
     config: context.currentConfig,
     origin: configuration.origin,
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
-    former: cluster.formerAddresses,
+    formerVips: cluster.formerAddresses,
     nodeWatch: cluster.nodeWatch,
-    local: network.layer2,
+    layer2Driver: network.layer2,
     rtnetlink: network.rtnetlink,
     wire: network.wire,
-    drain: hosts.drain,
-    hostAddresses: hosts.addresses,
-    prefixPool: hosts.prefixPool,
+    drain: hostWatches.drain,
+    hostAddresses: hostWatches.addresses,
+    prefixPool: hostWatches.prefixPool,
     vipModes: routed.vipModes,
-    virtual: routed.routedVips,
+    routedVips: routed.routedVips,
     sourceRouting: routed.sourceRouting,
     bgp: routed.bgp,
     availabilityOf: routed.availabilityOf,
-    leases: sources.dhcp,
+    dhcpLeases: sources.dhcp,
     layer2: sources.layer2,
     externalIpam: allocation.externalIpam,
     hostPool: allocation.hostPool,
     protectedWatch: allocation.protectedAddresses,
-    checks: checks.addressChecks,
-    health: checks.kubeProxy,
-    nics: guards.nics,
+    addressChecks: checks.addressChecks,
+    kubeProxyHealth: checks.kubeProxy,
+    nicWatch: guards.nics,
     sysctls: guards.sysctls,
     features: sources.features,
-    proxy: () => ebpfProxyOf(network.observed().links.values(), hosts.forwarding.lacksProxy),
+    ebpfProxy: () => ebpfProxyOf(network.observed().links.values(), hostWatches.forwarding.lacksProxy),
     bootWait: () => {
-      const { waitsFor } = hosts.forwarding;
+      const { waitsFor } = hostWatches.forwarding;
       return waitsFor === undefined ? {} : { waitsFor };
     },
     dampersOf: (ip, now) => [
@@ -135,41 +143,45 @@ function buildDocuments(context: Context, sources: Sources, parts: DocumentSourc
         (source) => source?.damperStatus(ip, now) ?? [],
       ),
     ],
-    reconciler: sources.planner.reconciler,
+    reconciler: sources.reconcilerSubsystem.reconciler,
     gossip: sources.gossip.gossip,
-    parts,
+    controllers,
   });
 }
 
-function controlHost(
+function controlHandlersOf(
   { config, logger }: ControlContext,
-  { configuration, network, hosts, allocation, features, planner, gossip }: Sources,
-  documents: HostDocuments,
-  status: SharedStatus,
+  { configuration, network, hostWatches, allocation, features, reconcilerSubsystem, gossip }: Subsystems,
+  statusReporter: StatusReporter,
+  status: StatusCache,
   reloads: ReloadRequests,
-): ControlHost {
+): ControlHandlers {
   return {
     status: () => status.now(),
     config: () => configuration.origin.listing(),
-    explain: (subject, client) => documents.explain(subject, client),
+    explain: (subject, client) => statusReporter.explain(subject, client),
     gossip: gossip.gossip,
     drain: async (command) => {
-      hosts.drain.set(command === 'drain');
+      hostWatches.drain.set(command === 'drain');
       gossip.gossip()?.drainChanged();
       // Reconcile now, because the response lists the VIPs that stay on this host.
-      planner.reconcileNow();
-      await hosts.drain.save();
+      reconcilerSubsystem.reconcileNow();
+      await hostWatches.drain.save();
     },
-    drainStatus: () => documents.drainStatus(),
-    connections: features.countConnections,
-    pools: (name) => documents.pools(name),
+    drainStatus: () => statusReporter.drainStatus(),
+    countConnections: features.countConnections,
+    pools: (name) => statusReporter.pools(name),
     reassign: (query) => allocation.reassignments.handleRequest(query),
     reload: () => reloads.handle(),
-    bgp: () => documents.bgp(),
+    bgp: () => statusReporter.bgp(),
     forget: (subject) => gossip.removal.forget(subject),
     probeAddress: (ip) => network.probeRequests.probe(ip),
     events: (after, subject) =>
-      logger.memory.document(config.host.name, after, searchTermsOf(subject, planner.reconciler.vipPlan)),
+      logger.memory.document(
+        config.host.name,
+        after,
+        searchTermsOf(subject, reconcilerSubsystem.reconciler.vipPlan),
+      ),
     logger,
   };
 }

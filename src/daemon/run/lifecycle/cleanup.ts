@@ -1,12 +1,12 @@
 import { loadConfig } from '../../../config/io/load.ts';
-import type { Observed } from '../../../iface/host/observed.ts';
+import type { KernelState } from '../../../iface/host/observed.ts';
 import { isSourceLink } from '../../../iface/host/source-link.ts';
 import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
-import { allowPromotion, type Promotion } from '../../../iface/io/promotion.ts';
+import { allowPromotion, type PromoteSecondariesResult } from '../../../iface/io/promotion.ts';
 import { ALL_TABLES } from '../../../iface/netlink/netlink-requests.ts';
 import { isAnchor, toRemoval } from '../../../iface/programming/anchor.ts';
-import { occupantOf } from '../../../iface/routed/routed-diff.ts';
+import { foreignUseOf } from '../../../iface/routed/routed-diff.ts';
 import { isOwnRouteOn, isRoutedLink, routeProtocolOf } from '../../../iface/routed/routed-link.ts';
 import { type SysctlId, type SysctlReading, sysctlName } from '../../../iface/sysctl-plan.ts';
 import { planRestore } from '../../../iface/sysctl-restore.ts';
@@ -15,7 +15,7 @@ import { errorText, LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix } from '../../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../../lib/log/logger.ts';
 import { readSysctlNumber, writeSysctl } from '../../../sys/sysctl.ts';
-import { addressRecord } from '../../controllers/network/address-record.ts';
+import { addressFilePath } from '../../controllers/network/address-record.ts';
 import { cleanUpSourceRouting } from '../../controllers/network/source-routing.ts';
 import { loadOriginalSysctls } from '../../controllers/network/sysctl-record.ts';
 import { hostLockHolder } from './host-lock.ts';
@@ -48,7 +48,7 @@ export async function cleanup(options: CleanupOptions): Promise<number> {
 }
 
 async function removeFromKernel(directory: string): Promise<RemovalCounts> {
-  const managedAddresses = new ManagedAddresses({ file: addressRecord(directory), logger: SILENT_LOGGER });
+  const managedAddresses = new ManagedAddresses({ file: addressFilePath(directory), logger: SILENT_LOGGER });
   const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: () => {} });
   try {
     const observed = await rtnetlink.start();
@@ -78,7 +78,7 @@ type RemovalCounts = { readonly found: number; readonly failures: number };
 /** Removes the links that hold routed VIPs. From a link that another program also uses, removes only lbd's routes and addresses. */
 async function removeLinks(
   rtnetlink: Rtnetlink,
-  observed: Observed,
+  observed: KernelState,
   ownership: ManagedAddresses,
 ): Promise<RemovalCounts & { readonly removedLinks: ReadonlySet<IfIndex> }> {
   const isOurs = (address: KernelAddress) => ownership.isOurs(address);
@@ -88,7 +88,7 @@ async function removeLinks(
   for (const link of links) {
     const { name, index, kind } = link;
     const addresses = [...observed.addresses.values()].filter(({ ifIndex }) => ifIndex === index);
-    const occupant = occupantOf({ index }, { observed, isOurs });
+    const occupant = foreignUseOf({ index }, { observed, isOurs });
     if (occupant !== undefined) {
       process.stdout.write(`kept ${name}: ${occupant} is on it and was not added by lbd\n`);
       failures += await removeRoutes(link);
@@ -111,8 +111,8 @@ async function removeLinks(
 /** Removes the link `lbd-source`, which sets the source IP for connections to this host's VIPs. Prints a line only if `vips` is 0. */
 async function removeSourceLink(
   rtnetlink: Rtnetlink,
-  observed: Observed,
-  vips: number,
+  observed: KernelState,
+  vipCount: number,
 ): Promise<RemovalCounts> {
   const link = observed.links.values().find(isSourceLink);
   if (link === undefined) return { found: 0, failures: 0 };
@@ -121,7 +121,7 @@ async function removeSourceLink(
     process.stderr.write(`cannot remove ${link.name}: ${outcome.message}\n`);
     return { found: 1, failures: 1 };
   }
-  if (vips === 0) process.stdout.write(`removed ${link.name}, a ${link.kind}\n`);
+  if (vipCount === 0) process.stdout.write(`removed ${link.name}, a ${link.kind}\n`);
   return { found: 1, failures: 0 };
 }
 
@@ -164,7 +164,7 @@ function formatList(addresses: readonly string[]): string {
 
 async function removeAddresses(
   rtnetlink: Rtnetlink,
-  observed: Observed,
+  observed: KernelState,
   ownership: ManagedAddresses,
   removedLinks: ReadonlySet<IfIndex>,
 ): Promise<RemovalCounts> {
@@ -207,7 +207,7 @@ async function removeAddresses(
 function allowPromotions(
   addresses: readonly KernelAddress[],
   nameOf: (address: KernelAddress) => string,
-): ReadonlyMap<string, Promotion> {
+): ReadonlyMap<string, PromoteSecondariesResult> {
   const subnetVips = addresses.filter(({ ip, prefixLength }) => familyOf(ip) === 'v4' && prefixLength < 32);
   return new Map([...new Set(subnetVips.map(nameOf))].map((nic) => [nic, allowPromotion(nic)]));
 }

@@ -49,8 +49,8 @@ type Holder = { readonly process: Process; readonly reply: string };
 export async function acquireHostLock(logger: Logger, paths = DEFAULT_PATHS): Promise<HostLock> {
   const file = openLockFile(paths.file, logger);
   try {
-    if (file !== undefined && loadNative().lockByte(file, namespaceNumber()) === 0)
-      throw lockHeldError(loadNative().lockHolder(file, namespaceNumber()));
+    if (file !== undefined && loadNative().lockByte(file, netnsInode()) === 0)
+      throw lockHeldError(loadNative().lockHolder(file, netnsInode()));
     const server = await bindLockSocket(paths, logger);
     return { release: () => release(file, server) };
   } catch (error) {
@@ -61,7 +61,7 @@ export async function acquireHostLock(logger: Logger, paths = DEFAULT_PATHS): Pr
 
 /** The pid of the lbd that runs on this host: 0 if it is in another PID namespace, undefined if none runs. */
 export async function hostLockHolder(paths = DEFAULT_PATHS): Promise<number | undefined> {
-  const pid = fileHolder(paths.file);
+  const pid = lockFileHolderPid(paths.file);
   if (pid !== undefined) return pid;
   const holder = await socketHolder(paths.socket);
   return holder !== undefined && isLbd(holder, paths.file) ? holder.process.pid : undefined;
@@ -78,11 +78,11 @@ function openLockFile(path: string, logger: Logger): number | undefined {
   }
 }
 
-function fileHolder(path: string): number | undefined {
+function lockFileHolderPid(path: string): number | undefined {
   let file: number | undefined;
   try {
     file = openPrivateStateFile(path);
-    const pid = loadNative().lockHolder(file, namespaceNumber());
+    const pid = loadNative().lockHolder(file, netnsInode());
     return pid < 0 ? undefined : pid;
   } catch {
     // No lbd has run here, or this user may not open the file.
@@ -92,7 +92,7 @@ function fileHolder(path: string): number | undefined {
   }
 }
 
-function namespaceNumber(): number {
+function netnsInode(): number {
   return statSync('/proc/self/ns/net').ino;
 }
 

@@ -75,7 +75,7 @@ async function serve(
   const descriptors = takeDescriptors(process.env, closeSync);
   let daemon: Daemon;
   let notify: ServiceNotifier;
-  const onHangup = () => reload(source, daemon, notify);
+  const reloadConfig = () => reload(source, daemon, notify);
   try {
     const { lifetimeMs } = config.local;
     const onBackoff = (crashes: number, delayMs: number) => {
@@ -92,17 +92,17 @@ async function serve(
       keep: (name: string, fd: number) => notify.keepDescriptor(name, fd),
       drop: (name: string) => notify.dropDescriptor(name),
     };
-    const store = new VerifiedStore(
+    const fdStore = new VerifiedStore(
       unverified,
       process.env['NOTIFY_SOCKET'] ? () => queryStoreUsage(UNIT) : undefined,
       logger,
     );
-    daemon = new Daemon({ configFile: options.configFile, source, store, logger, reload: onHangup });
+    daemon = new Daemon({ configFile: options.configFile, source, fdStore, logger, reload: reloadConfig });
   } catch (error) {
     return reportStartFailure(error, logger);
   }
   // Install the handler before the start, or SIGHUP would kill the process. A reload during startup is then applied too.
-  process.on('SIGHUP', onHangup);
+  process.on('SIGHUP', reloadConfig);
   // Handle a stop signal during startup too, so that lbd still notifies the other hosts.
   const stop = listenForStop();
   try {
@@ -111,7 +111,7 @@ async function serve(
     const failure = reportStartFailure(error, logger);
     // Stop the controllers that did start. Otherwise the process would stay alive and keep another lbd from starting.
     await daemon.stop('leave');
-    process.off('SIGHUP', onHangup);
+    process.off('SIGHUP', reloadConfig);
     stop.stopListening();
     notify.close();
     logger.flush();
@@ -119,7 +119,7 @@ async function serve(
   }
   forgetFailedStarts(process.env);
   notify.ready();
-  const stopNotifying = keepAlive(daemon, notify);
+  const stopNotifying = startSystemdUpdates(daemon, notify);
   const signal = await stop.signal;
   stopNotifying();
   notify.stopping();
@@ -148,7 +148,7 @@ function reload(source: ConfigSource, daemon: Daemon, notify: ServiceNotifier): 
 }
 
 /** Feeds systemd's status line and watchdog from the event loop, so that a hung loop causes a restart. Returns a stop function. */
-function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
+function startSystemdUpdates(daemon: Daemon, notify: ServiceNotifier): () => void {
   let last: string | undefined;
   const sendStatus = () => {
     const text = daemon.summary();

@@ -94,15 +94,15 @@ export function readyzResponse(sources: ReadinessSources): HttpResponse {
 export class AnnouncementCounter {
   #total = 0;
   /** The announcement count of each VIP at the last call of `total()`. Bounded by this host's VIPs. */
-  #last: ReadonlyMap<Ip, number> = new Map();
+  #lastCountByVip: ReadonlyMap<Ip, number> = new Map();
 
   /** The number of announcements sent since startup. Misses the last ones of a VIP that was removed since the previous call. */
   total(addresses: readonly AddressStatus[]): number {
     for (const { ip, announcements } of addresses) {
-      const before = this.#last.get(ip) ?? 0;
+      const before = this.#lastCountByVip.get(ip) ?? 0;
       this.#total += announcements >= before ? announcements - before : announcements;
     }
-    this.#last = new Map(addresses.map(({ ip, announcements }) => [ip, announcements]));
+    this.#lastCountByVip = new Map(addresses.map(({ ip, announcements }) => [ip, announcements]));
     return this.#total;
   }
 }

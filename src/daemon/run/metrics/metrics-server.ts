@@ -18,14 +18,14 @@ export type Handler = (request: IncomingMessage) => HttpResponse | Promise<HttpR
 
 export type MetricsLimits = {
   /** Maximum number of open connections. At the limit, a new connection evicts an old one. */
-  readonly connections: number;
+  readonly maxConnections: number;
   /** Time allowed for a complete request, from connecting or from the end of the previous request. */
   readonly requestTimeoutMs: number;
   /** Closes a connection with no traffic in either direction for this long. */
   readonly idleTimeoutMs: number;
 };
 
-const LIMITS: MetricsLimits = { connections: 16, requestTimeoutMs: 5_000, idleTimeoutMs: 30_000 };
+const LIMITS: MetricsLimits = { maxConnections: 16, requestTimeoutMs: 5_000, idleTimeoutMs: 30_000 };
 
 const RETRY_MS = 5_000;
 export const PLAIN_TEXT = 'text/plain; charset=utf-8';
@@ -49,7 +49,7 @@ export class MetricsServer {
 
   constructor(options: MetricsServerOptions) {
     this.#options = options;
-    const { requestTimeoutMs, connections, idleTimeoutMs } = options.limits ?? LIMITS;
+    const { requestTimeoutMs, maxConnections, idleTimeoutMs } = options.limits ?? LIMITS;
     const serverOptions = {
       requestTimeout: requestTimeoutMs,
       connectionsCheckingInterval: requestTimeoutMs / 5,
@@ -59,7 +59,7 @@ export class MetricsServer {
       serverOptions,
       (request, response) => void this.#handleRequest(request, response),
     );
-    limitConnections(this.#server, connections);
+    limitConnections(this.#server, maxConnections);
     this.#server.setTimeout(idleTimeoutMs);
     this.#server.on('clientError', (_error, socket) => socket.destroy());
   }

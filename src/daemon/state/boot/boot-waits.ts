@@ -28,7 +28,7 @@ const API_SERVER_TIMEOUT_MS = 30_000;
 
 export type BootState = {
   /** Whether kube-proxy has written its rules; undefined until the first query has completed. */
-  readonly rules: ProxyRules | undefined;
+  readonly proxyRules: ProxyRules | undefined;
   /** Whether kube-proxy has ever responded, in this run or an earlier one. */
   readonly hasProxy: boolean;
   /** Whether kubelet has reported the Node as ready in this boot. */
@@ -36,7 +36,7 @@ export type BootState = {
   /** The pods and NodePorts to test with a TCP connection; undefined until lbd has listed Services, EndpointSlices and Nodes. */
   readonly targets: readonly ProbeTarget[] | undefined;
   /** The pods and ports that have accepted a test connection. */
-  readonly reached: readonly ProbeTarget[];
+  readonly reachedTargets: readonly ProbeTarget[];
 };
 
 export type BootWait = {
@@ -49,20 +49,20 @@ export type BootWait = {
 
 /** The unmet conditions, in the order in which a booting host meets them. Empty if the host can forward traffic. */
 export function waitsOf(bootState: BootState): readonly BootWait[] {
-  const { rules, targets, reached } = bootState;
-  if (rules === undefined || rules === 'unwritten') return [KUBE_PROXY_WAIT];
+  const { proxyRules, targets, reachedTargets } = bootState;
+  if (proxyRules === undefined || proxyRules === 'unwritten') return [KUBE_PROXY_WAIT];
   if (targets === undefined) return [...inferredWaits(bootState), API_SERVER_WAIT];
-  const isProxyProven = reached.some(({ kind }) => kind === 'node-port');
-  const nodePortMs = rules === 'written' ? NODE_PORT_TIMEOUT_MS : undefined;
-  const ciliumMs = isProxyProven || rules === 'written' ? CILIUM_TIMEOUT_MS : undefined;
-  const reachedNodes = new Set(reached.map(nodeKey));
+  const isProxyProven = reachedTargets.some(({ kind }) => kind === 'node-port');
+  const nodePortMs = proxyRules === 'written' ? NODE_PORT_TIMEOUT_MS : undefined;
+  const ciliumMs = isProxyProven || proxyRules === 'written' ? CILIUM_TIMEOUT_MS : undefined;
+  const reachedNodes = new Set(reachedTargets.map(nodeKey));
   const unreached = targets.filter(
     (target) => target.kind !== 'node-port' && !reachedNodes.has(nodeKey(target)),
   );
   const ofKind = (kind: ProbeTarget['kind']) => unreached.filter((target) => target.kind === kind);
   return [
-    ...oneOfEachFamily('pod', targets, reached, 'a pod on another node'),
-    ...oneOfEachFamily('node-port', targets, reached, 'a NodePort of this host', nodePortMs),
+    ...oneOfEachFamily('pod', targets, reachedTargets, 'a pod on another node'),
+    ...oneOfEachFamily('node-port', targets, reachedTargets, 'a NodePort of this host', nodePortMs),
     ...(isProxyProven ? [] : inferredWaits(bootState)),
     ...[
       {
@@ -84,8 +84,8 @@ const API_SERVER_WAIT: BootWait = {
 };
 
 /** What to wait for if no NodePort has proven that Services work: kube-proxy's rules or, without kube-proxy (k3s, Cilium), a ready Node. */
-function inferredWaits({ rules, hasProxy, isNodeReady }: BootState): readonly BootWait[] {
-  if (rules === 'written') return [];
+function inferredWaits({ proxyRules, hasProxy, isNodeReady }: BootState): readonly BootWait[] {
+  if (proxyRules === 'written') return [];
   if (hasProxy) return [KUBE_PROXY_WAIT];
   return isNodeReady ? [] : [NODE_READY_WAIT];
 }
@@ -93,14 +93,14 @@ function inferredWaits({ rules, hasProxy, isNodeReady }: BootState): readonly Bo
 function oneOfEachFamily(
   kind: ProbeTarget['kind'],
   all: readonly ProbeTarget[],
-  reached: readonly ProbeTarget[],
+  reachedTargets: readonly ProbeTarget[],
   description: string,
   graceMs?: number,
 ): readonly BootWait[] {
   return (['v4', 'v6'] as const).flatMap((family) => {
     const matches = (target: ProbeTarget) => target.kind === kind && familyOf(target.ip) === family;
     const targets = all.filter(matches);
-    if (targets.length === 0 || reached.some(matches)) return [];
+    if (targets.length === 0 || reachedTargets.some(matches)) return [];
     return [{ text: `an ${FAMILY_NAMES[family]} connection to ${description}`, targets, graceMs }];
   });
 }

@@ -10,7 +10,7 @@ import type { ProbeTarget } from './probe-targets.ts';
 import { type Connect, probe } from './probes.ts';
 
 /** The longest wait for proof that a booted host can forward traffic, from lbd's first start in this boot. Then lbd assumes so. */
-export const MAX_WAIT_MS = 120_000;
+export const MAX_BOOT_WAIT_MS = 120_000;
 const BOOT_POLL_EVERY_S = 1;
 /** The poll interval once this host can forward. Polling goes on so that the next boot knows whether to wait for kube-proxy. */
 const IDLE_POLL_EVERY_S = 60;
@@ -50,12 +50,12 @@ export class ForwardingWatch {
   #couldForward = false;
   #hasProxy = false;
   /** Whether an earlier run of lbd saved a boot ID. False after a first install. */
-  #hasHistory = false;
+  #hasSavedBoot = false;
   #startedAt: Instant;
   /** When kube-proxy last responded, or when polling started. */
   #proxySeenAt: Instant;
   #rules: ProxyRules | undefined;
-  /** The pods and ports that accepted a test connection. Bounded by the number of probes within `MAX_WAIT_MS`. */
+  /** The pods and ports that accepted a test connection. Bounded by the number of probes within `MAX_BOOT_WAIT_MS`. */
   readonly #reached: ProbeTarget[] = [];
   #wait: BootWait | undefined;
   /** When the timeouts (`graceMs`) of the unmet boot conditions started; NEVER while a condition without a timeout is unmet. */
@@ -73,7 +73,7 @@ export class ForwardingWatch {
   /** Restores what the previous run of lbd knew about forwarding and kube-proxy. Call before `start()`. */
   restore({ boot, hasProxy, waiting }: SavedForwarding): void {
     this.#hasProxy = hasProxy;
-    this.#hasHistory = (boot ?? waiting) !== undefined;
+    this.#hasSavedBoot = (boot ?? waiting) !== undefined;
     this.#couldForward = boot !== undefined && boot === this.#options.boot;
     this.#canForward = this.#couldForward;
     if (waiting?.boot === this.#options.boot)
@@ -109,14 +109,14 @@ export class ForwardingWatch {
   }
 
   codedProblems(): readonly Problem[] {
-    if (this.#canForward || !isFailure(this.#wait)) return [];
+    if (this.#canForward || !indicatesFault(this.#wait)) return [];
     const text = `this host has booted and cannot forward traffic yet: waiting for ${this.waitsFor}`;
     return [problem('host-booting', text)];
   }
 
   start(): void {
     // After a first install or the loss of the state directory, only the uptime shows whether the host has just booted.
-    this.#canForward ||= !this.#hasHistory && this.#startedAt >= MAX_WAIT_MS;
+    this.#canForward ||= !this.#hasSavedBoot && this.#startedAt >= MAX_BOOT_WAIT_MS;
     void this.#poll();
     this.#setPollInterval(this.#canForward ? IDLE_POLL_EVERY_S : BOOT_POLL_EVERY_S);
   }
@@ -164,15 +164,16 @@ export class ForwardingWatch {
     this.#wait = wait;
     // A host that is not a Kubernetes node has no CNI to wait for, so its timeout runs from the boot, not from lbd's start.
     const limitFrom = targets === undefined || isNode() ? this.#startedAt : instant(0);
-    if (!this.#isClosed && (wait === undefined || now() >= after(limitFrom, MAX_WAIT_MS))) this.#finish();
+    if (!this.#isClosed && (wait === undefined || now() >= after(limitFrom, MAX_BOOT_WAIT_MS)))
+      this.#finish();
   }
 
   #nextWait(targets: readonly ProbeTarget[] | undefined): BootWait | undefined {
     const { boot, now } = this.#options;
     const node = this.#options.node();
     const isNodeReady = node?.ready === true && node.bootId === boot;
-    const bootState = { rules: this.#rules, hasProxy: this.#hasProxy, isNodeReady, targets };
-    const waits = waitsOf({ ...bootState, reached: this.#reached });
+    const bootState = { proxyRules: this.#rules, hasProxy: this.#hasProxy, isNodeReady, targets };
+    const waits = waitsOf({ ...bootState, reachedTargets: this.#reached });
     const isInGrace = waits.every(({ graceMs }) => graceMs !== undefined);
     this.#graceFrom = isInGrace ? earliest(this.#graceFrom, now()) : NEVER;
     return waits.find(({ graceMs = 0 }) => now() < after(this.#graceFrom, graceMs));
@@ -183,7 +184,7 @@ export class ForwardingWatch {
     const [wait, uptimeMs] = [this.#wait, Math.round(now())];
     this.#canForward = true;
     this.#setPollInterval(IDLE_POLL_EVERY_S);
-    if (isFailure(wait)) logger.warn({ waitedFor: wait.text }, 'host.forwarding-unproven');
+    if (indicatesFault(wait)) logger.warn({ waitedFor: wait.text }, 'host.forwarding-unproven');
     const unproven = this.#reached.length === 0 ? 'no connection has tested it' : undefined;
     const note = wait === undefined ? unproven : `the limit ended the wait for ${wait.text}`;
     logger.info({ uptimeMs, ...(note !== undefined && { note }) }, 'host.forwards');
@@ -192,6 +193,6 @@ export class ForwardingWatch {
 }
 
 /** Whether the unmet boot condition indicates a fault: it needs a test connection that a healthy host always completes. */
-function isFailure(wait: BootWait | undefined): wait is BootWait {
+function indicatesFault(wait: BootWait | undefined): wait is BootWait {
   return wait !== undefined && wait.targets.length > 0 && wait.graceMs === undefined;
 }

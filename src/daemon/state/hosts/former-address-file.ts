@@ -3,7 +3,7 @@ import {
   FormerAddresses,
   type FormerVips,
   MAX_FORMER_ENTRIES,
-  type Release,
+  type VipRelease,
 } from '../../../ipam/former-addresses.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
@@ -29,7 +29,7 @@ export class FormerAddressFile {
   #addresses: FormerAddresses | undefined;
   #writtenGeneration = 0;
   /** True if there was no file, so this host does not know which VIPs Services had before it joined. */
-  #isNew = false;
+  #wasFileMissing = false;
   /** The Services that had no VIP when this host joined, by UID. */
   #pendingAtJoin: ReadonlyMap<string, ServiceKey> | undefined;
   #writeBackDeadline: Instant = NEVER;
@@ -54,7 +54,7 @@ export class FormerAddressFile {
   get addresses(): FormerAddresses {
     if (this.#addresses !== undefined) return this.#addresses;
     const saved = this.#record.load();
-    this.#isNew = saved === undefined;
+    this.#wasFileMissing = saved === undefined;
     this.#addresses = new FormerAddresses(saved);
     return this.#addresses;
   }
@@ -62,7 +62,7 @@ export class FormerAddressFile {
   /** Whether a Service may have had a VIP that only other hosts know, because its status was cleared before this host joined. */
   mayBeIncomplete(services: ReadonlyMap<ServiceKey, Service>): boolean {
     const { addresses } = this;
-    if (!this.#isNew || this.#pendingAtJoin === undefined) return this.#isNew;
+    if (!this.#wasFileMissing || this.#pendingAtJoin === undefined) return this.#wasFileMissing;
     if (this.#now() >= this.#writeBackDeadline) return false;
     return this.#pendingAtJoin
       .entries()
@@ -70,14 +70,17 @@ export class FormerAddressFile {
   }
 
   /** Records the Services' current VIPs. Changes are written to the file within about a second. */
-  *learn(allocations: readonly Allocation[], services: ReadonlyMap<ServiceKey, Service>): Steps<void> {
+  *recordCurrentVips(
+    allocations: readonly Allocation[],
+    services: ReadonlyMap<ServiceKey, Service>,
+  ): Steps<void> {
     yield* this.addresses.learnInSteps(allocations, services, this.#now());
     if (this.#pendingAtJoin === undefined) {
       this.#pendingAtJoin = servicesWithoutVip(allocations, services);
       this.#writeBackDeadline = after(this.#now(), WRITE_BACK_TIMEOUT_MS);
     }
     const { generation } = this.addresses;
-    if (generation === this.#writtenGeneration && !this.#times.hasJumped(this.#now())) return;
+    if (generation === this.#writtenGeneration && !this.#times.hasClockJumped(this.#now())) return;
     this.#writtenGeneration = generation;
     this.#record.changed();
   }
@@ -93,14 +96,14 @@ export class FormerAddressFile {
   }
 
   /** Which Service last released the address, and when. */
-  releaseOf(ip: Ip): Release | undefined {
+  releaseOf(ip: Ip): VipRelease | undefined {
     return this.addresses.releaseOf(ip, this.#now(), () => true);
   }
 
   /** Declares that no former VIP is missing from the file. Call when this host holds the allocator Lease: no other host knows more. */
   markComplete(): void {
-    if (!this.#isNew) return;
-    this.#isNew = false;
+    if (!this.#wasFileMissing) return;
+    this.#wasFileMissing = false;
     this.#record.changed();
   }
 
@@ -123,7 +126,7 @@ function servicesWithoutVip(
   );
 }
 
-type Writer = Pick<ReturnType<StoredTimes['writer']>, 'wallOf'> & { readonly clock?: StoredClock };
+type Writer = Pick<ReturnType<StoredTimes['writer']>, 'toWallClockMs'> & { readonly clock?: StoredClock };
 type InstantOf = ReturnType<StoredTimes['reader']>;
 
 /**
@@ -132,11 +135,11 @@ type InstantOf = ReturnType<StoredTimes['reader']>;
  */
 export function serializeFormer(
   all: Iterable<FormerVips>,
-  { clock, wallOf }: Writer = { wallOf: (at) => at },
+  { clock, toWallClockMs }: Writer = { toWallClockMs: (at) => at },
 ): string {
   const lines: string[] = [];
   for (const { service, uid, addresses, pools, releasedAt } of all) {
-    const details = { pools, releasedAt: releasedAt && wallOf(releasedAt) };
+    const details = { pools, releasedAt: releasedAt && toWallClockMs(releasedAt) };
     lines.push(JSON.stringify([service, uid ?? null, ...addresses, details]));
   }
   const head = recordText({ clock }).trimEnd().slice(0, -1);

@@ -1,6 +1,6 @@
 import * as z from 'zod/mini';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { converted, ipSchema, lenient, validItems } from '../../../lib/state-schemas.ts';
+import { ipSchema, lenientField, validItems, withConversion } from '../../../lib/state-schemas.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 import type { StoredTimes } from '../../../sys/files/stored-times.ts';
@@ -47,18 +47,18 @@ export function hostAddressRecord(options: HostAddressRecordOptions): StateRecor
 
 function serialize(
   { addresses, nodesAnswered }: SavedHostAddresses,
-  { clock, wallOf }: ReturnType<StoredTimes['writer']>,
+  { clock, toWallClockMs }: ReturnType<StoredTimes['writer']>,
 ): string {
   const entries = addresses.map(({ since, goneAt, ...address }) => ({
     ...address,
-    since: wallOf(since),
-    ...(goneAt === undefined ? {} : { goneAt: wallOf(goneAt) }),
+    since: toWallClockMs(since),
+    ...(goneAt === undefined ? {} : { goneAt: toWallClockMs(goneAt) }),
   }));
   return recordText({ clock, nodesAnswered, addresses: entries });
 }
 
 const NAME = z.string().check(z.regex(new RegExp(`^[^]{0,${MAX_NAME_LENGTH}}$`)));
-const IS_TRUE = lenient((stored) => stored === true);
+const IS_TRUE = lenientField((stored) => stored === true);
 
 function schemaOf(instantOf: ReturnType<StoredTimes['reader']>): z.ZodMiniType<KnownAddress> {
   const timeOf = (wallClockMs: unknown) =>
@@ -69,8 +69,8 @@ function schemaOf(instantOf: ReturnType<StoredTimes['reader']>): z.ZodMiniType<K
     name: NAME,
     node: NAME,
     nic: NAME,
-    since: converted(z.unknown(), timeOf),
-    goneAt: lenient(timeOf),
+    since: withConversion(z.unknown(), timeOf),
+    goneAt: lenientField(timeOf),
     isMain: IS_TRUE,
     isLate: IS_TRUE,
     isForgotten: IS_TRUE,

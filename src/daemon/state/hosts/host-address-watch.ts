@@ -33,7 +33,7 @@ const POLL_EVERY_S = 1;
 /** The status lists at most this many host addresses for each pool; there may be thousands. */
 const MAX_LISTED_PER_POOL = 64;
 
-export type HostAddressServiceOptions = {
+export type HostAddressWatchOptions = {
   readonly config: () => Config;
   /** The cluster's Nodes; undefined until the API server has listed them all. */
   readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
@@ -58,7 +58,7 @@ type BlockedAddress = PoolUsage['blocked'][number];
 
 /** Feeds `HostAddresses` from the API server, gossip and the kernel, so that no host's own address is used as a VIP. */
 export class HostAddressWatch {
-  readonly #options: HostAddressServiceOptions;
+  readonly #options: HostAddressWatchOptions;
   readonly #record: StateRecord<SavedHostAddresses>;
   readonly #times = new StoredTimes();
   readonly #addresses: HostAddresses;
@@ -85,7 +85,7 @@ export class HostAddressWatch {
   /** Keys of the Kubernetes Events that were written and still apply. */
   #writtenEvents: ReadonlySet<string> = new Set();
 
-  constructor(options: HostAddressServiceOptions) {
+  constructor(options: HostAddressWatchOptions) {
     this.#options = options;
     const { state } = options.config();
     this.#record = hostAddressRecord({
@@ -260,7 +260,7 @@ export class HostAddressWatch {
   }
 
   #poll(): void {
-    if (this.#times.hasJumped(bootTimeMs())) this.#record.changed();
+    if (this.#times.hasClockJumped(bootTimeMs())) this.#record.changed();
     if (this.#options.election()?.swim.version === this.#swimVersion) return;
     const previous = this.#addresses.generation;
     this.update(this.#allocations);
@@ -301,19 +301,19 @@ export class HostAddressWatch {
       const addresses = memoize(this.#nodeCache, node, ({ internalIps, externalIps }) =>
         [...new Set([...internalIps, ...externalIps])].map((ip) => ({ ip, nic: '', isMain: true })),
       );
-      yield { kind: 'node', name: node.name, node: node.name, isHere: true, addresses };
+      yield { kind: 'node', name: node.name, node: node.name, isReachable: true, addresses };
     }
   }
 
   *#memberSources(): Iterable<AddressSource> {
     const { name: self, node } = this.#options.config().host;
     const ownAddresses = memoize(this.#hostViewCache, this.#options.host(), addressesOfHost);
-    yield { kind: 'member', name: self, node, isHere: true, addresses: ownAddresses };
+    yield { kind: 'member', name: self, node, isReachable: true, addresses: ownAddresses };
     for (const { name, state, meta } of this.#options.election()?.swim.members().values() ?? []) {
       if (name === self) continue;
       const addresses = memoize(this.#memberCache, meta, addressesOfMember);
-      const isOnThisHost = state === 'alive' || state === 'suspect';
-      yield { kind: 'member', name, node: meta.node, isHere: isOnThisHost, addresses };
+      const isReachable = state === 'alive' || state === 'suspect';
+      yield { kind: 'member', name, node: meta.node, isReachable, addresses };
     }
   }
 

@@ -15,7 +15,7 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
  */
 
 /** How long an address stays blocked for VIPs after neither a Node nor a gossip member reports it. */
-export const FORGET_MS = 7 * 24 * 3_600_000;
+export const FORGET_ADDRESS_AFTER_MS = 7 * 24 * 3_600_000;
 /** How often to look for expired addresses while nothing changes. */
 const CHECK_EVERY_MS = 60_000;
 /** The most addresses tracked for all hosts together. On overflow, drop vanished addresses (oldest first), then the newest present ones. */
@@ -35,7 +35,7 @@ export type AddressSource = {
   /** The name of the host's Node. */
   readonly node: string;
   /** False if the host is unreachable; `addresses` are then its last known addresses. */
-  readonly isHere: boolean;
+  readonly isReachable: boolean;
   /** The host's addresses. Must be the same array while nothing changes, because it is compared by identity. */
   readonly addresses: readonly ReportedAddress[];
 };
@@ -65,10 +65,10 @@ export type HostAddressSources = {
 };
 
 type TrackedSource = {
-  /** The last update (`#round`) that included this Node or member. An older value means that it has disappeared. */
-  round: number;
+  /** The last update (`#updateCount`) that included this Node or member. An older value means that it has disappeared. */
+  lastSeenInUpdate: number;
   reported: readonly ReportedAddress[] | undefined;
-  isHere: boolean;
+  isReachable: boolean;
   node: string;
   readonly addresses: Map<Ip, KnownAddress>;
 };
@@ -82,7 +82,7 @@ export class HostAddresses {
   };
   #generation = 0;
   /** Counts the calls of `#updateSources()`. */
-  #round = 0;
+  #updateCount = 0;
   /** When expired addresses were last removed, and the value of `#generation` at that time. */
   #lastExpiryCheck = { at: instant(0), generation: -1 };
   #isFull = false;
@@ -154,24 +154,24 @@ export class HostAddresses {
     wasVip: HostAddressSources['wasVip'],
     now: Instant,
   ): void {
-    this.#round += 1;
+    this.#updateCount += 1;
     let sourceCount = 0;
-    for (const { name, node, isHere, addresses } of sources) {
+    for (const { name, node, isReachable, addresses } of sources) {
       const entry = this.#sources[kind].get(name);
       const isNew = entry === undefined;
       const source = entry ?? this.#ensureSource(kind, name, node);
-      source.round = this.#round;
+      source.lastSeenInUpdate = this.#updateCount;
       sourceCount += 1;
-      if (source.reported === addresses && source.isHere === isHere) continue;
-      Object.assign(source, { reported: addresses, isHere, node });
+      if (source.reported === addresses && source.isReachable === isReachable) continue;
+      Object.assign(source, { reported: addresses, isReachable, node });
       // Skip an unreachable host that is already known, because gossip only repeats its old addresses.
-      if (isHere || isNew) this.#updateAddresses(source, kind, name, addresses, wasVip, now);
-      if (!isHere) this.#markGone(source, now);
+      if (isReachable || isNew) this.#updateAddresses(source, kind, name, addresses, wasVip, now);
+      if (!isReachable) this.#markGone(source, now);
     }
     if (sourceCount === this.#sources[kind].size) return;
     for (const [name, source] of this.#sources[kind]) {
-      if (source.round === this.#round) continue;
-      Object.assign(source, { reported: undefined, isHere: false });
+      if (source.lastSeenInUpdate === this.#updateCount) continue;
+      Object.assign(source, { reported: undefined, isReachable: false });
       this.#markGone(source, now);
       if (source.addresses.size === 0) this.#sources[kind].delete(name);
     }
@@ -230,7 +230,8 @@ export class HostAddresses {
   /** Marks a Node's address as really a VIP if a Service has it, and that Node's lbd reports it on no NIC. */
   #markVipsListedByNodes(wasVip: HostAddressSources['wasVip']): void {
     const members = new Map<string, TrackedSource>();
-    for (const member of this.#sources.member.values()) if (member.isHere) members.set(member.node, member);
+    for (const member of this.#sources.member.values())
+      if (member.isReachable) members.set(member.node, member);
     for (const source of this.#sources.node.values()) {
       const nicAddresses = members.get(source.node)?.addresses;
       if (nicAddresses === undefined) continue;
@@ -244,7 +245,7 @@ export class HostAddresses {
     let count = 0;
     for (const source of this.#allSources()) {
       for (const [ip, { goneAt }] of source.addresses)
-        if (goneAt !== undefined && now >= after(goneAt, FORGET_MS)) this.#drop(source, ip);
+        if (goneAt !== undefined && now >= after(goneAt, FORGET_ADDRESS_AFTER_MS)) this.#drop(source, ip);
       count += source.addresses.size;
     }
     if (count > MAX_HOST_ADDRESSES) this.#makeRoom(count - MAX_HOST_ADDRESSES);
@@ -278,7 +279,13 @@ export class HostAddresses {
   #ensureSource(kind: AddressSource['kind'], name: string, node: string): TrackedSource {
     const entry = this.#sources[kind].get(name);
     if (entry !== undefined) return entry;
-    const created = { round: 0, reported: undefined, isHere: false, node, addresses: new Map() };
+    const created = {
+      lastSeenInUpdate: 0,
+      reported: undefined,
+      isReachable: false,
+      node,
+      addresses: new Map(),
+    };
     this.#sources[kind].set(name, created);
     return created;
   }

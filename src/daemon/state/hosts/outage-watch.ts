@@ -13,7 +13,7 @@ export type OutageWatchOptions = {
   /** Whether lbd cannot create kube-lb0, the link for routed VIPs. */
   readonly lacksLink: () => boolean;
   /** Whether `[bgp]` has peers for this host, and none of them is connected. */
-  readonly lacksRouter: () => boolean;
+  readonly lacksBgpSession: () => boolean;
   /** Whether `[bgp]` exists but has no peer for this host. This is not an outage, because another program may advertise. */
   readonly lacksPeer?: () => boolean;
   /** Whether a pool has IPv6 addresses, but the kernel would reject them on kube-lb0. */
@@ -37,9 +37,9 @@ export class OutageWatch {
     this.#options = options;
   }
 
-  /** Starts polling; call after BGP has started. If the previous run had no BGP session (`lackedRouter`), that outage continues. */
-  start(lackedRouter: boolean): void {
-    if (lackedRouter && this.#options.lacksRouter()) this.#outage = 'no-router';
+  /** Starts polling; call after BGP has started. If the previous run had no BGP session (`lackedBgpSession`), that outage continues. */
+  start(lackedBgpSession: boolean): void {
+    if (lackedBgpSession && this.#options.lacksBgpSession()) this.#outage = 'no-router';
     this.#lacksIpv6 = this.#options.lacksIpv6();
     this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.poll());
   }
@@ -54,10 +54,10 @@ export class OutageWatch {
   }
 
   poll(): void {
-    const { lacksLink, lacksRouter, lacksIpv6, onChange } = this.#options;
+    const { lacksLink, lacksBgpSession, lacksIpv6, onChange } = this.#options;
     const [previousOutage, previousFault] = [this.outage, this.fault];
     const now = this.#options.now();
-    const fault = lacksLink() ? 'no-link' : lacksRouter() ? 'no-router' : undefined;
+    const fault = lacksLink() ? 'no-link' : lacksBgpSession() ? 'no-router' : undefined;
     this.#faultSince = fault && (this.#faultSince ?? now);
     this.#fault = fault ? 'down' : this.#options.lacksPeer?.() ? 'no-peer' : undefined;
     const hasLasted = this.#faultSince !== undefined && now >= after(this.#faultSince, OUTAGE_AFTER_MS);

@@ -1,5 +1,5 @@
 import type { PoolConfig } from '../../../config/types.ts';
-import { audienceRefusal } from '../../../ipam/pool-access.ts';
+import { poolAccessRefusal } from '../../../ipam/pool-access.ts';
 import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
 import type { ProtectedAddress } from '../../../ipam/types.ts';
 import { CLUSTER_SERVICE } from '../../../kube/cluster-identity.ts';
@@ -83,7 +83,7 @@ function poolRules({ pools: configured = NO_POOLS, namespaces }: ClusterObjects)
     const reservedFor = pool.reservedFor.get(ip);
     if (reservedFor !== undefined) return reservedFor.includes(service.key);
     const applicant = { service, namespaceLabels: namespaces?.get(service.namespace) };
-    if (audienceRefusal(pool, applicant, pools)?.code === 'pool-not-permitted') return false;
+    if (poolAccessRefusal(pool, applicant, pools)?.code === 'pool-not-permitted') return false;
     const quota = pool.rules?.maxPerNamespace;
     if (quota === undefined) return true;
     const key = `${pool.index} ${family} ${service.namespace}`;

@@ -47,7 +47,7 @@ export async function findProtectedAddresses(options: FindProtectedOptions): Pro
       endpointSlices: new Map(serverEndpoints && [[CLUSTER_SERVICE, serverEndpoints]]),
     }),
     clusterIpsAnswered: () => true,
-    others: () => NO_ADDRESSES,
+    memberAddresses: () => NO_ADDRESSES,
     onChange: () => {},
     ...(isOffline ? { resolve: async () => [] } : {}),
   });

@@ -31,7 +31,7 @@ const FAST_RETRY_PERIOD_MS = 10 * 60_000;
 /** New Services wait at most this long for the first DNS lookups, because a DNS server may be unreachable. */
 const STARTUP_TIMEOUT_MS = 3_000;
 /** The most routers and servers outside all pools that this host gossips as its dependencies. Those inside pools are unlimited. */
-const MAX_OUTSIDE_POOLS = 6;
+const MAX_GOSSIPED_OUTSIDE_POOLS = 6;
 
 export type ProtectedAddressWatchOptions = {
   readonly config: () => MachinesConfig;
@@ -43,7 +43,7 @@ export type ProtectedAddressWatchOptions = {
   /** The DHCP servers that have leased VIPs to lbd. */
   readonly dhcpServers: () => Iterable<Ip>;
   /** The addresses that other hosts depend on; undefined while unknown. Must be the same array while nothing changes. */
-  readonly others: () => readonly ProtectedAddress[] | undefined;
+  readonly memberAddresses: () => readonly ProtectedAddress[] | undefined;
   /** Called when the protected addresses have changed, or when their first load has finished and allocation can begin. */
   readonly onChange: () => void;
   /** Replaces the system's resolver in tests. */
@@ -71,7 +71,7 @@ export class ProtectedAddressWatch {
   #lastOthers: readonly ProtectedAddress[] | undefined;
   #lastCluster: readonly ProtectedAddress[] = [];
   /** The addresses that this host and the other hosts depended on when `onChange()` was last called. */
-  #reported: readonly unknown[] = [];
+  #lastReportedLists: readonly unknown[] = [];
   #stop: () => void = () => {};
 
   constructor(options: ProtectedAddressWatchOptions) {
@@ -104,7 +104,7 @@ export class ProtectedAddressWatch {
   /** All addresses that the cluster and its hosts depend on. Returns the same object while nothing changes. */
   list(): ProtectedAddresses {
     const ownAddresses = this.#ownAddresses();
-    const memberAddresses = this.#options.others();
+    const memberAddresses = this.#options.memberAddresses();
     const clusterAddresses = this.#cluster.of(this.#options.cluster());
     if (
       ownAddresses !== this.#lastOwn ||
@@ -131,7 +131,7 @@ export class ProtectedAddressWatch {
     const machines = new Set([...gateways, ...servers, ...others]);
     const outside = [...machines]
       .filter((ip) => ownAddresses.has(ip) && !isInPool(ip))
-      .slice(0, MAX_OUTSIDE_POOLS);
+      .slice(0, MAX_GOSSIPED_OUTSIDE_POOLS);
     return [...[...ownAddresses].filter(isInPool).sort(compareIps), ...outside.sort(compareIps)];
   }
 
@@ -142,8 +142,8 @@ export class ProtectedAddressWatch {
 
   /** Changes `usable` to `unknown` until all addresses that the cluster depends on are known, because this may be one of them. */
   gateAvailability(availability: AddressAvailability): AddressAvailability {
-    const { others, clusterIpsAnswered } = this.#options;
-    const isReady = this.#isReady && others() !== undefined && clusterIpsAnswered();
+    const { memberAddresses, clusterIpsAnswered } = this.#options;
+    const isReady = this.#isReady && memberAddresses() !== undefined && clusterIpsAnswered();
     return availability.kind === 'usable' && !isReady ? { kind: 'unknown' } : availability;
   }
 
@@ -164,9 +164,9 @@ export class ProtectedAddressWatch {
 
   /** Calls `onChange` if a host's dependencies changed. Changes to Services are not polled: they trigger a reconciliation anyway. */
   #poll(): void {
-    const [ownAddresses, memberAddresses] = [this.#ownAddresses(), this.#options.others()];
-    if (ownAddresses === this.#reported[0] && memberAddresses === this.#reported[1]) return;
-    this.#reported = [ownAddresses, memberAddresses];
+    const [ownAddresses, memberAddresses] = [this.#ownAddresses(), this.#options.memberAddresses()];
+    if (ownAddresses === this.#lastReportedLists[0] && memberAddresses === this.#lastReportedLists[1]) return;
+    this.#lastReportedLists = [ownAddresses, memberAddresses];
     this.#options.onChange();
   }
 

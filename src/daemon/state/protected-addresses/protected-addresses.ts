@@ -72,19 +72,19 @@ export class ProtectedAddresses {
       else high = middle;
     }
     const next = sorted[low];
-    return next !== undefined && next.value <= ipToNumber(last) ? next.need : undefined;
+    return next !== undefined && next.value <= ipToNumber(last) ? next.entry : undefined;
   }
 
   #sortedEntries(family: Family): readonly NumericEntry[] {
     const entries = [...this.#byIp.values()].flatMap((each) => each[0] ?? []);
     const numbered = entries
       .filter(({ prefix }) => familyOf(prefix.network) === family)
-      .map((entry) => ({ value: ipToNumber(entry.prefix.network), need: entry }));
+      .map((entry) => ({ value: ipToNumber(entry.prefix.network), entry }));
     return numbered.sort((left, right) => (left.value < right.value ? -1 : 1));
   }
 }
 
-type NumericEntry = { readonly value: bigint; readonly need: ProtectedAddress };
+type NumericEntry = { readonly value: bigint; readonly entry: ProtectedAddress };
 
 /** Builds an entry that keeps aggregate routes from covering a host's address. That address may be another program's VIP. */
 export function protectHostAddress(ip: Ip, host: string): ProtectedAddress {

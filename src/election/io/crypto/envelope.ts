@@ -27,7 +27,7 @@ export const TAG_BYTES = 16;
 export const SESSION_BYTES = 8;
 export const SESSION_OFFSET = 4;
 const NUMBER_OFFSET = 12;
-const CHECK_OFFSET = 16;
+const CHECKSUM_OFFSET = 16;
 const NONCE_BYTES = 12;
 
 /** The high nibble of the first byte: the format version, and whether the payload is encrypted. */
@@ -109,7 +109,7 @@ export class Envelope {
     return bytes;
   }
 
-  /** Writes a packet header at the start of `out`, except for the keyed checksum, which `writeCheck()` adds. */
+  /** Writes a packet header at the start of `out`, except for the keyed checksum, which `writeChecksum()` adds. */
   writeHeader(out: Buffer, kind: PacketKind, session: Buffer, number: number): void {
     this.headerPrefix(kind).copy(out);
     session.copy(out, SESSION_OFFSET);
@@ -117,11 +117,11 @@ export class Envelope {
   }
 
   /** Writes the header's keyed checksum. Call this last, because it covers the rest of the packet. */
-  writeCheck(packet: Buffer): void {
+  writeChecksum(packet: Buffer): void {
     const [first] = this.#keys;
     const view = viewOf(packet);
-    const check = first === undefined ? 0 : checkOf(view, headerHash(view, first.check), first.check);
-    view.setUint32(CHECK_OFFSET, check);
+    const check = first === undefined ? 0 : checksumOf(view, headerHash(view, first.check), first.check);
+    view.setUint32(CHECKSUM_OFFSET, check);
   }
 
   /** Validates and parses a packet's header without decrypting. Returns the reason if the packet is not from this cluster. */
@@ -133,7 +133,7 @@ export class Envelope {
     if (kind === undefined || (format !== FORMAT_ENCRYPTED && format !== FORMAT_PLAINTEXT)) return 'version';
     if (format !== (this.#isEncrypted ? FORMAT_ENCRYPTED : FORMAT_PLAINTEXT)) return 'sealing';
     if (packet.readUIntBE(1, 3) !== this.#labelHash) return 'label';
-    const check = packet.readUInt32BE(CHECK_OFFSET);
+    const check = packet.readUInt32BE(CHECKSUM_OFFSET);
     const view = viewOf(packet);
     const hasKnownKey = this.#isEncrypted
       ? this.#keys.some((key) => headerHash(view, key.check) >>> 16 === check >>> 16)
@@ -144,11 +144,11 @@ export class Envelope {
   /** The index of the gossip key that produces the packet's keyed checksum; undefined if the packet was altered. */
   keyIndexOf(packet: Buffer): number | undefined {
     if (!this.#isEncrypted) return 0;
-    const check = packet.readUInt32BE(CHECK_OFFSET);
+    const check = packet.readUInt32BE(CHECKSUM_OFFSET);
     const view = viewOf(packet);
     const key = this.#keys.findIndex(({ check: key }) => {
       const header = headerHash(view, key);
-      return header >>> 16 === check >>> 16 && checkOf(view, header, key) === check;
+      return header >>> 16 === check >>> 16 && checksumOf(view, header, key) === check;
     });
     return key < 0 ? undefined : key;
   }
@@ -186,7 +186,7 @@ export class Envelope {
 
 /** A packet's additional authenticated data for AES-GCM: its header without the keyed checksum, which is written last. */
 export function additionalDataOf(header: Buffer): Buffer {
-  return header.subarray(0, CHECK_OFFSET);
+  return header.subarray(0, CHECKSUM_OFFSET);
 }
 
 export function nonceOf(header: Buffer): Buffer {
@@ -211,13 +211,13 @@ function deriveKey({ secret }: GossipKey, label: string): DerivedKey {
 }
 
 /** A packet's keyed checksum: 16 bits of the header's hash, then 16 bits of a payload hash that is keyed with the header's hash. */
-function checkOf(packet: DataView, header: number, [k0, k1]: DerivedKey['check']): number {
+function checksumOf(packet: DataView, header: number, [k0, k1]: DerivedKey['check']): number {
   const rest = halfSipHash(k0 ^ header, k1, packet, HEADER_BYTES, packet.byteLength);
   return ((header & 0xffff_0000) | (rest >>> 16)) >>> 0;
 }
 
 function headerHash(packet: DataView, [k0, k1]: DerivedKey['check']): number {
-  return halfSipHash(k0, k1, packet, 0, CHECK_OFFSET);
+  return halfSipHash(k0, k1, packet, 0, CHECKSUM_OFFSET);
 }
 
 function viewOf(packet: Buffer): DataView {

@@ -3,7 +3,7 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { decodeText } from '../../../lib/text/decode-text.ts';
-import { badSecret, readSecretFile, type SecretKind } from '../../../sys/files/secret-file.ts';
+import { readSecretFile, type SecretKind, secretFileError } from '../../../sys/files/secret-file.ts';
 
 export type GossipKey = {
   /** The first eight hex digits of the SHA-256 of the key, which identify it without revealing it. */
@@ -20,8 +20,8 @@ function secretKindOf(file: string): SecretKind {
     code: 'gossip.bad-keys',
     content: 'keys',
     maxBytes: 4_096,
-    whenAbsent: `create one with "lbctl keygen --out ${file}"`,
-    whenExposed: 'replace the keys if others could have read them',
+    adviceIfAbsent: `create one with "lbctl keygen --out ${file}"`,
+    adviceIfExposed: 'replace the keys if others could have read them',
   };
 }
 
@@ -64,7 +64,7 @@ export function parseKeys(text: string): Result<readonly GossipKey[], string> {
 /** Reads and validates the key file. Throws LbdError `gossip.bad-keys`, with `errno` `EACCES` if this user may not read the file. */
 export function loadKeys(file: string): readonly GossipKey[] {
   const parsed = parseKeys(readKeyFile(file));
-  if (!parsed.ok) throw badSecret(file, secretKindOf(file), parsed.error);
+  if (!parsed.ok) throw secretFileError(file, secretKindOf(file), parsed.error);
   return parsed.value;
 }
 

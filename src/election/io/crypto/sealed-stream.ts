@@ -46,7 +46,7 @@ export class SealedStream {
   preamble(): Buffer {
     const header = Buffer.alloc(HEADER_BYTES);
     this.#envelope.writeHeader(header, 'stream', this.#session, 0);
-    this.#envelope.writeCheck(header);
+    this.#envelope.writeChecksum(header);
     return header;
   }
 

@@ -113,7 +113,7 @@ export class Sealer<Context> {
     if (kind === 'data') return this.#openData(id, number, sentAtMs, { body, context });
     if (kind === 'challenge') return this.#echoChallenge(challengeKey(id, number), body);
     if (body.length !== ECHO_BYTES) return REFUSED.size;
-    const queued = this.#sessions.prove(id, number, sentAtMs, body, this.#nowMs());
+    const queued = this.#sessions.receiveEcho(id, number, sentAtMs, body, this.#nowMs());
     return queued === undefined ? REFUSED.unasked : { kind: 'proven', queued };
   }
 
@@ -172,7 +172,7 @@ export class Sealer<Context> {
     time.writeUInt32BE(Math.floor(nowMs - this.#sessionStartMs), 0);
     const sealed = this.#envelope.encrypt(nonceOf(header), additionalDataOf(header), [time, body]);
     const packet = Buffer.concat([header, ...sealed]);
-    this.#envelope.writeCheck(packet);
+    this.#envelope.writeChecksum(packet);
     return packet;
   }
 

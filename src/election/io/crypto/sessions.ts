@@ -9,7 +9,7 @@
  * A proven session may use each packet number once, within a window. Each packet also carries the sender's time since the session
  * began. The echo was sent after the challenge, which bounds the offset between the two clocks, and so each packet's age. A packet
  * that may be older than `MAX_PACKET_AGE_MS` was delayed, or a host stalled, so the session is challenged again to re-measure the
- * offset. That also happens after `PROOF_VALID_MS`, because clocks drift. The hosts' clocks need not be synchronised, and forgetting
+ * offset. That also happens after `RECHALLENGE_AFTER_MS`, because clocks drift. The hosts' clocks need not be synchronised, and forgetting
  * a session is always safe: it costs one round trip.
  */
 
@@ -17,7 +17,7 @@ export const REPLAY_WINDOW = 1_024;
 /** A packet that may be older than this could misstate the sender's current state, so it is not delivered. */
 export const MAX_PACKET_AGE_MS = 500;
 /** A session is challenged again after this long. Meanwhile, clocks that differ by 800 ppm drift by less than `MAX_PACKET_AGE_MS`. */
-export const PROOF_VALID_MS = 600_000;
+export const RECHALLENGE_AFTER_MS = 600_000;
 /** The timeout for the echo of a challenge. After a slower one, all of the sender's packets would count as too old. */
 const CHALLENGE_VALID_MS = MAX_PACKET_AGE_MS;
 const MIN_CHALLENGE_INTERVAL_MS = 50;
@@ -28,7 +28,7 @@ export const MAX_UNPROVEN_SESSIONS = 1_024;
 export const MAX_QUEUED_PER_SESSION = 8;
 export const MAX_QUEUED_PACKETS = 2_048;
 
-export type Arrival =
+export type PacketFreshness =
   | { readonly kind: 'fresh' | 'replayed' }
   /** The packet is queued until its sender echoes a challenge. Send `challenge`, which is undefined if one was sent recently. */
   | { readonly kind: 'queued'; readonly challenge: Uint8Array | undefined };
@@ -93,12 +93,12 @@ export class Sessions<Item> {
   }
 
   /** Records an authentic packet's number, and decides whether the packet is fresh, a replay, or must wait for a challenge. */
-  recordPacket(id: string, number: number, sentAtMs: number, item: Item, nowMs: number): Arrival {
+  recordPacket(id: string, number: number, sentAtMs: number, item: Item, nowMs: number): PacketFreshness {
     const session = this.#find(id) ?? this.#add(id, number);
     if (isSeen(session, number)) return REPLAYED;
     markSeen(session, number);
     session.lastSeenMs = nowMs;
-    const isProven = session.proven && nowMs - session.provenAtMs <= PROOF_VALID_MS;
+    const isProven = session.proven && nowMs - session.provenAtMs <= RECHALLENGE_AFTER_MS;
     if (isProven && maxAgeMs(session, sentAtMs, nowMs) <= MAX_PACKET_AGE_MS) return FRESH;
     session.proven = false;
     this.#enqueue(session, sentAtMs, item);
@@ -106,7 +106,13 @@ export class Sessions<Item> {
   }
 
   /** Handles the echo of a challenge. Returns the session's queued packets that are still recent; undefined if the echo is invalid. */
-  prove(id: string, number: number, sentAtMs: number, echo: Uint8Array, nowMs: number): Item[] | undefined {
+  receiveEcho(
+    id: string,
+    number: number,
+    sentAtMs: number,
+    echo: Uint8Array,
+    nowMs: number,
+  ): Item[] | undefined {
     const session = this.#find(id);
     if (session === undefined || isSeen(session, number)) return undefined;
     markSeen(session, number);

@@ -10,31 +10,31 @@ const MAX_UNREAD_BYTES = MAX_STATE_BYTES + 65_536;
 const MAX_QUEUED_MESSAGES = 16;
 
 /** How a connection ended: the peer closed it (`fin`), it was refused or reset (`rst`), or anything else (`timeout`). */
-export type LinkEnd = 'fin' | 'rst' | 'timeout';
+export type ConnectionEnd = 'fin' | 'rst' | 'timeout';
 
-export type LinkEvents = {
+export type ConnectionEvents = {
   /** Called when the peer's handshake (its preamble) has arrived, which shows that its process is running. */
   readonly onOpen: () => void;
   readonly onBytes: (message: Uint8Array) => void;
   /** Called once when the connection ends, unless `close()` ended it. `failure` describes the error, if there was one. */
-  readonly onEnd: (how: LinkEnd, failure: string | undefined) => void;
+  readonly onEnd: (how: ConnectionEnd, failure: string | undefined) => void;
 };
 
 /** One gossip TCP connection, inbound or outbound, that carries encrypted messages. */
-export class Link {
+export class GossipConnection {
   readonly id: number;
   readonly remoteIp: Ip;
   readonly #socket: Socket;
   readonly #stream: SealedStream;
-  readonly #events: LinkEvents;
+  readonly #events: ConnectionEvents;
   readonly #queuedMessages: Uint8Array[] = [];
   #timer: NodeJS.Timeout | undefined;
-  #end: LinkEnd | undefined;
+  #end: ConnectionEnd | undefined;
   #failure: string | undefined;
   #rejectReason: StreamFailure | undefined;
   #isDone = false;
 
-  constructor(id: number, remoteIp: Ip, socket: Socket, envelope: Envelope, events: LinkEvents) {
+  constructor(id: number, remoteIp: Ip, socket: Socket, envelope: Envelope, events: ConnectionEvents) {
     this.id = id;
     this.remoteIp = remoteIp;
     this.#socket = socket;
@@ -85,7 +85,7 @@ export class Link {
   }
 
   /** Ends the connection in `ms`, unless called again before. `expected` names the awaited event for the error. Undefined cancels. */
-  expectWithin(ms: number | undefined, expected: string): void {
+  setTimeoutFor(ms: number | undefined, expected: string): void {
     clearTimeout(this.#timer);
     if (ms !== undefined) this.#timer = setTimeout(() => this.#fail(`no ${expected} in ${ms} ms`), ms);
   }
@@ -142,7 +142,7 @@ export class Link {
   }
 }
 
-function endOf(error: NodeJS.ErrnoException): LinkEnd {
+function endOf(error: NodeJS.ErrnoException): ConnectionEnd {
   return ['ECONNREFUSED', 'ECONNRESET', 'EPIPE'].includes(error.code ?? '') ? 'rst' : 'timeout';
 }
 

@@ -7,13 +7,13 @@ import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
 import type { Hello, Message, StateMessage } from '../../wire/message.ts';
 import type { Envelope } from '../crypto/envelope.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
-import { Link, type LinkEnd } from './link.ts';
+import { type ConnectionEnd, GossipConnection } from './link.ts';
 import { Listeners } from './listeners.ts';
 import type { SourceFilter } from './source-filter.ts';
 
 /** Limits on inbound connections, in total and per IP. They allow two neighbours' connections per subnet, and all hosts joining at once. */
-const MAX_ACCEPTED = 1_024;
-const MAX_ACCEPTED_PER_IP = 32;
+const MAX_INBOUND = 1_024;
+const MAX_INBOUND_PER_IP = 32;
 const MAX_EXCHANGES = 32;
 /** The timeout for the peer's handshake or, on an inbound connection, for its first authenticated message. */
 const HANDSHAKE_TIMEOUT_MS = 2_000;
@@ -23,7 +23,7 @@ const EXCHANGE_TIMEOUT_MS = 10_000;
 const KEEP_ALIVE_MS = 60_000;
 const BACKLOG = 256;
 
-export type LinksOptions = {
+export type GossipConnectionsOptions = {
   readonly port: number;
   /** The IPs to listen on; empty for all. */
   readonly bind: readonly Ip[];
@@ -34,41 +34,41 @@ export type LinksOptions = {
   /** Returns this host's full gossip state, which opens a state exchange. `hello` opens a neighbour's idle connection instead. */
   readonly state: () => StateMessage;
   readonly hello: () => Hello;
-  readonly onMessage: (message: Message, link: Link) => void;
+  readonly onMessage: (message: Message, link: GossipConnection) => void;
   /** Called when this host has rejected and closed a connection. */
   readonly onRefused: (why: StreamFailure | 'source', from: Ip) => void;
   /** Called for each outbound connection, with whether the peer rejected this host's key. */
   readonly onKeyResult: (peerIp: Ip, isRefused: boolean) => void;
   readonly onWatchOpened: (peer: MemberName, segment: SegmentKey) => void;
-  readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: LinkEnd) => void;
+  readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: ConnectionEnd) => void;
 };
 
 type Watch = {
   readonly peer: MemberName;
   readonly segment: SegmentKey;
-  readonly link: Link;
+  readonly link: GossipConnection;
   isOpened: boolean;
 };
 
 /** Gossip over TCP: push/pull state exchanges, watch connections (idle connections whose close reveals a neighbour's exit), and listening. */
-export class Links {
-  readonly #options: LinksOptions;
+export class GossipConnections {
+  readonly #options: GossipConnectionsOptions;
   readonly #listeners: Listeners<Server>;
   /** Source IPs for connections that are not tied to a subnet. */
   #addresses: readonly Ip[];
-  readonly #links = new Map<number, Link>();
-  readonly #accepted = new Set<Link>();
+  readonly #links = new Map<number, GossipConnection>();
+  readonly #accepted = new Set<GossipConnection>();
   readonly #acceptedPerIp = new Map<string, number>();
   /** Inbound connections without an authenticated message yet, oldest first. A handshake proves nothing, because it can be replayed. */
-  readonly #unauthenticated = new Set<Link>();
+  readonly #unauthenticated = new Set<GossipConnection>();
   /** The idle connections that neighbours keep open to notice this host's exit, by the neighbour's name and our IP. */
-  readonly #inboundWatches = new Map<string, Link>();
-  readonly #exchanges = new Map<string, Link>();
+  readonly #inboundWatches = new Map<string, GossipConnection>();
+  readonly #exchanges = new Map<string, GossipConnection>();
   readonly #outboundWatches = new Map<string, Watch>();
   readonly #counters = { accepted: 0, turnedAway: 0, failed: 0, malformed: 0, undelivered: 0, exchanges: 0 };
   #nextId = 1;
 
-  constructor(options: LinksOptions) {
+  constructor(options: GossipConnectionsOptions) {
     const { port, bind, logger } = options;
     this.#options = options;
     this.#addresses = bind;
@@ -116,7 +116,7 @@ export class Links {
         if (message.kind === 'state') this.#closeExchange(key, link);
       },
       onOpen: () => {
-        link.expectWithin(EXCHANGE_TIMEOUT_MS, 'state');
+        link.setTimeoutFor(EXCHANGE_TIMEOUT_MS, 'state');
         link.send(encodeMessage(this.#options.state()));
       },
       onEnd: () => this.#exchanges.delete(key),
@@ -125,7 +125,7 @@ export class Links {
     this.#counters.exchanges++;
   }
 
-  #closeExchange(key: string, link: Link): void {
+  #closeExchange(key: string, link: GossipConnection): void {
     if (this.#exchanges.get(key) === link) this.#exchanges.delete(key);
     this.#links.delete(link.id);
     link.close();
@@ -141,12 +141,12 @@ export class Links {
         if (message.from !== peer) return link.refuse(`it is ${message.from}, expected ${peer}`);
         if (!watch.isOpened) {
           watch.isOpened = true;
-          link.expectWithin(undefined, '');
+          link.setTimeoutFor(undefined, '');
           onWatchOpened(peer, segment);
         }
         onMessage(message, link);
       },
-      onOpen: () => link.expectWithin(HANDSHAKE_TIMEOUT_MS, 'hello'),
+      onOpen: () => link.setTimeoutFor(HANDSHAKE_TIMEOUT_MS, 'hello'),
       onEnd: (how) => {
         this.#outboundWatches.delete(key);
         onWatchClosed(peer, segment, how);
@@ -167,7 +167,7 @@ export class Links {
   }
 
   /** Sends a message over the connection that `openWatch()` made to this neighbour, or drops it if that is not open. */
-  sendToWatched(peer: MemberName, segment: SegmentKey, message: Message): void {
+  sendOnWatch(peer: MemberName, segment: SegmentKey, message: Message): void {
     const watch = this.#outboundWatches.get(watchKey(peer, segment));
     const sent = watch?.isOpened === true && watch.link.send(encodeMessage(message));
     if (!sent) this.#counters.undelivered++;
@@ -194,9 +194,9 @@ export class Links {
     events: {
       readonly onMessage: (message: Message) => void;
       readonly onOpen: () => void;
-      readonly onEnd: (how: LinkEnd) => void;
+      readonly onEnd: (how: ConnectionEnd) => void;
     },
-  ): Link {
+  ): GossipConnection {
     const { logger, nowMs, onKeyResult } = this.#options;
     const startedAt = nowMs();
     const family = familyOf(to.ip);
@@ -228,7 +228,7 @@ export class Links {
         events.onEnd(how);
       },
     });
-    link.expectWithin(HANDSHAKE_TIMEOUT_MS, 'answer');
+    link.setTimeoutFor(HANDSHAKE_TIMEOUT_MS, 'answer');
     return link;
   }
 
@@ -257,7 +257,7 @@ export class Links {
     const link = this.#add(remoteIp, socket, {
       onOpen: () => {},
       onMessage: (message) => {
-        if (this.#unauthenticated.delete(link)) link.expectWithin(EXCHANGE_TIMEOUT_MS, 'end');
+        if (this.#unauthenticated.delete(link)) link.setTimeoutFor(EXCHANGE_TIMEOUT_MS, 'end');
         if (message.kind === 'hello') watcher = this.#acceptWatch(message, link);
         this.#options.onMessage(message, link);
       },
@@ -274,7 +274,7 @@ export class Links {
     this.#unauthenticated.add(link);
     this.#acceptedPerIp.set(remoteIp, (this.#acceptedPerIp.get(remoteIp) ?? 0) + 1);
     this.#counters.accepted++;
-    link.expectWithin(HANDSHAKE_TIMEOUT_MS, 'message');
+    link.setTimeoutFor(HANDSHAKE_TIMEOUT_MS, 'message');
   }
 
   /** Whether to accept a connection. At the limit, evicts the oldest unauthenticated connection, so that only members can fill the slots. */
@@ -283,8 +283,8 @@ export class Links {
       this.#options.onRefused('source', remoteIp);
       return false;
     }
-    const isAddressFull = (this.#acceptedPerIp.get(remoteIp) ?? 0) >= MAX_ACCEPTED_PER_IP;
-    if (!isAddressFull && this.#accepted.size < MAX_ACCEPTED) return true;
+    const isAddressFull = (this.#acceptedPerIp.get(remoteIp) ?? 0) >= MAX_INBOUND_PER_IP;
+    if (!isAddressFull && this.#accepted.size < MAX_INBOUND) return true;
     const oldest = this.#unauthenticated
       .values()
       .find((link) => !isAddressFull || link.remoteIp === remoteIp);
@@ -294,7 +294,7 @@ export class Links {
     return true;
   }
 
-  #untrack(link: Link): void {
+  #untrack(link: GossipConnection): void {
     this.#unauthenticated.delete(link);
     if (!this.#accepted.delete(link)) return;
     const count = (this.#acceptedPerIp.get(link.remoteIp) ?? 1) - 1;
@@ -303,7 +303,7 @@ export class Links {
   }
 
   /** Accepts a neighbour's idle connection: replies with this host's name, and closes an older one from the same neighbour. */
-  #acceptWatch(message: Hello, link: Link): string {
+  #acceptWatch(message: Hello, link: GossipConnection): string {
     const watcher = `${message.from} ${link.localIp ?? ''}`;
     const olderLink = this.#inboundWatches.get(watcher);
     if (olderLink !== undefined && olderLink !== link) {
@@ -312,7 +312,7 @@ export class Links {
       olderLink.close();
     }
     this.#inboundWatches.set(watcher, link);
-    link.expectWithin(undefined, '');
+    link.setTimeoutFor(undefined, '');
     link.keepAlive(KEEP_ALIVE_MS);
     link.send(encodeMessage(this.#options.hello()));
     return watcher;
@@ -324,11 +324,11 @@ export class Links {
     events: {
       readonly onMessage: (message: Message) => void;
       readonly onOpen: () => void;
-      readonly onEnd: (how: LinkEnd, failure: string | undefined) => void;
+      readonly onEnd: (how: ConnectionEnd, failure: string | undefined) => void;
     },
-  ): Link {
+  ): GossipConnection {
     const id = this.#nextId++;
-    const link = new Link(id, remoteIp, socket, this.#options.envelope, {
+    const link = new GossipConnection(id, remoteIp, socket, this.#options.envelope, {
       onOpen: events.onOpen,
       onBytes: (bytes) => {
         const decoded = decodeMessage(bytes);

@@ -110,14 +110,14 @@ export class Pulses {
     for (const [peerIndex, monitored] of this.#monitored.entries()) {
       const reading = this.#pulse.peer(peerIndex);
       if (reading === undefined) continue;
-      const { heardAt, gapMs, isSilent } = reading;
-      if (heardAt === monitored.heardAt && isSilent === monitored.isLost) continue;
-      monitored.heardAt = heardAt;
+      const { lastReceivedAt, gapMs, isSilent } = reading;
+      if (lastReceivedAt === monitored.heardAt && isSilent === monitored.isLost) continue;
+      monitored.heardAt = lastReceivedAt;
       monitored.isLost = isSilent;
       updates.push({
         name: monitored.name,
         segment: monitored.segment,
-        at: heardAt,
+        at: lastReceivedAt,
         gapMs,
         isLost: isSilent,
       });

@@ -13,8 +13,8 @@ import { Envelope } from '../crypto/envelope.ts';
 import type { GossipKey } from '../crypto/key-ring.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
 import { Sealer } from '../crypto/sealer.ts';
-import type { Link, LinkEnd } from './link.ts';
-import { Links } from './links.ts';
+import type { ConnectionEnd, GossipConnection } from './link.ts';
+import { GossipConnections } from './links.ts';
 import { Pulses, type PulsesOptions } from './pulses.ts';
 import { SourceFilter } from './source-filter.ts';
 import { type PacketSource, UdpSockets } from './udp-sockets.ts';
@@ -40,14 +40,14 @@ export type TransportOptions = {
   readonly state: () => StateMessage;
   readonly hello: () => Hello;
   /** Returns all IPs of the member that has this IP. */
-  readonly addressesWith?: (ip: Ip) => readonly Ip[];
+  readonly memberIpsOf?: (ip: Ip) => readonly Ip[];
   readonly onMessage: (message: Message, arrival: Arrival, at: Instant) => void;
   /** The settings for pulse packets, the small liveness packets that the native addon sends; undefined disables them. */
   readonly pulse?: PulseOptions | undefined;
   /** Called when the idle TCP connection to a neighbour is up, and the neighbour has replied with the expected name. */
   readonly onWatchOpened: (peer: MemberName, segment: SegmentKey) => void;
   /** Called when the idle TCP connection to a neighbour ends or fails to open, unless this host closed it (`watch-close`). */
-  readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: LinkEnd) => void;
+  readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: ConnectionEnd) => void;
   /** A monotonic clock; `bootTimeMs()` by default. */
   readonly nowMs?: () => Instant;
 };
@@ -85,7 +85,7 @@ export class Transport {
   readonly #sealer: Sealer<Origin>;
   readonly #filter: SourceFilter;
   readonly #udp: UdpSockets;
-  readonly #links: Links;
+  readonly #links: GossipConnections;
   readonly #pulses: Pulses | undefined;
   readonly #nowMs: () => Instant;
   #addresses: ReadonlyMap<SegmentKey, Ip> = new Map();
@@ -125,7 +125,7 @@ export class Transport {
         socketOf: (ip) => this.#udp.pulseSocket(ip),
         addressOf: (to) => this.#udp.addressOf(to),
       });
-    this.#links = new Links({
+    this.#links = new GossipConnections({
       ...options,
       envelope: this.#envelope,
       filter: this.#filter,
@@ -187,7 +187,7 @@ export class Transport {
       case 'watch-close':
         return this.#links.closeWatch(effect.peer, effect.segment);
       case 'watch-send':
-        return this.#links.sendToWatched(effect.peer, effect.segment, effect.message);
+        return this.#links.sendOnWatch(effect.peer, effect.segment, effect.message);
     }
   }
 
@@ -272,13 +272,12 @@ export class Transport {
     if (!decoded.ok) return this.#refuse(`malformed-${decoded.error.code}`, ip);
     // The sender's key is valid now, so clear the wrong-key warning for all its IPs, including those from which it rarely sends.
     const refused = this.#rejectedSenders.get('key');
-    if (refused?.delete(ip))
-      for (const other of this.#options.addressesWith?.(ip) ?? []) refused.delete(other);
+    if (refused?.delete(ip)) for (const other of this.#options.memberIpsOf?.(ip) ?? []) refused.delete(other);
     const segment = localIp === undefined ? undefined : this.#segmentOf.get(localIp);
     this.#options.onMessage(decoded.value, { from: { ip, port }, segment, connection: undefined }, at);
   }
 
-  #deliverFromLink(message: Message, link: Link): void {
+  #deliverFromLink(message: Message, link: GossipConnection): void {
     const { localIp } = link;
     const from = { ip: link.remoteIp, port: this.#options.port };
     const segment = localIp === undefined ? undefined : this.#segmentOf.get(localIp);
@@ -338,5 +337,5 @@ export type TransportCounters = {
   readonly late: number;
   readonly refused: Readonly<Record<string, number>>;
   readonly sessions: { readonly proven: number; readonly unproven: number; readonly held: number };
-  readonly connections: Links['counters'];
+  readonly connections: GossipConnections['counters'];
 };

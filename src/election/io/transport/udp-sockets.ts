@@ -72,7 +72,7 @@ export class UdpSockets {
   readonly #options: UdpOptions;
   readonly #listeners: Listeners<SocketPair>;
   /** The source IP for packets that specify none, or whose source IP has no socket yet. */
-  #fallback: Readonly<Record<'v4' | 'v6', Ip | undefined>>;
+  #fallbackIps: Readonly<Record<'v4' | 'v6', Ip | undefined>>;
   readonly #sockaddrCache = new Map<Ip, { readonly port: number; readonly bytes: Uint8Array }>();
   readonly #senderTextCache = new Map<string | number, string>();
   #sendFailures = 0;
@@ -81,7 +81,7 @@ export class UdpSockets {
   constructor(options: UdpOptions) {
     const { port, logger } = options;
     this.#options = options;
-    this.#fallback = firstPerFamily(options.bind.length === 0 ? WILDCARD_ADDRESSES : options.bind);
+    this.#fallbackIps = firstPerFamily(options.bind.length === 0 ? WILDCARD_ADDRESSES : options.bind);
     this.#listeners = new Listeners({
       protocol: 'UDP',
       port,
@@ -104,14 +104,14 @@ export class UdpSockets {
 
   /** Sets the IPs that get their own socket. */
   setAddresses(addresses: readonly Ip[]): void {
-    if (this.#options.bind.length > 0) this.#fallback = firstPerFamily(addresses);
+    if (this.#options.bind.length > 0) this.#fallbackIps = firstPerFamily(addresses);
     this.#listeners.set(new Set(addresses));
   }
 
   /** Sends from the IP `from`, or from the fallback IP while `from` has no socket. Failures are only counted, like packet loss. */
   send(packet: Uint8Array, to: Endpoint, from: Ip | undefined): void {
     const family = familyOf(to.ip);
-    const fallback = this.#fallback[family];
+    const fallback = this.#fallbackIps[family];
     const preferredPair =
       from !== undefined && familyOf(from) === family ? this.#listeners.get(from) : undefined;
     const pair = preferredPair ?? (fallback === undefined ? undefined : this.#listeners.get(fallback));

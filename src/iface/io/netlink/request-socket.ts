@@ -54,7 +54,7 @@ export class RequestSocket {
   #lastSequence = 0;
   #isClosed = false;
   /** True if responses were already read early (`readNow()`) in this event loop turn. */
-  #hasRead = false;
+  #hasReadThisTurn = false;
   /** The netlink ports of the current and the previous socket, whose requests may still cause notifications. */
   #ports: readonly number[] = [];
 
@@ -106,9 +106,9 @@ export class RequestSocket {
 
   /** Reads netlink responses without waiting for the event loop to poll. At most once per turn, so requests cannot starve the loop. */
   readNow(): void {
-    if (this.#hasRead) return;
-    this.#hasRead = true;
-    setImmediate(() => (this.#hasRead = false));
+    if (this.#hasReadThisTurn) return;
+    this.#hasReadThisTurn = true;
+    setImmediate(() => (this.#hasReadThisTurn = false));
     queueMicrotask(() => this.#socket?.deliverNow());
   }
 
@@ -118,9 +118,9 @@ export class RequestSocket {
   }
 
   #adaptBatchSize(count: number, durationMs: number): void {
-    const affordable = Math.floor((count * MAX_SEND_MS) / durationMs);
+    const maxByDuration = Math.floor((count * MAX_SEND_MS) / durationMs);
     // Shrink the batch size at once if this send was too slow. Otherwise at most double it, as a small batch predicts little.
-    if (affordable < count) this.#limitByTime = Math.max(MIN_IN_FLIGHT, affordable);
+    if (maxByDuration < count) this.#limitByTime = Math.max(MIN_IN_FLIGHT, maxByDuration);
     else this.#limitByTime = Math.min(MAX_IN_FLIGHT, Math.max(this.#limitByTime, count * 2));
   }
 

@@ -18,9 +18,9 @@ import { isSystemError } from '../../../sys/system-error.ts';
 import {
   addressKey,
   type ChangeSubject,
-  type Observed,
-  type ObservedChanges,
-  ObservedState,
+  type KernelChanges,
+  type KernelState,
+  KernelStateCache,
   subjectsOf,
 } from '../../host/observed.ts';
 import { decodeDatagram, type NetlinkMessage } from '../../netlink/netlink-codec.ts';
@@ -76,7 +76,7 @@ export type RequestOutcome<Request extends KernelRequest = AddressRequest> =
 export type RtnetlinkOptions = {
   readonly logger: Logger;
   /** Reports changes of the kernel's links, addresses and routes. Called at most once per event loop turn. */
-  readonly onChange: (changes: ObservedChanges) => void;
+  readonly onChange: (changes: KernelChanges) => void;
   readonly notificationBufferBytes?: number;
   /** The table and protocol of the routes that lbd creates, if any. */
   readonly ownRoutes?: RouteFilter | undefined;
@@ -98,15 +98,15 @@ export type RtnetlinkCounters = {
 
 export class Rtnetlink {
   readonly #logger: Logger;
-  readonly #onChange: (changes: ObservedChanges) => void;
+  readonly #onChange: (changes: KernelChanges) => void;
   readonly #notificationBufferBytes: number;
   readonly #requests = new RequestSocket();
   readonly #ownRoutes: RouteFilter | undefined;
-  readonly #state: ObservedState;
+  readonly #state: KernelStateCache;
   readonly #unreported = new UnreportedAddresses();
   #notifications: RawSocket | undefined;
   /** Notifications that arrived during a full dump, to be applied after it. */
-  #buffer: NetlinkMessage[] | undefined;
+  #bufferedNotifications: NetlinkMessage[] | undefined;
   /** Resolves when the last queued request or dump is done. They run one at a time. */
   #lastJob: Promise<unknown> = Promise.resolve();
   /** The number of running and queued requests and dumps. */
@@ -137,13 +137,13 @@ export class Rtnetlink {
     this.#onChange = options.onChange;
     this.#notificationBufferBytes = options.notificationBufferBytes ?? NOTIFICATION_BUFFER_BYTES;
     this.#ownRoutes = options.ownRoutes;
-    this.#state = new ObservedState(options.ownRoutes, (portId) => this.#requests.isOwnPort(portId));
+    this.#state = new KernelStateCache(options.ownRoutes, (portId) => this.#requests.isOwnPort(portId));
     this.#openNotifications = options.openNotifications ?? openNotificationSocket;
     this.#compareIntervalMs = options.compareIntervalMs ?? COMPARE_INTERVAL_MS;
   }
 
   /** Subscribes to notifications, then loads the initial state without reporting it as changes. Throws `netlink.unavailable` on failure. */
-  async start(): Promise<Observed> {
+  async start(): Promise<KernelState> {
     try {
       this.#subscribe();
     } catch (cause) {
@@ -162,7 +162,7 @@ export class Rtnetlink {
   }
 
   /** The live cache of the kernel's state, not a snapshot. */
-  observed(): Observed {
+  observed(): KernelState {
     return this.#state;
   }
 
@@ -186,7 +186,8 @@ export class Rtnetlink {
       }
       // Read the notifications that these requests caused, which arrive on the other socket, so that the cache is current on return.
       this.#notifications?.deliverNow();
-      if (this.#state.assumePresent(this.#unreported.end(outcomes, this.#state.addresses))) this.#emitSoon();
+      if (this.#state.assumePresent(this.#unreported.end(outcomes, this.#state.addresses)))
+        this.#reportChangesSoon();
       return outcomes;
     });
   }
@@ -307,7 +308,7 @@ export class Rtnetlink {
     if (this.#isClosed) return;
     this.#logger.warn({ errno: exchange.errno, error: exchange.text }, 'netlink.answer-lost');
     await this.#dumpEverything();
-    this.#emitSoon();
+    this.#reportChangesSoon();
   }
 
   #subscribe(): void {
@@ -345,7 +346,7 @@ export class Rtnetlink {
       for (const message of messages) this.#onNotification(message);
     }
     this.#scheduleRouteDump();
-    this.#emitSoon();
+    this.#reportChangesSoon();
   }
 
   #onNotification(message: NetlinkMessage): void {
@@ -353,17 +354,18 @@ export class Rtnetlink {
     if (this.#notifiedSubjects !== undefined)
       for (const subject of subjectsOf(message)) this.#notifiedSubjects.add(subject);
     if (message.kind === 'overrun') this.#resyncSoon('NLMSG_OVERRUN');
-    else if (this.#buffer === undefined) this.#state.apply(message);
-    else if (this.#buffer.length < MAX_BUFFERED_MESSAGES) this.#buffer.push(message);
+    else if (this.#bufferedNotifications === undefined) this.#state.apply(message);
+    else if (this.#bufferedNotifications.length < MAX_BUFFERED_MESSAGES)
+      this.#bufferedNotifications.push(message);
     else this.#resyncSoon('too many notifications during a dump');
   }
 
-  #emitSoon(): void {
+  #reportChangesSoon(): void {
     if (this.#isClosed) return;
     this.#emitImmediate ??= setImmediate(() => {
       this.#emitImmediate = undefined;
       // Report nothing during a full dump. The changes are reported when it ends.
-      if (this.#buffer !== undefined) return;
+      if (this.#bufferedNotifications !== undefined) return;
       const changes = this.#state.takeChanges();
       if (changes !== undefined) this.#onChange(changes);
     });
@@ -390,7 +392,7 @@ export class Rtnetlink {
       this.#unsubscribe();
       this.#resyncSoon(failure);
     }
-    this.#emitSoon();
+    this.#reportChangesSoon();
   }
 
   #resubscribe(): string | undefined {
@@ -417,7 +419,7 @@ export class Rtnetlink {
     this.#notifiedSubjects = notifiedSubjects;
     let differing: ReadonlySet<ChangeSubject> = new Set();
     const failure = await this.#serialised(() => this.#dumpEverything((found) => (differing = found)));
-    this.#emitSoon();
+    this.#reportChangesSoon();
     if (failure !== undefined) this.#resyncSoon(failure);
     await new Promise((resolve) => setTimeout(resolve, LATE_NOTIFICATION_MS).unref());
     this.#notifiedSubjects = undefined;
@@ -434,7 +436,7 @@ export class Rtnetlink {
     onCompared?: (differing: ReadonlySet<ChangeSubject>) => void,
   ): Promise<string | undefined> {
     const buffer: NetlinkMessage[] = [];
-    this.#buffer = buffer;
+    this.#bufferedNotifications = buffer;
     try {
       const dumps = [
         await this.#dump('links', encodeDumpLinks),
@@ -452,7 +454,7 @@ export class Rtnetlink {
       return undefined;
     } finally {
       // Replay the notifications that arrived during the dump. Some may predate it, but the last one for each object is current.
-      this.#buffer = undefined;
+      this.#bufferedNotifications = undefined;
       for (const message of buffer) this.#state.apply(message);
       this.#dumpedAtMs = performance.now();
       this.#scheduleRouteDump();
@@ -460,7 +462,7 @@ export class Rtnetlink {
   }
 
   #scheduleRouteDump(): void {
-    if (this.#isClosed || !this.#state.routesStale || this.#buffer !== undefined) return;
+    if (this.#isClosed || !this.#state.routesStale || this.#bufferedNotifications !== undefined) return;
     const nowMs = performance.now();
     const intervalMs = this.#state.hasLostRoute ? LOST_ROUTE_INTERVAL_MS : RESYNC_INTERVAL_MS;
     const dueAtMs = Math.max(nowMs + ROUTES_DELAY_MS, this.#dumpedAtMs + intervalMs);
@@ -480,7 +482,7 @@ export class Rtnetlink {
     if (routes.ok) this.#state.replaceRoutes(routes.value);
     else this.#resyncSoon(routes.error);
     this.#scheduleRouteDump();
-    this.#emitSoon();
+    this.#reportChangesSoon();
   }
 
   async #dumpRoutes(): Promise<Result<readonly KernelRoute[], string>> {

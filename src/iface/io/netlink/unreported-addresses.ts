@@ -1,5 +1,5 @@
 import { familyOf } from '../../../lib/ip.ts';
-import { type AddressKey, addressKey, type Observed } from '../../host/observed.ts';
+import { type AddressKey, addressKey, type KernelState } from '../../host/observed.ts';
 import type { NetlinkMessage } from '../../netlink/netlink-codec.ts';
 import { isAddressRequest } from '../../netlink/netlink-requests.ts';
 import type { KernelAddress, KernelRequest } from '../../types.ts';
@@ -31,7 +31,7 @@ export class UnreportedAddresses {
   }
 
   /** Returns the IPv6 addresses that the kernel accepted in this batch (`outcomes`, in request order), but has not reported yet. */
-  end(outcomes: readonly RequestResult[], reported: Observed['addresses']): readonly KernelAddress[] {
+  end(outcomes: readonly RequestResult[], reported: KernelState['addresses']): readonly KernelAddress[] {
     const removalCounts = this.#removalCounts;
     this.#removalCounts = undefined;
     if (removalCounts === undefined) return [];

@@ -52,7 +52,7 @@ export type AccessCheckOptions = {
   /** The total timeout for all requests except the list of Services. */
   readonly timeoutMs: number;
   /** If set, also list the Services, with this timeout. */
-  readonly listForMs?: number | undefined;
+  readonly listTimeoutMs?: number | undefined;
 };
 
 export type ListedService = {
@@ -108,14 +108,14 @@ export type ApiReport =
       readonly checkedCount: number;
       readonly missing: readonly Permission[];
       /** All Nodes, if none of them has this host's Node name. Otherwise undefined. */
-      readonly otherNodes?: readonly Node[] | undefined;
+      readonly nodesIfHostUnknown?: readonly Node[] | undefined;
       /** All Nodes of the cluster. Undefined if they could not be listed in time. */
       readonly nodes?: readonly Node[] | undefined;
       /** The clusterIP ranges, as far as they could be read or inferred. */
       readonly clusterIps?: readonly Prefix[];
       /** The API servers' own EndpointSlice, if it could be read. */
       readonly serverEndpoints?: EndpointSlice | undefined;
-      /** The Services, or why listing them failed. Present only with `listForMs`. */
+      /** The Services, or why listing them failed. Present only with `listTimeoutMs`. */
       readonly cluster?: Result<ClusterReport, string>;
     }
   | { readonly kind: 'failed'; readonly problem: string };
@@ -230,20 +230,20 @@ async function queryApi(
     const timeLeftMs = () => Math.max(1, startedAt + timeoutMs - performance.now());
     const [listed, cluster, serverEndpoints] = await Promise.all([
       mayList ? listAll(client, 'nodes', (raw) => nodeItem(raw)?.value, startedAt + timeoutMs) : undefined,
-      options.listForMs === undefined
+      options.listTimeoutMs === undefined
         ? undefined
         : listCluster(
             client,
             clusterIps,
             options.selectsNamespaces === true,
-            performance.now() + options.listForMs,
+            performance.now() + options.listTimeoutMs,
           ),
       readServerEndpoints(client, timeLeftMs()),
       readServiceCidrs(client, clusterIps, timeLeftMs()),
     ]);
     const nodes = listed?.ok ? listed.value : undefined;
     const isKnown = options.node === undefined || nodes?.some(({ name }) => name === options.node) === true;
-    const otherNodes = isKnown ? undefined : nodes;
+    const nodesIfHostUnknown = isKnown ? undefined : nodes;
     const checkedCount = permissions.length;
     return {
       kind: 'answers',
@@ -253,7 +253,7 @@ async function queryApi(
       checkedCount,
       missing,
       nodes,
-      otherNodes,
+      nodesIfHostUnknown,
       clusterIps: clusterIps.ranges,
       serverEndpoints,
       ...(cluster && { cluster }),

@@ -117,7 +117,7 @@ test('Connection works without a password on a kernel without TCP MD5, and close
       onDrained: silent,
       onClosed: closed.resolve,
     });
-    context.after(() => connection.abandon());
+    context.after(() => connection.closeSilently());
     return { connection, received, closed: closed.promise };
   };
   const plain = await pair();

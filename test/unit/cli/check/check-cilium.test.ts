@@ -8,7 +8,7 @@ import { readCiliumSettings } from '../../../../src/cli/check/cilium-settings.ts
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { nicRules } from '../../../../src/daemon/controllers/network/nic-rules.ts';
 import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
-import { ANCHOR } from '../../../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../../../src/iface/programming/anchor.ts';
 import type { IfIndex, KernelAddress, Link } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -74,7 +74,7 @@ test('checkCilium() reports nothing without Cilium, and only the cost of a VIP m
 });
 
 test('checkCilium() finds the link-local anchor address of an older lbd', () => {
-  const ours = [ownAddress(ETH0, ANCHOR, 32, 60)];
+  const ours = [ownAddress(ETH0, ANCHOR_IP, 32, 60)];
   assert.match(
     warnings(V4, { ours }),
     /169\.254\.255\.108 is the first IPv4 address of eth0.*prefix = "subnet"/,

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { chownSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { checkService } from '../../../../src/cli/check/check-service.ts';
+import { checkUnitAccess } from '../../../../src/cli/check/check-service.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 
@@ -13,7 +13,7 @@ contexts: [{name: x, context: {cluster: c, user: u}}]
 current-context: x
 `;
 
-test('checkService() finds files that root can read and the service cannot', (context) => {
+test('checkUnitAccess() finds files that root can read and the service cannot', (context) => {
   const [open, hidden] = [temporaryDirectory(context), temporaryDirectory(context)];
   const own = process.getuid?.() === 0 ? [0, GROUP] : undefined;
   const write = (path: string, text: string) => {
@@ -30,7 +30,7 @@ test('checkService() finds files that root can read and the service cannot', (co
     const text = `${more}[kubernetes]\nkubeconfig = "${kubeconfig}"\n[gossip]\nkey_file = "${keys}"\n`;
     const parsed = parseConfig(text, 'f', { hostName: 'edge' });
     assert.ok(parsed.ok);
-    const { remarks } = checkService({ ...parsed.value, files: ['f'] }, GROUP, new RegExp(`^${hidden}`));
+    const { remarks } = checkUnitAccess({ ...parsed.value, files: ['f'] }, GROUP, new RegExp(`^${hidden}`));
     return remarks.map((remark) => `${remark.severity}: ${remark.text.split(hidden).join('HIDDEN')}`);
   };
   const unseen = (file: string) =>

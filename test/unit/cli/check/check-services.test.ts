@@ -122,7 +122,7 @@ test("describeServices() allocates no Node IP, and warns when a Service's status
   );
   const { key, uid } = service('a');
   const former = { of: () => ({ service: key, uid, addresses: ['192.0.2.0' as Ip] }) };
-  const view = { nodes: [node], lookups: { former } };
+  const view = { nodes: [node], formerVipLookups: { former } };
   assert.deepEqual(lines([service('a', { status: ['192.0.2.0'] })], view), ['note: 1 keeps its VIP']);
 });
 

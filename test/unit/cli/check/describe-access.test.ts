@@ -153,8 +153,8 @@ test('describeAccess() warns of the permissions of egress, and prints the comman
 
 test("describeAccess() warns when the cluster has no Node with this host's node name", () => {
   const node = nodeItem({ metadata: { name: 'edge.example.com' } })?.value ?? assert.fail();
-  const last = (otherNodes: readonly (typeof node)[] | undefined) =>
-    lines({ kubeconfig: USABLE, api: answers({ otherNodes }) }).at(-1);
+  const last = (nodesIfHostUnknown: readonly (typeof node)[] | undefined) =>
+    lines({ kubeconfig: USABLE, api: answers({ nodesIfHostUnknown }) }).at(-1);
   assert.equal(
     last([node]),
     'warning: The cluster has no Node "edge", so this host serves no Service with externalTrafficPolicy Local; did you mean "edge.example.com"? Set host.node to the name of its Node.',

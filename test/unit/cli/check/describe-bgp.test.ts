@@ -25,7 +25,7 @@ function said(peers: string, host: Partial<BgpHostView> = {}, macs: typeof MACS 
   const { bgp } = parsed.value.config;
   assert.ok(bgp !== undefined);
   const remarks = describeBgp(bgp, {
-    seen: { ...HOST, ...host },
+    hostView: { ...HOST, ...host },
     sourceOf: ({ source, address }) =>
       source ?? (/^(?:10\.|fe80)/.test(address) ? ('10.0.0.12' as Ip) : undefined),
     macOf: ({ address }) => macs[address] as Mac | undefined,

@@ -28,7 +28,7 @@ import { statusDocument } from '../support/status-document.ts';
 /** Each section of `lbctl doctor` by itself, from facts. The lab stages the same faults in test/netns/cli/doctor.test.ts. */
 
 const BUILD = { version: '0.1.0', commit: 'abc1234' };
-const QUIET = ok({ active: 'active', result: 'success', restarts: 0, exits: [] });
+const QUIET = ok({ activeState: 'active', result: 'success', restarts: 0, exitMessages: [] });
 const RUNS = { kind: 'runs', status: statusDocument() } as const;
 
 function said(diagnosis: Diagnosis | undefined): string {
@@ -71,8 +71,8 @@ test('diagnoseService() says since when lbd runs, why it exited, and which versi
     said(diagnoseService(young, QUIET, BUILD, undefined)),
     /active for 2h, no crash in the last day$/,
   );
-  const exits = ['Main process exited, code=killed, status=9/KILL'];
-  const ended = ok({ active: 'failed', result: 'signal', restarts: 1, exits });
+  const exitMessages = ['Main process exited, code=killed, status=9/KILL'];
+  const ended = ok({ activeState: 'failed', result: 'signal', restarts: 1, exitMessages });
   assert.match(
     said(diagnoseService(RUNS, ended, BUILD, undefined)),
     /^WARNING Service lbd exited unexpectedly once in the last day: Main process exited, code=killed/,
@@ -86,7 +86,7 @@ test('diagnoseService() says since when lbd runs, why it exited, and which versi
     said(diagnoseService(dead, ended, BUILD, undefined)),
     /^ERROR Service lbd is not running: Main process exited/,
   );
-  const stopped = ok({ active: 'inactive', result: 'success', restarts: 0, exits: [] });
+  const stopped = ok({ activeState: 'inactive', result: 'success', restarts: 0, exitMessages: [] });
   assert.match(
     said(diagnoseService(dead, stopped, BUILD, undefined)),
     /it was stopped\n systemctl start lbd$/,
@@ -112,13 +112,16 @@ test('unitState() reads what systemctl and journalctl say', async () => {
     (name) =>
       Promise.resolve(ok(name === 'systemctl' ? { stdout: show, stderr: '' } : journal));
   const stdout = 'lbd.service: Main process exited, code=exited, status=1/FAILURE\n';
-  const state = { active: 'active', result: 'success', restarts: 2 };
+  const state = { activeState: 'active', result: 'success', restarts: 2 };
   assert.deepEqual(
     await unitState(answers({ stdout, stderr: '' })),
-    ok({ ...state, exits: ['Main process exited, code=exited, status=1/FAILURE'] }),
+    ok({ ...state, exitMessages: ['Main process exited, code=exited, status=1/FAILURE'] }),
   );
   const stderr = 'Hint: You are currently not seeing messages from other users and the system.\n';
-  assert.deepEqual(await unitState(answers({ stdout: '', stderr })), ok({ ...state, exits: undefined }));
+  assert.deepEqual(
+    await unitState(answers({ stdout: '', stderr })),
+    ok({ ...state, exitMessages: undefined }),
+  );
   assert.deepEqual(await unitState(() => Promise.resolve(fail('no bus'))), fail('no bus'));
   const missing: RunProgram = () => Promise.resolve(ok({ stdout: 'LoadState=not-found\n', stderr: '' }));
   assert.deepEqual(await unitState(missing), fail('systemd has no unit lbd.service'));
@@ -177,10 +180,10 @@ function observed(one: Nic, hasDefault = true): ObservedHost {
   return {
     addresses: [],
     host: { ...EMPTY_HOST, nics: [one], selected: { v4: new Set([one.ifIndex]), v6: new Set() } },
-    defaults: { v4: hasDefault, v6: false },
+    defaultRoutes: { v4: hasDefault, v6: false },
     links: [],
     routes: [],
-    seen: {} as ObservedHost['seen'],
+    bgpView: {} as ObservedHost['bgpView'],
     neighbours: ok([]),
   };
 }

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { separatePools } from '../../../../src/cli/import/addresses.ts';
+import { removePoolOverlaps } from '../../../../src/cli/import/addresses.ts';
 import { ImportWarnings } from '../../../../src/cli/import/warnings.ts';
 
-test('separatePools() leaves each address in one pool, first in those with rules', () => {
+test('removePoolOverlaps() leaves each address in one pool, first in those with rules', () => {
   const pool = (name: string, addresses: readonly string[], namespaces?: readonly string[]) => {
     return { origin: name, name, addresses, namespaces };
   };
@@ -28,7 +28,7 @@ test('separatePools() leaves each address in one pool, first in those with rules
   ] as const;
   for (const [pools, expected, told] of cases) {
     const leftovers = new ImportWarnings();
-    const separated = separatePools(pools, leftovers);
+    const separated = removePoolOverlaps(pools, leftovers);
     assert.deepEqual(
       separated.map(({ name, addresses }) => [name, ...addresses].join(' ')),
       expected,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { interfacePatterns, patternsOf } from '../../../../src/cli/import/interfaces.ts';
+import { interfacePatterns, regexToGlobs } from '../../../../src/cli/import/interfaces.ts';
 import { ImportWarnings } from '../../../../src/cli/import/warnings.ts';
 import { interfaceProblem, MAX_INTERFACES } from '../../../../src/config/schema/schema-text.ts';
 import { matchesAny } from '../../../../src/lib/text/glob.ts';
@@ -19,7 +19,7 @@ function converted(expressions: readonly string[]) {
   return { patterns, notes: leftovers.all().map(({ text }) => text) };
 }
 
-test('patternsOf() is exact wherever globs can express the regular expression', () => {
+test('regexToGlobs() is exact wherever globs can express the regular expression', () => {
   const digits = (start: string, end = '') => [...'0123456789'].map((digit) => `${start}${digit}${end}`);
   const cases: readonly (readonly [string, readonly string[]])[] = [
     ['eth0', ['eth0']],
@@ -38,10 +38,10 @@ test('patternsOf() is exact wherever globs can express the regular expression', 
     ['^e(th|n(o|s))1$', ['eth1', 'eno1', 'ens1']],
   ];
   for (const [expression, patterns] of cases)
-    assert.deepEqual(patternsOf(expression), { patterns, isExact: true }, expression);
+    assert.deepEqual(regexToGlobs(expression), { patterns, isExact: true }, expression);
 });
 
-test('patternsOf() refuses what it cannot read, and interfacePatterns() says so', () => {
+test('regexToGlobs() refuses what it cannot read, and interfacePatterns() says so', () => {
   const unread = [
     '^eth[9-0]$',
     '^(?!docker)',
@@ -59,7 +59,7 @@ test('patternsOf() refuses what it cannot read, and interfacePatterns() says so'
     '(a{99}){99}',
   ];
   for (const expression of unread) {
-    assert.equal(patternsOf(expression), undefined, expression);
+    assert.equal(regexToGlobs(expression), undefined, expression);
     assert.match(converted([expression]).notes.join(), /add the missing ones/);
   }
 });

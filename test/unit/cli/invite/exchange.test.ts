@@ -35,7 +35,7 @@ after(async () => {
   mock.timers.enable({ apis: ['setTimeout'] });
   const finished = invitation.finish();
   mock.timers.tick(600_000);
-  assert.equal((await finished).joined, guests.length);
+  assert.equal((await finished).joinedCount, guests.length);
   mock.timers.reset();
 });
 
@@ -82,7 +82,7 @@ test('a guest that got the payload but did not join is reported, and uses up its
     throw new LbdError('test', 'no room');
   };
   await assert.rejects(acceptInvitation(guest, refuse), { message: 'no room' });
-  assert.deepEqual(await finished, { served: 1, joined: 0 });
+  assert.deepEqual(await finished, { servedCount: 1, joinedCount: 0 });
   assert.deepEqual(told, ['h5 joined: false']);
   await assert.rejects(join('h6', guest.port), /connection refused/);
 });
@@ -98,7 +98,7 @@ test('a guest with the name of the inviting host or of an earlier guest gets not
   await acceptInvitation(guest, () => assert.rejects(join('h5', guest.port), sameName('h5')));
   await assert.rejects(join('h5', guest.port), sameName('h5'));
   assert.equal(await join('h6', guest.port), 'keys');
-  assert.deepEqual(await finished, { served: 2, joined: 2 });
+  assert.deepEqual(await finished, { servedCount: 2, joinedCount: 2 });
   assert.deepEqual(told, [
     'another host is already named first',
     'another host is already named h5',
@@ -113,7 +113,7 @@ test('a guest that got the payload but did not join may retry with the same name
   const finished = single.finish();
   await assert.rejects(acceptInvitation(guest, () => Promise.reject(new LbdError('test', 'no room'))));
   assert.equal(await join('h5', guest.port), 'keys');
-  assert.deepEqual(await finished, { served: 2, joined: 1 });
+  assert.deepEqual(await finished, { servedCount: 2, joinedCount: 1 });
   assert.deepEqual(told, ['h5 joined: false', 'h5 joined: true']);
 });
 
@@ -124,7 +124,7 @@ test('a guest that has the payload when the code expires is counted', async () =
     await sleep(2);
     return { finished };
   });
-  assert.deepEqual(await finished, { served: 1, joined: 1 });
+  assert.deepEqual(await finished, { servedCount: 1, joinedCount: 1 });
   assert.deepEqual(told, ['h5 joined: true']);
 });
 
@@ -164,7 +164,7 @@ test('idle connections evict only those from their own IP, lock no guest out, an
 test('a connection that does not complete its handshake in time is closed', async () => {
   const { single, guest } = await inviteOne(1, 1, 20);
   await (await idle(guest.port)).closed;
-  assert.deepEqual(await single.finish(), { served: 0, joined: 0 });
+  assert.deepEqual(await single.finish(), { servedCount: 0, joinedCount: 0 });
 });
 
 test('an oversized payload is rejected', async () => {
@@ -224,7 +224,7 @@ test('the code admits a limited number of guests, and the slot of one that got n
   const finished = small.finish();
   await assert.rejects(join('h1', port), /was closed early/);
   assert.equal(await join('h2', port), 'h2');
-  assert.deepEqual(await finished, { served: 1, joined: 1 });
+  assert.deepEqual(await finished, { servedCount: 1, joinedCount: 1 });
   assert.deepEqual(told, [
     'no response within 2 s',
     'no token',
@@ -247,7 +247,7 @@ test('the code expires on time, however many guests came', async () => {
     onFailure: () => {},
   });
   const { port } = short;
-  assert.deepEqual(await short.finish(), { served: 0, joined: 0 });
+  assert.deepEqual(await short.finish(), { servedCount: 0, joinedCount: 0 });
   await assert.rejects(join('h2', port), /connection refused/);
 });
 

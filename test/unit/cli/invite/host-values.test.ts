@@ -9,7 +9,7 @@ import type { Ip } from '../../../../src/lib/ip.ts';
 const SHIPPED = readFileSync(new URL('../../../../etc/lbd.toml.example', import.meta.url), 'utf8');
 
 function address(nic: string, ip: string, prefixLength: number) {
-  return { nic, ip: ip as Ip, prefixLength, isMain: nic === 'eth0' };
+  return { nic, ip: ip as Ip, prefixLength, isOnVipNic: nic === 'eth0' };
 }
 
 const HOSTS: HostPair = {

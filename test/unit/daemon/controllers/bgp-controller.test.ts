@@ -55,7 +55,7 @@ function planOf(addresses: readonly PlannedVip[], change: Partial<VipPlan> = {})
     addresses,
     wanted: NOTHING_WANTED,
     electionInput: NOTHING_WANTED,
-    isComplete: true,
+    areServicesListed: true,
     endpointsSynced: true,
     candidates: () => [],
     isAllocator: false,
@@ -98,9 +98,9 @@ function setUp(
     links: () => [],
     nicsUp: () => ['lo'],
     ifIndexOf: () => 1,
-    held: () => new Set(held),
+    heldVips: () => new Set(held),
     isOurs: () => true,
-    routedHeld: () => held,
+    heldRoutedVips: () => held,
     poolOf: () => 'public',
     services: () => {
       shown.onUpdate();
@@ -245,10 +245,10 @@ test('after a restart without the API server, a new router gets the routes and a
   shown.hasEndpoints = false;
   bgp.start();
   // This plan comes from the cache, which lacks the Service. That does not prove that the Service was deleted.
-  bgp.apply(planOf([], { isComplete: false }));
+  bgp.apply(planOf([], { areServicesListed: false }));
   await known.has(['203.0.113.9/32']);
   assert.ok(!bgp.mayRemove(IP), 'the router still has it');
-  bgp.apply(planOf([planned(IP)], { isComplete: false }));
+  bgp.apply(planOf([planned(IP)], { areServicesListed: false }));
   await fresh.has(['203.0.113.9/32']);
   assert.equal(
     runAllSteps(
@@ -307,12 +307,12 @@ test('a restart during the wait after a damaged state file waits again, and one 
   await established(first.service);
   const second = await restart(first.service);
   // Any UPDATE would come with End-of-RIB.
-  second.apply(planOf([planned(IP)], { isComplete: false }));
+  second.apply(planOf([planned(IP)], { areServicesListed: false }));
   assert.deepEqual([second.peers()[0]?.told.v4, second.mayRemove(IP)], [0, false]);
   second.apply(planOf([planned(IP)]));
   await router.has(['203.0.113.9/32']);
   const third = await restart(second);
-  third.apply(planOf([planned(IP)], { isComplete: false }));
+  third.apply(planOf([planned(IP)], { areServicesListed: false }));
   await waitFor(() => third.peers()[0]?.told.v4 === 1, { describe: 'the route' });
 });
 

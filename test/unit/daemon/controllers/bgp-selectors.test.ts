@@ -97,9 +97,9 @@ class Node {
       links: () => [],
       nicsUp: () => ['lo'],
       ifIndexOf: () => 1,
-      held: () => this.#held,
+      heldVips: () => this.#held,
       isOurs: () => true,
-      routedHeld: () => this.#held,
+      heldRoutedVips: () => this.#held,
       poolOf: () => 'public',
       services: () => new Map(known().map((one) => [one.key, one])),
       endpointsOf: () => () => ({ here: 1, anywhere: 1 }),
@@ -130,7 +130,7 @@ class Node {
     for (const { ip } of addresses) this.#held.add(ip);
     const plan: Partial<VipPlan> = {
       addresses,
-      isComplete: true,
+      areServicesListed: true,
       endpointsSynced: true,
       isDrained: false,
     };

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { partitionStore } from '../../../../src/daemon/controllers/descriptors.ts';
+import { divideDescriptorStore } from '../../../../src/daemon/controllers/descriptors.ts';
 
 test('BGP does not get a socket that a feature reserves, even if BGP was built first', () => {
   const calls: string[] = [];
-  const { socket, unreserved } = partitionStore({
+  const { socket, bgpStore } = divideDescriptorStore({
     descriptors: new Map([
       ['egress-2', 3],
       ['router', 4],
@@ -12,7 +12,7 @@ test('BGP does not get a socket that a feature reserves, even if BGP was built f
     keep: (name, fd) => calls.push(`keep ${name} ${fd}`) > 0,
     drop: (name) => calls.push(`drop ${name}`),
   });
-  const { descriptors } = unreserved;
+  const { descriptors } = bgpStore;
   const [egress, spread] = [socket('egress'), socket('spread')];
   assert.deepEqual([egress.descriptor, spread.descriptor, [...descriptors]], [3, undefined, [['router', 4]]]);
   spread.keep(5);
@@ -22,11 +22,11 @@ test('BGP does not get a socket that a feature reserves, even if BGP was built f
 
 test('the socket of an older version moves to a name that the older version would close after a downgrade', () => {
   const calls: string[] = [];
-  const { socket, unreserved } = partitionStore({
+  const { socket, bgpStore } = divideDescriptorStore({
     descriptors: new Map([['egress', 3]]),
     keep: (name, fd) => calls.push(`keep ${name} ${fd}`) > 0,
     drop: (name) => calls.push(`drop ${name}`),
   });
-  assert.deepEqual([socket('egress').descriptor, unreserved.descriptors.size], [3, 0]);
+  assert.deepEqual([socket('egress').descriptor, bgpStore.descriptors.size], [3, 0]);
   assert.deepEqual(calls, ['drop egress', 'keep egress-2 3']);
 });

@@ -41,51 +41,51 @@ function refusal(name: string, note: string, uid = `uid-${name}`): EventNote {
 test('refused() emits one event per refusal while it lasts', () => {
   const told = new Told();
   const notes = [refusal('a', 'exhausted'), refusal('b', 'exhausted')];
-  runAllSteps(told.reporter.refused(notes));
+  runAllSteps(told.reporter.emitRefusals(notes));
   assert.equal(told.take().length, 2);
-  runAllSteps(told.reporter.refused([...notes]));
-  runAllSteps(told.reporter.refused([...notes].reverse()));
+  runAllSteps(told.reporter.emitRefusals([...notes]));
+  runAllSteps(told.reporter.emitRefusals([...notes].reverse()));
   assert.deepEqual(told.take(), []);
 });
 
 test('refused() emits only the last of thousands of events, because the queue is limited', () => {
   const told = new Told();
   const names = Array.from({ length: 2 * MAX_QUEUED_EVENTS }, (_, index) => `s${index}`);
-  runAllSteps(told.reporter.refused(names.map((name) => refusal(name, 'exhausted'))));
+  runAllSteps(told.reporter.emitRefusals(names.map((name) => refusal(name, 'exhausted'))));
   const expected = names
     .slice(MAX_QUEUED_EVENTS)
     .map((name) => `${name}: Warning AllocationFailed: exhausted`);
   assert.deepEqual(told.take(), expected);
-  assert.equal(told.reporter.skipped, MAX_QUEUED_EVENTS);
+  assert.equal(told.reporter.droppedEventCount, MAX_QUEUED_EVENTS);
 });
 
 test('refused() emits each event once when the next reconciliation starts before its last step', () => {
   const told = new Told();
   const notes = ['a', 'b', 'c'].map((name) => refusal(name, 'exhausted'));
-  const first = told.reporter.refused(notes);
+  const first = told.reporter.emitRefusals(notes);
   first.next();
-  runAllSteps(told.reporter.refused(notes.slice(0, 2)));
+  runAllSteps(told.reporter.emitRefusals(notes.slice(0, 2)));
   runAllSteps(first);
   assert.deepEqual(told.notes, notes.slice(0, 2), 'the third refusal is over');
 });
 
 test('refused() emits another event when the reason changes or the refusal returns', () => {
   const told = new Told();
-  runAllSteps(told.reporter.refused([refusal('a', 'exhausted')]));
-  runAllSteps(told.reporter.refused([refusal('a', 'unknown pool')]));
+  runAllSteps(told.reporter.emitRefusals([refusal('a', 'exhausted')]));
+  runAllSteps(told.reporter.emitRefusals([refusal('a', 'unknown pool')]));
   assert.deepEqual(told.take(), [
     'a: Warning AllocationFailed: exhausted',
     'a: Warning AllocationFailed: unknown pool',
   ]);
-  runAllSteps(told.reporter.refused([]));
-  runAllSteps(told.reporter.refused([refusal('a', 'unknown pool')]));
+  runAllSteps(told.reporter.emitRefusals([]));
+  runAllSteps(told.reporter.emitRefusals([refusal('a', 'unknown pool')]));
   assert.equal(told.take().length, 1);
 });
 
 test('refused() emits another event for a Service that was deleted and created again under the same name', () => {
   const told = new Told();
-  runAllSteps(told.reporter.refused([refusal('a', 'exhausted')]));
-  runAllSteps(told.reporter.refused([refusal('a', 'exhausted', 'uid-again')]));
+  runAllSteps(told.reporter.emitRefusals([refusal('a', 'exhausted')]));
+  runAllSteps(told.reporter.emitRefusals([refusal('a', 'exhausted', 'uid-again')]));
   assert.equal(told.take().length, 2);
 });
 
@@ -129,7 +129,7 @@ for (const [report, expected] of WORDS) {
   test(`reported() writes ${expected === undefined ? 'no Event' : 'an Event on each Service'} for "${report.kind}"${how}`, () => {
     const told = new Told();
     const users = [service('a'), service('b')];
-    told.reporter.reported({ report, interface: 'eth0', services: [] }, users);
+    told.reporter.emitVipReport({ report, interface: 'eth0', services: [] }, users);
     assert.deepEqual(
       told.take(),
       expected === undefined ? [] : users.map(({ name }) => `${name}: ${expected}`),
@@ -141,7 +141,7 @@ test('reported() adds the other machine’s own address to its MAC when it is kn
   const told = new Told();
   const report = { kind: 'rival-heard', ip: X, mac: MAC, ifIndex: ETH0 } as const;
   const other = `${MAC} (192.0.2.3)`;
-  told.reporter.reported({ report, interface: 'eth0', services: [], other }, [service('a')]);
+  told.reporter.emitVipReport({ report, interface: 'eth0', services: [], other }, [service('a')]);
   assert.match(
     told.take()[0] ?? '',
     /AddressConflict: 02:00:00:00:00:99 \(192\.0\.2\.3\) claims 192\.0\.2\.10/,
@@ -150,7 +150,7 @@ test('reported() adds the other machine’s own address to its MAC when it is kn
 
 test('reported() emits no event when no Service uses the address', () => {
   const told = new Told();
-  told.reporter.reported(
+  told.reporter.emitVipReport(
     { report: { kind: 'lost', ip: X, ifIndex: ETH0 }, interface: 'eth0', services: [] },
     [],
   );
@@ -164,7 +164,7 @@ function settledOn(subject: Service): Allocation {
 }
 
 function allocated(told: Told, ...services: readonly Service[]): readonly string[] {
-  told.reporter.allocated(services.map(settledOn), new Map(services.map((each) => [each.key, each])));
+  told.reporter.emitReleases(services.map(settledOn), new Map(services.map((each) => [each.key, each])));
   return told.take();
 }
 
@@ -185,7 +185,7 @@ test('allocated() sends the event to the deleted Service when a new one has the 
   const told = new Told();
   allocated(told, A);
   const again = service('a', { uid: 'uid-again', status: [X] });
-  told.reporter.allocated([settledOn(again)], new Map([[again.key, again]]));
+  told.reporter.emitReleases([settledOn(again)], new Map([[again.key, again]]));
   assert.deepEqual(
     told.notes.map((note) => note.service.uid),
     ['uid-a'],
@@ -213,8 +213,8 @@ test('reported() names the host that a VIP came from', () => {
     { kind: 'return' },
     { kind: 'hand-over', from: 'edge-2', until: 0 },
     { kind: 'take-over', previousOwner },
-  ] as Parameters<typeof told.reporter.reported>[2][];
-  for (const entry of entries) told.reporter.reported(named, [service('a')], entry);
+  ] as Parameters<typeof told.reporter.emitVipReport>[2][];
+  for (const entry of entries) told.reporter.emitVipReport(named, [service('a')], entry);
   const announced = 'Announced 192.0.2.10 on eth0 of edge-1';
   assert.deepEqual(told.take(), [
     ...Array.from({ length: 3 }, () => `a: Normal Announced: ${announced}`),
@@ -228,7 +228,7 @@ test('the Event about a move waits for its reason', () => {
   const report = { kind: 'held', ip: X, ifIndex: ETH0, how: 'taken' } as const;
   const named = { report, interface: 'eth0', services: [] };
   const move = { ip: X, from: 'edge-2', to: 'edge-1', epoch: 2, at: 0, why: 'drained' } as Move;
-  told.reporter.reported(
+  told.reporter.emitVipReport(
     named,
     [service('a')],
     { kind: 'hand-over', from: move.from, until: move.at },
@@ -236,7 +236,7 @@ test('the Event about a move waits for its reason', () => {
   );
   assert.deepEqual(told.take(), []);
   told.reporter.moved([move, move]);
-  told.reporter.reported(named, [service('a')], { kind: 'first' }, { ...move, why: 'excluded' });
+  told.reporter.emitVipReport(named, [service('a')], { kind: 'first' }, { ...move, why: 'excluded' });
   const announced = 'Announced 192.0.2.10 on eth0 of edge-1';
   assert.deepEqual(told.take(), [
     `a: Normal OwnershipChanged: ${announced}, handed over by edge-2: edge-2 was drained`,
@@ -248,14 +248,16 @@ test('unserved() emits one event per reason while an address does not serve a Se
   const told = new Told();
   const services = [service('a'), service('b')];
   const note = (name: string, text: string) => `${name}: Warning NoEligibleHost: ${text}`;
-  runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
+  runAllSteps(told.reporter.emitUnserved([{ ip: X, note: 'no endpoint', services }]));
   assert.deepEqual(told.take(), [note('a', 'no endpoint'), note('b', 'no endpoint')]);
-  runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
+  runAllSteps(told.reporter.emitUnserved([{ ip: X, note: 'no endpoint', services }]));
   assert.deepEqual(told.take(), []);
-  runAllSteps(told.reporter.unserved([{ ip: X, note: 'all are drained', services: services.slice(0, 1) }]));
+  runAllSteps(
+    told.reporter.emitUnserved([{ ip: X, note: 'all are drained', services: services.slice(0, 1) }]),
+  );
   assert.deepEqual(told.take(), [note('a', 'all are drained')]);
-  runAllSteps(told.reporter.unserved([]));
-  runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services: services.slice(0, 1) }]));
+  runAllSteps(told.reporter.emitUnserved([]));
+  runAllSteps(told.reporter.emitUnserved([{ ip: X, note: 'no endpoint', services: services.slice(0, 1) }]));
   assert.deepEqual(told.take(), [note('a', 'no endpoint')]);
 });
 
@@ -266,11 +268,11 @@ test('unserved() emits one event a step, only the last of thousands, and the res
   const [first, ...rest] = names
     .slice(MAX_QUEUED_EVENTS)
     .map((name) => `${name}: Warning NoEligibleHost: no endpoint`);
-  told.reporter.unserved(addresses).next();
+  told.reporter.emitUnserved(addresses).next();
   assert.deepEqual(told.take(), [first]);
-  runAllSteps(told.reporter.unserved(addresses));
+  runAllSteps(told.reporter.emitUnserved(addresses));
   assert.deepEqual(told.take(), rest);
-  assert.equal(told.reporter.skipped, MAX_QUEUED_EVENTS);
+  assert.equal(told.reporter.droppedEventCount, MAX_QUEUED_EVENTS);
 });
 
 test('unplacedVipNotes() and noTrafficNotes() give each Service the reason why its VIP does not serve it', () => {
@@ -290,6 +292,6 @@ test('a flood of Events from one namespace does not displace that of another', (
   const told = new Told();
   const flood = Array.from({ length: 2 * MAX_QUEUED_EVENTS }, (_, index) => service(`s${index}`));
   const services = [service('web', { namespace: 'shop' }), ...flood];
-  runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
+  runAllSteps(told.reporter.emitUnserved([{ ip: X, note: 'no endpoint', services }]));
   assert.equal(told.take()[0], 'web: Warning NoEligibleHost: no endpoint');
 });

@@ -4,7 +4,7 @@ import { AWAIT_KERNEL } from '../../../../src/daemon/controllers/reconcile/sched
 import { Reconciler, type ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
 import { layer2VipsHere, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
-import type { AnyNote } from '../../../../src/kube/events.ts';
+import type { AnyEventNote } from '../../../../src/kube/events.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
@@ -200,7 +200,7 @@ test('no controller gets the plan after close(), whichever step was the last', (
 
 test('a Service gets an Event on why it lost a VIP, even if its status is written before the remaining stages', async (t) => {
   const named = service('web', { status: ['192.0.2.9'] });
-  const events: AnyNote[] = [];
+  const events: AnyEventNote[] = [];
   const { reconciler } = started(
     t,
     {
@@ -359,21 +359,21 @@ function started(
       soon: () => void asked++,
       soonForEndpoints: () => reconciler.reconcile(true),
       serviceChanged: () => void flood.changes++,
-      get isFlooded() {
+      get isServiceFlood() {
         return flood.isOn;
       },
       later: () => void flood.delayed++,
-      within: () => void counts.timers++,
+      reconcileWithin: () => void counts.timers++,
       get wasInterrupted() {
         return meanwhile !== undefined;
       },
-      begin: (work, then) => {
+      runAllocateStage: (work, then) => {
         counts.allocations++;
         const result = runAllSteps(work);
         if (after === 'plan') meanwhile?.();
         then(result);
       },
-      finish: (steps) => {
+      runLaterStages: (steps) => {
         rest = steps;
       },
     },

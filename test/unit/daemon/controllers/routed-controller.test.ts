@@ -13,10 +13,10 @@ import { type ClusterKnowledge, VipModes } from '../../../../src/daemon/state/vi
 import type { Election } from '../../../../src/election/election.ts';
 import { ChosenNics } from '../../../../src/iface/host/chosen-nics.ts';
 import { EMPTY_HOST, type HostView, type Nic } from '../../../../src/iface/host/nic-selection.ts';
-import { ObservedState } from '../../../../src/iface/host/observed.ts';
+import { KernelStateCache } from '../../../../src/iface/host/observed.ts';
 import type { ManagedAddresses } from '../../../../src/iface/io/managed-addresses.ts';
 import type { Rtnetlink } from '../../../../src/iface/io/netlink/rtnetlink.ts';
-import { LINGER_MS } from '../../../../src/iface/routed/known-subnets.ts';
+import { SUBNET_RETENTION_MS } from '../../../../src/iface/routed/known-subnets.ts';
 import { routedLinkMac } from '../../../../src/iface/routed/routed-link.ts';
 import type { IfIndex, Link } from '../../../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix } from '../../../../src/lib/ip.ts';
@@ -72,7 +72,7 @@ function setUp(
     host: { name: 'h1', node: 'n1' },
     gossip: hasGossip ? {} : undefined,
   };
-  const observed = new ObservedState();
+  const observed = new KernelStateCache();
   const common = {
     config: config as unknown as Config,
     rtnetlink: { observed: () => observed, apply: () => Promise.resolve([]) } as unknown as Rtnetlink,
@@ -102,7 +102,7 @@ function setUp(
     ownership: {
       isOurs: () => true,
       hasProtocolTags: true,
-      claim: () => undefined,
+      record: () => undefined,
       onRejected() {},
       onRemoved() {},
     } as unknown as ManagedAddresses,
@@ -137,14 +137,14 @@ function setUp(
     return planned;
   };
   const isLocal = (ip: string = IP) =>
-    plan(ip as Ip, { endpointsSynced: true, isComplete: true }).addresses[0]?.kind === 'local';
+    plan(ip as Ip, { endpointsSynced: true, areServicesListed: true }).addresses[0]?.kind === 'local';
   return { places: vipModes, service, plan, isLocal, counts, shown, file, observed };
 }
 
 test('a VIP in a subnet from before a restart stays layer 2 for an hour, and then a change is reported', async (t) => {
   const clock = stopClocks(t, 'boot');
   t.mock.timers.enable({ apis: ['Date'], now: Date.now() });
-  const goneAt = Date.now() - LINGER_MS + 100;
+  const goneAt = Date.now() - SUBNET_RETENTION_MS + 100;
   const { isLocal, counts } = setUp(t, { format: 1, subnets: [['203.0.113.0/24', goneAt]], nics: [] });
   assert.ok(isLocal());
   assert.equal(counts.changes, 0);
@@ -156,7 +156,7 @@ test('a VIP in a subnet from before a restart stays layer 2 for an hour, and the
 test("this run's subnets and NICs are recorded for the next run", async (t) => {
   const { places, isLocal, file } = setUp(t);
   assert.ok(!isLocal());
-  places.nicsToGuard();
+  places.strictArpNicNames();
   await waitFor(() => readFileSync(file, 'utf8').includes('eth0'), { describe: 'the NIC in the record' });
   const { clock, ...record } = JSON.parse(readFileSync(file, 'utf8'));
   assert.ok(clock.boot);
@@ -176,12 +176,12 @@ test('a reconciliation saves a new subnet without waiting for the next poll', as
   await waitFor(() => readFileSync(file, 'utf8').includes('10.0.0.0/24'), { describe: 'the subnet' });
 });
 
-test('nicsToGuard() returns NICs of an earlier run as long as they have no IPv4 subnet', (t) => {
+test('strictArpNicNames() returns NICs of an earlier run as long as they have no IPv4 subnet', (t) => {
   const { places, shown } = setUp(t, { format: 1, subnets: [], nics: ['eth1', 'eth2', 'eth9'] });
   const eth0 = nic(2, 'eth0', ['10.0.0.0/24']);
   const guarded = (...nics: readonly Nic[]) => {
     shown.host = hostOf(...nics);
-    return places.nicsToGuard();
+    return places.strictArpNicNames();
   };
   const [eth1, eth2] = [nic(3, 'eth1', []), nic(4, 'eth2', ['fd00::/64'])];
   assert.deepEqual(guarded(eth0, eth1, eth2, nic(5, 'lxc1', [])), ['eth0', 'eth1', 'eth2']);
@@ -224,8 +224,12 @@ test('a host with gossip adds no routed VIP before it has an election and has di
 test('without gossip, a booting host leaves VIPs to others only if the API server was reachable throughout', (t) => {
   const { places, shown } = setUp(t);
   const isBooting = (isServerUnreachable: boolean) =>
-    places.classify({ endpointsSynced: true, isComplete: true, isServerUnreachable, protectedAddresses: [] })
-      .isBooting;
+    places.classify({
+      endpointsSynced: true,
+      areServicesListed: true,
+      isServerUnreachable,
+      protectedAddresses: [],
+    }).isBooting;
   assert.equal(isBooting(false), false);
   shown.isBooting = true;
   assert.equal(isBooting(false), true);
@@ -256,7 +260,7 @@ test('the controller reports whether the kernel has a single VIP, while its inte
   const has = (flags: number, text: string) => {
     const own = { ...link('kube-lb0', 7, routedLinkMac(undefined)), flags };
     observed.replaceAll({ links: [own], addresses: [foreignAddress(own.index, text)], routes: [] });
-    assert.equal(service.hasHostPrefix(IP), service.present().has(IP));
+    assert.equal(service.hasHostPrefix(IP), service.presentVips().has(IP));
     return service.hasHostPrefix(IP);
   };
   assert.equal(has(1, `${IP}/32`), true);
@@ -267,7 +271,7 @@ test('the controller reports whether the kernel has a single VIP, while its inte
 test('no interface is created before the Nodes show whether the cluster runs Calico', (t) => {
   const { service, plan } = setUp(t);
   const planWith = (hasCalico: boolean | undefined) =>
-    plan(IP, { endpointsSynced: hasCalico !== undefined, isComplete: true, hasCalico });
+    plan(IP, { endpointsSynced: hasCalico !== undefined, areServicesListed: true, hasCalico });
   planWith(undefined);
   assert.match(service.addresses()[0]?.reason ?? '', /not known yet whether Calico/);
   planWith(true);
@@ -284,7 +288,11 @@ test('an aggregate without rules is not used, and its VIPs get host routes', (t)
   };
   const { plan, counts, observed } = setUp(t, undefined, false, bypass);
   const planned = () => {
-    const [address] = plan(IP, { endpointsSynced: true, isComplete: true, protectedAddresses: [] }).addresses;
+    const [address] = plan(IP, {
+      endpointsSynced: true,
+      areServicesListed: true,
+      protectedAddresses: [],
+    }).addresses;
     assert.ok(address !== undefined);
     return [formatPrefix(address.route), address.reason];
   };

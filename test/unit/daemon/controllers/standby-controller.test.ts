@@ -12,7 +12,7 @@ function standby(context: TestContext) {
   const service = new StandbyController({
     election: () => undefined,
     bgp: { retention: () => retentionOf([]), routers: () => [], lastReceivedAt: () => instant(0) },
-    mayRoute: () => true,
+    mayHaveRoutedVips: () => true,
     reachability: { watch: () => {}, of: () => UNKNOWN },
     now: () => instant(0),
     onTags: () => {},
@@ -30,15 +30,15 @@ function standby(context: TestContext) {
 test('no host leaves a routed VIP to one that starts, or has never listed the Services', (context) => {
   const { service, plan, reach } = standby(context);
   assert.equal(reach(), 'down');
-  plan({ isComplete: false });
+  plan({ areServicesListed: false });
   assert.equal(reach(), 'down');
-  plan({ isComplete: true });
+  plan({ areServicesListed: true });
   assert.deepEqual(service.tags, []);
 });
 
 test('no host leaves a routed VIP to one that stops', async (context) => {
   const { service, plan, reach } = standby(context);
-  plan({ isComplete: true, routeTags: [] });
+  plan({ areServicesListed: true, routeTags: [] });
   assert.equal(reach(), 'all');
   await service.beforeStop(undefined);
   assert.equal(reach(), 'down');

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import { partitionStore } from '../../../../src/daemon/controllers/descriptors.ts';
+import { divideDescriptorStore } from '../../../../src/daemon/controllers/descriptors.ts';
 import {
   RETRY_MS,
   VERIFY_DELAY_MS,
@@ -46,10 +46,10 @@ function start(t: TestContext, inherited: Readonly<Record<string, number>> = {})
 
 test('a healthy start takes one query, also with inherited, renamed and dropped descriptors', async (t) => {
   const { store, systemd, after } = start(t, { netfilter: 3, 'spread-2': 4, 'bgp-1': 5 });
-  const { socket, unreserved } = partitionStore(store);
+  const { socket, bgpStore } = divideDescriptorStore(store);
   socket('netfilter');
   socket('egress').keep(20);
-  unreserved.drop('bgp-1');
+  bgpStore.drop('bgp-1');
   assert.equal(await after(VERIFY_DELAY_MS), '');
   assert.equal(await after(RETRY_MS), '');
   assert.equal(systemd.queries, 1);
@@ -61,10 +61,10 @@ test('denied sockets are reported, and stored without a restart once systemd acc
   store.keep('egress-2', 20);
   assert.match(await after(VERIFY_DELAY_MS), /^systemd stored only 1 of 2 sockets, .*: SELinux/);
   await after(RETRY_MS);
-  assert.deepEqual([logged, store.hasLoss], [['systemd.sockets-not-stored'], true]);
+  assert.deepEqual([logged, store.hasMissingSockets], [['systemd.sockets-not-stored'], true]);
   systemd.refusals = 0;
   assert.equal(await after(RETRY_MS), '');
-  assert.deepEqual([stored.get('egress-2'), store.hasLoss], [20, false]);
+  assert.deepEqual([stored.get('egress-2'), store.hasMissingSockets], [20, false]);
 });
 
 test('a full or disabled store is named as the cause, until the socket is no longer needed', async (t) => {

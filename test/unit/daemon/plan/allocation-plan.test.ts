@@ -69,7 +69,7 @@ function plan(
     planAllocation({
       services: new Map(services.map((each) => [each.key, each])),
       allocations,
-      isReserved: () => false,
+      hasPendingWrite: () => false,
       belongsTo: () => false,
       mayAllocate: true,
       ...change,
@@ -108,7 +108,7 @@ const HELD: readonly (readonly [
 for (const [what, status, reserved, allocation, held] of HELD) {
   test(`planAllocation() ${what}`, () => {
     const subject = service('a', { status });
-    const { desired } = plan([subject], [allocation], { isReserved: () => reserved });
+    const { desired } = plan([subject], [allocation], { hasPendingWrite: () => reserved });
     assert.deepEqual(
       desired.map(({ ip }) => ip),
       held,

@@ -12,7 +12,7 @@ import { service } from '../../ipam/fixtures.ts';
 const IP = '203.0.113.9' as Ip;
 
 function readAll(routed: RouteInputCache, facts: RoutingInputs) {
-  return routed.of(runAllSteps(routed.read(facts)), facts);
+  return routed.refresh(runAllSteps(routed.read(facts)), facts);
 }
 
 /** The route that routers get for one address, or why they get none. */
@@ -124,8 +124,8 @@ test('RouteInputCache reuses unchanged objects, and detects every change', () =>
     };
     const routed = new RouteInputCache();
     const reading = runAllSteps(routed.read(drained));
-    const then = routed.of(reading, drained);
-    const now = routed.of(reading, { ...drained, ...change });
+    const then = routed.refresh(reading, drained);
+    const now = routed.refresh(reading, { ...drained, ...change });
     assert.notDeepEqual(now, then, 'what this host has needs no new reading');
     assert.deepEqual(now, readAll(new RouteInputCache(), { ...drained, ...change }));
   }

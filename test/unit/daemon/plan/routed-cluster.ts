@@ -7,10 +7,10 @@ import { type ClassSources, routeClasses } from '../../../../src/daemon/plan/rou
 import { planVips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../../../../src/daemon/state/delayed-withdrawals.ts';
 import type { RoutingFault } from '../../../../src/daemon/state/hosts/outage-watch.ts';
-import { LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
+import { LABEL_CHANGE_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import { decodeTags, UNKNOWN_HOST_TAGS } from '../../../../src/election/wire/member-tags.ts';
-import { HAS_PEERS } from '../../../../src/election/wire/route-tags.ts';
+import { HAS_BGP_PEERS_TAG } from '../../../../src/election/wire/route-tags.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Labels, LabelsByName } from '../../../../src/lib/label-selector.ts';
@@ -116,7 +116,7 @@ export class Cluster {
   }
 
   settle(): string | undefined {
-    return this.run(2 * LABEL_WAIT_MS).at(-1);
+    return this.run(2 * LABEL_CHANGE_DELAY_MS).at(-1);
   }
 
   #plan(host: Host): void {
@@ -157,7 +157,7 @@ export class Cluster {
       wanted: runAllSteps(wanted),
       host: host.name,
       node: host.name,
-      isComplete: true,
+      areServicesListed: true,
       candidates: () => [],
       isAllocator: false,
       hasGossip: this.gossips,
@@ -168,12 +168,12 @@ export class Cluster {
       hasExternalRouting: host.hasExternalRouting,
       hasBgpPeers: this.hasBgpPeers,
       protectedPeerAt: (ip) => (host.isNeeded && ip === VIP ? 'a router' : undefined),
-      whyNotReady: { v4: unsure, v6: unsure },
+      whyModeUnknown: { v4: unsure, v6: unsure },
       classOf:
         reachOf && routeClasses({ ...common, rules: this.rules, poolOf: () => host.pool.name, reachOf }),
       routeOf: () => (this.isRouted ? place : undefined),
       isHeld: () => host.isHeld,
-      delaysWithdrawal: (ip, departure) => host.departures.keeps(ip, departure, instant(this.now)),
+      delaysWithdrawal: (ip, departure) => host.departures.keepsServing(ip, departure, instant(this.now)),
     });
     host.plan = runAllSteps(planning);
     host.deadline = host.departures.finish();
@@ -185,11 +185,11 @@ export class Cluster {
     const named = { name, node: name };
     if (!this.gossips)
       return { ...named, isUsable: true, isDrained: false, isBooting: false, tags: UNKNOWN_HOST_TAGS };
-    const hasPeers = plan?.hosts.snapshot.classes?.values().some(({ peers }) => peers !== 'none');
+    const hasPeers = plan?.hosts.snapshot.routeClasses?.values().some(({ peers }) => peers !== 'none');
     const list = [
       ...(plan?.serving ?? []),
       ...((reach && plan?.routeTags) ?? []),
-      ...(hasPeers ? [HAS_PEERS] : []),
+      ...(hasPeers ? [HAS_BGP_PEERS_TAG] : []),
     ];
     return {
       ...named,

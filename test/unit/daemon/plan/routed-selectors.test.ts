@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FAILBACK_WAIT_MS, LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
+import { FAILBACK_WAIT_MS, LABEL_CHANGE_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
 import { MAX_SERVING_TAGS } from '../../../../src/election/wire/serving-tags.ts';
 import { formatPrefix } from '../../../../src/lib/ip.ts';
 import { NEVER } from '../../../../src/lib/time.ts';
@@ -14,7 +14,7 @@ test('only selected nodes ever serve a routed VIP', () => {
 test('a label change adds the new path before it withdraws the old one', () => {
   const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
   cluster.relabel(labelled('dmz', 'b'));
-  assert.deepEqual(cluster.run(LABEL_WAIT_MS), ['ab']);
+  assert.deepEqual(cluster.run(LABEL_CHANGE_DELAY_MS), ['ab']);
   assert.ok(cluster.a.deadline >= cluster.now && cluster.a.deadline < cluster.now + 1_000);
   assert.deepEqual(cluster.run(2_000), ['ab', 'b']);
   assert.equal(cluster.a.deadline, NEVER);
@@ -43,7 +43,7 @@ test('the old node serves for as long as the new one lacks its label, its config
 test('a VIP is withdrawn when no node matches, but not between two label commands', () => {
   const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
   cluster.relabel(labelled('dmz'));
-  assert.deepEqual(cluster.run(LABEL_WAIT_MS - 1_000), ['a']);
+  assert.deepEqual(cluster.run(LABEL_CHANGE_DELAY_MS - 1_000), ['a']);
   cluster.relabel(labelled('dmz', 'b'));
   assert.deepEqual(cluster.run(20_000), ['ab', 'b']);
   cluster.relabel(labelled('dmz'));
@@ -119,7 +119,7 @@ test('other nodes serve only while the preferred one is dead, drained, booting o
     Object.assign(cluster.a, fault);
     assert.equal(cluster.run(60_000).at(-1), during);
     Object.assign(cluster.a, { isUp: true, isDrained: false, isBooting: false, fault: undefined });
-    assert.deepEqual(cluster.run('isDrained' in fault ? LABEL_WAIT_MS : FAILBACK_WAIT_MS), ['abc']);
+    assert.deepEqual(cluster.run('isDrained' in fault ? LABEL_CHANGE_DELAY_MS : FAILBACK_WAIT_MS), ['abc']);
     assert.deepEqual(cluster.run(2_000).at(-1), 'a');
   }
 });

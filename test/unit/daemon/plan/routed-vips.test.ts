@@ -12,7 +12,7 @@ import { otherNodes } from '../../../../src/daemon/state/cluster-hosts.ts';
 import { unplacedVips, whereIs } from '../../../../src/daemon/status/vip-location.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import type { AddressCheckState, Wanted } from '../../../../src/election/types.ts';
-import { advertisedStates, checkTagsOf, decodeTags } from '../../../../src/election/wire/member-tags.ts';
+import { checkStateTags, checkTagsOf, decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import type { NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
@@ -55,7 +55,7 @@ function input(
       withheld: [],
       candidates: () => [],
       isAllocator: true,
-      isComplete: true,
+      areServicesListed: true,
       hasGossip: true,
       wanted: { addresses, excludedNodes, unhealthyNodes, isFresh: true, ...(unready && { unready }) },
       others: hosts('n2'),
@@ -65,7 +65,7 @@ function input(
       isBooting: false,
       services: new Map([[web.key, web]]),
       endpointsSynced: true,
-      whyNotReady: { v4: undefined, v6: undefined },
+      whyModeUnknown: { v4: undefined, v6: undefined },
       routeOf: (ip) =>
         ip === LOCAL
           ? undefined
@@ -181,7 +181,7 @@ test('planVips() takes a routed [[address]] off a host whose check fails only wh
   const standing = (own: AddressCheckState, others: VipPlanInput['others']) =>
     shown(input({ on: onAny, checkStates: new Map([['dns', own]]), others })).split(' ')[0];
   const saying = (state: AddressCheckState) => {
-    const tags = decodeTags(advertisedStates([['dns', state]]));
+    const tags = decodeTags(checkStateTags([['dns', state]]));
     return hosts('n2').map((host) => ({ ...host, tags }));
   };
   assert.equal(standing('able', saying('able')), 'here');
@@ -218,8 +218,8 @@ test('planVips() says why no host may serve an address', () => {
   );
   assert.deepEqual(reasons({ excludedNodes: new Set(['n1']) }), []);
   assert.deepEqual(reasons({ excludedNodes, others: undefined }), [], 'other hosts are not known');
-  const whyNotReady = { v4: 'too early', v6: undefined };
-  assert.deepEqual(reasons({ excludedNodes, whyNotReady }), []);
+  const whyModeUnknown = { v4: 'too early', v6: undefined };
+  assert.deepEqual(reasons({ excludedNodes, whyModeUnknown }), []);
 });
 
 test('planVips() leaves a VIP to other hosts when this host’s Node is unhealthy and another host can serve it', () => {
@@ -240,10 +240,10 @@ test('planVips() leaves a VIP to other hosts when this host’s Node is unhealth
 });
 
 test('planVips() adds no address while the subnets of other hosts are unknown', () => {
-  const whyNotReady = { v4: 'too early', v6: undefined };
-  assert.equal(shown(input({ whyNotReady })), 'unknown 203.0.113.0/24: too early');
-  assert.match(shown(input({ whyNotReady, isDrained: true })), /^elsewhere/);
-  assert.equal(shown(input({ whyNotReady: { v4: undefined, v6: 'too early' } })), 'here 203.0.113.0/24');
+  const whyModeUnknown = { v4: 'too early', v6: undefined };
+  assert.equal(shown(input({ whyModeUnknown })), 'unknown 203.0.113.0/24: too early');
+  assert.match(shown(input({ whyModeUnknown, isDrained: true })), /^elsewhere/);
+  assert.equal(shown(input({ whyModeUnknown: { v4: undefined, v6: 'too early' } })), 'here 203.0.113.0/24');
 });
 
 test('planVips() treats a shared address as Local when one of its Services has externalTrafficPolicy Local', () => {
@@ -281,7 +281,7 @@ test('planVips() does not add a VIP that this host depends on, and keeps it wher
 test('a VIP that its only host depends on is unplaced, unless the host already holds it', () => {
   const plan = input({ protectedPeerAt: () => 'it is a router', others: [] });
   const homeless = (...present: readonly Ip[]) =>
-    unplacedVips(plan, { present: () => new Set(present) }, undefined).map(({ ip }) => ip);
+    unplacedVips(plan, { presentVips: () => new Set(present) }, undefined).map(({ ip }) => ip);
   assert.deepEqual([homeless(), homeless(IP)], [[IP], []]);
 });
 
@@ -298,7 +298,7 @@ test('a routed VIP that no host serves is reported in the condition, the problem
   const web = service('web');
   assert.equal(placeOf(plan, web.key), undefined);
   assert.deepEqual(
-    unplacedVips(plan, { present: () => new Set() }, undefined).map(({ ip }) => ip),
+    unplacedVips(plan, { presentVips: () => new Set() }, undefined).map(({ ip }) => ip),
     [IP],
   );
   assert.deepEqual(

@@ -121,7 +121,9 @@ test('the Event is written once, and only when the warning has lasted', () => {
   const reasons: string[] = [];
   const reporter = new EventReporter(({ type, reason }) => void reasons.push(`${type} ${reason}`), 'a');
   const at = (ms: number, plan: typeof a.plan) =>
-    runAllSteps(reporter.unadvertised(unadvertisedIn(plan), new Map([[service.key, service]]), instant(ms)));
+    runAllSteps(
+      reporter.emitUnadvertised(unadvertisedIn(plan), new Map([[service.key, service]]), instant(ms)),
+    );
   assert.equal(at(0, a.plan), UNADVERTISED_AFTER_MS);
   assert.equal(at(1, undefined), NEVER);
   const dueAt = at(UNADVERTISED_AFTER_MS, a.plan);

@@ -20,7 +20,7 @@ function planOf(input: Partial<VipPlanInput>) {
       node: 'n1',
       services: new Map(),
       endpointsSynced: true,
-      isComplete: true,
+      areServicesListed: true,
       candidates: noCandidates,
       isAllocator: true,
       hasGossip: false,
@@ -28,7 +28,7 @@ function planOf(input: Partial<VipPlanInput>) {
       host: 'h1',
       isBooting: false,
       isDrained: false,
-      whyNotReady: { v4: undefined, v6: undefined },
+      whyModeUnknown: { v4: undefined, v6: undefined },
       routeOf: (ip) =>
         ip === VIRTUAL
           ? { route: prefix('203.0.113.0/24'), reason: undefined, reservedReason: undefined, isInPool: true }

@@ -6,9 +6,9 @@ import { revisionOf } from '../../../../src/config/io/load.ts';
 import { ConfigMapController } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
 import { type ConfigSource, openConfig } from '../../../../src/daemon/run/config-map/config-source.ts';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
-import type { AnyNote } from '../../../../src/kube/events.ts';
+import type { AnyEventNote } from '../../../../src/kube/events.ts';
 import type { ApiContact } from '../../../../src/kube/io/cluster.ts';
-import type { FoundConfigMap } from '../../../../src/kube/io/config-map-watch.ts';
+import type { ConfigMapState } from '../../../../src/kube/io/config-map-watch.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { type Instant, instant } from '../../../../src/lib/time.ts';
@@ -34,12 +34,12 @@ class Host {
   isRouted = false;
   /** The texts of the hosts where the check passes. */
   healthy: readonly string[] = [];
-  readonly notes: AnyNote[] = [];
+  readonly notes: AnyEventNote[] = [];
   /** The configuration that was last applied to the daemon. */
   applied: string | undefined;
   readonly #directory: string;
   readonly #file: string;
-  #found: FoundConfigMap = { kind: 'unread', why: undefined };
+  #found: ConfigMapState = { kind: 'unread', why: undefined };
   #running: { readonly source: ConfigSource; readonly service: ConfigMapController } | undefined;
   #tick: (() => void) | undefined;
 
@@ -121,7 +121,7 @@ class Host {
   configMap = () => this.#found;
   identity = () => NO_CLUSTER;
   isAllocator = () => false;
-  event = (note: AnyNote) => void this.notes.push(note);
+  event = (note: AnyEventNote) => void this.notes.push(note);
   ping(): void {
     if (this.reachable) this.lastResponseAt = instant((this.lastResponseAt ?? 0) + 1);
   }

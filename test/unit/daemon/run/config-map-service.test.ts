@@ -5,8 +5,8 @@ import { type TestContext, test } from 'node:test';
 import { ConfigMapController } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
 import { openConfig } from '../../../../src/daemon/run/config-map/config-source.ts';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
-import type { AnyNote } from '../../../../src/kube/events.ts';
-import type { FoundConfigMap } from '../../../../src/kube/io/config-map-watch.ts';
+import type { AnyEventNote } from '../../../../src/kube/events.ts';
+import type { ConfigMapState } from '../../../../src/kube/io/config-map-watch.ts';
 import { configMapItem } from '../../../../src/kube/objects.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { temporaryDirectory } from '../../cli/support/fake-daemon.ts';
@@ -30,13 +30,13 @@ async function serviceOn(context: TestContext) {
     contact: { server: '', proxyUrl: undefined, address: undefined },
     lastResponseAt: undefined,
     ping: () => assert.fail(),
-    found: { kind: 'unread', why: undefined } as FoundConfigMap,
+    found: { kind: 'unread', why: undefined } as ConfigMapState,
     isHolder: false,
-    notes: [] as AnyNote[],
+    notes: [] as AnyEventNote[],
     configMap: () => cluster.found,
     identity: () => NO_CLUSTER,
     isAllocator: () => cluster.isHolder,
-    event: (note: AnyNote) => void cluster.notes.push(note),
+    event: (note: AnyEventNote) => void cluster.notes.push(note),
   };
   const taken: string[] = [];
   const service = new ConfigMapController({

@@ -11,7 +11,7 @@ function setUp(t: TestContext) {
   t.mock.timers.enable({ apis: ['setTimeout', 'Date'] });
   const host = { problems: [] as readonly Problem[], checks: 0, ended: [] as unknown[] };
   const log: ProblemLog = new ProblemLog({
-    check: () => {
+    requestStatus: () => {
       host.checks += 1;
       log.observe(host.problems);
     },

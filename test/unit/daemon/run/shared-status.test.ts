@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MIN_CACHE_MS, SharedStatus } from '../../../../src/daemon/run/shared-status.ts';
+import { MIN_CACHE_MS, StatusCache } from '../../../../src/daemon/run/shared-status.ts';
 import { runInSlices } from '../../../../src/sys/time-slices.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 
@@ -16,7 +16,7 @@ function shared(tookMs = 0) {
     nowMs += tookMs;
     return at;
   }
-  const status = new SharedStatus(
+  const status = new StatusCache(
     make,
     () => nowMs,
     () => nowMs,

@@ -3,14 +3,14 @@ import { test } from 'node:test';
 import { retentionOf } from '../../../../src/bgp/retention.ts';
 import {
   AbsentHosts,
+  FAILOVER_DELAY_MS,
   type LivenessEvidence,
-  OUTAGE_MS,
-  UNTAGGED_WAIT_MS,
+  OLD_VERSION_WAIT_MS,
 } from '../../../../src/daemon/state/absent-hosts.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import type { MemberFailure } from '../../../../src/election/types.ts';
 import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
-import { type ExitWaits, STARTING, waitTags } from '../../../../src/election/wire/route-tags.ts';
+import { type ExitWaits, STARTING_TAG, waitTags } from '../../../../src/election/wire/route-tags.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 const WAITS: ExitWaits = { restart: 7_000, crash: 2_000, silence: 4_000 };
@@ -39,10 +39,10 @@ function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }:
     absent.update(
       [facts],
       {
-        silenceOf: () => why && { why, lastSeenAt: instant(0) },
+        failureOf: () => why && { why, lastSeenAt: instant(0) },
         probeResultOf: () => kernel?.(atMs) ?? 'unknown',
         hasReceivedSince: () => isHeard?.(atMs) ?? true,
-        ownWaits: WAITS,
+        ownExitWaits: WAITS,
       },
       instant(atMs),
     )[0];
@@ -63,7 +63,7 @@ test('standbys wait for an lbd that exited or hangs for as long as its gossip ta
   assert.equal(waitedMs({ why: 'process-gone' }), WAITS.crash);
   assert.equal(waitedMs({ why: 'silent', kernel: replies }), WAITS.silence);
   assert.equal(waitedMs({ why: 'restarting', isNew: true }), WAITS.restart);
-  assert.equal(waitedMs({ why: 'restarting', tags: [] }), UNTAGGED_WAIT_MS);
+  assert.equal(waitedMs({ why: 'restarting', tags: [] }), OLD_VERSION_WAIT_MS);
 });
 
 test('standbys do not wait when routers drop the routes, or the host reports that it is isolated', () => {
@@ -72,14 +72,14 @@ test('standbys do not wait when routers drop the routes, or the host reports tha
 });
 
 test('standbys wait only for a short outage when the kernel does not reply', () => {
-  assert.equal(waitedMs({ why: 'silent' }), OUTAGE_MS);
-  assert.equal(waitedMs({ why: 'silent', kernel: diesAt(0) }), OUTAGE_MS);
+  assert.equal(waitedMs({ why: 'silent' }), FAILOVER_DELAY_MS);
+  assert.equal(waitedMs({ why: 'silent', kernel: diesAt(0) }), FAILOVER_DELAY_MS);
   assert.equal(waitedMs({ why: 'restarting', kernel: diesAt(2_000) }), 2_000);
   assert.equal(waitedMs({ why: 'silent', tags: waitTags({ ...WAITS, silence: 450 }) }), 400);
 });
 
 test('the wait goes on while the next lbd starts, and a crash loop does not extend it', () => {
-  const starting = host(true, [STARTING]);
+  const starting = host(true, [STARTING_TAG]);
   assert.equal(
     waitedMs({ why: 'restarting', seen: (at) => (at > 500 ? starting : undefined) }),
     WAITS.restart,
@@ -90,7 +90,7 @@ test('the wait goes on while the next lbd starts, and a crash loop does not exte
 
 test('a host that may itself be isolated starts its wait only when its network works again', () => {
   const waited = waitedMs({ isHeard: (atMs) => atMs > 60_000 });
-  assert.equal(waited, 60_000 + OUTAGE_MS);
+  assert.equal(waited, 60_000 + FAILOVER_DELAY_MS);
 });
 
 test('routes last until the first router drops them, by its hold time, graceful restart or BFD', () => {

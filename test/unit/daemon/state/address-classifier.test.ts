@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { PoolConfig } from '../../../../src/config/types.ts';
 import { AddressClassifier } from '../../../../src/daemon/state/address-classifier.ts';
 import { EMPTY_HOST, type HostView } from '../../../../src/iface/host/nic-selection.ts';
-import { LINGER_MS } from '../../../../src/iface/routed/known-subnets.ts';
+import { SUBNET_RETENTION_MS } from '../../../../src/iface/routed/known-subnets.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -54,7 +54,7 @@ function aggregated(
 }
 
 function routeOf(found: AddressClassifier, ip: string): string | undefined {
-  const place = found.of(ip as Ip);
+  const place = found.routeOf(ip as Ip);
   return place && formatPrefix(place.route);
 }
 
@@ -62,7 +62,7 @@ test('of() is undefined for a host’s own address and for an address in a subne
   const view = host(['10.0.0.0/24', '2001:db8::/64'], ['198.51.100.1'], ['198.51.100.254']);
   const found = places([], view, ['10.0.9.0/24']);
   for (const ip of ['10.0.0.7', '2001:db8::7', '10.0.9.7', '198.51.100.1', '198.51.100.254'])
-    assert.equal(found.of(ip as Ip), undefined, ip);
+    assert.equal(found.routeOf(ip as Ip), undefined, ip);
   assert.equal(routeOf(found, '198.51.100.2'), '198.51.100.2/32');
   assert.equal(routeOf(found, '2001:db8:0:1::7'), '2001:db8:0:1::7/128');
 });
@@ -71,7 +71,9 @@ test('of() is undefined for an address in the subnet of a bridge, bond or VRF me
   const link = { name: 'eth1', subnets: [subnet('10.85.0.0/24')], why: 'it is in the VRF red' };
   const at = (isMember: boolean) => {
     const view = { ...host(['10.0.0.0/24']), unusable: [{ ...link, isMember }] };
-    return places([aggregated('a', ['10.85.0.200-10.85.0.210'], { v4: 28 })], view).of('10.85.0.201' as Ip);
+    return places([aggregated('a', ['10.85.0.200-10.85.0.210'], { v4: 28 })], view).routeOf(
+      '10.85.0.201' as Ip,
+    );
   };
   assert.equal(at(true), undefined);
   const place = at(false);
@@ -108,7 +110,7 @@ test('of() uses a host route when the aggregate would cover addresses that the h
     [host([], ['10.9.0.2']), /contains 10\.9\.0\.2, which is on lo/],
   ];
   for (const [view, reason] of cases) {
-    const place = places(pools, view).of('10.1.0.9' as Ip);
+    const place = places(pools, view).routeOf('10.1.0.9' as Ip);
     if (view.nics[0]?.subnets[0]?.length === 8) assert.equal(place, undefined, 'local by then');
     else {
       assert.equal(place && formatPrefix(place.route), '10.1.0.9/32');
@@ -120,17 +122,17 @@ test('of() uses a host route when the aggregate would cover addresses that the h
 test('of() names the reserved role of an address in its aggregate: network, broadcast or anycast', () => {
   const found = places([aggregated('a', ['203.0.113.0/24', '2001:db8:a::/112'], { v4: 24, v6: 64 })]);
   assert.match(
-    found.of('203.0.113.0' as Ip)?.reservedReason ?? '',
+    found.routeOf('203.0.113.0' as Ip)?.reservedReason ?? '',
     /is the network address of 203\.0\.113\.0\/24/,
   );
-  assert.match(found.of('203.0.113.255' as Ip)?.reservedReason ?? '', /is the broadcast address of/);
+  assert.match(found.routeOf('203.0.113.255' as Ip)?.reservedReason ?? '', /is the broadcast address of/);
   assert.match(
-    found.of('2001:db8:a::' as Ip)?.reservedReason ?? '',
+    found.routeOf('2001:db8:a::' as Ip)?.reservedReason ?? '',
     /is the subnet-router anycast address of/,
   );
-  assert.equal(found.of('203.0.113.1' as Ip)?.reservedReason, undefined);
+  assert.equal(found.routeOf('203.0.113.1' as Ip)?.reservedReason, undefined);
   const alone = places([pool('a', ['203.0.113.0/24'])]);
-  assert.equal(alone.of('203.0.113.0' as Ip)?.reservedReason, undefined);
+  assert.equal(alone.routeOf('203.0.113.0' as Ip)?.reservedReason, undefined);
 });
 
 test('of() follows changes of the host’s subnets, of other members’ subnets and of the pools', () => {
@@ -145,13 +147,13 @@ test('of() follows changes of the host’s subnets, of other members’ subnets 
 });
 
 test('of() is undefined before the classifier has seen the host', () => {
-  assert.equal(new AddressClassifier().of('203.0.113.5' as Ip), undefined);
+  assert.equal(new AddressClassifier().routeOf('203.0.113.5' as Ip), undefined);
 });
 
 test('of() reports whether a pool contains the address', () => {
   const found = places([pool('far', ['203.0.113.0/28'])]);
-  assert.equal(found.of('203.0.113.15' as Ip)?.isInPool, true);
-  assert.equal(found.of('203.0.113.16' as Ip)?.isInPool, false);
+  assert.equal(found.routeOf('203.0.113.15' as Ip)?.isInPool, true);
+  assert.equal(found.routeOf('203.0.113.16' as Ip)?.isInPool, false);
 });
 
 test('of() is undefined for an hour for an address that was in a known subnet or claimed before a restart', () => {
@@ -163,15 +165,15 @@ test('of() is undefined for an hour for an address that was in a known subnet or
   // The NIC has no address yet.
   const update = (now: number) => found.update(host([]), [], now as Instant);
   update(1);
-  assert.equal(found.deadline(), LINGER_MS - 1_000);
+  assert.equal(found.deadline(), SUBNET_RETENTION_MS - 1_000);
   assert.equal(routeOf(found, '203.0.113.5'), undefined);
   assert.equal(routeOf(found, '203.0.113.200'), '203.0.113.200/32');
   assert.equal(routeOf(found, '198.51.100.7'), undefined);
   assert.equal(routeOf(found, '198.51.100.8'), '198.51.100.8/32');
-  update(LINGER_MS - 1_000);
+  update(SUBNET_RETENTION_MS - 1_000);
   assert.equal(routeOf(found, '203.0.113.5'), '203.0.113.5/32', 'it had gone before the restart');
-  assert.equal(found.deadline(), LINGER_MS);
-  update(LINGER_MS);
+  assert.equal(found.deadline(), SUBNET_RETENTION_MS);
+  update(SUBNET_RETENTION_MS);
   assert.equal(routeOf(found, '198.51.100.7'), '198.51.100.7/32');
   assert.equal(found.deadline(), NEVER);
 });
@@ -206,7 +208,7 @@ test('an aggregate with protected addresses is advertised in parts of at least 6
     '203.0.113.249/32',
   ]);
   const why = 'the aggregate 203.0.113.0/24 of pool "a"';
-  const reasonOf = (ip: string) => found.of(ip as Ip)?.reason;
+  const reasonOf = (ip: string) => found.routeOf(ip as Ip)?.reason;
   assert.equal(
     reasonOf('203.0.113.249'),
     `advertised as a host route: ${why} contains 203.0.113.250, the API server`,

@@ -22,7 +22,7 @@ function partsOf(parts: AggregateParts, aggregate: string, first: string, last: 
   const found = new Set<string>();
   for (let value = ipToNumber(first as Ip); value <= ipToNumber(last as Ip); value++) {
     const ip = ipFromNumber(first.includes(':') ? 'v6' : 'v4', value);
-    const part = parts.partOf(ip, prefix(aggregate));
+    const part = parts.safePrefixOf(ip, prefix(aggregate));
     if (part !== undefined) assert.ok(prefixContains(part, ip));
     found.add(part === undefined ? 'alone' : formatPrefix(part));
   }
@@ -31,7 +31,7 @@ function partsOf(parts: AggregateParts, aggregate: string, first: string, last: 
 
 const need = (text: string) => ({ prefix: prefix(text), why: 'a router' });
 
-test('partOf() returns the whole aggregate when pools cover it, except perhaps for its reserved first and last address', () => {
+test('safePrefixOf() returns the whole aggregate when pools cover it, except perhaps for its reserved first and last address', () => {
   const parts = new AggregateParts([
     pool('a', ['203.0.113.1-203.0.113.99', '2001:db8::1-2001:db8::ffff']),
     pool('b', ['203.0.113.100-203.0.113.254']),
@@ -42,7 +42,7 @@ test('partOf() returns the whole aggregate when pools cover it, except perhaps f
   assert.deepEqual(partsOf(needed, '203.0.113.0/24', '203.0.113.64', '203.0.113.70'), ['203.0.113.64/26']);
 });
 
-test('partOf() excludes protected addresses, addresses outside all pools, and parts of fewer than 64 addresses', () => {
+test('safePrefixOf() excludes protected addresses, addresses outside all pools, and parts of fewer than 64 addresses', () => {
   const parts = new AggregateParts(
     [pool('a', ['10.1.0.0-10.1.2.200', '10.9.0.0/28', '2001:db8::/120'])],
     [need('10.1.1.7/32'), need('10.1.0.0/26'), need('10.3.0.0/16')],
@@ -61,7 +61,7 @@ test('partOf() excludes protected addresses, addresses outside all pools, and pa
   assert.deepEqual(partsOf(parts, '2001:db8::/64', '2001:db8::', '2001:db8::ff'), ['2001:db8::/120']);
 });
 
-test('partOf() never makes the VIP of a Service the first or last address of a part', () => {
+test('safePrefixOf() never makes the VIP of a Service the first or last address of a part', () => {
   const parts = new AggregateParts([pool('a', ['203.0.113.0/25'])]);
   const part = () => partsOf(parts, '203.0.113.0/24', '203.0.113.64', '203.0.113.127');
   assert.deepEqual(part(), ['203.0.113.0/25']);

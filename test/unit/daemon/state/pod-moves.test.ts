@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   type LocalPolicyVip,
-  MAX_ARRIVALS,
-  MAX_ARRIVALS_PER_NAMESPACE,
   MAX_NOT_READY_MS,
+  MAX_PENDING_NODES,
+  MAX_PENDING_PER_NAMESPACE,
   MAX_PROBED_NODES,
   MAX_UNANSWERED_MS,
-  OVERLAP_MS,
+  OLD_NODE_OVERLAP_MS,
   PodMoves,
   PROBE_EVERY_MS,
   type ProbeResult,
@@ -45,8 +45,8 @@ class Host {
   }
 
   plan(): this {
-    const { nodes, isLastResort } = this.moves.usable(this.#vip, this.#endpoints, this.#now);
-    this.moves.forgetOthers();
+    const { nodes, isLastResort } = this.moves.usableNodes(this.#vip, this.#endpoints, this.#now);
+    this.moves.forgetUnusedVips();
     this.nodes = [...nodes].sort().join('');
     this.isLastResort = isLastResort;
     return this;
@@ -76,7 +76,7 @@ test('the old node keeps the VIP until kube-proxy on the new one is ready, and a
   const host = moving('a').pass(3_000, 'not-ready');
   assert.deepEqual([host.nodes, host.isLastResort], ['a', true]);
   assert.equal(host.pass(PROBE_EVERY_MS, 'ready').nodes, 'ab');
-  assert.equal(host.pass(OVERLAP_MS, 'ready').nodes, 'b');
+  assert.equal(host.pass(OLD_NODE_OVERLAP_MS, 'ready').nodes, 'b');
   assert.equal(host.moves.deadline(), NEVER);
 });
 
@@ -86,7 +86,7 @@ test('the new node does not advertise a routed VIP before it forwards, but accep
   assert.equal(routed.pass(PROBE_EVERY_MS, 'ready').nodes, 'ab');
   const layer2 = moving('b').pass(1_000, 'not-ready');
   assert.deepEqual([layer2.nodes, layer2.isLastResort], ['ab', false]);
-  assert.equal(layer2.pass(PROBE_EVERY_MS + OVERLAP_MS, 'ready').nodes, 'b');
+  assert.equal(layer2.pass(PROBE_EVERY_MS + OLD_NODE_OVERLAP_MS, 'ready').nodes, 'b');
 });
 
 test('the wait has a limit, and a closed port needs none', () => {
@@ -96,9 +96,9 @@ test('the wait has a limit, and a closed port needs none', () => {
   ] as const) {
     const host = moving('a');
     assert.equal(host.pass(ms - 1, result).nodes, 'a');
-    assert.equal(host.pass(1 + OVERLAP_MS, result).nodes, 'b');
+    assert.equal(host.pass(1 + OLD_NODE_OVERLAP_MS, result).nodes, 'b');
   }
-  assert.equal(moving('a').pass(OVERLAP_MS, 'closed').nodes, 'b');
+  assert.equal(moving('a').pass(OLD_NODE_OVERLAP_MS, 'closed').nodes, 'b');
 });
 
 test('nothing waits when no other node could serve, or after a start of lbd', () => {
@@ -118,7 +118,7 @@ test('the old node serves for as long as the new one refuses the VIP for its hea
   assert.equal(host.pass(2 * MAX_NOT_READY_MS, 'not-ready').nodes, 'ab');
   assert.equal(host.moves.isMoving, true);
   isRefused = false;
-  assert.equal(host.plan().pass(OVERLAP_MS, 'ready').nodes, 'b');
+  assert.equal(host.plan().pass(OLD_NODE_OVERLAP_MS, 'ready').nodes, 'b');
   assert.equal(host.endpoints('b').moves.isMoving, false);
 });
 
@@ -133,16 +133,16 @@ test('probes of new nodes are limited in total and per namespace, and end with t
   const moves = new PodMoves('a');
   const now = instant(0);
   const probesAfter = (namespace: string): number => {
-    for (let index = 0; index < MAX_ARRIVALS; index++)
+    for (let index = 0; index < MAX_PENDING_NODES; index++)
       for (const ready of ['a', 'ab']) {
         const vip = { ...VIP, service: `${namespace}/web${index}` as ServiceKey };
-        moves.usable(vip, { ready: new Set(ready), terminating: new Set() }, now);
+        moves.usableNodes(vip, { ready: new Set(ready), terminating: new Set() }, now);
       }
     return moves.advance(now).probes.length;
   };
-  const rest = MAX_ARRIVALS - MAX_ARRIVALS_PER_NAMESPACE;
-  assert.deepEqual(['one', 'two', 'three'].map(probesAfter), [MAX_ARRIVALS_PER_NAMESPACE, rest, 0]);
-  moves.forgetOthers();
-  moves.forgetOthers();
+  const rest = MAX_PENDING_NODES - MAX_PENDING_PER_NAMESPACE;
+  assert.deepEqual(['one', 'two', 'three'].map(probesAfter), [MAX_PENDING_PER_NAMESPACE, rest, 0]);
+  moves.forgetUnusedVips();
+  moves.forgetUnusedVips();
   assert.equal(moves.deadline(), NEVER);
 });

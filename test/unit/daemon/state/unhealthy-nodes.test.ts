@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  CONFIRM_MS,
   MAX_REMEMBERED_NODES,
   type NodeView,
   type SavedNode,
+  UNHEALTHY_AFTER_MS,
   UnhealthyNodes,
 } from '../../../../src/daemon/state/unhealthy-nodes.ts';
 import type { Node, NodeName } from '../../../../src/kube/types.ts';
@@ -28,7 +28,7 @@ class Bench {
     this.now = after(this.now, ms);
     const usual = {
       nodes: this.nodes,
-      hosts: new Set(HOSTS),
+      hostNodeNames: new Set(HOSTS),
       syncedSince: instant(0),
       excludeNotReady: true,
     };
@@ -64,8 +64,8 @@ test('a Node is unhealthy once it has been missing from the API server for 30 s,
   assert.equal(bench.yielding.deadline(), NEVER);
   bench.delete('h1');
   bench.look();
-  assert.equal(bench.yielding.deadline(), CONFIRM_MS);
-  assert.deepEqual(bench.look(CONFIRM_MS - 1), {});
+  assert.equal(bench.yielding.deadline(), UNHEALTHY_AFTER_MS);
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS - 1), {});
   assert.deepEqual(bench.look(1), WAS_DELETED);
   assert.equal(bench.yielding.deadline(), NEVER);
   bench.set('h1', {});
@@ -74,8 +74,8 @@ test('a Node is unhealthy once it has been missing from the API server for 30 s,
 
 test('a recreated Node without its labels stays unhealthy, but does not become so', () => {
   for (const [deletedMs, expected] of [
-    [CONFIRM_MS, WAS_DELETED],
-    [CONFIRM_MS - 1, {}],
+    [UNHEALTHY_AFTER_MS, WAS_DELETED],
+    [UNHEALTHY_AFTER_MS - 1, {}],
   ] as const) {
     const bench = new Bench();
     bench.look();
@@ -83,7 +83,7 @@ test('a recreated Node without its labels stays unhealthy, but does not become s
     bench.look();
     bench.look(deletedMs);
     bench.set('h1', {});
-    bench.view = { unlabelled: new Set(['h1']) };
+    bench.view = { nodesAwaitingLabels: new Set(['h1']) };
     assert.deepEqual(bench.look(1_000), expected);
     bench.view = {};
     assert.deepEqual(bench.look(), {});
@@ -96,10 +96,10 @@ test('a Node that comes back and is deleted again is unhealthy only after anothe
   bench.delete('h1');
   bench.look();
   bench.set('h1', {});
-  bench.look(CONFIRM_MS - 1);
+  bench.look(UNHEALTHY_AFTER_MS - 1);
   bench.delete('h1');
   assert.deepEqual(bench.look(1), {});
-  assert.deepEqual(bench.look(CONFIRM_MS), WAS_DELETED);
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS), WAS_DELETED);
 });
 
 test('nothing changes while the API server is unreachable, and the 30 s start again afterwards', () => {
@@ -108,22 +108,22 @@ test('nothing changes while the API server is unreachable, and the 30 s start ag
   bench.delete('h1');
   bench.look();
   bench.view = { syncedSince: undefined };
-  assert.deepEqual(bench.look(CONFIRM_MS), {});
-  assert.equal(bench.yielding.deadline(), 2 * CONFIRM_MS);
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS), {});
+  assert.equal(bench.yielding.deadline(), 2 * UNHEALTHY_AFTER_MS);
   // The API server has been back for a while when lbd looks at the Nodes again.
-  bench.view = { syncedSince: instant(CONFIRM_MS + 10_000) };
-  assert.deepEqual(bench.look(CONFIRM_MS), {});
+  bench.view = { syncedSince: instant(UNHEALTHY_AFTER_MS + 10_000) };
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS), {});
   assert.deepEqual(bench.look(9_999), {});
   assert.deepEqual(bench.look(1), WAS_DELETED);
   bench.view = { syncedSince: undefined, nodes: new Map() };
-  assert.deepEqual(bench.look(10 * CONFIRM_MS), WAS_DELETED);
+  assert.deepEqual(bench.look(10 * UNHEALTHY_AFTER_MS), WAS_DELETED);
 });
 
 test('a Node that never existed is not unhealthy', () => {
   const bench = new Bench();
-  bench.view = { hosts: new Set([...HOSTS, 'edge']) };
+  bench.view = { hostNodeNames: new Set([...HOSTS, 'edge']) };
   bench.look();
-  assert.deepEqual(bench.look(CONFIRM_MS), {});
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS), {});
   assert.deepEqual([bench.yielding.hasSeen('edge'), bench.yielding.hasSeen('h1')], [false, true]);
 });
 
@@ -138,7 +138,7 @@ test('the Nodes that existed, and those that were deleted, are remembered over a
   there.delete('h1');
   assert.deepEqual(there.look(), {});
   const before = there.yielding.revision;
-  assert.deepEqual(there.look(CONFIRM_MS), WAS_DELETED);
+  assert.deepEqual(there.look(UNHEALTHY_AFTER_MS), WAS_DELETED);
   assert.notEqual(there.yielding.revision, before);
   const deleted = new Bench(there.yielding.remembered());
   assert.deepEqual(
@@ -155,13 +155,13 @@ test('a Node that is not ready or out of service is unhealthy when exclude_not_r
   bench.set('h2', { isOutOfService: true });
   bench.view = { excludeNotReady: false };
   bench.look();
-  assert.deepEqual(bench.look(CONFIRM_MS), {});
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS), {});
   bench.view = {};
   bench.look();
   const both = { h1: 'is not ready', h2: 'is tainted node.kubernetes.io/out-of-service' };
-  assert.deepEqual(bench.look(CONFIRM_MS), both);
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS), both);
   bench.set('h3', { ready: false });
-  assert.deepEqual(bench.look(CONFIRM_MS), { ...both }, 'h3 is new');
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS), { ...both }, 'h3 is new');
 });
 
 test('no Node is unhealthy while more than half of them are not ready, nor for 30 s after that', () => {
@@ -171,11 +171,11 @@ test('no Node is unhealthy while more than half of them are not ready, nor for 3
     bench.set(name, { ready: false });
     assert.deepEqual(bench.look(5_000), {});
   }
-  assert.deepEqual(bench.look(10 * CONFIRM_MS), {});
+  assert.deepEqual(bench.look(10 * UNHEALTHY_AFTER_MS), {});
   bench.set('h1', {});
   bench.set('h2', {});
   assert.deepEqual(bench.look(), {});
-  assert.deepEqual(bench.look(CONFIRM_MS - 1), {});
+  assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS - 1), {});
   assert.deepEqual(Object.keys(bench.look(1)), ['h3', 'h4']);
 });
 
@@ -196,7 +196,7 @@ test('Nodes that are deleted one after another are confirmed together, so that t
   bench.look();
   for (const name of HOSTS) {
     bench.delete(name);
-    assert.deepEqual(bench.look(CONFIRM_MS - 1_000), {}, name);
+    assert.deepEqual(bench.look(UNHEALTHY_AFTER_MS - 1_000), {}, name);
   }
-  assert.deepEqual(Object.keys(bench.look(CONFIRM_MS)), HOSTS);
+  assert.deepEqual(Object.keys(bench.look(UNHEALTHY_AFTER_MS)), HOSTS);
 });

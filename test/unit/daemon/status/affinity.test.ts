@@ -5,7 +5,7 @@ import type { MemberView } from '../../../../src/election/explain.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
 function warns(kind: 'virtual' | 'local', roles: readonly MemberView['role'][], isSticky = true): boolean {
-  const sources = { localOf: () => ({ kind }), membersOf: () => roles.map((role) => ({ role })) };
+  const sources = { ownStatusOf: () => ({ kind }), membersOf: () => roles.map((role) => ({ role })) };
   return affinityWarning(isSticky ? { isSticky } : {}, ['203.0.113.1' as Ip], sources) !== undefined;
 }
 

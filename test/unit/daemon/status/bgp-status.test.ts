@@ -18,10 +18,10 @@ function peerWithout(reason: string, cause: NonNullable<PeerView['state']['lastE
     address: '192.0.2.1' as Ip,
     asn: 64_999,
     state: { status: 'idle', retryAt: NEVER, since: NOW, failures: 1, lastEnd },
-    sessions: 0,
+    establishedCount: 0,
     advertised: { v4: 0, v6: 0 },
     bfd: undefined,
-    shortages: [],
+    missingRouteReasons: [],
     conflict: undefined,
   };
 }

@@ -48,8 +48,8 @@ class Bench {
         const host = this.hosts.get(ip);
         return host === undefined ? { reason: 'nobody has it' } : { location: `on ${host}` };
       };
-      const wanted = (each: Service) => this.#wanted.of(each, allocationOf(each.key), whereOf);
-      return this.isAllocator ? { services: this.store, wanted } : undefined;
+      const conditionsOf = (each: Service) => this.#wanted.of(each, allocationOf(each.key), whereOf);
+      return this.isAllocator ? { services: this.store, conditionsOf } : undefined;
     },
     write: async ({ key }, changes) => {
       this.writes.push({ key, changes, at: this.now });

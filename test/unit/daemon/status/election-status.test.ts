@@ -258,14 +258,14 @@ test('GossipStatistics counts reports, and shows a name conflict for a minute', 
   assert.deepEqual(
     [
       statistics.failureReports['process-gone'],
-      statistics.pauses,
+      statistics.pauseCount,
       statistics.pausedMs,
-      statistics.superseded,
+      statistics.supersededCount,
     ],
     [1, 1, 250, 1],
   );
   assert.deepEqual(
-    [statistics.handedOver, statistics.handedOverMs, statistics.acquisitions],
+    [statistics.handOverCount, statistics.handedOverMs, statistics.acquisitions],
     [2, 100, { first: 0, return: 0, 'hand-over': 0, 'take-over': 1 }],
   );
   assert.deepEqual(statistics.nameConflict(instant(66_000)), {

@@ -35,7 +35,7 @@ function sources(change: Partial<ExplainSources> = {}): ExplainSources {
         ? { name: key, addresses: [X], state: 'announced', reason: undefined }
         : { name: key, addresses: [], state: 'refused', reason: 'no free one' },
     isUnwritten: () => false,
-    localOf: () => undefined,
+    ownStatusOf: () => undefined,
     routeOf: () => undefined,
     releaseOf: () => undefined,
     whyUnavailable: () => undefined,

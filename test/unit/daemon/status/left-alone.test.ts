@@ -9,7 +9,7 @@ import {
 } from '../../../../src/daemon/controllers/event-reporter.ts';
 import { MAX_RANGES_IN_COMMAND, unmanagedMessage } from '../../../../src/daemon/messages/left-alone.ts';
 import { MAX_UNMANAGED_LISTED, unmanagedStatus } from '../../../../src/daemon/status/left-alone-status.ts';
-import type { LeftAlone } from '../../../../src/ipam/types.ts';
+import type { IgnoredService } from '../../../../src/ipam/types.ts';
 import type { EventNote } from '../../../../src/kube/types.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant } from '../../../../src/lib/time.ts';
@@ -20,15 +20,15 @@ import { ip, type ServiceChange, service } from '../../ipam/fixtures.ts';
 
 const SERVED = { loadBalancerClass: undefined, compat: ['kube-vip'] } as const;
 
-function left(name: string, cause: LeftAlone['cause'], change: ServiceChange = {}): LeftAlone {
+function left(name: string, cause: IgnoredService['cause'], change: ServiceChange = {}): IgnoredService {
   return { service: service(name, change), cause, hasPoolAddress: false };
 }
 
-function ofClass(name: string, change: ServiceChange = {}): LeftAlone {
+function ofClass(name: string, change: ServiceChange = {}): IgnoredService {
   return left(name, 'class', { loadBalancerClass: 'example.com/x', ...change });
 }
 
-function withRanges(length: number): LeftAlone {
+function withRanges(length: number): IgnoredService {
   const sourceRanges = Array.from({ length }, (_, index) => ({
     network: ip(`198.51.100.${index}`),
     length: 32,
@@ -40,12 +40,12 @@ const MANY = Array.from({ length: 2 * MAX_UNMANAGED_LISTED }, (_, index) => ofCl
 const OF_TENANT = ofClass('api', { namespace: 'shop' });
 const LEFTOVER = left('old', 'foreign-address', { status: ['198.51.100.7'], ingressManager: 'cloud' });
 
-function reporter(): (all: readonly LeftAlone[], nowMs?: number) => readonly EventNote[] {
+function reporter(): (all: readonly IgnoredService[], nowMs?: number) => readonly EventNote[] {
   const notes: EventNote[] = [];
   const events = new EventReporter((note) => void notes.push(note), 'edge-1');
   return (all, nowMs = 0) => {
-    runAllSteps(events.unmanaged(all, SERVED, instant(nowMs)));
-    assert.equal(events.skipped, 0);
+    runAllSteps(events.emitUnmanaged(all, SERVED, instant(nowMs)));
+    assert.equal(events.droppedEventCount, 0);
     return notes.splice(0);
   };
 }

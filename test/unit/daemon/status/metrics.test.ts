@@ -199,7 +199,7 @@ test('RuntimeMonitor measures how long the event loop was blocked', async (t) =>
   assert.ok(Math.abs(figures.startedAtSeconds - Date.now() / 1000) < 3600);
 });
 
-const PATIENT: MetricsLimits = { connections: 16, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
+const PATIENT: MetricsLimits = { maxConnections: 16, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
 
 async function serving(t: TestContext): Promise<{ url: string; port: number }> {
   const server = new MetricsServer({

@@ -507,7 +507,7 @@ test('a host that does not know yet does not claim that others serve a VIP for w
 });
 
 test('from 2 s after its start, a host is not ok until it knows the Services, and a router knows it', async (t) => {
-  const [up = assert.fail()] = metricSources().routers ?? [];
+  const [up = assert.fail()] = metricSources().bgpPeers ?? [];
   const down = { ...up, name: 'other', state: 'connecting', reason: undefined } as const;
   const waits = 'warning: BGP: no session is up yet: other (10.0.0.1)';
   const cases: readonly (readonly [Partial<Situation>, readonly string[]])[] = [

@@ -210,10 +210,10 @@ const WELL: ProblemSources = {
     allocator: { holder: 'host', self: true, error: undefined },
   },
   unwritten: [],
-  overwritten: [],
+  overwrittenServices: [],
   pools: [],
   services: [{ name: KEY, addresses: [X], state: 'announced', reason: undefined }],
-  silent: [],
+  unservedVips: [],
   addresses: [address(X, 'held')],
   sysctls: [],
   config: { file: '/etc/lbd.toml', digest: 'd', loadedMsAgo: 0, reloadProblems: [], warnings: [] },
@@ -287,7 +287,7 @@ test('findProblems() reports the problems of the host, errors before warnings', 
     problems({
       sysctls: [{ ...sysctl, error: undefined }, sysctl],
       services: [refusedService],
-      silent: silentOf({}, [
+      unservedVips: silentOf({}, [
         address('192.0.2.1' as Ip, 'foreign', 'the gateway'),
         address('192.0.2.2' as Ip, 'no-interface', 'no NIC'),
       ]),
@@ -307,7 +307,7 @@ test('findProblems() reports the problems of the host, errors before warnings', 
         },
       ],
       config: { ...WELL.config, reloadProblems: ['lbd.toml:3: bad'] },
-      others: [problem('config-warning', 'lifetime = 0')],
+      otherProblems: [problem('config-warning', 'lifetime = 0')],
     }),
     [
       'error: the last reload was refused: lbd.toml:3: bad',
@@ -407,7 +407,7 @@ test('findProblems() asks for a NIC only for an address that the status of its S
       planAllocation({
         services,
         allocations,
-        isReserved: () => status.length === 0,
+        hasPendingWrite: () => status.length === 0,
         belongsTo: () => false,
         mayAllocate: true,
       }),
@@ -418,7 +418,7 @@ test('findProblems() asks for a NIC only for an address that the status of its S
       served.map(({ ip }) => ip),
       where,
     );
-    return problems({ services: statuses, silent, addresses: [], election, ...change });
+    return problems({ services: statuses, unservedVips: silent, addresses: [], election, ...change });
   };
   for (const [allocation, change, expected] of cases)
     assert.deepEqual(found(allocation, [], change), expected);
@@ -430,7 +430,7 @@ test('findProblems() asks for a NIC only for an address that the status of its S
 test('findProblems() says which addresses have no owner, and what a host that takes one over waits for', () => {
   const gone = 'edge-2: its lbd ended; edge-3 will take it';
   const answers = 'edge-2 still answers for it after 3.0 s; this host takes over when that ends';
-  const silent = silentOf(
+  const unservedVips = silentOf(
     {
       '192.0.2.1': { state: 'orphaned', reason: gone },
       '192.0.2.2': { state: 'orphaned', reason: 'edge-2: its lbd ended; this host takes it' },
@@ -439,7 +439,7 @@ test('findProblems() says which addresses have no owner, and what a host that ta
     },
     [address('192.0.2.2' as Ip, 'probing', answers)],
   );
-  assert.deepEqual(problems({ silent }), [
+  assert.deepEqual(problems({ unservedVips }), [
     'error: 192.0.2.3 has no owner: no host is eligible now',
     `warning: 192.0.2.1 has no owner now: ${gone}`,
     `warning: 192.0.2.2 has no owner now: ${answers}`,
@@ -448,8 +448,8 @@ test('findProblems() says which addresses have no owner, and what a host that ta
 
 test('findProblems() cuts the list of addresses without an owner', () => {
   const ips = Array.from({ length: 25 }, (_, index) => `192.0.2.${index}`);
-  const silent = silentOf(Object.fromEntries(ips.map((ip) => [ip, { state: 'nobody' }])));
-  const cut = problems({ silent });
+  const unservedVips = silentOf(Object.fromEntries(ips.map((ip) => [ip, { state: 'nobody' }])));
+  const cut = problems({ unservedVips });
   assert.equal(cut.length, 11);
   assert.equal(cut.at(-1), 'error: … and 15 more of the same kind');
 });
@@ -486,7 +486,7 @@ test('findProblems() lists the state of a NIC before what follows from it', () =
     [0, 'eth0 is down'],
     [1, 'eth0 has no carrier'],
   ] as const) {
-    assert.deepEqual(problems({ nics: [nicProblem(trouble, { flags })], kubernetes }), [
+    assert.deepEqual(problems({ nicProblems: [nicProblem(trouble, { flags })], kubernetes }), [
       `error: ${text}: this host cannot serve VIPs in 10.0.0.0/24`,
       'error: Kubernetes API: no route to host',
     ]);

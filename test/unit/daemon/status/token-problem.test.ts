@@ -22,9 +22,9 @@ function problemsOf(token: TokenStatus | undefined, certificate?: CertificateSta
   // What else there may be to complain about has nothing in it.
   const sources: ProblemSources = {
     ...document,
-    silent: [],
+    unservedVips: [],
     unwritten: [],
-    overwritten: [],
+    overwrittenServices: [],
     kubernetes,
     hostName: document.host.name,
     election: undefined,

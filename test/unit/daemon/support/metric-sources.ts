@@ -71,10 +71,10 @@ function gossip(): GossipSources {
       sessions: { proven: 2, unproven: 0, held: 0 },
       connections: { accepted: 1, turnedAway: 0, failed: 0, malformed: 0, undelivered: 0, open: 2 },
     },
-    claims: 3,
-    owned: 2,
-    unplaced: 0,
-    silentVips: 1,
+    claimCount: 3,
+    ownedVipCount: 2,
+    unplacedVipCount: 0,
+    silentVipCount: 1,
   };
 }
 
@@ -99,11 +99,11 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       lagMaxSeconds: 0.02,
     },
     kubernetes: { ...kubernetes, token: TOKEN, reflectors: [REFLECTOR] },
-    skippedEvents: 3,
+    droppedEventCount: 3,
     isReloaded: true,
     isDrained: false,
     problems: (['error', 'warning', 'warning'] as const).map((severity) => ({ severity })),
-    routers: [
+    bgpPeers: [
       {
         name: 'tor',
         address: '10.0.0.1' as Ip,
@@ -117,7 +117,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       },
     ],
     allocations: [],
-    pendingServices: 2,
+    pendingServiceCount: 2,
     pools: [
       { name: 'a', addresses: [], family: 'v6', size: String(2n ** 64n), allocated: 1, blocked: [] },
       {
@@ -158,7 +158,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       ...forwardingMetrics(FIGURES.passedPackets),
       ...spreadMetrics(FIGURES.shared),
       ...egressMetrics(FIGURES.egress),
-      ...deadNodeMetrics({ nodes: 1, services: 2, flows: 3 }),
+      ...deadNodeMetrics({ nodeCount: 1, serviceCount: 2, deletedFlowCount: 3 }),
     ],
     ...FIGURES,
     ...change,

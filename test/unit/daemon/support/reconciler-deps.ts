@@ -36,9 +36,9 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
       rememberedNodes: () => [],
       nodeLabels: () => undefined,
       nodesSteadySince: () => undefined,
-      isConfigured: true,
+      hasKubeconfig: true,
       synced: () => true,
-      isServedWithoutNodes: () => false,
+      isLegacyServiceCache: () => false,
       endpointsSynced: () => true,
       areNodesListedOrDenied: () => true,
       isAllocator: () => false,
@@ -57,13 +57,13 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
       isTakenByOther: () => false,
       isStillServed: () => false,
     },
-    routed: { present: () => new Set() },
+    routed: { presentVips: () => new Set() },
     vipModes: {
       isRouted: () => false,
       classify: () => ({
         isBooting: false,
         isDrained: false,
-        whyNotReady: { v4: undefined, v6: undefined },
+        whyModeUnknown: { v4: undefined, v6: undefined },
         routeOf: () => undefined,
       }),
     },
@@ -79,7 +79,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     formerAddresses: {
       addresses: former,
       lookups: { former },
-      learn: function* () {},
+      recordCurrentVips: function* () {},
       markComplete: () => {},
     },
     protectedAddresses: {
@@ -117,7 +117,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     sourceRecords: { add: (conditions) => conditions },
     nodeWatch: { update: () => new Map() },
     podMoves: {
-      usable: (_vip, { ready, terminating }) => {
+      usableNodes: (_vip, { ready, terminating }) => {
         const isLastResort = ready.size === 0 && terminating.size > 0;
         return { nodes: isLastResort ? terminating : ready, isLastResort };
       },
@@ -125,10 +125,10 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     features: combineFeatures([]),
     ciliumNodes: () => new Set(),
     kubeProxyHealth: undefined,
-    addressChecks: { advertised: () => new Map(), neverPassed: () => new Map() },
+    addressChecks: { advertised: () => new Map(), neverPassedVips: () => new Map() },
     outages: { outage: undefined, fault: undefined },
     standby: { others: (members) => members },
-    delayedWithdrawals: { keeps: () => false },
+    delayedWithdrawals: { keepsServing: () => false },
     routeClasses: () => undefined,
     bgp: { whyUnsent: () => undefined },
   };

@@ -5,13 +5,13 @@ import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
 import { Reconciler } from '../../../../src/daemon/controllers/reconciler.ts';
 import { unservedStatus } from '../../../../src/daemon/messages/unserved-status.ts';
 import {
-  failoverEventOf,
+  layer2PlanEventOf,
   layer2VipsHere,
   routedVipsOf,
   type VipPlan,
 } from '../../../../src/daemon/plan/vip-plan.ts';
 import { ConfigOrigin } from '../../../../src/daemon/run/config-origin.ts';
-import { HostDocuments } from '../../../../src/daemon/run/host-documents.ts';
+import { StatusReporter } from '../../../../src/daemon/run/host-documents.ts';
 import { unreadyReasons } from '../../../../src/daemon/run/metrics/readiness.ts';
 import { AddressClassifier } from '../../../../src/daemon/state/address-classifier.ts';
 import { ClassifierReadiness, NETWORK_WAIT_MS } from '../../../../src/daemon/state/classifier-readiness.ts';
@@ -39,8 +39,8 @@ import type {
 } from '../../../../src/election/types.ts';
 import {
   advertisedOutage,
-  advertisedStates,
   advertisedUnready,
+  checkStateTags,
   withConflicts,
 } from '../../../../src/election/wire/member-tags.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
@@ -49,7 +49,7 @@ import { RoutedVips } from '../../../../src/iface/routed/routed-vips.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
 import type { AddressAvailability } from '../../../../src/ipam/types.ts';
-import type { AnyNote } from '../../../../src/kube/events.ts';
+import type { AnyEventNote } from '../../../../src/kube/events.ts';
 import type { StatusChange } from '../../../../src/kube/status-patch.ts';
 import type {
   ConditionChanges,
@@ -75,7 +75,7 @@ import { standInDeps } from './reconciler-deps.ts';
 
 /**
  * What all of lbd's texts say of one situation of a cluster. Facts go in, texts come out: the decisions are those of the
- * daemon's `Reconciler` and the election, the texts those of its `HostDocuments`. There is no kernel, network and API server.
+ * daemon's `Reconciler` and the election, the texts those of its `StatusReporter`. There is no kernel, network and API server.
  *
  * Three hosts, `h1` to `h3`, have the subnet 10.0.0.0/24. lbd runs on `h1`. Each Service has an address already.
  */
@@ -143,7 +143,7 @@ export type Told = {
   readonly explain: (subject: string) => Explanation;
   /** The conditions of each Service after that, by its name. */
   readonly conditions: Readonly<Record<string, ConditionChanges>>;
-  readonly events: readonly AnyNote[];
+  readonly events: readonly AnyEventNote[];
   /** Undefined without gossip. */
   readonly homeless: number | undefined;
   /** The Services by the state of their allocation, as metrics count them. */
@@ -190,7 +190,7 @@ export async function tell(t: TestContext, situation: Situation, allocator = 'h1
     explain: (subject) => documents.explain(subject),
     conditions,
     events,
-    homeless: figures.gossip?.unplaced,
+    homeless: figures.gossip?.unplacedVipCount,
     allocations: figures.allocations.map(({ kind }) => kind),
     unready: unreadyReasons(documents.readiness()),
   };
@@ -198,9 +198,9 @@ export async function tell(t: TestContext, situation: Situation, allocator = 'h1
 
 class ToldHost {
   readonly conditions: Record<string, ConditionChanges> = {};
-  readonly events: AnyNote[] = [];
+  readonly events: AnyEventNote[] = [];
   readonly reconciler: Reconciler;
-  readonly documents: HostDocuments;
+  readonly documents: StatusReporter;
   readonly #situation: Situation;
   readonly #now = bootTimeMs();
   readonly #startedAt = after(this.#now, -STARTED_AGO_MS);
@@ -237,7 +237,7 @@ class ToldHost {
     places.update(view, [SUBNET], now);
     // lbd has waited for an IPv6 address as long as it ever does: that is longer on a machine that has just booted.
     const readiness = new ClassifierReadiness(after(now, -NETWORK_WAIT_MS));
-    const whyNotReady = readiness.reasons(
+    const whyModeUnknown = readiness.reasons(
       { host: view, isHoldDownOver: true, memberCount: 3, hasLiveMember: true },
       now,
     );
@@ -262,19 +262,19 @@ class ToldHost {
       nodeLabels: () => labels,
       nodesSteadySince: () => after(now, -60_000),
       synced: () => situation.isUnanswered !== true,
-      isServedWithoutNodes: () => false,
+      isLegacyServiceCache: () => false,
       endpointsSynced: () => true,
       areNodesListedOrDenied: () => true,
       isAllocator: () => isAllocator,
       mayAllocate: () => isAllocator,
       reachable: true,
-      isConfigured: true,
+      hasKubeconfig: true,
       hasRequestFailed: false,
       writeStatus: (service: Service, { conditions }: StatusChange) => {
         this.conditions[service.name] = { ...this.conditions[service.name], ...conditions };
         return Promise.resolve('written' as const);
       },
-      event: (note: AnyNote) => void this.events.push(note),
+      event: (note: AnyEventNote) => void this.events.push(note),
       status: () => ({
         ...statusDocument().kubernetes,
         token: undefined,
@@ -285,9 +285,9 @@ class ToldHost {
     const counts = () => ({ all: this.#held().length, held: this.#held().length });
     const local = { statuses: () => this.#held(), counts, lifetimeMs: () => 30_000, scanPeriodMs: () => 0 };
     if (situation.hasForeignLink) this.#kernel.addLink('kube-lb0', 'bridge', '02:00:00:00:01:00');
-    const virtual = {
+    const routedVips = {
       addresses: () => this.#virtual.statuses(this.#kernel, now),
-      present: () => new Set(this.#kernel.addresses.values().map(({ ip }) => ip)),
+      presentVips: () => new Set(this.#kernel.addresses.values().map(({ ip }) => ip)),
       linkStatus: () => this.#virtual.linkStatus(this.#kernel),
     };
     const endpoints = new EndpointCounts('h1');
@@ -303,18 +303,18 @@ class ToldHost {
         ...local,
         state: (ip) => (this.#held().some((address) => address.ip === ip) ? 'held' : 'absent'),
         availabilityOf: verdict,
-        isStillServed: (ip) => situation.isStillServed === true && places.of(ip) === undefined,
+        isStillServed: (ip) => situation.isStillServed === true && places.routeOf(ip) === undefined,
       },
       outages: { outage: situation.outages?.['h1'], fault: undefined },
-      delayedWithdrawals: { keeps: () => situation.isDeparting === true },
-      routed: virtual,
+      delayedWithdrawals: { keepsServing: () => situation.isDeparting === true },
+      routed: routedVips,
       vipModes: {
-        isRouted: (ip) => places.of(ip) !== undefined,
+        isRouted: (ip) => places.routeOf(ip) !== undefined,
         classify: () => ({
           isBooting: false,
           isDrained: isDraining,
-          whyNotReady,
-          routeOf: (ip) => places.of(ip),
+          whyModeUnknown,
+          routeOf: (ip) => places.routeOf(ip),
         }),
       },
       hostAddresses: {
@@ -331,29 +331,29 @@ class ToldHost {
       externalIpam: { ...deps.externalIpam, availabilityOf: verdict },
       addressChecks: {
         advertised: () => statesOf('h1', situation),
-        neverPassed: () => new Map(),
+        neverPassedVips: () => new Map(),
       },
       scheduler: {
         soon: () => {},
         soonForEndpoints: () => {},
         serviceChanged: () => {},
-        isFlooded: false,
+        isServiceFlood: false,
         later: () => {},
-        within: () => {},
-        begin: (work, then) => then(runAllSteps(work)),
+        reconcileWithin: () => {},
+        runAllocateStage: (work, then) => then(runAllSteps(work)),
         wasInterrupted: false,
-        finish: (rest) => {
+        runLaterStages: (rest) => {
           this.#follow = () => Array.from(rest);
         },
       },
       controllers: () => [{ apply: (plan) => this.#carryOut(plan) }],
       now: () => now,
     });
-    const sources: ConstructorParameters<typeof HostDocuments>[0] = {
+    const sources: ConstructorParameters<typeof StatusReporter>[0] = {
       config: () => config,
       origin: new ConfigOrigin('lbd.toml', { digest: 'd', warnings: [], listing: () => assert.fail() }),
       reconciler: this.reconciler,
-      parts: () => [],
+      controllers: () => [],
       cluster,
       endpointsOf,
       externalIpam: {
@@ -363,31 +363,31 @@ class ToldHost {
         isTaken: () => false,
         recordedFor: () => [],
       },
-      former: { addresses: former, releaseOf: () => undefined },
+      formerVips: { addresses: former, releaseOf: () => undefined },
       protectedWatch: { list: () => needed },
       nodeWatch: { hadNode: true, ownReason: undefined },
       hostAddresses: { problems: () => [] },
       availabilityOf: verdict,
       gossip: () => (isAlone ? undefined : this.#gossip(isDraining)),
       drain: { isDraining, problem: undefined },
-      local: { ...local, host: () => view, lastRenewedAt: () => undefined },
+      layer2Driver: { ...local, host: () => view, lastRenewedAt: () => undefined },
       layer2: { addresses: () => [...this.#held(), ...(this.reconciler.vipPlan?.unserved ?? [])] },
-      virtual,
+      routedVips,
       vipModes: { withoutReserved: (pools) => pools },
-      nics: { faultProblems: () => [] },
+      nicWatch: { faultProblems: () => [] },
       bgp: { peers: () => situation.peers ?? [], routeOf: () => undefined, document: () => assert.fail() },
       features: combineFeatures([]),
-      checks: {
+      addressChecks: {
         reason: () => (situation.failing?.includes('h1') ? 'connection refused' : undefined),
         states: () => new Map(),
       },
       sourceRouting: { repairs: 0 },
       sysctls: { states: () => [] },
-      health: undefined,
+      kubeProxyHealth: undefined,
       rtnetlink: { counters: () => metricSources().netlink },
       wire: { counters: () => metricSources().wire },
     };
-    this.documents = new HostDocuments(sources, after(bootTimeMs(), -(situation.uptimeMs ?? 0)));
+    this.documents = new StatusReporter(sources, after(bootTimeMs(), -(situation.uptimeMs ?? 0)));
   }
 
   plan(): void {
@@ -462,7 +462,7 @@ class ToldHost {
   /** What the parts of the daemon would do: the kernel grants everything at once. */
   #carryOut(plan: VipPlan): void {
     const [election, now] = [this.#election, this.#now];
-    election.step({ kind: 'wanted-changed', wanted: failoverEventOf(plan, election).wanted }, now);
+    election.step({ kind: 'wanted-changed', wanted: layer2PlanEventOf(plan, election).wanted }, now);
     election.step({ kind: 'time-passed' }, now);
     this.#hear(election, now);
     election.step(
@@ -474,7 +474,7 @@ class ToldHost {
         routedVipsOf(plan).map((each) => ({ ...each, placement: 'here' })),
         true,
       );
-    this.#addVirtual(routedVipsOf(plan), plan.isComplete);
+    this.#addVirtual(routedVipsOf(plan), plan.areServicesListed);
   }
 
   #addVirtual(addresses: VipPlan['addresses'], isComplete: boolean): void {
@@ -518,7 +518,7 @@ class ToldHost {
       metricValues: (unelected: number) => ({
         ...(metricSources().gossip ?? assert.fail()),
         election: overview,
-        unplaced: homeless().length + unelected,
+        unplacedVipCount: homeless().length + unelected,
       }),
     };
   }
@@ -548,7 +548,7 @@ function statesOf(
 
 function saidBy(name: string, situation: Situation): Pick<MemberMeta, 'unready'> {
   const words = [
-    ...advertisedStates(statesOf(name, situation)),
+    ...checkStateTags(statesOf(name, situation)),
     ...advertisedOutage(situation.outages?.[name]),
   ];
   const owned = Object.entries(situation.owners ?? {}).flatMap(([ip, owner]) =>

@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import type { Effect } from '../../../../src/election/effects.ts';
 import {
   detectorTiming,
+  ISOLATION_PROBES,
   PROBES_PER_ROUND,
-  SEGMENT_PROBES,
 } from '../../../../src/election/failure-detector/detector-timing.ts';
 import { FailureDetector } from '../../../../src/election/failure-detector/failure-detector.ts';
 import { type ElectionSettings, PROFILES } from '../../../../src/election/settings.ts';
@@ -176,7 +176,7 @@ function isolationOdds(p: number, n: number, settings = LAN): number {
   const timing = detectorTiming(settings);
   const s = (timing.isolationMs - timing.isolationProbeAfterMs) / timing.probeEveryMs;
   const a = 1 - (1 - p) ** 2;
-  return p ** (2 * n) * a ** ((SEGMENT_PROBES + PROBES_PER_ROUND * n) * s);
+  return p ** (2 * n) * a ** ((ISOLATION_PROBES + PROBES_PER_ROUND * n) * s);
 }
 
 function assertNear(measured: number, expected: number, what: string): void {

@@ -494,7 +494,7 @@ test('vouch() retracts a suspicion that only this host raised, and notifies the 
   const bench = new Bench(5);
   const silence = { why: 'silent', lastSeenAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.applyFailureReport(name(1), 1, silence, SELF, T0);
-  bench.swim.vouch(name(1), T0);
+  bench.swim.recordProofOfLife(name(1), T0);
   assert.equal(bench.stateOf(1), 'alive');
   assert.equal(bench.swim.failure(name(1)), undefined);
   bench.hear(2, said(1, 'suspect', 1, 0));
@@ -502,7 +502,7 @@ test('vouch() retracts a suspicion that only this host raised, and notifies the 
 
   bench.hear(3, said(2, 'suspect', 1, 3));
   bench.clear();
-  bench.swim.vouch(name(2), T0);
+  bench.swim.recordProofOfLife(name(2), T0);
   assert.equal(bench.stateOf(2), 'suspect');
   assert.deepEqual(
     bench.updatesTo(2).map((update) => [update.name, update.state]),
@@ -515,7 +515,7 @@ test('vouch() notifies a suspect at once, even shortly after the last notificati
   const silence = { why: 'silent', lastSeenAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.applyFailureReport(name(1), 1, silence, name(2), T0);
   bench.clear();
-  bench.swim.vouch(name(1), after(T0, 10));
+  bench.swim.recordProofOfLife(name(1), after(T0, 10));
   assert.deepEqual(
     bench.updatesTo(1).map(({ state }) => state),
     ['suspect'],

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  CHECK_EVERY_MS,
   CLAIM_EXPIRY_MS,
   ClaimExpiry,
+  EXPIRY_CHECK_INTERVAL_MS,
 } from '../../../../src/election/ownership/claim-expiry.ts';
 import { OwnClaims } from '../../../../src/election/ownership/own-claims.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
@@ -49,7 +49,7 @@ class Host {
 
   /** Moves the clock on by `ms` without other events. */
   live(ms: number): void {
-    for (let now = T0; now <= T0 + ms; now = after(now, CHECK_EVERY_MS)) {
+    for (let now = T0; now <= T0 + ms; now = after(now, EXPIRY_CHECK_INTERVAL_MS)) {
       this.ageing.startTimer(now);
       this.ageing.advance(now);
     }
@@ -65,9 +65,9 @@ class Host {
 test('a claim of a missing member to an unused VIP is released after a day, and forgotten after another day', () => {
   const host = new Host(A).learn(address(0), B, 4).learn(address(1), undefined, 9);
   host.gone.add(B);
-  host.live(CLAIM_EXPIRY_MS + 2 * CHECK_EVERY_MS);
+  host.live(CLAIM_EXPIRY_MS + 2 * EXPIRY_CHECK_INTERVAL_MS);
   assert.deepEqual(host.claims.get(address(0)), { ip: address(0), owner: undefined, epoch: 5 });
-  host.live(2 * CLAIM_EXPIRY_MS + 4 * CHECK_EVERY_MS);
+  host.live(2 * CLAIM_EXPIRY_MS + 4 * EXPIRY_CHECK_INTERVAL_MS);
   assert.equal(host.claims.get(address(0)), undefined);
   assert.equal(host.claims.size, 1, 'the highest release stays');
 });

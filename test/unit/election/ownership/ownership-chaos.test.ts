@@ -165,7 +165,7 @@ class Chaos {
     const { now } = cluster;
     host.ownership = Host.machine(cluster, host, claims);
     cluster.do(host, () => {
-      host.ownership.localsChanged(
+      host.ownership.vipStatesChanged(
         present.map((ip) => [ip, 'held'] as const),
         now,
       );

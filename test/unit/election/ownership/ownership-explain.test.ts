@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { explainAddress, viewAddress } from '../../../../src/election/explain.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
-import { STOPPING } from '../../../../src/election/wire/member-tags.ts';
+import { STOPPING_TAG } from '../../../../src/election/wire/member-tags.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
 import { address, Cluster, Host, SEGMENT, SETTINGS, wantedOf } from '../ownership-cluster.ts';
@@ -152,7 +152,7 @@ test('explainAddress() says for each host why it is not the owner', () => {
 
 for (const [what, unready, why, words] of [
   ['a drain', undefined, 'drained', 'it is drained'],
-  ['a stop', [STOPPING], 'left', 'its lbd is stopping'],
+  ['a stop', [STOPPING_TAG], 'left', 'its lbd is stopping'],
 ] as const) {
   test(`every host reports ${what} as such, before any farewell`, () => {
     const { cluster, owner } = settled();

@@ -346,7 +346,7 @@ function restart(cluster: Cluster, host: Host, isFresh = true): readonly Ip[] {
   host.ownership = Host.machine(cluster, host, host.ownership.claims().list());
   cluster.do(host, () => {
     host.ownership.wantedChanged(wantedOf(IPS, { isFresh }), cluster.now);
-    host.ownership.localsChanged(
+    host.ownership.vipStatesChanged(
       own.map((ip) => [ip, 'held'] as const),
       cluster.now,
     );

@@ -1,12 +1,16 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { egressTag, egressTags } from '../../../../src/daemon/features/egress/tags.ts';
-import { type SpreadState, spreadTag, spreadTags } from '../../../../src/daemon/features/spread/tags.ts';
+import { decodeEgressTags, egressTags } from '../../../../src/daemon/features/egress/tags.ts';
+import {
+  type SpreadState,
+  spreadAbilityOf,
+  spreadTags,
+} from '../../../../src/daemon/features/spread/tags.ts';
 import type { AddressCheckState, MemberName } from '../../../../src/election/types.ts';
 import {
-  advertisedStates,
   advertisedUnready,
   checkStateOf,
+  checkStateTags,
   checkTagsOf,
   decodeTags,
   isUnready,
@@ -18,25 +22,25 @@ function states(able: number, unable: number): readonly (readonly [string, Addre
   return Array.from({ length: able + unable }, (_, index) => [`a${index}`, index < able ? 'able' : 'unable']);
 }
 
-test('advertisedStates() encodes which VIPs a host can acquire, with a few [[address]] tables or 1,000', () => {
+test('checkStateTags() encodes which VIPs a host can acquire, with a few [[address]] tables or 1,000', () => {
   for (const [able, unable] of [
     [1, 1],
     [20, 900],
     [970, 30],
   ] as const) {
-    const told = decodeTags(advertisedUnready([], advertisedStates(states(able, unable))));
+    const told = decodeTags(advertisedUnready([], checkStateTags(states(able, unable))));
     const found = states(able, unable).filter(([name]) => checkStateOf(told, checkTagsOf(name)) === 'able');
     assert.equal(found.length, able);
   }
 });
 
-test('advertisedStates() encodes each state, whether it lists the passing tables or the failing ones', () => {
+test('checkStateTags() encodes each state, whether it lists the passing tables or the failing ones', () => {
   for (const others of [0, 970]) {
     const all = [
       ...states(others, 0),
       ...(['able', 'keeps', 'unable', 'late'] as const).map((state) => [state, state] as const),
     ];
-    const told = decodeTags(advertisedUnready([], advertisedStates(all)));
+    const told = decodeTags(advertisedUnready([], checkStateTags(all)));
     for (const [name, state] of all) assert.equal(checkStateOf(told, checkTagsOf(name)), state);
   }
 });
@@ -54,8 +58,8 @@ test("spreadTag() decodes a host's active-active state, and reports an eBPF prox
       silentNodes: [],
     };
     const told = { ...well, ...spread };
-    return spreadTag(
-      { unready: advertisedUnready([], advertisedStates([], spreadTags(told))) },
+    return spreadAbilityOf(
+      { unready: advertisedUnready([], checkStateTags([], spreadTags(told))) },
       { settings, needsNode: settings === 'true' },
       owner,
     );
@@ -79,20 +83,16 @@ test("spreadTag() decodes a host's active-active state, and reports an eBPF prox
   for (const proxy of ['cilium', 'calico'] as const) assert.equal(wordOf({ proxy }, 'false'), proxy);
 });
 
-test('egressTag() decodes what a host gossips about egress IPs', () => {
+test('decodeEgressTags() decodes what a host gossips about egress IPs', () => {
   const ackedTexts = ['1024 h1', '10.0.0.200'];
   const wordOf = (refused: readonly string[], hasEgressPods = true, tables = 0) =>
-    egressTag({
+    decodeEgressTags({
       unready: advertisedUnready(
         [],
-        advertisedStates(
-          states(tables, tables),
-          undefined,
-          egressTags({ ackedTexts, refused, hasEgressPods }),
-        ),
+        checkStateTags(states(tables, tables), undefined, egressTags({ ackedTexts, refused, hasEgressPods })),
       ),
     });
-  assert.equal(egressTag({ unready: advertisedUnready([], advertisedStates([])) }), undefined);
+  assert.equal(decodeEgressTags({ unready: advertisedUnready([], checkStateTags([])) }), undefined);
   const word = wordOf(['default/web']);
   assert.deepEqual(
     ['1024 h1', '10.0.0.200', ''].map((text) => word?.hasAcked(text)),
@@ -125,9 +125,9 @@ test('a host without a tag for an [[address]] cannot acquire it', () => {
 test("advertisedUnready() lists a host's unready Service VIPs as long as they fit", () => {
   const ips = Array.from({ length: 60 }, (_, index) => `10.0.0.${index}` as Ip);
   const [first, other] = ['10.0.0.0', '10.0.1.0'].map(hashText) as [number, number];
-  const told = decodeTags(advertisedUnready(ips, advertisedStates(states(2, 0))));
+  const told = decodeTags(advertisedUnready(ips, checkStateTags(states(2, 0))));
   assert.deepEqual([isUnready(told, first), isUnready(told, other)], [true, false]);
-  const full = decodeTags(advertisedUnready(ips, advertisedStates(states(8, 0))));
+  const full = decodeTags(advertisedUnready(ips, checkStateTags(states(8, 0))));
   assert.deepEqual([isUnready(full, first), isUnready(full, other)], [true, true]);
   assert.equal(checkStateOf(full, checkTagsOf('a7')), 'able');
 });

@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import { spreadTags } from '../../../../src/daemon/features/spread/tags.ts';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../src/election/wire/member-tags.ts';
-import { draw, hashText, winsTie } from '../../../../src/election/wire/rank.ts';
+import { advertisedUnready, checkStateTags } from '../../../../src/election/wire/member-tags.ts';
+import { hashText, rendezvousHash, winsTie } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { fc } from '../../fast-check.ts';
 import { address, metaOf } from '../ownership-cluster.ts';
@@ -122,8 +122,8 @@ test('hashes of similar VIPs and names are independent', () => {
   for (let index = 0; index < 10_000; index++) {
     const [here, next] = [hashText(address(index)), hashText(address(index + 1))];
     const [name, other] = [hashText(`node-${index}`), hashText(`node-${index + 1}`)];
-    byAddress += differing(draw(here, name), draw(next, name));
-    byName += differing(draw(here, name), draw(here, other));
+    byAddress += differing(rendezvousHash(here, name), rendezvousHash(next, name));
+    byName += differing(rendezvousHash(here, name), rendezvousHash(here, other));
   }
   assert.ok(Math.abs(byAddress / 10_000 - 16) < 0.2, `${byAddress / 10_000} bits by address`);
   assert.ok(Math.abs(byName / 10_000 - 16) < 0.2, `${byName / 10_000} bits by name`);
@@ -190,7 +190,7 @@ test('a host that is not a node may own an active-active VIP whose endpoints are
     silentNodes: [],
   } as const;
   const tell = (ownsForNodes: boolean) => {
-    const told = advertisedStates([], spreadTags({ ...state, isNode: false, ownsForNodes }));
+    const told = checkStateTags([], spreadTags({ ...state, isNode: false, ownsForNodes }));
     eligibility.memberChanged(edge, metaOf(1, { unready: advertisedUnready([], told) }), true);
   };
   tell(true);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type AddressKey, ObservedState } from '../../../../src/iface/host/observed.ts';
+import { type AddressKey, KernelStateCache } from '../../../../src/iface/host/observed.ts';
 import type { NetlinkMessage } from '../../../../src/iface/netlink/netlink-codec.ts';
 import type { IfIndex, KernelAddress, KernelRoute, Link } from '../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
@@ -63,8 +63,8 @@ function routeMessage(...routes: KernelRoute[]): NetlinkMessage {
   return { ...HEADER, kind: 'route', event: 'new', routes };
 }
 
-function started(): ObservedState {
-  const state = new ObservedState();
+function started(): KernelStateCache {
+  const state = new KernelStateCache();
   state.replaceAll({
     links: [link(1), link(2)],
     addresses: [address('192.0.2.2', 24), address('192.0.2.10')],
@@ -241,7 +241,7 @@ test('routeDumpFilter() keeps what replaceRoutes() uses, and one route for each 
 });
 
 test('connected routes over the link of lbd are kept apart, and are undefined while they may have changed', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const own = link(3, { name: 'kube-lb0', kind: 'bridge', mac: '02:6c:62:64:00:00' as Mac });
   const over = { ifIndex: own.index };
   const aggregate = route('203.0.113.0/24', over);
@@ -286,7 +286,7 @@ test('connected routes over the link of lbd are kept apart, and are undefined wh
 });
 
 test('the host route of an IPv6 address follows notifications, and is reported only while the address exists', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const own = link(3, { name: 'kube-lb0', kind: 'bridge', mac: '02:6c:62:64:00:00' as Mac });
   const over = { ifIndex: own.index };
   const alone = route('2001:db8::1/128', { ...over, family: 'v6', metric: 256 });
@@ -321,7 +321,7 @@ test('the host route of an IPv6 address follows notifications, and is reported o
 });
 
 test('a notification about the host route of an IPv6 address overrides a route dump that was in progress', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const own = link(3, { name: 'kube-lb0', kind: 'bridge', mac: '02:6c:62:64:00:00' as Mac });
   const alone = (host: number) =>
     route(`2001:db8::${host}/128`, { ifIndex: own.index, family: 'v6', metric: 256 });
@@ -338,7 +338,7 @@ test('a notification about the host route of an IPv6 address overrides a route d
 });
 
 test('a change by lbd itself names no author, and does not hide an earlier author in the same turn', () => {
-  const state = new ObservedState(undefined, (portId) => portId === 9);
+  const state = new KernelStateCache(undefined, (portId) => portId === 9);
   state.replaceAll({ links: [link(1)], addresses: [], routes: [] });
   state.takeChanges();
   const told = (event: 'new' | 'del', ip: string, portId: number) =>
@@ -350,7 +350,7 @@ test('a change by lbd itself names no author, and does not hide an earlier autho
 });
 
 test('a renewal by lbd itself is no change to report, unless it also adds or repairs the address', () => {
-  const state = new ObservedState(undefined, (portId) => portId === 9);
+  const state = new KernelStateCache(undefined, (portId) => portId === 9);
   const renewed = (portId: number, overrides: Partial<KernelAddress> = {}) => {
     const subject = address('192.0.2.1', 32, { protocol: 108, validSeconds: 30, ...overrides });
     state.apply({ ...HEADER, portId, kind: 'address', event: 'new', address: subject });
@@ -367,7 +367,7 @@ test('a renewal by lbd itself is no change to report, unless it also adds or rep
 });
 
 test('routes over the link of lbd are reported when they are known again, even if they have not changed', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const own = link(3, { name: 'kube-lb0', kind: 'bridge', mac: '02:6c:62:64:00:00' as Mac });
   const over = { ifIndex: own.index };
   state.replaceAll({ links: [link(1), own], addresses: [], routes: [] });
@@ -385,7 +385,7 @@ test('routes over the link of lbd are reported when they are known again, even i
 });
 
 test("the routes are stale when an address goes that can be the source of an aggregate's route", () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const own = link(3, { name: 'kube-lb0', kind: 'bridge', mac: '02:6c:62:64:00:00' as Mac });
   const over = { ifIndex: own.index, protocol: 108 };
   const aggregate = route('203.0.113.0/24', { ifIndex: own.index });
@@ -410,7 +410,7 @@ test('a change during a route dump marks the routes as stale again', () => {
 });
 
 test('a link of lbd is still recognised when its MAC changes, unless it was deleted in between', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const own = link(3, { kind: 'bridge', mac: '02:6c:62:64:00:00' as Mac });
   const other = '02:00:00:00:00:77' as Mac;
   state.apply(linkMessage('new', own));
@@ -426,7 +426,7 @@ test('a link of lbd is still recognised when its MAC changes, unless it was dele
 });
 
 test('an address of lbd is still recognised when another program changes it in place and removes its tag', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const ours = address('192.0.2.13', 32, { protocol: 108, validSeconds: 30, preferredSeconds: 30 });
   const changed = address('192.0.2.13', 32);
   state.apply(addressMessage('new', ours));
@@ -442,7 +442,7 @@ test('an address of lbd is still recognised when another program changes it in p
 });
 
 test('an address of lbd is marked when another program deletes its local route, until it is added again', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const ours = address('203.0.113.1', 24, { protocol: 108 });
   const [beside, foreign] = [address('203.0.113.2', 24, { protocol: 108 }), address('203.0.113.3', 24)];
   const has = () => [...state.addresses.values()].map(({ hasLostRoute }) => hasLostRoute === true);
@@ -476,7 +476,7 @@ test('an address of lbd is marked when another program deletes its local route, 
 });
 
 test("an address no longer counts as lbd's when another program gives it another tag", () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   state.apply(addressMessage('new', address('192.0.2.13', 32, { protocol: 108 })));
   state.apply(addressMessage('new', address('192.0.2.13', 32, { protocol: 3 })));
   assert.equal([...state.addresses.values()][0]?.protocol, 3);
@@ -485,7 +485,7 @@ test("an address no longer counts as lbd's when another program gives it another
 test('a dump shows that an address has lost its tag, unless the address was deleted and added again', () => {
   const ours = address('192.0.2.13', 32, { protocol: 108, validSeconds: 30, addedCs: 1_234 });
   const dumped = (change: Partial<KernelAddress>, from: Partial<KernelAddress> = {}) => {
-    const state = new ObservedState();
+    const state = new KernelStateCache();
     state.apply(addressMessage('new', { ...ours, ...from }));
     state.takeChanges();
     const { protocol: _, ...untagged } = ours;
@@ -510,7 +510,7 @@ test('a dump shows that an address has lost its tag, unless the address was dele
 });
 
 test('replaceAll() stores a tentative address, but does not report it as a missed notification', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const dump = { links: [link(1)], addresses: [], routes: [] };
   state.replaceAll(dump);
   const differing = state.replaceAll({ ...dump, addresses: [address('fe80::1', 64, { flags: 0xc0 })] });
@@ -518,7 +518,7 @@ test('replaceAll() stores a tentative address, but does not report it as a misse
 });
 
 test('a lost tag is reported only in the first dump that shows it', () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const ours = address('192.0.2.13', 32, { protocol: 108, addedCs: 1_234 });
   state.apply(addressMessage('new', ours));
   const dump = { links: [], addresses: [{ ...ours, protocol: undefined }], routes: [] };
@@ -528,7 +528,7 @@ test('a lost tag is reported only in the first dump that shows it', () => {
 });
 
 test("a VIP has not lost its local route while kube-router's link has the address", () => {
-  const state = new ObservedState();
+  const state = new KernelStateCache();
   const dummy = link(3, { name: 'kube-dummy-if' });
   state.apply({ ...HEADER, kind: 'link', event: 'new', link: dummy });
   state.apply(addressMessage('new', address('fd00::7', 128, { protocol: 108 })));

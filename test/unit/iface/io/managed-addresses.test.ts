@@ -36,7 +36,7 @@ class State {
 test('with IFA_PROTO support, nothing is recorded and only the tag counts', (t) => {
   const state = new State(t);
   const ownership = state.open(true);
-  assert.equal(ownership.claim([X]), undefined);
+  assert.equal(ownership.record([X]), undefined);
   assert.equal(ownership.isOurs(X), false);
   assert.equal(ownership.isOurs({ ...X, protocol: LBD_PROTOCOL }), true);
   ownership.onRemoved([X]);
@@ -47,7 +47,7 @@ test('without IFA_PROTO support, an address is on disk before claim() returns', 
   const state = new State(t);
   const ownership = state.open();
   assert.equal(ownership.isOurs(X), false);
-  assert.equal(ownership.claim([X, Y]), undefined);
+  assert.equal(ownership.record([X, Y]), undefined);
   assert.deepEqual(state.recorded(), ['2 192.0.2.10/32', '2 2001:db8::10/128']);
   assert.equal(statSync(state.file).mode & 0o777, 0o640);
   assert.equal(ownership.isOurs(X), true);
@@ -55,7 +55,7 @@ test('without IFA_PROTO support, an address is on disk before claim() returns', 
 
 test('the record survives a restart of the process within a boot', (t) => {
   const state = new State(t);
-  state.open().claim([X]);
+  state.open().record([X]);
   const restarted = state.open();
   assert.equal(restarted.isOurs(X), true);
   assert.equal(restarted.isOurs(Y), false);
@@ -65,19 +65,19 @@ test('the record survives a restart of the process within a boot', (t) => {
 
 test('the NIC and the prefix length also identify an address', (t) => {
   const ownership = new State(t).open();
-  ownership.claim([X]);
+  ownership.record([X]);
   assert.equal(ownership.isOurs({ ...X, ifIndex: ETH1 }), false);
   assert.equal(ownership.isOurs({ ...X, prefixLength: 24 }), false);
 });
 
 test('the record of an earlier boot is ignored', (t) => {
   const state = new State(t);
-  state.open().claim([X]);
+  state.open().record([X]);
   const parsed = JSON.parse(readFileSync(state.file, 'utf8'));
   writeFileSync(state.file, JSON.stringify({ ...parsed, bootId: 'another' }));
   const ownership = state.open();
   assert.equal(ownership.isOurs(X), false);
-  ownership.claim([Y]);
+  ownership.record([Y]);
   assert.deepEqual(state.recorded(), ['2 2001:db8::10/128']);
 });
 
@@ -96,7 +96,7 @@ for (const [what, text] of [
     writeFileSync(state.file, text);
     const ownership = state.open();
     assert.equal(ownership.isOurs(X), false);
-    assert.equal(ownership.claim([X]), undefined);
+    assert.equal(ownership.record([X]), undefined);
     assert.equal(state.open().isOurs(X), true);
   });
 }
@@ -110,7 +110,7 @@ test('claim() returns the reason when addresses cannot be recorded and must not 
   const state = new State(t);
   block(state);
   const ownership = state.open();
-  const reason = ownership.claim([X]);
+  const reason = ownership.record([X]);
   assert.match(
     reason ?? '',
     /^cannot record lbd's addresses in ".*addresses\.json", which this kernel \(.*\) needs: EISDIR/,
@@ -122,47 +122,47 @@ test('claim() returns the reason each time until it can record addresses again',
   const state = new State(t);
   block(state);
   const ownership = state.open();
-  assert.notEqual(ownership.claim([X]), undefined);
-  assert.notEqual(ownership.claim([X]), undefined);
+  assert.notEqual(ownership.record([X]), undefined);
+  assert.notEqual(ownership.record([X]), undefined);
   rmSync(`${state.file}.new`, { recursive: true });
-  assert.equal(ownership.claim([X]), undefined);
+  assert.equal(ownership.record([X]), undefined);
   assert.deepEqual(state.recorded(), ['2 192.0.2.10/32']);
 });
 
 test('a failed claim() leaves earlier records unchanged', (t) => {
   const state = new State(t);
   const ownership = state.open();
-  ownership.claim([X]);
+  ownership.record([X]);
   block(state);
-  assert.notEqual(ownership.claim([X, Y]), undefined);
+  assert.notEqual(ownership.record([X, Y]), undefined);
   assert.equal(ownership.isOurs(X), true);
-  assert.equal(ownership.claim([X]), undefined);
+  assert.equal(ownership.record([X]), undefined);
   assert.deepEqual(state.recorded(), ['2 192.0.2.10/32']);
 });
 
 test('claim() also returns a reason when the directory is missing', (t) => {
   const state = new State(t);
   rmSync(state.directory, { recursive: true });
-  assert.match(state.open().claim([X]) ?? '', /ENOENT/);
+  assert.match(state.open().record([X]) ?? '', /ENOENT/);
 });
 
 test('a record that cannot be removed is logged, and removed with the next successful write', (t) => {
   const state = new State(t);
   const ownership = state.open();
-  ownership.claim([X]);
+  ownership.record([X]);
   block(state);
   ownership.onRemoved([X]);
   assert.deepEqual(state.warnings, ['address.record-failed']);
   assert.equal(ownership.isOurs(X), false);
   rmSync(`${state.file}.new`, { recursive: true });
-  ownership.claim([Y]);
+  ownership.record([Y]);
   assert.deepEqual(state.recorded(), ['2 2001:db8::10/128']);
 });
 
 test("an address does not count as lbd's own when the kernel rejected it", (t) => {
   const state = new State(t);
   const ownership = state.open();
-  ownership.claim([X]);
+  ownership.record([X]);
   ownership.onRejected([X]);
   assert.equal(ownership.isOurs(X), false);
   assert.equal(state.open().isOurs(X), false);
@@ -170,9 +170,9 @@ test("an address does not count as lbd's own when the kernel rejected it", (t) =
 
 test('an address of lbd stays its own when the kernel rejects to add it a second time', (t) => {
   const ownership = new State(t).open();
-  ownership.claim([X]);
+  ownership.record([X]);
   ownership.onPresent([X]);
-  ownership.claim([X]);
+  ownership.record([X]);
   ownership.onRejected([X]);
   assert.equal(ownership.isOurs(X), true);
 });
@@ -180,7 +180,7 @@ test('an address of lbd stays its own when the kernel rejects to add it a second
 test("an address does not count as lbd's own any more when it is gone", (t) => {
   const state = new State(t);
   const ownership = state.open();
-  ownership.claim([X]);
+  ownership.record([X]);
   ownership.onPresent([X]);
   ownership.onAbsent([X]);
   assert.equal(ownership.isOurs(X), false);
@@ -189,10 +189,10 @@ test("an address does not count as lbd's own any more when it is gone", (t) => {
 
 test('a removal notification is ignored while the address is being added, because it is about the earlier address', (t) => {
   const ownership = new State(t).open();
-  ownership.claim([X]);
+  ownership.record([X]);
   ownership.onPresent([X]);
   ownership.onRemoved([X]);
-  ownership.claim([X]);
+  ownership.record([X]);
   ownership.onAbsent([X]);
   assert.equal(ownership.isOurs(X), true);
   ownership.onPresent([X]);
@@ -202,16 +202,16 @@ test('a removal notification is ignored while the address is being added, becaus
 
 test("an address stays lbd's own when another program removes it during a renewal", (t) => {
   const ownership = new State(t).open();
-  ownership.claim([X]);
+  ownership.record([X]);
   ownership.onPresent([X]);
-  ownership.claim([X]);
+  ownership.record([X]);
   ownership.onAbsent([X]);
   assert.equal(ownership.isOurs(X), true);
 });
 
 test('an address that expired while lbd was down is forgotten at startup, because a later one belongs to another program', (t) => {
   const state = new State(t);
-  state.open().claim([X, Y]);
+  state.open().record([X, Y]);
   const restarted = state.open();
   restarted.forgetAllBut([Y]);
   assert.equal(restarted.isOurs(X), false);

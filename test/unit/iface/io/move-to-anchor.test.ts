@@ -4,7 +4,7 @@ import { type AddressKey, addressKey } from '../../../../src/iface/host/observed
 import { ManagedAddresses } from '../../../../src/iface/io/managed-addresses.ts';
 import { moveToAnchor } from '../../../../src/iface/io/move-to-anchor.ts';
 import type { Rtnetlink } from '../../../../src/iface/io/netlink/rtnetlink.ts';
-import { ANCHOR } from '../../../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../../../src/iface/programming/anchor.ts';
 import { type AddressRequest, type KernelAddress, LBD_PROTOCOL } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
@@ -29,7 +29,7 @@ class Kernel {
   /** `IP [peer PEER] until S`, without the anchor. */
   shown(): readonly string[] {
     return this.#present()
-      .filter(({ ip }) => ip !== ANCHOR)
+      .filter(({ ip }) => ip !== ANCHOR_IP)
       .map(({ ip, peer, expiresAt }) => `${ip}${peer ? ` peer ${peer}` : ''} until ${expiresAt / 1_000}`);
   }
 
@@ -45,7 +45,11 @@ class Kernel {
         return errno === undefined ? { ok: true, request } : { ok: false, request, errno, message: errno };
       });
     await moveToAnchor({
-      ownership: new ManagedAddresses({ file: '/nonexistent', logger: SILENT_LOGGER, hasProtocolTags: true }),
+      managedAddresses: new ManagedAddresses({
+        file: '/nonexistent',
+        logger: SILENT_LOGGER,
+        hasProtocolTags: true,
+      }),
       logger: SILENT_LOGGER,
       // Only the methods that moveToAnchor() uses.
       open: () => ({ start, apply, close() {} }) as unknown as Rtnetlink,
@@ -76,19 +80,19 @@ class Kernel {
 test('moveToAnchor() moves the addresses of an older lbd', async () => {
   const kernel = new Kernel([X, 20], [Y, 30]);
   await kernel.move();
-  assert.deepEqual(kernel.shown(), [`${X} peer ${ANCHOR} until 18`, `${Y} peer ${ANCHOR} until 28`]);
+  assert.deepEqual(kernel.shown(), [`${X} peer ${ANCHOR_IP} until 18`, `${Y} peer ${ANCHOR_IP} until 28`]);
 });
 
 test('moveToAnchor() does not add addresses that expired while the host was paused', async () => {
   const kernel = new Kernel([X, 20], [Y, 30]);
   kernel.pausesMs.push(25_000);
   await kernel.move();
-  assert.deepEqual(kernel.shown(), [`${Y} peer ${ANCHOR} until 28`]);
+  assert.deepEqual(kernel.shown(), [`${Y} peer ${ANCHOR_IP} until 28`]);
 });
 
 test('moveToAnchor() leaves an address unchanged when the kernel rejects to add the new one', async () => {
   const kernel = new Kernel([X, 20], [Y, 30]);
   kernel.refused.add(X);
   await kernel.move();
-  assert.deepEqual(kernel.shown(), [`${X} until 20`, `${Y} peer ${ANCHOR} until 28`]);
+  assert.deepEqual(kernel.shown(), [`${X} until 20`, `${Y} peer ${ANCHOR_IP} until 28`]);
 });

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { addressKey, linkSubject, type ObservedChanges } from '../../../../src/iface/host/observed.ts';
+import { addressKey, type KernelChanges, linkSubject } from '../../../../src/iface/host/observed.ts';
 import { ManagedAddresses } from '../../../../src/iface/io/managed-addresses.ts';
 import type { Rtnetlink } from '../../../../src/iface/io/netlink/rtnetlink.ts';
 import { RoutedDriver } from '../../../../src/iface/io/routed-driver.ts';
@@ -32,7 +32,7 @@ class Host {
     this.driver = new RoutedDriver({
       // Only what the driver uses.
       rtnetlink: { observed: () => this.kernel, apply } as unknown as Rtnetlink,
-      ownership: new ManagedAddresses({
+      managedAddresses: new ManagedAddresses({
         file: join(directory, 'addresses.json'),
         logger: SILENT_LOGGER,
         hasProtocolTags: true,
@@ -83,7 +83,7 @@ class Host {
     return found;
   }
 
-  told(changes: Partial<ObservedChanges>): void {
+  told(changes: Partial<KernelChanges>): void {
     const nothing = { present: [], gone: [] };
     this.driver.kernelChanged({ links: nothing, addresses: nothing, routesChanged: false, ...changes });
   }

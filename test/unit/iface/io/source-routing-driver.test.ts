@@ -165,7 +165,7 @@ test('the driver lists the aggregates whose rules the kernel rejects, until it a
     link: 'kube-lb0',
     sourceRouting: [],
   });
-  const { driver, kernel } = start({ wanted: () => bypass, inability: undefined });
+  const { driver, kernel } = start({ wanted: () => bypass, limitError: undefined });
   kernel.refused = { kind: 'add-rule', errno: 'EOPNOTSUPP' };
   await driver.syncNow();
   assert.deepEqual(driver.refused, [aggregate, aggregate]);
@@ -183,7 +183,7 @@ test('status reports that packets for unallocated addresses loop back when the k
   const descriptor = openSync(join(temporaryDirectory(t), 'socket'), 'w');
   const store = { descriptor, keep: () => {}, drop: () => {} };
   const freeAddresses = new FreeAddressDriver(store, { ...SILENT_LOGGER, warn });
-  const { driver } = start({ wanted: () => bypass, inability: undefined }, freeAddresses);
+  const { driver } = start({ wanted: () => bypass, limitError: undefined }, freeAddresses);
   await driver.syncNow();
   assert.match(
     driver.problems().join(),

@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ANNOUNCE_AT_MS, type Announcement, Announcing } from '../../../../src/iface/layer2/announcing.ts';
-import { MAX_PORT_FRAMES } from '../../../../src/iface/wire/frame-rate-limit.ts';
+import {
+  ANNOUNCE_AT_MS,
+  type Announcement,
+  AnnouncementScheduler,
+} from '../../../../src/iface/layer2/announcing.ts';
+import { MAX_FRAMES_PER_S } from '../../../../src/iface/wire/frame-rate-limit.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
 import { ETH0, ETH1 } from '../../../support/fake-host.ts';
@@ -12,7 +16,7 @@ const T0 = instant(10_000);
 type Sent = Announcement & { readonly at: number };
 
 /** Runs from deadline to deadline until no announcement is left. Times are relative to `T0`. */
-function drain(announcing: Announcing, from: Instant = T0): readonly Sent[] {
+function drain(announcing: AnnouncementScheduler, from: Instant = T0): readonly Sent[] {
   const sent: Sent[] = [];
   for (let now = from; now !== NEVER; ) {
     const announcements = announcing.advance(now);
@@ -26,7 +30,7 @@ function drain(announcing: Announcing, from: Instant = T0): readonly Sent[] {
 }
 
 test('an address is announced at once and again over the first seconds', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   announcing.start(X, ETH0, T0);
   assert.deepEqual(
     drain(announcing).map(({ at }) => at),
@@ -37,14 +41,14 @@ test('an address is announced at once and again over the first seconds', () => {
 });
 
 test('announceOnce() sends one announcement immediately', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   announcing.announceOnce(X, ETH0, T0);
   assert.deepEqual(drain(announcing), [{ at: 0, ip: X, ifIndex: ETH0, form: 'both' }]);
   assert.equal(announcing.count(X), 1);
 });
 
 test('announceOnce() adds nothing to a series in progress', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   announcing.start(X, ETH0, T0);
   announcing.advance(T0);
   announcing.announceOnce(X, ETH0, after(T0, 10));
@@ -52,7 +56,7 @@ test('announceOnce() adds nothing to a series in progress', () => {
 });
 
 test('start() restarts a series, even on another NIC', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   announcing.start(X, ETH0, T0);
   announcing.advance(T0);
   announcing.start(X, ETH1, after(T0, 50));
@@ -65,7 +69,7 @@ test('start() restarts a series, even on another NIC', () => {
 });
 
 test('stop() ends a series and resets its count', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   announcing.start(X, ETH0, T0);
   announcing.advance(T0);
   announcing.stop(X);
@@ -74,7 +78,7 @@ test('stop() ends a series and resets its count', () => {
 });
 
 test('only one of several missed announcements is sent when advance() is called late', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   announcing.start(X, ETH0, T0);
   assert.equal(announcing.advance(after(T0, 60_000)).length, 1);
 });
@@ -92,14 +96,14 @@ function isPaced(sent: readonly (Sent & { readonly frames: number })[], perSecon
     level = Math.max(0, level - ((at - before) * perSecond) / 1_000) + count;
     before = at;
     // The last few repeats are spare frames. Rounding adds less than 4 over 20,000 frames.
-    if (level > 256 + MAX_PORT_FRAMES + 4) return false;
+    if (level > 256 + MAX_FRAMES_PER_S + 4) return false;
   }
   return true;
 }
 
 for (const family of ['v4', 'v6'] as const) {
   test(`10,000 ${family} addresses are each announced once at 5,000 frames a second, then repeated at 1,000`, () => {
-    const announcing = new Announcing();
+    const announcing = new AnnouncementScheduler();
     const first = family === 'v4' ? 0x0a000000n : 0x20010db8n << 96n;
     const ips = Array.from({ length: 10_000 }, (_, index) => ipFromNumber(family, first + BigInt(index)));
     for (const ip of ips) announcing.start(ip, ETH0, T0);
@@ -136,7 +140,7 @@ for (const family of ['v4', 'v6'] as const) {
 }
 
 test('single announcements of many addresses are sent at 2,000 frames a second', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   const ips = Array.from({ length: 2_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   for (const ip of ips) announcing.announceOnce(ip, ETH0, T0);
   const sent = drain(announcing).map((each) => ({ ...each, frames: frames(each) }));
@@ -148,7 +152,7 @@ test('single announcements of many addresses are sent at 2,000 frames a second',
 });
 
 test('setPeriod() announces each held VIP once per interval, until the interval is 0', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   announcing.start(X, ETH0, T0);
   const seen: number[] = [];
   const run = (untilMs: number) => {
@@ -171,7 +175,7 @@ test('setPeriod() announces each held VIP once per interval, until the interval 
 });
 
 test('periodic announcements of many addresses are sent at the rate of repeats', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   const ips = Array.from({ length: 3_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   announcing.setPeriod(
     10_000,
@@ -186,7 +190,7 @@ test('periodic announcements of many addresses are sent at the rate of repeats',
 });
 
 test('the first announcement of a series is sent at once when the budget for single ones is used up', () => {
-  const announcing = new Announcing();
+  const announcing = new AnnouncementScheduler();
   const ips = Array.from({ length: 300 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   for (const ip of ips) announcing.announceOnce(ip, ETH0, T0);
   assert.equal(announcing.advance(T0).length, 256);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { availabilityOf } from '../../../../src/iface/layer2/layer2-status.ts';
 import { TYPICAL_REPLY_MS } from '../../../../src/iface/probing/probing.ts';
-import type { Candidate } from '../../../../src/iface/types.ts';
+import type { ProbeCandidate } from '../../../../src/iface/types.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { after } from '../../../../src/lib/time.ts';
@@ -28,7 +28,7 @@ function mostInASecond({ arpSentAt }: Pick<FakeHost, 'arpSentAt'>): number {
 }
 
 /** The allocator's candidates when the first `used` addresses of the pool are taken and `waiting` more are needed. */
-function candidates(used: number, waiting = 0): readonly Candidate[] {
+function candidates(used: number, waiting = 0): readonly ProbeCandidate[] {
   return POOL.slice(used, used + waiting + AHEAD).map((ip, index) => {
     if (index < waiting) return { ip, urgency: 'now' };
     return { ip, urgency: index === waiting ? 'next' : 'later' };
@@ -135,7 +135,7 @@ test('a restart with hundreds of addresses announces each of them, below the lim
 });
 
 /** Services get the first `count` addresses of the pool at once, which lbd probed ahead. The status is written in 5 ms. */
-function giveAtOnce(host: FakeHost, count: number, ahead: readonly Candidate[]): readonly Ip[] {
+function giveAtOnce(host: FakeHost, count: number, ahead: readonly ProbeCandidate[]): readonly Ip[] {
   const ips = POOL.slice(0, count);
   for (const ip of ips) assert.equal(availabilityOf(host.machine, ip, host.now).kind, 'usable');
   host.deliver({ kind: 'allocated', ips });
@@ -146,7 +146,7 @@ function giveAtOnce(host: FakeHost, count: number, ahead: readonly Candidate[]):
   return ips;
 }
 
-const AHEAD_16: readonly Candidate[] = POOL.slice(0, 32).map((ip, index) => ({
+const AHEAD_16: readonly ProbeCandidate[] = POOL.slice(0, 32).map((ip, index) => ({
   ip,
   urgency: index === 0 ? 'next' : 'later',
 }));

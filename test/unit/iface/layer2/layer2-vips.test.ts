@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
-import { DEFEND_INTERVAL_MS, MEMBER_CLAIM_VALID_MS } from '../../../../src/iface/layer2/address-defence.ts';
+import {
+  DEFEND_INTERVAL_MS,
+  MEMBER_CONFLICT_VALID_MS,
+} from '../../../../src/iface/layer2/address-defence.ts';
 import { ANNOUNCE_AT_MS } from '../../../../src/iface/layer2/announcing.ts';
 import { addressStatuses, availabilityOf } from '../../../../src/iface/layer2/layer2-status.ts';
 import { SUBNET_GRACE_MS } from '../../../../src/iface/layer2/layer2-vips.ts';
@@ -386,7 +389,7 @@ test('an address stays held when a member claims it; status shows the claim only
   }
   assert.equal(shown()?.state, 'held');
   assert.match(shown()?.disputed ?? '', new RegExp(`^${NEIGHBOUR} answers for it too, for 3\\.0 s: `));
-  host.advance(MEMBER_CLAIM_VALID_MS + 1);
+  host.advance(MEMBER_CONFLICT_VALID_MS + 1);
   assert.deepEqual([shown()?.state, shown()?.disputed, shown()?.reason], ['held', undefined, undefined]);
 });
 

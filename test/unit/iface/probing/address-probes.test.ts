@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MemberName, PreviousOwner } from '../../../../src/election/types.ts';
 import { AddressProbes } from '../../../../src/iface/probing/address-probes.ts';
-import { SAMPLES } from '../../../../src/iface/probing/failover-probes.ts';
+import { SAMPLE_COUNT } from '../../../../src/iface/probing/failover-probes.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
@@ -44,7 +44,7 @@ function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<I
     while ((answers[0]?.at ?? NEVER) <= now) {
       const { ip } = answers.shift() ?? { ip: PREVIOUS_OWNER.ip };
       const claim = { kind: 'has', ip, mac: OLD, isReply: true } as const;
-      if (questions.onClaim(claim, ETH0, OWN, true, now)) ask(ip, now);
+      if (questions.onWireClaim(claim, ETH0, OWN, true, now)) ask(ip, now);
     }
     const { frames, concluded } = questions.advance(now);
     for (const { ip } of frames) {
@@ -58,10 +58,10 @@ function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<I
 }
 
 test('VIPs left in the kernel by an exited lbd are acquired when they expire, even if the first ones are already gone', () => {
-  const ips = Array.from({ length: 3 * SAMPLES }, (_, index) => `192.0.2.${100 + index}` as Ip);
+  const ips = Array.from({ length: 3 * SAMPLE_COUNT }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const endsAt = after(PREVIOUS_OWNER.lifetimeEndsAt, 200);
   // That lbd was killed before it had added the first VIPs, or an operator removed them.
-  const isGone = (ip: Ip) => ips.indexOf(ip) < SAMPLES;
+  const isGone = (ip: Ip) => ips.indexOf(ip) < SAMPLE_COUNT;
   const taken = takeOver(ips, (ip) => (isGone(ip) ? T0 : endsAt));
   for (const ip of ips) {
     const at = taken.get(ip) ?? NEVER;

@@ -1,16 +1,19 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MemberName, PreviousOwner } from '../../../../src/election/types.ts';
-import { EXPIRY_SAMPLES, FAILOVER_PROBING_MS } from '../../../../src/iface/probing/failover-probe-group.ts';
 import {
+  EXPIRY_SAMPLE_COUNT,
+  FAILOVER_PROBING_MS,
+} from '../../../../src/iface/probing/failover-probe-group.ts';
+import {
+  COMPETING_PROBE_WAIT_MS,
   FailoverProbes,
-  SAMPLES,
+  SAMPLE_COUNT,
   type StillServed,
-  YIELD_MS,
 } from '../../../../src/iface/probing/failover-probes.ts';
 import type { ProbeFrame } from '../../../../src/iface/probing/probing.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { RecentClaims } from '../../../../src/iface/wire/recent-claims.ts';
+import { RecentWireClaims } from '../../../../src/iface/wire/recent-claims.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
@@ -51,7 +54,7 @@ class Bench {
   /** Whether this host expects peers on the segment. */
   isExpected = false;
   roundTripMs = 0.5;
-  readonly overheard = new RecentClaims();
+  readonly overheard = new RecentWireClaims();
   readonly takeOvers = new FailoverProbes(undefined, {
     connectivityOf: () => {
       const { answeredUntil: until, isExpected } = this;
@@ -98,7 +101,7 @@ class Bench {
       while ((this.#answers[0]?.at ?? NEVER) <= this.now) {
         const answer = this.#answers.shift();
         if (answer !== undefined)
-          this.takeOvers.onClaim({ ...answer, kind: 'has', isReply: true }, ETH0, this.now);
+          this.takeOvers.onWireClaim({ ...answer, kind: 'has', isReply: true }, ETH0, this.now);
       }
       this.#advance();
       if (this.now >= until && this.takeOvers.deadline() > this.now) return this;
@@ -221,11 +224,15 @@ test('a host that gets no replies backs off, and still fails over at once when t
 test('this host also probes for the samples of a host with a higher MAC, so that the other host yields', () => {
   const ips = Array.from({ length: 100 }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const bench = new Bench().join(...ips).run(5);
-  const others = ips.slice(SAMPLES);
+  const others = ips.slice(SAMPLE_COUNT);
   for (const ip of others) bench.takeOvers.onCompetingProbe(ip, STRANGER, OWN, ETH0, bench.now);
   bench.run(100);
   const asked = new Set(bench.frames.filter(({ to }) => to === undefined).map(({ ip }) => ip));
-  assert.deepEqual([...asked], ips.slice(0, EXPIRY_SAMPLES + SAMPLES), 'as many as such an heir has');
+  assert.deepEqual(
+    [...asked],
+    ips.slice(0, EXPIRY_SAMPLE_COUNT + SAMPLE_COUNT),
+    'as many as such an heir has',
+  );
   assert.deepEqual(new Set(bench.concluded.map(({ at }) => at)), new Set([50]), 'and no later for it');
 });
 
@@ -263,24 +270,24 @@ test("a host whose own port fails around a lifetime's expiry does not mistake th
 });
 
 test('silent samples free only themselves before the last lifetime of their owner has ended', () => {
-  const ips = Array.from({ length: SAMPLES + 2 }, (_, index) => `192.0.2.${100 + index}` as Ip);
+  const ips = Array.from({ length: SAMPLE_COUNT + 2 }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const bench = new Bench()
     .join(...ips)
     .serves(...ips)
     .run(500);
   bench.silence(...ips).run(500);
   const counts = ['free', 'unverified'].map((how) => bench.concluded.filter((one) => one.how === how).length);
-  assert.deepEqual(counts, [SAMPLES, 2]);
+  assert.deepEqual(counts, [SAMPLE_COUNT, 2]);
 });
 
 test('VIPs of an exited lbd are probed individually until the last lifetime expires, even when all samples are silent at once', () => {
-  const ips = Array.from({ length: SAMPLES + 2 }, (_, index) => `192.0.2.${100 + index}` as Ip);
+  const ips = Array.from({ length: SAMPLE_COUNT + 2 }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const bench = new Bench();
   bench.stations.set(PREVIOUS_OWNER.ip, OLD);
   bench.join(...ips).run(500);
   assert.deepEqual(
     bench.concluded.map(({ how }) => how),
-    ips.map((_, index) => (index < SAMPLES ? 'free' : 'unverified')),
+    ips.map((_, index) => (index < SAMPLE_COUNT ? 'free' : 'unverified')),
   );
 });
 
@@ -323,7 +330,7 @@ test('each address is probed individually when the kernel removes some and keeps
 });
 
 test('a standby that starts while the kernel has removed only some VIPs acquires none of the others', () => {
-  const stay = HUNDREDS.filter((_, index) => index >= SAMPLES && index % 2 === 0);
+  const stay = HUNDREDS.filter((_, index) => index >= SAMPLE_COUNT && index % 2 === 0);
   for (const endedMs of [0, 50, 900]) {
     const bench = new Bench().serves(...stay);
     const previousOwner = { ...PREVIOUS_OWNER, notBefore: T0, lifetimeEndsAt: after(T0, -endedMs) };
@@ -375,14 +382,14 @@ test('the probes are repeated right before the earliest failover time when they 
 test('a few samples represent all VIPs, whatever their number', () => {
   const ips = Array.from({ length: 10_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   const bench = new Bench().join(...ips).run(1_000);
-  assert.equal(bench.frames.length, 3 * SAMPLES + 1);
+  assert.equal(bench.frames.length, 3 * SAMPLE_COUNT + 1);
   assert.equal(bench.concluded.length, 10_000);
   assert.ok(bench.concluded.every(({ at, how }) => at === 50 && how === 'free'));
 });
 
 test('silent samples do not free an address that another host claimed a moment ago', () => {
-  const ips = Array.from({ length: SAMPLES + 4 }, (_, index) => `192.0.2.${100 + index}` as Ip);
-  const [taken, stale, former, elsewhere] = ips.slice(SAMPLES) as [Ip, Ip, Ip, Ip];
+  const ips = Array.from({ length: SAMPLE_COUNT + 4 }, (_, index) => `192.0.2.${100 + index}` as Ip);
+  const [taken, stale, former, elsewhere] = ips.slice(SAMPLE_COUNT) as [Ip, Ip, Ip, Ip];
   const bench = new Bench();
   const note = (ip: Ip, mac: Mac, nic: IfIndex, atMs: number): void =>
     bench.overheard.record({ ip, mac, kind: 'has' }, nic, after(T0, atMs));
@@ -399,11 +406,11 @@ test('silent samples do not free an address that another host claimed a moment a
   assert.equal(bench.concluded.length, ips.length);
 });
 
-test('RecentClaims is bounded and keeps the latest claims', () => {
-  const recentClaims = new RecentClaims();
+test('RecentWireClaims is bounded and keeps the latest claims', () => {
+  const recentClaims = new RecentWireClaims();
   const ips = Array.from({ length: 40_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   for (const ip of ips) recentClaims.record({ ip, mac: STRANGER, kind: 'has' }, ETH0, T0);
-  const known = ips.filter((ip) => recentClaims.isClaimedByOther(ip, ETH0, OLD, T0));
+  const known = ips.filter((ip) => recentClaims.isUsedByOther(ip, ETH0, OLD, T0));
   assert.ok(known.length >= 16_384 && known.length <= 2 * 16_384);
   assert.deepEqual(known, ips.slice(-known.length));
 });
@@ -491,7 +498,7 @@ test('a host that receives from the previous owner but cannot reach it does not 
     bench.answeredUntil = bench.now;
     bench.lossy = () => true;
     bench.run(200);
-    bench.takeOvers.onClaim({ ip: announced, mac: OLD, kind: 'has' }, ETH0, bench.now);
+    bench.takeOvers.onWireClaim({ ip: announced, mac: OLD, kind: 'has' }, ETH0, bench.now);
     bench.run(1_000);
     assert.deepEqual(bench.concluded, []);
   }
@@ -582,7 +589,7 @@ test('a permanent VIP behind a proxying switch is freed only by silence', () => 
 
 test('an address that a third MAC answers for leaves the group, and the others are probed individually', () => {
   const bench = new Bench().join(X, Y);
-  assert.equal(bench.takeOvers.onClaim({ ip: X, mac: STRANGER, kind: 'has' }, ETH0, bench.now), 'other');
+  assert.equal(bench.takeOvers.onWireClaim({ ip: X, mac: STRANGER, kind: 'has' }, ETH0, bench.now), 'other');
   bench.run(1_000);
   assert.deepEqual(bench.concluded, [{ at: 50, ip: Y, how: 'unverified' }]);
   assert.equal(bench.takeOvers.isFree(Y, bench.now), false);
@@ -605,7 +612,9 @@ test('this host yields to another one that probes for the address with a lower M
   const yielding = new Bench().join(X).run(20);
   yielding.takeOvers.onCompetingProbe(X, lower, OWN, ETH0, yielding.now);
   yielding.run(1_000);
-  assert.deepEqual(yielding.concluded, [{ at: 20 + YIELD_MS + FAILOVER_PROBING_MS, ip: X, how: 'free' }]);
+  assert.deepEqual(yielding.concluded, [
+    { at: 20 + COMPETING_PROBE_WAIT_MS + FAILOVER_PROBING_MS, ip: X, how: 'free' },
+  ]);
   const first = new Bench().join(X).run(20);
   first.takeOvers.onCompetingProbe(X, STRANGER, OWN, ETH0, first.now);
   first.run(1_000);
@@ -626,7 +635,7 @@ test('only one of two standbys acquires a VIP when both believe that they should
         for (const other of standbys) {
           if (other === standby || round.frames.length === 0) continue;
           const own = macs[1 - index] ?? OWN;
-          if (added.includes(own)) standby.onClaim({ ip: X, mac: own, kind: 'has' }, ETH0, now);
+          if (added.includes(own)) standby.onWireClaim({ ip: X, mac: own, kind: 'has' }, ETH0, now);
           else other.onCompetingProbe(X, macs[index] ?? OWN, own, ETH0, now);
         }
       });
@@ -710,7 +719,7 @@ test('join() with another previous owner moves the address to that group', () =>
 
 test('a claim on another NIC is ignored', () => {
   const { takeOvers, now } = new Bench().join(X);
-  assert.equal(takeOvers.onClaim({ ip: X, mac: OLD, kind: 'has' }, ETH1, now), 'irrelevant');
+  assert.equal(takeOvers.onWireClaim({ ip: X, mac: OLD, kind: 'has' }, ETH1, now), 'irrelevant');
   assert.equal(takeOvers.isInterestedIn(X, ETH1), false);
   assert.equal(takeOvers.isInterestedIn(X, ETH0), true);
   assert.equal(takeOvers.isInterestedIn(PREVIOUS_OWNER.ip, ETH0), true);

@@ -4,7 +4,7 @@ import type { NicSelection } from '../../../../src/iface/host/nic-selection.ts';
 import { availabilityOf } from '../../../../src/iface/layer2/layer2-status.ts';
 import { ProbeAhead } from '../../../../src/iface/probing/probe-ahead.ts';
 import { CONFLICT_RETRY_MS, Probing } from '../../../../src/iface/probing/probing.ts';
-import type { Candidate } from '../../../../src/iface/types.ts';
+import type { ProbeCandidate } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { after, instant, NEVER } from '../../../../src/lib/time.ts';
@@ -15,7 +15,7 @@ const Y = '192.0.2.11' as Ip;
 const T0 = instant(1_000);
 const NOBODY = () => false;
 
-function later(...ips: readonly Ip[]): readonly Candidate[] {
+function later(...ips: readonly Ip[]): readonly ProbeCandidate[] {
   return ips.map((ip) => ({ ip, urgency: 'later' }));
 }
 
@@ -53,7 +53,7 @@ test('only one of several due candidates is probed at a time', () => {
   candidates.advance(T0, NOBODY);
   assert.deepEqual([probing.isProbing(X), probing.isProbing(Y)], [true, false]);
   assert.equal(candidates.deadline(), NEVER);
-  probing.onClaim(X, NEIGHBOUR, T0);
+  probing.onWireClaim(X, NEIGHBOUR, T0);
   assert.ok(candidates.deadline() <= T0);
   candidates.advance(T0, NOBODY);
   assert.equal(probing.isProbing(Y), true);
@@ -96,7 +96,7 @@ test('an address that a machine answered for is probed until it is free, even wh
   const { probing, candidates } = setUp();
   candidates.replace(later(X));
   candidates.advance(T0, NOBODY);
-  probing.onClaim(X, NEIGHBOUR, T0);
+  probing.onWireClaim(X, NEIGHBOUR, T0);
   candidates.replace([]);
   candidates.advance(T0, NOBODY);
   assert.equal(candidates.has(X), false);

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FREEZE_MS } from '../../../../src/iface/probing/path-check.ts';
+import { MAX_VM_FREEZE_MS } from '../../../../src/iface/probing/path-check.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { MAX_PORT_FRAMES } from '../../../../src/iface/wire/frame-rate-limit.ts';
+import { MAX_FRAMES_PER_S } from '../../../../src/iface/wire/frame-rate-limit.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { ipOf, macOf, NIC, ProbedSegment, WITNESS } from './probed-segment.ts';
 
@@ -40,11 +40,11 @@ test('a dead host is "no" after 90 ms, and a freeze is ruled out with the fifth 
   assert.equal(state().answer, 'unknown');
   segment.run(1);
   assert.deepEqual([state().answer, segment.reachability.takeChanged()], ['no', ['test']]);
-  segment.run(FREEZE_MS - 61);
-  assert.ok(state().silentMs < FREEZE_MS);
+  segment.run(MAX_VM_FREEZE_MS - 61);
+  assert.ok(state().silentMs < MAX_VM_FREEZE_MS);
   segment.run(1);
   assert.deepEqual(segment.reachability.silent(), [
-    { ip: HOST, ifIndex: NIC, silentMs: FREEZE_MS, users: ['test'] },
+    { ip: HOST, ifIndex: NIC, silentMs: MAX_VM_FREEZE_MS, users: ['test'] },
   ]);
   assert.equal(segment.frames.length, 7);
 });
@@ -68,7 +68,7 @@ test('a reply on another NIC does not count as a witness, and an address outside
   const far = '192.0.2.1' as Ip;
   segment.watch([{ ip: far, everyMs: 1_000 }], 'far');
   segment.run(10_000, () =>
-    segment.reachability.onClaim({ ...WITNESS, kind: 'has', isReply: true }, 3 as IfIndex, segment.now),
+    segment.reachability.onWireClaim({ ...WITNESS, kind: 'has', isReply: true }, 3 as IfIndex, segment.now),
   );
   assert.deepEqual([state().answer, segment.reachability.of(far).answer], ['unknown', 'unknown']);
   assert.ok(!segment.frames.some(({ ip }) => ip === far));
@@ -85,8 +85,8 @@ test('announcements do not count as replies', () => {
   const { segment, state } = watching();
   for (const claim of [{}, { isReply: true, isUnsolicited: true }] as const) {
     segment.run(2_000);
-    segment.reachability.onClaim({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
-    segment.reachability.onClaim({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
+    segment.reachability.onWireClaim({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
+    segment.reachability.onWireClaim({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
     assert.equal(state().answer, 'no');
   }
 });
@@ -139,7 +139,7 @@ test('a long-dead host is probed rarely, until it sends a frame', () => {
   segment.run(100_500);
   assert.ok(segment.frames.length - before <= 16);
   segment.macs.set(HOST, MAC);
-  assert.equal(segment.reachability.onClaim({ ip: HOST, mac: MAC, kind: 'has' }, NIC, segment.now), true);
+  assert.equal(segment.reachability.onWireClaim({ ip: HOST, mac: MAC, kind: 'has' }, NIC, segment.now), true);
   assert.equal(state().answer, 'no', 'expected only a reply to count');
   segment.run(300);
   assert.equal(state().answer, 'yes');
@@ -148,7 +148,7 @@ test('a long-dead host is probed rarely, until it sends a frame', () => {
 test('a switch that replies to broadcasts for a dead host does not hide its death', () => {
   const { segment, state } = watching(({ suppressed }) => suppressed.set(HOST, MAC));
   segment.run(1_000);
-  assert.ok(state().silentMs >= FREEZE_MS);
+  assert.ok(state().silentMs >= MAX_VM_FREEZE_MS);
   segment.run(30_000, () => assert.equal(state().answer, 'no'));
 });
 
@@ -156,7 +156,7 @@ test('a "no" stops growing and expires when the witnesses stop replying', () => 
   const { segment, state } = watching();
   segment.run(100);
   segment.macs.clear();
-  segment.run(5_000, () => assert.ok(state().silentMs < FREEZE_MS));
+  segment.run(5_000, () => assert.ok(state().silentMs < MAX_VM_FREEZE_MS));
   assert.equal(state().answer, 'unknown');
 });
 
@@ -165,7 +165,7 @@ test('an outage of this host does not count as silence of a host that returns a 
     const { segment, state } = watching((each) => Object.assign(each, { isLost: () => true }));
     segment.run(outageMs);
     segment.isLost = () => false;
-    const look = () => assert.ok(state().silentMs < FREEZE_MS, `after ${outageMs} ms`);
+    const look = () => assert.ok(state().silentMs < MAX_VM_FREEZE_MS, `after ${outageMs} ms`);
     segment.run(500, look);
     segment.macs.set(HOST, MAC);
     segment.run(2_000, look);
@@ -192,13 +192,13 @@ test('many dead hosts stay within the ARP rate of a switch port, and each gets i
   segment.run(120_000);
   assert.equal(segment.reachability.silent().length, ips.length);
   for (const [index, { at }] of segment.frames.entries())
-    assert.ok((segment.frames[index + MAX_PORT_FRAMES]?.at ?? Number.POSITIVE_INFINITY) - at >= 1_000);
+    assert.ok((segment.frames[index + MAX_FRAMES_PER_S]?.at ?? Number.POSITIVE_INFINITY) - at >= 1_000);
 });
 
 test("only an urgent target is probed while a failover exhausts the port's ARP rate", () => {
   for (const isUrgent of [true, false]) {
     const segment = new ProbedSegment();
-    for (let frame = 0; frame < MAX_PORT_FRAMES - 1; frame++)
+    for (let frame = 0; frame < MAX_FRAMES_PER_S - 1; frame++)
       segment.pace.recordUrgent(NIC, HOST, segment.now);
     segment.watch([{ ...TARGET, isUrgent }]);
     segment.run(100);

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../../src/election/types.ts';
-import { FAILOVER_PROBES } from '../../../../src/iface/probing/failover-probe-group.ts';
-import { SAMPLES } from '../../../../src/iface/probing/failover-probes.ts';
+import { FAILOVER_PROBE_COUNT } from '../../../../src/iface/probing/failover-probe-group.ts';
+import { SAMPLE_COUNT } from '../../../../src/iface/probing/failover-probes.ts';
 import {
-  COMPARE_MS,
+  ELECTION_WAIT_MS,
   MAX_INTERRUPTIONS,
   RESUME_CHECK_MS,
 } from '../../../../src/iface/probing/resume-checks.ts';
@@ -55,11 +55,11 @@ test('a few samples are probed several times before all addresses are renewed', 
   const host = paused(holding(12));
   host.advance(RESUME_CHECK_MS - 1);
   assert.deepEqual(renewed(host), []);
-  assert.equal(probed(host).length, SAMPLES * FAILOVER_PROBES);
-  assert.equal(new Set(probed(host)).size, SAMPLES);
+  assert.equal(probed(host).length, SAMPLE_COUNT * FAILOVER_PROBE_COUNT);
+  assert.equal(new Set(probed(host)).size, SAMPLE_COUNT);
   host.advance(1);
   assert.equal(renewed(host).length, 12);
-  assert.equal(probed(host).length, SAMPLES * FAILOVER_PROBES);
+  assert.equal(probed(host).length, SAMPLE_COUNT * FAILOVER_PROBE_COUNT);
 });
 
 test('a renewal that becomes due during the probes waits for their end', () => {
@@ -116,7 +116,7 @@ test('all addresses are probed when a member answers, and renewals wait until th
   const [first = VIP] = probed(host);
   hearMember(host, first);
   assert.ok(host.reports.some((report) => report.kind === 'rival-heard' && report.ip === first));
-  host.advance(COMPARE_MS - 1);
+  host.advance(ELECTION_WAIT_MS - 1);
   assert.equal(new Set(probed(host)).size, 12);
   assert.deepEqual(renewed(host), []);
   // The member's epoch is higher.
@@ -194,7 +194,7 @@ test('unsent probes are repeated, but a NIC that sends nothing does not block re
   host.sends = true;
   host.frames.length = 0;
   host.advance(200);
-  assert.equal(probed(host).length, FAILOVER_PROBES);
+  assert.equal(probed(host).length, FAILOVER_PROBE_COUNT);
   assert.deepEqual(renewed(host), [VIP]);
 });
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { VipRequest } from '../../../../src/iface/layer2/layer2-types.ts';
 import { toAddressRequest } from '../../../../src/iface/programming/address-request.ts';
-import { ANCHOR } from '../../../../src/iface/programming/anchor.ts';
+import { ANCHOR_IP } from '../../../../src/iface/programming/anchor.ts';
 import { LBD_PROTOCOL } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { ETH0 } from '../../../support/fake-host.ts';
@@ -20,7 +20,7 @@ test('a v4 VIP is added with a finite lifetime, the tag, no prefix route, and a 
     ifIndex: ETH0,
     ip: '192.0.2.10',
     prefixLength: 32,
-    peer: ANCHOR,
+    peer: ANCHOR_IP,
     scope: 254,
     flags: IFA_F_NOPREFIXROUTE,
     preferredSeconds: 30,
@@ -77,6 +77,6 @@ test('a removal names the address, as it was added, and nothing else', () => {
     ifIndex: ETH0,
     ip: '192.0.2.10',
     prefixLength: 32,
-    peer: ANCHOR,
+    peer: ANCHOR_IP,
   });
 });

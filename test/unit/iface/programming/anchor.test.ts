@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { VipRequest } from '../../../../src/iface/layer2/layer2-types.ts';
 import {
-  ANCHOR,
+  ANCHOR_IP,
   anchorsFor,
   hasExpectedPeer,
   migrateToAnchor,
@@ -31,8 +31,8 @@ test('anchorsFor() requests one anchor on each NIC, which outlives its VIPs', ()
     program({ ifIndex: ETH1, lifetimeMs: 0 }),
   ];
   assert.deepEqual(anchorsFor(programs).map(summary), [
-    ['replace', ETH0, ANCHOR, undefined, 120],
-    ['replace', ETH1, ANCHOR, undefined, Number.POSITIVE_INFINITY],
+    ['replace', ETH0, ANCHOR_IP, undefined, 120],
+    ['replace', ETH1, ANCHOR_IP, undefined, Number.POSITIVE_INFINITY],
   ]);
 });
 
@@ -48,13 +48,13 @@ test('anchorsFor() requests no anchor for removals, v6 addresses and addresses w
 test('unusedAnchorRemovals() removes the anchor with its last VIP', () => {
   const beside = (ifIndex: IfIndex, ip: Ip) => ({
     ...kernelAddress(ifIndex, ip, 32, LBD_PROTOCOL, 30),
-    peer: ANCHOR,
+    peer: ANCHOR_IP,
   });
   const addresses = [beside(ETH0, X), beside(ETH0, Y), beside(ETH1, X)];
   const removal = (ip: Ip) => program({ op: 'remove', ip });
   assert.deepEqual(unusedAnchorRemovals([removal(X)], addresses), []);
   assert.deepEqual(unusedAnchorRemovals([removal(X), removal(Y)], addresses).map(summary), [
-    ['delete', ETH0, ANCHOR, undefined],
+    ['delete', ETH0, ANCHOR_IP, undefined],
   ]);
   assert.deepEqual(unusedAnchorRemovals([program({ op: 'renew' })], []), []);
 });
@@ -62,16 +62,16 @@ test('unusedAnchorRemovals() removes the anchor with its last VIP', () => {
 test("migrateToAnchor() re-adds an older lbd's VIPs with the anchor as their peer, without extending their lifetime", () => {
   const old = kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 20);
   assert.deepEqual(migrateToAnchor([old]).map(summary), [
-    ['replace', ETH0, ANCHOR, undefined, 40],
-    ['add', ETH0, X, ANCHOR, 18],
+    ['replace', ETH0, ANCHOR_IP, undefined, 40],
+    ['add', ETH0, X, ANCHOR_IP, 18],
   ]);
   assert.deepEqual(migrateToAnchor([{ ...old, validSeconds: 2 }]), [], 'it is about to expire');
 });
 
 test("migrateToAnchor() skips anchors, migrated VIPs, v6 addresses and those with the subnet's prefix length", () => {
   const right = [
-    kernelAddress(ETH0, ANCHOR, 32, LBD_PROTOCOL, 60),
-    { ...kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 30), peer: ANCHOR },
+    kernelAddress(ETH0, ANCHOR_IP, 32, LBD_PROTOCOL, 60),
+    { ...kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 30), peer: ANCHOR_IP },
     kernelAddress(ETH0, Y, 24, LBD_PROTOCOL, 30),
     kernelAddress(ETH0, '2001:db8::1' as Ip, 128, LBD_PROTOCOL, 30),
   ];
@@ -80,9 +80,9 @@ test("migrateToAnchor() skips anchors, migrated VIPs, v6 addresses and those wit
 
 test('hasExpectedPeer() is true only for addresses in the form that lbd gives to layer 2 VIPs', () => {
   const address = kernelAddress(ETH0, X, 32, undefined, 30);
-  assert.equal(hasExpectedPeer({ ...address, peer: ANCHOR }), true);
+  assert.equal(hasExpectedPeer({ ...address, peer: ANCHOR_IP }), true);
   assert.equal(hasExpectedPeer(address), false);
   assert.equal(hasExpectedPeer({ ...address, peer: Y }), false);
-  assert.equal(hasExpectedPeer({ ...address, ip: ANCHOR }), false);
+  assert.equal(hasExpectedPeer({ ...address, ip: ANCHOR_IP }), false);
   assert.equal(hasExpectedPeer({ ...address, prefixLength: 24 }), true);
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ObservedState } from '../../../../src/iface/host/observed.ts';
-import { describe } from '../../../../src/iface/io/source-routing-kernel.ts';
+import { KernelStateCache } from '../../../../src/iface/host/observed.ts';
+import { describeSourceRequest } from '../../../../src/iface/io/source-routing-kernel.ts';
 import { decodeDatagram } from '../../../../src/iface/netlink/netlink-codec.ts';
 import { encodeSourceRequest } from '../../../../src/iface/netlink/netlink-rule-requests.ts';
 import {
@@ -29,8 +29,8 @@ function wanted(aggregates: readonly string[], more: Partial<BypassInput> = {}) 
 function spoken(...args: Parameters<typeof wanted>): readonly string[] {
   const { rules, routes } = wanted(...args);
   return [
-    ...rules.map((rule) => `${rule.priority} ${describe({ kind: 'add-rule', rule })}`),
-    ...routes.map((route) => describe({ kind: 'replace-source-route', route })),
+    ...rules.map((rule) => `${rule.priority} ${describeSourceRequest({ kind: 'add-rule', rule })}`),
+    ...routes.map((route) => describeSourceRequest({ kind: 'replace-source-route', route })),
   ].map((text) => text.replace(/(add|replace) the (rule )?/, ''));
 }
 
@@ -109,8 +109,8 @@ test('the copy of a multipath route always has the same next hop', () => {
   assert.deepEqual(hops([DEFAULT, { ...second, metric: 100 }]), ['192.0.2.1', '10.1.0.1']);
 });
 
-test('ObservedState tracks the routes that cover aggregates, and none without an aggregate', () => {
-  const state = new ObservedState();
+test('KernelStateCache tracks the routes that cover aggregates, and none without an aggregate', () => {
+  const state = new KernelStateCache();
   const around = { ...DEFAULT, destination: prefix('203.0.0.0/16') };
   const inside = { ...DEFAULT, destination: prefix('203.0.113.128/25') };
   const beside = { ...DEFAULT, destination: prefix('198.51.0.0/16') };

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KnownSubnets, LINGER_MS, MAX_SUBNETS } from '../../../../src/iface/routed/known-subnets.ts';
+import {
+  KnownSubnets,
+  MAX_SUBNETS,
+  SUBNET_RETENTION_MS,
+} from '../../../../src/iface/routed/known-subnets.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import { type Instant, NEVER } from '../../../../src/lib/time.ts';
 import { prefix } from '../routed-kernel.ts';
@@ -30,12 +34,12 @@ test('a subnet still counts for an hour after it has gone, and the hour restarts
   knownSubnets.update([LAN], at(0));
   assert.equal(knownSubnets.deadline(), NEVER);
   knownSubnets.update([], at(1_000));
-  assert.equal(knownSubnets.deadline(), 1_000 + LINGER_MS);
+  assert.equal(knownSubnets.deadline(), 1_000 + SUBNET_RETENTION_MS);
   knownSubnets.update([LAN], at(2_000));
   knownSubnets.update([], at(3_000));
-  knownSubnets.update([], at(3_000 + LINGER_MS - 1));
+  knownSubnets.update([], at(3_000 + SUBNET_RETENTION_MS - 1));
   assert.ok(knownSubnets.isLayer2('192.0.2.1' as Ip));
-  knownSubnets.update([], at(3_000 + LINGER_MS));
+  knownSubnets.update([], at(3_000 + SUBNET_RETENTION_MS));
   assert.ok(!knownSubnets.isLayer2('192.0.2.1' as Ip));
 });
 
@@ -46,7 +50,7 @@ test('generation changes only when the results of isLayer2() may change', () => 
     return knownSubnets.generation;
   });
   assert.deepEqual(generations, [1, 2, 2, 2, 2]);
-  knownSubnets.update([], at(LINGER_MS * 2));
+  knownSubnets.update([], at(SUBNET_RETENTION_MS * 2));
   assert.equal(knownSubnets.generation, 4);
 });
 

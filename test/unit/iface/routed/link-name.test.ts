@@ -11,7 +11,7 @@ import type { Link } from '../../../../src/iface/types.ts';
 
 const DEFAULT: LinkNameInput = {
   configuredName: 'kube-lb0',
-  isConfigured: false,
+  isNameConfigured: false,
   links: [],
   savedName: undefined,
   hasCalico: false,
@@ -28,7 +28,7 @@ function own(name: string): Pick<Link, 'name' | 'kind' | 'mac'> {
 test('chooseRoutedLinkName() avoids kube-lb0 with Calico, unless that name is configured or already in use', () => {
   assert.equal(choose({}), 'kube-lb0');
   assert.equal(choose({ hasCalico: true }), 'dummy-lb0');
-  assert.equal(choose({ hasCalico: true, isConfigured: true }), 'kube-lb0');
+  assert.equal(choose({ hasCalico: true, isNameConfigured: true }), 'kube-lb0');
   assert.equal(choose({ hasCalico: true, links: [own('kube-lb0')] }), 'kube-lb0');
   assert.equal(choose({ hasCalico: true, savedName: 'kube-lb0' }), 'kube-lb0', 'after a boot');
   assert.equal(
@@ -41,7 +41,7 @@ test('chooseRoutedLinkName() avoids kube-lb0 with Calico, unless that name is co
 test('chooseRoutedLinkName() keeps dummy-lb0 when Calico is not seen, as it is after a boot', () => {
   assert.equal(choose({ links: [own('dummy-lb0')] }), 'dummy-lb0');
   assert.equal(choose({ savedName: 'dummy-lb0' }), 'dummy-lb0');
-  assert.equal(choose({ savedName: 'dummy-lb0', isConfigured: true }), 'kube-lb0');
+  assert.equal(choose({ savedName: 'dummy-lb0', isNameConfigured: true }), 'kube-lb0');
   assert.equal(choose({ savedName: 'lb1' }), 'kube-lb0', 'the name of a former configuration');
 });
 

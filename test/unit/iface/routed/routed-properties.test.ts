@@ -65,7 +65,7 @@ const action: fc.Arbitrary<Action> = fc.oneof(
   fc
     .record({
       pick: fc.nat(20),
-      // The tag is not changed here: `ObservedState` keeps it when another program removes it.
+      // The tag is not changed here: `KernelStateCache` keeps it when another program removes it.
       change: fc.constantFrom<Partial<KernelAddress>>(
         { validSeconds: 10, preferredSeconds: 5 },
         { scope: 0 },

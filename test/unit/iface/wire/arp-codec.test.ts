@@ -9,7 +9,7 @@ import {
   encodeArpProbe,
   encodeArpRequest,
 } from '../../../../src/iface/wire/arp-codec.ts';
-import { claimOf } from '../../../../src/iface/wire/wire-claims.ts';
+import { wireClaimOf } from '../../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { fc, runs } from '../../fast-check.ts';
@@ -76,16 +76,21 @@ test('encodeArpAnnouncement() broadcasts a claim on the address in both forms', 
   }
 });
 
-test('claimOf() distinguishes a machine that has the address from one that probes for it', () => {
-  assert.deepEqual(claimOf(decoded(vectors.arpReply)), { ip: IP_TWO, mac: TWO, kind: 'has', isReply: true });
-  assert.deepEqual(claimOf(decoded(vectors.arpWhoHas)), {
+test('wireClaimOf() distinguishes a machine that has the address from one that probes for it', () => {
+  assert.deepEqual(wireClaimOf(decoded(vectors.arpReply)), {
+    ip: IP_TWO,
+    mac: TWO,
+    kind: 'has',
+    isReply: true,
+  });
+  assert.deepEqual(wireClaimOf(decoded(vectors.arpWhoHas)), {
     ip: IP_ONE,
     mac: ONE,
     kind: 'has',
     isSenderAddress: true,
   });
-  assert.deepEqual(claimOf(decoded(vectors.arpGratuitousReply)), { ip: IP_ONE, mac: ONE, kind: 'has' });
-  assert.deepEqual(claimOf(decoded(vectors.arpProbe)), { ip: IP_TWO, mac: ONE, kind: 'wants' });
+  assert.deepEqual(wireClaimOf(decoded(vectors.arpGratuitousReply)), { ip: IP_ONE, mac: ONE, kind: 'has' });
+  assert.deepEqual(wireClaimOf(decoded(vectors.arpProbe)), { ip: IP_TWO, mac: ONE, kind: 'wants' });
 });
 
 test('decodeArp() gives the reason when it refuses a frame', () => {

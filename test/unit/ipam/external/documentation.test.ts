@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { describe, it } from 'node:test';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { configJsonSchema } from '../../../../src/config/schema/json-schema.ts';
-import { IpamView } from '../../../../src/ipam/external/external-view.ts';
+import { IpamSnapshot } from '../../../../src/ipam/external/external-view.ts';
 import { NO_CONTENT } from '../../../../src/ipam/external/types.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { ANNOTATIONS, type Annotation } from '../../../../src/lib/annotations.ts';
@@ -105,7 +105,7 @@ describe('the documentation of pools and Services', () => {
           compat: parsed.value.config.kubernetes.compat,
           namespaces,
           externalIpam: finished(
-            IpamView.of({
+            IpamSnapshot.of({
               name: 'netbox',
               content: { ...NO_CONTENT, records },
               refusalOf: () => undefined,

@@ -19,7 +19,7 @@ const PAGE = readFileSync(new URL('../../../../docs/reference/ipam-api.md', impo
 const POOLS = [{ name: 'web', ranges: [range('192.0.2.0/24')] }];
 
 function wanted(address: string, service: string): WantedRecord {
-  const how = { pool: 'web', isInUse: false, isReady: true };
+  const how = { pool: 'web', isInUse: false, mayBeWritten: true };
   return { ip: ip(address), service: service as ServiceKey, hostName: undefined, ...how };
 }
 

@@ -18,7 +18,7 @@ const POOLS = [{ name: 'web', ranges: [range('192.0.2.0/24')] }];
 const TOKEN = '0123456789abcdef';
 
 function wanted(address: string, service = 'shop/web', hostName?: string): WantedRecord {
-  const how = { pool: 'web', isInUse: false, isReady: true };
+  const how = { pool: 'web', isInUse: false, mayBeWritten: true };
   return { ip: ip(address), service: service as ServiceKey, hostName, ...how };
 }
 
@@ -65,7 +65,7 @@ netboxTest('read() follows all pages and knows our records by their mark', async
     { start_address: '192.0.2.100/24', end_address: '192.0.2.110/24', mark_populated: true },
     { start_address: '192.0.2.120/24', end_address: '192.0.2.130/24', mark_populated: false },
   ];
-  const { records, populated } = await netbox.read(POOLS);
+  const { records, fullyUsedRanges } = await netbox.read(POOLS);
   assert.equal(records.length, 23);
   assert.deepEqual(
     records
@@ -76,7 +76,7 @@ netboxTest('read() follows all pages and knows our records by their mark', async
       ['10.0.0.1', 'shop/old', ''],
     ],
   );
-  assert.deepEqual(populated, [{ first: '192.0.2.100', last: '192.0.2.110' }]);
+  assert.deepEqual(fullyUsedRanges, [{ first: '192.0.2.100', last: '192.0.2.110' }]);
 });
 
 netboxTest(
@@ -175,7 +175,9 @@ netboxTest(
       { start_address: '192.0.2.100/24', end_address: '192.0.2.110/24' },
       { start_address: '10.0.0.0/24', end_address: '10.0.0.20/24' },
     ];
-    assert.deepEqual((await netbox.read(pools)).populated, [{ first: '192.0.2.100', last: '192.0.2.110' }]);
+    assert.deepEqual((await netbox.read(pools)).fullyUsedRanges, [
+      { first: '192.0.2.100', last: '192.0.2.110' },
+    ]);
   },
 );
 

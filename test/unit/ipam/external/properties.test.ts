@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { IpamView } from '../../../../src/ipam/external/external-view.ts';
+import { IpamSnapshot } from '../../../../src/ipam/external/external-view.ts';
 import {
   type IpamChanges,
   KEEP_UNUSED_MS,
@@ -60,7 +60,7 @@ class World {
         records: content.records,
         unusedSince: this.#leftSince,
         now: this.now,
-        mayRemove: !this.isDoubted,
+        mayDeleteRecords: !this.isDoubted,
         isRefused: () => false,
         isDeletionRefused: () => false,
         keepMs: () => undefined,
@@ -95,7 +95,7 @@ class World {
     const keys = new Set(this.services.map(({ key }) => key));
     const exists = (key: ServiceKey) => keys.has(key);
     const content = this.#content ?? NO_CONTENT;
-    const view = finished(IpamView.of({ name: 'r', content, refusalOf: () => undefined, exists }));
+    const view = finished(IpamSnapshot.of({ name: 'r', content, refusalOf: () => undefined, exists }));
     const availabilityOf = (address: Ip) =>
       view.isRecorded(address) ? { kind: 'usable' as const } : { kind: 'unknown' as const };
     return run(POOLS, this.services, { externalIpam: view, availabilityOf });

@@ -15,7 +15,7 @@ function record(id: number, service?: string): IpamRecord {
 
 function wish(change: Partial<WantedRecord> = {}): WantedRecord {
   const service = 'shop/web' as ServiceKey;
-  return { ip: A, service, hostName: undefined, pool: 'web', isInUse: true, isReady: true, ...change };
+  return { ip: A, service, hostName: undefined, pool: 'web', isInUse: true, mayBeWritten: true, ...change };
 }
 
 /** What is done, in words: `make`, `rename 1`, `remove 2`. */
@@ -26,7 +26,7 @@ function done(records: readonly IpamRecord[], wanted?: WantedRecord, change: Par
       records,
       unusedSince: new Map(records.map(({ id }) => [`${A} ${id}`, instant(0)])),
       now: instant(KEEP_UNUSED_MS),
-      mayRemove: true,
+      mayDeleteRecords: true,
       isRefused: () => false,
       isDeletionRefused: () => false,
       keepMs: () => undefined,
@@ -43,7 +43,7 @@ function done(records: readonly IpamRecord[], wanted?: WantedRecord, change: Par
 
 const CASES: readonly (readonly [what: string, ...Parameters<typeof done>, expected: string])[] = [
   ['makes a missing record', [], wish(), {}, 'make'],
-  ['makes none before the network was asked', [], wish({ isReady: false }), {}, ''],
+  ['makes none before the network was asked', [], wish({ mayBeWritten: false }), {}, ''],
   ['makes none outside the pools of the register', [], wish({ pool: undefined }), {}, ''],
   ['makes none that the register refused', [], wish(), { isRefused: () => true }, ''],
   ['changes none that the register refused', [record(1, 'shop/old')], wish(), { isRefused: () => true }, ''],
@@ -96,7 +96,13 @@ const CASES: readonly (readonly [what: string, ...Parameters<typeof done>, expec
     { unusedSince: new Map() },
     '',
   ],
-  ['removes nothing while the Services are doubted', [record(1, 'a/b')], undefined, { mayRemove: false }, ''],
+  [
+    'removes nothing while the Services are doubted',
+    [record(1, 'a/b')],
+    undefined,
+    { mayDeleteRecords: false },
+    '',
+  ],
 ];
 
 test('reconcile() keeps the record of a waiting Service, which will get that address', () => {
@@ -115,7 +121,12 @@ for (const [what, records, wanted, change, expected] of CASES)
 
 test("reconcile() counts an unused record's age from when it was first seen until it is deleted", () => {
   const since = new Map([[`${A} 1`, instant(0)]]);
-  const input = { wanted: new Map(), records: [record(1, 'shop/old')], unusedSince: since, mayRemove: true };
+  const input = {
+    wanted: new Map(),
+    records: [record(1, 'shop/old')],
+    unusedSince: since,
+    mayDeleteRecords: true,
+  };
   const others = {
     isRefused: () => false,
     isDeletionRefused: () => false,

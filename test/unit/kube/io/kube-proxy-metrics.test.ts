@@ -64,8 +64,8 @@ test('changedAtMs() gives the latest change of both families', async (t) => {
   const metrics = `${QUEUED}{ip_family="IPv4"} 1.782e+09\n${QUEUED}{ip_family="IPv6"} 1.781e+09\n${NAME} 1.9e+09\n`;
   const proxy = await serveOn(t, '::1', (_, response) => response.end(metrics));
   const other = await serveOn(t, '127.0.0.1', (_, response) => response.end('another_metric 1\n'));
-  assert.equal(await new KubeProxyMetrics([other, proxy]).changedAtMs(), 1.782e12);
-  assert.equal(await new KubeProxyMetrics([other]).changedAtMs(), undefined);
+  assert.equal(await new KubeProxyMetrics([other, proxy]).lastSyncQueuedAtMs(), 1.782e12);
+  assert.equal(await new KubeProxyMetrics([other]).lastSyncQueuedAtMs(), undefined);
 });
 
 const MIB_OF_OTHERS = `${'apiserver_request_duration_seconds_bucket{le="1"} 7'.padEnd(63)}\n`.repeat(2 ** 14);
@@ -88,7 +88,7 @@ test('KubeProxyMetrics finds kube-proxy behind 40 MiB of other metrics, and dela
   const metrics = new KubeProxyMetrics([endpoint], () => nowMs);
   assert.equal(await metrics.rules(), 'written');
   nowMs = 40 * DELAY_PER_MIB_MS - 1;
-  assert.equal(await metrics.changedAtMs(), 1.781e12);
+  assert.equal(await metrics.lastSyncQueuedAtMs(), 1.781e12);
   assert.equal(scrapes(), 1);
   nowMs += 1;
   await metrics.rules();
@@ -115,9 +115,9 @@ test('changedAtMs() does not wait for a slow response, and a later call gets its
     void mayAnswer.then(() => response.end(`${QUEUED} 1.781e+09\n`));
   });
   const metrics = new KubeProxyMetrics([proxy]);
-  assert.equal(await metrics.changedAtMs(), undefined);
+  assert.equal(await metrics.lastSyncQueuedAtMs(), undefined);
   answer();
-  assert.equal(await metrics.changedAtMs(), 1.781e12);
+  assert.equal(await metrics.lastSyncQueuedAtMs(), 1.781e12);
 });
 
 function filtered(text: string, chunkBytes: number): string {

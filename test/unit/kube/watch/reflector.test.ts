@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type ApiFailure, httpFailure, otherFailure } from '../../../../src/kube/api-failure.ts';
 import type { Item } from '../../../../src/kube/objects.ts';
-import type { SuspectListRule } from '../../../../src/kube/watch/object-store.ts';
+import type { ConfirmDeletionsRule } from '../../../../src/kube/watch/object-store.ts';
 import {
   checkReflector,
   DEFAULT_PAGE_SIZE,
@@ -34,7 +34,7 @@ class Driver {
   readonly log: string[] = [];
   notified = 0;
 
-  constructor(options: { doubts?: SuspectListRule; cached?: readonly Item<Value>[] } = {}) {
+  constructor(options: { doubts?: ConfirmDeletionsRule; cached?: readonly Item<Value>[] } = {}) {
     const config = {
       resource: 'services',
       suspect: options.doubts ?? 'most',
@@ -101,7 +101,7 @@ const GONE = httpFailure(410, { reason: 'Expired' }, undefined);
 const UNAVAILABLE = httpFailure(503, { message: 'try later' }, undefined);
 const LOST = otherFailure('network', 'socket hang up');
 
-function watching(count: number, options: { doubts?: SuspectListRule } = {}): Driver {
+function watching(count: number, options: { doubts?: ConfirmDeletionsRule } = {}): Driver {
   const driver = new Driver(options);
   driver.page(
     Array.from({ length: count }, (_, index) => item(`o${index}`, 10 + index)),
@@ -599,7 +599,7 @@ describe('confirmation of a mass disappearance', () => {
     driver.change(item('o6', 202, 'back'));
     assert.ok(!driver.keys().includes('o5'));
     assert.equal(driver.state.store.objects.get('o6')?.text, 'back');
-    assert.equal(driver.state.store.unconfirmed.has('o6'), false);
+    assert.equal(driver.state.store.absentSince.has('o6'), false);
   });
 
   it('ends for an object when another one gets its exclusive key, in the list or later', () => {
@@ -610,7 +610,7 @@ describe('confirmation of a mass disappearance', () => {
     assert.ok(!driver.keys().includes('o3'));
     driver.change(item('next', 201, 'o4'));
     assert.ok(!driver.keys().includes('o4'));
-    assert.equal(driver.state.store.unconfirmed.size, 7);
+    assert.equal(driver.state.store.absentSince.size, 7);
   });
 
   it('is not needed with fewer than ten known objects, or when only half are missing', () => {

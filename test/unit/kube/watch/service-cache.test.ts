@@ -60,7 +60,7 @@ describe('parseCache()', () => {
   it('reports whether the lbd version that wrote the file also saved Nodes', () => {
     const isWithNodes = (text: string) => {
       const parsed = parseCache(text, SERVER);
-      return parsed.ok && parsed.value.isWithNodes;
+      return parsed.ok && parsed.value.hasSavedNodes;
     };
     const { text } = runAllSteps(cacheText([service('a')], SERVER));
     assert.equal(isWithNodes(text), true);

@@ -11,8 +11,8 @@ type Moment = { readonly boot: string; readonly upMs: number; readonly wallMs: n
 /** How long ago something was that was an hour ago when the file was written, as another lbd reads it. */
 function ageMs(written: Moment, read: Moment, hasClock = true): number {
   const timesOf = ({ boot, wallMs }: Moment) => new StoredTimes({ boot, wallClock: () => wallMs });
-  const { clock, wallOf } = timesOf(written).writer(instant(written.upMs));
-  const wall = wallOf(instant(written.upMs - HOUR_MS));
+  const { clock, toWallClockMs } = timesOf(written).writer(instant(written.upMs));
+  const wall = toWallClockMs(instant(written.upMs - HOUR_MS));
   const instantOf = timesOf(read).reader(hasClock ? clock : undefined, instant(read.upMs));
   return read.upMs - instantOf(wall);
 }
@@ -37,15 +37,15 @@ test('timestamps in a file without a clock field are read by the wall clock', ()
   assert.equal(ageMs(UNSET, { ...SOON, wallMs: TODAY_MS }, false), 0);
 });
 
-test('hasJumped() is true after the wall clock was stepped', () => {
+test('hasClockJumped() is true after the wall clock was stepped', () => {
   let wallMs = 0;
   const times = new StoredTimes({ boot: 'a', wallClock: () => wallMs });
-  assert.equal(times.hasJumped(instant(0)), false, 'nothing was written yet');
+  assert.equal(times.hasClockJumped(instant(0)), false, 'nothing was written yet');
   times.writer(instant(0));
   wallMs = 5_000;
-  assert.equal(times.hasJumped(instant(5_000)), false);
+  assert.equal(times.hasClockJumped(instant(5_000)), false);
   wallMs = TODAY_MS;
-  assert.equal(times.hasJumped(instant(6_000)), true);
+  assert.equal(times.hasClockJumped(instant(6_000)), true);
   times.writer(instant(6_000));
-  assert.equal(times.hasJumped(instant(6_000)), false);
+  assert.equal(times.hasClockJumped(instant(6_000)), false);
 });

@@ -94,9 +94,9 @@ test("Pulse reports nothing while two processes receive each other's heartbeats"
   const [one, other] = [new Process(1), new Process(2)];
   one.hears(other);
   other.hears(one);
-  await until(() => [one, other].every((process) => process.read()?.heardAt !== undefined));
+  await until(() => [one, other].every((process) => process.read()?.lastReceivedAt !== undefined));
   const before = native.bootTimeMs();
-  await until(() => (one.read()?.heardAt ?? 0) > before && one.pulse.counters.received > 15);
+  await until(() => (one.read()?.lastReceivedAt ?? 0) > before && one.pulse.counters.received > 15);
   assert.equal(one.read()?.isSilent, false);
   assert.equal(one.news + other.news, 0);
   const { sent, refused } = one.pulse.counters;
@@ -132,18 +132,18 @@ test('Pulse reports a silent peer once, and once more when the peer recovers', a
   beat(1n);
   await until(() => one.news > 0);
   const silent = one.pulse.peer(0);
-  assert.ok(silent?.isSilent && silent.heardAt);
-  const sinceMs = native.bootTimeMs() - silent.heardAt;
+  assert.ok(silent?.isSilent && silent.lastReceivedAt);
+  const sinceMs = native.bootTimeMs() - silent.lastReceivedAt;
   assert.ok(sinceMs >= silentMs, `reported after ${sinceMs} ms`);
   await sleep(100);
   assert.equal(one.news, 1);
   beat(2n);
   await until(() => one.news > 1);
   const again = one.pulse.peer(0);
-  assert.ok(again?.heardAt && again.heardAt > silent.heardAt, JSON.stringify(again));
+  assert.ok(again?.lastReceivedAt && again.lastReceivedAt > silent.lastReceivedAt, JSON.stringify(again));
   // On a busy machine, the peer may already be silent a second time.
   if (one.news < 3) assert.ok(again.gapMs > silentMs, JSON.stringify(again));
-  assert.ok(!again.isSilent || native.bootTimeMs() - again.heardAt >= silentMs);
+  assert.ok(!again.isSilent || native.bootTimeMs() - again.lastReceivedAt >= silentMs);
   assert.equal(one.read()?.gapMs, 0, 'a gap is reported once');
 });
 
@@ -151,21 +151,21 @@ test('Pulse reports a peer as silent if none of its heartbeats was ever accepted
   const [one, other, dead] = [new Process(1, IMPATIENT), new Process(2), new Process(3)];
   one.hears(other);
   other.hears(one);
-  await until(() => one.read()?.heardAt !== undefined);
+  await until(() => one.read()?.lastReceivedAt !== undefined);
   const [since, before] = [native.bootTimeMs(), one.news];
   one.hears(dead);
-  assert.deepEqual(one.read(), { heardAt: undefined, gapMs: 0, isSilent: false });
+  assert.deepEqual(one.read(), { lastReceivedAt: undefined, gapMs: 0, isSilent: false });
   await until(() => one.news > before);
   const sinceMs = native.bootTimeMs() - since;
   assert.ok(sinceMs >= IMPATIENT.silentMs, `reported after ${sinceMs} ms`);
-  assert.deepEqual(one.pulse.peer(0), { heardAt: undefined, gapMs: 0, isSilent: true });
+  assert.deepEqual(one.pulse.peer(0), { lastReceivedAt: undefined, gapMs: 0, isSilent: true });
 });
 
 test('a process with a blocked event loop sends no heartbeats, and is notified of the stall before it sends again', async () => {
   const [one, other] = [new Process(1, NOTICES), new Process(2, NOTICES)];
   one.hears(other);
   other.hears(one);
-  await until(() => one.read()?.heardAt !== undefined);
+  await until(() => one.read()?.lastReceivedAt !== undefined);
   const { sent } = one.pulse.counters;
   hang(250);
   one.pulse.read();
@@ -190,25 +190,25 @@ test('Pulse rejects packets with a wrong key, an old number or a wrong header', 
   const packet = (number: number, signer = key, header = HEADER) => signed(BigInt(number), signer, header);
   const to = one.socket.localAddress();
   const refused = async (from: RawSocket, bytes: Uint8Array): Promise<void> => {
-    const before = one.read()?.heardAt;
+    const before = one.read()?.lastReceivedAt;
     const count = one.pulse.counters.refused;
     from.send(bytes, to);
-    await until(() => one.read()?.heardAt !== before || one.pulse.counters.refused > count);
+    await until(() => one.read()?.lastReceivedAt !== before || one.pulse.counters.refused > count);
     assert.equal(one.pulse.counters.refused, count + 1);
-    assert.equal(one.read()?.heardAt, before);
+    assert.equal(one.read()?.lastReceivedAt, before);
   };
   await refused(other, packet(5, new Uint8Array(16)));
   other.send(packet(5), to);
-  await until(() => one.read()?.heardAt !== undefined);
+  await until(() => one.read()?.lastReceivedAt !== undefined);
   await refused(other, packet(5));
   await refused(other, packet(4));
   await refused(other, packet(6, key, Uint8Array.of(0x15, 1, 2, 4)));
   await refused(other, packet(6).subarray(0, 19));
   await refused(other, Buffer.concat([packet(6), Buffer.alloc(1)]));
   await refused(other, new Uint8Array(0));
-  const before = one.read()?.heardAt ?? 0;
+  const before = one.read()?.lastReceivedAt ?? 0;
   other.send(packet(6), to);
-  await until(() => (one.read()?.heardAt ?? 0) > before);
+  await until(() => (one.read()?.lastReceivedAt ?? 0) > before);
 });
 
 test('a heartbeat counts if it acknowledges a recent beat, but not if it was delayed', async () => {
@@ -223,10 +223,10 @@ test('a heartbeat counts if it acknowledges a recent beat, but not if it was del
   };
   const to = one.socket.localAddress();
   const believes = async (packet: Buffer): Promise<boolean> => {
-    const before = one.read()?.heardAt;
+    const before = one.read()?.lastReceivedAt;
     const { late } = one.pulse.counters;
     other.send(packet, to);
-    await until(() => one.read()?.heardAt !== before || one.pulse.counters.late > late);
+    await until(() => one.read()?.lastReceivedAt !== before || one.pulse.counters.late > late);
     return one.pulse.counters.late === late;
   };
   one.pulse.setPeers([{ socket: one.socket, address: other.localAddress(), subnet: SUBNET, key }]);
@@ -262,10 +262,10 @@ test('a heartbeat counts only for the host to which it was sent', async () => {
     [third, other],
   ] as const)
     process.pulse.setPeers([{ socket: process.socket, address: relay.localAddress(), subnet: SUBNET, key }]);
-  await until(() => one.read()?.heardAt !== undefined && other.read()?.heardAt !== undefined);
+  await until(() => one.read()?.lastReceivedAt !== undefined && other.read()?.lastReceivedAt !== undefined);
   isCopied = true;
   await until(() => third.read() !== undefined && third.pulse.counters.late > 5);
-  assert.equal(third.read()?.heardAt, undefined);
+  assert.equal(third.read()?.lastReceivedAt, undefined);
   assert.ok(!one.read()?.isSilent);
 });
 
@@ -276,10 +276,10 @@ test('heartbeats of a peer without a known key count neither as refused nor as v
     { socket: one.socket, address: other.socket.localAddress(), subnet: 0, key: undefined },
   ]);
   await until(() => one.read() !== undefined && one.pulse.counters.received > 5);
-  assert.equal(one.read()?.heardAt, undefined);
+  assert.equal(one.read()?.lastReceivedAt, undefined);
   assert.equal(one.pulse.counters.refused, 0);
   one.hears(other);
-  await until(() => one.read()?.heardAt !== undefined);
+  await until(() => one.read()?.lastReceivedAt !== undefined);
   assert.equal(one.pulse.counters.refused, 0);
 });
 
@@ -297,7 +297,7 @@ test('Pulse survives closed sockets, and can be stopped from its own callback', 
   const [one, other] = [new Process(1, IMPATIENT), new Process(2)];
   one.hears(other);
   other.hears(one);
-  await until(() => one.read()?.heardAt !== undefined);
+  await until(() => one.read()?.lastReceivedAt !== undefined);
   other.socket.close();
   await until(() => one.read()?.isSilent === true);
   one.socket.close();

@@ -12,7 +12,7 @@ import { errorText } from '../../../../lib/errors.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import type { PathState, TestedOwner } from '../connectivity-test-owners.ts';
+import type { ConnectivityState, TestedOwner } from '../connectivity-test-owners.ts';
 import type { TestConnection } from '../connectivity-test-table.ts';
 
 const RETEST_INTERVAL_MS = 600_000;
@@ -29,8 +29,8 @@ type TestResult = { readonly failure: string | undefined; readonly isConclusive:
 
 type TestedPath = {
   readonly owner: MemberName;
-  state: PathState;
-  failures: number;
+  state: ConnectivityState;
+  failureCount: number;
   testCount: number;
   nextAt: Instant;
   /** The earliest time to which `retry()` may advance the next test. */
@@ -76,11 +76,11 @@ export class ConnectivityTests {
   /** Whether the tests for some owner keep failing inconclusively: the only target is a gateway, and it does not respond. */
   get isInconclusive(): boolean {
     const paths = this.#owners.keys().map((key) => this.#paths.get(key));
-    return paths.some((path) => path?.state === 'untried' && path.failures >= MAX_FAILURES);
+    return paths.some((path) => path?.state === 'untried' && path.failureCount >= MAX_FAILURES);
   }
 
   /** The test result for one owner in one subnet. `key` comes from `pathKey()`. */
-  stateOf(key: string): PathState {
+  stateOf(key: string): ConnectivityState {
     return this.#paths.get(key)?.state ?? 'untried';
   }
 
@@ -90,7 +90,7 @@ export class ConnectivityTests {
     const now = this.#options.now();
     if (this.#paths.size > MAX_PATHS)
       for (const key of this.#paths.keys()) if (!owners.has(key)) this.#paths.delete(key);
-    const initial = { state: 'untried', failures: 0, testCount: 0, nextAt: now, retryAt: now } as const;
+    const initial = { state: 'untried', failureCount: 0, testCount: 0, nextAt: now, retryAt: now } as const;
     for (const [key, { name: owner }] of owners)
       if (!this.#paths.has(key)) this.#paths.set(key, { owner, ...initial });
     this.#armTimer();
@@ -133,16 +133,16 @@ export class ConnectivityTests {
 
   async #run(key: string, owner: TestedOwner): Promise<TestResult> {
     const { localIp, ports, targets } = owner;
-    const { testCount = 0, failures = 0 } = this.#paths.get(key) ?? {};
+    const { testCount = 0, failureCount = 0 } = this.#paths.get(key) ?? {};
     const [port, target] = [ports[testCount % ports.length], targets[testCount % targets.length]];
     if (port === undefined) return { failure: 'there are too many hosts', isConclusive: true };
     if (target === undefined)
       return { failure: 'there is no third host to act as the client', isConclusive: false };
-    const vip = failures % 2 === 0 ? owner.vip : (owner.spareVip ?? owner.vip);
+    const vip = failureCount % 2 === 0 ? owner.vip : (owner.spareVip ?? owner.vip);
     const test = { vip, port, target: target.ip, targetPort: target.port };
     const failure = await this.#options.run(test, localIp).catch((error: unknown) => errorText(error));
-    const isGatewayReset = failure === 'ECONNREFUSED' && !target.isHost;
-    return { failure: isGatewayReset ? undefined : failure, isConclusive: target.isHost };
+    const isGatewayReset = failure === 'ECONNREFUSED' && !target.runsLbd;
+    return { failure: isGatewayReset ? undefined : failure, isConclusive: target.runsLbd };
   }
 
   #recordResult(key: string, name: MemberName, { failure, isConclusive }: TestResult): void {
@@ -150,14 +150,14 @@ export class ConnectivityTests {
     if (path === undefined) return;
     const oldState = path.state;
     path.testCount += 1;
-    path.failures = failure === undefined ? 0 : path.failures + 1;
+    path.failureCount = failure === undefined ? 0 : path.failureCount + 1;
     if (failure === undefined) path.state = 'works';
     // Report `blocked` only if the target runs lbd: a gateway may drop test connections and still forward real replies.
-    else if (path.failures >= MAX_FAILURES && isConclusive) path.state = 'blocked';
+    else if (path.failureCount >= MAX_FAILURES && isConclusive) path.state = 'blocked';
     const delayMs =
       failure === undefined
         ? RETEST_INTERVAL_MS
-        : Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** path.failures);
+        : Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** path.failureCount);
     const now = this.#options.now();
     path.nextAt = after(now, delayMs);
     path.retryAt = after(now, MIN_RETRY_GAP_MS);

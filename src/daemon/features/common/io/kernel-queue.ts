@@ -10,11 +10,11 @@ export class KernelQueue {
   readonly #sync: () => Promise<void>;
   readonly #onFailure: (reason: string) => void;
   #isOpen = false;
-  #isDue = false;
-  /** True while a rate-limited sync is queued or running, and during the delay after it. Further requests then only set `#isDue`. */
+  #isSyncDue = false;
+  /** True while a rate-limited sync is queued or running, and during the delay after it. Further requests then only set `#isSyncDue`. */
   #isThrottled = false;
   /** True while a sync that `scheduleNow()` queued has not started. */
-  #isQueued = false;
+  #isUrgentSyncQueued = false;
   #delayTimer: NodeJS.Timeout | undefined;
   /** Resolves when all queued work is done. */
   #queueTail: Promise<void> = Promise.resolve();
@@ -32,7 +32,7 @@ export class KernelQueue {
 
   /** Requests a rate-limited update of the kernel rules. Call it when anything that the rules depend on may have changed. */
   schedule(): void {
-    this.#isDue = true;
+    this.#isSyncDue = true;
     if (this.#isThrottled || !this.#isOpen) return;
     this.#isThrottled = true;
     setImmediate(() => void this.enqueue(() => this.#syncThenDelay()));
@@ -40,16 +40,16 @@ export class KernelQueue {
 
   /** Requests a sync that bypasses the rate limit. Calls made before the sync starts are coalesced. */
   scheduleNow(): void {
-    if (this.#isQueued || !this.#isOpen) return;
-    this.#isQueued = true;
+    if (this.#isUrgentSyncQueued || !this.#isOpen) return;
+    this.#isUrgentSyncQueued = true;
     void this.enqueue(() => {
-      this.#isQueued = false;
+      this.#isUrgentSyncQueued = false;
       return this.#sync();
     });
   }
 
   async #syncThenDelay(): Promise<void> {
-    this.#isDue = false;
+    this.#isSyncDue = false;
     const startedAt = performance.now();
     try {
       await this.#sync();
@@ -57,7 +57,7 @@ export class KernelQueue {
       const delayMs = Math.max(MIN_SYNC_GAP_MS, DELAY_FACTOR * (performance.now() - startedAt));
       this.#delayTimer = setTimeout(() => {
         this.#isThrottled = false;
-        if (this.#isDue) this.schedule();
+        if (this.#isSyncDue) this.schedule();
       }, delayMs).unref();
     }
   }

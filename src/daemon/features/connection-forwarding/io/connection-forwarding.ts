@@ -38,7 +38,7 @@ export type ConnectionForwardingOptions = {
   readonly countConnections: typeof countConnections;
   readonly testForwarding: ForwardingPathsOptions['testForwarding'];
   /** The eBPF replacement for kube-proxy on this host, if any. With one, lbd's rules have no effect and conntrack has no entries. */
-  readonly proxy: () => EbpfProxy | undefined;
+  readonly ebpfProxy: () => EbpfProxy | undefined;
   /** Active-active VIPs of other hosts whose connections this host also serves. */
   readonly servedVips: () => ReadonlySet<Ip>;
   /** Whether an earlier lbd process could forward traffic on this host since it booted. */
@@ -149,7 +149,7 @@ export class ConnectionForwarding implements Controller {
     if (election === undefined || election.swim.members().size < 2) return undefined;
     if (election.ownership.claims().size === 0) return undefined;
     if (this.#problem !== undefined) return this.#problem;
-    const proxy = this.#options.proxy();
+    const proxy = this.#options.ebpfProxy();
     if (proxy !== undefined) return `${RESET_TEXT}: ${EBPF_RESET_TEXT[proxy]}`;
     return this.#isEnabled ? this.#paths.blockedReason : `${RESET_TEXT}: [local] keep_connections is false`;
   }
@@ -169,7 +169,7 @@ export class ConnectionForwarding implements Controller {
 
   async #countConnections(): Promise<FlowCounts | undefined> {
     const servedVips = this.#options.servedVips();
-    if (this.#problem !== undefined || this.#options.proxy() !== undefined) return undefined;
+    if (this.#problem !== undefined || this.#options.ebpfProxy() !== undefined) return undefined;
     // Forwarding is off, or blocked by a firewall that other hosts probably share, so conntrack lists connections that were reset.
     if ((!this.#isEnabled || this.#paths.blockedReason !== undefined) && servedVips.size === 0)
       return undefined;
@@ -219,7 +219,7 @@ export class ConnectionForwarding implements Controller {
     if (this.#isEnabled) await this.#applyChanges();
     hosts.watch('kept connections', this.#isEnabled ? this.#formerHosts.hostsToProbe : new Set(), 'all');
     const isForwarding =
-      (this.#isEnabled || this.isSpreading) && claims.length > 0 && this.#options.proxy() === undefined;
+      (this.#isEnabled || this.isSpreading) && claims.length > 0 && this.#options.ebpfProxy() === undefined;
     const others = [...swim.members().values()].filter(({ name }) => name !== this.#options.config.host.name);
     this.#paths.update(isForwarding ? others : []);
   }
@@ -253,7 +253,7 @@ export class ConnectionForwarding implements Controller {
 
   async #readCounters(): Promise<void> {
     if (this.#problem !== undefined) return this.#sync();
-    if (!this.#isEnabled || !this.#formerHosts.isInUse) return;
+    if (!this.#isEnabled || !this.#formerHosts.isForwarding) return;
     const elements = await this.#driver.elements();
     this.#forwardedPackets += this.#formerHosts.recordCounters(elements, this.#options.now());
     this.#formerHosts.invalidateAll();

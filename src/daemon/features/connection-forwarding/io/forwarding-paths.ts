@@ -71,7 +71,7 @@ export class ForwardingPaths {
         .flatMap((member) => segmentsOf(member).map(({ ip }) => ({ name: member.name, ip })))
         .find(({ ip }) => prefixContains(subnet, ip));
       if (host === undefined) continue;
-      const targets = [{ ip: host.ip, port: TEST_PORT, isHost: true }];
+      const targets = [{ ip: host.ip, port: TEST_PORT, runsLbd: true }];
       paths.set(key, { name: host.name, vip, localIp: host.ip, ports: [TEST_PORT], targets });
     }
     this.#testedSubnets = [...this.#subnets].flatMap(([key, tested]) => (paths.has(key) ? [tested] : []));

@@ -14,7 +14,7 @@ import { RawSocket } from '../../../../sys/sockets/socket.ts';
 import { buildSynAck, type Flow } from '../flows.ts';
 
 /** Makes idle TCP clients send a packet, so that they notice a lost connection. Sends from a VIP, which this host need not own. */
-export class ClientPrompter {
+export class SynAckSender {
   readonly #socket: RawSocket;
   readonly #sockaddrOf: (ip: Ip) => Uint8Array;
 
@@ -33,7 +33,7 @@ export class ClientPrompter {
   }
 
   /** Sends the flow's client one SYN-ACK. If that is lost, the connection is reset only when the client next sends a packet. */
-  prompt(flow: Flow): void {
+  sendSynAck(flow: Flow): void {
     this.#socket.send(buildSynAck(flow), this.#sockaddrOf(flow.client));
   }
 

@@ -9,13 +9,19 @@ import type { FeatureHost } from '../../../controllers/feature.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
 import { KernelQueue } from '../../common/io/kernel-queue.ts';
-import { type SweepLevel, sweepFilter } from '../flows.ts';
+import { type FlowDeletionLevel, flowDeletionFilter } from '../flows.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';
-import { type Candidate, findCandidates, NO_REDIRECTS, planRedirects, type Redirect } from '../redirects.ts';
+import {
+  type AffectedService,
+  findAffectedServices,
+  NO_REDIRECTS,
+  planRedirects,
+  type Redirect,
+} from '../redirects.ts';
 import { RemovedPods } from '../removed-pods.ts';
 import { type DeadNodeCounts, explainDeadNodes, type HostBlocker } from '../status.ts';
 import { findSuspectNodes, type SuspectNode } from '../suspect-nodes.ts';
-import { isApplied, isStale } from '../view-age.ts';
+import { hasProxyApplied, isCacheStale } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
 
 /** Interval for checking the API watches, and for retrying rules that the kernel rejected. */
@@ -31,7 +37,7 @@ export type DeadNodesOptions = Pick<
   | 'nodes'
   | 'now'
   | 'observed'
-  | 'proxy'
+  | 'ebpfProxy'
   | 'reachability'
   | 'services'
   | 'watches'
@@ -41,8 +47,8 @@ export type DeadNodesOptions = Pick<
   readonly readProxyChangeTime: () => Promise<number | undefined>;
 };
 
-/** A dead node whose pods get no new connections. `sweptLevel`: which of its flows have already been deleted from conntrack. */
-type AvoidedNode = { sweptLevel?: SweepLevel };
+/** A dead node whose pods get no new connections. `deletedLevel`: which of its flows have already been deleted from conntrack. */
+type AvoidedNode = { deletedLevel?: FlowDeletionLevel };
 
 /** Keeps connections away from the pods of dead nodes: probes the nodes, programs DNAT rules, then deletes conntrack entries. */
 export class DeadNodes implements Controller {
@@ -55,8 +61,8 @@ export class DeadNodes implements Controller {
     (reason) => this.#recordFailure(reason),
   );
   /** Deletes conntrack entries in its own queue, because dumping a large table takes seconds and must not delay rule updates. */
-  readonly #sweepQueue = new KernelQueue(
-    () => this.#sweep(),
+  readonly #flowDeletionQueue = new KernelQueue(
+    () => this.#deleteDeadFlows(),
     (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.not-reset'),
   );
   #stopChecking: () => void = () => {};
@@ -71,8 +77,8 @@ export class DeadNodes implements Controller {
   #mayRetry = false;
   /** The wall-clock time at which the Service and EndpointSlice watches were last healthy. Undefined before their first lists. */
   #watchesOkAtMs: number | undefined;
-  #isOutdated = false;
-  #deletedFlows = 0;
+  #isCacheOutdated = false;
+  #deletedFlowCount = 0;
 
   constructor(options: DeadNodesOptions) {
     this.#options = options;
@@ -80,7 +86,7 @@ export class DeadNodes implements Controller {
 
   start(): void {
     this.#ruleQueue.open();
-    this.#sweepQueue.open();
+    this.#flowDeletionQueue.open();
     this.#stopChecking = pollEvery(CHECK_EVERY_S, () => {
       this.#mayRetry = true;
       this.#checkWatches();
@@ -117,13 +123,21 @@ export class DeadNodes implements Controller {
 
   explain(service: Service): ServiceDetails {
     if (!this.#isInCluster) return {};
-    const failure = this.#isOutdated ? 'outdated' : this.#kernelError === undefined ? undefined : 'refused';
+    const failure = this.#isCacheOutdated
+      ? 'outdated'
+      : this.#kernelError === undefined
+        ? undefined
+        : 'refused';
     return explainDeadNodes(service, this.#blocker ?? failure, this.#plan.outcomes.get(service.key));
   }
 
   get counts(): DeadNodeCounts {
     const services = [...this.#plan.outcomes.values()].filter(({ blocker }) => blocker === undefined);
-    return { nodes: this.#avoidedNodes.size, services: services.length, flows: this.#deletedFlows };
+    return {
+      nodeCount: this.#avoidedNodes.size,
+      serviceCount: services.length,
+      deletedFlowCount: this.#deletedFlowCount,
+    };
   }
 
   problems(): readonly string[] {
@@ -137,7 +151,7 @@ export class DeadNodes implements Controller {
     this.#stopChecking();
     await this.#ruleQueue.close();
     this.#avoidedNodes.clear();
-    await this.#sweepQueue.close();
+    await this.#flowDeletionQueue.close();
     await this.#options.driver.replace([]);
   }
 
@@ -153,18 +167,18 @@ export class DeadNodes implements Controller {
   }
 
   get #blocker(): HostBlocker | undefined {
-    const { currentConfig, observed, proxy } = this.#options;
+    const { currentConfig, observed, ebpfProxy } = this.#options;
     if (currentConfig().ignoresDeadNodes) return 'disabled';
     const links = observed().links.values();
-    return proxy() ?? (links.some(isProxyLink) ? 'ipvs' : undefined);
+    return ebpfProxy() ?? (links.some(isProxyLink) ? 'ipvs' : undefined);
   }
 
   async #sync(): Promise<void> {
     const isCurrent = this.#checkWatches();
     const candidates = await this.#findCandidates();
     const deadNodes = this.#states.dead;
-    this.#isOutdated = deadNodes.size > 0 && !isCurrent && (await this.#isBehindProxy());
-    const isIdle = deadNodes.size === 0 || this.#isOutdated;
+    this.#isCacheOutdated = deadNodes.size > 0 && !isCurrent && (await this.#isBehindProxy());
+    const isIdle = deadNodes.size === 0 || this.#isCacheOutdated;
     const plan = isIdle
       ? NO_REDIRECTS
       : await runInSlices(planRedirects(candidates, deadNodes, this.#nodeIps));
@@ -189,11 +203,11 @@ export class DeadNodes implements Controller {
 
   async #isBehindProxy(): Promise<boolean> {
     if (this.#watchesOkAtMs === undefined) return true;
-    return isStale(this.#watchesOkAtMs, await this.#options.readProxyChangeTime(), Date.now());
+    return isCacheStale(this.#watchesOkAtMs, await this.#options.readProxyChangeTime(), Date.now());
   }
 
   /** Finds the Services with pods on nodes whose gossip has stopped. Also starts and stops the probes of those nodes. */
-  async #findCandidates(): Promise<readonly Candidate[]> {
+  async #findCandidates(): Promise<readonly AffectedService[]> {
     const { election, host, nodes, services, endpointSlices, reachability, currentConfig, now } =
       this.#options;
     const swim = this.#isInCluster && this.#blocker === undefined ? election()?.swim : undefined;
@@ -203,17 +217,17 @@ export class DeadNodes implements Controller {
     const find = (removed: readonly EndpointSlice[]) => {
       const slices = [...endpointSlices().values(), ...removed];
       const view = { addresses: this.#vips, services: services(), slices };
-      return runInSlices(findCandidates(view, new Set(suspects.keys())));
+      return runInSlices(findAffectedServices(view, new Set(suspects.keys())));
     };
     const { candidates = [], nodes: withPods = new Set() } = suspects.size === 0 ? {} : await find([]);
     const relevant = this.#removedPods.nodes.union(withPods);
     this.#suspects = new Map([...suspects].filter(([node]) => relevant.has(node)));
     reachability.watch('dead nodes', probeTargets(this.#suspects));
     this.#states.update(this.#suspects, reachability.of, currentConfig().resetsEarly === true, now());
-    const proxyChangedAtMs = this.#removedPods.isEmpty
+    const proxyChangedAtMs = this.#removedPods.hasNoRemovedPods
       ? undefined
       : await this.#options.readProxyChangeTime();
-    const isGone = (removedAtMs: number) => isApplied(removedAtMs, proxyChangedAtMs, Date.now());
+    const isGone = (removedAtMs: number) => hasProxyApplied(removedAtMs, proxyChangedAtMs, Date.now());
     const removed = await runInSlices(
       this.#removedPods.update(candidates, this.#states.dead, isGone, Date.now()),
     );
@@ -236,22 +250,22 @@ export class DeadNodes implements Controller {
       this.#avoidedNodes.set(node, {});
       logger.info({ node, services }, 'dead-nodes.avoided');
     }
-    if (this.#avoidedNodes.size > 0) this.#sweepQueue.schedule();
+    if (this.#avoidedNodes.size > 0) this.#flowDeletionQueue.schedule();
   }
 
-  async #sweep(): Promise<void> {
+  async #deleteDeadFlows(): Promise<void> {
     const { driver, logger } = this.#options;
-    const sweeps = new Map<NodeName, { readonly state: AvoidedNode; readonly sweep: SweepLevel }>();
+    const sweeps = new Map<NodeName, { readonly state: AvoidedNode; readonly sweep: FlowDeletionLevel }>();
     for (const [node, state] of this.#avoidedNodes) {
-      const sweep = this.#states.sweepLevelOf(node);
-      if (sweep !== undefined && sweep !== state.sweptLevel) sweeps.set(node, { state, sweep });
+      const sweep = this.#states.deletionLevelOf(node);
+      if (sweep !== undefined && sweep !== state.deletedLevel) sweeps.set(node, { state, sweep });
     }
     if (sweeps.size === 0) return;
     // Check again for each flow that its node is still dead, because the node may recover during the conntrack dump.
     const sweepOf = (node: NodeName) => (this.#avoidedNodes.has(node) ? sweeps.get(node)?.sweep : undefined);
-    const flows = await driver.deleteFlows(sweepFilter(this.#plan.redirects, sweepOf));
-    for (const { state, sweep } of sweeps.values()) state.sweptLevel = sweep;
-    this.#deletedFlows += flows;
+    const flows = await driver.deleteFlows(flowDeletionFilter(this.#plan.redirects, sweepOf));
+    for (const { state, sweep } of sweeps.values()) state.deletedLevel = sweep;
+    this.#deletedFlowCount += flows;
     if (flows > 0) logger.info({ nodes: [...sweeps.keys()].join(', '), flows }, 'dead-nodes.reset');
   }
 

@@ -6,7 +6,7 @@ import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { decodeFlow, type Flow } from '../flows.ts';
 import { replaceTables } from '../redirect-table.ts';
 import type { Redirect } from '../redirects.ts';
-import { ClientPrompter } from './client-prompter.ts';
+import { SynAckSender } from './client-prompter.ts';
 
 /** Maximum number of flows to delete that one conntrack dump collects. If there are more, lbd dumps conntrack again. */
 const MAX_FLOWS = 16_384;
@@ -47,13 +47,13 @@ export class RedirectDriver {
 
 /** Deletes one VIP's flows from conntrack. The next packet then reaches a live pod, which continues a UDP flow and resets TCP. */
 async function deleteVipFlows(socket: NetfilterSocket, vip: Ip, flows: Iterable<Flow>): Promise<number> {
-  const prompter = new ClientPrompter(vip);
+  const prompter = new SynAckSender(vip);
   let deleted = 0;
   try {
     for (const flow of flows) {
       if ((await socket.query(deleteEntry(familyOf(vip), flow.key), () => {})) !== undefined) continue;
       deleted += 1;
-      if (flow.protocol === IPPROTO_TCP && flow.hasReply) prompter.prompt(flow);
+      if (flow.protocol === IPPROTO_TCP && flow.hasReply) prompter.sendSynAck(flow);
     }
     return deleted;
   } finally {

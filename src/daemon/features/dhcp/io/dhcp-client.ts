@@ -32,7 +32,7 @@ import {
   encodeDhcp,
 } from '../dhcp-codec.ts';
 import {
-  type Grant,
+  type GrantedLease,
   initialLease,
   isObsolete,
   type Lease,
@@ -44,7 +44,7 @@ import { Outbox } from '../outbox.ts';
 
 export type WantedLease = {
   /** The Service's key, for log events. */
-  readonly name: string;
+  readonly serviceKey: string;
   readonly identity: DhcpIdentity;
   /** The NIC on which to send requests. Undefined while there is none. */
   readonly nic: { readonly ifIndex: IfIndex; readonly mac: Mac } | undefined;
@@ -67,7 +67,7 @@ export type DhcpClientOptions = {
 type Sockets = Pick<FrameSockets<DhcpReply>, 'watch' | 'unwatch' | 'send' | 'close'>;
 type Frame = { readonly nic: NonNullable<WantedLease['nic']>; readonly bytes: Uint8Array };
 
-type Entry = {
+type LeaseEntry = {
   wanted: WantedLease;
   lease: Lease;
   /** The result of `summaryOf()` after the last state machine step. `onChange` is called when it differs. */
@@ -99,7 +99,7 @@ export class DhcpClient {
   readonly #sockets: Sockets;
   readonly #outbox = new Outbox<Frame>();
   /** The DHCP leases, keyed by client MAC (`chaddr`). Bounded by what `setLeases()` receives. */
-  readonly #entries = new Map<Mac, Entry>();
+  readonly #entries = new Map<Mac, LeaseEntry>();
   #watchedNics: ReadonlySet<IfIndex> = new Set();
   readonly #timer = new DeadlineTimer(() => this.#onTimer());
 
@@ -122,7 +122,8 @@ export class DhcpClient {
       if (wanted.has(mac)) continue;
       this.#entries.delete(mac);
       const { granted } = entry.lease;
-      if (granted !== undefined && isUnused(entry.wanted.name, granted.ip)) this.#release(entry, granted);
+      if (granted !== undefined && isUnused(entry.wanted.serviceKey, granted.ip))
+        this.#release(entry, granted);
     }
     const now = bootTimeMs();
     for (const [mac, each] of wanted) {
@@ -169,7 +170,7 @@ export class DhcpClient {
   }
 
   #onReply(ifIndex: IfIndex, reply: DhcpReply): void {
-    const entry = this.#entries.get(reply.client);
+    const entry = this.#entries.get(reply.clientMac);
     if (entry?.lease.xid !== reply.xid || entry.wanted.nic?.ifIndex !== ifIndex) return;
     this.#dispatch([entry], { kind: 'answered', reply });
   }
@@ -182,14 +183,14 @@ export class DhcpClient {
     this.#dispatch(dueFirst, { kind: 'time-passed' });
   }
 
-  #dispatch(entries: readonly Entry[], event: LeaseEvent): void {
+  #dispatch(entries: readonly LeaseEntry[], event: LeaseEvent): void {
     const changed = entries.filter((entry) => this.#step(entry, event));
     this.#setTimer();
     if (changed.length > 0) this.#options.onChange();
   }
 
   /** Feeds an event to one lease's state machine. Returns true if that changed anything that status or allocation depends on. */
-  #step(entry: Entry, event: LeaseEvent): boolean {
+  #step(entry: LeaseEntry, event: LeaseEvent): boolean {
     const { request, isUsable, recordedLease } = entry.wanted;
     const now = bootTimeMs();
     const context = { now, random: this.#options.random, request, isUsable, recordedLease };
@@ -205,7 +206,7 @@ export class DhcpClient {
     return hasChanged;
   }
 
-  #send({ wanted: { nic, identity } }: Entry, message: DhcpRequest): void {
+  #send({ wanted: { nic, identity } }: LeaseEntry, message: DhcpRequest): void {
     if (nic !== undefined) this.#outbox.add({ nic, bytes: encodeDhcp(nic.mac, identity, message) });
     this.#flush();
   }
@@ -215,25 +216,26 @@ export class DhcpClient {
     for (const { nic, bytes } of this.#outbox.takeDue(bootTimeMs())) this.#sockets.send(nic.ifIndex, [bytes]);
   }
 
-  #release(entry: Entry, { ip, server }: Grant): void {
+  #release(entry: LeaseEntry, { ip, server }: GrantedLease): void {
     this.#send(entry, { type: 'release', xid: entry.lease.xid, ip, server });
-    this.#options.logger.info({ service: entry.wanted.name, address: ip, server }, 'dhcp.released');
+    this.#options.logger.info({ service: entry.wanted.serviceKey, address: ip, server }, 'dhcp.released');
   }
 
   #log(
-    { name: service, request }: WantedLease,
+    { serviceKey: service, request }: WantedLease,
     previous: Lease,
-    { granted, denials, timeouts, offeredIp }: Lease,
+    { granted, refusalCount, timeoutCount, offeredIp }: Lease,
   ): void {
     const { logger } = this.#options;
     const { ip: address, server } = granted ?? {};
-    const isNew = address !== previous.granted?.ip || previous.denials + previous.timeouts > 0;
-    if (address !== undefined && isNew && denials + timeouts === 0)
+    const isNew = address !== previous.granted?.ip || previous.refusalCount + previous.timeoutCount > 0;
+    if (address !== undefined && isNew && refusalCount + timeoutCount === 0)
       logger.info({ service, address, server }, 'dhcp.leased');
     const wanted = address ?? request.ip;
-    if (denials > 0 && previous.denials === 0)
+    if (refusalCount > 0 && previous.refusalCount === 0)
       logger.warn({ service, address: wanted, instead: offeredIp }, 'dhcp.refused');
-    if (timeouts > 0 && previous.timeouts === 0) logger.warn({ service, address: wanted }, 'dhcp.silent');
+    if (timeoutCount > 0 && previous.timeoutCount === 0)
+      logger.warn({ service, address: wanted }, 'dhcp.silent');
   }
 
   #setTimer(): void {
@@ -248,7 +250,7 @@ export class DhcpClient {
   }
 }
 
-function summaryOf({ granted, denials, timeouts, offeredIp }: Lease, now: Instant): string {
+function summaryOf({ granted, refusalCount, timeoutCount, offeredIp }: Lease, now: Instant): string {
   const isExpired = granted !== undefined && granted.expiresAt <= now;
-  return [granted?.ip, granted?.server, isExpired, denials > 0, timeouts > 0, offeredIp].join();
+  return [granted?.ip, granted?.server, isExpired, refusalCount > 0, timeoutCount > 0, offeredIp].join();
 }

@@ -17,14 +17,17 @@ import type { Controller } from '../../../controllers/controller.ts';
 import { problem, truncateProblems } from '../../../messages/problem.ts';
 import type { Problem, ServiceLease } from '../../../types.ts';
 import type { DhcpIdentity } from '../dhcp-codec.ts';
-import { isLost, type Lease } from '../lease.ts';
-import { isTaken, type LeasePlan, type PlannedLease, planLeases, renumberingOf } from '../leases.ts';
+import { isLeaseLost, type Lease } from '../lease.ts';
+import { isUsedElsewhere, type LeasePlan, type PlannedLease, planLeases, renumberingOf } from '../leases.ts';
 import { DhcpClient, type WantedLease } from './dhcp-client.ts';
 import { leaseIdentities } from './lease-identity.ts';
 
 export type LeaseControllerOptions = {
   readonly config: Config;
-  readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'mayAllocate' | 'clusterUid'>;
+  readonly cluster: Pick<
+    KubeCluster,
+    'services' | 'hasUnconfirmedDeletedServices' | 'mayAllocate' | 'clusterUid'
+  >;
   readonly allocations: () => readonly Allocation[];
   readonly host: () => HostView;
   /** Whether the VIP is currently on one of this host's NICs. */
@@ -79,7 +82,7 @@ export class LeaseController implements Controller {
     this.#identities = uid === undefined ? new Map() : leaseIdentities(uid, services);
     this.#maintainLeases(plan);
     for (const active of this.#activeLeases.values())
-      if (this.#isGrantTaken(active)) this.#client.decline(active.identity.mac);
+      if (this.#isLeasedIpInUse(active)) this.#client.decline(active.identity.mac);
   }
 
   /** Call it when this host acquires or releases a VIP. A new owner renews the VIP's DHCP lease at once. */
@@ -105,15 +108,15 @@ export class LeaseController implements Controller {
       return [{ ...lease, nic, identity }];
     });
     this.#activeLeases = new Map(active.map((lease) => [lease.service, lease]));
-    const mayRelease = isAllocator && !cluster.hasUnconfirmedDeletions();
+    const mayRelease = isAllocator && !cluster.hasUnconfirmedDeletedServices();
     this.#client.setLeases(
       active.map((lease) => ({
         ...lease,
-        name: lease.service,
+        serviceKey: lease.service,
         recordedLease: () => recordedSource(cluster.services().get(lease.service)).lease,
         isUsable: (ip) => this.#isUsable(ip, lease),
       })),
-      (service, ip) => mayRelease && !this.#isInUse(service, ip),
+      (service, ip) => mayRelease && !this.#serviceHasVip(service, ip),
     );
   }
 
@@ -133,7 +136,9 @@ export class LeaseController implements Controller {
   grantedIpsOf(service: ServiceKey): readonly Ip[] {
     const grantedIp = this.#stateOf(service)?.granted?.ip;
     const active = this.#activeLeases.get(service);
-    return grantedIp === undefined || active === undefined || this.#isGrantTaken(active) ? [] : [grantedIp];
+    return grantedIp === undefined || active === undefined || this.#isLeasedIpInUse(active)
+      ? []
+      : [grantedIp];
   }
 
   /** The Services to which a DHCP server has leased an address other than their VIP. Each gets it in addition to the old VIP. */
@@ -147,12 +152,12 @@ export class LeaseController implements Controller {
   }
 
   /** Sets `isLeaseLost` on VIPs whose DHCP lease is gone. lbd does not defend these against another machine that uses them. */
-  markLostVips(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
+  markExpiredLeases(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const lostVips = new Set(this.#plan?.formerVips);
     const now = bootTimeMs();
     for (const { service, request } of this.#activeLeases.values()) {
       const lease = this.#stateOf(service);
-      if (request.ip !== undefined && lease !== undefined && isLost(lease, request.ip, now))
+      if (request.ip !== undefined && lease !== undefined && isLeaseLost(lease, request.ip, now))
         lostVips.add(request.ip);
     }
     if (lostVips.size === 0) return addresses;
@@ -209,29 +214,29 @@ export class LeaseController implements Controller {
   }
 
   /** Whether the Service `name` still has the VIP. It keeps the VIP even when its pool is removed or stops using DHCP. */
-  #isInUse(name: string, ip: Ip): boolean {
+  #serviceHasVip(name: string, ip: Ip): boolean {
     return this.#options.allocations().some((each) => {
       const hasAddresses = each.kind !== 'refused' && each.kind !== 'release';
       return each.service === name && hasAddresses && each.addresses.includes(ip);
     });
   }
 
-  #isGrantTaken(active: ActiveLease): boolean {
+  #isLeasedIpInUse(active: ActiveLease): boolean {
     const grantedIp = this.#stateOf(active.service)?.granted?.ip;
-    return grantedIp !== undefined && this.#isTaken(grantedIp, active);
+    return grantedIp !== undefined && this.#isUsedElsewhere(grantedIp, active);
   }
 
   #problemOf({ service, pool, nic, request }: ActiveLease): string | undefined {
     if (nic === undefined) return `no NIC of this host is up in the subnet of pool "${pool}"`;
     const lease = this.#stateOf(service);
     if (lease === undefined) return undefined;
-    const { granted, timeouts, denials, offeredIp, ignoredServer } = lease;
+    const { granted, timeoutCount, refusalCount, offeredIp, ignoredServer } = lease;
     const ip = granted?.ip ?? request.ip;
-    if (denials > 0) {
+    if (refusalCount > 0) {
       const offer = offeredIp === undefined ? '' : `, and offers ${offeredIp}`;
       return `the DHCP server refuses to lease ${ip ?? `an address of pool "${pool}"`}${offer}`;
     }
-    if (timeouts === 0) return undefined;
+    if (timeoutCount === 0) return undefined;
     return ignoredServer === undefined
       ? `no DHCP server responds on ${nic.name}`
       : `the DHCP server that granted its lease does not respond on ${nic.name}; lbd ignores the server ${ignoredServer} until the lease expires`;
@@ -246,11 +251,11 @@ export class LeaseController implements Controller {
 
   #isUsable(ip: Ip, lease: PlannedLease): boolean {
     const leasePool = this.#config.pools.find(({ name }) => name === lease.pool);
-    return leasePool !== undefined && poolContains(leasePool, ip) && !this.#isTaken(ip, lease);
+    return leasePool !== undefined && poolContains(leasePool, ip) && !this.#isUsedElsewhere(ip, lease);
   }
 
-  #isTaken(ip: Ip, lease: PlannedLease): boolean {
+  #isUsedElsewhere(ip: Ip, lease: PlannedLease): boolean {
     const isBlocked = (free: Ip) => this.#options.availabilityOf(free).kind === 'blocked';
-    return this.#plan !== undefined && isTaken(ip, lease, this.#plan, isBlocked);
+    return this.#plan !== undefined && isUsedElsewhere(ip, lease, this.#plan, isBlocked);
   }
 }

@@ -12,7 +12,7 @@ const MAX_RESETS = 65_536;
  * Deletes the conntrack entries of these pods that have the wrong source IP because they predate the pod's rule. TCP is reset, and
  * UDP continues with the right IP. `isExempt` selects connections to keep. Resolves with the number deleted.
  */
-export async function resetMisaddressed(
+export async function resetWrongSourceFlows(
   pods: ReadonlyMap<Ip, Ip>,
   isExempt: (connection: EgressFlow) => boolean,
 ): Promise<number> {
@@ -61,7 +61,7 @@ function blockOf({ port }: EgressFlow): number {
 }
 
 /** Port usage of one egress IP. Ports run out separately for each destination IP and port. */
-export type AddressUse = {
+export type VipPortUsage = {
   /** The highest number of connections to one destination IP and port. `server` is that IP. */
   readonly peak: number;
   readonly server: string;
@@ -69,13 +69,13 @@ export type AddressUse = {
   readonly blocks: ReadonlyMap<number, number>;
 };
 
-export type PortUse = {
+export type PortUsage = {
   readonly total: number;
   /** The highest number of connections to one destination, over all egress IPs. */
   readonly peak: number;
   /** The connections in each block of source ports. Like `addresses`, it omits those without any. */
   readonly blocks: ReadonlyMap<number, { readonly total: number }>;
-  readonly addresses: ReadonlyMap<Ip, AddressUse>;
+  readonly addresses: ReadonlyMap<Ip, VipPortUsage>;
 };
 
 /** Connection counts by destination (IP, port and protocol), then by block of source ports. */
@@ -85,7 +85,7 @@ type CountsByServer = ReadonlyMap<string, ReadonlyMap<number, number>>;
 export async function countEgressFlows(
   addresses: Iterable<Ip>,
   blocks: ReadonlySet<number>,
-): Promise<PortUse | undefined> {
+): Promise<PortUsage | undefined> {
   return withSocket(async (send) => {
     const all = new Map<Ip, CountsByServer>();
     for (const address of addresses) {
@@ -101,14 +101,14 @@ export async function countEgressFlows(
       });
       if (failure !== undefined) return undefined;
     }
-    return portUseOf(all);
+    return portUsageOf(all);
   });
 }
 
 /** Computes totals and peaks from connection counts that are keyed by egress IP, destination and block of source ports. */
-export function portUseOf(servers: ReadonlyMap<Ip, CountsByServer>): PortUse {
+export function portUsageOf(servers: ReadonlyMap<Ip, CountsByServer>): PortUsage {
   const blocks = new Map<number, { readonly total: number }>();
-  const addresses = new Map<Ip, AddressUse>();
+  const addresses = new Map<Ip, VipPortUsage>();
   let total = 0;
   for (const [address, byServer] of servers) {
     const use = { peak: 0, server: '', blocks: new Map<number, number>() };

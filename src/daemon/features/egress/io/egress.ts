@@ -4,7 +4,7 @@ import { viewAddress } from '../../../../election/explain.ts';
 import { segmentsOf } from '../../../../election/member-segments.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
-import type { Observed, ObservedChanges } from '../../../../iface/host/observed.ts';
+import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import type {
   EndpointSlice,
   EventNote,
@@ -23,20 +23,19 @@ import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { PlannedVip, VipPlan } from '../../../plan/vip-plan.ts';
 import { liveMembers } from '../../../status/election-status.ts';
-import { type PathState, pathKey } from '../../common/connectivity-test-owners.ts';
+import { type ConnectivityState, pathKey } from '../../common/connectivity-test-owners.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
 import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
 import {
-  addressGroups,
   conflictTexts,
   EgressAddresses,
+  egressIpsByNamespace,
   lostVips,
   reportsConflict,
 } from '../egress-addresses.ts';
 import {
-  blocksView,
   decideEgress,
   detoursOf,
   type EgressDecision,
@@ -44,6 +43,7 @@ import {
   mayKeepSourceIp,
   ownersToTest,
   pathStateOf,
+  portBlockInputs,
   snatPodsOf,
 } from '../egress-decision.ts';
 import {
@@ -54,7 +54,7 @@ import {
   egressNeighbours,
   egressPathOf,
   hostsOfBlocks,
-  withEarlierHosts,
+  withInheritedHosts,
 } from '../egress-plan.ts';
 import {
   allowedNamespaces,
@@ -68,33 +68,44 @@ import {
 } from '../egress-pods.ts';
 import type { EgressRules, SnatPod } from '../egress-table.ts';
 import type { EgressRefusal } from '../messages.ts';
-import { ackTexts, type BlockOrder, type BlocksView, blockOwners, PortBlocks } from '../port-blocks.ts';
+import {
+  ackTexts,
+  type BlockCommand,
+  blockOwners,
+  type PortBlockInputs,
+  PortBlocks,
+} from '../port-blocks.ts';
 import { egressOf, type PortShortage, shortageText } from '../status.ts';
 import type { EgressState } from '../tags.ts';
-import type { countEgressFlows, PortUse, resetMisaddressed, resetVipFlows } from './egress-conntrack.ts';
+import type {
+  countEgressFlows,
+  PortUsage,
+  resetVipFlows,
+  resetWrongSourceFlows,
+} from './egress-conntrack.ts';
 import type { EgressDriver, InheritedEgress } from './egress-driver.ts';
 
 /** Kernel timeout of a pod's entry: how long pods keep their egress IP if lbd hangs. */
 const POD_TIMEOUT_MS = 30_000;
 /** lbd renews the pods' nftables entries, or retries after a failure, this many times per `POD_TIMEOUT_MS`. */
-const RENEWALS = 3;
+const RENEWALS_PER_TIMEOUT = 3;
 /** At startup, how often to check whether the hold-down, during which this host acquires no VIP, has ended. */
-const RECHECK_MS = 200;
+const STARTUP_POLL_MS = 200;
 /** After a restart, pods keep their egress IP for this long while other hosts acknowledge which source ports this host owns. */
 const RESTART_GRACE_MS = 30_000;
 const COUNT_EVERY_S = 10;
 /** Warn when the connections to one server use this fraction of the available ports. */
 const PORT_WARNING_RATIO = 3 / 4;
 
-const NO_USE: PortUse = { total: 0, peak: 0, blocks: new Map(), addresses: new Map() };
-const NO_BLOCKS = { activeBlocks: [], blocks: new Map() };
+const NO_USE: PortUsage = { total: 0, peak: 0, blocks: new Map(), addresses: new Map() };
+const NO_BLOCKS = { activeBlocks: [], blocksByVip: new Map() };
 
 export type EgressOptions = {
   readonly config: Config;
   /** Returns the VIP election and its gossip members. Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
-  readonly observed: () => Pick<Observed, 'routes' | 'links'>;
+  readonly observed: () => Pick<KernelState, 'routes' | 'links'>;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly endpointSlices: () => ReadonlyMap<string, EndpointSlice>;
   /** Returns the cluster's Nodes. Undefined until the API server has listed them. */
@@ -103,15 +114,15 @@ export type EgressOptions = {
   /** Returns this node's Pods. `isNeeded` starts or stops the API watch on them. */
   readonly pods: (isNeeded: boolean) => NodePods;
   /** The eBPF replacement for kube-proxy on this host, if any. */
-  readonly proxy: () => EbpfProxy | undefined;
+  readonly ebpfProxy: () => EbpfProxy | undefined;
   readonly peers: Pick<Peers, 'watchHosts' | 'isReachable'>;
   /** Claims or releases a block of egress source ports, through the same election as for VIPs. */
-  readonly order: (order: BlockOrder) => void;
+  readonly submitBlockOrder: (submitBlockOrder: BlockCommand) => void;
   /** Gossips this host's metadata again. Called when the egress state in it (`advertised`) changes. */
   readonly gossipMeta: () => void;
   readonly runTestConnection: ConnectivityTestsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'readInherited' | 'update' | 'remove' | 'close'>;
-  readonly resetMisaddressed: typeof resetMisaddressed;
+  readonly resetMisaddressed: typeof resetWrongSourceFlows;
   readonly resetVipFlows: typeof resetVipFlows;
   readonly countEgressFlows: typeof countEgressFlows;
   readonly event: (note: EventNote) => void;
@@ -135,9 +146,9 @@ export class Egress implements Controller {
   /** Each pod's egress IP as programmed in the kernel. At startup, as the previous process left it. */
   #podVips: ReadonlyMap<Ip, Ip> = new Map();
   /** Each egress IP with its Services, as of the last rule update. Used to detect that a namespace has lost a VIP. */
-  #served: EgressAddresses['served'] = new Map();
-  /** The pairs of egress IP and outgoing NIC that the kernel has SNAT entries for, formatted by `exitText()`. */
-  #exits: ReadonlySet<string> = new Set();
+  #servicesByVip: EgressAddresses['servicesByVip'] = new Map();
+  /** The pairs of egress IP and outgoing NIC that the kernel has SNAT entries for, formatted by `egressIpNicKey()`. */
+  #egressIpNics: ReadonlySet<string> = new Set();
   /** When the pods' nftables entries were last renewed. The kernel expires them after `POD_TIMEOUT_MS`. */
   #renewedAt: Instant = NEVER;
   #graceEndsAt: Instant = NEVER;
@@ -150,16 +161,16 @@ export class Egress implements Controller {
   /** True while lbd may still have egress rules or own source ports, which it must give up if `[egress]` is disabled. */
   #needsCleanup = true;
   /** The egress IPs of the whole cluster, as last programmed. */
-  #egressIps: Pick<BlocksView, 'addresses' | 'groups'> = { addresses: [] };
+  #egressIps: Pick<PortBlockInputs, 'addresses' | 'ipsByNamespace'> = { addresses: [] };
   #nodePods: NodePods = 'unknown';
   /** Whether this process has programmed rules. */
   #hasRules = false;
   /** Strings that list the source port owners and egress IPs in this host's rules. It gossips their hashes as acknowledgements. */
   #ackTexts: readonly string[] = [];
   #lastAdvertised = '';
-  #portUse: PortUse & { readonly countedAt?: Instant } = NO_USE;
+  #portUse: PortUsage & { readonly countedAt?: Instant } = NO_USE;
   /** The blocks of source ports that this host's pods currently use, overall and per egress IP. */
-  #decision: Pick<EgressDecision, 'activeBlocks' | 'blocks'> = NO_BLOCKS;
+  #decision: Pick<EgressDecision, 'activeBlocks' | 'blocksByVip'> = NO_BLOCKS;
   #shortages: readonly PortShortage[] = [];
   #problem: string | undefined;
 
@@ -191,7 +202,7 @@ export class Egress implements Controller {
   }
 
   /** Whether to keep a member whose gossip has stopped: its pods' connections continue without lbd, and their replies may arrive here. */
-  mustRemember(host: MemberName): boolean {
+  mustKeepMember(host: MemberName): boolean {
     return this.#config.egress !== undefined && this.#addresses.size > 0 && this.#blocks.isLiveOwner(host);
   }
 
@@ -200,7 +211,7 @@ export class Egress implements Controller {
     return this.#problem === undefined ? this.#podVips.size : 0;
   }
 
-  get portUse(): PortUse {
+  get portUse(): PortUsage {
     return this.#portUse;
   }
 
@@ -231,7 +242,7 @@ export class Egress implements Controller {
   }
 
   /** Whether lbd trusts the pod IPs in EndpointSlices without checking them, because it lacks the permission to list Pods. */
-  get isUnverified(): boolean {
+  get cannotVerifyPods(): boolean {
     return this.#nodePods === 'forbidden';
   }
 
@@ -248,7 +259,7 @@ export class Egress implements Controller {
       compat: kubernetes.compat,
       slices: this.#options.endpointSlices().values(),
       members: election === undefined ? [] : liveMembers(election),
-      here: { node: host.node, isEnabled, refused: this.#refused, known: this.#ackTexts },
+      thisHost: { node: host.node, isEnabled, refused: this.#refused, ackedTexts: this.#ackTexts },
       ownAddresses: this.#options.host().ownAddresses,
       isAllowed: allowedNamespaces(egress),
       ...this.#egressIps,
@@ -260,7 +271,7 @@ export class Egress implements Controller {
     const { driver, now } = this.#options;
     this.#inherited = await driver.readInherited().catch(() => this.#inherited);
     this.#podVips = new Map(this.#inherited.pods.map(({ pod, address }) => [pod, address]));
-    this.#served = new Map(this.#podVips.values().map((ip) => [ip, []]));
+    this.#servicesByVip = new Map(this.#podVips.values().map((ip) => [ip, []]));
     this.#graceEndsAt = after(now(), RESTART_GRACE_MS);
     this.#addresses.allowUntil(this.#podVips.values(), this.#graceEndsAt);
     this.#queue.open();
@@ -280,7 +291,7 @@ export class Egress implements Controller {
     this.schedule();
   }
 
-  kernelChanged({ links, routesChanged }: ObservedChanges): void {
+  kernelChanged({ links, routesChanged }: KernelChanges): void {
     if (routesChanged || links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
@@ -300,9 +311,9 @@ export class Egress implements Controller {
   async #sync(): Promise<void> {
     const { driver, election: electionOf, endpointsSynced, now } = this.#options;
     const { egress, gossip, kubernetes } = this.#config;
-    const wasUnverified = this.isUnverified;
+    const wasUnverified = this.cannotVerifyPods;
     this.#nodePods = this.#options.pods(egress !== undefined);
-    if (this.isUnverified && !wasUnverified) this.#options.logger.warn({}, 'egress.unverified');
+    if (this.cannotVerifyPods && !wasUnverified) this.#options.logger.warn({}, 'egress.unverified');
     if (egress === undefined) return this.#disable();
     this.#needsCleanup = true;
     const plan = this.#plan;
@@ -326,9 +337,9 @@ export class Egress implements Controller {
       // A freshly booted host has no rules. Forward replies already, because it may acquire a VIP as soon as the startup wait ends.
       if (!driver.hasEarlierRules && this.#ackTexts.length === 0)
         await this.#forwardRepliesOnly(election, plan, requesting);
-      return this.#timer.set(after(now(), RECHECK_MS));
+      return this.#timer.set(after(now(), STARTUP_POLL_MS));
     }
-    if (!plan.isComplete || !endpointsSynced()) this.#graceEndsAt = after(now(), RESTART_GRACE_MS);
+    if (!plan.areServicesListed || !endpointsSynced()) this.#graceEndsAt = after(now(), RESTART_GRACE_MS);
     await this.#apply(election, plan, requesting);
   }
 
@@ -355,7 +366,7 @@ export class Egress implements Controller {
   #neighbours({ swim, ownership }: Election): readonly EgressNeighbour[] {
     const host = this.#options.host();
     const neighbours = egressNeighbours(swim.members().values(), this.#self, host, segmentsOf);
-    return withEarlierHosts(neighbours, blockOwners(ownership.claims()), this.#inherited.hosts);
+    return withInheritedHosts(neighbours, blockOwners(ownership.claims()), this.#inherited.hosts);
   }
 
   #pathsOf(neighbours: readonly EgressNeighbour[]): ReadonlyMap<Ip, EgressPath> {
@@ -378,13 +389,13 @@ export class Egress implements Controller {
   }
 
   async #apply(election: Election, plan: VipPlan, requesting: readonly EgressService[]): Promise<void> {
-    const { host, driver, now, proxy } = this.#options;
+    const { host, driver, now, ebpfProxy } = this.#options;
     const claims = election.ownership.claims();
     const neighbours = this.#neighbours(election);
     const addresses = this.#addresses.track(plan.addresses, requesting, now());
-    const egressIps = { addresses, groups: addressGroups(requesting) };
+    const egressIps = { addresses, ipsByNamespace: egressIpsByNamespace(requesting) };
     // No egress IP is known, but the Services have not been listed yet. Keep the previous process's rules.
-    if (this.#addresses.size === 0 && !plan.isComplete) return;
+    if (this.#addresses.size === 0 && !plan.areServicesListed) return;
     if (this.#networks === undefined && this.#addresses.size > 0)
       this.#networks = this.#clusterNetworks(plan, neighbours);
     const networks = this.#networks ?? [];
@@ -392,27 +403,28 @@ export class Egress implements Controller {
     const paths = this.#pathsOf(neighbours);
     const replyRules = this.#replyRules(election, neighbours, paths);
     const { excluded } = replyRules;
-    this.#updateBlocks(election, egressIps, neighbours, candidates, { paths, leftOut: excluded });
+    this.#updateBlocks(election, egressIps, neighbours, candidates, { paths, excludedBlocks: excluded });
     const ownerOf = (ip: Ip): MemberName | undefined => {
       const owner = claims.get(ip)?.owner;
       return owner === this.#self ? undefined : owner;
     };
-    const testInputs = { paths, blocks: this.#blocks, leftOut: excluded };
+    const testInputs = { paths, blocks: this.#blocks, excludedBlocks: excluded };
     const toTest = ownersToTest(candidates, testInputs, ownerOf, neighbours, host());
     this.#tests.update(toTest);
     const { ownClaims } = election.ownership.inspect();
     const ownVips = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
-    const conflicted = new Set(ownVips.filter((ip) => ownClaims.local(ip) === 'conflict'));
+    const conflicted = new Set(ownVips.filter((ip) => ownClaims.stateOnHost(ip) === 'conflict'));
     const ownerReportsConflict = (address: PlannedVip): boolean => {
-      const tag = neighbours.find(({ name }) => name === ownerOf(address.ip))?.tag;
+      const tag = neighbours.find(({ name }) => name === ownerOf(address.ip))?.egressState;
       return tag !== undefined && reportsConflict(address, tag.hasAcked);
     };
     const decision = decideEgress(candidates, {
       paths,
-      proxy: proxy(),
+      proxy: ebpfProxy(),
       blocks: this.#blocks,
-      isContinuing: (ip) => now() < this.#graceEndsAt && this.#podVips.values().some((each) => each === ip),
-      leftOut: excluded,
+      wasUsedBeforeRestart: (ip) =>
+        now() < this.#graceEndsAt && this.#podVips.values().some((each) => each === ip),
+      excludedBlocks: excluded,
       pathRefusal: (address) => {
         if (conflicted.has(address.ip) || ownerReportsConflict(address)) return { why: 'taken' };
         if (isUnowned(address, election)) return this.#addresses.unownedRefusal(address.ip, now());
@@ -423,13 +435,18 @@ export class Egress implements Controller {
     });
     const { pods, activeBlocks, refused } = decision;
     const conflictedVips = [...conflicted].flatMap((ip) => this.#addresses.get(ip) ?? []);
-    const ackedTexts = [...ackTexts(claims, addresses, egressIps.groups), ...conflictTexts(conflictedVips)];
+    const ackedTexts = [
+      ...ackTexts(claims, addresses, egressIps.ipsByNamespace),
+      ...conflictTexts(conflictedVips),
+    ];
     const detours = detoursOf(decision, this.#portUse.addresses);
     const rules = { ownBlocks: this.#blocks.own, activeBlocks, detours, inside: networks, ...replyRules };
     const snatPods = snatPodsOf(pods, paths);
     // Before the first update, read the pod entries again: those of the previous lbd process may have expired since startup.
     if (this.#renewedAt === NEVER && snatPods.length > 0)
-      this.#exits = new Set((await driver.readInherited().catch(() => undefined))?.pods.map(exitText));
+      this.#egressIpNics = new Set(
+        (await driver.readInherited().catch(() => undefined))?.pods.map(egressIpNicKey),
+      );
     const renewedAt = now();
     // Remove the egress tables if the cluster has no egress IP, and update them otherwise.
     const failure =
@@ -450,16 +467,18 @@ export class Egress implements Controller {
     const haveExpired = after(this.#renewedAt, POD_TIMEOUT_MS) <= renewedAt;
     this.#renewedAt = renewedAt;
     const isNew = (entry: SnatPod): boolean =>
-      haveExpired || this.#podVips.get(entry.pod) !== entry.address || !this.#exits.has(exitText(entry));
+      haveExpired ||
+      this.#podVips.get(entry.pod) !== entry.address ||
+      !this.#egressIpNics.has(egressIpNicKey(entry));
     const added = new Map(snatPods.filter(isNew).map(({ pod, address }) => [pod, address]));
     this.#podVips = pods;
-    this.#exits = new Set(snatPods.map(exitText));
+    this.#egressIpNics = new Set(snatPods.map(egressIpNicKey));
     this.#advertise();
     // Set the renewal timer even without egress pods if this host owns source ports, to check whether they are still in use.
     const isDue = pods.size > 0 || this.#blocks.own.length > 0 || conflicted.size > 0;
-    const renewal = isDue ? after(now(), POD_TIMEOUT_MS / RENEWALS) : NEVER;
+    const renewal = isDue ? after(now(), POD_TIMEOUT_MS / RENEWALS_PER_TIMEOUT) : NEVER;
     this.#timer.set(earliest(renewal, this.#addresses.deadline(now())));
-    if (plan.isComplete) await this.#resetLostVips(plan);
+    if (plan.areServicesListed) await this.#resetLostVips(plan);
     if (added.size === 0) return;
     // Do not reset connections whose source is any Service's VIP, even if that Service stopped requesting egress before lbd started.
     const served = new Set(plan.addresses.map(({ ip }) => ip));
@@ -473,15 +492,19 @@ export class Egress implements Controller {
   /** Resets pods' connections from a VIP that their namespace no longer has. They would keep that source IP and get no replies. */
   async #resetLostVips({ addresses }: VipPlan): Promise<void> {
     // A VIP whose Service merely stopped requesting egress is not lost, so its connections continue.
-    const lost = lostVips(this.#served, addresses);
-    this.#served = this.#addresses.served;
+    const lost = lostVips(this.#servicesByVip, addresses);
+    this.#servicesByVip = this.#addresses.servicesByVip;
     const { own } = this.#blocks;
     if (lost.size === 0 || own.length === 0) return;
     const resetCount = await this.#options.resetVipFlows(lost, new Set(own));
     if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
   }
 
-  #pathState(address: PlannedVip, owner: MemberName | undefined, testKeys: readonly string[]): PathState {
+  #pathState(
+    address: PlannedVip,
+    owner: MemberName | undefined,
+    testKeys: readonly string[],
+  ): ConnectivityState {
     const selection = selectNic(address.ip, this.#options.host());
     if (owner === undefined || selection.kind !== 'nic') return 'untried';
     return pathStateOf(pathKey(selection.subnet, owner), address, testKeys, (key) =>
@@ -496,10 +519,10 @@ export class Egress implements Controller {
     networks: readonly Prefix[],
     neighbours: readonly EgressNeighbour[],
   ): EgressPods {
-    const { endpointSlices, endpointsSynced, host, observed, proxy } = this.#options;
-    if (!plan.isComplete || !endpointsSynced())
+    const { endpointSlices, endpointsSynced, host, observed, ebpfProxy } = this.#options;
+    if (!plan.areServicesListed || !endpointsSynced())
       return { pods: podsOfKernel(this.#podVips, plan.addresses), refused: new Map() };
-    const inputs = podNetworkOf(observed(), host(), neighbours, networks, proxy());
+    const inputs = podNetworkOf(observed(), host(), neighbours, networks, ebpfProxy());
     const proofs = { pods: this.#nodePods, podVips: this.#podVips };
     return egressPods(requesting, endpointSlices().values(), inputs, proofs);
   }
@@ -512,26 +535,30 @@ export class Egress implements Controller {
       neighbours,
       ownIps: host().ownAddresses.keys(),
       inside: this.#config.egress?.inside ?? [],
-      earlier: this.#inherited.inside,
+      inherited: this.#inherited.inside,
     });
   }
 
   #updateBlocks(
     election: Election,
-    egressIps: Pick<BlocksView, 'addresses' | 'groups'>,
+    egressIps: Pick<PortBlockInputs, 'addresses' | 'ipsByNamespace'>,
     neighbours: readonly EgressNeighbour[],
     candidates: EgressPods,
-    inputs: Pick<EgressInputs, 'paths' | 'leftOut'>,
+    inputs: Pick<EgressInputs, 'paths' | 'excludedBlocks'>,
   ): void {
-    const { peers, now, order, proxy } = this.#options;
+    const { peers, now, submitBlockOrder, ebpfProxy } = this.#options;
     const claims = election.ownership.claims();
     const owners = new Set(blockOwners(claims).values());
     const hosts = neighbours.filter(({ name }) => owners.has(name));
     peers.watchHosts('egress', new Set(hosts.flatMap(({ nextHops }) => nextHops.map(({ ip }) => ip))));
     const isReachable = (ip: Ip): boolean => peers.isReachable(ip);
-    const view = blocksView(this.#self, neighbours, isReachable, candidates, { ...inputs, proxy: proxy() });
-    const use = { countedAt: undefined, ...this.#portUse };
-    for (const next of this.#blocks.update({ claims, ...egressIps, ...view, use }, now())) order(next);
+    const view = portBlockInputs(this.#self, neighbours, isReachable, candidates, {
+      ...inputs,
+      proxy: ebpfProxy(),
+    });
+    const portUsage = { countedAt: undefined, ...this.#portUse };
+    for (const next of this.#blocks.update({ claims, ...egressIps, ...view, portUsage }, now()))
+      submitBlockOrder(next);
   }
 
   /** Gossips this host's egress state if it has changed. */
@@ -562,7 +589,7 @@ export class Egress implements Controller {
     this.#shortages = [...use.addresses].flatMap(([ip, { peak, server }]) => {
       const service = services().get(this.#addresses.get(ip)?.services[0] as ServiceKey);
       const portLimit =
-        (this.#decision.blocks.get(ip) ?? this.#decision.activeBlocks).length * PORTS_PER_BLOCK;
+        (this.#decision.blocksByVip.get(ip) ?? this.#decision.activeBlocks).length * PORTS_PER_BLOCK;
       if (service === undefined || portLimit === 0 || peak < PORT_WARNING_RATIO * portLimit) return [];
       if (!warned.has(service.key)) this.#warnOfShortage(service, { peak, server, portLimit });
       return [{ service: service.key, peak, server, portLimit }];
@@ -592,22 +619,23 @@ export class Egress implements Controller {
 
   /** Releases this host's blocks of source ports that have no connections. Resolves with true if this host may still own a block. */
   async #releaseIdleBlocks(): Promise<boolean> {
-    const { election: electionOf, order, countEgressFlows } = this.#options;
+    const { election: electionOf, submitBlockOrder, countEgressFlows } = this.#options;
     if (this.#config.gossip === undefined) return false;
     const election = electionOf();
     if (election === undefined || !election.ownership.inspect().holdDown.isStartupOver) return true;
     const owners = blockOwners(election.ownership.claims());
     const own = [...owners].flatMap(([block, owner]) => (owner === this.#self ? [block] : []));
     // Release nothing until the Services have been listed, because connections may use a VIP that lbd does not know yet.
-    if (own.length === 0 || this.#plan?.isComplete !== true) return own.length > 0;
+    if (own.length === 0 || this.#plan?.areServicesListed !== true) return own.length > 0;
     const addresses = new Set([...this.#addresses.ips, ...this.#plan.addresses.map(({ ip }) => ip)]);
     const use = await countEgressFlows(addresses, new Set(own));
-    for (const block of own) if (use?.blocks.has(block) === false) order({ command: 'release', block });
+    for (const block of own)
+      if (use?.blocks.has(block) === false) submitBlockOrder({ command: 'release', block });
     return true;
   }
 
   #recordFailure(reason: string): void {
-    this.#timer.set(after(this.#options.now(), POD_TIMEOUT_MS / RENEWALS));
+    this.#timer.set(after(this.#options.now(), POD_TIMEOUT_MS / RENEWALS_PER_TIMEOUT));
     if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'egress.refused');
     this.#problem = reason;
   }
@@ -620,6 +648,6 @@ function isUnowned({ ip, kind, placement }: PlannedVip, { ownership }: Election)
   return viewAddress(ownership.inspect(), ip)?.state === 'nobody';
 }
 
-function exitText({ address, ifIndex }: SnatPod): string {
+function egressIpNicKey({ address, ifIndex }: SnatPod): string {
   return `${address} ${ifIndex}`;
 }

@@ -46,11 +46,11 @@ export class PlainNodes {
     this.#options = options;
   }
 
-  /** Refreshes the list of nodes without lbd. `isOwner`: this host may have to forward connections to them, so it probes them. */
-  update(isOwner: boolean): void {
+  /** Refreshes the list of nodes without lbd. `mayForwardToNodes`: this host may have to forward connections to them, so it probes them. */
+  update(mayForwardToNodes: boolean): void {
     const { listNodes: all, host } = this.#options;
     this.#nodes = all();
-    const subnets = isOwner ? host().nics.flatMap((nic) => nic.subnets) : [];
+    const subnets = mayForwardToNodes ? host().nics.flatMap((nic) => nic.subnets) : [];
     const probedIps = this.#usable.flatMap((node) =>
       subnets.flatMap((subnet) => addressIn(node, subnet) ?? []),
     );
@@ -75,8 +75,8 @@ export class PlainNodes {
   }
 
   /** Whether the first probes have shown, for every node without lbd, if it is reachable. */
-  get isSettled(): boolean {
-    return this.#states.isSettled;
+  get isProbingComplete(): boolean {
+    return this.#states.isProbingComplete;
   }
 
   /** The IPs of the nodes without lbd that do not answer this host's probes. */

@@ -46,7 +46,7 @@ export class SpreadDriver {
   /** A fingerprint of the `lbd-node-ports` elements, for each family whose table this process created. */
   readonly #nodePorts = new Map<Family, string>();
   /** Contains `#servers` or `#nodePorts` once the unneeded tables of that kind from an earlier lbd process have been removed. */
-  readonly #cleanedUp = new Set<Map<Family, string>>();
+  readonly #cleanedUpKinds = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
@@ -107,13 +107,13 @@ export class SpreadDriver {
     change: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
     remove: (families: readonly Family[]) => Iterable<NetfilterRequest>,
   ): Promise<string | undefined> {
-    if (this.hasEarlierRules && this.#socket.isOpen && !this.#cleanedUp.has(programmed)) {
+    if (this.hasEarlierRules && this.#socket.isOpen && !this.#cleanedUpKinds.has(programmed)) {
       // Remove an earlier process's tables that this one does not need, because nothing else would replace them.
       const unused = BOTH_FAMILIES.filter((family) => !wanted.some(({ ip }) => familyOf(ip) === family));
       const failure = unused.length === 0 ? undefined : await this.#socket.change(remove(unused));
       if (failure !== undefined) return failure;
     }
-    this.#cleanedUp.add(programmed);
+    this.#cleanedUpKinds.add(programmed);
     for (const family of BOTH_FAMILIES) {
       const entries = wanted.filter(({ ip }) => familyOf(ip) === family);
       const text = JSON.stringify(entries);

@@ -7,7 +7,7 @@ import { excludingSelector, preferenceRank } from '../../../../election/ownershi
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { AddressCheckState, EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
-import type { Observed, ObservedChanges } from '../../../../iface/host/observed.ts';
+import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import { sourceAddressFor } from '../../../../iface/host/own-address.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { fairOrder } from '../../../../lib/fair-share.ts';
@@ -34,9 +34,9 @@ import { SPREAD_REFUSALS, type SpreadRefusal } from '../messages.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
 import {
-  hasOwnHosts,
+  hasRestrictedHosts,
+  limitHostSets,
   limitRules,
-  limitSets,
   mostPreferred,
   type PlainNode,
   type SpreadAddress,
@@ -50,12 +50,12 @@ import {
   type SpreadPort,
   spreadPorts,
   spreadRefusals,
-  spreadTerms,
+  spreadRequirements,
   testVipsOf,
 } from '../spread-ports.ts';
 import { serversOf } from '../static-servers.ts';
-import { type Neighbour, SubnetHosts } from '../subnet-hosts.ts';
-import { isEbpfProxy, type SearchRole, type SpreadState, type SpreadTerms } from '../tags.ts';
+import { SubnetHosts, type SubnetMember } from '../subnet-hosts.ts';
+import { isEbpfProxy, type SearchRole, type SpreadRequirements, type SpreadState } from '../tags.ts';
 import type { TestRecord } from './connectivity-test-record.ts';
 import type { EndpointRecord } from './endpoint-record.ts';
 import type { PlainNodes } from './plain-nodes.ts';
@@ -63,7 +63,7 @@ import type { SpreadDriver } from './spread-driver.ts';
 import { COUNT_EVERY_S, TrafficByHost } from './traffic-by-host.ts';
 
 /** A previous owner keeps distributing a VIP's traffic for this long, because some clients learn of the new owner late. */
-const LINGER_MS = 5_000;
+const OLD_OWNER_LINGER_MS = 5_000;
 /**
  * Before lbd stops, it gossips that it is about to stop forwarding, and then that it has stopped. It waits this long after each step,
  * so that other hosts update their rules and clients follow.
@@ -71,9 +71,9 @@ const LINGER_MS = 5_000;
 const LEAVING_STEP_MS = 1_000;
 /** The timeout of a VIP's nftables entry if VIPs are permanent. Otherwise the timeout follows the VIPs' kernel lifetime. */
 const DEFAULT_TIMEOUT_MS = 60_000;
-const RENEWALS = 3;
+const RENEWALS_PER_TIMEOUT = 3;
 /** At startup, how often to check whether this host knows enough to program its rules. */
-const RECHECK_MS = 200;
+const STARTUP_POLL_MS = 200;
 /** Delay before retrying rules that the kernel rejected. */
 const RETRY_MS = 60_000;
 /** Yield to the event loop after this many VIPs. */
@@ -94,7 +94,7 @@ export type SpreadingOptions = {
   /** Returns the VIP election and its gossip members. Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
-  readonly observed: () => Pick<Observed, 'links'>;
+  readonly observed: () => Pick<KernelState, 'links'>;
   readonly isHeld: (ip: Ip) => boolean;
   /** The current kernel lifetime of layer 2 VIPs, or 0 if they are permanent. */
   readonly lifetimeMs: () => number;
@@ -105,7 +105,7 @@ export type SpreadingOptions = {
   readonly endpoints: Pick<EndpointRecord, 'lastKnown' | 'update' | 'close'>;
   readonly testRecord: Pick<TestRecord, 'owners' | 'save' | 'close'>;
   /** The eBPF replacement for kube-proxy on this host, if any. */
-  readonly proxy: () => EbpfProxy | undefined;
+  readonly ebpfProxy: () => EbpfProxy | undefined;
   /** The seed for hashing clients to hosts. It is derived from the gossip key, and so is the same on all hosts. */
   readonly clusterSeed: () => number;
   /** Gossips this host's metadata again. Called when the active-active state in it (`advertised`) changes. */
@@ -114,7 +114,10 @@ export type SpreadingOptions = {
   readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
   readonly runTestConnection: ConnectivityTestsOptions['run'];
   readonly peers: Pick<Peers, 'watchHosts' | 'isReachable' | 'mayForward'>;
-  readonly nodes: Pick<PlainNodes, 'update' | 'all' | 'isSettled' | 'unreachableIps' | 'inSubnet' | 'close'>;
+  readonly nodes: Pick<
+    PlainNodes,
+    'update' | 'all' | 'isProbingComplete' | 'unreachableIps' | 'inSubnet' | 'close'
+  >;
   readonly driver: Pick<
     SpreadDriver,
     | 'hasEarlierRules'
@@ -144,9 +147,9 @@ export class Spreading implements Controller {
   readonly #traffic: TrafficByHost;
   #stopCounting: () => void = () => {};
   #config: Config;
-  #terms: ReturnType<typeof spreadTerms>;
+  #requirements: ReturnType<typeof spreadRequirements>;
   /** Whether the kernel is set up to serve the `[[address]]` connections that other hosts forward here. */
-  #servesStatics = false;
+  #servesStaticVips = false;
   #plan: VipPlan | undefined;
   #proxy: EbpfProxy | undefined;
   #ports: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
@@ -176,7 +179,7 @@ export class Spreading implements Controller {
     this.#config = options.config;
     this.#hasEarlierRules = options.driver.hasEarlierRules;
     this.#searchRole = this.#hasEarlierRules ? 'passes-on' : 'never';
-    this.#terms = spreadTerms(options.config);
+    this.#requirements = spreadRequirements(options.config);
     this.#tests = new ConnectivityTests({
       run: options.runTestConnection,
       onChange: () => this.#advertise(),
@@ -190,11 +193,11 @@ export class Spreading implements Controller {
 
   /** What this host gossips about active-active. Undefined if its configuration, its VIPs and its inherited rules do not use it. */
   get advertised(): SpreadState | undefined {
-    const { services, statics } = this.#terms;
+    const { services, statics } = this.#requirements;
     const isRequested = isSpreadConfigured(this.#config) || this.#ports.size > 0 || this.#hasEarlierRules;
     const settings = [
       ...(isRequested ? [services.settings] : []),
-      ...(this.#servesStatics ? [statics.settings] : []),
+      ...(this.#servesStaticVips ? [statics.settings] : []),
     ];
     const search = this.#searchRole;
     if (settings.length === 0 && search === 'never') return undefined;
@@ -230,7 +233,7 @@ export class Spreading implements Controller {
 
   reconfigure(config: Config): void {
     this.#config = config;
-    this.#terms = spreadTerms(config);
+    this.#requirements = spreadRequirements(config);
     this.schedule();
   }
 
@@ -244,14 +247,14 @@ export class Spreading implements Controller {
     this.schedule();
   }
 
-  kernelChanged({ links }: ObservedChanges): void {
+  kernelChanged({ links }: KernelChanges): void {
     // Update the rules when a link appears or disappears, as a CNI's do, because the kernel removes a NIC's rules with the NIC.
     if (links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
   /** Requests a rule update, because a member's gossip may have changed whether it can serve connections or forward packets. */
   membersChanged(): void {
-    if (this.#servesStatics || this.#recentVips.size > 0) this.schedule();
+    if (this.#servesStaticVips || this.#recentVips.size > 0) this.schedule();
   }
 
   /** Requests an update of the active-active rules. Call it when members, VIP owners or this host's NICs may have changed. */
@@ -269,7 +272,7 @@ export class Spreading implements Controller {
   }
 
   /** This host's name if its connectivity tests find no responding machine other than the VIP's owner. Empty otherwise. */
-  get unanswered(): ReadonlySet<MemberName> {
+  get hostsWithoutTestTarget(): ReadonlySet<MemberName> {
     return new Set(this.#tests.isInconclusive ? [this.#self] : []);
   }
 
@@ -293,7 +296,7 @@ export class Spreading implements Controller {
   }
 
   /** The VIP's recent connections per serving host. Undefined unless this host owns it, because only the owner sees them all. */
-  measured(ip: Ip): MeasuredConnections | undefined {
+  measuredConnectionsOf(ip: Ip): MeasuredConnections | undefined {
     return this.#options.isHeld(ip) ? this.#traffic.recent.of(ip) : undefined;
   }
 
@@ -344,10 +347,10 @@ export class Spreading implements Controller {
     // Gossip early whether this host is a Kubernetes node, because other hosts need that for their first rules.
     this.#advertise();
     if (!election.ownership.inspect().holdDown.isStartupOver)
-      return this.#timer.set(after(now(), RECHECK_MS));
+      return this.#timer.set(after(now(), STARTUP_POLL_MS));
     this.#ports = spreadPorts(this.#plan.addresses, services(), this.#config);
     const vips = testVipsOf(this.#plan.addresses, services(), this.#config);
-    this.#proxy = this.#options.proxy();
+    this.#proxy = this.#options.ebpfProxy();
     this.#logRefusals();
     this.#advertise();
     this.#updateRecentVips(vips, now());
@@ -356,7 +359,7 @@ export class Spreading implements Controller {
       peers.watchHosts('spread', new Set());
       nodes.close();
       // Keep the rules until the Services have been listed, because some of their VIPs may turn out to be active-active.
-      if (!this.#plan.isComplete) return;
+      if (!this.#plan.areServicesListed) return;
       this.#problem = undefined;
       this.#spreadAddresses = new Map();
       this.#searchRole = 'never';
@@ -368,18 +371,19 @@ export class Spreading implements Controller {
     const entries = this.#renewEntries(now());
     // Start probing before choosing the serving hosts, so that no host is left out merely because its gossip has stopped.
     peers.watchHosts('spread', this.#neighbourIps(election));
-    const near = new SubnetHosts(election, this.#self, (ip) => peers.isReachable(ip), now());
+    const subnetHosts = new SubnetHosts(election, this.#self, (ip) => peers.isReachable(ip), now());
     nodes.update(!isNode());
     const { endpoints } = this.#options;
     const { endpointsSynced } = this.#plan;
     const knowsNodes = endpointsSynced || endpoints.lastKnown !== undefined;
     // This host is not a node and has just restarted. Keep the old rules until it knows which nodes it can forward connections to.
-    if (this.#hasEarlierRules && !isNode() && !(knowsNodes && nodes.isSettled)) {
+    if (this.#hasEarlierRules && !isNode() && !(knowsNodes && nodes.isProbingComplete)) {
       await driver.renew(entries);
-      return this.#timer.set(after(now(), RECHECK_MS));
+      return this.#timer.set(after(now(), STARTUP_POLL_MS));
     }
     this.#hasEarlierRules = false;
-    this.#ownsForNodes = knowsNodes && !isNode() && this.#proxy === undefined && this.#peersAreCurrent(near);
+    this.#ownsForNodes =
+      knowsNodes && !isNode() && this.#proxy === undefined && this.#allPeersSupportSpread(subnetHosts);
     // Until the API server has listed them, take the endpoints of `Local` Services and the health of Nodes from the state file.
     const localPolicy = addressesOfLocalPolicy(this.#plan.addresses, services());
     const unlisted = endpointsSynced ? new Set<Ip>() : localPolicy;
@@ -388,7 +392,7 @@ export class Spreading implements Controller {
     const planned: SpreadAddress[] = [];
     for (const [index, [ip, recent]] of [...this.#recentVips].entries()) {
       const isUnlisted = unlisted.has(ip);
-      const address = this.#planVip(ip, recent, election, near, { isUnlisted, unhealthyNodes });
+      const address = this.#planVip(ip, recent, election, subnetHosts, { isUnlisted, unhealthyNodes });
       if (address !== undefined) planned.push(address);
       if (index % VIPS_PER_BATCH === 0) await nextTurn();
     }
@@ -406,23 +410,23 @@ export class Spreading implements Controller {
       });
     }
     const spreadAddresses = new Map<Ip, SpreadAddress>();
-    const planner = new SpreadPlanner(this.#planner);
-    const limited = limitSets(planned);
+    const reconcilerSubsystem = new SpreadPlanner(this.#planner);
+    const limited = limitHostSets(planned);
     for (const address of limited) if (this.#ports.has(address.ip)) spreadAddresses.set(address.ip, address);
     for (const [index, address] of limitRules(limited, this.#self).entries()) {
-      planner.add(address);
+      reconcilerSubsystem.add(address);
       if (index % VIPS_PER_BATCH === 0) await nextTurn();
     }
-    this.#planner = planner;
+    this.#planner = reconcilerSubsystem;
     this.#spreadAddresses = spreadAddresses;
     const refusal = await this.#syncServers();
-    const testGroups = this.#groupTestVips(vips, election, near);
-    this.#tests.update(this.#proxy === undefined ? this.#ownersToTest(testGroups, near) : new Map());
+    const testGroups = this.#groupTestVips(vips, election, subnetHosts);
+    this.#tests.update(this.#proxy === undefined ? this.#ownersToTest(testGroups, subnetHosts) : new Map());
     const ownGroups = [...testGroups.values()].filter(({ owner }) => owner === this.#self);
     const targets = ownGroups.flatMap(({ nic, hosts, vips: chosen }) =>
       chosen.map((vip) => ({ ...vip, nic, hosts })),
     );
-    const { spread, search: wanted } = planner.finish(clusterSeed(), targets);
+    const { spread, search: wanted } = reconcilerSubsystem.finish(clusterSeed(), targets);
     // Do not forward packets of unknown connections if the firewall would drop them: a reset is better than a hanging connection.
     const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => peers.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
@@ -434,7 +438,10 @@ export class Spreading implements Controller {
     if (this.#searchRole === 'never') this.#searchRole = 'passes-on';
     this.#advertise();
     this.#timer.set(
-      earliest(near.deadline, entries.length > 0 ? after(now(), this.#timeoutMs / RENEWALS) : NEVER),
+      earliest(
+        subnetHosts.deadline,
+        entries.length > 0 ? after(now(), this.#timeoutMs / RENEWALS_PER_TIMEOUT) : NEVER,
+      ),
     );
   }
 
@@ -443,7 +450,7 @@ export class Spreading implements Controller {
     const { host, checkStates, driver } = this.#options;
     const servers = serversOf(this.#config, this.#self, host(), checkStates(), this.#spreadAddresses);
     const refusal = await driver.updateServers(servers);
-    this.#servesStatics = servers.length > 0 && refusal === undefined;
+    this.#servesStaticVips = servers.length > 0 && refusal === undefined;
     return refusal;
   }
 
@@ -488,7 +495,7 @@ export class Spreading implements Controller {
   #groupTestVips(
     vips: ReadonlyMap<Ip, TestVip>,
     election: Election,
-    near: SubnetHosts,
+    subnetHosts: SubnetHosts,
   ): ReadonlyMap<string, TestGroup> {
     const host = this.#options.host();
     const claims = election.ownership.claims();
@@ -505,7 +512,7 @@ export class Spreading implements Controller {
       const ip = group[0]?.ip;
       const [owner, selection] = ip === undefined ? [] : [claims.get(ip)?.owner, selectNic(ip, host)];
       if (owner === undefined || selection?.kind !== 'nic') continue;
-      const hosts = near.inSubnet(selection.subnet);
+      const hosts = subnetHosts.inSubnet(selection.subnet);
       testGroups.set(key, { owner, nic: selection.nic, hosts, vips: chooseTestVips(group, hosts.length) });
     }
     return testGroups;
@@ -514,7 +521,7 @@ export class Spreading implements Controller {
   /** The connectivity tests to run: one for each other owner of active-active VIPs in each subnet. */
   #ownersToTest(
     testGroups: ReadonlyMap<string, TestGroup>,
-    near: SubnetHosts,
+    subnetHosts: SubnetHosts,
   ): ReadonlyMap<string, TestedOwner> {
     const host = this.#options.host();
     const self = this.#self;
@@ -525,10 +532,10 @@ export class Spreading implements Controller {
       const selection = selectNic(vip, host);
       const localIp = selection.kind === 'nic' ? sourceAddressFor(host, selection.nic, vip) : undefined;
       if (selection.kind !== 'nic' || localIp === undefined) continue;
-      const hosts = near.inSubnet(selection.subnet);
+      const hosts = subnetHosts.inSubnet(selection.subnet);
       const tag = hosts
         .find((each) => each.name === name && each.isRunning)
-        ?.tagFor(self, this.#termsOf(vip));
+        ?.abilityFor(self, this.#termsOf(vip));
       // Skip an owner that would not forward the test's replies to this host: it has no rule for them, or eBPF bypasses the rule.
       if (tag === undefined || tag === 'other-settings' || isEbpfProxy(tag)) continue;
       const ports = assignTestPorts(hosts.map((each) => each.name)).get(self) ?? [];
@@ -551,7 +558,7 @@ export class Spreading implements Controller {
     ip: Ip,
     { ports, tenant }: RecentVip,
     election: Election,
-    near: SubnetHosts,
+    subnetHosts: SubnetHosts,
     { isUnlisted, unhealthyNodes }: Pick<SpreadAddress, 'unhealthyNodes'> & { readonly isUnlisted: boolean },
   ): SpreadAddress | undefined {
     const selection = selectNic(ip, this.#options.host());
@@ -561,9 +568,9 @@ export class Spreading implements Controller {
     const savedNodes = this.#options.endpoints.lastKnown?.endpoints;
     const placement = isUnlisted ? { ...elected, nodes: savedNodes?.get(ip) } : elected;
     const lacksEndpoints = isUnlisted && savedNodes?.has(ip) !== true;
-    const hosts = near.inSubnet(selection.subnet);
+    const hosts = subnetHosts.inSubnet(selection.subnet);
     const owner = this.#ownerOf(ip, election, hosts);
-    const blockers = near.blockers(selection.subnet, owner, this.#termsOf(ip));
+    const blockers = subnetHosts.blockers(selection.subnet, owner, this.#termsOf(ip));
     const serves = (host: MemberName) => blockers.get(host) !== 'no-node';
     const members = election.swim.members();
     const isUnhealthy = (host: MemberName) =>
@@ -590,9 +597,9 @@ export class Spreading implements Controller {
       placement.choice ? mostPreferred(all, rankOf, ownerRank) : all;
     const spreadHosts = preferred(allowed);
     const subnet = segmentKey(selection.subnet);
-    const scope = hasOwnHosts(placement) ? this.#history.ownScope(ip, subnet) : subnet;
+    const scope = hasRestrictedHosts(placement) ? this.#history.separateHistoryOf(ip, subnet) : subnet;
     const candidates = placement.choice ? preferred(eligible).union(spreadHosts) : eligible;
-    const searched = this.#history.hostsToSearch(scope, hosts, candidates, this.#options.now());
+    const searchedHosts = this.#history.hostsToSearch(scope, hosts, candidates, this.#options.now());
     const { ifIndex, name } = selection.nic;
     return {
       ip,
@@ -604,30 +611,30 @@ export class Spreading implements Controller {
       lacksEndpoints,
       nic: { ifIndex, name },
       subnet,
-      isHere: this.#distributeUntil.has(ip),
+      isDistributedHere: this.#distributeUntil.has(ip),
       eligible,
       spreadHosts,
       ...(spreadHosts.size < allowed.size && { outranked: allowed.difference(spreadHosts) }),
       blockers,
       hosts,
-      searched,
-      loneHost: this.#history.loneHost(ip, owner, spreadHosts),
+      searchedHosts,
+      lastSoleHost: this.#history.lastSoleHost(ip, owner, spreadHosts),
       nodes,
     };
   }
 
   /** The VIP's owner. If that host is down and this one is not a node, returns this host, which needs its rules before a failover. */
-  #ownerOf(ip: Ip, { ownership }: Election, hosts: readonly Neighbour[]): MemberName {
+  #ownerOf(ip: Ip, { ownership }: Election, hosts: readonly SubnetMember[]): MemberName {
     const owner = ownership.claims().get(ip)?.owner ?? this.#self;
     const isRunning = hosts.some((host) => host.name === owner && host.isRunning);
     return isRunning || this.#options.isNode() ? owner : this.#self;
   }
 
   /** Whether no host in this host's subnets runs an lbd older than active-active, which treats an owner without endpoints as an error. */
-  #peersAreCurrent(near: SubnetHosts): boolean {
+  #allPeersSupportSpread(subnetHosts: SubnetHosts): boolean {
     const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
     return !subnets.some((subnet) =>
-      near.inSubnet(subnet).some(({ isOlder, isRunning }) => isOlder && isRunning),
+      subnetHosts.inSubnet(subnet).some(({ predatesSpread, isRunning }) => predatesSpread && isRunning),
     );
   }
 
@@ -636,19 +643,19 @@ export class Spreading implements Controller {
     placement: VipPlacement,
     subnet: Prefix,
     owner: MemberName,
-    hosts: readonly Neighbour[],
+    hosts: readonly SubnetMember[],
   ): readonly PlainNode[] {
     const ownerHost = owner === this.#self ? undefined : hosts.find(({ name }) => name === owner);
-    const near = this.#options.nodes.inSubnet(subnet, ownerHost?.cannotReachNode);
-    return near.filter(({ name }) => placement.nodes === undefined || placement.nodes.has(name));
+    const subnetHosts = this.#options.nodes.inSubnet(subnet, ownerHost?.cannotReachNode);
+    return subnetHosts.filter(({ name }) => placement.nodes === undefined || placement.nodes.has(name));
   }
 
-  #termsOf(ip: Ip): SpreadTerms {
-    return this.#terms[staticAddresses(this.#config.addresses).has(ip) ? 'statics' : 'services'];
+  #termsOf(ip: Ip): SpreadRequirements {
+    return this.#requirements[staticAddresses(this.#config.addresses).has(ip) ? 'statics' : 'services'];
   }
 
   get #timeoutMs(): number {
-    return (this.#options.lifetimeMs() || DEFAULT_TIMEOUT_MS) + LINGER_MS;
+    return (this.#options.lifetimeMs() || DEFAULT_TIMEOUT_MS) + OLD_OWNER_LINGER_MS;
   }
 
   #renewEntries(now: Instant): readonly SpreadAddressEntry[] {
@@ -659,7 +666,7 @@ export class Spreading implements Controller {
     for (const ip of this.#ports.keys())
       if (isSpread(ip)) this.#distributeUntil.set(ip, after(now, this.#timeoutMs));
     for (const [ip, until] of this.#distributeUntil) {
-      const last = after(now, LINGER_MS);
+      const last = after(now, OLD_OWNER_LINGER_MS);
       if (until <= now || !this.#ports.has(ip)) this.#distributeUntil.delete(ip);
       else if (until > last && !isSpread(ip)) this.#distributeUntil.set(ip, last);
     }

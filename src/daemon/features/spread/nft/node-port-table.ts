@@ -19,7 +19,7 @@ import {
   payload,
   sourceNat,
 } from '../../../../iface/netfilter/nft-expressions.ts';
-import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import { NFT_TYPE, NftTable } from '../../../../iface/netfilter/nft-table.ts';
 import { destination, FAMILIES, keyRegister, portKey } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { BEFORE_SNAT, OUTPUT_NAT } from './server-table.ts';
@@ -47,9 +47,9 @@ export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): I
   yield* table.replace();
   yield table.set(NODE_PORTS, {
     id: 1,
-    key: [type, TYPE.protocol, TYPE.port],
+    key: [type, NFT_TYPE.protocol, NFT_TYPE.port],
     keyBytes: bytes + 8,
-    value: { type: [type, TYPE.port], bytes: bytes + 4 },
+    value: { type: [type, NFT_TYPE.port], bytes: bytes + 4 },
   });
   yield table.set(OWN_ADDRESS, { id: 2, key: [type], keyBytes: bytes, value: { type: [type], bytes } });
   yield* addNodePorts(family, ports);

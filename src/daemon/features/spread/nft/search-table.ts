@@ -19,11 +19,11 @@ import {
   resetConnection,
   u32Host,
 } from '../../../../iface/netfilter/nft-expressions.ts';
-import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import { NFT_TYPE, NftTable, type SetElement } from '../../../../iface/netfilter/nft-table.ts';
 import {
   AFTER_CONNTRACK,
   addressOnNic,
-  byAddressOnNic,
+  addressOnNicKeyType,
   destinationAndNic,
   FAMILIES,
   foreignConnectionMatches,
@@ -68,7 +68,7 @@ export type SearchRules = {
 const TABLE = 'lbd-spread';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 /** The TTL that marks a packet as sent to the host that last served the VIP alone. The receiver goes on with the bucket's order. */
-const LONE_TTL = MAX_FORWARDED_TTL + 1;
+const SOLE_HOST_TTL = MAX_FORWARDED_TTL + 1;
 const HOOK_CHAIN = 'prerouting';
 /** Runs just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner. */
 const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
@@ -89,7 +89,7 @@ export function* replaceSearchTables(rules: SearchRules): Iterable<NetfilterRequ
 function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   const { type, bytes } = FAMILIES[family];
-  const byAddress = { ...byAddressOnNic(family), value: 'verdict' } as const;
+  const byAddress = { ...addressOnNicKeyType(family), value: 'verdict' } as const;
   let id = 1;
   yield* table.replace();
   yield table.chain(HOOK_CHAIN, HOOK);
@@ -112,7 +112,7 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
     if (order.family !== family) continue;
     for (const map of ['first', 'next'] as const) {
       const name = `${map}-${index}`;
-      yield table.set(name, { id: id++, key: [TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
+      yield table.set(name, { id: id++, key: [NFT_TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
       yield* table.add(name, elementsOf(order[map]));
     }
     for (const { chain, bucket } of bucketChains(family, index, order.seed)) {
@@ -149,10 +149,10 @@ function searchRules(
 ): readonly NetfilterRequest[] {
   return [
     table.rule(chain, 'first to the host that served the address alone', [
-      ...ttlIs(family, NFT_CMP_GT, LONE_TTL),
+      ...ttlIs(family, NFT_CMP_GT, SOLE_HOST_TTL),
       ...destinationAndNic(family),
       lookup('lone-hosts', NFT_REG_1, NFT_REG_3),
-      ...setTtl(family, LONE_TTL + 1),
+      ...setTtl(family, SOLE_HOST_TTL + 1),
       ...forwardToHost(),
     ]),
     table.rule(chain, 'from a client, or from the owner', [

@@ -3,7 +3,7 @@
 import { NFT_REG_1 } from '../../../../iface/netfilter/netfilter-constants.ts';
 import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import { lookup } from '../../../../iface/netfilter/nft-expressions.ts';
-import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import { NFT_TYPE, NftTable } from '../../../../iface/netfilter/nft-table.ts';
 import { FAMILIES, tcpDestination } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
@@ -28,7 +28,7 @@ export function* replaceServedTables(ports: readonly SpreadPortEntry[]): Iterabl
     const { type, bytes } = FAMILIES[family];
     yield* table.replace();
     yield countingSet(table, COUNTS_SET, 1, family);
-    yield table.set('ports', { id: 2, key: [type, TYPE.port], keyBytes: bytes + 4 });
+    yield table.set('ports', { id: 2, key: [type, NFT_TYPE.port], keyBytes: bytes + 4 });
     const tcpPorts = Iterator.from(ports).filter(
       ({ ip, protocol }) => protocol === IPPROTO_TCP && familyOf(ip) === family,
     );

@@ -32,13 +32,13 @@ import {
   sourceNat,
   verdict,
 } from '../../../../iface/netfilter/nft-expressions.ts';
-import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import { NFT_TYPE, NftTable } from '../../../../iface/netfilter/nft-table.ts';
 import {
   byLoopback,
   FAMILIES,
   inState,
+  isFirstTrackedPacket,
   isToThisHost,
-  isUnconfirmed,
   keyRegister,
   ofProtocol,
   STATE_UNTRACKED,
@@ -78,7 +78,7 @@ export function* replaceServers(
 ): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   const { type, bytes, family: nfFamily } = FAMILIES[family];
-  const byPort = { key: [type, TYPE.port], keyBytes: bytes + 4, value: { type: [type], bytes } };
+  const byPort = { key: [type, NFT_TYPE.port], keyBytes: bytes + 4, value: { type: [type], bytes } };
   yield* table.replace();
   yield table.set('servers', { id: 1, ...byPort });
   yield table.set('own-address', { id: 2, ...byPort });
@@ -128,7 +128,7 @@ function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   ]);
   yield table.chain('after-firewall', AFTER_FIREWALL);
   yield table.rule('after-firewall', 'accepted: a copy begins the connection', [
-    ...isUnconfirmed(),
+    ...isFirstTrackedPacket(),
     ...originalDestination(family),
     lookup('ports', NFT_REG_1, undefined),
     originalConntrack(ORIGINAL_ADDRESS[family], NFT_REG_1),

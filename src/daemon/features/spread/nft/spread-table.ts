@@ -46,7 +46,7 @@ import {
   u32Host,
   verdict,
 } from '../../../../iface/netfilter/nft-expressions.ts';
-import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import { NFT_TYPE, NftTable, type SetElement } from '../../../../iface/netfilter/nft-table.ts';
 import {
   destination,
   FAMILIES,
@@ -65,7 +65,7 @@ import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
 export const BUCKETS = 1021;
 
 /** Which host gets each hash bucket of connections. VIPs with the same serving hosts share one such mapping. */
-export type HostShares = {
+export type BucketAssignment = {
   readonly family: Family;
   readonly ifIndex: IfIndex;
   /** For each hash bucket, the IP of the host that gets its connections. Undefined means this host. */
@@ -109,7 +109,7 @@ export type SpreadRules = {
   readonly nics: readonly SpreadNic[];
   /** The MACs of the other hosts. Frames from them have already been forwarded once, and are not distributed again. */
   readonly macs: readonly Mac[];
-  readonly shares: readonly HostShares[];
+  readonly shares: readonly BucketAssignment[];
   readonly ports: readonly SpreadPortEntry[];
   readonly testPorts: readonly TestPort[];
 };
@@ -157,7 +157,7 @@ export function* replaceSpreadTable(
   const { macs, nics, shares, ports, testPorts, seed } = rules;
   yield* TABLE.replace();
   let id = 1;
-  yield TABLE.set('hosts', { id: id++, key: [TYPE.mac], keyBytes: MAC_BYTES });
+  yield TABLE.set('hosts', { id: id++, key: [NFT_TYPE.mac], keyBytes: MAC_BYTES });
   const macKeys = macs.map((mac) => ({ key: macToBytes(mac) }));
   yield* TABLE.add('hosts', macKeys);
   for (const family of BOTH_FAMILIES) {
@@ -165,14 +165,14 @@ export function* replaceSpreadTable(
     const verdicts = { value: 'verdict' } as const;
     const flags = NFT_SET_TIMEOUT;
     yield TABLE.set(`addresses-${family}`, { id: id++, key: [type], keyBytes: bytes, flags });
-    const byPort = { key: [type, TYPE.protocol, TYPE.port], keyBytes: bytes + 8, ...verdicts };
+    const byPort = { key: [type, NFT_TYPE.protocol, NFT_TYPE.port], keyBytes: bytes + 8, ...verdicts };
     yield TABLE.set(`ports-${family}`, { id: id++, ...byPort });
-    const byTestPort = { key: [type, TYPE.port], keyBytes: bytes + 4, ...verdicts };
+    const byTestPort = { key: [type, NFT_TYPE.port], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`trials-${family}`, { id: id++, ...byTestPort });
-    const byProtocol = { key: [type, TYPE.mark], keyBytes: bytes + 4, ...verdicts };
+    const byProtocol = { key: [type, NFT_TYPE.mark], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`errors-${family}`, { id: id++, ...byProtocol });
     // Type the IPv6 key's protocol as a mark, a plain number, because nft has no name for that field of the fragment header.
-    const key = [type, family === 'v4' ? TYPE.protocol : TYPE.mark];
+    const key = [type, family === 'v4' ? NFT_TYPE.protocol : NFT_TYPE.mark];
     yield TABLE.set(`fragments-${family}`, { id: id++, ...byProtocol, key });
     yield TABLE.chain(family);
     yield* rulesOf(family);
@@ -197,7 +197,7 @@ export function* replaceSpreadTable(
       continue;
     }
     const map = `hosts-${index}`;
-    yield TABLE.set(map, { id: id++, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
+    yield TABLE.set(map, { id: id++, key: [NFT_TYPE.mark], keyBytes: 4, value: 'verdict' });
     const elements = buckets.map((host, bucket) => ({ key: u32Host(bucket), value: chainTo(host) }));
     yield* TABLE.add(map, elements);
     for (const { chain, bucket } of bucketChains(family, index, seed)) {
@@ -218,7 +218,7 @@ export function* replaceSpreadTable(
     );
     yield* TABLE.add(
       `errors-${family}`,
-      toProtocolElements(ofFamily, ({ by, shares }) => chainBy(by, 'quoted', shares)),
+      toProtocolElements(ofFamily, ({ by: hashBy, shares }) => chainBy(hashBy, 'quoted', shares)),
     );
     // Hash fragments by client IP, as they have no port. If TCP thus reaches the wrong host, that reassembles and forwards it.
     yield* TABLE.add(
@@ -345,10 +345,10 @@ export function bucketChains(
   index: number,
   seed: number,
 ): readonly { readonly chain: string; readonly bucket: readonly Attribute[] }[] {
-  return (['connection', 'client'] as const).flatMap((by) =>
-    (['header', 'quoted'] as const).map((where) => ({
-      chain: chainBy(by, where, index),
-      bucket: bucketOf(family, by, where, seed),
+  return (['connection', 'client'] as const).flatMap((hashBy) =>
+    (['header', 'quoted'] as const).map((packetPart) => ({
+      chain: chainBy(hashBy, packetPart, index),
+      bucket: bucketOf(family, hashBy, packetPart, seed),
     })),
   );
 }
@@ -356,13 +356,13 @@ export function bucketChains(
 /** Hashes the client's IP and port to a bucket in NFT_REG_1. `quoted` reads them from the packet inside an ICMP error. */
 function bucketOf(
   family: Family,
-  by: 'connection' | 'client',
-  where: 'header' | 'quoted',
+  hashBy: 'connection' | 'client',
+  packetPart: 'header' | 'quoted',
   seed: number,
 ): readonly Attribute[] {
   const { bytes: length, sourceAt, destinationAt, icmp } = FAMILIES[family];
   const { bytes: headerBytes, portRegister, hashBytes } = HEADERS[family];
-  const isQuoted = where === 'quoted';
+  const isQuoted = packetPart === 'quoted';
   const client = isQuoted
     ? { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: ICMP_BYTES + destinationAt, length }
     : { header: NFT_PAYLOAD_NETWORK_HEADER, offset: sourceAt, length };
@@ -372,7 +372,7 @@ function bucketOf(
     hash(NFT_REG_2, bytes, NFT_REG_1, BUCKETS, seed),
     ...asMark(NFT_REG_1),
   ];
-  if (by === 'client') return [payload(client, NFT_REG_2), ...toBucket(length)];
+  if (hashBy === 'client') return [payload(client, NFT_REG_2), ...toBucket(length)];
   return [
     ...ofProtocol(isQuoted ? icmp : IPPROTO_TCP),
     // Inside an ICMP error, load the address with the length of the whole hash key, so that nft prints that field alone: nft 1.0.2
@@ -424,12 +424,16 @@ export function chainTo(host: Ip | undefined): string {
   return host === undefined ? 'here' : `to-${host.replaceAll(':', '-')}`;
 }
 
-export function chainBy(by: 'connection' | 'client', where: 'header' | 'quoted', shares: number): string {
-  return where === 'header' ? `${by}s-${shares}` : `${by}-errors-${shares}`;
+export function chainBy(
+  hashBy: 'connection' | 'client',
+  packetPart: 'header' | 'quoted',
+  shares: number,
+): string {
+  return packetPart === 'header' ? `${hashBy}s-${shares}` : `${hashBy}-errors-${shares}`;
 }
 
-function toPortElement({ ip, protocol, port, by, shares }: SpreadPortEntry): SetElement {
-  return { key: portKey(ip, protocol, port), value: chainBy(by, 'header', shares) };
+function toPortElement({ ip, protocol, port, by: hashBy, shares }: SpreadPortEntry): SetElement {
+  return { key: portKey(ip, protocol, port), value: chainBy(hashBy, 'header', shares) };
 }
 
 /** Builds one map element per VIP and protocol, for packets without a port. If several ports have that protocol, the first wins. */

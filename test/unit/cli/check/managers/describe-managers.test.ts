@@ -12,7 +12,7 @@ function networkd(settings: Partial<NetworkSettings> | string, lifetimeMs = 30_0
   const full =
     typeof settings === 'string'
       ? settings
-      : { keeps: 'nothing' as const, setting: undefined, hasDhcp: false, ...settings };
+      : { keptAddresses: 'nothing' as const, setting: undefined, hasDhcp: false, ...settings };
   const { remarks } = describeManagers(
     [{ manager: 'systemd-networkd', nic: 'eth0', file: FILE, settings: full }],
     lifetimeMs,
@@ -45,11 +45,11 @@ test('describeManagers() warns when systemd-networkd removes addresses, and give
 });
 
 test('describeManagers() explains why a value of KeepConfiguration= does not keep VIPs', () => {
-  assert.deepEqual(networkd({ keeps: 'static', setting: 'KeepConfiguration=static (f:4)' }), [
+  assert.deepEqual(networkd({ keptAddresses: 'static', setting: 'KeepConfiguration=static (f:4)' }), [
     `warning: ${WITH}, whose KeepConfiguration=static (f:4) keeps only addresses without a lifetime, but VIPs have a lifetime of 30s. ${REMOVES}`,
     remedy('yes'),
   ]);
-  assert.deepEqual(networkd({ keeps: 'dynamic', setting: 'KeepConfiguration=dhcp (f:4)' }, 0), [
+  assert.deepEqual(networkd({ keptAddresses: 'dynamic', setting: 'KeepConfiguration=dhcp (f:4)' }, 0), [
     `warning: ${WITH}, whose KeepConfiguration=dhcp (f:4) keeps only addresses with a lifetime, but VIPs have none ([local] lifetime = 0). ${REMOVES}`,
     remedy('yes'),
   ]);
@@ -62,9 +62,9 @@ test('describeManagers() says how the remedy affects an address from DHCP', () =
 });
 
 test('describeManagers() does not warn when systemd-networkd keeps the addresses', () => {
-  const dynamic = { keeps: 'dynamic', setting: 'KeepConfiguration=dhcp (f:4)' } as const;
-  const fixed = { keeps: 'static', setting: 'KeepConfiguration=static (f:4)' } as const;
-  const all = { keeps: 'everything', setting: 'CriticalConnection=yes (f:4)' } as const;
+  const dynamic = { keptAddresses: 'dynamic', setting: 'KeepConfiguration=dhcp (f:4)' } as const;
+  const fixed = { keptAddresses: 'static', setting: 'KeepConfiguration=static (f:4)' } as const;
+  const all = { keptAddresses: 'everything', setting: 'CriticalConnection=yes (f:4)' } as const;
   for (const [settings, lifetimeMs] of [
     [dynamic, 30_000],
     [fixed, 0],

@@ -27,18 +27,21 @@ test('networkSettings() says which addresses each value keeps, as systemd 252 an
     ['KeepConfiguration=static\nKeepConfiguration=sometimes\n', 'static', 'KeepConfiguration=static (f0:6)'],
     ['KeepConfiguration=toString\n', 'nothing', undefined],
   ] as const;
-  for (const [text, keeps, setting] of cases)
-    assert.deepEqual(settingsOf(`${BASE}${text}`), { keeps, setting, hasDhcp: true }, text);
+  for (const [text, keptAddresses, setting] of cases)
+    assert.deepEqual(settingsOf(`${BASE}${text}`), { keptAddresses, setting, hasDhcp: true }, text);
 });
 
 test('networkSettings() uses the last value in a file and its drop-ins', () => {
-  const { keeps, setting } = settingsOf(
+  const { keptAddresses, setting } = settingsOf(
     `${BASE}KeepConfiguration=no\n`,
     '[Network]\nKeepConfiguration=static\n',
     '[Network]\nKeepConfiguration=dhcp\n',
     '[Network]\nDNS=192.0.2.1\n',
   );
-  assert.deepEqual({ keeps, saidBy: setting }, { keeps: 'dynamic', saidBy: 'KeepConfiguration=dhcp (f2:2)' });
+  assert.deepEqual(
+    { keeps: keptAddresses, saidBy: setting },
+    { keeps: 'dynamic', saidBy: 'KeepConfiguration=dhcp (f2:2)' },
+  );
 });
 
 test('networkSettings() says whether the NIC gets an address by DHCP', () => {

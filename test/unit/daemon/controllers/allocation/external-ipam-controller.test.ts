@@ -127,7 +127,7 @@ class Cluster {
       availabilityOf: (ip) => ({ kind: this.unknown.includes(ip) ? 'unknown' : 'usable' }),
       cluster: {
         services: () => this.services,
-        hasUnconfirmedDeletions: () => false,
+        hasUnconfirmedDeletedServices: () => false,
         allocatorUid: () => '3f2a91c0-1b2c',
       },
       onChange: () => this.planSoon(),
@@ -195,7 +195,7 @@ test('without [[ipam]], the pools are unchanged and no request is sent', () => {
   const ipam = new ExternalIpamController({
     config,
     allocations: never,
-    cluster: { services: never, hasUnconfirmedDeletions: never, allocatorUid: never },
+    cluster: { services: never, hasUnconfirmedDeletedServices: never, allocatorUid: never },
     availabilityOf: () => ({ kind: 'usable' }),
     onChange: never,
     logger: SILENT_LOGGER,

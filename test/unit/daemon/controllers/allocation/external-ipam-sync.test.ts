@@ -21,7 +21,7 @@ class Leftovers implements IpamClient {
 
   async read() {
     this.onRead();
-    return { records: this.records, populated: [] };
+    return { records: this.records, fullyUsedRanges: [] };
   }
   async create() {
     return [];
@@ -92,10 +92,10 @@ for (const [what, expected, arrange] of [
       client,
       pools: () => [],
       wanted: () => new Map(),
-      exists: () => false,
+      serviceExists: () => false,
       keepMs: () => 0,
       mayWrite: () => host.isAllocator,
-      isListSuspect: () => host.isDoubted,
+      hasUnconfirmedDeletions: () => host.isDoubted,
       onChange: () => {},
       logger: SILENT_LOGGER,
       now: bootTimeMs,
@@ -125,7 +125,7 @@ test('IpamSync creates records in batches, so that no Service waits for all the 
   const wanted = Array.from({ length: 2 * MAX_CREATES + 1 }, (_, index): WantedRecord => {
     const address = ip(`10.0.${index >> 8}.${index & 255}`);
     const service = `shop/s${index}` as ServiceKey;
-    return { ip: address, service, hostName: undefined, pool: 'p', isInUse: false, isReady: true };
+    return { ip: address, service, hostName: undefined, pool: 'p', isInUse: false, mayBeWritten: true };
   });
   const recorded: number[] = [];
   const loop = new IpamSync({
@@ -133,10 +133,10 @@ test('IpamSync creates records in batches, so that no Service waits for all the 
     client: Object.assign(client, { create }),
     pools: () => [],
     wanted: () => new Map(wanted.map((each) => [each.ip, each])),
-    exists: () => true,
+    serviceExists: () => true,
     keepMs: () => 0,
     mayWrite: () => true,
-    isListSuspect: () => false,
+    hasUnconfirmedDeletions: () => false,
     onChange: () => recorded.push(wanted.filter((each) => loop.view?.isRecorded(each.ip)).length),
     logger: SILENT_LOGGER,
     now: bootTimeMs,
@@ -159,10 +159,10 @@ test('IpamSync looks for Services that need a record while it deletes many other
     client,
     pools: () => [],
     wanted: () => new Map(),
-    exists: () => false,
+    serviceExists: () => false,
     keepMs: () => 0,
     mayWrite: () => true,
-    isListSuspect: () => false,
+    hasUnconfirmedDeletions: () => false,
     onChange: () => {},
     logger: SILENT_LOGGER,
     now: bootTimeMs,
@@ -175,7 +175,7 @@ test('IpamSync looks for Services that need a record while it deletes many other
 test('IpamSync serves namespaces round-robin', async (context) => {
   const owners = [...Array.from({ length: MAX_CREATES }, (_, index) => `tenant/s${index}`), 'shop/web'];
   const wanted = owners.map((owner, index): WantedRecord => {
-    const how = { hostName: undefined, pool: 'web', isInUse: false, isReady: true };
+    const how = { hostName: undefined, pool: 'web', isInUse: false, mayBeWritten: true };
     return { ip: ip(`192.0.2.${index}`), service: owner as ServiceKey, ...how };
   });
   let first: readonly WantedRecord[] | undefined;
@@ -188,10 +188,10 @@ test('IpamSync serves namespaces round-robin', async (context) => {
     client: Object.assign(new Leftovers(), { records: [], create }),
     pools: () => [],
     wanted: () => new Map(wanted.map((each) => [each.ip, each])),
-    exists: () => true,
+    serviceExists: () => true,
     keepMs: () => 0,
     mayWrite: () => first === undefined,
-    isListSuspect: () => false,
+    hasUnconfirmedDeletions: () => false,
     onChange: () => {},
     logger: SILENT_LOGGER,
     now: bootTimeMs,

@@ -65,7 +65,7 @@ class PrefixHost {
     const facts = {
       allocations,
       withCurrentPrefix,
-      isReserved: () => false,
+      hasPendingWrite: () => false,
       belongsTo: () => false,
       mayAllocate: true,
     };

@@ -54,7 +54,7 @@ class Bench {
     const known = new Map(services.map((each) => [each.key, each]));
     const facts = {
       allocations,
-      isReserved: () => false,
+      hasPendingWrite: () => false,
       belongsTo: () => false,
       mayAllocate: true,
       withCurrentPrefix,

@@ -512,12 +512,12 @@ test('close() stops all timers and ignores later responses', async (t) => {
 
 test('reserve() returns the same objects as long as nothing changes', async () => {
   const bench = new AllocatorBench().put(A, OLD).plan();
-  const first = [...bench.allocator.reserve(bench.store)];
-  const second = [...bench.allocator.reserve(bench.store)];
+  const first = [...bench.allocator.withPendingWrites(bench.store)];
+  const second = [...bench.allocator.withPendingWrites(bench.store)];
   for (const [index, each] of first.entries()) assert.equal(each, second[index]);
   assert.notEqual(first[0], A);
   bench.put(written(A, ['192.0.2.11']));
-  assert.equal([...bench.allocator.reserve(bench.store)][0], bench.store.get(A.key));
+  assert.equal([...bench.allocator.withPendingWrites(bench.store)][0], bench.store.get(A.key));
 });
 
 test('the allocator emits one warning event when it repeatedly fails to write a status', async (t) => {

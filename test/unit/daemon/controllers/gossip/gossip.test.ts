@@ -50,7 +50,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     signature: '',
   });
   const failover = {
-    local: { host, nics, gateways: () => [GATEWAY] },
+    layer2Driver: { host, nics, gateways: () => [GATEWAY] },
     dispatch: (event: Event) => void told.push(event),
     join: (_: unknown, given: ElectionIo) => {
       shell = given;
@@ -62,7 +62,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     meta: { node: 'n0', version: '1.0.0', weight: 1, configDigest: '0123456789abcdef', port: 7946 },
     drained: false,
     isBooting: () => false,
-    dependencies: () => [],
+    protectedIps: () => [],
     tags: () => ({}),
     settings: PROFILES.lan,
     isolation: 'auto',
@@ -86,11 +86,11 @@ function gossipOn(nics: () => readonly Nic[]): {
 test('an ARP packet from the gateway proves that the NIC receives, and a reply that it also sends', () => {
   const { shell, told } = gossipOn(() => [ETH0]);
   const mac = '02:00:00:00:00:99' as Mac;
-  shell.claimReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has' });
-  shell.claimReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has', isReply: true });
-  shell.claimReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'wants' });
-  shell.claimReceived(ETH0.ifIndex, { ip: '10.0.0.9' as Ip, mac, kind: 'has' });
-  shell.claimReceived(3 as IfIndex, { ip: GATEWAY, mac, kind: 'has' });
+  shell.frameReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has' });
+  shell.frameReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has', isReply: true });
+  shell.frameReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'wants' });
+  shell.frameReceived(ETH0.ifIndex, { ip: '10.0.0.9' as Ip, mac, kind: 'has' });
+  shell.frameReceived(3 as IfIndex, { ip: GATEWAY, mac, kind: 'has' });
   const segment = segmentKey(SUBNET);
   assert.deepEqual(told, [
     { kind: 'reference-heard', segment, isReply: false },
@@ -115,10 +115,10 @@ test('hostChanged() announces this host’s subnets only when they changed', () 
 test('this host announces its IPv6 subnets from the first IPv6 address that a Service has or can get', () => {
   const dualStack = { ...ETH0, subnets: [SUBNET, { network: 'fd00::' as Ip, length: 64 }] };
   const { gossip, told } = gossipOn(() => [dualStack]);
-  gossip.noteFamilies(['10.0.0.8' as Ip]);
+  gossip.detectIpv6(['10.0.0.8' as Ip]);
   assert.equal(told.length, 0);
-  gossip.noteFamilies(['10.0.0.8' as Ip, 'fd00::8' as Ip]);
-  gossip.noteFamilies(['10.0.0.8' as Ip]);
+  gossip.detectIpv6(['10.0.0.8' as Ip, 'fd00::8' as Ip]);
+  gossip.detectIpv6(['10.0.0.8' as Ip]);
   assert.deepEqual(
     told.map((event) => event.kind === 'own-meta-changed' && [...event.own.segments.keys()]),
     [['10.0.0.0/24', 'fd00::/64']],

@@ -28,7 +28,7 @@ function world() {
     kind,
     name,
     node,
-    isHere: kind === 'node' || state === 'alive' || state === 'suspect',
+    isReachable: kind === 'node' || state === 'alive' || state === 'suspect',
     addresses: ips
       .slice(0, kind === 'node' ? 1 : 9)
       .map((ip, nic) => ({ ip: ip as Ip, nic: `${nic}`, isMain: true })),

@@ -161,12 +161,12 @@ test('lbd probes only VIPs, and only in subnets where this host has an IP', asyn
     sent += 1;
     return { sent: 1, unsent: [] };
   };
-  const local = { host: () => host, state: () => 'absent' } as unknown as Layer2Driver;
+  const layer2Driver = { host: () => host, state: () => 'absent' } as unknown as Layer2Driver;
   const web = service('web', { status: [IP, '192.0.2.1' as Ip] });
   const questions = buildProbeRequests(
     'h1',
     { send },
-    { local, memberWith: () => undefined },
+    { layer2Driver, memberWith: () => undefined },
     {
       services: () => new Map([[web.key, web]]),
       isStatic: (ip) => ip === '192.0.2.9',

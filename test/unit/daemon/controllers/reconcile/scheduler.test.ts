@@ -81,7 +81,7 @@ test('more than 100 changes of Services at once, or 40 a second, are a flood', (
   );
   const floods = (changes: number) => {
     for (let change = 0; change < changes; change++) schedule.serviceChanged();
-    return schedule.isFlooded;
+    return schedule.isServiceFlood;
   };
   assert.equal(floods(100), false);
   for (let second = 0; second < 10; second++) {
@@ -151,7 +151,7 @@ test('a reconciliation that sent API requests leaves its remaining stages to the
   const schedule = new ReconcileScheduler(
     () => {
       const plan = done.push('plan');
-      schedule.finish(
+      schedule.runLaterStages(
         steps(() => done.push(`rest of ${plan}`)),
         hasSent,
       );
@@ -171,7 +171,7 @@ test('without responses, or while each reconciliation sends more requests, the r
   const schedule = new ReconcileScheduler(
     () => {
       const plan = ++plans;
-      schedule.finish(
+      schedule.runLaterStages(
         steps(() => rests.push(plan)),
         true,
       );
@@ -217,16 +217,16 @@ test('within() reconciles after its timeout although nothing changes, and replac
     () => (plans += 1),
     () => instant(0),
   );
-  schedule.within(50);
-  schedule.within(100);
+  schedule.reconcileWithin(50);
+  schedule.reconcileWithin(100);
   context.mock.timers.tick(99);
   await turn();
   assert.equal(plans, 0);
   context.mock.timers.tick(1);
   await turn();
   assert.equal(plans, 1);
-  schedule.within(100);
-  schedule.within(Number.POSITIVE_INFINITY);
+  schedule.reconcileWithin(100);
+  schedule.reconcileWithin(Number.POSITIVE_INFINITY);
   context.mock.timers.tick(1_000);
   await turn();
   assert.equal(plans, 1);
@@ -238,7 +238,7 @@ test('after a long allocate stage, the remaining stages get their own event loop
   const schedule = new ReconcileScheduler(
     () => {
       now += 30;
-      schedule.finish(
+      schedule.runLaterStages(
         steps(() => done.push('rest')),
         false,
       );
@@ -264,7 +264,7 @@ test('long steps get their own event loop turns, and the next reconciliation wai
   const schedule = new ReconcileScheduler(
     () => {
       done.push('plan');
-      schedule.finish(steps(step('decision'), step('BGP'), step('addresses')), false);
+      schedule.runLaterStages(steps(step('decision'), step('BGP'), step('addresses')), false);
     },
     () => instant(now),
   );
@@ -295,10 +295,10 @@ test('a long allocate stage spans several event loop turns, and the next reconci
   const schedule = new ReconcileScheduler(
     () => {
       done.push('plan');
-      schedule.begin(decide(), (result) => {
+      schedule.runAllocateStage(decide(), (result) => {
         const { wasInterrupted } = schedule;
         done.push(`${result} ${wasInterrupted ? 'late' : 'at once'}`);
-        schedule.finish(
+        schedule.runLaterStages(
           steps(() => done.push('rest')),
           false,
         );
@@ -325,7 +325,7 @@ test('now() restarts a reconciliation whose allocate stage is unfinished', async
   const schedule = new ReconcileScheduler(
     () => {
       const plan = ++plans;
-      schedule.begin(steps(() => (now += 30))[Symbol.iterator](), () => done.push(plan));
+      schedule.runAllocateStage(steps(() => (now += 30))[Symbol.iterator](), () => done.push(plan));
     },
     () => instant(now),
   );
@@ -348,7 +348,7 @@ test("the kernel's replies are handled before a reconciliation continues", async
     done.push('rest');
   }
   const schedule = new ReconcileScheduler(
-    () => schedule.finish(addresses(), false),
+    () => schedule.runLaterStages(addresses(), false),
     () => instant(0),
   );
   // Work of earlier tests has its turn first.

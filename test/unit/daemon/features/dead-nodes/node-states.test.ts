@@ -6,7 +6,7 @@ import {
   NodeStates,
 } from '../../../../../src/daemon/features/dead-nodes/node-states.ts';
 import type { SuspectNode } from '../../../../../src/daemon/features/dead-nodes/suspect-nodes.ts';
-import { FREEZE_MS, type PathState, UNKNOWN } from '../../../../../src/iface/probing/path-check.ts';
+import { MAX_VM_FREEZE_MS, type PathState, UNKNOWN } from '../../../../../src/iface/probing/path-check.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';
@@ -24,7 +24,7 @@ function observing(resetsEarly = false) {
     const stations = paths.map((_, index) => ({ ip: String(index) as Ip }));
     const missed = new Map([[NAME, { stations, isBooting: false, node: NODE, ...facts }]]);
     states.update(missed, (ip) => paths[Number(ip)] ?? UNKNOWN, resetsEarly, instant(atMs));
-    return states.sweepLevelOf(NAME);
+    return states.deletionLevelOf(NAME);
   };
 }
 
@@ -35,7 +35,9 @@ test('silence alone never resets a connection, unless reset_early is set', () =>
   ] as const) {
     const observe = observing(resetsEarly);
     assert.deepEqual(
-      [UNKNOWN, no(60), no(FREEZE_MS - 1), no(FREEZE_MS), no(600_000)].map((path) => observe([path])),
+      [UNKNOWN, no(60), no(MAX_VM_FREEZE_MS - 1), no(MAX_VM_FREEZE_MS), no(600_000)].map((path) =>
+        observe([path]),
+      ),
       [undefined, 'unanswered', 'unanswered', last, last],
     );
   }
@@ -50,7 +52,7 @@ for (const [name, facts] of Object.entries<Partial<SuspectNode>>({
     const observe = observing();
     observe([no(60)]);
     assert.equal(observe([no(300)], facts), 'unanswered');
-    assert.equal(observe([no(FREEZE_MS)], facts), 'all');
+    assert.equal(observe([no(MAX_VM_FREEZE_MS)], facts), 'all');
     const unready = observing();
     assert.equal(unready([no(NODE_GRACE_MS - 1)], facts), 'udp');
     assert.equal(unready([unwitnessed(NODE_GRACE_MS), no(5_000)], facts), 'udp');

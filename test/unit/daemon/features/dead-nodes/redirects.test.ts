@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  findCandidates,
+  findAffectedServices,
   MAX_DEAD_PODS,
   MAX_RULES,
   MAX_TARGETS,
@@ -19,7 +19,7 @@ function plan(services: readonly Service[], slices: readonly EndpointSlice[], vi
   const addresses = vips.map((ip) => ({ ip, services: services.map(({ key }) => key) }));
   const view = { addresses, services: new Map(services.map((each) => [each.key, each])), slices };
   const { redirects, outcomes } = runAllSteps(
-    planRedirects(runAllSteps(findCandidates(view, DEAD)).candidates, DEAD, NODE_IPS),
+    planRedirects(runAllSteps(findAffectedServices(view, DEAD)).candidates, DEAD, NODE_IPS),
   );
   return {
     redirects,

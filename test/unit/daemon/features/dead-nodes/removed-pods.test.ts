@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Candidate } from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
+import type { AffectedService } from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import { RemovedPods } from '../../../../../src/daemon/features/dead-nodes/removed-pods.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
@@ -15,7 +15,7 @@ function watch() {
   const removed = new RemovedPods();
   return (pods: readonly Pods[], nowMs: number, dead = ['a', 'b']) => {
     const slices = pods.map((each, at) => ({ ...slice('web', each), name: `web-${at}` }));
-    const candidates: Candidate[] = [{ service: service('web'), vips: [], slices }];
+    const candidates: AffectedService[] = [{ service: service('web'), vips: [], slices }];
     const isApplied = (atMs: number) => nowMs >= atMs + LINGER_MS;
     const remembered = runAllSteps(removed.update(candidates, new Set(dead as NodeName[]), isApplied, nowMs));
     return remembered.flatMap(({ ready = [] }) => ready.map(({ ip }) => ip));

@@ -33,8 +33,8 @@ for (const [server, { offer, ack, nak }] of CAPTURED) {
     const given = { client: CLIENT, server: SERVER, ip: IP, leaseMs: 3_600_000 };
     const texts = [offer, ack, ...(nak === undefined ? [] : [nak])];
     const answers = texts.map((text) => decoded(bytes(text)));
-    const seen = answers.map(({ type, client, server: from, ip, leaseMs }) => {
-      return { type, client, server: from, ip, leaseMs };
+    const seen = answers.map(({ type, clientMac, server: from, ip, leaseMs }) => {
+      return { type, client: clientMac, server: from, ip, leaseMs };
     });
     const refused = { type: 'nak', client: CLIENT, server: SERVER, ip: '0.0.0.0', leaseMs: 0 };
     const expected = [{ type: 'offer', ...given }, { type: 'ack', ...given }, refused];

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { DhcpReply } from '../../../../../src/daemon/features/dhcp/dhcp-codec.ts';
 import {
   initialLease,
-  isLost,
+  isLeaseLost,
   isObsolete,
   type Lease,
   type LeaseEvent,
@@ -58,7 +58,7 @@ class Client {
 
   answer(type: DhcpReply['type'], ip = '0.0.0.0', leaseMs = HOUR_MS, server = SERVER): this {
     const { xid } = this.lease;
-    const reply = { type, ethernetSource: MAC, client: MAC, xid, ip: ip as Ip, server, leaseMs };
+    const reply = { type, ethernetSource: MAC, clientMac: MAC, xid, ip: ip as Ip, server, leaseMs };
     return this.step({ kind: 'answered', reply });
   }
 
@@ -114,13 +114,13 @@ test('a new owner that maintained the lease as the allocator also confirms it, u
   client.takeSaid();
   for (let count = 0; count < 2; count++) client.step({ kind: 'moved-here' }).step({ kind: 'time-passed' });
   assert.deepEqual(client.takeSaid(), [`request ${OWN}`]);
-  assert.equal(isLost(client.lease, OWN, client.now), false);
+  assert.equal(isLeaseLost(client.lease, OWN, client.now), false);
 });
 
 test('a server that lost its leases sends a NAK or nothing, and offers the same address to a DISCOVER', () => {
   const refused = new Client(OWNER).wait().answer('nak').answer('offer', OWN).answer('ack', OWN);
   assert.deepEqual(refused.takeSaid(), [`request ${OWN}`, `discover ${OWN}`, `request ${OWN} ${SERVER}`]);
-  assert.equal(isLost(refused.lease, OWN, refused.now), false);
+  assert.equal(isLeaseLost(refused.lease, OWN, refused.now), false);
   const silent = new Client(OWNER).wait().wait().wait().wait();
   assert.deepEqual(silent.takeSaid(), [...Array(3).fill(`request ${OWN}`), `discover ${OWN}`]);
   silent.answer('offer', OWN).answer('ack', OWN);
@@ -134,39 +134,39 @@ test('a silent server is retried forever, backing off to a minute, and the lease
     client.wait();
     longest = Math.max(longest, client.now - last);
     last = client.now;
-    assert.equal(isLost(client.lease, OWN, client.now), client.now >= HOUR_MS);
+    assert.equal(isLeaseLost(client.lease, OWN, client.now), client.now >= HOUR_MS);
     assert.equal(client.lease.granted?.ip, OWN);
   }
   assert.equal(longest, HOUR_MS / 2);
   assert.equal(client.lease.dueAt - client.now <= 64_000, true);
-  assert.ok(client.lease.timeouts > 10);
+  assert.ok(client.lease.timeoutCount > 10);
   client.answer('ack', OWN);
-  assert.equal(isLost(client.lease, OWN, client.now), false);
-  assert.equal(client.lease.timeouts, 0);
+  assert.equal(isLeaseLost(client.lease, OWN, client.now), false);
+  assert.equal(client.lease.timeoutCount, 0);
 });
 
 test('a lease with an unknown expiry is lost after a round without a reply, until a server confirms it', () => {
   const client = new Client(OWNER).wait().wait().wait().wait();
-  assert.equal(isLost(client.lease, OWN, client.now), false);
+  assert.equal(isLeaseLost(client.lease, OWN, client.now), false);
   client.wait();
   assert.equal(client.now, 10_000);
-  assert.equal(isLost(client.lease, OWN, client.now), true);
+  assert.equal(isLeaseLost(client.lease, OWN, client.now), true);
   client.answer('ack', OWN);
-  assert.equal(isLost(client.lease, OWN, client.now), false);
+  assert.equal(isLeaseLost(client.lease, OWN, client.now), false);
 });
 
 test('the allocator accepts a different address only after the server has refused the VIP for two rounds', () => {
   const client = new Client(ALLOCATOR).wait();
   for (const denials of [0, 1]) {
-    assert.equal(client.lease.denials, denials);
+    assert.equal(client.lease.refusalCount, denials);
     client.answer('nak').answer('offer', OTHER);
     assert.equal(client.lease.status, 'selecting');
     client.wait();
   }
-  assert.equal(isLost(client.lease, OWN, client.now), true);
+  assert.equal(isLeaseLost(client.lease, OWN, client.now), true);
   client.answer('nak').answer('offer', OTHER).answer('ack', OTHER);
   assert.equal(client.lease.granted?.ip, OTHER);
-  assert.equal(isLost(client.lease, OWN, client.now), true);
+  assert.equal(isLeaseLost(client.lease, OWN, client.now), true);
 });
 
 test('the backoff is reset when a server returns after a long silence', () => {
@@ -269,10 +269,10 @@ test('a second server changes nothing while the lease is valid, and can grant an
   const client = new Client(ALLOCATOR).wait().answer('ack', OWN);
   refuseUntil(client, HOUR_MS);
   assert.deepEqual(
-    [client.lease.granted?.ip, client.lease.denials, client.lease.ignoredServer],
+    [client.lease.granted?.ip, client.lease.refusalCount, client.lease.ignoredServer],
     [OWN, 0, SECOND],
   );
-  assert.equal(isLost(client.lease, OWN, client.now), false);
+  assert.equal(isLeaseLost(client.lease, OWN, client.now), false);
   refuseUntil(client, 1.1 * HOUR_MS);
   assert.equal(client.lease.granted?.ip, OTHER);
 });
@@ -305,7 +305,7 @@ test('no sequence of replies from a second server changes or voids a valid lease
         if (type === 'ack' && ip === OWN) continue;
         if (type === 'wait') client.wait();
         else client.answer(type, ip, HOUR_MS, SECOND);
-        assert.equal(client.lease.denials, 0);
+        assert.equal(client.lease.refusalCount, 0);
         assert.equal(client.lease.granted?.ip, isRestarted ? undefined : OWN);
       }
       assert.ok(!client.said.some((text) => text.includes(OTHER)));
@@ -318,7 +318,7 @@ test('a lease stays protected when its server offers the VIP and then falls sile
   const client = new Client(ALLOCATOR).wait().answer('ack', OWN, 24 * HOUR_MS);
   while (client.lease.status !== 'selecting') client.wait();
   refuseUntil(client.answer('offer', OWN), 23 * HOUR_MS);
-  assert.deepEqual([client.lease.granted?.ip, client.lease.denials], [OWN, 0]);
+  assert.deepEqual([client.lease.granted?.ip, client.lease.refusalCount], [OWN, 0]);
 });
 
 test('the partner of a redundant server extends the lease', () => {

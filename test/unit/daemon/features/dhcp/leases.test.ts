@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  isTaken,
+  isUsedElsewhere,
   type LeasePlan,
   planLeases,
   renumberingOf,
@@ -114,7 +114,9 @@ test("isTaken() is true for another Service's VIP even if it answers no probe, a
   ]);
   const [lease = assert.fail()] = found.leases;
   const taken = (isBlocked: boolean) =>
-    ['192.0.2.5', '192.0.2.6', '192.0.2.7'].map((text) => isTaken(ip(text), lease, found, () => isBlocked));
+    ['192.0.2.5', '192.0.2.6', '192.0.2.7'].map((text) =>
+      isUsedElsewhere(ip(text), lease, found, () => isBlocked),
+    );
   assert.deepEqual(taken(false), [false, true, false]);
   assert.deepEqual(taken(true), [false, true, true]);
 });

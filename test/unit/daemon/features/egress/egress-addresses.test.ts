@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { PathState } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
+import type { ConnectivityState } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
   conflictTexts,
   EgressAddresses,
@@ -46,14 +46,14 @@ test("a Service's additional VIP is tracked as long as the Service has it", () =
   const all = [first, old, planned('10.0.0.202', 'b')];
   for (const now of [START, after(START, KEPT_MS)]) {
     assert.deepEqual(known.track(all, asking(first), now), [first.ip]);
-    assert.deepEqual(new Set(known.served.keys()), new Set([first.ip, old.ip]));
+    assert.deepEqual(new Set(known.servicesByVip.keys()), new Set([first.ip, old.ip]));
   }
 });
 
 test('pods use an egress IP once the path through its owner is tested, and for a grace period when the owner is new', () => {
   const known = new EgressAddresses(KEPT_MS);
   const address = planned('10.0.0.200', 'a');
-  const refusal = (owner: MemberName | undefined, way: PathState = 'untried', at = START) =>
+  const refusal = (owner: MemberName | undefined, way: ConnectivityState = 'untried', at = START) =>
     known.pathRefusal(address, owner, way, at)?.why;
   assert.equal(refusal(OWNER), 'untried');
   assert.equal(refusal(OWNER, 'blocked'), 'blocked');

@@ -1,11 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  type PathState,
+  type ConnectivityState,
   pathKey,
 } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
-  blocksView,
   decideEgress,
   detoursOf,
   type EgressInputs,
@@ -13,11 +12,12 @@ import {
   mayKeepSourceIp,
   ownersToTest,
   pathStateOf,
+  portBlockInputs,
   snatPodsOf,
 } from '../../../../../src/daemon/features/egress/egress-decision.ts';
 import type { EgressNeighbour, EgressPath } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import type { EgressPods } from '../../../../../src/daemon/features/egress/egress-pods.ts';
-import { portUseOf } from '../../../../../src/daemon/features/egress/io/egress-conntrack.ts';
+import { portUsageOf } from '../../../../../src/daemon/features/egress/io/egress-conntrack.ts';
 import type { PlannedVip } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
@@ -59,7 +59,7 @@ function found(ip = ADDRESS, kind = 'local', pod = POD, service: string = WEB): 
 
 function neighbour(name: string, ip: string, isRunning = true): EgressNeighbour {
   const nextHops = [{ ifIndex: NIC, ip: ip as Ip }];
-  return { name: name as MemberName, isRunning, tag: undefined, port: 7_946, nextHops };
+  return { name: name as MemberName, isRunning, egressState: undefined, port: 7_946, nextHops };
 }
 
 const BLOCKS = { openBlocks: [BLOCK], isAcked: () => true, unackedBy: () => [] };
@@ -67,8 +67,8 @@ const FACTS: EgressInputs = {
   paths: PLACES,
   proxy: undefined,
   blocks: BLOCKS,
-  isContinuing: () => false,
-  leftOut: [],
+  wasUsedBeforeRestart: () => false,
+  excludedBlocks: [],
   pathRefusal: () => undefined,
 };
 
@@ -85,10 +85,10 @@ test('pods use the egress IP unless something prevents it, and their Service rep
     // The other 60 hosts have the blocks.
     [{ blocks: { ...BLOCKS, openBlocks: [] } }, 'no-block'],
     [{ blocks: notAgreed }, 'not-agreed'],
-    [{ blocks: notAgreed, isContinuing: () => true }, undefined],
-    [{ leftOut: [{ ip: ADDRESS, block: BLOCK }] }, 'service-port'],
-    [{ leftOut: [{ ip: '10.0.0.201' as Ip, block: BLOCK }] }, undefined],
-    [{ leftOut: [{ ip: ADDRESS, block: 1_024 }] }, undefined],
+    [{ blocks: notAgreed, wasUsedBeforeRestart: () => true }, undefined],
+    [{ excludedBlocks: [{ ip: ADDRESS, block: BLOCK }] }, 'service-port'],
+    [{ excludedBlocks: [{ ip: '10.0.0.201' as Ip, block: BLOCK }] }, undefined],
+    [{ excludedBlocks: [{ ip: ADDRESS, block: 1_024 }] }, undefined],
     [{ pathRefusal: () => ({ why: 'untried' }) }, 'untried'],
   ];
   for (const [facts, why] of cases)
@@ -115,7 +115,11 @@ test('pods use all port blocks of their host that are usable with their egress I
   };
   assert.deepEqual(decide({}), [THREE, [ADDRESS, SECOND], []]);
   const detour = { pod: OTHER_POD, block: BLOCK, toBlock: THREE[1] };
-  assert.deepEqual(decide({ leftOut: [{ ip: SECOND, block: BLOCK }] }), [THREE, [ADDRESS, SECOND], [detour]]);
+  assert.deepEqual(decide({ excludedBlocks: [{ ip: SECOND, block: BLOCK }] }), [
+    THREE,
+    [ADDRESS, SECOND],
+    [detour],
+  ]);
   // Other hosts do not know the last block yet.
   const isKnown = (_ip: Ip, block: number) => block < BLOCK + 2_048;
   assert.deepEqual(decide({}, isKnown), [THREE.slice(0, 2), [ADDRESS, SECOND], []]);
@@ -131,7 +135,7 @@ test('a block that is nearly full for one server gets no more connections from t
     const counts = new Map(THREE.map((block, index) => [block, most[index] ?? 0]));
     return detoursOf(
       decideBoth({}),
-      portUseOf(new Map([[SECOND, new Map([['198.51.100.1 80 6', counts]])]])).addresses,
+      portUsageOf(new Map([[SECOND, new Map([['198.51.100.1 80 6', counts]])]])).addresses,
     );
   };
   assert.deepEqual(detours(960, 959), [{ pod: OTHER_POD, block: BLOCK, toBlock: THREE[1] }]);
@@ -140,11 +144,12 @@ test('a block that is nearly full for one server gets no more connections from t
 
 test('a namespace with ports in very many blocks does not influence which blocks the host claims', () => {
   const avoided = (count: number) => {
-    const leftOut = [
+    const excludedBlocks = [
       { ip: ADDRESS, block: BLOCK },
       ...PORT_BLOCKS.slice(0, count).map((block) => ({ ip: SECOND, block })),
     ];
-    return blocksView('h1' as MemberName, [], () => true, BOTH, { ...FACTS, leftOut }).excluded.size;
+    return portBlockInputs('h1' as MemberName, [], () => true, BOTH, { ...FACTS, excludedBlocks }).excluded
+      .size;
   };
   assert.deepEqual(
     [avoided(MAX_AVOIDED_BLOCKS), avoided(MAX_AVOIDED_BLOCKS + 1)],
@@ -156,7 +161,7 @@ test('a failed connectivity test counts only for its namespace, and a passed one
   const hosts = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
   const keys = [...ownersToTest(BOTH, FACTS, () => 'h2' as MemberName, hosts, HOST).keys()];
   const way = pathKey(prefix('10.0.0.0/24'), 'h2' as MemberName);
-  const states = (...tried: readonly PathState[]) =>
+  const states = (...tried: readonly ConnectivityState[]) =>
     [...BOTH.pods.values()].map(({ address }) =>
       pathStateOf(way, address, keys, (key) => tried[keys.indexOf(key)] ?? assert.fail(key)),
     );
@@ -207,18 +212,22 @@ test('a host needs a block for pods that could use an egress IP, and another hos
     const [running, ended] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3', false)];
     const off = neighbour('h4', '10.0.0.4', false);
     const answers = (ip: Ip) => ip === '10.0.0.3';
-    return blocksView('h1' as MemberName, [running, ended, off], answers, pods, { ...FACTS, ...facts });
+    return portBlockInputs('h1' as MemberName, [running, ended, off], answers, pods, { ...FACTS, ...facts });
   };
-  const gone = ['h1', 'h2', 'h3', 'h4', 'h5'].filter((name) => view().isGone(name as MemberName));
+  const gone = ['h1', 'h2', 'h3', 'h4', 'h5'].filter((name) => view().isOwnerDown(name as MemberName));
   assert.deepEqual(gone, ['h4', 'h5']);
-  assert.equal(view().isWanted, true);
-  const leftOut = [
+  assert.equal(view().hasEgressPods, true);
+  const excludedBlocks = [
     { ip: ADDRESS, block: BLOCK },
     { ip: '10.0.0.201' as Ip, block: 1_024 },
   ];
-  assert.deepEqual(view({ leftOut }).excluded, new Set([BLOCK]), 'only for the addresses of pods here');
-  assert.equal(view({}, { pods: new Map(), refused: new Map() }).isWanted, false);
-  assert.equal(view({ proxy: 'calico' }).isWanted, false);
+  assert.deepEqual(
+    view({ excludedBlocks }).excluded,
+    new Set([BLOCK]),
+    'only for the addresses of pods here',
+  );
+  assert.equal(view({}, { pods: new Map(), refused: new Map() }).hasEgressPods, false);
+  assert.equal(view({ proxy: 'calico' }).hasEgressPods, false);
   const elsewhere = new Map([[ADDRESS, { ...PLACE, refusal: { why: 'other-subnet' } as const }]]);
-  assert.equal(view({ paths: elsewhere }).isWanted, false);
+  assert.equal(view({ paths: elsewhere }).hasEgressPods, false);
 });

@@ -8,11 +8,11 @@ import {
   egressNeighbours,
   egressPathOf,
   hostsOfBlocks,
-  withEarlierHosts,
+  withInheritedHosts,
 } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
 import type { Member, MemberName, Segment } from '../../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
+import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex, KernelRoute } from '../../../../../src/iface/types.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
@@ -42,7 +42,7 @@ function defaultRoute(ifIndex: IfIndex, metric: number, to = '0.0.0.0/0'): Kerne
 }
 
 function member(name: string, ip: string, egress = true): Member {
-  const told = advertisedStates(
+  const told = checkStateTags(
     [],
     undefined,
     egressTags(egress ? { ackedTexts: [], refused: [], hasEgressPods: false } : undefined),
@@ -135,7 +135,7 @@ function inside(facts: Partial<ClusterInputs>): readonly string[] {
     neighbours: [],
     ownIps: [],
     inside: [],
-    earlier: [],
+    inherited: [],
   };
   const never = clusterNetworks(none).map(formatPrefix);
   return clusterNetworks({ ...none, ...facts })
@@ -154,7 +154,7 @@ test('clusterNetworks() has pods, nodes and hosts, and what the configuration ad
     neighbours: neighbours(member('h2', '10.0.0.2')),
     ownIps: ['10.0.0.1' as Ip],
     inside: [prefix('10.42.0.0/16')],
-    earlier: [prefix('10.244.0.0/16')],
+    inherited: [prefix('10.244.0.0/16')],
   };
   const others = ['10.0.0.1/32', '10.0.0.2/32', '10.42.0.0/16'];
   assert.deepEqual(inside(facts), [...others, '10.244.0.0/16']);
@@ -174,7 +174,7 @@ test("hosts that gossip does not know still get the replies for their block, as 
     { block: 1_024, ifIndex: NIC, host: '10.0.0.9' as Ip },
     { block: 2_048, ifIndex: NIC, host: '10.0.0.3' as Ip },
   ];
-  assert.deepEqual(hostsOfBlocks(owners, withEarlierHosts(known, owners, earlier)), [
+  assert.deepEqual(hostsOfBlocks(owners, withInheritedHosts(known, owners, earlier)), [
     { block: 1_024, ifIndex: NIC, host: '10.0.0.2' },
     { block: 2_048, ifIndex: NIC, host: '10.0.0.3' },
   ]);

@@ -5,7 +5,7 @@ import {
   egressServices,
   isForEgress,
   type PodNetwork,
-  type PodProofs,
+  type PodVerification,
   podNetworkOf,
 } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import type { PlannedVip } from '../../../../../src/daemon/plan/vip-plan.ts';
@@ -66,7 +66,7 @@ function found(
   services: readonly Service[],
   slices: readonly EndpointSlice[],
   facts: Partial<PodNetwork> = {},
-  proofs: Partial<PodProofs> = {},
+  proofs: Partial<PodVerification> = {},
 ) {
   const asking = egressServices(planned(services), new Map(services.map((each) => [each.key, each])), [
     'kube-vip',
@@ -132,7 +132,7 @@ test('only pods that Kubernetes selects count, not manual endpoints', () => {
 
 test('a pod counts only if its Pod is in the namespace of the Service', () => {
   const one = web('web', [FIRST]);
-  const withPods = (pods: PodProofs['pods']) => found([one], [slice(one, [POD])], {}, { pods });
+  const withPods = (pods: PodVerification['pods']) => found([one], [slice(one, [POD])], {}, { pods });
   assert.deepEqual(withPods(new Map([[POD, 'default']])), { pods: [`${POD} ${FIRST}`], refused: [] });
   for (const pods of [new Map([[POD, 'other']]), new Map()])
     assert.deepEqual(withPods(pods), { pods: [], refused: ['default/web foreign-pod'] });

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   ackTexts,
+  blocksPerHost,
   MAX_OWN_BLOCKS,
   PortBlocks,
   QUARANTINE_MS,
   SPARE_BLOCKS,
-  shareOf,
 } from '../../../../../src/daemon/features/egress/port-blocks.ts';
 import { Claims } from '../../../../../src/election/ownership/claims.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
@@ -48,12 +48,12 @@ class Bench {
       {
         claims: this.claims,
         addresses: this.addresses,
-        groups: this.groups,
+        ipsByNamespace: this.groups,
         hosts: new Map([[OTHER, (text: string) => this.known.includes(text)]]),
-        isGone: (name) => this.gone.includes(name),
-        isWanted: this.isWanted,
+        isOwnerDown: (name) => this.gone.includes(name),
+        hasEgressPods: this.isWanted,
         excluded: new Set(this.leftOut),
-        use: { total, blocks: new Map(counts), countedAt: this.connections && this.now },
+        portUsage: { total, blocks: new Map(counts), countedAt: this.connections && this.now },
       },
       this.now,
     );
@@ -162,9 +162,9 @@ test("a released block is quarantined, and a dead host's block is claimed last",
 });
 
 test('each host has the same share, and spare blocks stay free for new hosts', () => {
-  assert.deepEqual([1, 6, 7, 10, 12, 16, 24, 25, 60, 100].map(shareOf), [8, 8, 6, 4, 4, 3, 2, 1, 1, 1]);
+  assert.deepEqual([1, 6, 7, 10, 12, 16, 24, 25, 60, 100].map(blocksPerHost), [8, 8, 6, 4, 4, 3, 2, 1, 1, 1]);
   for (let hosts = 1; hosts <= PORT_BLOCKS.length - SPARE_BLOCKS; hosts += 1)
-    assert.ok(hosts * shareOf(hosts) <= PORT_BLOCKS.length - SPARE_BLOCKS, `${hosts} hosts`);
+    assert.ok(hosts * blocksPerHost(hosts) <= PORT_BLOCKS.length - SPARE_BLOCKS, `${hosts} hosts`);
 });
 
 test('a host claims its share once the set of hosts is stable, and each block is acknowledged before it is used', () => {

@@ -7,7 +7,7 @@ import {
   egressProblems,
 } from '../../../../../src/daemon/features/egress/status.ts';
 import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
+import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { service } from '../../../ipam/fixtures.ts';
@@ -20,7 +20,7 @@ function web(name: string) {
 }
 
 const ADDRESS = '10.0.0.200' as Ip;
-const HERE = { node: 'node-h1', isEnabled: true, known: [ADDRESS] };
+const HERE = { node: 'node-h1', isEnabled: true, ackedTexts: [ADDRESS] };
 
 /** A host that has its own reason, or says that it has one. */
 function member(
@@ -29,7 +29,7 @@ function member(
   ackedTexts: readonly string[] = [ADDRESS],
 ) {
   const told =
-    refused && advertisedStates([], undefined, egressTags({ ackedTexts, refused, hasEgressPods: true }));
+    refused && checkStateTags([], undefined, egressTags({ ackedTexts, refused, hasEgressPods: true }));
   return { name, meta: { node: `node-${name}`, unready: advertisedUnready([], told) } };
 }
 
@@ -56,7 +56,7 @@ function toldOf(
     compat: [],
     slices: [slice],
     members: hosts,
-    here: { ...HERE, refused },
+    thisHost: { ...HERE, refused },
     addresses: [ADDRESS],
     ownAddresses: new Map([['10.0.0.1' as Ip, 'eth0']]),
   });
@@ -152,10 +152,15 @@ test('every host knows why the pods of a Service without a selector do not use t
 test('a host without [egress] reports that for its own node', () => {
   const endpoints = [{ node: 'node-h1' as NodeName, ready: true, serving: true, terminating: false }];
   const slices = [{ namespace: 'default', name: 'web-1', service: WEB.key, addressType: 'IPv4', endpoints }];
-  const here = { ...HERE, isEnabled: false, refused: new Map() };
-  const reason = egressOf({ compat: [], slices, members: [], here, addresses: [], ownAddresses: new Map() })(
-    WEB,
-  )?.nodes[0]?.reason;
+  const thisHost = { ...HERE, isEnabled: false, refused: new Map() };
+  const reason = egressOf({
+    compat: [],
+    slices,
+    members: [],
+    thisHost,
+    addresses: [],
+    ownAddresses: new Map(),
+  })(WEB)?.nodes[0]?.reason;
   assert.equal(reason, '[egress] is not enabled there');
 });
 
@@ -163,7 +168,9 @@ test('a Service outside of [egress] namespaces says so for each node', () => {
   const endpoints = [{ node: 'node-h2' as NodeName, ready: true, serving: true, terminating: false }];
   const slices = [{ namespace: 'default', name: 'web-1', service: WEB.key, addressType: 'IPv4', endpoints }];
   const facts = { compat: [], slices, members: [member('h2', [])], addresses: [], ownAddresses: new Map() };
-  const egress = egressOf({ ...facts, here: { ...HERE, refused: new Map() }, isAllowed: () => false })(WEB);
+  const egress = egressOf({ ...facts, thisHost: { ...HERE, refused: new Map() }, isAllowed: () => false })(
+    WEB,
+  );
   assert.equal(
     egressCondition(WEB, egress)?.message,
     'Pods do not use the egress IP on node-h2 (its namespace is not in [egress] namespaces)',
@@ -172,9 +179,11 @@ test('a Service outside of [egress] namespaces says so for each node', () => {
 
 test('a Service that does not request egress has no Egress condition', () => {
   const other = service('other', { status: ['10.0.0.201' as Ip] });
-  const here = { ...HERE, refused: new Map() };
+  const thisHost = { ...HERE, refused: new Map() };
   assert.equal(
-    egressOf({ compat: [], slices: [], members: [], here, addresses: [], ownAddresses: new Map() })(other),
+    egressOf({ compat: [], slices: [], members: [], thisHost, addresses: [], ownAddresses: new Map() })(
+      other,
+    ),
     undefined,
   );
   assert.equal(egressCondition(other, undefined), null);
@@ -183,7 +192,7 @@ test('a Service that does not request egress has no Egress condition', () => {
 test('lbctl status names Services whose pods do not use the egress IP, and ports that are almost used up', () => {
   const refused = new Map([[WEB.key, { why: 'host-network' } as const]]);
   const portShortages = [{ service: WEB.key, peak: 800, server: '198.51.100.2', portLimit: 1_024 }];
-  const problems = egressProblems({ refused, portShortages, isUnverified: false });
+  const problems = egressProblems({ refused, portShortages, cannotVerifyPods: false });
   assert.match(
     problems[0]?.text ?? '',
     /^pods of default\/web on this host do not use the egress IP: a pod uses/,

@@ -6,12 +6,12 @@ import { setImmediate } from 'node:timers/promises';
 import type { Config } from '../../../../../src/config/types.ts';
 import type { EgressRules, SnatPod } from '../../../../../src/daemon/features/egress/egress-table.ts';
 import { Egress, type EgressOptions } from '../../../../../src/daemon/features/egress/io/egress.ts';
-import type { BlockOrder } from '../../../../../src/daemon/features/egress/port-blocks.ts';
-import { egressTag, egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
+import type { BlockCommand } from '../../../../../src/daemon/features/egress/port-blocks.ts';
+import { decodeEgressTags, egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
 import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
+import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import { endpointSliceItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import { podItem, podOwners } from '../../../../../src/kube/pods.ts';
 import { type Ip, prefixContains, prefixOf } from '../../../../../src/lib/ip.ts';
@@ -109,7 +109,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
   const state = {
     holdDown: { isStartupOver: true },
     vipStates: new Map(),
-    ownClaims: { local: () => 'held' },
+    ownClaims: { stateOnHost: () => 'held' },
   };
   const ownership = {
     inspect: () => state,
@@ -117,7 +117,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
   };
   const podNetwork = prefixOf('10.244.1.0' as Ip, 24);
   const updated = Promise.withResolvers<{ rules: EgressRules; pods: readonly SnatPod[] }>();
-  const orders: BlockOrder[] = [];
+  const orders: BlockCommand[] = [];
   const reset: Ip[] = [];
   const egress = new Egress({
     config: {
@@ -139,9 +139,9 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     endpointsSynced: () => true,
     pods: () => (mayListPods ? owners : 'forbidden'),
     nodes: () => new Map(),
-    proxy: () => undefined,
+    ebpfProxy: () => undefined,
     peers: { watchHosts() {}, isReachable: () => true },
-    order: (order: BlockOrder) => orders.push(order),
+    submitBlockOrder: (order: BlockCommand) => orders.push(order),
     gossipMeta() {},
     driver: {
       readInherited: async () => ({ pods: [], inside: [], hosts: [] }),
@@ -153,11 +153,11 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     now: bootTimeMs,
   } as unknown as EgressOptions);
   await egress.start();
-  egress.apply({ addresses, isComplete: true } as unknown as VipPlan);
+  egress.apply({ addresses, areServicesListed: true } as unknown as VipPlan);
   const { rules, pods } = await updated.promise;
   await setImmediate();
-  const tag = egressTag({
-    unready: advertisedUnready([], advertisedStates([], [], egressTags(egress.advertised))),
+  const tag = decodeEgressTags({
+    unready: advertisedUnready([], checkStateTags([], [], egressTags(egress.advertised))),
   });
   const own = services.filter(({ namespace }) => namespace === 'shop');
   const outcome = {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
+  hostByBucketOf,
   type SearchedHost,
   searchHopsOf,
-  sharesOf,
 } from '../../../../../src/daemon/features/spread/buckets.ts';
 import { BUCKETS } from '../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
@@ -28,13 +28,13 @@ function seenBy(
     name: `h${host}` as MemberName,
     weight: weightOf(host),
     ip: host === self ? undefined : ipOf(host),
-    search: roleOf(host),
+    searchRole: roleOf(host),
   }));
 }
 
-test('sharesOf() gives each host its share, by weight', () => {
+test('hostByBucketOf() gives each host its share, by weight', () => {
   const hosts = Array.from({ length: 10 }, (_, index) => index + 1);
-  const shares = sharesOf(seenBy(0, hosts, (host) => (host === 1 ? 200 : 100)));
+  const shares = hostByBucketOf(seenBy(0, hosts, (host) => (host === 1 ? 200 : 100)));
   const counted = hosts.map((host) => shares.filter((ip) => ip === ipOf(host)).length);
   const share = BUCKETS / 11;
   assert.ok(Math.abs((counted[0] ?? 0) - 2 * share) < 0.3 * 2 * share, `${counted}`);
@@ -42,8 +42,8 @@ test('sharesOf() gives each host its share, by weight', () => {
 });
 
 test('removing a host does not move the buckets of the others', () => {
-  const before = sharesOf(seenBy(0, [1, 2, 3, 4]));
-  const then = sharesOf(seenBy(0, [1, 2, 4]));
+  const before = hostByBucketOf(seenBy(0, [1, 2, 3, 4]));
+  const then = hostByBucketOf(seenBy(0, [1, 2, 4]));
   for (const [bucket, ip] of before.entries()) if (ip !== ipOf(3)) assert.equal(then[bucket], ip);
 });
 
@@ -140,9 +140,9 @@ test('among 100 hosts, a search soon finds the host that had the bucket before h
   fc.assert(
     fc.property(changes, changes, fc.integer({ min: 0, max: BUCKETS - 1 }), (away, drained, bucket) => {
       const able = (without: readonly number[]) => all.filter((host) => !without.includes(host));
-      const [before] = [sharesOf(seenBy(0, able(away)))[bucket]];
+      const [before] = [hostByBucketOf(seenBy(0, able(away)))[bucket]];
       const now = Number(
-        sharesOf(seenBy(0, able(drained)))
+        hostByBucketOf(seenBy(0, able(drained)))
           [bucket]?.split('.')
           .at(-1),
       );

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { OWNER_EXPIRY_MS } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
 import { FormerSpreadHosts } from '../../../../../src/daemon/features/spread/former-spread-hosts.ts';
-import type { Neighbour } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
+import type { SubnetMember } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';
@@ -10,10 +10,10 @@ import { instant } from '../../../../../src/lib/time.ts';
 const NAMES = Array.from({ length: 12 }, (_, index) => `h${index}` as MemberName);
 
 /** This host is h0. */
-function hosts(drained?: MemberName): readonly Neighbour[] {
+function hosts(drained?: MemberName): readonly SubnetMember[] {
   return NAMES.map((name) => {
     const ip = name === 'h0' ? undefined : `10.0.0.${name.slice(1)}`;
-    return { name, ip, isDrained: name === drained } as Neighbour;
+    return { name, ip, isDrained: name === drained } as SubnetMember;
   });
 }
 
@@ -34,7 +34,7 @@ test('the host that served a VIP alone is remembered while the VIP is active-act
   const former = new FormerSpreadHosts();
   const [, first, second, third] = NAMES as [MemberName, MemberName, MemberName, MemberName];
   const lone = (owner: MemberName, spreadHosts: readonly MemberName[]) =>
-    former.loneHost('10.0.0.200' as Ip, owner, new Set(spreadHosts));
+    former.lastSoleHost('10.0.0.200' as Ip, owner, new Set(spreadHosts));
   assert.deepEqual(
     [lone(first, NAMES), lone(second, []), lone(third, NAMES), lone(third, [first]), lone(third, NAMES)],
     [first, second, second, first, first],
@@ -48,9 +48,9 @@ test('a VIP that gets hosts of its own is still searched on those of its subnet,
   const searched = (scope: string, spreadHosts: readonly MemberName[]) =>
     former.hostsToSearch(scope, hosts(), new Set(spreadHosts), instant(0)).map(({ name }) => name);
   searched('subnet', [first, second]);
-  former.loneHost(known, first, new Set([first, second]));
-  assert.deepEqual(searched(former.ownScope(known, 'subnet'), [first]), ['h0', first, second]);
-  assert.deepEqual(searched(former.ownScope(added, 'subnet'), [first]), ['h0', first]);
+  former.lastSoleHost(known, first, new Set([first, second]));
+  assert.deepEqual(searched(former.separateHistoryOf(known, 'subnet'), [first]), ['h0', first, second]);
+  assert.deepEqual(searched(former.separateHistoryOf(added, 'subnet'), [first]), ['h0', first]);
 });
 
 test('an owner keeps its best preference rank until the VIP moves', () => {

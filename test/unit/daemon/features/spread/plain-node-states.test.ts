@@ -50,9 +50,9 @@ test('while no node replies, all stay up, because this host may be isolated', ()
 test('a new node counts as up until its probes have gone unanswered', () => {
   const { states, run } = started(N1, N2, N3);
   const there = () => [N1, N2, N3].filter((ip) => states.isUp(ip));
-  assert.deepEqual([there(), states.isSettled], [[N1, N2, N3], false]);
+  assert.deepEqual([there(), states.isProbingComplete], [[N1, N2, N3], false]);
   run([N1, N2], 1_000);
-  assert.deepEqual([there(), states.isSettled], [[N1, N2], true]);
+  assert.deepEqual([there(), states.isProbingComplete], [[N1, N2], true]);
 });
 
 test('a node whose port responds needs few ARP probes, and these find its new MAC', () => {

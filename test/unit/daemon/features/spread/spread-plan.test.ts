@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   bucketHostsOf,
+  limitHostSets,
   limitRules,
-  limitSets,
   mostPreferred,
   type PlainNode,
   type SpreadAddress,
@@ -28,7 +28,7 @@ function address(subnet: number, last: number, more: Partial<SpreadAddress> = {}
     weight: 100,
     ip: index === 0 ? undefined : (`10.0.${subnet}.2` as Ip),
     mac: `02:00:00:00:00:0${index}` as Mac,
-    search: 'passes-on' as const,
+    searchRole: 'passes-on' as const,
   }));
   return {
     ip: `10.0.${subnet}.${last}` as Ip,
@@ -39,14 +39,14 @@ function address(subnet: number, last: number, more: Partial<SpreadAddress> = {}
     ports: [{ protocol: IPPROTO_TCP, port: 80, by: 'connection' }],
     nic: { ifIndex: 2 as IfIndex, name: 'eth0' },
     subnet: `10.0.${subnet}.0/24` as SegmentKey,
-    isHere: true,
+    isDistributedHere: true,
     eligible: new Set(),
     spreadHosts: new Set(hosts.map(({ name }) => name)),
     blockers: new Map(),
     hosts,
     nodes: [],
-    searched: hosts,
-    loneHost: 'h1' as MemberName,
+    searchedHosts: hosts,
+    lastSoleHost: 'h1' as MemberName,
     ...more,
   };
 }
@@ -68,7 +68,7 @@ test('the owner forwards the test ports that no Service uses, even at a VIP that
 });
 
 test('a VIP that one host serves alone is searched for connections, but not distributed', () => {
-  const { spread, search } = planOf(address(1, 20, { isHere: false, spreadHosts: new Set() }));
+  const { spread, search } = planOf(address(1, 20, { isDistributedHere: false, spreadHosts: new Set() }));
   assert.deepEqual([spread.ports, spread.shares, spread.testPorts], [[], [], []]);
   assert.equal(search.addresses.length, 1);
 });
@@ -83,14 +83,19 @@ test('a host that is not a node has the rules for a VIP that another owner serve
 });
 
 test('a search begins at the host that served the VIP alone, if that host forwards packets or owns the VIP', () => {
-  const lone = (search: SearchRole, owner: string) => {
+  const lone = (searchRole: SearchRole, owner: string) => {
     const { hosts: two } = address(1, 20);
-    const third = { ...(two[1] ?? assert.fail()), name: 'h3' as MemberName, ip: '10.0.1.3' as Ip, search };
+    const third = {
+      ...(two[1] ?? assert.fail()),
+      name: 'h3' as MemberName,
+      ip: '10.0.1.3' as Ip,
+      searchRole,
+    };
     const hosts = [...two, third];
     const shared = address(1, 20, {
       hosts,
-      searched: hosts,
-      loneHost: third.name,
+      searchedHosts: hosts,
+      lastSoleHost: third.name,
       owner: owner as MemberName,
     });
     return planOf(shared).search.addresses[0]?.loneHost;
@@ -163,9 +168,9 @@ test("limitSets() keeps the hosts of each owner's lowest VIPs, and reduces the o
     of(15, 'h1', [5]),
     ...[21, 22, 23].map((last, index) => of(last, 'edge', [index, index + 1], 'no-node')),
   ];
-  const sizes = limitSets(all, 2).map(({ ip, spreadHosts }) => `${ip.slice(-2)}: ${spreadHosts.size}`);
+  const sizes = limitHostSets(all, 2).map(({ ip, spreadHosts }) => `${ip.slice(-2)}: ${spreadHosts.size}`);
   assert.deepEqual(sizes, ['13: 0', '11: 2', '12: 2', '14: 2', '15: 1', '21: 2', '22: 2', '23: 1']);
-  assert.equal(limitSets(all, 9), all);
+  assert.equal(limitHostSets(all, 9), all);
 });
 
 /** 100 VIPs of `greedy` and then one of `shop`, each with its own set of hosts. */
@@ -177,7 +182,7 @@ function crowded(more: Partial<SpreadAddress> = {}): readonly SpreadAddress[] {
       tenant: index < 100 ? 'greedy' : 'shop',
       placement: { nodes: new Set() as ReadonlySet<string> } as VipPlacement,
       hosts: [self, ...others],
-      searched: [self, host],
+      searchedHosts: [self, host],
       spreadHosts: new Set([self.name, host.name]),
       ...more,
     }),
@@ -186,15 +191,15 @@ function crowded(more: Partial<SpreadAddress> = {}): readonly SpreadAddress[] {
 
 test('one namespace cannot use up the host sets or the search orders', () => {
   const all = crowded();
-  const limited = limitRules(limitSets(all), 'h1' as MemberName);
+  const limited = limitRules(limitHostSets(all), 'h1' as MemberName);
   assert.deepEqual(limited.at(-1), all.at(-1));
-  assert.equal(limited.filter(({ isLimited }) => !isLimited).length, 64);
-  assert.equal(limited.filter(({ searched }) => searched.length === 2).length, 32);
+  assert.equal(limited.filter(({ isLimitedToOneHost }) => !isLimitedToOneHost).length, 64);
+  assert.equal(limited.filter(({ searchedHosts }) => searchedHosts.length === 2).length, 32);
 });
 
 test('a host prepares a limited number of sets for the VIPs of all other owners together', () => {
   const all = crowded().map((each, index) => ({ ...each, owner: `n${index}` as MemberName }));
-  const sizes = limitRules(limitSets(all), 'h1' as MemberName).map(({ spreadHosts }) => spreadHosts.size);
+  const sizes = limitRules(limitHostSets(all), 'h1' as MemberName).map(({ spreadHosts }) => spreadHosts.size);
   assert.deepEqual(sizes, [...Array(63).fill(2), ...Array(37).fill(1), 2]);
 });
 
@@ -207,7 +212,7 @@ test('VIPs with node selectors count against the limit of sets', () => {
     }),
   );
   assert.deepEqual(
-    limitSets(all, 1).map(({ spreadHosts }) => spreadHosts.size),
+    limitHostSets(all, 1).map(({ spreadHosts }) => spreadHosts.size),
     [2, 0],
   );
 });

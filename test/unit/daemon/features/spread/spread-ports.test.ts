@@ -6,7 +6,7 @@ import {
   isSpreadAddress,
   spreadPorts,
   spreadRefusals,
-  spreadTerms,
+  spreadRequirements,
   testVipsOf,
 } from '../../../../../src/daemon/features/spread/spread-ports.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
@@ -93,8 +93,8 @@ test('UDP and sessionAffinity ClientIP hash the client IP alone', () => {
 
 test('hosts that exclude other Nodes do not share the connections of Services: each would give shares to other hosts', () => {
   const terms = (gossip: object) =>
-    spreadTerms({ local: { spread: true }, pools: [], gossip } as unknown as Parameters<
-      typeof spreadTerms
+    spreadRequirements({ local: { spread: true }, pools: [], gossip } as unknown as Parameters<
+      typeof spreadRequirements
     >[0]);
   const [one, same, other] = [false, false, true].map((excludeNotReady) => terms({ excludeNotReady }));
   assert.deepEqual(one, same);
@@ -176,7 +176,7 @@ test('where the annotation is forbidden, it can only turn spread off', () => {
   assert.ok(found(forbidding(config(false, true)), annotated('true')));
   assert.equal(found(forbidding(config(true)), annotated('false')), undefined);
   const [allowed, forbidden] = [config(true), forbidding(config(true))].map(
-    (settings) => spreadTerms(settings as Config).services.settings,
+    (settings) => spreadRequirements(settings as Config).services.settings,
   );
   assert.equal(allowed, 'true  ,,', 'the text of released versions');
   assert.notEqual(forbidden, allowed);

@@ -4,7 +4,7 @@ import { SubnetHosts } from '../../../../../src/daemon/features/spread/subnet-ho
 import { type SpreadState, spreadTags } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { Election } from '../../../../../src/election/election.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
+import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
 
@@ -29,7 +29,7 @@ function obstacles(
       silentNodes: [],
       ...told,
     };
-    const meta = metaOf(index, { unready: advertisedUnready([], advertisedStates([], spreadTags(spread))) });
+    const meta = metaOf(index, { unready: advertisedUnready([], checkStateTags([], spreadTags(spread))) });
     const [name, state] = [nameOf(index), index === 0 ? former : 'alive'] as const;
     return [name, { name, meta, state, incarnation: 1, since: instant(0) }];
   });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
-import { type ControlHost, controlApi } from '../../../../../src/daemon/run/control/control-api.ts';
+import { type ControlHandlers, controlApi } from '../../../../../src/daemon/run/control/control-api.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 
 const NONE = { version: 1, host: 'h1', start: '', next: 0, forgotten: 0, reachesMs: 0, events: [] } as const;
@@ -10,14 +10,14 @@ const NONE = { version: 1, host: 'h1', start: '', next: 0, forgotten: 0, reaches
 function eventsAsked(query: string): readonly unknown[] {
   const asked: unknown[] = [];
   const unused = () => assert.fail('only events are asked for');
-  const host: ControlHost = {
+  const host: ControlHandlers = {
     status: unused,
     config: unused,
     explain: unused,
     gossip: unused,
     drain: unused,
     drainStatus: unused,
-    connections: unused,
+    countConnections: unused,
     pools: unused,
     reassign: unused,
     reload: unused,

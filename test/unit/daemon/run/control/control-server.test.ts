@@ -27,7 +27,7 @@ import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts
 import { shareWithGroup } from '../../../../../src/sys/files/group.ts';
 import { waitFor } from '../../../../support/wait.ts';
 
-const QUICK: ControlLimits = { connections: 64, requestTimeoutMs: 200, idleTimeoutMs: 300 };
+const QUICK: ControlLimits = { maxConnections: 64, requestTimeoutMs: 200, idleTimeoutMs: 300 };
 type Documents = ControlApi['documents'];
 
 const STATUS: Documents = { '/v1/status': () => ({ version: 1 }) };
@@ -252,7 +252,7 @@ test('close() removes the socket and closes the connections', async (t) => {
 test('a client beyond the limit replaces one without a request, or else the one with the oldest request', async (t) => {
   const big = { text: 'x'.repeat(4 << 20) };
   const documents = { ...STATUS, '/v1/big': () => big };
-  const limits = { connections: 3, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
+  const limits = { maxConnections: 3, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
   const path = await listening(t, documents, { limits });
   // The response does not fit into the socket buffer, and these clients read only its beginning.
   const startAsking = async (): Promise<Socket> => {
@@ -271,7 +271,7 @@ test('a client beyond the limit replaces one without a request, or else the one 
 });
 
 test('the server disconnects clients that never finish their request, and serves others', async (t) => {
-  const path = await listening(t, STATUS, { limits: { ...QUICK, connections: 4 } });
+  const path = await listening(t, STATUS, { limits: { ...QUICK, maxConnections: 4 } });
   const texts = [
     '',
     'GET /v1',
@@ -291,7 +291,7 @@ test('the server disconnects clients that never finish their request, and serves
 
 test('the server disconnects a client that never reads its response, and serves others', async (t) => {
   const big = { text: 'x'.repeat(4 << 20) };
-  const path = await listening(t, { '/v1/status': () => big }, { limits: { ...QUICK, connections: 1 } });
+  const path = await listening(t, { '/v1/status': () => big }, { limits: { ...QUICK, maxConnections: 1 } });
   const socket = await connect(t, path);
   socket.pause();
   socket.write('GET /v1/status HTTP/1.1\r\nHost: x\r\n\r\n');
@@ -341,7 +341,7 @@ test('a client beyond the limit replaces the newest of those that are waiting in
       return turn.promise;
     },
   };
-  const limits = { connections: 2, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
+  const limits = { maxConnections: 2, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
   const path = await listening(t, documents, { limits });
   const startAsking = async (count: number): Promise<Socket> => {
     const socket = await connect(t, path);

@@ -5,7 +5,7 @@ import { request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { type TestContext, test } from 'node:test';
 import { MetricsServer } from '../../../../../src/daemon/run/metrics/metrics-server.ts';
-import { MIN_CACHE_MS, SharedStatus } from '../../../../../src/daemon/run/shared-status.ts';
+import { MIN_CACHE_MS, StatusCache } from '../../../../../src/daemon/run/shared-status.ts';
 import {
   isHostHeaderAllowed,
   MAX_FILTERS,
@@ -27,7 +27,7 @@ async function serving(t: TestContext, status: () => StatusDocument = () => stat
     yield;
     return status();
   }
-  const shared = new SharedStatus(
+  const shared = new StatusCache(
     make,
     () => nowMs,
     () => nowMs,

@@ -3,7 +3,7 @@ import { describe, type TestContext, test } from 'node:test';
 import {
   FORGET_PROXY_MS,
   ForwardingWatch,
-  MAX_WAIT_MS,
+  MAX_BOOT_WAIT_MS,
   type SavedForwarding,
 } from '../../../../../src/daemon/state/boot/forwarding-watch.ts';
 import type { ProbeTarget } from '../../../../../src/daemon/state/boot/probe-targets.ts';
@@ -167,7 +167,7 @@ describe('the limit', () => {
     assert.equal(first.watch.isBooting, true);
     first.watch.close();
     const { after, watch, seen } = await start(t, first.watch.savedState(), { ...SLOW, upMs: 700_000 });
-    assert.match(await after(MAX_WAIT_MS - 100_001), /pod/);
+    assert.match(await after(MAX_BOOT_WAIT_MS - 100_001), /pod/);
     assert.equal(await after(1), 'nothing');
     const waitedFor = 'an IPv4 connection to a pod on another node';
     assert.deepEqual(seen.logs, [
@@ -179,8 +179,8 @@ describe('the limit', () => {
 
   const cases: readonly (readonly [string, SavedForwarding | undefined, number, boolean])[] = [
     ['after a restart or an upgrade of lbd', { boot: 'this', hasProxy: true }, 10_000, false],
-    ['without a record on a host that has been up for long', undefined, MAX_WAIT_MS, false],
-    ['without a record on a host that has just booted', undefined, MAX_WAIT_MS - 1, true],
+    ['without a record on a host that has been up for long', undefined, MAX_BOOT_WAIT_MS, false],
+    ['without a record on a host that has just booted', undefined, MAX_BOOT_WAIT_MS - 1, true],
     [
       'after a reboot during the wait',
       { hasProxy: false, waiting: { boot: 'last', sinceMs: 0 } },
@@ -195,7 +195,7 @@ describe('the limit', () => {
     });
 
   test('counts from the boot on a host that is not a node', async (t) => {
-    const { after, seen } = await start(t, REBOOTED, { upMs: MAX_WAIT_MS - 1, node: undefined });
+    const { after, seen } = await start(t, REBOOTED, { upMs: MAX_BOOT_WAIT_MS - 1, node: undefined });
     assert.match(await after(0), /Node/);
     assert.equal(await after(1), 'nothing');
     assert.equal(seen.logs.length, 1, 'no warning');
@@ -203,7 +203,7 @@ describe('the limit', () => {
 });
 
 test('the watch keeps polling, and forgets kube-proxy only when it has been absent for ten minutes', async (t) => {
-  const { watch, seen, after } = await start(t, undefined, { upMs: MAX_WAIT_MS });
+  const { watch, seen, after } = await start(t, undefined, { upMs: MAX_BOOT_WAIT_MS });
   const hasProxyAfter = async (ms: number, rules: ProxyRules) => {
     await after(ms, { rules });
     return watch.savedState().hasProxy;

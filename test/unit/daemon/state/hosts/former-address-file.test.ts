@@ -44,13 +44,13 @@ describe('FormerAddressFile', () => {
     const byKey = new Map(services.map((each) => [each.key, each]));
     const { allocations } = run([pool('p', ['192.0.2.0/24', '2001:db8::/64'])], services);
     const first = open();
-    runAllSteps(first.learn(allocations, byKey));
+    runAllSteps(first.recordCurrentVips(allocations, byKey));
     await first.close();
     const second = open();
     const expected = { service: WEB, uid: 'uid-web', addresses: ['192.0.2.5', '2001:db8::5'] };
     assert.partialDeepStrictEqual(second.addresses.of(WEB), expected);
     rmSync(path());
-    runAllSteps(second.learn(allocations, byKey));
+    runAllSteps(second.recordCurrentVips(allocations, byKey));
     await second.close();
     assert.throws(() => readFileSync(path()), { code: 'ENOENT' });
     assert.deepEqual(logged, []);
@@ -69,10 +69,13 @@ describe('FormerAddressFile', () => {
       );
     const first = start('first');
     runAllSteps(
-      first.learn(run(pools, services).allocations, new Map(services.map((each) => [each.key, each]))),
+      first.recordCurrentVips(
+        run(pools, services).allocations,
+        new Map(services.map((each) => [each.key, each])),
+      ),
     );
     clock.now = instant(2_000);
-    runAllSteps(first.learn([], new Map()));
+    runAllSteps(first.recordCurrentVips([], new Map()));
     clock.now = instant(5_000);
     await first.close();
     clock.now = instant(10);
@@ -95,7 +98,7 @@ describe('FormerAddressFile', () => {
     const whole = cluster(['192.0.2.5']);
     const file = start();
     assert.equal(file.mayBeIncomplete(new Map()), true, 'before the Services are known');
-    runAllSteps(file.learn(emptied.allocations, emptied.services));
+    runAllSteps(file.recordCurrentVips(emptied.allocations, emptied.services));
     assert.equal(file.mayBeIncomplete(emptied.services), true);
     const later = now;
     now = instant(20 * 60_000);
@@ -106,11 +109,11 @@ describe('FormerAddressFile', () => {
     );
     now = later;
     assert.equal(file.mayBeIncomplete(new Map()), false, 'the Service is gone');
-    runAllSteps(file.learn(whole.allocations, whole.services));
+    runAllSteps(file.recordCurrentVips(whole.allocations, whole.services));
     assert.equal(file.mayBeIncomplete(emptied.services), false, 'it was written back');
     await file.close();
     const again = start();
-    runAllSteps(again.learn(emptied.allocations, emptied.services));
+    runAllSteps(again.recordCurrentVips(emptied.allocations, emptied.services));
     assert.equal(again.mayBeIncomplete(emptied.services), false, 'this host has a record');
   });
 
@@ -118,13 +121,13 @@ describe('FormerAddressFile', () => {
     const services = new Map([['default/web' as ServiceKey, service('web', { status: [] })]]);
     const { allocations } = run([pool('p', ['192.0.2.0/24'])], [...services.values()]);
     const first = open();
-    runAllSteps(first.learn(allocations, services));
+    runAllSteps(first.recordCurrentVips(allocations, services));
     assert.equal(first.mayBeIncomplete(services), true);
     first.markComplete();
     assert.equal(first.mayBeIncomplete(services), false);
     await first.close();
     const second = open();
-    runAllSteps(second.learn(allocations, services));
+    runAllSteps(second.recordCurrentVips(allocations, services));
     assert.equal(second.mayBeIncomplete(services), false);
     await second.close();
   });

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { hostAddressRecord } from '../../../../../src/daemon/state/hosts/host-address-record.ts';
 import {
-  FORGET_MS,
+  FORGET_ADDRESS_AFTER_MS,
   HostAddresses,
   type KnownAddress,
 } from '../../../../../src/daemon/state/hosts/host-addresses.ts';
@@ -68,8 +68,8 @@ test('load() counts the time that the host was off towards how long an address h
     addresses.update({ nodes: [], members: [], wasVip: () => false }, at as Instant);
     return addresses.ownerOf(AWAY.ip)?.name;
   };
-  assert.equal(ownerAt(now + FORGET_MS - 13 * HOUR_MS - 1), 'h1');
-  assert.equal(ownerAt(now + FORGET_MS - 13 * HOUR_MS + 60_000), undefined);
+  assert.equal(ownerAt(now + FORGET_ADDRESS_AFTER_MS - 13 * HOUR_MS - 1), 'h1');
+  assert.equal(ownerAt(now + FORGET_ADDRESS_AFTER_MS - 13 * HOUR_MS + 60_000), undefined);
 });
 
 test('an address still belongs to its host when the record was written before the clock was set', async (t) => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   type AddressSource,
-  FORGET_MS,
+  FORGET_ADDRESS_AFTER_MS,
   HostAddresses,
   MAX_HOST_ADDRESSES,
   type ReportedAddress,
@@ -15,7 +15,7 @@ const [A, B, C] = ['10.0.0.11', '10.0.0.12', '10.0.0.200'] as Ip[] as [Ip, Ip, I
 
 function node(name: string, ...ips: readonly Ip[]): AddressSource {
   const addresses = ips.map((ip): ReportedAddress => ({ ip, nic: '', isMain: true }));
-  return { kind: 'node', name, node: name, isHere: true, addresses };
+  return { kind: 'node', name, node: name, isReachable: true, addresses };
 }
 
 function member(
@@ -23,9 +23,9 @@ function member(
   ips: readonly Ip[],
   more: Partial<AddressSource & ReportedAddress> = {},
 ): AddressSource {
-  const { isHere = true, nic = 'eth0', isMain = true } = more;
+  const { isReachable = true, nic = 'eth0', isMain = true } = more;
   const addresses = ips.map((ip): ReportedAddress => ({ ip, nic, isMain }));
-  return { kind: 'member', name, node: name, isHere, addresses };
+  return { kind: 'member', name, node: name, isReachable, addresses };
 }
 
 /** One host’s view of Nodes and members. Each `hear()` is one second later. */
@@ -60,7 +60,7 @@ test('an address belongs to its host for a week after the last Node or member li
     assert.equal(view.owner(A), 'n1');
     view.hear([]);
     view.restart();
-    view.hear(undefined, [], FORGET_MS - 1);
+    view.hear(undefined, [], FORGET_ADDRESS_AFTER_MS - 1);
     assert.equal(view.owner(A), 'n1');
     // lbd checks for expired addresses once a minute.
     view.hear(undefined, [], 60_000);
@@ -180,14 +180,14 @@ test('forget() frees an address that no host has now, even if other members stil
     false,
     'it is there',
   );
-  view.hear([], [member('n1', [A], { isHere: false })]);
+  view.hear([], [member('n1', [A], { isReachable: false })]);
   assert.equal(view.owner(A), 'n1');
   assert.equal(
     view.hosts.forget(({ ip }) => ip === A),
     true,
   );
   view.restart();
-  view.hear([], [member('n1', [A], { isHere: false })]);
+  view.hear([], [member('n1', [A], { isReachable: false })]);
   assert.equal(view.owner(A), undefined);
   view.hear([], [member('n1', [A])]);
   assert.equal(view.owner(A), 'n1', 'it came back');

@@ -7,7 +7,12 @@ import { NodeWatch } from '../../../../../src/daemon/state/hosts/node-watch.ts';
 import type { ClusterIdentity } from '../../../../../src/kube/cluster-identity.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 
-const VIEW = { nodes: new Map(), hosts: new Set(['n1']), syncedSince: undefined, excludeNotReady: false };
+const VIEW = {
+  nodes: new Map(),
+  hostNodeNames: new Set(['n1']),
+  syncedSince: undefined,
+  excludeNotReady: false,
+};
 
 /** Starts with a record in which the Node n1 was deleted. `own` is the cluster that the kubeconfig names. */
 function start(t: TestContext, own: Partial<ClusterIdentity>) {

@@ -15,7 +15,7 @@ function setUp(t: TestContext) {
   };
   const watch = new OutageWatch({
     lacksLink: () => host.lacksLink,
-    lacksRouter: () => host.lacksRouter,
+    lacksBgpSession: () => host.lacksRouter,
     lacksIpv6: () => host.lacksIpv6,
     lacksPeer: () => host.lacksPeer,
     now: () => instant(host.nowMs),

@@ -6,7 +6,7 @@ import {
   ProtectedAddresses,
 } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { blockedCount } from '../../../../../src/daemon/status/blocked-count.ts';
-import { poolFigures } from '../../../../../src/daemon/status/pool-status.ts';
+import { countsByPool } from '../../../../../src/daemon/status/pool-status.ts';
 import { ip, pool, range, run, service } from '../../../ipam/fixtures.ts';
 
 const NEEDS = new ProtectedAddresses([
@@ -44,7 +44,7 @@ test('the blocked addresses and the usage of a pool include its free protected a
     ],
   );
   assert.deepEqual(named.map(blockedCount), [1, 255, 0]);
-  const figures = poolFigures({
+  const figures = countsByPool({
     ledger,
     usage: named,
     ipamAddresses: [],

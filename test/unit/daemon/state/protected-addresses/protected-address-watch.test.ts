@@ -22,7 +22,10 @@ const NOBODY: readonly ProtectedAddress[] = [];
 
 type Answers = Record<string, readonly string[] | undefined>;
 
-function serviceWith(answers: Answers, others: () => readonly ProtectedAddress[] | undefined = () => NOBODY) {
+function serviceWith(
+  answers: Answers,
+  memberAddresses: () => readonly ProtectedAddress[] | undefined = () => NOBODY,
+) {
   const seeds = [{ host: 'seed.example' }];
   const asked: string[] = [];
   const dhcpServers: Ip[] = [];
@@ -35,7 +38,7 @@ function serviceWith(answers: Answers, others: () => readonly ProtectedAddress[]
     dhcpServers: () => dhcpServers,
     cluster: () => CLUSTER,
     clusterIpsAnswered: () => clusterIps.isAnswered,
-    others,
+    memberAddresses,
     onChange: () => {
       changes += 1;
     },

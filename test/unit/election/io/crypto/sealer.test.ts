@@ -4,7 +4,7 @@ import { Envelope, HEADER_BYTES } from '../../../../../src/election/io/crypto/en
 import { halfSipHash } from '../../../../../src/election/io/crypto/half-siphash.ts';
 import { type GossipKey, newKey } from '../../../../../src/election/io/crypto/key-ring.ts';
 import { type OpenResult, Sealer } from '../../../../../src/election/io/crypto/sealer.ts';
-import { MAX_PACKET_AGE_MS, PROOF_VALID_MS } from '../../../../../src/election/io/crypto/sessions.ts';
+import { MAX_PACKET_AGE_MS, RECHALLENGE_AFTER_MS } from '../../../../../src/election/io/crypto/sessions.ts';
 import { seededRandom } from '../../../../../src/lib/prng.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
 
@@ -242,7 +242,7 @@ test('open() sends a new challenge every ten minutes, and not more often when cl
     assert.equal(proven.kind === 'proven' && proven.queued.length, 1, 'the packet is not lost');
     proofs += 1;
   }
-  assert.equal(proofs, (24 * 3_600_000) / PROOF_VALID_MS);
+  assert.equal(proofs, (24 * 3_600_000) / RECHALLENGE_AFTER_MS);
 });
 
 test('open() accepts no packet that was delayed for long, however slowly an attacker on the path increases the delay', () => {

@@ -534,7 +534,7 @@ test("a packet with a known key ends the warning for all of its sender's address
   const [old] = KEYS;
   assert.ok(old);
   const [added, second, stranger] = [newKey(), '127.0.0.13' as Ip, '127.0.0.14' as Ip];
-  const bob = await start('bob', BOB_IP, { addressesWith: () => [ALICE_IP, second] });
+  const bob = await start('bob', BOB_IP, { memberIpsOf: () => [ALICE_IP, second] });
   const alice = await start('alice', ALICE_IP, { keys: [added, old] });
   const others = await Promise.all([second, stranger].map((ip) => start(ip, ip, { keys: [added] })));
   for (const host of [alice, ...others]) host.send(nack(host, 1), bob);

@@ -111,7 +111,7 @@ describe('checkAccess()', () => {
     const others = async (node: string) => {
       const { api } = await checked(harness.kubeconfig(), { node });
       assert.ok(api?.kind === 'answers', JSON.stringify(api));
-      return api.otherNodes?.map(({ name }) => name);
+      return api.nodesIfHostUnknown?.map(({ name }) => name);
     };
     assert.equal(await others('h1'), undefined);
     assert.deepEqual(await others('h1.example.com'), ['h1', 'h2']);

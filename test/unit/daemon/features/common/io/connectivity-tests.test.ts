@@ -23,7 +23,7 @@ function fastClock(): () => Instant {
 
 /** The state after this many tests of the path through h1, which all end with `failure`. */
 async function tried(
-  third: Pick<TestTarget, 'isHost'>,
+  third: Pick<TestTarget, 'runsLbd'>,
   failure: string | undefined,
   count: number,
   verifiedBefore: readonly MemberName[] = [],
@@ -51,28 +51,28 @@ async function tried(
 }
 
 test('a failed test blocks the path only if its target is known to accept connections', async () => {
-  assert.deepEqual(await tried({ isHost: true }, 'ETIMEDOUT', 2), {
+  assert.deepEqual(await tried({ runsLbd: true }, 'ETIMEDOUT', 2), {
     verifiedOwners: [],
     blockedOwners: [],
     isInconclusive: false,
   });
-  assert.deepEqual(await tried({ isHost: true }, 'ETIMEDOUT', 3), {
+  assert.deepEqual(await tried({ runsLbd: true }, 'ETIMEDOUT', 3), {
     verifiedOwners: [],
     blockedOwners: [OWNER],
     isInconclusive: false,
   });
-  assert.deepEqual(await tried({ isHost: false }, 'ETIMEDOUT', 4), {
+  assert.deepEqual(await tried({ runsLbd: false }, 'ETIMEDOUT', 4), {
     verifiedOwners: [],
     blockedOwners: [],
     isInconclusive: true,
   });
   const half = 'only its first packets arrive';
-  assert.deepEqual(await tried({ isHost: false }, half, 4), {
+  assert.deepEqual(await tried({ runsLbd: false }, half, 4), {
     verifiedOwners: [],
     blockedOwners: [],
     isInconclusive: true,
   });
-  assert.deepEqual(await tried({ isHost: false }, 'ECONNREFUSED', 1), {
+  assert.deepEqual(await tried({ runsLbd: false }, 'ECONNREFUSED', 1), {
     verifiedOwners: [OWNER],
     blockedOwners: [],
     isInconclusive: false,
@@ -80,8 +80,8 @@ test('a failed test blocks the path only if its target is known to accept connec
 });
 
 test('a test result from before a restart counts until a new test fails', async () => {
-  assert.deepEqual((await tried({ isHost: true }, 'ETIMEDOUT', 2, [OWNER])).verifiedOwners, [OWNER]);
-  assert.deepEqual((await tried({ isHost: true }, 'ETIMEDOUT', 3, [OWNER])).verifiedOwners, []);
+  assert.deepEqual((await tried({ runsLbd: true }, 'ETIMEDOUT', 2, [OWNER])).verifiedOwners, [OWNER]);
+  assert.deepEqual((await tried({ runsLbd: true }, 'ETIMEDOUT', 3, [OWNER])).verifiedOwners, []);
 });
 
 test('the path through one owner may work in one subnet and be blocked in another', async () => {
@@ -95,7 +95,7 @@ test('the path through one owner may work in one subnet and be blocked in anothe
   const [first, second] = ['10.0.0', '10.1.0'].map((net): [string, TestedOwner] => {
     const [vip, localIp, ip] = [`${net}.200`, `${net}.2`, `${net}.3`] as [Ip, Ip, Ip];
     const subnet: Prefix = { network: `${net}.0` as Ip, length: 24 };
-    const targets = [{ ip, port: 7946, isHost: true }];
+    const targets = [{ ip, port: 7946, runsLbd: true }];
     return [pathKey(subnet, OWNER), { name: OWNER, vip, localIp, ports: [40_000], targets }];
   }) as [[string, TestedOwner], [string, TestedOwner]];
   trials.update(new Map([first, second]));
@@ -126,7 +126,7 @@ test('a test that fails at one VIP of the owner passes at the spare VIP, and the
     onFailure: () => {},
     now: fastClock(),
   });
-  const targets = [{ ip: to, port: 7946, isHost: true }];
+  const targets = [{ ip: to, port: 7946, runsLbd: true }];
   trials.update(new Map([['subnet h1', { name: OWNER, vip, spareVip, localIp, ports: [40_000], targets }]]));
   await changed.promise;
   const state = trials.stateOf('subnet h1');

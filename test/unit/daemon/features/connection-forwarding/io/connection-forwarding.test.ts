@@ -39,7 +39,7 @@ function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForw
     countConnections: async () => ({ connections: 0, udpFlows: 0 }),
     testForwarding: async () => 'passed',
     forwardedSinceBoot: () => false,
-    proxy: () => undefined,
+    ebpfProxy: () => undefined,
     servedVips: () => new Set(),
     onPathChange: () => {},
     logger: SILENT_LOGGER,
@@ -193,7 +193,7 @@ test('with Cilium or Calico instead of kube-proxy, the count is unknown, and a m
   } as unknown as Election;
   const kept = keptWith({
     election: () => election,
-    proxy: () => proxy,
+    ebpfProxy: () => proxy,
   });
   proxy = 'cilium';
   assert.equal(kept.resetReason, undefined, 'no other host can take an address');

@@ -7,7 +7,7 @@ import {
 } from '../../../../../../src/daemon/features/dead-nodes/io/dead-nodes.ts';
 import type { Redirect } from '../../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import {
-  isStale,
+  isCacheStale,
   MAX_UNVERIFIED_MS,
   PROXY_SYNC_MS,
 } from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
@@ -73,7 +73,7 @@ function running(context: TestContext) {
     watches: () => [{ resource: 'services', synced: true, error: world.watchError }],
     host: () => HOST,
     observed: () => ({ links: world.links }),
-    proxy: () => undefined,
+    ebpfProxy: () => undefined,
     logger: SILENT_LOGGER,
     now: bootTimeMs,
     reachability: { watch: () => {}, of: () => world.path },
@@ -119,7 +119,7 @@ test('UDP flows move once a stall is ruled out, and TCP connections are reset wh
   nodes.schedule();
   await until('the third sweep', () => world.deleted.length > 2);
   assert.deepEqual(world.deleted, ['connecting', 'established', 'udp']);
-  assert.deepEqual(nodes.counts, { nodes: 1, services: 1, flows: 6 });
+  assert.deepEqual(nodes.counts, { nodeCount: 1, serviceCount: 1, deletedFlowCount: 6 });
 });
 
 for (const [name, lagMs, lastMs] of [
@@ -172,7 +172,7 @@ test('without the API server, the rules stay until kube-proxy has newer data tha
 
 test("without the metrics of kube-proxy, lbd's cache is stale after five minutes", () => {
   assert.deepEqual(
-    [MAX_UNVERIFIED_MS, MAX_UNVERIFIED_MS + 1].map((now) => isStale(0, undefined, now)),
+    [MAX_UNVERIFIED_MS, MAX_UNVERIFIED_MS + 1].map((now) => isCacheStale(0, undefined, now)),
     [false, true],
   );
 });

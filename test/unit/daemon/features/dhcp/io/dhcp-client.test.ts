@@ -14,7 +14,7 @@ test('after a restart or a failover, lease requests are rate-limited, and their 
   const wanted = Array.from(
     { length: MAX_FRAMES_PER_SECOND + 2 },
     (_, index): WantedLease => ({
-      name: `default/s${index}`,
+      serviceKey: `default/s${index}`,
       identity: leaseIdentity('cluster', `default/s${index}` as ServiceKey),
       nic: { ifIndex: (2 + (index % 2)) as IfIndex, mac: '02:00:00:00:00:01' as Mac },
       request: { ip: `10.0.0.${100 + index}` as Ip, isInStatus: true, acceptsOther: 'never' },

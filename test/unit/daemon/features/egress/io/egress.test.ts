@@ -5,14 +5,14 @@ import type { Config } from '../../../../../../src/config/types.ts';
 import { FAILOVER_GRACE_MS } from '../../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressRules, SnatPod } from '../../../../../../src/daemon/features/egress/egress-table.ts';
 import { Egress, type EgressOptions } from '../../../../../../src/daemon/features/egress/io/egress.ts';
-import type { BlockOrder } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
+import type { BlockCommand } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
 import { egressProblems } from '../../../../../../src/daemon/features/egress/status.ts';
 import { egressTags } from '../../../../../../src/daemon/features/egress/tags.ts';
 import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/member-tags.ts';
+import { advertisedUnready, checkStateTags } from '../../../../../../src/election/wire/member-tags.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import { GRANT_EGRESS_COMMAND } from '../../../../../../src/kube/permissions.ts';
 import type { Node, NodeName, NodePods, Service } from '../../../../../../src/kube/types.ts';
@@ -109,9 +109,9 @@ class Host {
         return isNeeded ? this.nodePods : 'unknown';
       },
       nodes: () => this.nodes,
-      proxy: () => undefined,
+      ebpfProxy: () => undefined,
       peers: { watchHosts: () => {}, isReachable: () => this.isAnswered },
-      order: ({ command, block }: BlockOrder) =>
+      submitBlockOrder: ({ command, block }: BlockCommand) =>
         command === 'claim' ? this.claim(block) : this.#note(`${command} ${block}`),
       gossipMeta: () => {},
       runTestConnection: async ({ vip }: { readonly vip: Ip }) => this.tryAs(vip),
@@ -186,7 +186,7 @@ class Host {
     }));
     this.#called = Promise.withResolvers();
     this.#looked = Promise.withResolvers();
-    this.egress.apply({ addresses, isComplete } as unknown as VipPlan);
+    this.egress.apply({ addresses, areServicesListed: isComplete } as unknown as VipPlan);
   }
 
   #note(call: string): undefined {
@@ -200,7 +200,7 @@ class Host {
     const state = {
       holdDown: { isStartupOver: this.isSettled },
       vipStates: new Map(),
-      ownClaims: { local: () => 'held' },
+      ownClaims: { stateOnHost: () => 'held' },
     };
     const ownership = { inspect: () => state, claims: () => claims };
     return { ownership, swim: { members: () => this.members } } as unknown as Election;
@@ -440,7 +440,7 @@ test('pods use an egress IP only if the test in its own subnet passed, even if t
   host.subnets.set(otherNic, '10.1.0.0/24');
   host.services = [WEB, { ...WEB, ...service('api', { status: [second] }), annotations: WEB.annotations }];
   host.pods = [...host.pods, { pod: otherPod, address: second, ifIndex: otherNic }];
-  const told = advertisedStates(
+  const told = checkStateTags(
     [],
     undefined,
     egressTags({
@@ -527,9 +527,9 @@ test('a host without lbd keeps its block and still gets its replies while it ans
     host.plan();
     await host.called();
     assert.deepEqual(host.rules?.hosts, [{ block: 1_024, ifIndex: NIC, host: ip }]);
-    assert.equal(host.egress.mustRemember(other), isAnswered);
+    assert.equal(host.egress.mustKeepMember(other), isAnswered);
   }
-  assert.equal(host.egress.mustRemember('h3' as MemberName), false);
+  assert.equal(host.egress.mustKeepMember('h3' as MemberName), false);
   // The other lbd that knew h2 has restarted.
   host.members = new Map();
   host.plan();

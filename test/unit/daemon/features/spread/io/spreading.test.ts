@@ -13,13 +13,13 @@ import type {
   SpreadAddressEntry,
   SpreadRules,
 } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
-import { spreadTerms } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
+import { spreadRequirements } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
 import { type SpreadState, spreadTags } from '../../../../../../src/daemon/features/spread/tags.ts';
 import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import type { VipPlacement } from '../../../../../../src/election/ownership/eligibility.ts';
 import type { Member, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/member-tags.ts';
+import { advertisedUnready, checkStateTags } from '../../../../../../src/election/wire/member-tags.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../../../src/kube/types.ts';
@@ -84,7 +84,7 @@ test('a host gossips the same state after a restart, even if only annotations en
   const { search, settings, verifiedOwners } = restarted ?? assert.fail();
   assert.deepEqual(
     [search, settings, verifiedOwners],
-    ['passes-on', [spreadTerms(config).services.settings], [nameOf(1)]],
+    ['passes-on', [spreadRequirements(config).services.settings], [nameOf(1)]],
   );
 });
 
@@ -126,7 +126,7 @@ async function workOfStandby(
     gossip: {},
   } as unknown as Config;
   const spread: SpreadState = {
-    settings: [spreadTerms(config).services.settings],
+    settings: [spreadRequirements(config).services.settings],
     isNode: false,
     proxy: undefined,
     search: 'passes-on',
@@ -135,9 +135,9 @@ async function workOfStandby(
     ownsForNodes: true,
     silentNodes: [],
   };
-  const meta = { unready: advertisedUnready([], advertisedStates([], spreadTags(spread))) };
+  const meta = { unready: advertisedUnready([], checkStateTags([], spreadTags(spread))) };
   const ofNode = {
-    unready: advertisedUnready([], advertisedStates([], spreadTags({ ...spread, isNode: true }))),
+    unready: advertisedUnready([], checkStateTags([], spreadTags({ ...spread, isNode: true }))),
   };
   const member = { incarnation: 1, state: 'alive', since: instant(0) } as const;
   const members = new Map<MemberName, Member>([
@@ -171,7 +171,7 @@ async function workOfStandby(
     isNode: () => false,
     endpoints: { lastKnown: undefined, update: () => {}, close: done },
     testRecord: tried(),
-    proxy: () => undefined,
+    ebpfProxy: () => undefined,
     clusterSeed: () => 0,
     gossipMeta: () => {},
     checkStates: () => new Map(),
@@ -180,7 +180,7 @@ async function workOfStandby(
     nodes: {
       update: () => {},
       all: [],
-      isSettled: true,
+      isProbingComplete: true,
       unreachableIps: [],
       // The owner says of each node whether it answers.
       inSubnet: () => [NODE],
@@ -207,7 +207,7 @@ async function workOfStandby(
   spreading.apply({
     addresses,
     wanted: { ...wanted, excludedNodes: new Set() },
-    isComplete: true,
+    areServicesListed: true,
     endpointsSynced,
   } as unknown as VipPlan);
   spreading.start();
