@@ -5,7 +5,6 @@ import type { ServedClasses } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
 import { runAllSteps, type Steps } from '../lib/steps.ts';
 import type { VipSupply } from './choose.ts';
-import { keepingCurrentPools, parseRequesters, preloadRequesters, type VipRequester } from './claimant.ts';
 import {
   byPrecedence,
   decideAllocation,
@@ -33,13 +32,19 @@ import type {
   PoolUsage,
   ProtectionLookup,
 } from './types.ts';
+import {
+  keepingCurrentPools,
+  parseRequesters,
+  preloadRequesters,
+  type VipRequester,
+} from './vip-requester.ts';
 
 /**
  * Assigns VIPs to Services. Pure: each run starts from the Services and their statuses, so a restart, another allocator or a second
  * run gives the same result. The saved VIP history (`former`) is used only if a status has no VIP to keep, or to break a tie in a
  * conflict.
  *
- * 1. Each Service is parsed (claimant.ts) into a `Demand`: which VIPs it keeps and which it lacks (service-request.ts).
+ * 1. Each Service is parsed (vip-requester.ts) into a `Demand`: which VIPs it keeps and which it lacks (service-request.ts).
  * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).
  * 3. A Service whose status another controller emptied gets its former VIPs back (`restoreFormerVips()`).
  * 4. Services that lack a VIP get one, ordered by `byPrecedence()` (decide.ts, choose.ts): the requested address, else a former

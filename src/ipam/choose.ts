@@ -2,7 +2,6 @@
 
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
-import type { VipRequester } from './claimant.ts';
 import type { FormerLookup, RestrictedAddresses } from './former-addresses.ts';
 import { describeProtected, type FreeAddresses, MAX_BLOCKED_SKIPS } from './free-addresses.ts';
 import type { Ledger } from './ledger.ts';
@@ -31,6 +30,7 @@ import type {
   ProtectionLookup,
   Refusal,
 } from './types.ts';
+import type { VipRequester } from './vip-requester.ts';
 
 export type PossibleDemand = Extract<Demand, { kind: 'possible' }>;
 

@@ -1,13 +1,13 @@
 import { ALLOCATED } from '../kube/types.ts';
 import type { Ip } from '../lib/ip.ts';
-import { byAge, sharingRecordFor, type VipRequester } from './claimant.ts';
 import type { FormerLookup } from './former-addresses.ts';
-import { recordedPorts, sharingRecordOf, sharingTermsFor, sharingTermsIn } from './grant.ts';
+import { recordedPorts, sharingRecordOf, sharingTermsFor, sharingTermsIn } from './sharing-record.ts';
+import { byAge, sharingRecordFor, type VipRequester } from './vip-requester.ts';
 
 /**
  * Ranks Services whose statuses have the same VIP and that cannot all share it, the winner first. The Service that was edited ranks
  * last, so that no edit takes a VIP from another Service (safety rule 14). To detect edits, lbd records each Service's ports and
- * sharing key in its status (grant.ts). What counts against a Service, most important first:
+ * sharing key in its status (sharing-record.ts). What counts against a Service, most important first:
  *
  * 1. It has a port that is recorded for another Service and not for itself.
  * 2. Its sharing key differs from the recorded one, or no condition says that lbd assigned it a VIP.

@@ -2,15 +2,15 @@ import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { quote } from '../lib/text/quote.ts';
 import { chooseVips, type VipPick as PoolPick, type VipChoice, type VipSupply } from './choose.ts';
-import { byAge, settledAllocation, sharingRecordFor, type VipRequester } from './claimant.ts';
 import { decidingServices } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import type { FormerRangeSharing } from './former-range-sharing.ts';
-import { hasJoined } from './grant.ts';
 import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
 import { type Demand, demandOf } from './service-request.ts';
+import { hasJoined } from './sharing-record.ts';
 import type { Allocation, HostIpReasons, Refusal } from './types.ts';
+import { byAge, settledAllocation, sharingRecordFor, type VipRequester } from './vip-requester.ts';
 
 /** A Service that needs a decision, because its status must change or conflicts with another Service's. */
 export type PendingService = {

@@ -1,5 +1,5 @@
 import type { Service } from '../kube/types.ts';
-import { hasJoined } from './grant.ts';
+import { hasJoined } from './sharing-record.ts';
 
 /**
  * Of the Services that share a VIP, returns those whose labels and annotations decide where it is served and advertised, oldest

@@ -1,10 +1,10 @@
 import { familyOf, type Ip } from '../lib/ip.ts';
 import type { VipSupply } from './choose.ts';
-import { byAge, type VipRequester } from './claimant.ts';
 import { poolAccessRefusal } from './pool-access.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pool } from './pools.ts';
 import { isMulti } from './service-request.ts';
 import { MAX_SHAREABLE_VIPS, sharingRuleRefusal } from './sharing.ts';
+import { byAge, type VipRequester } from './vip-requester.ts';
 
 /**
  * Lets a new Service share VIPs whose range was removed from their pool, under that pool's rules. Otherwise a DNS server's recreated

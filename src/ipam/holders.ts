@@ -1,6 +1,6 @@
 import type { Ip } from '../lib/ip.ts';
-import type { VipRequester } from './claimant.ts';
 import { isInPool, type LocatedVip, type Pools, type PoolVip, type Range } from './pools.ts';
+import type { VipRequester } from './vip-requester.ts';
 
 /**
  * Maps VIPs to Services, fast enough to rebuild in each run. The low addresses of each range, which are assigned first, are slots in

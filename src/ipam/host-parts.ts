@@ -2,10 +2,10 @@ import type { PoolConfig } from '../config/types.ts';
 import { ALLOCATED, hasHostPart } from '../kube/types.ts';
 import { isHostPart, withPrefix } from '../lib/host-part.ts';
 import { compareIps, type Ip, type IpRange, type Prefix } from '../lib/ip.ts';
-import type { VipRequester } from './claimant.ts';
 import type { Ledger } from './ledger.ts';
 import { isInPool, locateWithCurrentPrefix } from './pools.ts';
 import type { ServiceVips } from './quotas.ts';
+import type { VipRequester } from './vip-requester.ts';
 
 /** Whether a pool has host parts: IPv6 interface identifiers such as `::1:7`, which get the network's current prefix. */
 

@@ -2,7 +2,6 @@ import type { Service } from '../kube/types.ts';
 import { assert } from '../lib/assert.ts';
 import { ignoringAnnotation } from '../lib/compat.ts';
 import type { Family, Ip } from '../lib/ip.ts';
-import { byAge, type VipRequester } from './claimant.ts';
 import { blocksJoining, rankConflicting } from './conflicts.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { Holders } from './holders.ts';
@@ -18,6 +17,7 @@ import {
 } from './pools.ts';
 import { ShareableAddresses, SharedAddress } from './sharing.ts';
 import type { HostAddressLookup, Refusal } from './types.ts';
+import { byAge, type VipRequester } from './vip-requester.ts';
 
 /**
  * Records which Service has which VIP during one run of `allocate()`. First the VIPs in all statuses are entered, then `resolveConflicts()`

@@ -3,9 +3,9 @@
 import type { Service } from '../kube/types.ts';
 import { isServed, isServedClass } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
-import { hasOnlyHostNames, type VipRequester, withOnlyVips } from './claimant.ts';
 import { isInPool } from './pools.ts';
 import type { IgnoredService } from './types.ts';
+import { hasOnlyHostNames, type VipRequester, withOnlyVips } from './vip-requester.ts';
 
 /** The name of k3s ServiceLB in metadata.managedFields. Every IP that it wrote is a node IP, even if that Node no longer exists. */
 const SERVICE_LB_MANAGER = 'k3s';

@@ -1,7 +1,7 @@
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
-import type { VipRequester } from './claimant.ts';
 import type { LocatedVip, Pool, PoolVip, Range } from './pools.ts';
 import type { Refusal } from './types.ts';
+import type { VipRequester } from './vip-requester.ts';
 
 /** A Service with its current VIPs. */
 export type ServiceVips = { readonly requester: VipRequester; readonly current: readonly LocatedVip[] };

@@ -1,8 +1,8 @@
 import type { ServiceKey } from '../kube/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
-import type { Renumbering, VipRequester } from './claimant.ts';
 import { isInPool, type LocatedVip } from './pools.ts';
 import { type Demand, demandOf, isMulti } from './service-request.ts';
+import type { Renumbering, VipRequester } from './vip-requester.ts';
 
 /** The Services whose VIPs are being replaced, as at an operator's request (`lbctl reassign`). */
 

@@ -1,6 +1,6 @@
 import type { Ip } from '../lib/ip.ts';
-import type { VipRequester } from './claimant.ts';
 import { compareVips, type Pool, type PoolVip } from './pools.ts';
+import type { VipRequester } from './vip-requester.ts';
 
 /** Returns why the pool's `share` setting forbids `joining` to share a VIP with `holders`, if it does. */
 export function sharingRuleRefusal(

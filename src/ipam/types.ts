@@ -83,7 +83,7 @@ export type IgnoredService = {
   readonly hasPoolAddress: boolean;
 };
 
-/** The ports and sharing key that a Service had when lbd let it use a shareable VIP, as text in its status (`grant.ts`). */
+/** The ports and sharing key that a Service had when lbd let it use a shareable VIP, as text in its status (`sharing-record.ts`). */
 export type SharingRecord = string & { readonly __brand: 'Grant' };
 
 export type DhcpLeaseRequest = {

@@ -57,7 +57,7 @@ export function isConditionsOnly({ before, after }: ServiceChange): boolean {
   return isRefused(before) === isRefused(after) && withoutConditions(before) === withoutConditions(after);
 }
 
-/** Whether the ports and sharing key that lbd records in the `Allocated` message may have changed (`ipam/grant.ts`). */
+/** Whether the ports and sharing key that lbd records in the `Allocated` message may have changed (`ipam/sharing-record.ts`). */
 function mayChangeSharingRecord(before: Service, after: Service): boolean {
   const [oldMessage, newMessage] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
   return (

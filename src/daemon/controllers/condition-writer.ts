@@ -8,7 +8,7 @@
  *   every 5 minutes      any other change to the message of Allocated (per Service)
  */
 
-import { sharingRecordIn } from '../../ipam/grant.ts';
+import { sharingRecordIn } from '../../ipam/sharing-record.ts';
 import { sourceIn } from '../../ipam/source-record.ts';
 import {
   ALLOCATED,

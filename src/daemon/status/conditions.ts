@@ -1,4 +1,4 @@
-import { allocatedMessage } from '../../ipam/grant.ts';
+import { allocatedMessage } from '../../ipam/sharing-record.ts';
 import type { Allocation, Refusal } from '../../ipam/types.ts';
 import { MAX_MESSAGE_LENGTH } from '../../kube/objects.ts';
 import { textOf } from '../../kube/raw.ts';

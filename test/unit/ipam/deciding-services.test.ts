@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decidingServices } from '../../../src/ipam/deciding-services.ts';
-import { allocatedMessage } from '../../../src/ipam/grant.ts';
+import { allocatedMessage } from '../../../src/ipam/sharing-record.ts';
 import { ALLOCATED, type Service } from '../../../src/kube/types.ts';
 import { pool, run, service } from './fixtures.ts';
 

@@ -12,7 +12,7 @@ import {
   MAX_FORMER_RANGES,
   TRUST_AFTER_MS,
 } from '../../../src/ipam/former-ranges.ts';
-import { sharingRecordIn } from '../../../src/ipam/grant.ts';
+import { sharingRecordIn } from '../../../src/ipam/sharing-record.ts';
 import { recordedSource, sourceText, withSource } from '../../../src/ipam/source-record.ts';
 import { ALLOCATED, type Condition, type Service } from '../../../src/kube/types.ts';
 import { formatRange } from '../../../src/lib/ip.ts';

@@ -1,9 +1,9 @@
 /** Plans the leases of DHCP pools: one per Service, for its first VIP there. If Services share a VIP, the oldest has the lease. */
 
 import type { PoolConfig } from '../../../config/types.ts';
-import type { Renumbering } from '../../../ipam/claimant.ts';
 import { compilePools, isDhcp, isInPool, locate } from '../../../ipam/pools.ts';
 import type { Allocation } from '../../../ipam/types.ts';
+import type { Renumbering } from '../../../ipam/vip-requester.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LeaseRequest } from './lease.ts';

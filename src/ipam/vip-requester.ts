@@ -6,7 +6,6 @@ import { hostPartOf, isHostPart, isUniqueLocal, withPrefix } from '../lib/host-p
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { quote } from '../lib/text/quote.ts';
-import { formatSharingRecord, hasJoined, sharingRecordOf } from './grant.ts';
 import {
   isDhcp,
   isHostPool,
@@ -28,6 +27,7 @@ import {
   sharedWithoutKey,
 } from './requests.ts';
 import { type Demand, demandOf, effectiveRequests, unknownPoolWarning } from './service-request.ts';
+import { formatSharingRecord, hasJoined, sharingRecordOf } from './sharing-record.ts';
 import type { Allocation, Refusal, SharingRecord } from './types.ts';
 
 /** A Service with its parsed VIP requests and current VIPs. Cached per Service object, so that unchanged Services cost little. */
@@ -53,7 +53,7 @@ export type VipRequester = ServiceRequests & {
   readonly ports: readonly string[];
   /** VIPs that the Service may share without a sharing key: as in kube-vip and OpenELB, requesting the same IP is enough. */
   readonly sharedWithoutKey: readonly Ip[];
-  /** The Service's ports or sharing key differ from those that lbd last recorded in its `Allocated` condition (grant.ts). */
+  /** The Service's ports or sharing key differ from those that lbd last recorded in its `Allocated` condition (sharing-record.ts). */
   readonly hasUnrecordedEdit: boolean;
   /** A warning about ignored annotations. It does not block the allocation. */
   readonly warning: Refusal | undefined;

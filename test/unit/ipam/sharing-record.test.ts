@@ -6,7 +6,7 @@ import {
   MAX_PORT_LIST_LENGTH,
   recordedPorts,
   sharingRecordIn,
-} from '../../../src/ipam/grant.ts';
+} from '../../../src/ipam/sharing-record.ts';
 import type { ServicePort } from '../../../src/kube/types.ts';
 import { fc } from '../fast-check.ts';
 import { ip } from './fixtures.ts';
