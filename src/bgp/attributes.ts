@@ -42,11 +42,7 @@ const LINK_BANDWIDTH = 0x0004;
 const MAX_SHORT_VALUE_BYTES = 255;
 
 const ATTRIBUTES: readonly AttributeEncoder[] = [
-  {
-    code: ORIGIN,
-    flags: FLAG_TRANSITIVE,
-    write: (out) => void out.u8(ORIGIN_IGP),
-  },
+  { code: ORIGIN, flags: FLAG_TRANSITIVE, write: (out) => void out.u8(ORIGIN_IGP) },
   {
     code: AS_PATH,
     flags: FLAG_TRANSITIVE,

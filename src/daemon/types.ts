@@ -562,11 +562,7 @@ export type AddressExplanation = {
   /** Which Services can get this free IP, if not all can. */
   readonly restriction?: string;
   /** The Services that last used the IP. `keptForMs`: how much longer it is kept for them (`keep_released`). */
-  readonly released?: {
-    readonly by: readonly string[];
-    readonly agoMs: number;
-    readonly keptForMs?: number;
-  };
+  readonly released?: { readonly by: readonly string[]; readonly agoMs: number; readonly keptForMs?: number };
   /** The VIP's last move, if this host saw it. `why` is as in the log event `gossip.moved`. */
   readonly lastMove?: {
     readonly from: string;

@@ -96,11 +96,7 @@ export class Failover {
     readonly ips: readonly Ip[];
     readonly defended: readonly Ip[];
     readonly at: Instant;
-  } = {
-    ips: [],
-    defended: [],
-    at: instant(0),
-  };
+  } = { ips: [], defended: [], at: instant(0) };
   /** When the election's next timer is due, cached; undefined if it must be recomputed. */
   #electionDueAt: Instant | undefined;
   /** When the next timer of `Layer2Vips` is due. */

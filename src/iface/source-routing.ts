@@ -37,10 +37,7 @@ export type SourceRoute = {
   readonly metric?: number;
 };
 
-export type SourceRoutes = {
-  readonly rules: readonly SourceRule[];
-  readonly routes: readonly SourceRoute[];
-};
+export type SourceRoutes = { readonly rules: readonly SourceRule[]; readonly routes: readonly SourceRoute[] };
 
 export type SourceRoutingSettings = {
   /** Selects NICs: a name with `*` and `?` wildcards, or a CIDR prefix. */

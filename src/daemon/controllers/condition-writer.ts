@@ -159,10 +159,7 @@ export class ConditionWriter {
       if (limits.every(([, limit]) => limit !== 'now') && limits.some(([, limit]) => limit === 'move'))
         this.#moveWrittenAt = now;
       const types = limits.filter(([, limit]) => limit !== 'message' || this.#messageDueAt(service) <= now);
-      due.push({
-        service,
-        changes: Object.fromEntries(types.map(([type]) => [type, wanted[type] ?? null])),
-      });
+      due.push({ service, changes: Object.fromEntries(types.map(([type]) => [type, wanted[type] ?? null])) });
     }
     if (this.#isClosed) return;
     this.#dueWrites = fairOrder(due, ({ service }) => service.namespace).reverse();

@@ -254,11 +254,7 @@ function* addressNotes(addresses: readonly UnservedVip[], reason: string): Itera
   }
 }
 
-export type UnservedVip = {
-  readonly ip: Ip;
-  readonly note: string;
-  readonly services: readonly Service[];
-};
+export type UnservedVip = { readonly ip: Ip; readonly note: string; readonly services: readonly Service[] };
 
 /** Builds the Event text for each Service VIP that has no eligible host. */
 export function unplacedVipNotes(

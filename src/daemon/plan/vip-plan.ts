@@ -258,15 +258,7 @@ function hostsOf(
     ...(isRetired ? [NODE_DELETED_TAG] : []),
     ...(input.hasExternalRouting === true ? [EXTERNAL_ROUTING_TAG] : []),
   ]);
-  const self = {
-    name: host,
-    node,
-    isUsable: true,
-    isDrained,
-    isStopping,
-    isBooting,
-    tags,
-  };
+  const self = { name: host, node, isUsable: true, isDrained, isStopping, isBooting, tags };
   const rules = { excludedNodes, unhealthyNodes: unhealthyNodesOf(input), labels };
   return new EligibleHosts({ self, others, rules, stoppedHostTags: input.stopped, routeClasses });
 }

@@ -381,10 +381,7 @@ export class StatusReporter {
         const failure =
           ownStatus.state === 'no-interface' || ownStatus.state === 'failed' ? ownStatus.reason : undefined;
         return isCertain
-          ? membersOfRoutedVip(ip, reconciler.vipPlan, idle, {
-              failure,
-              isHeld: ownStatus.state === 'held',
-            })
+          ? membersOfRoutedVip(ip, reconciler.vipPlan, idle, { failure, isHeld: ownStatus.state === 'held' })
           : [];
       }
       return election === undefined ? [] : membersOf(election, ip);

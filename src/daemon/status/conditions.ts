@@ -51,10 +51,7 @@ export function wantedConditions(
 ): ConditionChanges | undefined {
   if (service.type !== 'LoadBalancer' || allocation === undefined) return NO_CONDITIONS;
   if (allocation.kind === 'refused')
-    return {
-      ...NO_CONDITIONS,
-      [ALLOCATED]: condition('False', toReason(allocation), allocation.reason),
-    };
+    return { ...NO_CONDITIONS, [ALLOCATED]: condition('False', toReason(allocation), allocation.reason) };
   if (allocation.kind !== 'settled' || service.ingress.length === 0) return undefined;
   const { addresses } = allocation;
   if (addresses.length === 0) return NO_CONDITIONS;

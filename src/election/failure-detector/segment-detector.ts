@@ -75,13 +75,7 @@ export class SegmentDetector {
     );
     const { isolation } = this.#segmentHealth;
     const { relayCount } = context.timing;
-    this.#probeEscalation = new ProbeEscalation({
-      ...context,
-      key,
-      ring: this.ring,
-      isolation,
-      relayCount,
-    });
+    this.#probeEscalation = new ProbeEscalation({ ...context, key, ring: this.ring, isolation, relayCount });
   }
 
   get state(): SegmentState {

@@ -33,12 +33,7 @@ export class AddressWriter {
     const outcomes = requests.map((request): RequestOutcome<Request> => {
       const response = unrecorded.has(request) ? undefined : responses.next().value;
       return (
-        response ?? {
-          ok: false,
-          request,
-          errno: 'EIO',
-          message: error ?? 'no response from the kernel',
-        }
+        response ?? { ok: false, request, errno: 'EIO', message: error ?? 'no response from the kernel' }
       );
     });
     this.#managedAddresses.onResponses(outcomes);

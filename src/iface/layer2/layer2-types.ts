@@ -101,12 +101,7 @@ export type VipRequest = NicAndPrefix & {
 export type VipOutcome =
   | { readonly ok: true; readonly request: VipRequest }
   /** A failed request. `errno` is ETIME if its deadline had passed, so that it was never sent. */
-  | {
-      readonly ok: false;
-      readonly request: VipRequest;
-      readonly errno: string;
-      readonly message: string;
-    };
+  | { readonly ok: false; readonly request: VipRequest; readonly errno: string; readonly message: string };
 
 export type Effect =
   /** Writes one batch of address changes to the kernel by netlink. Not sent after `deadline`, as the VIPs may have a new owner. */

@@ -90,11 +90,7 @@ import {
 import type { Attribute } from './netfilter-message.ts';
 
 /** The position of a field in a packet, for `payload()`. */
-export type Field = {
-  readonly header: number;
-  readonly offset: number;
-  readonly length: number;
-};
+export type Field = { readonly header: number; readonly offset: number; readonly length: number };
 
 export function meta(key: number, register: number): Attribute {
   return expression('meta', [NFTA_META_DREG, register], [NFTA_META_KEY, key]);

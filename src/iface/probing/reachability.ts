@@ -228,12 +228,7 @@ export class Reachability {
 
   #pathOf(ifIndex: IfIndex, ip: Ip): LinkWitnessState {
     const key = pathKey(ifIndex, ip);
-    const initial = {
-      witnessedAt: LONG_AGO,
-      witness: undefined,
-      witnessProbedAt: LONG_AGO,
-      witnessIndex: 0,
-    };
+    const initial = { witnessedAt: LONG_AGO, witness: undefined, witnessProbedAt: LONG_AGO, witnessIndex: 0 };
     const path = this.#paths.get(key) ?? { ifIndex, ...initial };
     this.#paths.set(key, path);
     return path;

@@ -64,9 +64,7 @@ export class IpamHttp {
     const token = tokenFile === undefined ? undefined : readToken(tokenFile);
     if (token !== undefined) this.#filter = this.#filterOf(token);
     const requestError = (what: string, status?: number) =>
-      new LbdError('register.request-failed', `${name} (${url}): ${what}`, {
-        fields: { name, status },
-      });
+      new LbdError('register.request-failed', `${name} (${url}): ${what}`, { fields: { name, status } });
     const payload = body === undefined ? undefined : JSON.stringify(body);
     const headers = {
       accept: 'application/json',

@@ -51,11 +51,7 @@ export const LOG_EVENTS = {
     text: 'lbd cannot start: {error}',
     remedy: 'run `lbctl check` to list all problems',
   },
-  'daemon.crashed': {
-    level: 'error',
-    text: 'lbd crashed and will restart: {error}',
-    remedy: REPORT_BUG,
-  },
+  'daemon.crashed': { level: 'error', text: 'lbd crashed and will restart: {error}', remedy: REPORT_BUG },
   'daemon.crash-loop': {
     level: 'error',
     text: 'lbd exited unexpectedly {crashes:time} in a row; waiting {pause_ms} ms before the next start',
@@ -145,11 +141,7 @@ export const LOG_EVENTS = {
     text: 'cannot accept a connection on the metrics port: {error}',
     remedy: CHECK_OPEN_FILES,
   },
-  'metrics.request-failed': {
-    level: 'error',
-    text: 'cannot collect metrics: {error}',
-    remedy: REPORT_BUG,
-  },
+  'metrics.request-failed': { level: 'error', text: 'cannot collect metrics: {error}', remedy: REPORT_BUG },
 
   // --- files of the state directory ---------------------------------------------------------------------------------
   'state.directory-failed': {
@@ -261,10 +253,7 @@ export const LOG_EVENTS = {
     text: 'too many VIP events; suppressed log lines: {counts}',
     remedy: 'check for a flapping NIC',
   },
-  'address.moved': {
-    level: 'info',
-    text: 'migrated {addresses:VIP} from lbd 0.1.0 to the anchor address',
-  },
+  'address.moved': { level: 'info', text: 'migrated {addresses:VIP} from lbd 0.1.0 to the anchor address' },
   'address.program-failed': {
     level: 'error',
     text: 'cannot program layer 2 VIPs: {error}',
@@ -286,10 +275,7 @@ export const LOG_EVENTS = {
     text: 'cannot listen for ARP and NDP: {error}',
     remedy: 'check with `ip link` that the interface is up',
   },
-  'router-discovery.not-joined': {
-    level: 'debug',
-    text: 'cannot listen for IPv6 routers on {nic}: {error}',
-  },
+  'router-discovery.not-joined': { level: 'debug', text: 'cannot listen for IPv6 routers on {nic}: {error}' },
 
   // --- routed VIPs --------------------------------------------------------------------------------------------------
   'virtual.link-made': {
@@ -372,17 +358,9 @@ export const LOG_EVENTS = {
   },
 
   // --- other hosts --------------------------------------------------------------------------------------------------
-  'gossip.joined': {
-    level: 'info',
-    ends: DOWN_EVENTS,
-    text: `{member} has joined${KEPT_VIPS}`,
-  },
+  'gossip.joined': { level: 'info', ends: DOWN_EVENTS, text: `{member} has joined${KEPT_VIPS}` },
   'gossip.returned': { level: 'info', ends: DOWN_EVENTS, text: `{member} is back${KEPT_VIPS}` },
-  'gossip.removed': {
-    level: 'info',
-    ends: DOWN_EVENTS,
-    text: '{member} is no longer a member: {reason}',
-  },
+  'gossip.removed': { level: 'info', ends: DOWN_EVENTS, text: '{member} is no longer a member: {reason}' },
   'gossip.left': { level: 'info', text: 'lbd has stopped on {member}' },
   'gossip.suspected': {
     level: 'warn or info',
@@ -393,11 +371,7 @@ export const LOG_EVENTS = {
     },
     remedy: 'check that host and the network path to it',
   },
-  'gossip.refuted': {
-    level: 'info',
-    ends: DOWN_EVENTS,
-    text: `{member} is responding again${KEPT_VIPS}`,
-  },
+  'gossip.refuted': { level: 'info', ends: DOWN_EVENTS, text: `{member} is responding again${KEPT_VIPS}` },
   'gossip.died': {
     level: 'warn',
     mayFollowPause: true,
@@ -745,10 +719,7 @@ export const LOG_EVENTS = {
     remedy: 'check that the API server is up; existing VIPs are not affected',
   },
   'kube.request.recovered': { level: 'info', text: 'API requests for {resource} succeed again' },
-  'kube.watch.dead': {
-    level: 'warn',
-    text: 'the watch on {resource} missed a change; restarting it',
-  },
+  'kube.watch.dead': { level: 'warn', text: 'the watch on {resource} missed a change; restarting it' },
   'kube.history.went-back': {
     level: 'warn',
     text: 'the API server returned an older version of {resource}; listing them again',

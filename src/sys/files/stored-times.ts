@@ -18,10 +18,7 @@ const MIN_VALID_WALL_MS = 1_672_531_200_000;
 const MAX_DRIFT_MS = 10_000;
 
 /** The field `clock` of a state file. `boot` is the boot ID, and `zeroAt` the wall-clock time in ms at which CLOCK_BOOTTIME was 0. */
-export type StoredClock = {
-  readonly boot: string;
-  readonly zeroAt: number;
-};
+export type StoredClock = { readonly boot: string; readonly zeroAt: number };
 
 export type StoredTimesOptions = {
   /** Returns the wall-clock time in ms. */

@@ -27,11 +27,7 @@ export type MoveLogOptions = {
 };
 
 /** VIP moves that will share one log line. `key` is their common old owner, new owner and reason. */
-type Batch = {
-  readonly key: string;
-  readonly timer: NodeJS.Timeout;
-  readonly moves: Move[];
-};
+type Batch = { readonly key: string; readonly timer: NodeJS.Timeout; readonly moves: Move[] };
 
 export class MoveLog {
   readonly #options: MoveLogOptions;

@@ -6,10 +6,9 @@ export const EBPF_BYPASS_TEXT = {
   calico: "Calico's eBPF dataplane handles Services before lbd's rules see a packet",
 } as const satisfies Readonly<Record<EbpfProxy, string>>;
 
-const PROXY_NAMES = {
-  cilium: 'Cilium',
-  calico: "Calico's eBPF dataplane",
-} as const satisfies Readonly<Record<EbpfProxy, string>>;
+const PROXY_NAMES = { cilium: 'Cilium', calico: "Calico's eBPF dataplane" } as const satisfies Readonly<
+  Record<EbpfProxy, string>
+>;
 
 /** For each eBPF proxy, a message that says why moving a layer 2 VIP resets its connections, with any side effects. */
 export const EBPF_RESET_TEXT = {

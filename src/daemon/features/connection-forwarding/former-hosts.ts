@@ -15,10 +15,7 @@ import type { Instant } from '../../../lib/time.ts';
 import type { CountedElement, MapElement } from './former-host-table.ts';
 import { MAX_OWNERS, type NextHops, nextHopsOf, OwnerHistory, type OwnerHost } from './owner-history.ts';
 
-export type MapChanges = {
-  readonly removed: readonly MapElement[];
-  readonly added: readonly MapElement[];
-};
+export type MapChanges = { readonly removed: readonly MapElement[]; readonly added: readonly MapElement[] };
 
 export type ElectionState = {
   readonly members: ReadonlyMap<MemberName, Member>;

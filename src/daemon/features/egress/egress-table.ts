@@ -277,9 +277,9 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   );
   yield* table.add(
     'left-out',
-    excluded.filter(hasFamily).map(({ ip, block }) => ({
-      key: Uint8Array.of(...ipToBytes(ip), ...portBytes(block), 0, 0),
-    })),
+    excluded
+      .filter(hasFamily)
+      .map(({ ip, block }) => ({ key: Uint8Array.of(...ipToBytes(ip), ...portBytes(block), 0, 0) })),
   );
   yield* table.add(
     'own',

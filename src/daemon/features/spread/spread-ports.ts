@@ -111,7 +111,9 @@ export function addressesOfLocalPolicy(addresses: Addresses, services: ServicesB
 }
 
 /** Each active-active `[[address]]`, with the port of its health check. */
-export function spreadStatics({ addresses = [] }: Pick<Config, 'addresses'>): readonly {
+export function spreadStatics({
+  addresses = [],
+}: Pick<Config, 'addresses'>): readonly {
   readonly name: string;
   readonly ips: readonly Ip[];
   readonly port: number;

@@ -83,9 +83,7 @@ export class GossipConnections {
 
   get counters(): Readonly<
     Record<'accepted' | 'turnedAway' | 'failed' | 'malformed' | 'undelivered', number>
-  > & {
-    readonly open: number;
-  } {
+  > & { readonly open: number } {
     return { ...this.#counters, open: this.#links.size };
   }
 

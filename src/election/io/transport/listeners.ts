@@ -147,10 +147,7 @@ export class Listeners<Socket> {
     return new LbdError(
       'gossip.bind-failed',
       `cannot listen on ${endpointText}: ${errorText(cause)}${hint}`,
-      {
-        fields: { ip, port },
-        cause,
-      },
+      { fields: { ip, port }, cause },
     );
   }
 }

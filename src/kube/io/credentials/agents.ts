@@ -89,13 +89,7 @@ async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<Http
   const base64 = (pem = '') => Buffer.from(pem).toString('base64');
   const kubeConfig = new KubeConfig();
   kubeConfig.loadFromClusterAndUser(
-    {
-      name: 'server',
-      server,
-      proxyUrl,
-      skipTLSVerify: skipsVerification,
-      caData: base64(tls?.ca),
-    },
+    { name: 'server', server, proxyUrl, skipTLSVerify: skipsVerification, caData: base64(tls?.ca) },
     { name: 'user', certData: base64(tls?.cert), keyData: base64(tls?.key) },
   );
   const requestOptions: RequestOptions = {};

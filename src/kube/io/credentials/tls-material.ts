@@ -26,10 +26,7 @@ export type NamedFile = {
 
 /** Resolves a path from a kubeconfig. Tokens never start with a slash and base64 has no dots, so a value with both is surely a path. */
 export function namedFile(value: string, directory: string): NamedFile {
-  return {
-    path: resolve(directory, value),
-    isSurelyPath: /^\/.*\//.test(value) && value.includes('.'),
-  };
+  return { path: resolve(directory, value), isSurelyPath: /^\/.*\//.test(value) && value.includes('.') };
 }
 
 export type TlsSources = Readonly<Record<TlsKey, TlsSource>>;

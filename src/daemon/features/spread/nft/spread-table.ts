@@ -211,10 +211,7 @@ export function* replaceSpreadTable(
     const tests = testPorts.filter(({ ip }) => familyOf(ip) === family);
     yield* TABLE.add(
       `trials-${family}`,
-      tests.map(({ ip, port, host }) => ({
-        key: addressAndPort({ ip, port }),
-        value: chainTo(host),
-      })),
+      tests.map(({ ip, port, host }) => ({ key: addressAndPort({ ip, port }), value: chainTo(host) })),
     );
     yield* TABLE.add(
       `errors-${family}`,
