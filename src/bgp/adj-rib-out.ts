@@ -258,7 +258,7 @@ type DesiredRoutes = {
   attributesOf(route: { readonly prefix: Prefix }, key: string): RouteAttributes | undefined;
 };
 
-/** The family, next hop and attributes that all routes in one UPDATE share. `text` serialises them for comparison. */
+/** The family, next hop and attributes that all routes in one UPDATE share. `fingerprint` serialises them for comparison. */
 type RouteGroup = Announcement & { readonly fingerprint: string };
 
 const FAMILIES = ['v4', 'v6'] as const;

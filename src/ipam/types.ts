@@ -84,7 +84,7 @@ export type IgnoredService = {
 };
 
 /** The ports and sharing key that a Service had when lbd let it use a shareable VIP, as text in its status (`sharing-record.ts`). */
-export type SharingRecord = string & { readonly __brand: 'Grant' };
+export type SharingRecord = string & { readonly __brand: 'SharingRecord' };
 
 export type DhcpLeaseRequest = {
   /** The address to request from the DHCP server: the one that the Service requests or had before. */

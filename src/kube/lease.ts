@@ -10,7 +10,7 @@
  *   reading   read: absent                        → writing   create
  *             read: released, expired, ours       → writing   write
  *             read: held by another host          → waiting   –
- *             read: free, but this host defers    → waiting   – (at most DEFER_MS or OUTVOTED_DEFER_MS)
+ *             read: free, but this host defers    → waiting   – (at most DEFER_ACQUIRE_MS or OUTVOTED_DEFER_MS)
  *   writing   written: ours                       → waiting   – (holder from when the write was sent)
  *             written: released                   → waiting   – (at most OUTVOTED_DEFER_MS)
  *             failed: 409                         → reading   read

@@ -1,5 +1,7 @@
 /** Schedules long computations in separate event loop turns, so that they do not delay heartbeats. */
 
+import { threadCpuMs } from './clock.ts';
+
 /** How long a computation runs before it yields to the event loop. */
 const SLICE_MS = 10;
 /** If timers and sockets used more CPU time than this in an event loop turn, the next queued job waits for the following turn. */
@@ -28,11 +30,6 @@ function runNextJob(): void {
   if (queuedJobs.length > 0) setImmediate(runNextJob);
   work?.();
   if (queuedJobs.length > 0) waitStartCpuMs = threadCpuMs();
-}
-
-function threadCpuMs(): number {
-  const { user, system } = process.threadCpuUsage();
-  return (user + system) / 1_000;
 }
 
 /** Resolves in an event loop turn that has no other long job. */

@@ -82,13 +82,13 @@ export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPla
       else sharers.push(service.key);
     }
     if (!input.mayAllocate) return;
-    const granted = 'sharingRecord' in allocation && { sharingRecord: allocation.sharingRecord };
+    const sharing = 'sharingRecord' in allocation && { sharingRecord: allocation.sharingRecord };
     if (allocation.kind === 'assign') {
       const { addresses, pool, isRestored, unmet } = allocation;
       const optionalFields = { ...(isRestored && { isRestored }), ...(unmet && { unmet }) };
-      writes.push({ service, addresses, kind: 'assign', pool, ...optionalFields, ...granted });
+      writes.push({ service, addresses, kind: 'assign', pool, ...optionalFields, ...sharing });
     } else if (allocation.kind === 'settled' && (input.withCurrentPrefix?.(service) ?? service) !== service) {
-      writes.push({ service, addresses: allocation.addresses, kind: 'assign', pool: undefined, ...granted });
+      writes.push({ service, addresses: allocation.addresses, kind: 'assign', pool: undefined, ...sharing });
     } else if (
       allocation.kind === 'release' ||
       (allocation.kind === 'refused' && allocation.stale.length > 0)

@@ -16,7 +16,7 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
  *   its lbd          its kernel        standbys wait
  *   exited           replies, unknown  as long as the host's gossip tags specify
  *   is silent        replies           as long as the host's gossip tags specify
- *   is silent        no, unknown       at most OUTAGE_MS
+ *   is silent        no, unknown       at most FAILOVER_DELAY_MS
  *   exited           no                not at all
  */
 

@@ -4,7 +4,7 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 /**
  * Finds the hosts that should hand their VIPs over because their Node was deleted or, if so configured, is not ready. Pure.
  *
- *   healthy ──deleted or not ready──► unconfirmed ──for CONFIRM_MS without a break──► unhealthy
+ *   healthy ──deleted or not ready──► unconfirmed ──for UNHEALTHY_AFTER_MS without a break──► unhealthy
  *      ▲────────────healthy again──────────┘◄─────────────────────────────────────────────┘
  *
  * - A Node counts as deleted only if lbd saw it before, in this run or an earlier one: a host also works without a Node.

@@ -40,7 +40,7 @@ export type ManagedAddressesOptions = {
  * Distinguishes lbd's addresses from all others by their IFA_PROTO tag (safety rule 5). On kernels without the tag, lbd records each
  * address in a file before adding it. The file is valid for one boot, like the addresses.
  *
- *   (none) ──claim()──► pending ──onPresent()──► confirmed ──onAbsent()──► (none)
+ *   (none) ──record()─► pending ──onPresent()──► confirmed ──onAbsent()──► (none)
  *                          └──onRejected(), onRemoved()──► (none)
  *
  * An address is pending until the kernel reports it. A removal that is reported meanwhile predates the request, and is ignored. A

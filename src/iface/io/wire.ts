@@ -52,7 +52,7 @@ const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
 
 /**
  * A BPF filter with one action for ordinary ARP requests (`lookups`), and one for probes, announcements and replies. It drops
- * requests that carry `ROUTINE_MARK`, but never replies or announcements, whose padding may be a copy of a marked probe's.
+ * requests that carry `IGNORABLE_PROBE_MARK`, but never replies or announcements, whose padding may be a copy of a marked probe's.
  */
 function arpFilter(actions: { readonly lookups: number; readonly others: number }): Uint8Array {
   const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];

@@ -4,7 +4,7 @@
  * still answer, lbd probes each individually, because a kernel may keep the last renewed ones longer.
  *
  *   probing ──no reply, and the minimum delay has passed──► free: the standby may add all waiting VIPs
- *     │ ▲ └──a standby with a lower MAC probes too──► yielding ──YIELD_MS──► probing
+ *     │ ▲ └──a standby with a lower MAC probes too──► yielding ──COMPETING_PROBE_WAIT_MS──► probing
  *     │ └──a poll times out── polling: the previous owner still answers; its VIPs get unicast probes (polls) in rotation
  *     └──the previous owner replies──►┘
  *

@@ -4,7 +4,7 @@
  * subnet, because a standby acquires all the VIPs that it can.
  *
  *   (none) ──renewals allowed again──► probing ──3 probes, no reply──► (none): resume
- *     ▲                                  │ └──a member replies──► comparing ──COMPARE_MS──► (none): resume
+ *     ▲                                  │ └──a member replies──► comparing ──ELECTION_WAIT_MS──► (none): resume
  *     └───────────forbidden again────────┴──────────────────────────┘
  *
  * While comparing, lbd probes each of the other VIPs once. It sends its election claims to a member that replies, and the lower epoch loses.

@@ -4,7 +4,7 @@
  * - An object is removed only when a watch reports DELETED or a complete list lacks it.
  * - Updates with an older resourceVersion are ignored, where versions are comparable.
  * - If a list lacks suspiciously many cached objects (`ConfirmDeletionsRule`), they stay cached, as "unconfirmed deletions", until another list
- *   at least CONFIRM_AFTER_MS later lacks them too (safety rule 7). Watch events about them apply at once.
+ *   at least CONFIRM_DELETION_AFTER_MS later lacks them too (safety rule 7). Watch events about them apply at once.
  * - Such an object is removed at once when another object gets its IP (a Service's VIP or a Pod's IP), which proves the deletion.
  */
 

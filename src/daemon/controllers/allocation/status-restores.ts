@@ -2,7 +2,7 @@
  * Rate limits restoring a status that another controller overwrote, so that two controllers never fight at full speed. The first
  * restore is immediate, and later ones back off exponentially. States of a Service:
  *
- *   (none) ──write──► backoff ──timer──► watched ──QUIET_MS without another write──► (none)
+ *   (none) ──write──► backoff ──timer──► watched ──BACKOFF_RESET_MS without another write──► (none)
  *                        ▲───────write──────┘
  *
  * A Service whose status lbd took over from another controller starts as `watched`, with no restores.

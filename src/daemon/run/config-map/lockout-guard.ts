@@ -13,7 +13,7 @@ import { apiServerIps, type LockoutRisk, riskOf } from './lockout.ts';
  *
  *   good         the revision in use is the last good one   a revision changes the kubeconfig's VIP → probation
  *   probation    the last good revision is kept as well     the VIP works with the new revision, or the kubeconfig points elsewhere → good
- *                                                           no response from the API server for UNREACHABLE_S → rolled back
+ *                                                           no response from the API server for ROLLBACK_AFTER_S → rolled back
  *   rolled back  the last good revision is in use again     a new revision, or the kubeconfig points elsewhere → good, and it is applied
  *
  * Probation has no time limit: an owner keeps its VIP despite a wrong health check until it reboots, and a host that has rolled back

@@ -7,7 +7,7 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
  * The sources are Nodes (InternalIP and ExternalIP) and gossip members (addresses on their NICs that lbd did not add). An address
  * belongs to a host as long as one source has it or remembers it:
  *
- *   present ──gone──► remembered ──FORGET_MS, forget() or a new address on the same NIC──► forgotten
+ *   present ──gone──► remembered ──FORGET_ADDRESS_AFTER_MS, forget() or a new address on the same NIC──► forgotten
  *
  * Two kinds of address are forgotten as soon as they leave the NIC: one that was a VIP first, and a secondary address that is a VIP
  * now, which another load balancer had added. Nodes also list VIPs, when kubelet mistakes one for the host's address. So a VIP that

@@ -90,7 +90,7 @@ export class NodeWatch {
     return this.#unhealthy.get(this.#options.node);
   }
 
-  /** Whether the Node once existed and has been missing from the API server for `CONFIRM_MS`. */
+  /** Whether the Node once existed and has been missing from the API server for `UNHEALTHY_AFTER_MS`. */
   isDeleted(node: string): boolean {
     return this.#unhealthy.get(node) === DELETED;
   }
