@@ -270,12 +270,10 @@ function mergeByPool(rules: readonly Rule[]): readonly Rule[] {
       JSON.stringify([[...peers], nodes, services, communities, localPref, isWithheld, family]),
   );
   return [...groups.values()].flatMap((group) =>
-    group
-      .slice(0, 1)
-      .map((first) => ({
-        ...first,
-        origins: [...new Set(group.flatMap(({ origins }) => origins))],
-        pools: new Set(group.flatMap(({ pools }) => [...pools])),
-      })),
+    group.slice(0, 1).map((first) => ({
+      ...first,
+      origins: [...new Set(group.flatMap(({ origins }) => origins))],
+      pools: new Set(group.flatMap(({ pools }) => [...pools])),
+    })),
   );
 }

@@ -169,9 +169,7 @@ export function addressOnNicOf({ key, isLegacy }: DumpedElement): AddressOnNic |
 }
 
 /** The nftables match expressions for each kind of packet that can belong to a connection that began on another host. */
-export function foreignConnectionMatches(
-  family: Family,
-): readonly {
+export function foreignConnectionMatches(family: Family): readonly {
   readonly comment: string;
   readonly isError: boolean;
   readonly expressions: readonly Attribute[];

@@ -111,9 +111,7 @@ export function addressesOfLocalPolicy(addresses: Addresses, services: ServicesB
 }
 
 /** Each active-active `[[address]]`, with the port of its health check. */
-export function spreadStatics({
-  addresses = [],
-}: Pick<Config, 'addresses'>): readonly {
+export function spreadStatics({ addresses = [] }: Pick<Config, 'addresses'>): readonly {
   readonly name: string;
   readonly ips: readonly Ip[];
   readonly port: number;
