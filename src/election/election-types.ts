@@ -68,7 +68,7 @@ export type ElectionEvent =
   /** This host's NICs, weight or configuration changed. */
   | { readonly kind: 'meta-changed'; readonly meta: MemberMeta }
   /** State changes of granted VIPs, or of VIPs that an earlier process left in the kernel. */
-  | { readonly kind: 'local-changed'; readonly changes: readonly (readonly [Ip, VipStateOnHost])[] }
+  | { readonly kind: 'layer2-changed'; readonly changes: readonly (readonly [Ip, VipStateOnHost])[] }
   /** Another machine answers ARP or NDP for a VIP that this host holds. */
   | { readonly kind: 'rival-heard'; readonly ip: Ip; readonly mac: Mac }
   | { readonly kind: 'seeds'; readonly endpoints: readonly Endpoint[] }

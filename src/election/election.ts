@@ -34,7 +34,7 @@ const SOCKET_EVENTS: ReadonlySet<ElectionEvent['kind']> = new Set([
   'message',
   'reference-heard',
   'rival-heard',
-  'local-changed',
+  'layer2-changed',
 ]);
 
 /** Decides which host owns each layer 2 VIP. Passes events between `Swim`, `FailureDetector` and `Ownership` within one step. */
@@ -243,7 +243,7 @@ export class Election {
         return this.#ownership.wantedChanged(event.wanted, now);
       case 'meta-changed':
         return this.#onMeta(event.meta, now);
-      case 'local-changed':
+      case 'layer2-changed':
         for (const [ip, state] of event.changes) this.#duplicateOwners.vipStateChanged(ip, state, now);
         this.#ownership.vipStatesChanged(event.changes, now);
         if (event.changes.some(([, state]) => state === 'taking')) this.#detector.checkTwoWayForFailover(now);

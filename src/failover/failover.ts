@@ -168,7 +168,7 @@ export class Failover {
     const heldVips = [...this.layer2Vips.entries()].filter(([, { status }]) => status === 'held');
     if (heldVips.length > 0)
       this.#electionInbox.push({
-        kind: 'local-changed',
+        kind: 'layer2-changed',
         changes: heldVips.map(([ip]) => [ip, 'held'] as const),
       });
     return election;
@@ -308,7 +308,7 @@ export class Failover {
   #onLayer2Event(event: DriverEvent | ClaimEvent): void {
     // If this process was paused, run the election first: it may forbid renewing or adding VIPs that another host has taken since.
     if (this.#hasStalled) this.#stepElection(TIME_PASSED, this.#now);
-    if (event.kind === 'claim-heard')
+    if (event.kind === 'sender-seen')
       return this.#stepLayer2({ ...event, member: this.#daemonStateOf(event.claim.mac) });
     if (event.kind !== 'programmed') return this.#stepLayer2(event);
     this.#isBatchInFlight = false;
@@ -453,8 +453,8 @@ export class Failover {
         case 'state-changed':
           changes.push([effect.ip, effect.state]);
           break;
-        case 'evidence-changed':
-          if (effect.isSilence) this.#effects.push({ kind: 'silence-found' });
+        case 'probe-result-changed':
+          if (effect.isFree) this.#effects.push({ kind: 'address-free' });
           else this.#needsReconcile = true;
           break;
         case 'report': {
@@ -473,7 +473,7 @@ export class Failover {
     this.#layer2DueAt = this.layer2Vips.deadline();
     this.#advertiseLifetime();
     if (changes.length === 0) return;
-    this.#electionInbox.push({ kind: 'local-changed', changes });
+    this.#electionInbox.push({ kind: 'layer2-changed', changes });
     this.#recordConflicts(changes);
   }
 
@@ -547,7 +547,7 @@ export class Failover {
   }
 
   #takeEffects(): readonly Effect[] {
-    if (this.#needsReconcile) this.#effects.push({ kind: 'plan' });
+    if (this.#needsReconcile) this.#effects.push({ kind: 'reconcile-needed' });
     this.#needsReconcile = false;
     const program = this.#isBatchInFlight ? undefined : this.#nextBatch();
     if (program === undefined && this.#frames.length === 0) {

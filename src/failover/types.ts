@@ -33,7 +33,7 @@ export type MemberEvent = Extract<
 >;
 
 /** An ARP or NDP packet about one of this host's VIPs; see `Failover.recordFrame()`. */
-export type ClaimEvent = Omit<Extract<LocalEvent, { kind: 'claim-heard' }>, 'member'>;
+export type ClaimEvent = Omit<Extract<LocalEvent, { kind: 'sender-seen' }>, 'member'>;
 
 export type Event =
   | MemberEvent
@@ -77,11 +77,11 @@ export type Effect =
   | { readonly kind: 'report'; readonly report: ElectionReport }
   | ({ readonly kind: 'report-address' } & AddressReport)
   /** The daemon must reconcile, because an input of the plan has changed. */
-  | { readonly kind: 'plan' }
+  | { readonly kind: 'reconcile-needed' }
   /** An IP that lbd probes for a `targets-changed` caller has stopped or resumed replying to ARP or NDP. */
   | { readonly kind: 'reachability-changed' }
   /** The ARP or NDP probes for an unallocated IP got no reply, so a Service may get it. */
-  | { readonly kind: 'silence-found' };
+  | { readonly kind: 'address-free' };
 
 /** The election's effects that `Gossip` performs: network I/O, and saving the state file. */
 export type MemberEffect = Extract<

@@ -187,7 +187,7 @@ export class FakeHost {
 
   /** Delivers an ARP frame from a neighbour. */
   hear(ip: string, mac: Mac, kind: WireClaim['kind'] = 'has', ifIndex = ETH0): this {
-    this.deliver({ kind: 'claim-heard', ifIndex, claim: { ip: ip as Ip, mac, kind } });
+    this.deliver({ kind: 'sender-seen', ifIndex, claim: { ip: ip as Ip, mac, kind } });
     return this;
   }
 
@@ -210,7 +210,7 @@ export class FakeHost {
       case 'report':
         this.reports.push(effect.report);
         return [];
-      case 'evidence-changed':
+      case 'probe-result-changed':
         this.evidenceChanges += 1;
         return [];
       default:
@@ -269,7 +269,7 @@ export class FakeHost {
     const mac = this.neighbours.get(ip);
     if (frame !== 'probe' || mac === undefined || (to !== undefined && to !== mac)) return [];
     const claim = { ip, mac, kind: 'has', isReply: true } as const;
-    return [{ kind: 'claim-heard', ifIndex, claim, member: this.members.get(mac) }];
+    return [{ kind: 'sender-seen', ifIndex, claim, member: this.members.get(mac) }];
   }
 
   #expire(): void {

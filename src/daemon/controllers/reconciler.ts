@@ -68,33 +68,39 @@ export class Reconciler {
     const [deps, triggers] = [this.#deps, this.triggers];
     const { allocation, statuses, placement, reports } = this.#stages;
     const { current } = allocation;
-    if (isForEndpoints && current?.isApplied) return this.#finish(current, serveVips(current), false);
+    if (isForEndpoints && current?.isApplied) return this.#schedule(current, laterStages(current), false);
     allocation.invalidate();
 
+    // 1. Read inputs. If parsing the Services used up its time slice, the next run continues where it stopped.
     const inputs = readInputs(deps, statuses.writes);
-    // Parsing the Services used up its time slice. The next run continues where it stopped.
     if (inputs === undefined) return deps.scheduler.soon();
+    // 2. Allocate VIPs to the Services.
     deps.scheduler.runAllocateStage(allocation.allocate(inputs), (result) => {
       if (!this.#isRunning) return;
       const run = allocation.commit(result);
-      // Write the Service statuses first: no host serves a new VIP until the API server has stored it.
+      // 3. Write statuses. No host serves a new VIP until the API server has stored it.
       const hasSentWrites = statuses.writeStatuses(run);
-      this.#finish(run, serveVips(run), hasSentWrites);
+      this.#schedule(run, laterStages(run), hasSentWrites);
     });
 
-    // Stages 4 to 6: place the VIPs, apply the plan, report. After status writes they wait briefly, as the responses start a new run.
-    function* serveVips(run: Reconciliation): Iterable<unknown> {
+    function* laterStages(run: Reconciliation): Iterable<unknown> {
       yield* allocation.recordHistory(run);
+      // 4. Place VIPs: decide which hosts may serve each one.
       const vipPlan = yield* placement.placeVips(run);
+      // 5. Apply the plan to this host.
       if (vipPlan !== undefined) yield* applyPlan(deps, vipPlan);
       if (!run.isApplied) triggers.reconcileOnExpiry(run);
       run.isApplied = true;
+      // 6. Report conditions and Events.
       yield* reports.report(run, (at) => triggers.reconcileForEventsAt(at));
     }
   }
 
-  /** Schedules the stages that follow the status writes. They are dropped if `run` is stale when they start, or if lbd stops. */
-  #finish(run: Reconciliation, steps: Iterable<unknown>, hasSentWrites: boolean): void {
+  /**
+   * Schedules stages 4 to 6. After status writes they wait briefly, because the responses start a new run. They are dropped if `run` is
+   * stale when they start, or if lbd stops.
+   */
+  #schedule(run: Reconciliation, steps: Iterable<unknown>, hasSentWrites: boolean): void {
     const { cluster, scheduler } = this.#deps;
     // An allocation from the disk cache is stale once the API server has listed the Services: it may lack a VIP that this host holds.
     const isFresh = () => cluster.synced() === run.isListed;

@@ -123,7 +123,7 @@ export class FailoverDriver {
     if (!wasQueued) this.#electionIo?.frameReceived(ifIndex, claim);
     this.layer2Driver.recordSender(claim);
     if (this.#failover.recordFrame(claim, ifIndex, at))
-      this.dispatch({ kind: 'claim-heard', ifIndex, claim });
+      this.dispatch({ kind: 'sender-seen', ifIndex, claim });
   }
 
   /** Handles a reply to a `GET /v1/wire` probe. `Layer2Vips` must not see it, but it still shows that its sender is reachable. */
@@ -163,13 +163,13 @@ export class FailoverDriver {
         case 'report':
           this.#electionIo?.report(effect.report);
           break;
-        case 'plan':
+        case 'reconcile-needed':
           this.#options.onChange();
           break;
         case 'reachability-changed':
           this.#options.onReachability();
           break;
-        case 'silence-found':
+        case 'address-free':
           this.#options.onAddressFree();
           break;
         default:

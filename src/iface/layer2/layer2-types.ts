@@ -59,7 +59,7 @@ export type Event =
   | ({ readonly kind: 'renewals'; readonly allowed: boolean } & RenewalScope)
   /** An ARP or NDP frame shows that another machine uses or probes an IP. `member` is set if the sender is a cluster member. */
   | {
-      readonly kind: 'claim-heard';
+      readonly kind: 'sender-seen';
       readonly ifIndex: IfIndex;
       readonly claim: WireClaim;
       readonly member?: MemberDaemonState | undefined;
@@ -123,8 +123,8 @@ export type Effect =
       readonly form?: Announcement['form'];
     }
   | { readonly kind: 'state-changed'; readonly ip: Ip; readonly state: VipStateOnHost }
-  /** The probe result of an IP that a Service may get has changed, so allocation must run again. `isSilence`: there was no reply. */
-  | { readonly kind: 'evidence-changed'; readonly isSilence?: true }
+  /** The probe result of an IP that a Service may get has changed, so allocation must run again. `isFree`: there was no reply. */
+  | { readonly kind: 'probe-result-changed'; readonly isFree?: true }
   | { readonly kind: 'report'; readonly report: Report };
 
 /** An ARP or NDP frame to send. A `request` has this host's IP as its source, and a `probe` has no source IP. */

@@ -230,7 +230,7 @@ export class Layer2Vips {
         return this.#onAllocated(event.ips, now);
       case 'renewals':
         return this.#onRenewals(event, now);
-      case 'claim-heard':
+      case 'sender-seen':
         return this.#onWireClaim(event, now);
       case 'probes-unsent':
         this.#heldVips.onProbesUnsent(event.ips, now);
@@ -283,7 +283,7 @@ export class Layer2Vips {
 
   #onReleased(ips: readonly Ip[], now: Instant): void {
     if (!this.#probeAhead.onReleased(ips, now)) return;
-    this.#effects.push({ kind: 'evidence-changed' });
+    this.#effects.push({ kind: 'probe-result-changed' });
   }
 
   /** Probes newly allocated IPs once more while their Service status is written, because a machine may have started to use them. */
@@ -332,7 +332,7 @@ export class Layer2Vips {
     if (this.#desired !== undefined) this.#removeOrphans(present);
   }
 
-  #onWireClaim(event: Extract<Event, { kind: 'claim-heard' }>, now: Instant): void {
+  #onWireClaim(event: Extract<Event, { kind: 'sender-seen' }>, now: Instant): void {
     const { claim, ifIndex, member } = event;
     const { ip, mac } = claim;
     if (this.#nicAssignment.host.macs.has(mac) || !this.isInterestedIn(ip, ifIndex)) return;
@@ -357,7 +357,7 @@ export class Layer2Vips {
     if (member !== undefined && probing.isFoundInUse(ip)) return;
     if (member === undefined && claim.isReply && probing.recordConfirmationReply(ip) && vip === undefined) {
       probing.recordReply(ip, ifIndex, mac, now, CONFLICT_RETRY_MS);
-      this.#effects.push({ kind: 'evidence-changed' });
+      this.#effects.push({ kind: 'probe-result-changed' });
       return;
     }
     const previous = this.probeResult(ip, now);
@@ -367,7 +367,7 @@ export class Layer2Vips {
     const isMemberReleasing = member !== undefined && vip === undefined;
     if (isMemberReleasing) this.#probeAhead.onMemberReply(ip, previous, now);
     if ((previous?.kind !== 'answered' || isMemberReleasing) && (isConfirming || this.#probeAhead.has(ip)))
-      this.#effects.push({ kind: 'evidence-changed' });
+      this.#effects.push({ kind: 'probe-result-changed' });
     this.#reconcile(ip, now);
   }
 
@@ -504,7 +504,7 @@ export class Layer2Vips {
       this.#reconcileAt.set(ip, outcome.retryAt);
       if (isKnownConflict) return;
       this.#report({ kind: 'conflict', ip, mac: outcome.mac, ifIndex: target.ifIndex });
-      this.#effects.push({ kind: 'evidence-changed' });
+      this.#effects.push({ kind: 'probe-result-changed' });
     } else if (outcome.kind === 'free' && this.#heldVips.renewals.isAllowed(target.ifIndex, ip)) {
       this.#addressStates.set(ip, { status: 'adding', target, attempts });
       const deadline = this.#probes.addDeadline(ip, now);
@@ -618,7 +618,7 @@ export class Layer2Vips {
     for (const ip of output.concluded) this.#reconcile(ip, now);
     if (output.concluded.length > 0) this.#probeAhead.schedule(now);
     if (output.presumedFree.some((ip) => this.#probeAhead.has(ip)))
-      this.#effects.push({ kind: 'evidence-changed', isSilence: true });
+      this.#effects.push({ kind: 'probe-result-changed', isFree: true });
     for (const served of output.stillServed) this.#report({ kind: 'still-served', ...served });
     for (const { ip, ifIndex, to } of [...urgentProbes, ...output.frames])
       this.#effects.push({ kind: 'send', frame: 'probe', ip, ifIndex, to });

@@ -254,7 +254,7 @@ export class SimProcess {
       this.#step({ kind: 'reference-heard', segment: SEGMENTS.data, isReply: claim.isReply === true });
     }
     if (this.#failover.recordFrame(claim, ifIndex, this.#host.clock()))
-      this.#step({ kind: 'claim-heard', ifIndex, claim });
+      this.#step({ kind: 'sender-seen', ifIndex, claim });
   }
 
   timePassed(): void {
@@ -325,8 +325,8 @@ export class SimProcess {
         return this.#keep(effect.report);
       case 'reachability-changed':
         return;
-      case 'plan':
-      case 'silence-found':
+      case 'reconcile-needed':
+      case 'address-free':
         return host.world.onPlan?.(host);
       default:
         effect satisfies never;

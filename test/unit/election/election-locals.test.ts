@@ -27,7 +27,7 @@ test('results for many VIPs are one step: one write of the state file and one re
 
   // The kernel refuses all of them: the host gives up each claim, so that the other host may try.
   const changes = granted.map((ip) => [ip, 'failed'] as const);
-  const effects = election.step({ kind: 'local-changed', changes }, settledAt);
+  const effects = election.step({ kind: 'layer2-changed', changes }, settledAt);
   assert.equal(election.grants().size, 0);
   const count = (kind: string): number => effects.filter((effect) => effect.kind === kind).length;
   assert.deepEqual([count('persist'), count('grants-changed')], [1, 1]);
@@ -50,7 +50,7 @@ test('a host is not isolated when its gateway answered while the kernel was busy
 
   // Both events wait in their sockets in this turn, in any order.
   const late = after(NOW, isolationMs + 20);
-  election.step({ kind: 'local-changed', changes: [] }, late);
+  election.step({ kind: 'layer2-changed', changes: [] }, late);
   election.step({ kind: 'rival-heard', ip: address(1), mac: '02:00:00:00:00:99' as Mac }, late);
   assert.equal(election.detector.isIsolated(segment), false);
   election.step({ kind: 'reference-heard', segment, isReply: true }, late);

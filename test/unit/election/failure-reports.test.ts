@@ -153,7 +153,7 @@ test('the VIP lifetime of an owner that is reached only through relays counts fr
 test('a previous owner gets the new claims repeatedly until it returns, as it may receive before it can send', () => {
   const standby = new Neighbour();
   standby.hear(verdict(200));
-  standby.election.step({ kind: 'local-changed', changes: [[IP, 'held']] }, standby.now);
+  standby.election.step({ kind: 'layer2-changed', changes: [[IP, 'held']] }, standby.now);
   standby.live(200, WATCHER);
   const told = (said: readonly Message[]): number =>
     said.filter(
@@ -176,7 +176,7 @@ test('a previous owner gets the new claims repeatedly until it returns, as it ma
 
 test('a VIP that an earlier lbd left in the kernel is withdrawn when its owner is seen', () => {
   const host = new Neighbour();
-  host.election.step({ kind: 'local-changed', changes: [[IP, 'held']] }, host.now);
+  host.election.step({ kind: 'layer2-changed', changes: [[IP, 'held']] }, host.now);
   host.live(1_000, OWNER, WATCHER);
   assert.deepEqual(host.orders, []);
   const claim = { kind: 'claim', ip: IP, owner: OWNER, epoch: 1 } as const;

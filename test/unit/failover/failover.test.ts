@@ -200,7 +200,7 @@ test('join() notifies the election of the VIPs that an earlier lbd left in the k
   const heard = listen(host.join());
   host.want(X);
   host.run(SETTLED_MS);
-  const states = heard.flatMap(({ event }) => (event.kind === 'local-changed' ? event.changes : []));
+  const states = heard.flatMap(({ event }) => (event.kind === 'layer2-changed' ? event.changes : []));
   assert.deepEqual(states, [[X, 'held']]);
   assert.ok(
     host.asked.every((line) => line === `renew ${X}`),
@@ -246,7 +246,7 @@ test('the election learns of a longer lifetime before the VIPs that caused it', 
   });
   const told = heard.flatMap(({ event }) => {
     if (event.kind === 'meta-changed') return [event.meta.lifetimeMs];
-    return event.kind === 'local-changed' ? [event.changes.length] : [];
+    return event.kind === 'layer2-changed' ? [event.changes.length] : [];
   });
   const [lifetimeMs = 0, count = 0] = told;
   assert.equal(told.length, 2);
@@ -292,7 +292,7 @@ test('after a stall the host probes its VIPs before it renews them, whichever ev
   const events: readonly Event[] = [
     { kind: 'time-passed' },
     { kind: 'addresses-changed', present: [], gone: [] },
-    { kind: 'claim-heard', ifIndex: ETH0, claim: { ip: X, mac: STRANGER, kind: 'wants' } },
+    { kind: 'sender-seen', ifIndex: ETH0, claim: { ip: X, mac: STRANGER, kind: 'wants' } },
   ];
   for (const event of events) {
     const { host } = alone(X);
@@ -419,7 +419,7 @@ test('the other hosts learn that this one defends a VIP, until the other machine
   };
   // The second claim comes too soon for another report.
   for (let round = 0; round < 2; round++) {
-    host.tell({ kind: 'claim-heard', ifIndex: ETH0, claim: { ip: X, mac: STRANGER, kind: 'has' } });
+    host.tell({ kind: 'sender-seen', ifIndex: ETH0, claim: { ip: X, mac: STRANGER, kind: 'has' } });
     host.run(2_000);
     assert.deepEqual(told(), [true, false, false]);
     host.run(30_000);

@@ -197,7 +197,7 @@ test('a reply from a member whose lbd has exited is a conflict on first use only
   const hear = (entry: (host: FakeHost) => Acquisition, member: 'runs' | 'ended'): string | undefined => {
     const host = new FakeHost().start();
     host.grant(entry(host), VIP).advance(5);
-    host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim, member });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member });
     return host.advance(200).status(VIP);
   };
   for (const entry of [takeOver, () => RETURN]) {
@@ -444,7 +444,7 @@ test('a late announcement from the previous owner is answered at once after a ha
   const hear = () => {
     host.frames.length = 0;
     const claim = { ip: VIP as Ip, mac: former, kind: 'has' } as const;
-    host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim, member: 'runs' });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member: 'runs' });
     return host.frames.filter(({ frame }) => frame === 'announce').length;
   };
   host.grant({ kind: 'hand-over', from: 'h2' as MemberName, until: after(host.now, 50) }, VIP);

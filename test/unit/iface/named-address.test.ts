@@ -64,7 +64,7 @@ describe('a machine that answers late', () => {
   test(`gets the address back within ${LATE_REPLY_MS} ms`, () => {
     const { host } = named();
     host.advance(LATE_REPLY_MS);
-    host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim: answer });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim: answer });
     assert.equal(host.status(X), 'conflict');
     assert.equal(
       [...host.kernel.values()].some(({ ip }) => ip === X),
@@ -76,17 +76,17 @@ describe('a machine that answers late', () => {
   test('gets the address back even when this host has claimed it in the meantime', () => {
     const { host } = named();
     host.grant({ kind: 'return' }, X);
-    host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim: answer });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim: answer });
     assert.equal(host.status(X), 'conflict');
   });
 
   test('is a conflict after that time, and at once when it is a member or sends a request', () => {
     const { host } = named();
     host.hear(X, NEIGHBOUR);
-    host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim: answer, member: 'runs' });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim: answer, member: 'runs' });
     assert.equal(host.status(X), 'held');
     host.advance(LATE_REPLY_MS + 1);
-    host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim: answer });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim: answer });
     assert.equal(host.status(X), 'held');
   });
 });

@@ -87,7 +87,7 @@ function election(keyMismatchOf?: ElectionOptions['keyMismatchOf']): Election {
     },
     NOW,
   );
-  one.step({ kind: 'local-changed', changes: [[MINE, 'held']] }, NOW);
+  one.step({ kind: 'layer2-changed', changes: [[MINE, 'held']] }, NOW);
   return one;
 }
 

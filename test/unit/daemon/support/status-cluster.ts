@@ -466,7 +466,7 @@ class ToldHost {
     election.step({ kind: 'time-passed' }, now);
     this.#hear(election, now);
     election.step(
-      { kind: 'local-changed', changes: [...election.grants().keys()].map((ip) => [ip, 'held'] as const) },
+      { kind: 'layer2-changed', changes: [...election.grants().keys()].map((ip) => [ip, 'held'] as const) },
       now,
     );
     if (this.#situation.hadVirtual)

@@ -404,7 +404,7 @@ for (const order of [
     host.planCandidates([], candidates(1));
     for (const who of order) {
       const before = host.evidenceChanges;
-      const heard = { kind: 'claim-heard', ifIndex: ETH0 } as const;
+      const heard = { kind: 'sender-seen', ifIndex: ETH0 } as const;
       if (who === 'owner')
         host.deliver({
           ...heard,

@@ -48,7 +48,7 @@ function probed(host: FakeHost): string[] {
 
 function hearMember(host: FakeHost, ip: string): void {
   const claim = { ip: ip as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
-  host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim, member: 'runs' });
+  host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member: 'runs' });
 }
 
 test('a few samples are probed several times before all addresses are renewed', () => {
