@@ -40,9 +40,8 @@ import {
 } from './vip-requester.ts';
 
 /**
- * Assigns VIPs to Services. Pure: each run starts from the Services and their statuses, so a restart, another allocator or a second
- * run gives the same result. The saved VIP history (`former`) is used only if a status has no VIP to keep, or to break a tie in a
- * conflict.
+ * Assigns VIPs to Services. This is a pure function of the Services and their statuses, so every host and every run gets the same
+ * result. The saved VIP history (`former`) is used only if a status has no VIP to keep, or to break a tie in a conflict.
  *
  * 1. Each Service is parsed (vip-requester.ts) into a `Demand`: which VIPs it keeps and which it lacks (service-request.ts).
  * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).
@@ -103,7 +102,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
   let cachedOutlook: PoolUsageAndProbes | undefined;
   const usageAndProbes = (): PoolUsageAndProbes =>
     (cachedOutlook ??= {
-      // Compute this first: its search for free addresses also finds the skipped ones that `usage` and `validForMs` report.
+      // Search for free addresses first. The search also collects the unavailable addresses that the next two fields need.
       probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
       usage: usageOf(pools, ledger, freeAddresses),
       validForMs: restricted.nextExpiryInMs,
@@ -145,7 +144,7 @@ function* enterStatusVips(
   return { managed, unmanaged, ignored };
 }
 
-/** Lets the Service keep a VIP that a configuration change moved to another pool, and replaces VIPs named by `lbctl reassign`. */
+/** Applies two exceptions. A Service keeps a VIP that a reload moved to another pool. It replaces a VIP after `lbctl reassign`. */
 function withPoolChanges(requester: VipRequester, input: AllocationInput): VipRequester {
   const { service, settledResult, poolRequest } = requester;
   const keepsVips =
@@ -215,7 +214,6 @@ function dropForeignIps(
   });
 }
 
-/** Returns a test for whether a Service with a given UID exists. It builds its set lazily, because few runs need it. */
 function uidFinder(managed: readonly VipRequester[]): (uid: string) => boolean {
   let uids: ReadonlySet<string> | undefined;
   return (uid) => {
@@ -224,7 +222,7 @@ function uidFinder(managed: readonly VipRequester[]): (uid: string) => boolean {
   };
 }
 
-/** Lists each Service's VIPs for the quotas, even if lbd does not manage it: a tenant could opt out by annotation to evade them. */
+/** Lists the VIPs that count towards quotas. Unmanaged Services count too, or a tenant could evade a quota with an annotation. */
 function* vipsInUseOf(
   requesters: readonly VipRequester[],
   pending: readonly PendingService[],
@@ -237,7 +235,6 @@ function* vipsInUseOf(
 
 const NO_FORMER_VIPS: FormerLookup = { of: () => undefined };
 
-/** The Services, and the configuration that is needed to interpret their requests. */
 type ServicesInput = ServedClasses & {
   readonly pools: readonly PoolConfig[];
   /** The Services to allocate VIPs for, in any order and without duplicates. */
@@ -247,11 +244,11 @@ type ServicesInput = ServedClasses & {
 };
 
 export type AllocationInput = ServicesInput & {
-  /** Returns the ARP or NDP probe result for an unassigned address. It may change only while `allocateInSteps()` is paused. */
+  /** Returns the ARP or NDP probe result for an unassigned address. Results must not change in the middle of an allocation step. */
   readonly availabilityOf: (ip: Ip) => AddressAvailability;
   /** The last known VIPs of each Service, used if its status was emptied or overwritten. */
   readonly former?: FormerLookup;
-  /** Whether the Service's pool annotation changed since it got its VIPs. If not, it keeps them in any pool. Default: true. */
+  /** Whether the Service's pool annotation changed after it got its VIPs. Only a change moves a VIP to another pool. Default: true. */
   readonly wantsOtherPool?: (service: Service) => boolean;
   /** Returns the former pool of a VIP that is now outside all pools. That pool's quota and sharing rules still apply. */
   readonly formerPoolOf?: (ip: Ip) => string | undefined;
@@ -259,19 +256,19 @@ export type AllocationInput = ServicesInput & {
   readonly releaseOf?: (ip: Ip, exists: (uid: string) => boolean) => VipRelease | undefined;
   /** The Services whose VIPs an operator is replacing. */
   readonly renumberings?: Renumberings | undefined;
-  /** The external IPAM records and DHCP leases. In such a pool, `availabilityOf` must return `unknown` until an address is recorded. */
+  /** The external IPAM records and DHCP leases. In pools that use them, an address without a record must have availability `unknown`. */
   readonly externalIpam?: ExternalIpamLookup | undefined;
   /** Finds protected addresses, such as the API server's. Called only for free addresses: a Service keeps a VIP that it has. */
   readonly protectionOf?: ProtectionLookup;
-  /** If the IP is a host's own address, returns a message that says so. No Service may keep it, and `availabilityOf` must block it. */
+  /** Returns an error message if the IP is a host's own address. A Service loses such a VIP. `availabilityOf` must block the IP too. */
   readonly hostOf?: (ip: Ip) => string | undefined;
-  /** Checks the hosts' own IPs that a pool with `addresses = ["host"]` assigns to Services, which may keep them despite `hostOf`. */
+  /** Decides which Services may use a host's own IP as their VIP, through a pool with `addresses = ["host"]`. */
   readonly hostVips?: HostAddressLookup | undefined;
-  /** Whether another load balancer wrote this out-of-pool IP to the Service's status (without `ip`: the whole status). Default: no. */
+  /** Whether another load balancer wrote this out-of-pool IP to the Service's status. Without `ip`, asks about the whole status. */
   readonly isForeign?: ((service: Service, ip?: Ip) => boolean) | undefined;
   /** Returns why a just-assigned VIP must be replaced: another machine replied to a probe for it before any host served it. */
   readonly lateConflictOf?: (service: Service, ip: Ip) => string | undefined;
-  /** The most Services that get a new VIP in one run. Set on hosts that are not the allocator, which only need to know what to probe. */
+  /** The most Services that get a new VIP in one run. Only non-leaders set this limit: they choose VIPs just to probe them early. */
   readonly maxChoices?: number;
   /** How many free addresses to probe in advance, per pool and family. */
   readonly probeAheadCount: number;
@@ -280,23 +277,22 @@ export type AllocationInput = ServicesInput & {
 export type AllocationResult = Omit<AllocationRun, 'outlook'> & PoolUsageAndProbes;
 
 export type AllocationRun = {
-  /** The decision for each Service: first the unchanged Services in input order, then the others in the order of their decisions. */
+  /** The decision for each Service. Unchanged Services come first, in input order. */
   readonly allocations: readonly Allocation[];
   /** The LoadBalancer Services that lbd ignores, such as those of another load balancer class. */
   readonly leftAlone: readonly IgnoredService[];
   /** Which Service has which VIP after this run. */
   readonly ledger: ReadonlyLedger;
-  /** Returns the pools' usage and the addresses to probe next. Lazy, so that it does not delay the status writes of new Services. */
+  /** Computes pool usage and the addresses to probe next. It runs on demand, so that status writes need not wait for it. */
   readonly outlook: () => PoolUsageAndProbes;
 };
 
-/** The usage of the pools, and the free addresses to probe next. */
 export type PoolUsageAndProbes = {
   /** The usage of each pool, in configuration order. */
   readonly usage: readonly PoolUsage[];
-  /** Addresses to probe, most urgent first: chosen but unprobed ones, the next free ones, then blocked ones that may be free by now. */
+  /** Addresses to probe by ARP or NDP, most urgent first: those chosen for a Service, the next free ones, then those last seen in use. */
   readonly probeAhead: readonly ProbeCandidate[];
-  /** How long this allocation stays valid: until `keep_released` next frees an address. Infinity if it withholds none. */
+  /** The time until `keep_released` frees an address, which requires a new allocation run. Infinity if no address is held back. */
   readonly validForMs: number;
 };
 

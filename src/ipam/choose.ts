@@ -38,7 +38,7 @@ export type PossibleDemand = Extract<Demand, { kind: 'possible' }>;
 export type VipPick = { readonly vip: PoolVip; readonly isUnprobed: boolean; readonly why: string };
 
 export type VipChoice =
-  /** The new VIPs. With `multi` (one VIP from each entry of the pool's `addresses`), `unmet` says why an entry supplied none. */
+  /** The chosen VIPs. `unmet` is set if the Service wanted a VIP from every range of the pool (`multi`) and one range gave none. */
   | { readonly kind: 'chosen'; readonly picks: readonly VipPick[]; readonly unmet: Refusal | undefined }
   /** The Service must wait for a DHCP server to choose its address. */
   | { readonly kind: 'leasing'; readonly pool: Pool; readonly lease: DhcpLeaseRequest }
@@ -61,20 +61,18 @@ export type VipSupply = {
   readonly hostVips: HostAddressLookup | undefined;
 };
 
-/** The state of choosing VIPs for one Service. */
 type ChoiceContext = VipSupply & {
   readonly requester: VipRequester;
   readonly demand: PossibleDemand;
   /** Current VIPs that the Service releases in exchange for the new ones. */
   readonly releasedVips: readonly LocatedVip[];
-  /** The VIPs chosen for the Service so far. */
   readonly picks: readonly VipPick[];
 };
 
-/** The VIPs chosen so far. If the Service wants a VIP from each range of the pool (`multi`), `missing` has the full ranges. */
+/** The VIPs chosen so far. `fullSections` lists the pool ranges that should have supplied a VIP (`multi`) but had none free. */
 type PickResult = { readonly picks: readonly VipPick[]; readonly fullSections: readonly PoolSection[] };
 
-/** Chooses the VIPs that the Service lacks and marks them as used. If a required VIP is unavailable, it gets no new VIP at all. */
+/** Chooses the VIPs that the Service lacks, and marks them as used. Chooses none at all if a required VIP is unavailable. */
 export function chooseVips(
   requester: VipRequester,
   current: readonly LocatedVip[],
@@ -104,7 +102,7 @@ export function chooseVips(
   return { kind: 'chosen', picks, unmet: first && sectionRefusal(first, { ...context, picks }) };
 }
 
-/** Returns why the Service cannot have the address: it is in use, or a pool rule forbids it and it is not reserved for the Service. */
+/** Returns why the Service cannot have the address: it is in use, or a pool rule forbids it. A reservation overrides pool rules. */
 function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const { requester, ledger, restricted, quotas, replacedVips, releasedVips, picks } = context;
   const { pool } = vip.range;
@@ -208,7 +206,7 @@ function pickHostIp(vip: PoolVip, why: string, context: ChoiceContext): VipPick 
 
 type Blocked = Extract<AddressAvailability, { kind: 'blocked' }>;
 
-/** Picks a VIP for each missing IP family, from the first pool that has none of them exhausted. PreferDualStack accepts just one. */
+/** Picks one VIP per missing IP family, from the first pool that can supply them all. PreferDualStack settles for one family. */
 function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoice | undefined {
   const { demand, requester, picks } = context;
   const noNewPicks: PickResult = { picks, fullSections: [] };
@@ -239,7 +237,7 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoi
   return best ?? (demand.keep.length + picks.length > 0 ? noNewPicks : undefined);
 }
 
-/** Whether the Service can share `other`'s pending DHCP lease. Only within a namespace, or another tenant could delay its VIP. */
+/** Whether two Services can share a pending DHCP lease. They must be in one namespace, so that tenants cannot delay each other. */
 function canShareDhcpLease({ service, sharingKey, ports }: VipRequester, other: VipRequester): boolean {
   return (
     sharingKey !== undefined &&
@@ -285,7 +283,7 @@ function orderPools(former: readonly VipPick[], context: ChoiceContext): readonl
   return [...new Set([...formerPools, ...demand.candidatePools.filter(canJoin), ...demand.candidatePools])];
 }
 
-/** Returns the Service's addresses from external IPAM or DHCP, then its former VIPs, if they are free and in a pool that it may use. */
+/** Returns the free addresses that this Service had before. Its external IPAM records and DHCP leases come first, then its old VIPs. */
 function formerPicks(context: ChoiceContext): readonly VipPick[] {
   const { requester, demand, former, restricted } = context;
   const { key } = requester.service;
@@ -302,7 +300,6 @@ function formerPicks(context: ChoiceContext): readonly VipPick[] {
   });
 }
 
-/** Returns the Service's former VIP in this pool. */
 function formerVipIn(pool: Pool, { requester, former }: ChoiceContext): Ip | undefined {
   const formerVips = former.of(requester.service.key)?.addresses;
   return formerVips?.find((ip) => locate(requester.pools, ip).range?.pool === pool);

@@ -5,14 +5,14 @@ import { recordedPorts, sharingRecordOf, sharingTermsFor, sharingTermsIn } from 
 import { byAge, sharingRecordFor, type VipRequester } from './vip-requester.ts';
 
 /**
- * Ranks Services whose statuses have the same VIP and that cannot all share it, the winner first. The Service that was edited ranks
- * last, so that no edit takes a VIP from another Service (safety rule 14). To detect edits, lbd records each Service's ports and
- * sharing key in its status (sharing-record.ts). What counts against a Service, most important first:
+ * Ranks Services that conflict over one VIP, the winner first. The Service that was edited ranks last, so that no edit takes a VIP
+ * from another Service (safety rule 14). To detect edits, lbd records each Service's ports and sharing key in its status
+ * (sharing-record.ts). These faults lower a Service's rank, the worst first:
  *
- * 1. It has a port that is recorded for another Service and not for itself.
- * 2. Its sharing key differs from the recorded one, or no condition says that lbd assigned it a VIP.
- * 3. It differs from what this host last saw of it, which a status writer cannot forge: see `historyRank()`.
- * 4. It differs from its record in any way. This decides if the recorded port lists were truncated.
+ * 1. It uses a port that only another Service has recorded.
+ * 2. Its sharing key differs from the recorded one, or it has no `Allocated` condition from lbd.
+ * 3. It has changed since this host last saw it. This check uses local memory, so a status writer cannot forge it.
+ * 4. It differs from its record in any other way. This matters when the recorded port lists were truncated.
  * 5. It is newer.
  */
 export function rankConflicting(
@@ -61,12 +61,12 @@ function findPortTakers(requesters: readonly VipRequester[]): ReadonlySet<VipReq
   return new Set(requesters.filter((requester) => portRanks.get(requester)?.entries().some(isOutranked)));
 }
 
-/** Ranks a Service's right to a port, weakest first: not among the ports recorded in its status, unknown, recorded. */
+/** The answers to "is this port recorded in the Service's status?", from the weakest right to the port to the strongest. */
 const PORT_RIGHT_RANKS = [false, undefined, true];
 
 /**
- * Whether `joining` must wait to share a VIP until the status of `holder` records its edited ports or sharing key. Otherwise `holder`
- * could undo the edit, and the two Services would conflict although both look unchanged.
+ * Whether `joining` must wait before it shares the VIP of `holder`. It waits while an edit of the holder's ports or sharing key is
+ * not yet in the holder's status. Otherwise the holder could undo the edit, and the Services would conflict while both look unedited.
  */
 export function blocksJoining(holder: VipRequester, joining: VipRequester, isHostVip: boolean): boolean {
   const isRecordedPort = recordedPorts(sharingRecordOf(holder.service));
@@ -82,7 +82,7 @@ function hasChangedSharing(requester: VipRequester): boolean {
   return sharingTermsIn(sharingRecordOf(service)) !== sharingTermsFor(requester, addresses);
 }
 
-/** Ranks a Service by this host's last sight of it. 0: same VIP, ports and key. 1: never seen. 2: other ports or key. 3: another VIP. */
+/** Scores how a Service changed since this host last saw it. 0: unchanged. 1: never seen. 2: other ports or sharing key. 3: other VIP. */
 function historyRank(ip: Ip, requester: VipRequester, former: FormerLookup): number {
   const formerVips = former.of(requester.service.key);
   if (formerVips?.uid !== requester.service.uid) return 1;

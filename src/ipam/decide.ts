@@ -19,7 +19,7 @@ export type PendingService = {
   readonly current: readonly LocatedVip[];
   readonly lost: ReadonlyMap<Ip, Refusal>;
   readonly demand: Demand;
-  /** By VIP: a Service that lbd does not manage, and whose status also has this Service's VIP. */
+  /** For each VIP of this Service: another Service that has the same IP in its status, but that lbd does not manage. */
   readonly unmanaged: ReadonlyMap<Ip, VipRequester>;
   /** Another controller overwrote the Service's status, and `current` has the VIPs that the Service had before. */
   readonly isRestored?: true;
@@ -42,8 +42,8 @@ export function pendingServiceOf(
 const NO_CONFLICT: VipConflict = { lostVips: new Map(), unmanaged: new Map() };
 
 /**
- * Gives Services back the VIPs that another controller removed from their status. Call this once the ledger has the VIPs of all
- * statuses, so that a VIP in any status takes precedence, and before new VIPs are chosen, so that no other Service gets them.
+ * Gives Services back the VIPs that another controller removed from their status. Call this after the ledger has the VIPs of all
+ * statuses, because those take precedence. Call it before choosing new VIPs, or another Service could get the removed ones.
  */
 export function restoreFormerVips(
   pending: readonly PendingService[],
@@ -58,7 +58,7 @@ export function restoreFormerVips(
     const isWithdrawn = deleting || isRefused(requester.service);
     const formerVips = each.current.length > 0 || isWithdrawn ? undefined : former.of(key);
     if (formerVips === undefined || formerVips.uid !== uid) return each;
-    // Recheck the former VIPs as if they were still in the status: on a host's own IP, the Service may have added a port that the host uses.
+    // Check the old VIPs for conflicts again. The Service may share a host's IP, and may have added a port that the host uses.
     const ingress = formerVips.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: undefined }));
     const restored = { ...requester, service: { ...requester.service, ingress } };
     const current = formerVips.addresses
@@ -71,8 +71,8 @@ export function restoreFormerVips(
 }
 
 /**
- * The order in which Services choose VIPs. First are those that share a host's IP and must move to its new one, so that they keep
- * their ports. Next are requests for specific addresses, then Services whose VIPs are being replaced, then the rest by age.
+ * Sorts Services into the order in which they choose VIPs. Services that follow a host to its new IP come first, so that they keep
+ * their ports. Next come Services that request a specific address, then those whose VIPs are being replaced, then the rest by age.
  */
 export function byPrecedence(left: PendingService, right: PendingService): number {
   return (
@@ -118,7 +118,7 @@ export function decideAllocation(
   if (demand.kind === 'impossible') return refuse(pending, demand.refusal);
   const choice = chooseVips(requester, current, demand, supply);
   if (choice.kind === 'refused') return refuse(pending, choice.refusal);
-  // If an overwritten status must be restored, do that first: an additional VIP may take long, as when external IPAM is unreachable.
+  // Do not delay restoring an overwritten status for an additional VIP. That VIP can take long, for example if external IPAM is down.
   const isWaiting = choice.kind === 'leasing' || choice.picks.some(({ isUnprobed }) => isUnprobed);
   if (isWaiting && pending.isRestored) return keepVips(pending, current, undefined);
   if (choice.kind === 'leasing') return awaitLease(pending, demand.keep, choice);
@@ -142,7 +142,7 @@ function shareVips(
   );
 }
 
-/** Delays sharing a VIP until its holder's edited ports or key are in its status. Only Services without a VIP wait, to avoid deadlock. */
+/** Postpones sharing a VIP until its holder's status shows the holder's last edit. Services with a VIP never wait: they could deadlock. */
 function awaitSharingRecord(
   pending: PendingService,
   picks: readonly ChosenVip[],
@@ -167,7 +167,7 @@ export function postpone({ requester }: PendingService, explain: string): Alloca
   return { kind: 'probing', service: requester.service.key, ...noVips, explain };
 }
 
-/** Returns the Service's warning: that a Service not managed by lbd also has one of its VIPs, or else that annotations are ignored. */
+/** Returns a warning if an unmanaged Service also has one of these VIPs. Otherwise returns the warning about ignored annotations. */
 function warningFor(pending: PendingService, kept: readonly LocatedVip[]): Refusal | undefined {
   for (const { ip } of kept) {
     const unmanaged = pending.unmanaged.get(ip);
@@ -181,7 +181,7 @@ function warningFor(pending: PendingService, kept: readonly LocatedVip[]): Refus
 function refuse(pending: PendingService, refusal: Refusal): Allocation {
   const { requester, current } = pending;
   if (current.length > 0) return keepVips(pending, current, refusal);
-  // Leave a host's IP in the status until lbd has a VIP to replace it, because another load balancer may serve the Service on that IP.
+  // Leave a node IP in the status until lbd has a VIP to replace it. Another load balancer may be serving the Service on that IP.
   const lost = requester.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
   const stale = [...lost.map((each) => each.ip), ...requester.invalidEntries];
   return { kind: 'refused', service: requester.service.key, ...refusal, stale, ...hostIpReasonsOf(pending) };
@@ -215,7 +215,7 @@ function keepVips(
     pool: kept.find(isInPool)?.range.pool.name,
     unmet,
     ...sharingRecordFor(requester, kept),
-    // Omit the messages about host IPs when restoring an overwritten status, because a separate Event reports the overwrite.
+    // An overwritten status gets its own Kubernetes Event, so do not also report the node IPs that were written to it.
     ...(pending.isRestored ? { isRestored: true } : hostIpReasonsOf(pending)),
     explain: [explainKept(pending, kept), ...removals].join('; '),
   };
@@ -273,7 +273,7 @@ function joinsOtherNamespace(
 ): boolean {
   if (kept.includes(vip)) return hasJoined(requester.service);
   const others = ledger.holders(vip).filter((holder) => holder !== requester);
-  // Prefer the Services whose status already has the VIP. For those that get it in this run, no status says yet which was first.
+  // Services that already have the VIP in their status came first. Consider those that get it in this run only if there are none.
   const earlier = others.filter(({ current }) => current.some(({ ip }) => ip === vip.ip));
   const [first] = decidingServices((earlier.length > 0 ? earlier : others).map(({ service }) => service));
   return first !== undefined && first.namespace !== requester.service.namespace;

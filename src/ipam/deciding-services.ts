@@ -2,9 +2,9 @@ import type { Service } from '../kube/types.ts';
 import { hasJoined } from './sharing-record.ts';
 
 /**
- * Of the Services that share a VIP, returns those whose labels and annotations decide where it is served and advertised, oldest
- * first. These are the Services of the namespace that had the VIP first, so that another tenant cannot move, hide or expose the VIP
- * by sharing it (safety rule 14). If no status says which was first, the oldest Service's namespace decides.
+ * Returns the Services whose labels and annotations control a shared VIP, oldest first. They belong to the namespace that had the VIP
+ * first, so another tenant cannot move, hide or expose the VIP by sharing it (safety rule 14). If no status says which namespace was
+ * first, the namespace of the oldest Service counts as first.
  */
 export function decidingServices(services: readonly Service[]): readonly Service[] {
   if (services.length <= 1) return services;

@@ -17,7 +17,7 @@ import { compilePools, isDhcp, isInPool, locate, type Pools, type PoolVip, withh
 import { requestedPools } from './requests.ts';
 import type { Allocation, ExternalIpamLookup, SharingRecord } from './types.ts';
 
-/** The most Services whose last VIPs are remembered. Beyond that, the namespace with the most entries loses its oldest. */
+/** The most Services whose last VIPs are remembered. At the limit, lbd forgets the oldest Service of the largest namespace. */
 export const MAX_FORMER_ENTRIES = 10_000;
 const ALLOCATIONS_PER_STEP = 1_000;
 
@@ -40,17 +40,16 @@ export type VipRelease = { readonly services: readonly ServiceKey[]; readonly ag
 export type FormerLookup = Pick<FormerAddresses, 'of'> & Partial<Pick<FormerAddresses, 'addressesIn'>>;
 
 type Entry = FormerVips & {
-  /** The allocation that produced this entry. It stays the same object while the Service is unchanged, so the entry can be skipped. */
+  /** The allocator's last decision for the Service. If the next run returns the same object, nothing has changed. */
   readonly allocation: Allocation | undefined;
 };
 
 export class FormerAddresses {
   /** The last VIPs of each Service, ordered by when they changed, oldest first. */
   readonly #entries = new Map<ServiceKey, Entry>();
-  /** The keys of `#entries` by namespace, oldest first. */
+  /** The Services whose VIPs are remembered, by namespace, oldest first. */
   readonly #byNamespace = new Map<string, Set<ServiceKey>>();
   readonly #holders = new Map<Ip, readonly ServiceKey[]>();
-  /** The allocations that were passed to the last `learn()`. */
   #lastAllocations: readonly Allocation[] = [];
   #generation = 0;
   #now = instant(0);
@@ -97,7 +96,7 @@ export class FormerAddresses {
     );
   }
 
-  /** Returns which Services released the VIP and how long ago, if known. One deleted since the last `learn()` releases it `now`. */
+  /** Returns which Services released the VIP, and how long ago. A Service whose deletion is not recorded yet counts as releasing it now. */
   releaseOf(ip: Ip, now: Instant, exists: (uid: string) => boolean): VipRelease | undefined {
     const entries = (this.#holders.get(ip) ?? []).flatMap((key) => this.#entries.get(key) ?? []);
     const times = entries.flatMap(({ uid, releasedAt }) => {
@@ -107,7 +106,7 @@ export class FormerAddresses {
     return { services: entries.map(({ service }) => service), agoMs: now - Math.max(...times) };
   }
 
-  /** Returns all entries, oldest first. */
+  /** Returns the last VIPs of all Services, least recently changed first. */
   all(): Iterable<FormerVips> {
     return this.#entries.values();
   }
@@ -154,7 +153,6 @@ export class FormerAddresses {
     for (const old of [...skipped, ...previous.slice(next)]) if (!changed.has(old)) this.#endAllocation(old);
   }
 
-  /** Releases the VIPs of Services that were deleted while lbd was stopped. */
   #releaseDeleted(services: ReadonlyMap<ServiceKey, Service>): void {
     for (const { service, uid } of this.#entries.values()) {
       const current = services.get(service);
@@ -197,7 +195,7 @@ export class FormerAddresses {
     this.#put({ service: key, uid, addresses, allocation, pools, sharingRecord });
   }
 
-  /** Marks a Service's VIPs as released because its allocation `old` is gone, unless a newer allocation replaced that. */
+  /** Marks a Service's VIPs as released, because the allocator no longer returns `old`. Does nothing if a newer decision replaced `old`. */
   #endAllocation(old: Allocation | undefined): void {
     const entry = old === undefined ? undefined : this.#entries.get(old.service);
     if (entry === undefined || entry.allocation !== old) return;
@@ -284,7 +282,7 @@ export class RestrictedAddresses {
   readonly #releaseOf: (ip: Ip) => VipRelease | undefined;
   readonly #externalIpam: ExternalIpamLookup | undefined;
   readonly #history: ReleaseHistory;
-  /** The released addresses that `keep_released` holds within the quota, cached by pool, family and namespace. */
+  /** Caches the released addresses that `keep_released` holds back for a namespace. The key is pool, IP family and namespace. */
   readonly #heldAddressCache = new Map<string, ReadonlySet<Ip>>();
   #nextExpiryInMs = Number.POSITIVE_INFINITY;
 
@@ -313,7 +311,7 @@ export class RestrictedAddresses {
     return this.#externalIpam?.recordedFor(service) ?? [];
   }
 
-  /** Time until `keep_released` first frees one of the addresses that it withheld in this run. Infinity if it withheld none. */
+  /** The time until the first address that `keep_released` holds back becomes free. Infinity if this run saw no such address. */
   get nextExpiryInMs(): number {
     return this.#nextExpiryInMs;
   }
@@ -333,8 +331,9 @@ export class RestrictedAddresses {
   }
 
   /**
-   * Returns the addresses that `keep_released` holds for the namespace in the pool and family of `vip`: the last `max_per_namespace`
-   * released, so that a tenant cannot exhaust the pool by creating and deleting Services. Undefined if there is no limit.
+   * Returns the namespace's released addresses that `keep_released` holds back in this pool and family. Only the last
+   * `max_per_namespace` are held, so that a tenant cannot exhaust the pool by creating and deleting Services. Undefined if the pool
+   * has no quota.
    */
   #heldForNamespace(namespace: string, { range: { pool, family } }: PoolVip): ReadonlySet<Ip> | undefined {
     const { pools, former } = this.#history;
@@ -361,7 +360,7 @@ function ownedVipsOf(allocation: Exclude<Allocation, { kind: 'release' }>): read
   return allocation.kind === 'settled' ? allocation.addresses : allocation.current;
 }
 
-/** Returns the pools in `lbd.io/pool` as text. Other projects' pool annotations are ignored, as changing them never replaces a VIP. */
+/** Returns the pool names in `lbd.io/pool` as text. Pool annotations of other load balancers are left out: they never move a VIP. */
 function requestedPoolsText(service: Service): string {
   return requestedPools(service)?.names.join() ?? '';
 }

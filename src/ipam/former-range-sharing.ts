@@ -13,7 +13,7 @@ import { byAge, type VipRequester } from './vip-requester.ts';
 export class FormerRangeSharing {
   readonly #managed: readonly VipRequester[];
   readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
-  /** The Services with VIPs outside all pools, oldest first, grouped by sharing key or requested VIP (`groupsOf()`). Built lazily. */
+  /** The Services with VIPs outside all pools, oldest first, by sharing key or requested VIP. Built on first use. */
   #groups: Map<string, VipRequester[]> | undefined;
 
   constructor(managed: readonly VipRequester[], formerPoolOf: (ip: Ip) => Pool | undefined) {
@@ -97,7 +97,7 @@ export class FormerRangeSharing {
   }
 }
 
-/** Returns the lookup keys of Services that this one may share with. Its namespace is first, so other tenants cannot crowd it out. */
+/** Returns the keys for finding Services to share a VIP with. The key for its own namespace comes first, ahead of other tenants. */
 function groupsOf({ sharingKey, sharedWithoutKey, service }: VipRequester): readonly string[] {
   const keyed = sharingKey === undefined ? [] : [`${service.namespace}/${sharingKey}`, `/${sharingKey}`];
   return [...keyed, ...sharedWithoutKey];

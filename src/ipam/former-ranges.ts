@@ -1,10 +1,11 @@
 /**
  * Tracks ranges that were removed from a pool but still contain VIPs. Those VIPs keep the pool's settings, but no new VIP is assigned
- * there. A range that another pool now covers belongs to that pool. A deleted pool's range has no effect until the name returns.
+ * there. If another pool now covers a range, that pool wins. A deleted pool's range has no effect until a pool of that name exists
+ * again.
  *
- * A host learns former ranges from its earlier configurations, and from the range that the allocator records in each Service's status
- * (`source-record.ts`). Any status writer could forge a range to get an IP advertised, but the allocator removes unknown ranges at
- * once. So a host trusts only recorded ranges that existed when it started, or that the allocator has left in place for a while.
+ * A host learns these ranges from its earlier configurations, and from Service statuses, where the allocator records them
+ * (`source-record.ts`). Anyone who can write a status could forge a range to get an IP advertised. The allocator removes unknown
+ * ranges at once, so a host trusts a range from a status only after a delay, or if the range was already there at startup.
  */
 
 import type { NamedRange, PoolConfig } from '../config/types.ts';
@@ -26,7 +27,7 @@ export type FormerRangeInputs = {
   readonly outOfPool: readonly OutOfPoolVip[];
   /** The Services were listed from the API server. False while they come from the cache file, which may lack some. */
   readonly isListed: boolean;
-  /** Another host is the allocator, and this host would see it remove a forged pool range from a Service's status. */
+  /** True if another host is the allocator and this host sees its status writes. Only then is a forged pool range sure to disappear. */
   readonly canSeeAllocator: boolean;
   readonly now: Instant;
 };
@@ -35,7 +36,7 @@ export class FormerRanges {
   #pools: readonly PoolConfig[] = [];
   #current = PoolSpans.of([]);
   #former = PoolSpans.of([]);
-  /** For each Service whose status names a pool range that is not trusted yet: when this host first saw that version of the Service. */
+  /** When this host first saw each Service whose status names an unknown pool range. The range is trusted after a delay. */
   #untrustedSince: ReadonlyMap<Service, Instant> = new Map();
   #wasListed = false;
   #renamedPools: ReadonlyMap<string, string> = new Map();
@@ -94,7 +95,7 @@ export class FormerRanges {
       const recorded = recordedSpanOf(service, ip);
       if (recorded === undefined || recorded.pool === formerSpan?.pool) continue;
       const since = this.#untrustedSince.get(service) ?? now;
-      // At startup, prefer the range in the Service's status to the saved one: this host may have missed changes while it was down.
+      // At startup, trust the pool range in the Service's status over the one on disk. The pools may have changed while lbd was down.
       if (isFirstList && names.has(recorded.pool)) newer.push(recorded);
       else if (!this.#wasListed || (canSeeAllocator && now >= after(since, TRUST_AFTER_MS)))
         missing.push(recorded);
@@ -110,7 +111,7 @@ export class FormerRanges {
     this.#setFormer(isListed ? PoolSpans.of(all.list.filter((span) => used.has(span))) : all);
   }
 
-  /** Returns when to call `observe()` again, because a pool range in a Service's status will have stayed long enough to be trusted. */
+  /** Returns when `observe()` must run again: the next time that a pool range in a Service's status becomes old enough to trust. */
   deadline(): Instant {
     return this.#untrustedSince
       .values()
@@ -123,7 +124,7 @@ export class FormerRanges {
   }
 }
 
-/** Returns the range of the VIP, as recorded in its Service's status. */
+/** Returns the pool range that the Service's status records for this VIP. */
 export function recordedSpanOf(service: Service, ip: Ip): NamedRange | undefined {
   return recordedSource(service).spans.find((span) => rangeContains(span, ip));
 }

@@ -16,9 +16,9 @@ import type { AddressAvailability, ProtectedAddress, ProtectionLookup } from './
 /** An address that a Service could get now, after a probe on the network if `isUnprobed`. */
 export type FreeAddress = { readonly vip: PoolVip; readonly isUnprobed: boolean };
 
-/** A search in one pool and family gives up after skipping this many addresses that are in use on the network. */
+/** The search for a free address in a pool gives up after skipping this many addresses that are in use on the network. */
 export const MAX_BLOCKED_SKIPS = 4_096;
-/** The most addresses per pool that lbd's status lists as in use by other machines or protected. Further ones are only skipped. */
+/** The most unusable addresses that lbd's status lists per pool, such as those that another machine uses. */
 export const MAX_LISTED_BLOCKED = 64;
 
 type Blocked = { readonly ip: Ip; readonly reason: string };
@@ -104,7 +104,7 @@ export class FreeAddresses {
     return pool.reserved.filter((vip) => !this.#ledger.has(vip)).map(({ ip }) => ip);
   }
 
-  /** Whether `keep_released` or an external IPAM record withholds the free address. Counts the address if so. */
+  /** Whether `keep_released` or an external IPAM record holds back this free address. Adds such an address to the pool's statistics. */
   isRestricted(vip: PoolVip): boolean {
     const isRecorded = this.#restricted.isRecorded(vip);
     if (!isRecorded && this.#restricted.keepReleasedReason(vip, undefined) === undefined) return false;
@@ -126,7 +126,7 @@ export class FreeAddresses {
     return this.#skippedAsReleased.get(pool)?.size ?? 0;
   }
 
-  /** If the address is in a prefix that the cluster depends on, returns that prefix's last offset in the range, to skip all of it. */
+  /** Returns the offset at which the protected prefix around `ip` ends, such as the clusterIP range. Undefined if `ip` is unprotected. */
   protectedUpTo({ ip, range }: PoolVip): number | undefined {
     const protection = this.#protectionOf(ip);
     if (protection === undefined) return undefined;
@@ -147,7 +147,6 @@ export class FreeAddresses {
     return [...(this.#blocked.get(pool) ?? [])].map(([ip, reason]) => ({ ip, reason }));
   }
 
-  /** Returns the first blocked address of the pool, as an example for a message. */
   firstBlocked(pool: Pool): Blocked | undefined {
     const first = this.#blocked.get(pool)?.entries().next();
     return first === undefined || first.done ? undefined : { ip: first.value[0], reason: first.value[1] };

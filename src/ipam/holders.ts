@@ -3,11 +3,11 @@ import { isInPool, type LocatedVip, type Pools, type PoolVip, type Range } from 
 import type { VipRequester } from './vip-requester.ts';
 
 /**
- * Maps VIPs to Services, fast enough to rebuild in each run. The low addresses of each range, which are assigned first, are slots in
- * an array, and the rest are in a map. An array grows only while it is dense, so memory follows usage, not pool size.
+ * Maps VIPs to Services, fast enough to rebuild in each allocation run. The low addresses of each range are assigned first, so an
+ * array holds them. A map holds the rest. An array grows only while it is dense, so memory depends on usage and not on pool size.
  */
 export class Holders {
-  /** The Services that have a VIP. Each address's entry in `#slots` is an index into this list plus 1, or 0 if the address is free. */
+  /** The Services that have a VIP. The per-address arrays store an index into this list plus 1, with 0 for a free address. */
   readonly #requesters: VipRequester[] = [];
   readonly #slots: Int32Array[];
   readonly #used: number[];
@@ -41,7 +41,7 @@ export class Holders {
     if (this.#sparseHolders.size > 0) this.#sparseHolders.delete(vip.ip);
   }
 
-  /** Returns the first offset in the range, from `from` on, that is free in `#slots`. The address may still be taken in `#sparseHolders`. */
+  /** Returns the first offset at or after `from` that may be free. It checks only the array of low addresses, so confirm with `get()`. */
   nextFree(range: Range, from: number): number {
     const slots = this.#slots[range.index] ?? NO_SLOTS;
     let offset = from;

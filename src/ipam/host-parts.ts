@@ -36,14 +36,15 @@ export function withNetwork(
 }
 
 /**
- * For each IPv6 VIP that still has a former network prefix, sets aside the same interface identifier under the current prefix, and
- * returns these for the quotas. Otherwise a new Service could get it, and one of the two would lose its VIP at the next change.
+ * Reserves the addresses that IPv6 VIPs will move to after the network's prefix has changed: the same interface identifier under the
+ * new prefix. Otherwise a new Service could get such an address, and the two Services would collide at the next prefix change.
+ * Returns the reserved addresses, which count towards quotas.
  */
 export function reserveHostParts(managed: readonly VipRequester[], ledger: Ledger): readonly ServiceVips[] {
   if (ledger.pools.list.every(({ network }) => network === undefined)) return [];
   return managed.flatMap((requester) => {
     const { service, isOutsidePools } = requester;
-    // Assume that the VIP follows the network's IPv6 prefix, unless the Service's `Allocated` condition exists and says otherwise.
+    // A VIP follows the network's IPv6 prefix by default. It is fixed only if the Service's `Allocated` condition says so.
     const hasFixedPrefix = service.conditions?.[ALLOCATED]?.status === 'True' && !hasHostPart(service);
     if (!isOutsidePools || hasFixedPrefix) return [];
     const vips = requester.current

@@ -36,25 +36,23 @@ export class Ledger {
   /** By VIP: the Services whose ports or sharing key differ from those recorded in their status. */
   readonly #editedHolders = new Map<Ip, VipRequester[]>();
   readonly #shared = new Map<Ip, SharedAddress>();
-  /** The VIPs that can be shared, by sharing key (`sharingGroupOf()`). They are indexed by port only when a Service wants to share. */
+  /** The VIPs that can be shared, by sharing key. A VIP's ports are indexed only when a Service wants to share under that key. */
   readonly #bySharingKey = new Map<
     string,
     { readonly unindexed: PoolVip[]; shareable?: ShareableAddresses }
   >();
   /** Addresses that were chosen in this run and have not been probed yet. */
   readonly #unprobed = new Set<Ip>();
-  /** IPv6 addresses that are set aside for Services whose VIPs will move to the network's new prefix, with those Services. */
+  /** Maps a reserved IPv6 address to the Services that will move to it, after the network's prefix has changed. */
   readonly #setAsideFor = new Map<Ip, Set<VipRequester>>();
-  /** By pool index and family: how many VIPs are in use, and how many of these are excluded, reserved or otherwise not assignable. */
+  /** For each pool and IP family: the number of VIPs in use. `withheld` counts those that the pool excludes or reserves. */
   readonly #used: Readonly<Record<Family, { all: number; withheld: number }>>[];
-  /** The number of VIPs in use, by `Range.index`. */
   readonly #usedByRange: number[];
   readonly #conflicts: VipConflicts = new Map();
   readonly #hostOf: (ip: Ip) => string | undefined;
   readonly #lateConflictOf: LateConflictLookup;
   readonly #isHostVip: HostAddressLookup['isHostVip'];
 
-  /** `hostOf` and `lateConflictOf` say why a host or another machine has an IP. `isHostVip`: whether a Service may use a host's IP. */
   constructor(
     pools: Pools,
     hostOf: (ip: Ip) => string | undefined,
@@ -70,7 +68,6 @@ export class Ledger {
     this.#usedByRange = pools.ranges.map(() => 0);
   }
 
-  /** Enters the VIPs in the status of a Service that lbd manages. */
   enterManaged(requester: VipRequester): void {
     if (requester.hasUnrecordedEdit) this.#noteEditedHolder(requester);
     for (const vip of requester.current) {
@@ -90,7 +87,7 @@ export class Ledger {
     }
   }
 
-  /** Returns a Service on the VIP whose edited ports or key must be recorded in its status before `joining` may share the VIP. */
+  /** Returns a Service that `joining` must wait for before it shares the VIP. That Service's last edit is not in its status yet. */
   blockingHolder(ip: Ip, joining: VipRequester): VipRequester | undefined {
     return this.#editedHolders
       .get(ip)
@@ -118,7 +115,7 @@ export class Ledger {
     }
   }
 
-  /** Decides conflicts over VIPs: the Service that was edited loses. One that lbd does not manage never wins, but causes a warning. */
+  /** Decides which Services keep each contested VIP. A Service that was edited loses. An unmanaged Service only causes a warning. */
   resolveConflicts(former: FormerLookup): VipConflicts {
     const conflicts = this.#conflicts;
     for (const [ip, requesters] of this.#requestersByVip) {
@@ -172,7 +169,6 @@ export class Ledger {
     return this.#setAsideFor.has(ip);
   }
 
-  /** Whether any Service has the address. */
   has(vip: LocatedVip): boolean {
     return this.#holders.get(vip) !== undefined;
   }
@@ -277,7 +273,6 @@ export class Ledger {
     return used / section.reduce((sum, { count }) => sum + count, 0);
   }
 
-  /** How many addresses of the pool are in use. */
   allocatedCount(pool: Pool): number {
     return this.count(pool, 'v4').used + this.count(pool, 'v6').used;
   }
@@ -317,7 +312,7 @@ export class Ledger {
     else others.push(requester);
   }
 
-  /** Returns the Services that keep a contested VIP: the first, and each later one that can share it with those already accepted. */
+  /** Returns the Services that keep a contested VIP. The first Service always does. Each later one must be able to share with the rest. */
   #compatibleHolders(ip: Ip, requesters: readonly VipRequester[]): ReadonlySet<VipRequester> {
     const first = assertedFirst(requesters);
     const winners = new Set([first]);
@@ -353,7 +348,6 @@ export type ReadonlyLedger = Pick<Ledger, 'pools' | 'has' | 'holders' | 'count' 
 /** For one pool and family: how many VIPs are in use, and how many free addresses are excluded, reserved or otherwise unassignable. */
 export type AddressCount = { readonly used: number; readonly withheld: bigint };
 
-/** The outcome of VIP conflicts for each affected Service. */
 export type VipConflicts = Map<VipRequester, VipConflict>;
 
 export type VipConflict = {
@@ -368,8 +362,8 @@ function portKey(ip: Ip, port: string): string {
 }
 
 /**
- * Returns the key under which `holder`'s VIP is offered for sharing: its sharing key, plus its namespace if the pool restricts
- * sharing. A Service tries only the lowest VIPs under a key, so VIPs that it may not share must not be among them.
+ * Returns the lookup key for sharing a VIP: the holder's sharing key, with its namespace if the pool restricts sharing. A Service
+ * tries only the lowest few VIPs under a key, so VIPs that it may not share need a different key.
  */
 function sharingGroupOf({ range }: LocatedVip, holder: VipRequester | undefined): string | undefined {
   const share = range?.pool.rules?.share;
@@ -381,7 +375,7 @@ function groupName(namespace: string, sharingKey: string): string {
   return `${namespace}/${sharingKey}`;
 }
 
-/** Explains a sharing key mismatch. Names the holder's key only within its namespace, because the key is enough to share the VIP. */
+/** Explains a sharing key mismatch. It hides the holder's key from other namespaces, because anyone with the key can share the VIP. */
 function keyHint(holder: VipRequester, { sharingKey, service }: VipRequester): string {
   if (sharingKey === undefined) return '';
   return holder.service.namespace === service.namespace

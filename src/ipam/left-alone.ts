@@ -19,8 +19,8 @@ export type VipOriginChecks = {
 };
 
 /**
- * Returns the Service without the IPs that another controller assigned. Returns undefined, so that lbd ignores the Service, if it has
- * no other VIP and never had one from lbd. The exception is a status with only node IPs, which lbd replaces.
+ * Returns the Service without the IPs that another controller assigned. Returns undefined if the Service belongs to that controller,
+ * because it has no other VIP and never had one from lbd. lbd does take over a Service whose status has only node IPs.
  */
 export function withoutForeignIps(
   requester: VipRequester,
@@ -41,7 +41,6 @@ export function withoutForeignIps(
     : undefined;
 }
 
-/** Describes why lbd ignores a LoadBalancer Service. */
 export function ignoredServiceOf(requester: VipRequester): IgnoredService {
   return {
     service: requester.service,

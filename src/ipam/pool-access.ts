@@ -44,7 +44,6 @@ type RestrictedPool = {
   readonly audience: PoolRestriction | undefined;
 };
 
-/** A Service, with the namespace labels that pool restrictions match against. */
 export type LabelledService = {
   readonly service: Service;
   /** Undefined until lbd has received the Service's Namespace. */

@@ -56,7 +56,7 @@ export class PoolSpans {
     let holeIndex = 0;
     for (const span of this.#numeric) {
       let { first } = span;
-      // Step back by one, because the previous range to subtract may extend into this range too.
+      // Go back one hole, because the last hole in the previous range may extend into this range.
       for (holeIndex = Math.max(0, holeIndex - 1); holeIndex < holes.length; holeIndex++) {
         const hole = holes[holeIndex];
         if (hole === undefined || hole.first > span.last) break;

@@ -50,13 +50,13 @@ export type Pool = {
   /** How many addresses are excluded, reserved, or skipped by `avoid_buggy_ips`. */
   readonly withheld: Readonly<Record<Family, bigint>>;
   readonly rules: PoolRules | undefined;
-  /** The IPv6 prefix that is prepended to the pool's ranges such as `::1:0/112`. Undefined without these, or while the host has none. */
+  /** The network's IPv6 prefix, for pool ranges that are written without one (`::1:0/112`). Undefined if unused or not known yet. */
   readonly network: Prefix | undefined;
   /** Which Services may use the pool. Undefined: all. */
   readonly audience: PoolRestriction | undefined;
 };
 
-/** The ranges from which a Service gets one VIP: those of a whole pool in one family, or those of one entry of its `addresses`. */
+/** The address ranges that supply one VIP. They cover a whole pool in one IP family, or one entry of the pool's `addresses`. */
 export type PoolSection = readonly Range[];
 
 /** Consecutive addresses within one entry of a pool. Either all of them are excluded, or none. */
@@ -75,8 +75,8 @@ export type Range = {
 };
 
 /**
- * An address with its position in the pools; `range` is undefined outside all pools. `offset` counts from the start of the range, and
- * is capped at its `count`. The object is flat because a run reads 10,000 of them.
+ * An address with its position in the pools. It has no nested objects of its own, because an allocation run reads 10,000 of them.
+ * `range` is undefined outside all pools. `offset` counts from the start of the range, and is capped at the range's `count`.
  */
 export type LocatedVip = {
   readonly ip: Ip;
@@ -91,7 +91,7 @@ export type PoolVip = LocatedVip & { readonly range: Range };
 /** An address in a pool. `unusable` is set to the reason if it can never be a VIP, such as a multicast address. */
 export type PoolAddress = PoolVip & { readonly unusable: string | undefined };
 
-/** The size of each range's address cache, which is cleared when full. Each run visits every address that external IPAM has taken. */
+/** The most addresses cached per pool range. It is large because each run steps over every address that external IPAM has taken. */
 const MAX_CACHED_ADDRESSES = 16_384;
 
 const compiledPools = new WeakMap<readonly PoolConfig[], Pools>();
@@ -187,7 +187,7 @@ function poolWithoutRanges(config: PoolConfig, index: number): MutablePool {
 
 type RangeDraft = Omit<Range, 'index' | 'addressCache'>;
 
-/** Splits a pool's ranges at `exclude`. Also cuts out `hostPoolRanges`, the host IPs that belong to a pool with `addresses = ["host"]`. */
+/** Splits a pool's ranges into excluded and assignable parts. Leaves out host IPs that a pool with `addresses = ["host"]` owns. */
 function draftRanges(
   config: PoolConfig,
   pool: Pool | undefined,
@@ -213,7 +213,6 @@ function byFamily(ranges: readonly IpRange[]): Readonly<Record<Family, readonly 
   return { v4: of('v4'), v6: of('v6') };
 }
 
-/** An inclusive range of addresses as numbers. */
 type Span = { readonly first: bigint; readonly last: bigint };
 
 function toSpan({ first, last }: IpRange): Span {
@@ -263,7 +262,7 @@ export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): LocatedVip {
   return { ip, range, offset: offsetIn(range, value), isWithheld: isWithheld(range, ip) };
 }
 
-/** Like `locate()`, but an IPv6 address with a former network prefix is translated to the current prefix. */
+/** Finds the pool range that contains `ip`. An IPv6 address with an outdated network prefix is first moved to the current prefix. */
 export function locateWithCurrentPrefix(pools: Pick<Pools, 'byFamily' | 'list'>, ip: Ip): LocatedVip {
   const vip = locate(pools, ip);
   const network = isInPool(vip) || familyOf(ip) === 'v4' ? undefined : networkOfPools(pools);
@@ -328,7 +327,6 @@ export function isInSection({ range }: PoolVip, section: PoolSection): boolean {
   return section === range.pool.ranges[range.family] || range.entry === first.entry;
 }
 
-/** Whether a DHCP server chooses the addresses of the pool. */
 export function isDhcp({ rules }: Pool): boolean {
   return rules?.maxLeases !== undefined;
 }

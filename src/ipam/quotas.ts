@@ -3,7 +3,6 @@ import type { LocatedVip, Pool, PoolVip, Range } from './pools.ts';
 import type { Refusal } from './types.ts';
 import type { VipRequester } from './vip-requester.ts';
 
-/** A Service with its current VIPs. */
 export type ServiceVips = { readonly requester: VipRequester; readonly current: readonly LocatedVip[] };
 
 /** Enforces `max_per_namespace`. A shared VIP counts once, and a pending DHCP lease counts too. VIPs are counted lazily. */
@@ -22,7 +21,7 @@ export class Quotas {
     this.#vipsInUse = vipsInUse;
   }
 
-  /** Refuses a VIP that would exceed the namespace's quota, counting the VIPs that the Service releases (`releasedVips`) and gets (`picks`). */
+  /** Refuses a VIP that would exceed the namespace's quota. The count includes the Service's other new VIPs, but not those it releases. */
   refusalFor(
     { ip, range: { pool, family } }: { readonly ip: Ip; readonly range: Pick<Range, 'pool' | 'family'> },
     requester: VipRequester,
@@ -34,7 +33,6 @@ export class Quotas {
     return this.#checkLimit(pool, family, requester, releasedVips, picks);
   }
 
-  /** Refuses a new DHCP lease that would exceed the quota. */
   leaseRefusalFor(
     pool: Pool,
     requester: VipRequester,
@@ -70,7 +68,6 @@ export class Quotas {
     return { code: 'quota-reached', reason };
   }
 
-  /** Updates the counts for a Service that gets `picks` and releases `releasedVips`. */
   exchange(releasedVips: readonly LocatedVip[], picks: readonly LocatedVip[], requester: VipRequester): void {
     for (const vip of releasedVips) this.#adjustCount(vip, requester, -1);
     for (const vip of picks) this.#adjustCount(vip, requester, 1);

@@ -21,8 +21,8 @@ export type ReplaceableVips = {
 };
 
 /**
- * Returns the VIPs that `lbctl reassign` can replace: not requested or reserved ones, which the Service would get again.
- * `selectsOnlyLeftovers` selects only the old VIPs that `--keep-old` left behind.
+ * Returns the VIPs that `lbctl reassign` can replace. Requested and reserved VIPs stay, because the Service would get them again.
+ * With `selectsOnlyLeftovers`, only the old VIPs that `--keep-old` left behind are considered.
  */
 export function replaceableVips(
   requester: VipRequester,
@@ -55,7 +55,7 @@ function reasonToKeep(
   return isReserved ? `pool "${range.pool.name}" reserves it for this Service` : undefined;
 }
 
-/** Whether no newer VIP replaced this one. New VIPs are listed first, so it is the first of its family (with `multi`: of its range). */
+/** Whether this VIP is current, and not left over from `--keep-old`. The current VIP is the first of its IP family or `multi` range. */
 function isNewestVip(vip: LocatedVip, requester: VipRequester): boolean {
   const family = requester.current.filter(({ ip }) => familyOf(ip) === familyOf(vip.ip));
   const [first] = family;
@@ -66,7 +66,7 @@ function isNewestVip(vip: LocatedVip, requester: VipRequester): boolean {
   return vip === family.find((each) => each.range?.pool === range.pool && each.range.entry === range.entry);
 }
 
-/** Returns a copy of the parsed Service that needs new VIPs in place of the old ones. It stays the same until the status has them. */
+/** Returns a copy of the parsed Service that requests new VIPs in place of those in `renumbering.old`. */
 export function withRenumbering(requester: VipRequester, renumbering: Renumbering): VipRequester {
   const { settledResult: _, ...draft } = requester;
   const staying = requester.current.filter(({ ip }) => !renumbering.old.has(ip));

@@ -41,7 +41,6 @@ export type ServiceRequests = {
   readonly poolRequest: PoolRequest | undefined;
 };
 
-/** Drops the requests that apply only to a Service without a VIP. */
 export function withoutInitialRequests({ addressRequest, poolRequest }: ServiceRequests): ServiceRequests {
   return {
     addressRequest:
@@ -60,8 +59,9 @@ export type FamilyRequest = {
 const ADDRESS_FIELD = 'spec.loadBalancerIP';
 
 /**
- * Returns the requested addresses from the first of: `lbd.io/addresses`, another project's annotation (`compat`),
- * `spec.loadBalancerIP`, `spec.externalIPs`. A misspelt annotation makes the request invalid, or correcting it could change the VIP.
+ * Returns the addresses that the Service requests. The first of these wins: `lbd.io/addresses`, another load balancer's annotation,
+ * `spec.loadBalancerIP`, `spec.externalIPs`. A misspelt annotation makes the request invalid, so that fixing the typo cannot change a
+ * VIP.
  */
 export function requestedAddresses(
   service: Service,
@@ -96,7 +96,7 @@ function isForDhcp({ text }: AnnotationText, compat: Compat): boolean {
   return compat.includes('kube-vip') && text === KUBE_VIP_DHCP_ADDRESS;
 }
 
-/** Translates kube-vip's request for a DHCP address into a request for the DHCP pools, of which there may be none. */
+/** Translates kube-vip's request for a DHCP address into a request for lbd's DHCP pools. The list of pools may be empty. */
 export function dhcpRequest(
   service: Service,
   compat: Compat,
@@ -107,7 +107,7 @@ export function dhcpRequest(
   return { source: `${requested.source}: ${requested.text}`, names: dhcpPools(), isInitial: true };
 }
 
-/** Treats pool addresses in `spec.externalIPs` as requested: Gateway controllers put them there. Other IPs may be node IPs. */
+/** Treats pool addresses in `spec.externalIPs` as requested, because Gateway controllers put them there. Ignores other IPs. */
 function externalIpRequest(service: Service, isAssignable: (ip: Ip) => boolean): AddressRequest {
   if (service.externalIps === undefined) return NO_ADDRESS_REQUEST;
   const { families } = requestedFamilies(service);
@@ -138,8 +138,8 @@ export function requestedPools(service: Service, compat: Compat = []): PoolReque
 }
 
 /**
- * One warning about all annotations that have no effect. The Service still gets its VIP. Unsupported kube-vip annotations are
- * reported even without `compat`, because a Service that has moved to `lbd.io/egress` may still rely on them.
+ * Returns one warning about all annotations that have no effect. The Service still gets its VIP. Unsupported kube-vip annotations are
+ * reported even without `compat`: a Service may still rely on them after it has moved to `lbd.io/egress`.
  */
 export function ignoredAnnotationsWarning(
   service: Service,
@@ -155,7 +155,7 @@ export function ignoredAnnotationsWarning(
   return warnings.length === 0 ? undefined : { code: 'annotation-ignored', reason: warnings.join('; ') };
 }
 
-/** Warns if another load balancer's annotation, which `compat` does not enable, requests VIPs that the Service does not have. */
+/** Warns if the Service requests other VIPs through another load balancer's annotation that lbd ignores (see the `compat` setting). */
 function ignoredAddressAlias(service: Service, compat: Compat): string | undefined {
   if (service.loadBalancerIp || findAnnotation(service, ANNOTATIONS.addresses, compat)) return undefined;
   for (const project of COMPAT_PROJECTS) {

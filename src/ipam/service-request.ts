@@ -34,7 +34,7 @@ export type Demand =
       readonly exact: readonly ExactAddress[];
       /** The IP families in which the Service needs a VIP, and accepts any address from `candidatePools`. */
       readonly missingFamilies: readonly Family[];
-      /** If the Service wants a VIP from each entry of its pool's `addresses` (`multi`): the entries from which it has none yet. */
+      /** The entries of the pool's `addresses` from which the Service still needs a VIP. Used only with `multi` (one VIP per entry). */
       readonly extraSections: readonly PoolSection[];
       /** The pools to try, in order. */
       readonly candidatePools: readonly Pool[];
@@ -64,9 +64,9 @@ export function effectiveRequests(
 }
 
 /**
- * Compares a Service's requests with its `current` VIPs. A Service loses a VIP only by requesting another address, pool or family
- * (safety rule 6). A VIP outside all pools stays even if the Service requests a pool, because the configuration changed, not the
- * Service. With `keepsAnyPool`, so does a VIP that is now in another pool.
+ * Computes which VIPs a Service keeps and which it lacks. A Service loses a VIP only by requesting another address, pool or family
+ * (safety rule 6). A configuration change never takes a VIP away. So a VIP outside all pools always stays, and `keepsAnyPool` keeps a
+ * VIP whose range moved to another pool.
  */
 export function demandOf(requester: RequestingService, current: readonly LocatedVip[], pools: Pools): Demand {
   const { addressRequest, poolRequest } = effectiveRequests(current, requester);
@@ -122,7 +122,7 @@ function reservedAddresses(
   return vips.filter(({ range }) => range.pool === pool);
 }
 
-/** If the Service wants a VIP from each entry of its pool (`multi`), returns the entries that it lacks. None if it has reserved VIPs. */
+/** Returns the entries of the pool's `addresses` from which a `multi` Service still needs a VIP. Empty if it has reserved VIPs. */
 function missingEntries(
   kept: readonly LocatedVip[],
   family: Family,
@@ -194,7 +194,7 @@ function checkRequestedVip(
 
 type DemandDraft = Omit<Extract<Demand, { kind: 'possible' }>, 'kind' | 'candidatePools'>;
 
-/** Completes a `Demand` with the pools that may supply the missing IP families. A Service with a VIP is limited to that VIP's pool. */
+/** Adds the pools that may supply the Service's missing VIPs. A Service that already has a VIP must use that VIP's pool. */
 function withCandidatePools(
   draft: DemandDraft,
   namedPools: readonly Pool[] | undefined,
@@ -244,7 +244,7 @@ function joinReasons(refusals: readonly (Refusal | undefined)[]): string {
 
 const MAX_LISTED_REFUSALS = 4;
 
-/** Returns the pool of the VIPs that the Service keeps or requests, skipping pools that its annotation does not list. */
+/** Returns the pool of the first VIP that the Service requests or keeps. If its annotation names pools, only those count. */
 function currentPoolOf(
   keep: readonly LocatedVip[],
   exact: readonly ExactAddress[],
@@ -314,7 +314,6 @@ function familyNames(families: readonly Family[], separator: string): string {
   return families.map((family) => FAMILY_NAMES[family]).join(separator);
 }
 
-/** Lists the pools' names for a message, at most `MAX_LISTED_POOLS`. */
 function poolNames(pools: readonly Pool[]): string {
   const names = pools.slice(0, MAX_LISTED_POOLS).map((pool) => `"${pool.name}"`);
   if (pools.length > MAX_LISTED_POOLS) names.push(`${pools.length - MAX_LISTED_POOLS} more`);

@@ -4,8 +4,8 @@
  *
  *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
  *
- * `(joined)` after the ports means that another namespace had the VIP first (`deciding-services.ts`). The record is not a separate
- * condition, because an older lbd would leave that stale, whereas it overwrites this message.
+ * `(joined)` after the ports means that another namespace had the VIP first (`deciding-services.ts`). An older lbd overwrites this
+ * message. It would leave a separate condition stale, so the record is not one.
  */
 
 import { ALLOCATED, type Condition, type Service, type ServicePort } from '../kube/types.ts';
@@ -13,7 +13,7 @@ import { shortDigest } from '../lib/digest.ts';
 import type { Ip } from '../lib/ip.ts';
 import type { SharingRecord } from './types.ts';
 
-/** The longest port list in a Service's status. A longer one is truncated and gets a hash, which shows a change but not its port. */
+/** The most characters of a port list in a Service's status. A longer list is truncated, and a hash is added to detect edits. */
 export const MAX_PORT_LIST_LENGTH = 512;
 /** The sharing key in a Service's status is truncated to this length, so an edit beyond it goes unnoticed. */
 const MAX_KEY_LENGTH = 128;
@@ -74,7 +74,7 @@ export function hasJoined(service: Pick<Service, 'conditions'>): boolean {
   return sharingRecordOf(service)?.includes(`${JOINED_MARKER};`) === true;
 }
 
-/** Returns a predicate: whether a port is among those recorded in a Service's status. It gives undefined if the record cannot tell. */
+/** Returns a test for whether a port is recorded in a Service's status. It gives undefined for a missing or truncated record. */
 export function recordedPorts(
   sharingRecord: SharingRecord | undefined,
 ): (port: ServicePort) => boolean | undefined {

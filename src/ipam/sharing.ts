@@ -17,8 +17,8 @@ export function sharingRuleRefusal(
 }
 
 /**
- * The Services that share one VIP, on distinct ports. All must opt in (safety rule 6), by the same sharing key or by requesting the
- * VIP as in kube-vip or OpenELB (`sharedWithoutKey()`). A host's own IP is open to all Services.
+ * The Services that share one VIP, on distinct ports. Each must opt in (safety rule 6): with the same sharing key, or by requesting
+ * the same IP as in kube-vip and OpenELB. A host's own IP needs no opt-in.
  */
 export class SharedAddress {
   readonly #ip: Ip;
@@ -47,7 +47,6 @@ export class SharedAddress {
     for (const port of requester.ports) this.#holders.set(port, requester);
   }
 
-  /** The ports in use on this VIP. */
   get ports(): Iterable<string> {
     return this.#holders.keys();
   }
@@ -69,7 +68,7 @@ export const MAX_SHAREABLE_VIPS = 64;
 
 type Shareable = { readonly vip: PoolVip; readonly shared: SharedAddress; readonly bit: bigint };
 
-/** Finds, among the lowest VIPs of one sharing key, those on which given ports are free. Each port has a mask with one bit per VIP. */
+/** Finds the shareable VIPs on which a Service's ports are free. For each port, a bit mask shows which VIPs already use it. */
 export class ShareableAddresses {
   /** The indexed VIPs, sorted by address. */
   readonly #list: Shareable[] = [];
@@ -77,7 +76,7 @@ export class ShareableAddresses {
   /** A mask with the bit of every indexed VIP set. */
   #allMask = 0n;
 
-  /** Indexes a VIP if it is among the `MAX_SHAREABLE_VIPS` lowest. Only then does it call `sharedAt` for the VIP's used ports. */
+  /** Adds a VIP to the index, which holds only the `MAX_SHAREABLE_VIPS` lowest. `sharedAt` supplies the ports in use on the VIP. */
   add(vip: PoolVip, sharedAt: (vip: PoolVip) => SharedAddress): void {
     const previousIndex = this.#list.findLastIndex((each) => compareVips(each.vip, vip) < 0);
     if (previousIndex === MAX_SHAREABLE_VIPS - 1) return;

@@ -3,8 +3,8 @@ import { ALLOCATED, type Condition, type ConditionChanges, type Service } from '
 import { formatRange, type Ip, parseIp, parseRange } from '../lib/ip.ts';
 
 /**
- * The pool ranges and DHCP lease of a Service's VIPs. For other hosts, the allocator records them in the message of
- * `lbd.io/Allocated`, not in an annotation, which a tenant could write (safety rule 14):
+ * The pool ranges and DHCP lease of a Service's VIPs. The allocator passes them to other hosts in the message of the
+ * `lbd.io/Allocated` condition. An annotation would not do, because a tenant could forge it (safety rule 14). For example:
  *
  *   The Service has 192.0.2.1; source: pool lan 192.0.2.1-192.0.2.9, lease of 192.0.2.1 by 192.0.2.254 for 3600 s.
  */
@@ -17,10 +17,10 @@ export type SourceRecord = {
 /** A DHCP lease with its duration (possibly infinite) instead of its expiry, so that a renewal needs no status write. */
 export type RecordedLease = { readonly ip: Ip; readonly server: Ip; readonly leaseMs: number };
 
-/** Limits the text about a VIP's pool and DHCP lease, to leave room in the `Allocated` message. Ranges that do not fit are omitted. */
+/** The most characters for pool ranges and DHCP lease in the size-limited `Allocated` message. Ranges that do not fit are omitted. */
 const MAX_RECORD_LENGTH = 400;
 
-/** Matches the start of the `Allocated` message: the VIPs with their ports, then `source: …`. Tenants can influence only the rest. */
+/** Matches the VIPs, ports and `source: …` in the `Allocated` message. It matches only the start: tenant input can appear later. */
 const MESSAGE_PATTERN = /^(The Service has [^;[]+(?:\[[^\]]*\])?)(?:; source: ([^;]*)\.(?=;|$))?/;
 
 /** Returns the text after `source:` in an `Allocated` condition, which names the VIPs' pool ranges and DHCP lease. */

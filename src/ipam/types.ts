@@ -4,8 +4,8 @@ import type { Ip, Prefix } from '../lib/ip.ts';
 /** The allocator's decision for one Service. `explain` is a one-line reason for `lbctl explain`. */
 export type Allocation =
   /**
-   * The status needs no change. `foreign` lists its entries outside all pools: VIPs whose pool was removed, which stay in
-   * `addresses`, and other controllers' host names. `unmet` is a request that cannot be met; the Service keeps its VIPs.
+   * The status needs no change. `unmet` is a request that lbd cannot grant. `foreign` lists the status entries outside all pools.
+   * These are other controllers' host names, and VIPs whose pool was removed. Such VIPs are also in `addresses`.
    */
   | {
       readonly kind: 'settled';
@@ -34,8 +34,8 @@ export type Allocation =
       readonly explain: string;
     }
   /**
-   * The Service must wait: for the ARP or NDP probe and external IPAM record of the chosen addresses in `unprobed`, for a DHCP
-   * `lease`, or for what `explain` says. Meanwhile its VIPs are `current`.
+   * The Service waits for its new VIPs, and meanwhile has `current`. Addresses in `unprobed` await an ARP or NDP probe or an external
+   * IPAM record. `explain` describes any other cause.
    */
   | {
       readonly kind: 'probing';
@@ -157,12 +157,12 @@ export type HostAddressLookup = {
   readonly availabilityOf: (service: Service, ip: Ip) => AddressAvailability;
 };
 
-/** Addresses that the cluster or a host depends on, such as the API server's. lbd does not assign them, but leaves existing VIPs. */
+/** Addresses that the cluster or a host depends on, such as the API server's. lbd never assigns them, but existing VIPs stay. */
 export type ProtectedAddress = {
   readonly prefix: Prefix;
   /** A description for messages, such as `the API server of this host's kubeconfig`. */
   readonly why: string;
-  /** The server at this address may itself run behind a Service, so a Service that had the address or has it reserved may get it. */
+  /** The address may be the VIP of a Service, such as a load-balanced API server. A Service that had it or has it reserved may get it. */
   readonly mayBeService?: true;
   /** Only these Services may get the address, because they publish it in `spec.externalIPs`. */
   readonly askedBy?: readonly ServiceKey[];

@@ -33,7 +33,7 @@ import type { Allocation, Refusal, SharingRecord } from './types.ts';
 /** A Service with its parsed VIP requests and current VIPs. Cached per Service object, so that unchanged Services cost little. */
 export type VipRequester = ServiceRequests & {
   readonly service: Service;
-  /** `managed`: lbd serves the Service. `unmanaged`: lbd does not, but its status has an IP from lbd's pools. `irrelevant`: all others. */
+  /** `managed`: lbd serves the Service. `unmanaged`: lbd does not serve it, but it has an IP from lbd's pools. `irrelevant`: neither. */
   readonly role: 'managed' | 'unmanaged' | 'irrelevant';
   /** The valid VIPs in the Service's status, including any that conflict with another Service. */
   readonly current: readonly LocatedVip[];
@@ -59,7 +59,7 @@ export type VipRequester = ServiceRequests & {
   readonly warning: Refusal | undefined;
   /** Which VIPs the Service keeps and which it needs, unless it loses one in a conflict with another Service. */
   readonly demand: Demand;
-  /** The ready-made allocation of a Service that needs no new VIP. It applies unless the Service has a conflict with another. */
+  /** The precomputed allocation, if the Service needs no new VIP. It is not used if the Service conflicts with another Service. */
   readonly settledResult: Allocation | undefined;
   readonly pools: Pools;
   readonly servedClasses: ServedClasses;
@@ -69,7 +69,6 @@ export type VipRequester = ServiceRequests & {
 
 /** A request to replace the VIPs of a Service. */
 export type Renumbering = {
-  /** The VIPs to replace. */
   readonly old: ReadonlySet<Ip>;
   /** Whether the replaced VIPs stay in the Service's status, after the new ones. */
   readonly keepsOld: boolean;
@@ -91,8 +90,8 @@ const requesters = new WeakMap<Service, VipRequester>();
 const lastLists = new WeakMap<Pools, { readonly requesters: VipRequester[]; config: RequesterConfig }>();
 
 /**
- * Parses the Services' VIP requests. The next call overwrites the result. A Service is first looked up at its index in the previous
- * result, because the order rarely changes, and 10,000 WeakMap lookups cost more than the rest of the run.
+ * Parses the Services' VIP requests. The next call overwrites the returned array. Services rarely change order, so each is first
+ * looked up at its previous index. That avoids 10,000 WeakMap lookups, which cost more than the rest of an allocation run.
  */
 export function parseRequesters(
   services: Iterable<Service>,
@@ -220,8 +219,8 @@ function requestsOf(
 }
 
 /**
- * Completes a requested IPv6 interface identifier, such as `::1:7`, with the network's current prefix. A VIP with a former prefix
- * stays requested while it is in the status. Like `PrefixPool`, this adds no ULA next to a global address.
+ * Completes a requested IPv6 interface identifier, such as `::1:7`, with the network's current prefix. A VIP with an older prefix
+ * stays requested while it is in the status. A Service that has a global address gets no additional unique local address (ULA).
  */
 function expandHostParts(
   request: AddressRequest,
@@ -290,7 +289,7 @@ export function withOnlyVips(requester: VipRequester, current: readonly LocatedV
   return { ...draft, settledResult: current.length === 0 ? undefined : allocationIfUnchanged(draft) };
 }
 
-/** Whether a VIP of the Service is in none of the pools that it requests, and is not requested by address either. */
+/** Whether the Service has a VIP from a pool that it does not request. A VIP that it requests by address does not count. */
 function isInOtherPool(requests: ServiceRequests, current: readonly LocatedVip[]): boolean {
   const { poolRequest, addressRequest } = effectiveRequests(current, requests);
   if (poolRequest === undefined) return false;

@@ -4,7 +4,6 @@ import type { ExternalIpamLookup, PoolUsage } from '../types.ts';
 import type { IpamContent, IpamRecord } from './types.ts';
 
 export type IpamSnapshotOptions = {
-  /** The name of the external IPAM, for messages. */
   readonly name: string;
   readonly content: IpamContent;
   /** Returns why the external IPAM recently refused to record the address, if it did. */
@@ -53,7 +52,7 @@ export class IpamSnapshot implements ExternalIpamLookup {
       if (record.service === service) return undefined;
       if (exists(record.service)) return `${name} has recorded it for ${record.service}`;
     }
-    // There is no record, or its Service was deleted and lbd can reuse it.
+    // No existing Service or other user has recorded the address. It is usable, unless the external IPAM recently rejected it.
     const refusal = refusalOf(ip);
     return refusal && `${name} refuses a record of it: ${refusal}`;
   }

@@ -11,7 +11,7 @@ export function ownerTagOf(owner: string, leaseUid: string): OwnerTag {
   return { owner, cluster: leaseUid.slice(0, 8) };
 }
 
-/** Formats the text that marks an IPAM record as lbd's: `lbd edge-1 3f2a91c0 shop/web`. Without `service`, only the common start. */
+/** Formats the text that marks an IPAM record as lbd's: `lbd edge-1 3f2a91c0 shop/web`. Omit `service` to get a search prefix. */
 export function formatTag({ owner, cluster }: OwnerTag, service: ServiceKey | '' = ''): string {
   return `lbd ${owner} ${cluster} ${service}`;
 }

@@ -15,7 +15,7 @@ export const KEEP_UNUSED_MS = 10 * 60_000;
 export type ReconcileInput = {
   readonly wanted: ReadonlyMap<Ip, WantedRecord>;
   readonly records: readonly IpamRecord[];
-  /** When each record became unused: `unusedSince` from the previous result. */
+  /** When each record became unused, as returned by the previous call. */
   readonly unusedSince: ReadonlyMap<string, Instant>;
   readonly now: Instant;
   /** Whether unused records may be deleted. False while the list of Services may be incomplete. */
@@ -75,7 +75,7 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
         if (isExpired) remove.push(record);
         else if (input.exists(record.service)) unused.push({ record, service: record.service, since });
       } else if (record !== first) {
-        // Delete lbd's duplicate record of the address (another client was faster, or lbd retried a request). The lowest id stays.
+        // The address has several records, after a race or a retried request. Delete lbd's duplicate; the record with the lowest id stays.
         if (mayDeleteRecords && !input.isDeletionRefused(record)) remove.push(record);
       } else if (isWritable(request) && differs(record, request) && !isReturning(record, request))
         update.push({ record, wanted: request });
@@ -87,8 +87,8 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
 type UnusedRecord = { readonly record: IpamRecord; readonly service: ServiceKey; readonly since: Instant };
 
 /**
- * Returns the unused records that exceed their namespace's quota, keeping the newest. Such a record blocks its address while its
- * Service exists, so a Service could otherwise exhaust the pool by requesting one address after another.
+ * Returns the oldest unused records beyond a namespace's quota. An unused record blocks its address while its Service exists. Without
+ * this limit, one Service could exhaust the pool by requesting one address after another.
  */
 function* recordsOverQuota(
   unused: UnusedRecord[],
@@ -108,7 +108,7 @@ function* recordsOverQuota(
   return excess;
 }
 
-/** Finds Services that await a VIP and already have a record, whose address `wanted` gives to another. The next run gives it back. */
+/** Finds waiting Services whose recorded address was just chosen for another Service. The next allocation run corrects that choice. */
 function* servicesWithDisplacedRecord({
   wanted,
   records,
@@ -126,7 +126,7 @@ function* servicesWithDisplacedRecord({
   return returning;
 }
 
-/** Returns the records without those being updated or deleted. Allocation must not use these, even if their Service is recreated. */
+/** Drops the records that are being updated or deleted, so that the allocator does not give their addresses to a recreated Service. */
 export function withoutChanged(content: IpamContent, { update, remove }: IpamChanges): IpamContent {
   const changing = new Set([...update.map(({ record }) => record), ...remove]);
   return { ...content, records: content.records.filter((record) => !changing.has(record)) };

@@ -1,7 +1,6 @@
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip, IpRange } from '../../lib/ip.ts';
 
-/** One IP address record in an external IPAM. */
 export type IpamRecord = {
   readonly ip: Ip;
   /** If an address has several records, the one with the lowest id wins. */
@@ -28,15 +27,14 @@ export type WantedRecord = {
   readonly service: ServiceKey;
   /** The DNS name to record. Undefined if the Service has no host name annotation: lbd then leaves the record's name unchanged. */
   readonly hostName: string | undefined;
-  /** The address's pool. Undefined if that pool does not use this external IPAM: lbd then keeps an existing record, but creates none. */
+  /** The name of the address's pool. Undefined if the pool does not use this external IPAM. lbd then only keeps an existing record. */
   readonly pool: string | undefined;
-  /** The address is already in a Service's status. If another user has recorded it, lbd accepts that record for the Service. */
+  /** The address is already in the Service's status. The Service keeps it even if another user has recorded it in the external IPAM. */
   readonly isInUse: boolean;
   /** The Service is certain to get the address, so the record may be written. */
   readonly mayBeWritten: boolean;
 };
 
-/** A record that the external IPAM refused to create. */
 export type RefusedRecord = {
   readonly ip: Ip;
   readonly service: ServiceKey;
@@ -45,7 +43,6 @@ export type RefusedRecord = {
   readonly isAboutAddress: boolean;
 };
 
-/** The fields of a pool that are needed to query external IPAM. */
 export type IpamPool = { readonly name: string; readonly ranges: readonly IpRange[] };
 
 /** A client for one external IPAM. If a request fails, the method throws an LbdError with a `register.*` code. */

@@ -18,7 +18,7 @@ export type WantedInput = {
 /** The DNS names that NetBox accepts. */
 const HOST_NAME_PATTERN = /^(?=.{1,253}$)(?:[0-9a-z_-]+|\*)(?:\.[0-9a-z_-]+)*$/;
 
-/** Returns the records that an external IPAM should have: VIPs in use (under their oldest Service), pending VIPs and reservations. */
+/** Returns the records that an external IPAM should have: VIPs in use, chosen or reserved. A shared VIP names its oldest Service. */
 export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord> {
   const { allocations, services, pools, ipamName } = input;
   const wanted = new Map<Ip, WantedRecord>();
@@ -46,7 +46,7 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
       if (!wanted.has(ip))
         addRecord(ip, allocation.service, { isInUse: false, mayBeWritten: input.isFree(ip) });
   }
-  // If an address is reserved for several Services, record it for one that lbd refused a VIP.
+  // An address can be reserved for several Services, but its record names only one. Prefer a Service that was refused a VIP.
   const refusedServices = new Set(
     allocations.filter(({ kind }) => kind === 'refused').map(({ service }) => service),
   );

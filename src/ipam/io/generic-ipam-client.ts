@@ -17,7 +17,6 @@ import type {
 import { IpamHttp, inParallel } from './external-http.ts';
 
 const MAX_RECORDS = 200_000;
-/** The reason to report for a 409 response without a body. */
 const IN_USE_REASON = 'it is already in use';
 
 export class GenericIpamClient implements IpamClient {
@@ -69,8 +68,8 @@ export class GenericIpamClient implements IpamClient {
   }
 
   *#recordsOf(entries: readonly unknown[]): Generator<undefined, readonly IpamRecord[]> {
-    // A server that ignores `pool` lists each address once per pool. Keep one record, or lbd would delete the others as duplicates.
-    // Prefer another user's record.
+    // A server that ignores `pool` returns each address once per pool, and lbd would delete the copies as duplicates. So keep one
+    // record per address. Another user's record wins over lbd's.
     const records = new Map<Ip, IpamRecord>();
     for (const entry of entries) {
       const record = this.#parseRecord(entry);

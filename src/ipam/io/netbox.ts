@@ -35,7 +35,6 @@ const ADDRESSES_PATH = '/api/ipam/ip-addresses/';
 const PAGE_SIZE = 1_000;
 const MAX_PAGES = 500;
 const MAX_RECORDS = 200_000;
-/** The number of records that one POST request creates. */
 const BATCH_SIZE = 100;
 const PREFIX_CACHE_MS = 10 * 60_000;
 
@@ -121,7 +120,7 @@ export class NetBox implements IpamClient {
     this.#http.close();
   }
 
-  /** Patches or deletes a record. Returns NetBox's reason if it refuses, which may concern any field: it validates the whole record. */
+  /** Patches or deletes a record. Returns NetBox's reason if it refuses. NetBox validates the whole record, even unchanged fields. */
   async #change(
     method: 'PATCH' | 'DELETE',
     { id }: IpamRecord,
@@ -184,7 +183,7 @@ export class NetBox implements IpamClient {
     return [...refused, ...(await this.#post(others, prefixes))];
   }
 
-  /** Sends a refused batch again in halves to find the bad records. Throws if both halves and one record alone fail for the same reason. */
+  /** Finds the bad records of a refused batch by sending each half again. Throws if NetBox appears to refuse every record. */
   async #postHalves(
     reason: string,
     records: readonly WantedRecord[],
@@ -339,7 +338,7 @@ function errorsText(errors: unknown): string {
   return texts.join(' ');
 }
 
-/** Returns a NetBox IP range if it is marked as fully used. Before 4.3, which has no mark, that is any range not enclosing a pool. */
+/** Returns the NetBox IP range if it is marked as fully used. Before 4.3 there is no mark: a range counts unless it encloses a pool. */
 function populatedRange(fields: Fields, pools: readonly IpamPool[]): readonly IpRange[] {
   const [first, last] = ['start_address', 'end_address'].map((key): Ip | undefined =>
     parseIp(textOf(fields, key).replace(/\/.*/, '')),
