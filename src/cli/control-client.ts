@@ -67,7 +67,7 @@ export async function fetchPools(socket: string, name: string | undefined): Prom
   return requestDocument(socket, 'GET', path, ({ pools }) => Array.isArray(pools));
 }
 
-/** Fetches the data for `lbctl explain`: why a Service or VIP is in its current state. Throws if the daemon does not know it. */
+/** Fetches the data for `lbctl explain`: why a Service or VIP is in its current state. Throws for an unknown Service or VIP. */
 export async function fetchExplanation(
   socket: string,
   subject: string,

@@ -137,7 +137,7 @@ function parseJsonObject(text: string): JsonObject | undefined {
 type Boot = { readonly id: string | undefined; readonly startedAtMs: number };
 
 function currentBoot(): Boot {
-  // The uptime by CLOCK_MONOTONIC, as in the journal. That clock stops during suspend, so it is not used on a host that has slept.
+  // The uptime by CLOCK_MONOTONIC, which journal entries use. The clock stops during suspend, so it is not used after one.
   const uptimeMs = Number(process.hrtime.bigint() / 1_000n) / 1_000;
   const wasSuspended = Math.abs(uptime() * 1_000 - uptimeMs) > 1_000;
   const id = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim().replaceAll('-', '');

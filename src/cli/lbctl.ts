@@ -29,7 +29,7 @@ import type { BundleOptions } from './support-bundle/support-bundle.ts';
 type JsonOption = { readonly json: boolean };
 type ListOptions = JsonOption & { readonly namespace?: string };
 
-/** Registers commands. `socket` returns the path of the control socket once the command line is parsed. */
+/** Registers a group of lbctl commands. `socket` returns the path of the control socket once the command line is parsed. */
 type AddCommands = (program: CliCommand, io: CliIo, socket: () => string) => void;
 
 const COMMAND_GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {

@@ -26,7 +26,6 @@ export function createProgram(name: string, description: string, io: CliIo): Cli
     .configureOutput({ writeOut: io.out, writeErr: io.err, getOutHasColors: () => io.colour });
 }
 
-/** Formats an entry of the command list: the summary, with an example below it. */
 function formatListEntry(command: Command): string {
   const [example] = command instanceof CliCommand ? command.examples : [];
   return example === undefined ? command.description() : `${command.summary()}\n$ ${example}`;
@@ -108,7 +107,6 @@ export const FILE_OPTION = [
   'check this ConfigMap manifest, or just its lbd.toml, before you apply it; - for standard input',
 ] as const;
 
-/** Registers the `check` command, which lbd and lbctl share. */
 export function addCheckCommand(program: CliCommand, io: CliIo): void {
   const commandLine = `${program.name()} check`;
   program

@@ -73,7 +73,7 @@ async function runHealthCheck(
       : warning(
           `${name}: the health check ${check.text} fails: ${result.reason}. This host is not eligible for the VIP.`,
         );
-  // If the health check failed, skip the warning about the listen address: --bind-address also breaks a check of 127.0.0.1.
+  // Warn about VIPs on which the server does not listen. Skip this after a failed health check, which may have the same cause.
   const unboundIps = result.outcome === 'bad' ? [] : ips.filter((ip) => !isListeningOn(ip, check.port));
   return [
     outcome,
@@ -89,7 +89,7 @@ async function runHealthCheck(
   ];
 }
 
-/** True if a TCP listener on `port` accepts connections to `ip`. Also true if the kernel lists no listener at all. */
+/** True if this host's TCP server on `port` accepts connections to `ip`. Assumes true if no server listens on that port. */
 function isListeningOn(ip: Ip, port: number): boolean {
   const listenIps = (['v4', 'v6'] as const).flatMap((family) =>
     socketsOf({ protocol: 'tcp', family, port }).map(({ local }) => local.ip),

@@ -12,7 +12,7 @@ import { checkSecret, describeSecret } from './check-secret.ts';
 import { describeBgp } from './describe-bgp.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** Checks `[bgp]` against this host. `observed` is the host's state or an error text. `nodes`: the Kubernetes Nodes, if fetched. */
+/** Checks the `[bgp]` configuration against this host's network state (`observed`) and the labels of the Kubernetes Nodes. */
 export function checkBgp(
   loaded: LoadedFiles,
   observed: ObservedHost | string,
@@ -57,7 +57,7 @@ function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels
   ];
 }
 
-/** Returns `file:line` of a peer's first key, because a table itself has no recorded line. */
+/** Returns where a `[[bgp.peer]]` is written, as `file:line`. Uses its first key, because the parser records no line for a table. */
 function locationOf(loaded: LoadedFiles, peer: number): string {
   const value = loaded.values().find(({ path: [table, list, index], origin }) => {
     return table === 'bgp' && list === 'peer' && index === peer && origin !== undefined;

@@ -105,7 +105,7 @@ function checkNodePorts(
   return remarks;
 }
 
-/** Returns the VIP ranges that Cilium may see on this host. `withRouted` adds routed VIPs, which Cilium sees on a dummy but not a bridge. */
+/** Returns the VIP ranges that Cilium may see on this host. Cilium sees routed VIPs only if they are on a dummy interface. */
 function vipRanges(
   config: Config,
   { host, links, addresses }: ObservedNetwork,
@@ -132,7 +132,7 @@ function configuredRanges({ pools, addresses = [] }: Config): readonly IpRange[]
   ];
 }
 
-/** Warns if lbd added a NIC's first IPv4 address, which Cilium may use for SNAT. Older lbd versions add a link-local /32 there. */
+/** Warns if a NIC's first IPv4 address is from lbd, such as an older version's link-local /32. Cilium may use it as its SNAT source. */
 function checkV4SnatSource({ host, addresses }: ObservedNetwork, { ifIndex, name }: Nic): readonly Remark[] {
   const first = addresses.find((address) => address.ifIndex === ifIndex && !isV6(address.ip));
   if (first === undefined || host.ownAddresses.has(first.ip)) return [];

@@ -14,7 +14,7 @@ const KNOWN_PORTS: Readonly<Record<string, string>> = {
   '10250/tcp': 'kubelet',
 };
 
-/** Warns about host ports that are open on VIPs. Only a note if the operator chose that with `service_ports_only = false`. */
+/** Warns about host ports, such as SSH, that are open on VIPs. With `service_ports_only = false`, the warning is only a note. */
 export function checkExposedPorts(
   { pools, servicePortsOnly }: Pick<Config, 'pools' | 'servicePortsOnly'>,
   sockets = socketsOf,

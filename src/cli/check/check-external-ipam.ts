@@ -8,7 +8,7 @@ import { plural } from '../render/text.ts';
 import { error, note, type Remark, type Section, unseen, warning } from './check-report.ts';
 import { checkSecret, describeSecret } from './check-secret.ts';
 
-/** Tests, without writing, that this host can use each external IPAM: any host may have to allocate VIPs. `daemonGid` is lbd's GID. */
+/** Tests that this host can use each external IPAM, because any host may have to allocate VIPs. Writes nothing to the IPAM. */
 export async function checkExternalIpams(
   { externalIpams = [], pools }: Pick<Config, 'externalIpams' | 'pools'>,
   isOffline: boolean,

@@ -48,8 +48,8 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
 }
 
 /**
- * Loads a configuration and prints its problems. Resolves with undefined if it is invalid. The ConfigMap comes from the file
- * `proposed` (which works even where lbd is not installed), or else from `findConfigMap`. Hints quote `command`.
+ * Loads a configuration file, merges its ConfigMap and prints the problems. Resolves with undefined if the result is invalid.
+ * `proposed` is a ConfigMap file to use instead of calling `findConfigMap`. `command` is the CLI command that hints quote.
  */
 export async function loadAndReport(
   {

@@ -22,9 +22,7 @@ type RequiredPort = {
   readonly protocols: readonly ('tcp' | 'udp')[];
   /** Known IPs of other hosts, which may be outside the NICs' subnets. */
   readonly peerIps: readonly Ip[];
-  /** The consequence of blocking the port, for the warning. */
   readonly effectIfBlocked: string;
-  /** The name of a firewalld service that opens the port. */
   readonly firewalldService?: string;
   /** Returns the command that opens the port in a firewalld zone. */
   readonly firewalldCommand: (zone: string) => string;
@@ -106,7 +104,7 @@ function firewalld(port: RequiredPort, nics: readonly string[], { run }: Firewal
   const [first, ...others] = nics;
   if (first === undefined) return [];
   const zone = zoneOf(first);
-  // The zone query failed: firewalld is off, or this user is not root. `--state`, which any user may query, shows which.
+  // firewalld did not report the NIC's zone. Either it is off, or this user is not root. Any user may query `--state` to find out.
   if (zone === undefined) return query('--state') === 'running' ? [uncheckedRemark('firewalld', port)] : [];
   const zones = new Set([zone, ...others.flatMap((nic) => zoneOf(nic) ?? [])]);
   return [...zones].flatMap((name) => {
@@ -152,7 +150,7 @@ function ufw(port: RequiredPort, nics: readonly Nic[], { readFile }: FirewallSou
   return [];
 }
 
-/** True if a ufw rule opens the port to other hosts. Their IPs may be unknown, so a rule for any part of the NIC's subnet is enough. */
+/** True if a ufw rule opens the port to other hosts. Their IPs may be unknown, so allowing any part of the NIC's subnet is enough. */
 function ruleOpensPort(rule: UfwRule, { number, peerIps }: RequiredPort, { name, subnets }: Nic): boolean {
   const overlapsNic = (prefix: Prefix): boolean =>
     prefix.length === 0 || subnets.some((subnet) => prefixesOverlap(subnet, prefix));

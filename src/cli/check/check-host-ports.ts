@@ -1,10 +1,11 @@
 /**
- * Finds hostPorts that can capture traffic to a VIP, because the portmap CNI plugin matches every IP of the host. If portmap and
- * kube-proxy both use iptables, kube-proxy's rules come first. Otherwise each has a NAT chain of equal priority, and the kernel runs
- * the newer one first. That order can change at each boot, so the check ignores it.
+ * Finds pods' hostPorts that can capture traffic to a VIP. The portmap CNI plugin applies a hostPort to every IP of the host.
  *
- * lbd cannot prevent this in its own table: a NAT chain can hide a packet from later chains only by translating it, which would
- * replace kube-proxy. The exception belongs in portmap's chains, which lbd must not modify (safety rule 5).
+ * If portmap and kube-proxy both use iptables, kube-proxy's rules come first. Otherwise their NAT chains have equal priority, and the
+ * kernel runs the newer chain first. That order can change at each boot, so this check assumes that portmap is first.
+ *
+ * lbd cannot prevent the capture. Its own NAT chain could hide a packet from portmap only by translating it in place of kube-proxy. A
+ * fix belongs in portmap's chains, and lbd must not modify the rules of other programs (safety rule 5).
  */
 
 import type { Config } from '../../config/types.ts';
@@ -46,7 +47,6 @@ type CapturedPort = Destination & { readonly service: string; readonly pod: stri
 
 export type HostPortSources = {
   readonly run: RunSystemProgram;
-  /** Lists the cluster's Services, or returns why that failed. */
   readonly services: () => Promise<Result<readonly Service[], string>>;
 };
 
@@ -97,7 +97,7 @@ export async function checkHostPorts(
   );
 }
 
-/** Reads the hostPort rules of the portmap CNI plugin that may run before kube-proxy's rules. Fails with a reason if unreadable. */
+/** Reads the portmap CNI plugin's hostPort rules. Returns only the rules that may see a packet before kube-proxy does. */
 function competingPortmaps(
   proxyMode: string | undefined,
   run: RunSystemProgram,
@@ -133,7 +133,7 @@ function competingPortmaps(
   return ok(portmaps);
 }
 
-/** Lists a Service's VIP and port pairs. `hasOnlyVips`: no pool shares the host's IP, so also include lbd's VIPs outside `ranges`. */
+/** Lists a Service's VIP and port pairs within `ranges`. With `hasOnlyVips`, also lists lbd's VIPs that are in no pool. */
 function portsOf(
   service: Service,
   ranges: readonly IpRange[],

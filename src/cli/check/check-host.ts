@@ -50,7 +50,7 @@ function readSysctl(sysctl: SysctlId): SysctlReading {
   }
 }
 
-/** Returns a sysctl's name and error text if /proc/sys is read-only. Ignores EACCES, which affects this user but not the daemon. */
+/** Reports a sysctl that is unwritable because /proc/sys is read-only. Ignores EACCES, which affects this user but not the daemon. */
 function readOnlyErrorOf(sysctl: SysctlId): readonly (readonly [string, string])[] {
   try {
     accessSync(sysctlPath({ family: 'ipv4', interface: sysctl.interface, key: sysctl.key }), constants.W_OK);

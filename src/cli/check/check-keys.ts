@@ -5,7 +5,7 @@ import { plural } from '../render/text.ts';
 import { note, type Section } from './check-report.ts';
 import { checkSecret } from './check-secret.ts';
 
-/** Loads the gossip keys as the daemon would. `daemonGid` is the daemon's GID, if the group exists. */
+/** Checks that the daemon can load the gossip key file. `daemonGid` is undefined if the group `lbd` does not exist. */
 export function checkKeys(
   gossip: GossipConfig | undefined,
   daemonGid: number | undefined = groupId(SERVICE_GROUP),

@@ -1,6 +1,6 @@
 /**
- * Finds copies of lbd's nftables tables in the firewall files that nftables.service loads. If one line fails, nft rejects the whole
- * ruleset and the host boots without a firewall. Reports only copies that may fail (ADR 21), and an nft too old to load any copy.
+ * Finds saved copies of lbd's nftables tables in the files that nftables.service loads at boot. If nft cannot load a copy, the host
+ * boots without any firewall. This check reports the copies that may fail to load (ADR 21). It also reports an nft that is too old.
  */
 
 import { globSync, readFileSync, statSync } from 'node:fs';
@@ -10,7 +10,7 @@ import { errorText } from '../../lib/errors.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { runSystemProgram } from './system-program.ts';
 
-/** The main nftables file on Debian, Ubuntu and Arch; on Fedora and RHEL; and on openSUSE. */
+/** The file that nftables.service loads. In order: Debian, Ubuntu and Arch; Fedora and RHEL; openSUSE. */
 const MAIN_NFTABLES_FILES = [
   '/etc/nftables.conf',
   '/etc/sysconfig/nftables.conf',
@@ -22,7 +22,7 @@ const INCLUDE_DIRECTORY = '/etc';
 /** The oldest nft that can save and reload lbd's tables. Older ones may lack `flags owner`; 0.9.8 prints it as `flags ,`. */
 const MIN_NFT_VERSION = '1.0.2';
 
-/** Limits on the firewall files that are scanned. `lbd check` reports a file beyond them as not checked. */
+/** The most nftables files to scan. `lbd check` reports further files as not checked. */
 export const MAX_FILES = 256;
 export const MAX_FILE_BYTES = 64 * 1024 * 1024;
 
@@ -55,7 +55,7 @@ export function checkSavedFirewall(
           `nft list ruleset | sed '/^table .* lbd.*  {/,/^}/d'`,
       ),
     );
-  // Maps each file to scan to its include directories. The loop adds included files, and iteration visits those too, each once.
+  // Maps each nftables file to the directories of its includes. The loop below appends included files and scans each once.
   const files = new Map(mainFiles.map((file) => [file, [dirname(file), includeDirectory]]));
   let count = 0;
   for (const [file, directories] of files) {

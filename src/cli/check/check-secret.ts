@@ -27,7 +27,7 @@ export function describeSecret(file: string, secretKind: string, secret: string)
   return warning(`${text}.`);
 }
 
-/** True if only root can read the file, so that a check run as root succeeds where the daemon would fail. */
+/** True if only root can read the file. The daemon runs as another user, so it would fail to read the file. */
 export function isRootOnly(file: string, daemonGid: number): boolean {
   const { uid, gid, mode } = statSync(file);
   const isGroupReadable = gid === daemonGid && (mode & 0o040) !== 0;
@@ -39,7 +39,6 @@ export function rootOnlyText(file: string): string {
   return `${file} is readable only by root, but lbd.service runs as user ${SERVICE_GROUP}: ${remedy}.`;
 }
 
-/** Lists the secret and CA files that the configuration refers to. */
 export function secretFilesOf({ gossip, bgp, externalIpams = [] }: Config): readonly string[] {
   const paths = [
     gossip?.keyFile,

@@ -25,7 +25,7 @@ export function checkUnitAccess(
   const secrets = secretFilesOf(loaded.config);
   const loadedKubeconfig = openKubeconfig(kubernetes);
   const configFiles = [
-    // Include the configuration files only if they are the default ones, because lbd.service reads no others.
+    // lbd.service reads only /etc/lbd.toml and its drop-ins, so skip any other configuration file.
     ...(loaded.files[0] === DEFAULT_CONFIG_FILE ? loaded.files : []),
     kubernetes.kubeconfig,
     ...(loadedKubeconfig === undefined ? [] : filesOf(loadedKubeconfig)),
@@ -59,7 +59,7 @@ function checkWritablePaths({ state, control }: LoadedFiles['config']): readonly
   });
 }
 
-/** Returns undefined if the kubeconfig is unusable, which another check reports. */
+/** Loads lbd's kubeconfig. Returns undefined if it is unusable, which the Kubernetes section of `lbd check` reports. */
 function openKubeconfig({
   kubeconfig,
   context,

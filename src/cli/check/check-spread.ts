@@ -82,7 +82,6 @@ export function checkLro(
   return { title: TITLE, remarks };
 }
 
-/** True if this host forwards packets to other hosts, for active-active VIPs or egress IPs. */
 function forwardsToHosts(config: Config): boolean {
   // Without `[gossip]`, validation already warns that these features are off.
   return config.gossip !== undefined && (config.egress !== undefined || hasActiveActive(config));

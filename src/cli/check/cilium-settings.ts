@@ -10,7 +10,6 @@ import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib
 export const CILIUM_SETTINGS_FILE = '/var/run/cilium/state/viper-agent-config.yaml';
 
 export type CiliumSettings = {
-  /** True if Cilium serves NodePorts, false if kube-proxy does. */
   readonly servesNodePorts: boolean;
   /** Cilium's Helm value `nodePort.addresses`: the CIDRs on which it serves NodePorts. If empty, it uses one address of each device. */
   readonly nodePortAddresses: readonly Prefix[];

@@ -196,7 +196,7 @@ function checkEntries(
     return undefined;
   }
   if (location.isFolded === undefined) return { text, location };
-  // YAML has joined the entry's lines. Warn even if the result is valid TOML, because a `#` comment swallows the lines joined to it.
+  // YAML has joined the TOML into one line. If that still parses, warn anyway: a `#` comment would hide everything after it.
   const isBroken = !parseToml(text).ok;
   const cause = 'YAML joins the lines of this entry, because it uses ">", quotes or no block indicator';
   const message = `${cause}; ${BLOCK_HINT} to keep the line breaks`;

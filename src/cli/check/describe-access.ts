@@ -34,7 +34,7 @@ export function describeAccess(
       ...describeKubeconfig(kubernetes.kubeconfig, kubeconfig, config.addresses !== undefined),
       ...(certificate === undefined ? [] : [describeCertificate(certificate, certificateNoticeMs)]),
       ...(api === undefined ? [] : describeApi(api, kubernetes)),
-      // Warn if this host has no Node object, unless the cluster has no Nodes at all and so is still being set up.
+      // Warn if this host has no Node object. A cluster without any Nodes gets no warning, because it is still being set up.
       ...(otherNodes === undefined || otherNodes.length === 0
         ? []
         : [warning(capitalised(`${missingNodeText(host.node, otherNodes, ownIps)}.`))]),
@@ -57,7 +57,7 @@ function compatText(compat: Compat): string {
   return `It also reads the annotations of ${compat.join(', ')} (compat).`;
 }
 
-/** Describes the kubeconfig and its token. `mayBeMissing`: lbd has `[[address]]` VIPs to serve, so a missing file is not an error. */
+/** Describes the kubeconfig and its token. `mayBeMissing` is true if lbd has static VIPs, which it can serve without a kubeconfig. */
 function describeKubeconfig(
   path: string,
   report: KubeconfigReport,

@@ -14,7 +14,6 @@ export type BgpHostContext = {
   readonly hostView: BgpHostView;
   /** Returns this host's source IP for a session; undefined if there is no route to the peer. */
   readonly sourceOf: (target: PeerTarget) => Ip | undefined;
-  /** Returns the peer's MAC from the kernel's neighbour table, if it has an entry. */
   readonly macOf: (target: PeerTarget) => Mac | undefined;
   /** Returns where the `[[bgp.peer]]` with this index is written, such as `/etc/lbd.toml:12`. */
   readonly locationOf: (peer: number) => string;
@@ -25,7 +24,7 @@ type Session = { readonly target: PeerTarget; readonly source: Ip | undefined };
 export function describeBgp(bgp: BgpConfig, context: BgpHostContext): readonly Remark[] {
   const { hostView, sourceOf, macOf } = context;
   const { targets, problems, shadowed } = peersOf(bgp, hostView, sourceOf);
-  // One session per peer entry and target: a `[[bgp.peer]]` may discover the same gateway in two ways.
+  // Remove duplicate BGP sessions: one `[[bgp.peer]]` may discover the same gateway in two ways.
   const sessions = [
     ...new Map(targets.map((target) => [`${bgp.peers.indexOf(target.config)} ${target.key}`, target])),
   ].map(([, target]) => ({ target, source: sourceOf(target) }));

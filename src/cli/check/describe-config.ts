@@ -169,7 +169,7 @@ function describeTable(config: Config, table: Table): readonly Row[] {
   if (settings.length === 0) return rows;
   const excess = settings.length - MAX_KEYS_SHOWN;
   const shown = [...settings.slice(0, MAX_KEYS_SHOWN), ...(excess > 0 ? [`and ${excess} more`] : [])];
-  // A table without a summary row is labelled with its name. For a nested table, an indent replaces the parent's name.
+  // If the TOML table has no summary row, label the row with the table's name. Show a nested table's last name part, indented.
   const [label, text] = rows[0] ?? [table.name.replace(/^.*\./, '  '), ''];
   return [[label, `${text}${text && '; '}${shown.join(', ')}`], ...rows.slice(1)];
 }

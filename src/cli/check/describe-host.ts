@@ -35,15 +35,14 @@ import { formatCount } from '../render/text.ts';
 import { error, note, type Remark, type Section, warning } from './check-report.ts';
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
-/** `lbd check` lists at most this many unallocatable addresses per pool, followed by the number of the others. */
+/** The most unusable addresses that `lbd check` lists per pool. It only counts the rest. */
 const MAX_BLOCKED_SHOWN = 5;
-/** The most infrastructure IPs (those the cluster depends on) listed per pool. Generous, because the operator must fix each one. */
+/** The most infrastructure IPs, such as the API server's, listed per pool. The limit is high because the operator must fix each one. */
 const MAX_PROTECTED_SHOWN = 20;
 
 /** Whether each IP family has a default route. That route selects the NIC if the configuration names none. */
 export type DefaultRoutes = Readonly<Record<Family, boolean>>;
 
-/** Reports which NICs carry layer 2 VIPs. */
 export function describeNetwork(
   config: Config,
   host: HostView,

@@ -143,7 +143,7 @@ function excludedText(aggregates: readonly string[]): string {
   );
 }
 
-/** Picks the pool IPs whose BGP aggregates are checked: both ends of each range, and one IP in the aggregate of each of `notableIps`. */
+/** Picks sample IPs from a pool, to check their BGP aggregates: both ends of each range, and an IP near each of `notableIps`. */
 function sampleIpsOf({ ranges, aggregate }: PoolConfig, notableIps: readonly Ip[]): readonly Ip[] {
   return ranges.flatMap((range) => {
     const length = aggregate[familyOf(range.first)];

@@ -42,13 +42,13 @@ export type ClusterView = ClusterReport & {
 export function describeServices(config: Config, view: ClusterView): Section {
   const { loadBalancerClass, compat } = config.kubernetes;
   const services = view.services.flatMap(({ service }) => service ?? []);
-  // Collect the VIPs that Services have had, so that they are not taken for Node IPs: kubelet may list a VIP in the Node by mistake.
+  // Collect the VIPs that Services have had. kubelet may list a VIP as a Node IP by mistake, which must not block that VIP.
   const knownVips = services.flatMap(({ key, uid }) => {
     const former = view.formerVipLookups?.former?.of(key);
     return former?.uid === uid ? former.addresses : [];
   });
   const hostOf = nodeIpLookup(view.nodes, new Set(knownVips));
-  // Decides whether a VIP in a Service's status really belongs to another machine. This dry run probes nothing and changes no state.
+  // Detects IPs in a Service's status that belong to another machine. The stub callbacks keep this dry run free of side effects.
   const provenance = new Provenance(
     () => ({ of: (key) => view.formerVipLookups?.former?.of(key), disown: () => {} }),
     () => false,
@@ -96,7 +96,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
   return { title: 'Services', remarks: remarks.length > 0 ? remarks : [note('none of type LoadBalancer')] };
 }
 
-/** Returns a function that gives the reason not to allocate an IP if a Node has it. IPs in `vips` are never treated as Node IPs. */
+/** Builds a lookup that says which Node has an IP, as the reason not to allocate the IP. Ignores the Node IPs that are in `vips`. */
 function nodeIpLookup(nodes: readonly Node[], vips: ReadonlySet<Ip>): (ip: Ip) => string | undefined {
   const owners = new Map(
     nodes.flatMap(({ name, internalIps, externalIps }) =>
@@ -171,7 +171,7 @@ function describeAllocation(
   }
 }
 
-/** Reports a Service's VIP that the new configuration takes out of its pool, and whose settings then apply. Undefined if there is none. */
+/** Reports a Service whose VIP would leave its pool under the new configuration. Says which pool's settings would then apply. */
 function describePoolChange(
   service: Service,
   addresses: readonly Ip[],
@@ -210,7 +210,7 @@ function describeIgnored(ignored: readonly IgnoredService[], { kubernetes }: Con
     const annotation = ignoringAnnotation(service, kubernetes);
     return annotation ?? (name === undefined ? 'no class' : `class ${name}`);
   });
-  // Warn about the ignored Services that request no other load balancer. `describeFinalizers()` reports those being deleted.
+  // Warn about ignored Services that are not meant for another load balancer. Services being deleted are reported separately.
   const unexpected = ignored.filter((entry) => !requestsOtherLb(entry) && entry.cause !== 'deleting');
   return [
     ...truncateRemarks(

@@ -72,7 +72,7 @@ function parseRule(backend: Backend, text: string): Rule {
   for (const field of ['ip', 'port', 'protocol'] as const) {
     for (const { groups: { not, list = '' } = {} } of unparsed.matchAll(syntax[field])) {
       const values = (list.match(/[^{}, ]+/g) ?? []).map(CONDITION_PARSERS[field]);
-      // If a value cannot be parsed, such as a named set, assume that the rule does not match: an administrator has restricted it.
+      // A value that cannot be parsed, such as a named set, is an administrator's restriction. Assume that the rule does not match.
       const areValuesParsed = !values.includes(undefined);
       conditions.push(
         (destination) =>

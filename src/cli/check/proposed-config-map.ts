@@ -55,7 +55,7 @@ export async function loadProposedConfigMap(
   ]);
 }
 
-/** Returns the file name and line offset for errors in the embedded TOML. Outside a `|` block, errors read `lbd.json:7: lbd.toml:3`. */
+/** Returns the file name and line offset for errors in a ConfigMap's TOML. Only the lines of a `|` block map to lines of the file. */
 function sourceOf(file: string, { line, block }: YamlLocation) {
   return block === undefined
     ? { file: `${file}:${line}: ${CONFIG_KEY}`, linesBefore: 0 }
@@ -114,7 +114,7 @@ export function explainManifest(
   problems: readonly ConfigProblem[],
   command: string,
 ): readonly ConfigProblem[] {
-  // Only syntax errors have a column. After one, the file is known to be readable, so it is safe to read it again.
+  // Detect a TOML syntax error: only those have a column. Such an error also proves that the file is readable.
   const hasSyntaxError = problems.some((problem) => problem.file === file && problem.column !== undefined);
   const text = hasSyntaxError ? (decodeText(readFileSync(file)) ?? '') : '';
   if (!isManifest(text) || !text.includes('ConfigMap')) return problems;

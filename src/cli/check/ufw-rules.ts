@@ -31,7 +31,6 @@ export function incomingRules(text: string): readonly UfwRule[] {
   );
 }
 
-/** Parses an IP or a CIDR, ignoring host bits. */
 function parseCidr(text: string): Prefix | undefined {
   const [, address = '', length] = /^([^/]+)(?:\/(\d+))?$/.exec(text) ?? [];
   const ip = parseIp(address);

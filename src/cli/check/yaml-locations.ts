@@ -52,7 +52,7 @@ function layoutOf(scalar: ScalarEvent, text: string, line: number): Pick<YamlLoc
   if (scalar.style === SCALAR_STYLE.LITERAL_BLOCK)
     return { block: { linesBefore: line - 1, indent: scalar.indent } };
   const source = text.slice(scalar.valueStart, scalar.valueEnd);
-  // A quoted string with `\n` escapes has lost no line breaks, although kubectl wraps it over several lines.
+  // kubectl wraps long quoted strings over several lines. Their real line breaks are `\n` escapes, which YAML preserves.
   if (scalar.style === SCALAR_STYLE.DOUBLE_QUOTED && source.includes('\\n')) return {};
   return countLines(source) > countLines(getScalarValue(text, scalar)) ? { isFolded: true } : {};
 }

@@ -15,7 +15,6 @@ import { filterEvents, qualifyService } from './namespace.ts';
 
 export type EventsOptions = {
   readonly json: boolean;
-  /** Show only events newer than this duration, such as `10m`. */
   readonly since?: string;
   readonly follow?: boolean;
   readonly namespace?: string;
@@ -64,7 +63,7 @@ export async function showEvents(
   if (events.length === 0 && !json && !follow)
     io.out(`no events${scopeText(scope)} since ${timeText(completeSinceMs)} (searched ${source})\n`);
   if (problem !== undefined) io.err(`lbctl: ${problem}\n`);
-  // Print the hint about older events last, where it is noticed. With `--follow`, use stderr to keep the JSON lines parseable.
+  // Print the hint about older events last, so that the user sees it. With `--follow`, use stderr, because stdout may be JSON lines.
   if (older !== undefined && !json && !follow) io.out(`${older}\n`);
   else if (older !== undefined && follow) io.err(`lbctl: ${older}\n`);
   if (follow) await followEvents(socket, scope, document, print, io, signal);
@@ -94,14 +93,13 @@ async function filterByNamespace(
 
 type History = {
   readonly events: readonly ShownEvent[];
-  /** No event after this time is missing from `events`. Earlier ones may be. */
+  /** The time from which the list of events is complete. Earlier events may be missing. */
   readonly completeSinceMs: number;
   /** The sources that were searched, for the "no events" message. The journal may be empty because it is not persistent. */
   readonly source: "lbd's memory" | 'the journal' | "lbd's memory and the journal";
   /** The daemon's response with its recent events. Undefined if it did not respond; `problem` then says why. */
   readonly document: EventsDocument | undefined;
   readonly problem: string | undefined;
-  /** A hint on how to see older events, if there may be any. */
   readonly older: string | undefined;
 };
 

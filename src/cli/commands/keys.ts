@@ -74,7 +74,6 @@ export async function useKey(file: string, id: string, io: CliIo): Promise<void>
   printResult(file, `key ${id} now encrypts`, nextStep, io);
 }
 
-/** Removes a key from the file. Refuses to remove the encryption key. */
 export async function removeKey(file: string, id: string, io: CliIo): Promise<void> {
   const { lines, index } = await findKeyLine(file, id);
   const [first] = loadKeys(file);

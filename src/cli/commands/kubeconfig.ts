@@ -25,7 +25,7 @@ export const ADMIN_KUBECONFIGS = [
 /** A TokenRequest needs a lifetime of at least ten minutes. */
 const MIN_LIFETIME_MS = 600_000;
 const VERIFY_TIMEOUT_MS = 5_000;
-/** How often the new kubeconfig is tested. The API server takes a moment to honour new ServiceAccounts and roles. */
+/** How many times to test the new kubeconfig. The API server takes a moment to honour new ServiceAccounts and roles. */
 const VERIFY_ATTEMPTS = 4;
 const VERIFY_RETRY_MS = 300;
 const STDOUT = '-';
@@ -96,7 +96,7 @@ function lifetimeOf(text: string): number {
   throw new LbdError('cli.bad-option', `--token-lifetime: ${expected}, got ${JSON.stringify(text)}`);
 }
 
-/** Like `findAdminKubeconfig()`, but throws if it finds none. */
+/** Returns the path of an admin kubeconfig on this host. Throws if there is none. */
 export function adminKubeconfig(io: CliIo, context: string | undefined): string {
   const foundPath = findAdminKubeconfig(io, context);
   if (foundPath !== undefined) return foundPath;
@@ -107,7 +107,7 @@ export function adminKubeconfig(io: CliIo, context: string | undefined): string 
   );
 }
 
-/** Finds an admin kubeconfig in $KUBECONFIG (preferring a file with `context`), or ~/.kube/config, or where kubeadm or k3s puts one. */
+/** Looks for an admin kubeconfig in $KUBECONFIG, then ~/.kube/config, then the paths of distributions such as kubeadm and k3s. */
 export function findAdminKubeconfig(io: CliIo, context?: string): string | undefined {
   const envPaths = (io.env['KUBECONFIG'] ?? '').split(':').filter((path) => path !== '');
   const existing = envPaths.filter((path) => existsSync(path));
@@ -119,7 +119,7 @@ function homeKubeconfig(io: CliIo): string {
   return join(io.env['HOME'] ?? homedir(), '.kube/config');
 }
 
-/** True if the kubeconfig defines `context`, or if none was requested: kubectl then uses the first file's current context. */
+/** True if the kubeconfig file defines `context`. Without a `context`, any file qualifies, so the first one wins as in kubectl. */
 function hasContext(path: string, context: string | undefined): boolean {
   if (context === undefined) return true;
   try {

@@ -36,7 +36,7 @@ export function filterStatus(namespace: string, { leftAlone, ...document }: Stat
   };
 }
 
-/** Filters events to a namespace's Services and their VIPs. A VIP's Service is looked up in `services`, or in events that name both. */
+/** Keeps the events about a namespace's Services and their VIPs. Learns the VIPs from `services` and from the events themselves. */
 export function filterEvents<Event extends LogSubjects>(
   namespace: string,
   services: readonly Pick<ServiceStatus, 'name' | 'addresses'>[],

@@ -41,7 +41,6 @@ export type DrainOptions = {
   readonly connections: boolean;
 };
 
-/** Implements `lbctl drain`, and resolves with the exit status. */
 export async function drain(
   socket: string,
   { wait, connections }: DrainOptions,
@@ -100,7 +99,7 @@ export async function rebalance(socket: string, json: boolean, io: CliIo): Promi
   io.out(json ? jsonText(status) : text);
 }
 
-/** True if a drain should stop waiting because no other host can take the VIPs. `--wait=DURATION` still waits for hosts that are down. */
+/** True if a drain should stop waiting because no other host is running. `--wait=DURATION` keeps waiting for a stopped host to return. */
 function isDrainStuck(
   { drained, isLastHost, goneHosts, staying }: DrainStatus,
   wait: DrainOptions['wait'],

@@ -18,7 +18,6 @@ export async function showPools(
 
 const ADDRESS_HEADER = ['ADDRESS', 'STATE', 'SERVICE', 'REASON'];
 
-/** Renders the usage of all pools, or the address list of one. */
 export function renderPools(document: PoolsDocument, paint: Paint, width?: number): string {
   const { pools, addresses, addressCount = 0 } = document;
   const lines =
@@ -82,7 +81,7 @@ function reasonText({ reason, released }: PoolAddressStatus): string {
   return `released ${formatAge(released.agoMs)} ago, free in ${formatAge(released.keptForMs)}`;
 }
 
-/** Returns a footnote that the pool usage may be incomplete, unless this host is the allocator: only that host probes for used IPs. */
+/** Returns a footnote that this host's pool usage may be incomplete. Only the host that allocates VIPs probes which IPs are in use. */
 function allocatorLines({ host, allocator, pools }: PoolsDocument): readonly string[] {
   if (allocator.self || pools.length === 0) return [];
   const { holder } = allocator;

@@ -4,7 +4,6 @@ import { renderConfig } from '../render/render-config.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
-/** Implements `config show`, for the running daemon or for a file. Resolves with the exit status. */
 export async function showConfig(
   source: { readonly socket: string } | { readonly file: string },
   json: boolean,

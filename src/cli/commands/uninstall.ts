@@ -18,7 +18,7 @@ import type { CliIo } from '../cli-io.ts';
 import { plural, printable } from '../render/text.ts';
 import { adminKubeconfig } from './kubeconfig.ts';
 
-/** How long and how often to read the allocator Lease to detect a running lbd, which renews it every 4 s or reads it within 9 s. */
+/** Timing for detecting a running lbd by the allocator Lease. Its holder renews it every 4 s, and other hosts read it within 9 s. */
 const LEASE_POLLING = { watchMs: 10_000, everyMs: 500 };
 const EVENT_DELETE_BATCH = 16;
 
@@ -29,7 +29,7 @@ export type UninstallOptions = {
   readonly dryRun: boolean;
 };
 
-/** One deletion in the cluster. `description` describes the deleted object, for the message "removed …". */
+/** One object or status entry to delete from the cluster. `description` completes the message "removed …". */
 type Removal = { readonly description: string; readonly run: () => Promise<void> };
 
 /** Implements `lbctl uninstall`. Throws if lbd still runs on any host or a request fails. Running it again finishes the job. */
@@ -120,8 +120,8 @@ async function refuseWhileRunning(
 }
 
 /**
- * Returns how long to watch the allocator Lease for a sign of a running lbd: until it has expired, since only then would another host
- * acquire it. A held Lease is always watched, because its holder's clock may be wrong.
+ * Returns how long to watch the allocator Lease for a sign of a running lbd. Another host can acquire the Lease only after it
+ * expires, so the watch lasts beyond that. A Lease with a holder is always watched, because the holder's clock may be wrong.
  */
 function watchMsOf(
   { holder, renewTime = '', durationMs }: LeaseRecord,

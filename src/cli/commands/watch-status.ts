@@ -39,7 +39,7 @@ export async function watchStatus(
     const requestedAt = performance.now();
     const poll = await pollStatus(socket, namespace, lastResponseMs);
     const tookMs = poll.kind === 'status' ? performance.now() - requestedAt : 0;
-    // Exit on a permission error, unless an earlier poll succeeded: a restarting daemon's socket may briefly deny all users.
+    // Exit if this user may not use the control socket. After a successful poll, retry instead: a restart may briefly deny access.
     if (poll.kind === 'error' && poll.error.code === 'control.denied' && !hasResponded) throw poll.error;
     if (poll.kind === 'status') {
       lastResponseMs = poll.atMs;
@@ -73,7 +73,7 @@ function jsonView(io: CliIo): (poll: Poll) => void {
   };
 }
 
-/** Returns a string that changes when the status does: its text without durations, or its JSON if lbctl cannot render that version. */
+/** Returns a string to compare for detecting status changes. It is the status text without durations, or the raw JSON as a fallback. */
 function changeKeyOf(status: AnyVersionStatus): string {
   try {
     return maskDurations(renderStatus(asStatusDocument(status), plainPaint, { verbose: true }));
@@ -101,7 +101,6 @@ function logView(io: CliIo, verbose: boolean): (poll: Poll) => void {
 
 type View = ScreenSize & { readonly verbose: boolean };
 
-/** The prefix of a recently changed line in `lbctl status --watch`. */
 const CHANGE_MARK = '* ';
 const NO_MARK = '  ';
 
@@ -141,7 +140,7 @@ function liveFrame(
   paint: Paint,
   viewport: View,
 ): readonly string[] {
-  // Detect changes in the status without a height limit, so that a row that comes back on screen is not marked as changed.
+  // Compare the full status, not only the visible rows. Otherwise a row that comes back on screen would be marked as changed.
   const { rows: _, ...unlimited } = viewport;
   changes.update(linesOf(renderStatus(document, plainPaint, unlimited)), nowMs);
   const plain = linesOf(renderStatus(document, plainPaint, viewport));
@@ -201,7 +200,6 @@ export class LineChanges {
     this.#firstSeenMs = firstSeen;
   }
 
-  /** True if the line appeared or changed recently. */
   isMarked(line: string, nowMs: number): boolean {
     const firstSeen = this.#firstSeenMs?.get(maskDurations(line));
     return line !== '' && firstSeen !== undefined && nowMs - firstSeen < CHANGE_MARK_MS;

@@ -4,7 +4,7 @@ import { makeDirectory } from '../../sys/files/directory.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { replaceFile } from '../../sys/files/replace-file.ts';
 
-/** Writes a secret readable by root and the group `lbd`, or else only by this user. Resolves with a description of the mode. */
+/** Writes a secret file, and describes its permissions. The owner is root:lbd if possible. Otherwise only this user can read it. */
 export async function writeSecret(output: string, text: string): Promise<string> {
   const path = resolve(output);
   const gid = process.geteuid?.() === 0 ? groupId(SERVICE_GROUP) : undefined;

@@ -7,7 +7,7 @@ import { describeAccess, describeNodes } from '../check/describe-access.ts';
 import { formatAge } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, findingsOf, mostUrgentFirst } from './findings.ts';
 
-/** Warn if this host's clock differs more from the API server's: a new token or certificate may not be valid yet. */
+/** The largest clock difference from the API server without a warning. With more, a new token or certificate may not be valid yet. */
 const MAX_CLOCK_SKEW_MS = 10_000;
 /** Warn this long before the API server's certificate expires. kubeadm renews certificates about once a year, during an upgrade. */
 const CERTIFICATE_WARNING_MS = 7 * 86_400_000;

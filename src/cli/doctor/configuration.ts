@@ -10,7 +10,7 @@ import { type Diagnosis, type Finding, finding, statusFindings } from './finding
 /** `lbctl doctor` prints at most this many configuration errors, and the number of the others. `lbd check` prints all. */
 const MAX_PROBLEMS_SHOWN = 3;
 
-/** Compares the configuration on disk with the running one. `problems` come from the status, and `liveHostCount` is the number of live hosts. */
+/** Builds doctor's Configuration section: compares the file on disk with the running configuration, and adds the daemon's problems. */
 export function diagnoseConfiguration(
   file: string,
   loaded: Result<LoadedFiles, readonly ConfigProblem[]>,
@@ -27,7 +27,7 @@ export function diagnoseConfiguration(
       : isUnreadable(loaded.error)
         ? [finding('unseen', `cannot validate ${file}: no permission to read it`)]
         : errorFindings(file, loaded.error, runningConfig);
-  // Add the configuration problems from `lbctl status`. If the file has changed since lbd loaded it, only `config-differs` is current.
+  // Add the daemon's configuration problems. After an edit of the file they are outdated, so keep only differences between hosts.
   const statusProblems = statusFindings(
     isFileLoaded ? problems : problems.filter(({ code }) => code === 'config-differs'),
     'Configuration',

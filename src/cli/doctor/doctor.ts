@@ -60,7 +60,6 @@ const MAX_STATUS_PROBLEMS = 3;
 /** Doctor's access to system programs, /proc and kube-proxy. Tests pass fakes. */
 export type DoctorSources = {
   readonly run: RunProgram;
-  /** The path of procfs. */
   readonly proc: string;
   /** Queries this host's kube-proxy for its mode. Resolves with undefined if it does not respond. */
   readonly kubeProxyMode: () => Promise<string | undefined>;
@@ -139,7 +138,6 @@ function liveHostCount(status: StatusDocument | undefined): number {
   return (status?.election?.members ?? []).filter(({ state }) => state === 'alive').length;
 }
 
-/** Runs all checks that need a valid configuration. */
 async function diagnoseWithConfig(
   socket: string,
   config: Config,
@@ -167,7 +165,7 @@ async function diagnoseWithConfig(
   ]);
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
   const hasCalico = nodes?.some((node) => node.hasCalico === true) === true;
-  // If routed VIPs exist, do not warn here that nothing advertises them: `lbctl status` does, and also knows the other hosts' routes.
+  // Suppress the warning that routed VIPs are not advertised. The daemon reports that itself, and knows the other hosts' routes.
   const hasRoutedVips = status?.addresses.some(({ kind }) => kind === 'virtual') === true;
   const mayBeAdvertised = config.bgp !== undefined || hasRoutingDaemon(programs) || hasRoutedVips;
   const sections = [
@@ -199,7 +197,7 @@ async function diagnoseWithConfig(
 /** The topics of `lbctl status` problems that doctor shows in a section of their own. */
 const SECTION_TOPICS = new Set<Topic | undefined>(['Hosts', 'Configuration', 'Routers']);
 
-/** Builds a section for the `lbctl status` problems that doctor shows nowhere else. After an error, omits warnings as likely effects. */
+/** Builds doctor's section for the remaining `lbctl status` problems. Omits warnings if an earlier error probably caused them. */
 export function otherProblems(problems: readonly Problem[], isAfterError = false): readonly Diagnosis[] {
   const others = problems.filter(
     ({ code, severity }) => !SECTION_TOPICS.has(topicOf(code)) && (severity === 'error' || !isAfterError),

@@ -13,7 +13,6 @@ const DOCTOR_VERSION = 1;
 /** A problem that `lbctl doctor` found: its severity, its text without a full stop, and optionally a command to run as the `remedy`. */
 export type Finding = Remark & { readonly remedy?: string };
 
-/** The result of one section of doctor's output. */
 export type Diagnosis =
   | {
       readonly title: string;

@@ -50,7 +50,7 @@ export function diagnoseHost(
   const lostRoutes = problemsWithCode('default-route-lost').map(toFinding);
   const hasRoute = defaultRoutes.v4 || defaultRoutes.v6 || lostRoutes.length > 0;
   const reportedDown = problemsWithCode('nic-down', 'nic-without-carrier');
-  // Reports of a down NIC that do not name it, as from an older lbd. With these, or without a daemon, guess which NICs are needed.
+  // An older lbd reports a down NIC without its name. Doctor must then guess which NICs are needed, as it does without a daemon.
   const problemsWithoutNic = reportedDown.filter(({ subjects }) => subjects === undefined);
   const isRequired = (nic: Nic) =>
     status === undefined || problemsWithoutNic.length > 0

@@ -8,7 +8,6 @@ import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings 
 /** The results of a TCP connection and a ping to another host in the gossip cluster. */
 export type MemberProbe = {
   readonly name: string;
-  /** Why the TCP connection failed; undefined if it succeeded. */
   readonly tcpError: string | undefined;
   /**
    * The result of a ping as large as the largest gossip packet. `whole`: it arrived. `lost`: only small pings did. `local`: this
@@ -31,11 +30,11 @@ export function diagnoseMembers(
     const member = others.find(({ name }) => name === probe.name);
     return member === undefined ? [] : findingsOfProbe(member, probe);
   });
-  // Gossip declares a member dead if a firewall blocks its port. Collect these false `member-dead` problems, in order to omit them.
+  // Gossip declares a live host dead if a firewall blocks its port. Build the `member-dead` problems that are false for this reason.
   const falseDeadReports = probes
     .filter(isGossipPortBlocked)
     .map(({ name }) => problem('member-dead', '', { host: name }));
-  // Omit the false problems. Match them by their remedy text, which contains the host name: lbd 0.2.0 has no field for that name.
+  // Drop the false `member-dead` problems. lbd 0.2.0 has no field for the host name, so compare the remedy text, which contains it.
   const realProblems = problems.filter(
     ({ code, remedy }) => !falseDeadReports.some((each) => each.code === code && each.remedy === remedy),
   );
@@ -53,7 +52,7 @@ export function diagnoseMembers(
   };
 }
 
-/** Whether the member replies to ping but a firewall blocks its gossip port. A host without lbd would refuse the connection. */
+/** True if a host replies to ping but a firewall blocks its gossip port. A refused connection only means that lbd is not running. */
 function isGossipPortBlocked({ largePing, tcpError }: MemberProbe): boolean {
   const repliesToPing = largePing === 'whole' || largePing === 'lost';
   return repliesToPing && tcpError !== undefined && !tcpError.includes('ECONNREFUSED');

@@ -12,7 +12,7 @@ type Links = readonly { readonly name: string }[];
 type KnownProgram = {
   readonly title: string;
   readonly matches: (program: Program) => boolean;
-  /** Whether the program also allocates and announces VIPs for Services. */
+  /** True if this other program allocates and announces VIPs for Services, and so competes with lbd. */
   readonly servesServices: boolean;
 };
 

@@ -35,7 +35,7 @@ export async function tracePath(socket: string, subject: string): Promise<readon
   }
   const address = addressToTrace(explanation);
   const [first] = explanation.services;
-  // A name without a namespace is not a Service, but a static VIP (`[[address]]`).
+  // The status lists static VIPs (`[[address]]`) among the Services. Their names have no namespace.
   if (address !== undefined && first !== undefined && !first.name.includes('/'))
     return traceStatic(socket, first, address, explanation);
   const service = diagnoseStatus(explanation, address);
@@ -95,7 +95,6 @@ function diagnoseCheck({ name, check }: ExplainedService, host: string) {
   return { title, summary, findings: check.passingOn.length === 0 ? [finding('unseen', summary)] : [] };
 }
 
-/** Sends an ARP or NDP probe, if the address is a layer 2 VIP. */
 async function probe(socket: string, address: AddressExplanation): Promise<Diagnosis> {
   if (address.ofHost !== undefined)
     return { title: 'Wire', summary: "not probed: it is a host's own address", findings: [] };
@@ -164,7 +163,7 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
     return healthyDiagnosis(`routed, on ${hosts}; ${why}`);
   if (why !== undefined && services.every(({ isLeftToOthers }) => isLeftToOthers === true))
     return sectionWith(title, ...findings, finding('unseen', `cannot tell which host serves ${ip}: ${why}`));
-  // True if other hosts are known to serve this routed VIP. It is then no error that this host does not serve it yet.
+  // True if another host serves this routed VIP. Doctor then reports no error if this host does not serve the VIP yet.
   const isServedElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
   if (why !== undefined && (!isServedElsewhere || local?.state === 'held'))
     return sectionWith(title, finding('error', why, `lbctl explain ${ip}`));
@@ -202,7 +201,6 @@ function repliesText({ isHere, host, owner, answers, askFrom }: WireDocument): s
   return `only ${answers.map(({ mac }) => mac).join(', ')} answers, a NIC of ${owner}`;
 }
 
-/** Checks that the Services have ready endpoints. */
 export function diagnoseEndpoints(services: Explanation['services']) {
   const title = 'Endpoints';
   const findings = services.flatMap(({ name, traffic, deadNodes }) => {
@@ -261,7 +259,7 @@ function testPorts(ip: Ip, services: Explanation['services']): Promise<readonly 
   return Promise.all(tests.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
 }
 
-/** Reports whether the VIP's ports accept connections. A node's own Service proxy handles them, so this does not test the network. */
+/** Reports whether the VIP's ports accept connections. On a node, these connections go through the local proxy, not the network. */
 export function diagnoseTraffic(ip: Ip, tests: readonly PortTest[], proxy?: Explanation['proxy']): Diagnosis {
   const title = 'Traffic';
   const name = proxyName(proxy);
@@ -272,7 +270,7 @@ export function diagnoseTraffic(ip: Ip, tests: readonly PortTest[], proxy?: Expl
       : [finding('error', `${ip} port ${port}: ${problem}: check ${name} and firewalls`, 'lbctl doctor')],
   );
   const ports = `${plural(tests.length, 'TCP port')} of ${ip} ${tests.length === 1 ? 'accepts' : 'accept'} connections`;
-  // Say what the connection test covered. An eBPF proxy translates in connect(2), which bypasses its NIC programs and its SNAT.
+  // Say which components the connection test covered. An eBPF proxy translates in connect(2), so its NIC programs and SNAT are untested.
   const testedScope =
     proxy === undefined
       ? 'kube-proxy and pods, not the network'

@@ -17,7 +17,7 @@ import { type Datagram, RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 import type { MemberProbe } from './members.ts';
 
-/** How often a small and a large ping are sent. A healthy network rarely loses three in a row. */
+/** How many times to send a small and a large ping. A healthy network rarely loses three in a row. */
 const PING_ROUNDS = 3;
 const PING_EVERY_MS = 300;
 const SMALL_BYTES = 56;
@@ -131,7 +131,7 @@ function internetChecksum(bytes: Uint8Array): number {
   return ~sum & 0xffff;
 }
 
-/** True for an ICMP echo reply. Pass `identifier` only for a raw socket, which also gets other programs' replies and the IPv4 header. */
+/** True for an ICMP echo reply. A raw socket also receives other programs' replies and the IPv4 header, so it must pass `identifier`. */
 export function isReply(family: Family, bytes: Uint8Array, identifier: number | undefined): boolean {
   const headerBytes = family === 'v4' && identifier !== undefined ? ((bytes[0] ?? 0) & 0x0f) * 4 : 0;
   const reader = new ByteReader(bytes.subarray(headerBytes));

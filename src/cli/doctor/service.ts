@@ -34,7 +34,7 @@ export function diagnoseService(
   const { host, lbd } = daemon.status;
   const age = `active for ${formatAge(host.uptimeMs)}`;
   const hasNoCrashes = unit.ok && unit.value.exitMessages?.length === 0;
-  // With less than a day of uptime and no crash, lbd was started by hand or at boot, so claim only that it did not crash.
+  // Less than a day of uptime without a crash means that lbd was started by hand or at boot. "No restart" would then be wrong.
   const stabilityText = host.uptimeMs >= DAY_MS ? 'no restart in the last day' : 'no crash in the last day';
   return {
     title,

@@ -1,5 +1,3 @@
-/** Reads the state of lbd's systemd unit. */
-
 import { execFile } from 'node:child_process';
 import { errorText } from '../../lib/errors.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
@@ -12,7 +10,7 @@ const MAX_OUTPUT_BYTES = 1 << 20;
 const PROCESS_EXIT_MESSAGE_ID = '98e322203f7a4ed290d09fe03c09fe15';
 
 export type UnitState = {
-  /** systemd's ActiveState: `activeState`, `activating`, `failed` or `inactive`. */
+  /** systemd's ActiveState: `active`, `activating`, `failed` or `inactive`. */
   readonly activeState: string;
   /** systemd's Result: `success`, `exit-code`, `signal` or `watchdog`. */
   readonly result: string;

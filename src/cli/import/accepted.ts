@@ -6,12 +6,12 @@ import { renderTables } from './toml.ts';
 import type { Tables } from './types.ts';
 import type { ImportWarnings } from './warnings.ts';
 
-/** The most pools and bytes that an lbd configuration may have, copied from `config/schema/schema.ts` and `config/io/load.ts`. */
+/** The most pools that an lbd configuration may have. The limits here copy `config/schema/schema.ts` and `config/io/load.ts`. */
 const MAX_POOLS = 1_000;
 const MAX_CONFIG_BYTES = 1 << 20;
 const WIDEST_PROJECT_TITLE = 'kube-vip';
 
-/** Validates the imported configuration with lbd's own parser. Each rejected TOML table is reported, and dropped or made safer. */
+/** Validates the imported configuration with lbd's parser. Warns about each TOML table that it rejects, and drops or restricts it. */
 export function validateTables(tables: Tables, warnings: ImportWarnings): Tables {
   for (const { origin } of tables.pool.slice(MAX_POOLS))
     warnings.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
@@ -55,7 +55,7 @@ function stripLineNumbers(message: string): string {
   return message.replaceAll(/ on line \d+/g, '');
 }
 
-/** Shrinks an oversized configuration by dropping the BGP rules, or else the second half of the pools, or else the peers. */
+/** Shrinks a configuration that is too large by one step. The BGP rules go first, then half of the pools, and last the peers. */
 function shrinkTables(tables: Tables, warnings: ImportWarnings): Tables {
   const { pool, bgp } = tables;
   const reason = `because lbd reads at most ${MAX_CONFIG_BYTES >> 20} MiB of configuration`;
@@ -69,7 +69,7 @@ function shrinkTables(tables: Tables, warnings: ImportWarnings): Tables {
   return pool.length > 0 ? { ...tables, pool: pool.slice(0, keptCount) } : { pool };
 }
 
-/** Removes the TOML tables that lbd's parser rejected. Undefined if there are none: errors such as "no pool" concern no table. */
+/** Removes the TOML tables that lbd's parser rejected. Returns undefined if no error concerns a table. */
 function withoutRejected(
   { local, virtual, pool, bgp }: Tables,
   errors: readonly { readonly key: string; readonly message: string }[],

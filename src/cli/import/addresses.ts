@@ -135,7 +135,7 @@ class AddressSet {
   /** Sorted, disjoint ranges for each IP family. */
   readonly #ranges: Readonly<Record<Family, NumberRange[]>> = { v4: [], v6: [] };
 
-  /** Adds a CIDR, range or IP to the set. Returns what was not in the set yet: `entry` itself, or the ranges that remain of it. */
+  /** Adds a CIDR, range or IP to the set. Returns the address ranges that were not in the set before. */
   add(entry: string): readonly string[] {
     const parsed = parseRange(entry);
     if (!parsed.ok) return [];

@@ -1,7 +1,7 @@
 /**
- * Converts the BGP advertisements of another load balancer to `[[bgp.advertise]]` rules. There, all matching advertisements add up,
- * and a route that matches none is not advertised. In lbd, the first matching rule wins, and an unmatched route is advertised. So
- * each overlap gets its own rule ahead of the broader ones, and a final rule suppresses all other routes.
+ * Converts the BGP advertisements of another load balancer to `[[bgp.advertise]]` rules. The other load balancer combines all
+ * advertisements that match a route, and drops unmatched routes. lbd applies the first matching rule, and advertises unmatched
+ * routes. So each overlap of advertisements gets its own, earlier rule. A final rule suppresses all other routes.
  */
 
 import { MAX_NAMES, nodeKeys } from './selector-fields.ts';
@@ -36,9 +36,9 @@ export type ImportedNames = Pick<RouteScope, 'pools' | 'peers'> & {
 /** lbd's limits on `[[bgp.advertise]]` rules and on communities per rule, copied from `config/schema/bgp-schema.ts`. */
 export const MAX_RULES = 200;
 const MAX_COMMUNITIES = 32;
-/** How many of `MAX_RULES` are kept free for `withhold` rules, which suppress the routes of advertisements that did not fit. */
+/** The number of BGP rules reserved for `withhold` rules. These suppress the routes of advertisements that exceed lbd's rule limit. */
 const RESERVED_WITHHOLD_RULES = 10;
-/** After this many advertisements have needed more rules than lbd accepts, the import skips all further ones. */
+/** The most advertisements that may fail to fit into lbd's limit on BGP rules. After that, the import skips the rest without trying. */
 const MAX_OVERSIZED_ADVERTS = 20;
 const MAX_ORIGINS_SHOWN = 4;
 
@@ -76,8 +76,8 @@ export function advertiseTables(
 }
 
 /**
- * Returns a `withhold` rule for an advertisement that is not imported, if it has communities. Another rule might otherwise advertise
- * the same routes without them, for example without no-export.
+ * Returns a rule that suppresses the routes of a skipped advertisement with BGP communities. Otherwise another rule might advertise
+ * these routes without a community such as no-export.
  */
 export function withholdingRulesFor(
   rule: Rule,
@@ -112,7 +112,7 @@ function contains(outer: RouteScope, inner: RouteScope): boolean {
   );
 }
 
-/** Adds an advertisement to a first-match rule list: before each rule that it overlaps, inserts a rule with the attributes of both. */
+/** Adds an advertisement to a list of BGP rules. Where it overlaps a rule, a rule with the attributes of both is inserted first. */
 function addAdvertisement(list: readonly Rule[], advertisement: Rule): readonly Rule[] | undefined {
   const next: Rule[] = [];
   for (const rule of list) {

@@ -32,7 +32,6 @@ type FamilyAdvert = { readonly advert: Advert; readonly family: Family };
 
 type PeerWithAdverts = { readonly neighbour: ImportedPeer; readonly offers: readonly FamilyAdvert[] };
 
-/** A parsed CiliumBGPAdvertisement resource. */
 type AdvertObject = {
   readonly spec: FieldReader;
   readonly labels: Labels;
@@ -99,7 +98,7 @@ export function ciliumRouters(
   );
 }
 
-/** Converts a Cilium advertisement for one pool. lbd's rules cannot select namespaces, so that works only if the pool already does. */
+/** Converts a Cilium advertisement for one pool. A namespace selector can be imported only if the pool has the same restriction. */
 function advertisementFor(
   advert: Advert,
   peers: Advertisement['peers'],
@@ -123,7 +122,7 @@ function advertisementFor(
   ];
 }
 
-/** Returns the BGP aggregate prefix lengths for a pool, omitting one whose prefix would be larger than every range of the pool. */
+/** Returns a pool's BGP aggregate prefix lengths. Omits an IP family if its aggregate would be larger than each of the pool's ranges. */
 function aggregateWithin(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
   const fillsAggregate = (entry: string): boolean => {
     const range = parseRange(entry);
@@ -145,8 +144,6 @@ function familyIn(fields: FieldReader): readonly Family[] {
   fields.skip('afi', 'left out, because lbd advertises only IPv4 and IPv6 unicast routes');
   return [];
 }
-
-// --- Cilium 1.16 and later ---
 
 function clusterRouters(
   spec: FieldReader,
@@ -250,8 +247,6 @@ function listedCommunities(fields: FieldReader): readonly string[] {
   const keys = ['standard', 'wellKnown', 'large'];
   return [...new Set(keys.flatMap((key) => communitiesOf(fields, key, fields.texts(key))))];
 }
-
-// --- Before Cilium 1.16 ---
 
 function policyRouters(
   spec: FieldReader,

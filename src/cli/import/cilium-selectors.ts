@@ -31,7 +31,7 @@ const ALWAYS_TRUE: Selector = [NAMESPACE_KEY, NAME_KEY].map((key) => ({
   values: [],
 }));
 
-/** Drops the namespace and name conditions from a Service selection if they hold anyway for `poolServices`, the Services of a pool. */
+/** Simplifies Service selectors for one pool. Drops the namespace and name conditions that all Services of the pool already meet. */
 export function simplifyFor(poolServices: Selection, selection: Selection): Selection {
   const implied = poolServices.map((selector) => [
     ...selector.filter((each) => !isLabel(each)),
@@ -53,8 +53,8 @@ export function labelsOnly(selection: Selection): Selection {
 type PoolSelectorKeys = Pick<PoolTable, 'namespaces' | 'namespace_selector' | 'service_selector'>;
 
 /**
- * Converts Cilium Service selectors to a pool's `namespaces`, `namespace_selector` and `service_selector`, ignoring Service names. A
- * pool has one namespace condition for all selectors, so the first selector's is used. `isComplete` is false if the others differ.
+ * Converts Cilium Service selectors to a pool's `namespaces`, `namespace_selector` and `service_selector`. Ignores Service names. A
+ * pool has only one namespace condition, which is taken from the first selector. `isComplete` is false if other selectors differ.
  */
 export function poolSelectorKeys(selection: Selection): {
   readonly keys: PoolSelectorKeys;
@@ -81,7 +81,7 @@ export function poolSelectorKeys(selection: Selection): {
   };
 }
 
-/** Returns the nodes that only one Cilium BGP configuration selects, for each of them. Which one wins on other nodes is undefined. */
+/** For each Cilium BGP configuration, returns the nodes that no other one selects. Cilium does not define which of several wins. */
 export function exclusiveNodes(specs: readonly FieldReader[]): readonly Selection[] {
   const selections = specs.map((spec) => selectorIn(spec, 'nodeSelector'));
   return specs.map((spec, index) => {

@@ -115,7 +115,7 @@ function sourcePool(
   ];
 }
 
-/** True if Cilium allocates the first and last IP of each block. That is the default since 1.16, which only a `/v2` apiVersion proves. */
+/** True if Cilium allocates the first and last IP of each CIDR. It does by default since 1.16. A `/v2` apiVersion implies that version. */
 function allocatesFirstAndLast({ body }: Resource, spec: FieldReader): boolean {
   if (spec.has('allowFirstLastIPs')) return spec.flag('allowFirstLastIPs');
   const isV2 = isMapping(body) && String(body['apiVersion']).endsWith('/v2');

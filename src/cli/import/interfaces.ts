@@ -14,7 +14,7 @@ const DIGITS = [...'0123456789'];
 /** `isExact` is false if the globs match a different set of names than the regular expression. */
 type Patterns = { readonly patterns: readonly string[]; readonly isExact: boolean };
 
-/** Converts an interface regex to globs, or returns undefined. With `allowsApproximation`, or if there are too many globs, `?` stands for `[0-9]`. */
+/** Converts an interface regex to globs; undefined if impossible. To need fewer globs, it may approximate `[0-9]` with `?`. */
 export function regexToGlobs(expression: string, allowsApproximation = false): Patterns | undefined {
   // Treat a plain name such as eth0 as exact, although as a regular expression it also matches veth0.
   if (/^[\w-]{0,14}\d$/.test(expression)) return { patterns: [expression], isExact: true };
@@ -48,7 +48,7 @@ function sequenceToGlobs(sequence: Sequence, allowsApproximation: boolean): Patt
   const best = isExact
     ? exact
     : atoms.map((atom, index) => approximateAtom(atom, suffix === '' && index === atoms.length - 1));
-  // If there are too many globs, match a number at the end of the name only up to two digits, instead of three.
+  // If there are too many globs, limit the number at the end of the interface name to two digits instead of three.
   const isShortened = countGlobs(best) > MAX_INTERFACES && best.at(-1)?.includes('0?') === true;
   const choices = isShortened ? best.with(-1, ['', '?']) : best;
   if (countGlobs(choices) > MAX_INTERFACES) return undefined;
@@ -63,7 +63,7 @@ function countGlobs(choices: readonly (readonly string[])[]): number {
   return choices.reduce((count, { length }) => count * length, 1);
 }
 
-/** True for a regex class with all digits or letters, which `?` may replace. One like `[12]` or `[^0]` is meant to exclude some NICs. */
+/** True for a regex class with all digits or all letters. The glob `?` may replace it, but not a narrow class such as `[12]`. */
 function isWideClass({ characters }: Atom): boolean {
   if (characters === 'any') return false;
   const has = (each: string) => characters.includes(each);
@@ -75,7 +75,7 @@ function approximateAtom(atom: Atom, endsName: boolean): readonly string[] {
   if (characters === 'any') return [repeats ? '*' : '?'];
   if (!repeats) return isWideClass(atom) ? ['?'] : characters;
   if (!isWideClass(atom)) return ['', ...characters];
-  // `^eth[0-9]+$` excludes VLANs such as eth0.2, which `*` would match. So match up to two more digits explicitly.
+  // Spell out a trailing number, up to two more digits. For `^eth[0-9]+$`, the glob `*` would wrongly match VLANs such as eth0.2.
   const isNumber = endsName && characters.length === DIGITS.length;
   return isNumber ? ['', '?', ...DIGITS.map((digit) => `${digit}?`)] : ['*'];
 }

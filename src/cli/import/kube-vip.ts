@@ -64,8 +64,8 @@ function poolTables(data: FieldReader, keys: readonly string[]): readonly PoolTa
     if (setting === 'allow-share' && data.flag(key))
       data.warn(key, 'in lbd, Services share a VIP when they have the same lbd.io/sharing-key');
   }
-  // Find the namespaces with their own range or interface, which must not use the global pool. If their own pools do not ensure that
-  // with `confine`, the global pool gets a `namespace_selector` that excludes them.
+  // Find the namespaces with their own range or interface. They must not use the global pool. Usually `confine` in their own pool
+  // ensures that. If one has no such pool, the global pool gets a `namespace_selector` that excludes them.
   const namespacesWithOwnPool = keys.flatMap((key) => {
     const [, setting, name = GLOBAL] = /^(cidr|range|interface)-([-a-z0-9]+)$/.exec(key) ?? [];
     const isSameInterface = setting === 'interface' && data.text(key) === data.text(`interface-${GLOBAL}`);

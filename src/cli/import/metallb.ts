@@ -137,8 +137,6 @@ function inOwnNamespace(resources: readonly Resource[], warnings: ImportWarnings
   });
 }
 
-// --- Pools ---
-
 function sourcePool(
   { fields, name, origin }: SourceObject,
   layer2: readonly L2Advert[],
@@ -186,8 +184,6 @@ function sourcePool(
 function priorityOf({ fields }: SourceObject): number {
   return fields.table('serviceAllocation').number('priority', 0, LOWEST_PRIORITY) || LOWEST_PRIORITY;
 }
-
-// --- Advertisements ---
 
 /** Returns the names of the pools that an L2Advertisement or BGPAdvertisement selects. */
 function poolsOf(
@@ -254,7 +250,7 @@ type AdvertObject = Pick<SourceObject, 'origin' | 'fields'> & { readonly pools: 
 function oldAdverts({ origin, name, fields }: SourceObject): readonly AdvertObject[] {
   if (fields.text('protocol') !== 'bgp') return [];
   const listed = fields.tables('bgpAdvertisements');
-  // If the pool lists no advertisement, use an empty one. `defaultAdvertisement` is not a real field, so reading it yields that.
+  // If the pool lists no advertisement, use an empty one. Reading the nonexistent field `defaultAdvertisement` creates it.
   const adverts = listed.length === 0 ? [fields.table('defaultAdvertisement')] : listed;
   return adverts.map((advert) => ({ origin, fields: advert, pools: [name] }));
 }
@@ -286,9 +282,8 @@ function advertisementOf(
 }
 
 /**
- * Finds the routes that MetalLB refuses to advertise (checkBGPAdvConflicts), so that lbd withholds them too: those to which two
- * advertisements give different localPref values, if either has Service selectors. Without selectors, only older versions accept
- * that.
+ * Finds the routes that MetalLB refuses to advertise (checkBGPAdvConflicts), so that lbd withholds them too. A route is in conflict
+ * if two advertisements give it different localPref values. Older MetalLB versions allow that if neither has Service selectors.
  */
 function conflictsOf(
   adverts: readonly Advertisement[],
@@ -333,8 +328,6 @@ function conflictsOf(
   }
   return conflicts;
 }
-
-// --- Peers ---
 
 function peerOf(
   { origin, name, fields }: SourceObject,
@@ -384,7 +377,6 @@ function bfdOf(fields: FieldReader, profiles: ReadonlyMap<string, string>): stri
   return `${DEFAULT_BFD_MS}ms`;
 }
 
-/** Returns the BFD interval of each profile, by profile name. */
 function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, string> {
   return new Map(
     objects.map(({ name, fields }) => {
@@ -399,8 +391,6 @@ function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, stri
     }),
   );
 }
-
-// --- The legacy ConfigMap ---
 
 /** Parses MetalLB's legacy ConfigMap, which has the same fields as its custom resources, but in kebab-case. */
 function oldConfigOf(resource: Resource, warnings: ImportWarnings): readonly FieldReader[] {

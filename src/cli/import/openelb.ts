@@ -64,8 +64,6 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   return { pool: pools.map((each) => completePool(each, routing, resources, warnings)), bgp: routing.bgp };
 }
 
-// --- Pools ---
-
 /** Returns the sort key of an Eip (OpenELB's pool): the lowest priority comes first. */
 function priorityOf({ spec }: SourceObject): number {
   return spec.number('priority', 0, LOWEST_PRIORITY) ?? 0;
@@ -114,8 +112,6 @@ function sourcePool({ resource, spec }: SourceObject): readonly SourcePool[] {
   const announcements = isLayer2 ? [{ origin, nodes: EVERYTHING, services: EVERYTHING, interfaces }] : [];
   return [{ table, source: spec, announcements }];
 }
-
-// --- BGP peers ---
 
 type BgpConf = { readonly spec: FieldReader; readonly asn: number | undefined };
 

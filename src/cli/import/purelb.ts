@@ -48,7 +48,7 @@ type ServiceGroup = {
   readonly isEnforced: boolean;
   /** True if this ServiceGroup is the default for its namespaces when several ServiceGroups list them. */
   readonly isNamespaceDefault: boolean;
-  /** True if PureLB may route this ServiceGroup's VIPs (on its dummy interface): for `remote` groups, and all groups in purelb.io/v1. */
+  /** True if this ServiceGroup's VIPs may be routed instead of layer 2. That holds for `remote` groups and all purelb.io/v1 groups. */
   readonly mayBeRemote: boolean;
 };
 
@@ -95,8 +95,6 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   };
 }
 
-// --- Pools ---
-
 function groupOf({ name, body }: Resource, spec: FieldReader): ServiceGroup {
   return {
     name,
@@ -122,7 +120,7 @@ function poolTable(group: ServiceGroup, groups: readonly ServiceGroup[]): readon
   const isMulti = settings.flag('multiPool');
   if (isMulti && addresses.length > MAX_MULTI_RANGES)
     settings.warn('multiPool', `lbd allocates at most ${MAX_MULTI_RANGES} VIPs to a Service`);
-  // The ServiceGroup is limited to its namespaces if any ServiceGroup with `enforceNamespaces` lists one of them.
+  // True if only the listed namespaces may use this ServiceGroup. `enforceNamespaces` in any group that shares a namespace causes that.
   const isRestricted = groups.some(
     (other) => other.isEnforced && other.namespaces.some((namespace) => namespaces.includes(namespace)),
   );
@@ -170,8 +168,8 @@ function rangesOf(settings: FieldReader): readonly FieldReader[] {
 }
 
 /**
- * Returns the BGP aggregate length for a PureLB ServiceGroup: the longest `aggregation` among its ranges. `default` means the
- * subnet's length in a `remote` group. Any other group may be layer 2, which has no routes, so only an explicit length is used.
+ * Returns the BGP aggregate length for a PureLB ServiceGroup: the longest `aggregation` of its ranges. In a `remote` group, the value
+ * `default` means the subnet's length. Other groups may be layer 2 and have no routes, so their `default` is ignored.
  */
 function aggregateLengthOf(
   family: 'v4' | 'v6',
@@ -193,8 +191,6 @@ function aggregateLengthOf(
   return lengths.length === 0 ? undefined : Math.max(...lengths);
 }
 
-// --- Nodes and interfaces ---
-
 type Agent = {
   readonly spec: FieldReader;
   readonly nodes: Selection;
@@ -203,15 +199,15 @@ type Agent = {
   readonly dummy: string;
 };
 
-/** PureLB's merged LBNodeAgents: the interfaces of the most general one, and the nodes that use them for layer 2 and for routed VIPs. */
+/** The result of merging PureLB's LBNodeAgents: one set of interfaces, and the nodes that use them for layer 2 and for routed VIPs. */
 type Agents = Pick<Agent, 'interfaces' | 'dummy'> & {
   readonly localNodes: Selection;
   readonly remoteNodes: Selection;
 };
 
 /**
- * Merges PureLB's LBNodeAgents. A node uses the first that selects it (those with a selector first, then by namespace and name). A
- * node without one announces nothing.
+ * Merges PureLB's LBNodeAgents. Each node uses the first agent that selects it, and announces nothing without one. Agents with a
+ * selector come first; ties are sorted by namespace and name.
  */
 function agentsOf(resources: readonly Resource[], warnings: ImportWarnings): Agents {
   const keyOf = ({ namespace, name }: Resource): string => `${namespace}/${name}`;
@@ -267,8 +263,6 @@ function agentOf(spec: FieldReader): readonly Agent[] {
   return [{ spec, nodes: selectorIn(spec, 'nodeSelector', EVERYTHING), interfaces, dummy }];
 }
 
-// --- BGP peers ---
-
 type Peer = { readonly neighbour: ImportedPeer; readonly families: readonly Family[] };
 
 function peersOf(spec: FieldReader, dummy: string, peerNames: Set<string>): readonly Peer[] {
@@ -276,7 +270,7 @@ function peersOf(spec: FieldReader, dummy: string, peerNames: Set<string>): read
   global.ignore('families', 'gracefulRestart', 'useMultiplePaths', 'nodeStatus', 'routerIDPool');
   global.warnIfSet('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
   global.rejectIfSet('applyPolicy', 'bindToDevice');
-  // Only warn about these definitions: they take effect only through fields such as `applyPolicy`, which disable the peer if set.
+  // These fields are safe to ignore, so only warn. They have no effect without a field such as `applyPolicy`, which is rejected.
   spec.warnIfSet(
     'peerGroups',
     'dynamicNeighbors',

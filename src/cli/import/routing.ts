@@ -10,7 +10,7 @@ import { covers, EVERYTHING, NOTHING, type Selection, selectionText } from './se
 import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
 import { type FieldReader, type ImportWarnings, UNSUPPORTED_FIELD_REASON } from './warnings.ts';
 
-/** An imported BGP peer. `ownAsn` is the host's ASN; `local_asn` is set only if it differs for this peer. */
+/** An imported BGP peer. `ownAsn` is this host's ASN. `local_asn` overrides it for this peer. */
 export type ImportedPeer = Omit<PeerTable, 'name' | keyof NodeKeys> & {
   readonly name: string;
   readonly ownAsn: number | undefined;
@@ -26,11 +26,11 @@ export type Advertisement = Omit<Rule, 'origins' | 'pools' | 'peers'> & {
   readonly peers: ReadonlyMap<string, readonly Family[]>;
   /** The prefix lengths to which the advertisement aggregates routes; undefined to keep the pool's own. */
   readonly aggregateLengths?: Aggregate | undefined;
-  /** False if the advertisement selects Services by namespace or name, which lbd's rules cannot. `services` may then match too many. */
+  /** False if the advertisement selects Services by namespace or name. lbd's BGP rules can select Services only by label. */
   readonly selectsByLabelOnly?: boolean;
   /** True if the original advertisement lists BGP communities, even invalid ones. Defaults to whether `communities` is non-empty. */
   readonly hasCommunities?: boolean;
-  /** The advertisement's YAML. If it has an unknown or unsupported field, it may match fewer routes than the other properties say. */
+  /** The advertisement's YAML. An unknown or unsupported field in it might restrict the routes, so the advertisement is then skipped. */
   readonly source?: FieldReader;
 };
 
@@ -160,7 +160,7 @@ function peerTable(
 /** BGP communities that keep a route near the cluster. A route with one of them is rarely the route that clients use. */
 const NO_EXPORT_COMMUNITIES = ['no-advertise', 'no-export', 'no-export-subconfed'];
 
-/** Picks the one BGP aggregate that an lbd pool can have: that of its first advertisement, preferring one without no-export or the like. */
+/** Picks a pool's BGP aggregate, since lbd allows only one. Prefers the first advertisement without a community such as no-export. */
 function chooseAggregate(pool: PoolTable, advertisements: readonly Advertisement[]): Aggregate | undefined {
   const exported = advertisements.find(
     ({ communities }) => !communities.some((one) => NO_EXPORT_COMMUNITIES.includes(one)),
@@ -169,7 +169,7 @@ function chooseAggregate(pool: PoolTable, advertisements: readonly Advertisement
   return aggregateLengths === undefined ? pool.aggregate : aggregateOf(pool.addresses, aggregateLengths);
 }
 
-/** For each IP family, returns the peers that no advertisement sends it to. lbd would send them both families unless a rule prevents it. */
+/** Returns the BGP peers that must not receive IPv4 routes, and those that must not receive IPv6 routes. lbd sends both by default. */
 function peersWithout(
   neighbours: readonly ImportedPeer[],
   advertisements: readonly Advertisement[],
@@ -189,7 +189,7 @@ type RoutingContext = {
   readonly warnings: ImportWarnings;
 };
 
-/** Converts an advertisement to `[[bgp.advertise]]` rules for one pool. Skips it if its prefix length differs from the pool's. */
+/** Converts an advertisement to `[[bgp.advertise]]` rules for one pool. Skips an advertisement whose aggregate differs from the pool's. */
 function rulesFor(
   advertisement: Advertisement,
   pool: PoolTable,
@@ -262,7 +262,6 @@ function rulesFor(
   ];
 }
 
-/** Merges rules that differ only in their pools. */
 function mergeByPool(rules: readonly Rule[]): readonly Rule[] {
   const groups = Map.groupBy(
     rules,

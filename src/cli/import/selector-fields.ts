@@ -48,7 +48,7 @@ function selectorOf(fields: FieldReader, fallback: Selection): Selection {
 function expressionOf(fields: FieldReader): Selector {
   const [key = '', operator = ''] = [fields.text('key'), fields.text('operator')];
   const values = fields.texts('values');
-  // Cilium's manual selects all Services this way. Import no selector, because one would turn BGP aggregates into host routes.
+  // Cilium's manual uses this expression to select all Services. Drop it: in lbd, any selector turns BGP aggregates into host routes.
   if (operator === 'NotIn' && values.join() === 'never-used-value') return [];
   if (operator === 'In' || operator === 'NotIn') {
     if (values.length > 0) return validateRequirement(fields, 'key', { key, operator, values });
@@ -73,7 +73,7 @@ const HOST_NAME_LABEL = 'kubernetes.io/hostname';
 /** lbd's limit for a list of names (`config/schema/schema-text.ts`). */
 export const MAX_NAMES = 100;
 
-/** Converts node selectors to the key `node_selector`, or to `hosts` if they only list hostname labels that equal the Node names. */
+/** Converts node selectors to the TOML key `node_selector`. Uses the simpler key `hosts` if the selectors only list Node names. */
 export function nodeKeys(selection: Selection, nodes: readonly Resource[]): NodeKeys {
   const isByHostName = selection.every(
     ([only, ...more]) => only?.key === HOST_NAME_LABEL && only.operator === 'In' && more.length === 0,

@@ -67,7 +67,7 @@ export function implies(selector: Selector, requirement: Requirement): boolean {
   return !isSatisfiable([...selector, negate(requirement)], requirement.key);
 }
 
-/** True if `outer` matches everything that `inner` does. May wrongly say false if only several of `outer`'s selectors together do. */
+/** True if `outer` matches everything that `inner` matches. Compares selectors in pairs, so it may return a false negative. */
 export function covers(outer: Selection, inner: Selection): boolean {
   if (outer === inner) return true;
   return inner.every((one) => outer.some((other) => other.every((each) => implies(one, each))));

@@ -58,11 +58,11 @@ export type SourcePool = {
   readonly allowedServices?: Selection;
   /** Returns the TOML keys that restrict the pool to the given Services. Defaults to setting `service_selector`. */
   readonly restrictTo?: (allowedServices: Selection) => Partial<PoolTable>;
-  /** True if the original load balancer would announce this Service, given the selectors `services`. Defaults to matching its labels. */
+  /** True if the original load balancer would announce this Service's VIP. The default matches its labels against `services`. */
   readonly isAnnounced?: (service: Resource, services: Selection) => boolean;
 };
 
-/** The most layer 2 announcements that `mergeAnnouncements()` tries as the starting point for merging a pool's announcements. */
+/** Merging a pool's layer 2 announcements depends on which one comes first. At most this many are tried as the first. */
 const MAX_MERGE_STARTS = 16;
 const MAX_SERVICES_SHOWN = 5;
 
@@ -143,8 +143,8 @@ function effectiveAnnouncements(
 }
 
 /**
- * Merges a pool's layer 2 announcements into the single set of nodes, Services and interfaces that an lbd pool can have, without
- * announcing more than they did. Prefers a result with all the pool's Services, then the one that includes the most announcements.
+ * Merges a pool's layer 2 announcements, because an lbd pool has only one set of nodes, Services and interfaces. The result never
+ * announces more than the originals. It covers all of the pool's Services if possible, and then as many announcements as possible.
  */
 function mergeAnnouncements(
   announcements: readonly Announcement[],
@@ -157,7 +157,7 @@ function mergeAnnouncements(
   const scopes: { readonly scope: Layer2Scope; readonly size: number }[] = [];
   for (const seed of seeds) {
     if (scopes.some(({ scope }) => contains(scope, seed))) continue;
-    // Merge each announcement twice: the first pass may widen the result enough for the second to merge more.
+    // Go through the announcements twice. The first pass may widen the scope enough for the second pass to merge more.
     const scope = [...announcements, ...announcements].reduce<Layer2Scope>(widenScope, seed);
     scopes.push({ scope, size: announcements.filter((each) => contains(scope, each)).length });
   }
@@ -166,7 +166,7 @@ function mergeAnnouncements(
   )[0]?.scope;
 }
 
-/** Merges two layer 2 scopes where that is safe: if `other` includes `scope` in two of nodes, Services and interfaces, unites the third. */
+/** Widens `scope` by the nodes, Services or interfaces of `other`. One of the three can grow, if `other` covers the other two. */
 function widenScope(scope: Layer2Scope, other: Layer2Scope): Layer2Scope {
   const [nodes, services, interfaces] = containment(other, scope);
   if (nodes && services && interfaces) return other;

@@ -20,7 +20,7 @@ export function renderTables(title: string, { local, virtual, pool, bgp }: Table
   return blocks.map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
-/** Renders the imported configuration as a ConfigMap. If peers have password files, which a ConfigMap cannot name, `[bgp]` is a comment. */
+/** Renders the imported configuration as a ConfigMap. A ConfigMap cannot name password files, so a `[bgp]` with any is commented out. */
 export function renderConfigMap(title: string, tables: Tables): string {
   const { bgp, ...others } = tables;
   const hasPasswords = bgp?.peer.some((peer) => peer.password_file !== undefined) === true;

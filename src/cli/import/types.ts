@@ -7,7 +7,6 @@ export type Resource = {
   readonly namespace: string;
   readonly labels: Labels;
   readonly annotations: Labels;
-  /** The complete, unvalidated object. */
   readonly body: unknown;
 };
 

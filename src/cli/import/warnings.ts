@@ -12,7 +12,7 @@ export type ImportWarning = {
 
 const NO_EQUIVALENT = 'lbd has no equivalent';
 const UNKNOWN_FIELD = 'lbctl import does not know this field';
-/** The reason that a warning gives when a pool, peer or advertisement is disabled because it has an unknown or unsupported field. */
+/** The warning's reason when the import disables a pool, peer or advertisement that has an unknown or unsupported field. */
 export const UNSUPPORTED_FIELD_REASON = 'a field that is not imported may restrict it';
 
 /** Collects the warnings of `lbctl import`. Also warns about every input field that the conversion never reads, as unknown. */
@@ -90,7 +90,7 @@ export class FieldReader {
   readonly #values: Readonly<Record<string, unknown>>;
   readonly #location: FieldLocation;
   readonly #readKeys = new Set<string>();
-  /** The readers of nested mappings. They are cached, so that a field read through one access does not look unread through another. */
+  /** The readers of nested mappings. They are cached, because each reader remembers which of its fields were read. */
   readonly #children = new Map<string, FieldReader>();
   #hasRejectedField = false;
   #isSkipped = false;
@@ -107,7 +107,6 @@ export class FieldReader {
     return this.#location.resource;
   }
 
-  /** True if the field is present and not empty. */
   has(key: string): boolean {
     return !isEmpty(this.#get(key));
   }
@@ -136,7 +135,6 @@ export class FieldReader {
     return this.#readBoolean(key) === false;
   }
 
-  /** Reads an integer within inclusive bounds. */
   number(key: string, min: number, max: number): number | undefined {
     const text = this.text(key);
     if (text === undefined) return undefined;
@@ -185,12 +183,12 @@ export class FieldReader {
     for (const key of keys) if (this.has(key)) this.warn(key, NO_EQUIVALENT);
   }
 
-  /** Calls `reject()` for each of these unsupported fields that is set. Use it where ignoring one could expose more VIPs or routes. */
+  /** Rejects each of these unsupported fields that is set. Use it for fields that could expose more VIPs or routes if ignored. */
   rejectIfSet(...keys: readonly string[]): void {
     for (const key of keys) if (this.has(key)) this.reject(key, NO_EQUIVALENT);
   }
 
-  /** Warns about a field that is unsafe to ignore, and makes `isSafeToImport()` false, so that the import disables the object that has it. */
+  /** Warns about a field that is unsafe to ignore. The import then disables the pool, peer or advertisement that has the field. */
   reject(key: string, text: string): void {
     this.warn(key, text);
     this.#hasRejectedField = true;
@@ -204,7 +202,7 @@ export class FieldReader {
     );
   }
 
-  /** True if this mapping is safe to import: no unknown or rejected field is in it, nested in it, or directly in a mapping around it. */
+  /** True if this YAML mapping is safe to import. An unknown or rejected field in it, its children or its ancestors makes it unsafe. */
   isSafeToImport(): boolean {
     for (let outer = this.#location.parent; outer !== undefined; outer = outer.#location.parent)
       if (!outer.#hasOnlyKnownFields()) return false;

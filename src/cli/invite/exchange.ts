@@ -25,7 +25,6 @@ const MAX_NAME_LENGTH = 253;
 /** The timeout for one joining host's connection. It allows for several API server requests of up to 5 s, to create its kubeconfig. */
 const EXCHANGE_TIMEOUT_MS = 30_000;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
-/** The limit on concurrent authenticated connections. */
 const MAX_EXCHANGES = 16;
 
 export type Guest = { readonly name: string; readonly address: string };
@@ -56,7 +55,7 @@ export class Invitation {
   readonly #finished = Promise.withResolvers<void>();
   /** The names of this host and of the guests that have joined or are joining. */
   readonly #usedNames: Set<string>;
-  /** The number of joining hosts accepted so far. `#servedCount` counts those whose transfer has ended, `#joinedCount` those that confirmed it. */
+  /** The number of joining hosts accepted so far, including those whose transfer is still running. */
   #admittedCount = 0;
   #servedCount = 0;
   #joinedCount = 0;
@@ -127,7 +126,7 @@ export class Invitation {
           throw new Error(`another host is already named ${guest.name}`);
         }
         socket.write(`${await this.#admit(guest)}\n`);
-        // Wait for the joining host's confirmation. Even without one, it may have the secrets, so it has used up one invitation.
+        // Wait for the joining host to confirm. A host that does not confirm may still have the secrets, so it counts against the limit.
         const hasJoined = await nextLine(lines).then(
           () => true,
           () => false,
@@ -163,7 +162,6 @@ export class Invitation {
 }
 
 export type GuestOptions = {
-  /** The inviting host's DNS name or IP. */
   readonly host: string;
   readonly port: number;
   readonly code: string;
@@ -222,7 +220,7 @@ function toJoinError(error: unknown, endpoint: string): LbdError {
   return new LbdError('invite.failed', `cannot join ${endpoint}: ${hint}`, { cause: error });
 }
 
-/** True if TLS failed because of a wrong invitation code (RFC 8446 4.2.11.2), as the server detects it or as the client is alerted. */
+/** True if the TLS handshake failed because of a wrong invitation code (RFC 8446 4.2.11.2). Works on the server and the client. */
 function isWrongCode(error: unknown): boolean {
   const { code = '' } = error as NodeJS.ErrnoException;
   return code === 'ERR_SSL_BINDER_DOES_NOT_VERIFY' || code === 'ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR';

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 
-/** The most pending TLS handshakes. Beyond it, the IP with the most loses its oldest, so a port scanner evicts only itself. */
+/** The most pending TLS handshakes. Above it, the busiest IP loses its oldest connection, so a port scanner evicts only itself. */
 export const MAX_HANDSHAKES = 16;
 
 /** Tracks connections to `lbctl invite` that have not authenticated yet. Anyone can open one, so they must not lock out joining hosts. */

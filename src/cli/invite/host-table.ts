@@ -1,4 +1,4 @@
-/** Handles the `[host]` table for `lbctl invite`: it names one host, so it is removed from the copy and the joining host's is kept. Pure. */
+/** Keeps the `[host]` table out of the configuration that `lbctl invite` copies, because each host needs its own names. Pure. */
 
 import { hasNoValues } from '../../config/config-map.ts';
 import { withoutEmptyTables } from '../../config/toml/empty-tables.ts';

@@ -33,7 +33,7 @@ export type HostPair = {
   readonly ownAddresses: readonly OwnAddress[];
 };
 
-/** A message about a copied setting that was adapted to this host. `isGuess`: no IP here corresponds, so the operator should check it. */
+/** A message about a copied setting that was adapted to this host. With `isGuess`, the operator should check the new value. */
 export type ValueChange = { readonly text: string; readonly isGuess: boolean };
 
 const HOST_SPECIFIC_KEY = /^(?:metrics\.listen|gossip\.bind|bgp\.router_id|bgp\.peer\.source)$/;
@@ -73,7 +73,7 @@ function replacementOf(
   const listen = key === 'metrics.listen' ? parseListen(entry.value) : undefined;
   const ip = listen?.ip ?? singleAddress(entry.value);
   if (ip === undefined || hosts.ownAddresses.some((choice) => choice.ip === ip)) return undefined;
-  // Replace only the inviting host's IPs, as others may be meant for a third host. A router ID must always be unique.
+  // Replace an IP only if it belongs to the inviting host. Always replace the BGP router ID, which must be unique.
   const isInviterIp = !isAnyOrLoopback(ip) && (hosts.inviterNics === undefined || ip in hosts.inviterNics);
   if (key !== 'bgp.router_id' && !isInviterIp) return undefined;
   if (key === 'bgp.peer.source' && !appliesTo(siblingValues(entry, 'hosts', values), hosts.ownName))
@@ -87,7 +87,7 @@ function replacementOf(
 
 type ReplacementIp = Omit<Replacement, 'value'> & { readonly ip: Ip };
 
-/** Finds this host's equivalent of another host's IP: in the same subnet, or else on the NIC of the same name (another rack, or `lo`). */
+/** Finds this host's counterpart of the inviting host's IP. Prefers an IP in the same subnet, then an IP on the NIC of the same name. */
 function counterpartOf(ip: Ip, { inviterNics, ownAddresses }: HostPair): ReplacementIp | undefined {
   const inSubnet = ownAddresses.find((each) => prefixContains(prefixOf(each.ip, each.prefixLength), ip));
   if (inSubnet !== undefined)
@@ -112,7 +112,7 @@ function guessIp(key: string, ip: Ip, { ownAddresses, ownName }: HostPair): Repl
   return { ip: main?.ip ?? ipFromNumber('v4', hashedId), reason: 'each host needs its own', isGuess: false };
 }
 
-/** Returns the values among which this host's IP may already be listed: all of `gossip.bind`, or each `source` for the same BGP router. */
+/** Returns the settings that may already list this host's IP: all `gossip.bind` entries, or each `source` for the same BGP router. */
 function alternativesTo(entry: StringValue, values: readonly StringValue[]): readonly StringValue[] {
   const peerOf = (value: StringValue): string =>
     ['address', 'interface', 'gateway'].map((key) => siblingValues(value, key, values)).join(' ');

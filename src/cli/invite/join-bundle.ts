@@ -84,7 +84,7 @@ export function isConfigPath(path: string): boolean {
   );
 }
 
-/** Creates a kubeconfig for the joining host, unless its path is outside /etc/lbd or lbd runs without a cluster. */
+/** Creates a kubeconfig for the joining host. Creates none if the path is outside /etc/lbd, or if lbd runs without a cluster. */
 async function kubeconfigFor({ kubernetes, state, addresses }: Config): Promise<readonly BundledFile[]> {
   const { kubeconfig: path, context } = kubernetes;
   if (!isSecretPath(path) || (addresses !== undefined && !existsSync(path))) return [];

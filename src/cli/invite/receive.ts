@@ -14,10 +14,10 @@ import { type HostPair, type ValueChange, withOwnValues } from './host-values.ts
 import { type BundledFile, isConfigPath, type JoinBundle } from './join-bundle.ts';
 import { readOwnAddresses } from './own-addresses.ts';
 
-/** Writes the files from the inviting host, and resolves with true if any changed. Throws first if they conflict with this host's files. */
+/** Writes the files from the inviting host, and resolves with true if any changed. Writes nothing if one conflicts with a local file. */
 export async function installBundle(bundle: JoinBundle, config: Config, io: CliIo): Promise<boolean> {
   const ownName = config.host.name;
-  // Refuse to join a host of the same name. With `lbctl invite --print`, the inviting host never learns ours and cannot check.
+  // Refuse to join a host with the same name. With `lbctl invite --print`, the inviting host cannot check this itself.
   if (ownName === bundle.from) throw duplicateNameError(ownName);
   const ownAddresses = await readOwnAddresses(config);
   const hosts = { inviterName: bundle.from, inviterNics: bundle.addresses, ownName, ownAddresses };

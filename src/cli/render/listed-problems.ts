@@ -9,14 +9,13 @@ export class ListedProblems {
     this.#problems = problems;
   }
 
-  /** Whether any listed problem contains `text`. */
   has(text: string): boolean {
     return this.#problems.some((each) => each.text.includes(text));
   }
 
   /**
-   * Replaces each part of a row's REASON text with "see error above" if a listed problem about the same Service or VIP contains it.
-   * Problems about other Services are ignored, because `lbctl status` lists only the first few problems of each kind.
+   * Shortens a row's REASON text to "see error above" where the problem list already has that text. Only problems about the row's own
+   * Service or VIP count, because `lbctl status` lists just the first few problems of each kind.
    */
   shorten(reason: string, rowSubjects: readonly string[]): string {
     if (reason === '') return reason;

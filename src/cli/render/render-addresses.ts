@@ -73,7 +73,6 @@ function allAddresses(document: StatusDocument): readonly (VipOnThisHost | VipEl
   ];
 }
 
-/** Renders the table of `lbctl addresses`, one VIP per line. */
 export function renderAddresses(document: StatusDocument, paint: Paint, width?: number): string {
   const vips = listAddresses(document);
   if (vips.length === 0) return 'no VIPs\n';

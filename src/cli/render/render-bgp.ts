@@ -18,7 +18,6 @@ const MAX_SERVICES_NAMED = 2;
 /** The most reasons shown for why peers do not get a route. With a router in each rack, most peers have a different one. */
 const MAX_REASONS_NAMED = 6;
 
-/** Renders the table of this host's BGP peers. */
 export function renderPeers({ peers, excluded = [] }: BgpDocument, paint: Paint, width?: number): string {
   const rows = [...peers.map(peerRow), ...excluded.map(excludedRow)];
   return `${renderTable(PEER_HEADER, rows, paint, width).join('\n')}\n`;

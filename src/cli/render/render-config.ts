@@ -3,10 +3,10 @@ import { printableJson } from '../../lib/text/printable.ts';
 import type { Paint } from './table.ts';
 import { printable } from './text.ts';
 
-/** `lbctl config show` aligns the `# file:line` comments after lines up to this long. After a longer line, one follows directly. */
+/** `lbctl config show` aligns its `# file:line` comments in a column. Lines longer than this do not widen the column. */
 const MAX_ALIGNED_WIDTH = 60;
 
-/** If this key is unset, lbd chooses the interface name itself. Its default is printed as a comment, so that a copy does not pin it. */
+/** The key for the routed VIPs' interface, which lbd names itself if unset. Its default is commented out, so a copy does not pin it. */
 const AUTO_NAMED_KEY = 'virtual.interface';
 
 /** Renders a configuration as TOML, with each value's origin in a comment: `# /etc/lbd.toml:3` or `# default`. */
@@ -27,7 +27,6 @@ export function renderConfig(listing: ConfigListing, paint: Paint): string {
   return blocks.map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
-/** Groups the values by table. Each [[pool]] is a separate table. */
 function groupByTable(values: readonly ConfigValue[]): readonly (readonly ConfigValue[])[] {
   return [...Map.groupBy(values, ({ path }) => path.slice(0, -1).join('.')).values()];
 }

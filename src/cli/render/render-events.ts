@@ -5,7 +5,6 @@ import { formatAge, formatClock, formatDay, plural, printable, twoDigits } from 
 /** An event from the daemon's buffer or from the journal, with its wall-clock time. */
 export type ShownEvent = Omit<EventsDocument['events'][number], 'id' | 'agoMs'> & { readonly atMs: number };
 
-/** The label and style of each severity. Only errors and warnings have a label. */
 const SEVERITY_LABELS: Readonly<Record<ShownEvent['severity'], readonly [string, Style | undefined]>> = {
   error: ['ERROR', 'red'],
   warning: ['WARNING', 'yellow'],

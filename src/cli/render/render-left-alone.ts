@@ -2,7 +2,7 @@ import type { Advice, StatusDocument } from '../../daemon/types.ts';
 import { type Paint, wrap } from './table.ts';
 import { plural, printable } from './text.ts';
 
-/** How many Services that lbd does not manage are listed if `lbctl status` must fit the screen. Otherwise `MAX_UNMANAGED_SHOWN` applies. */
+/** The most unmanaged Services that `lbctl status` lists when its output must fit the screen. */
 const MAX_ON_SCREEN = 2;
 const MAX_UNMANAGED_SHOWN = 20;
 

@@ -2,7 +2,6 @@ import type { OwnerStatus } from '../../daemon/types.ts';
 import { type Cell, type Column, dispensable } from './table.ts';
 import { formatAge } from './text.ts';
 
-/** The table columns that describe a VIP's owner. */
 export type OwnerColumns = {
   readonly header: readonly Column[];
   /** Returns a VIP's cells for these columns. `owner` is undefined if there is no VIP, or if it is in no host's subnet. */

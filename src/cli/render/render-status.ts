@@ -22,7 +22,7 @@ import { fitHeight, omittedText, renderStatusTable, type StatusTable } from './s
 import { type Cell, dispensable, type Paint, renderColumns, type Style } from './table.ts';
 import { formatAge, formatShare, plural, printable } from './text.ts';
 
-/** The most addresses listed per pool that hosts or other machines use, followed by "and N more". `--json` has them all. */
+/** The most pool addresses listed as taken by hosts or other machines, per pool. `--json` lists them all. */
 const MAX_BLOCKED_SHOWN = 5;
 
 /** The terminal's size in characters. Without `rows`, the height is unlimited. */
@@ -35,7 +35,6 @@ export type RenderOptions = Partial<ScreenSize> & {
 
 type Kubernetes = StatusDocument['kubernetes'];
 
-/** The rendering context that all sections of the status share. */
 type RenderContext = { readonly isVerbose: boolean; readonly listedProblems: ListedProblems };
 
 /**
@@ -94,7 +93,7 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
   ];
 }
 
-/** True if the problem list already shows this API error. If the API server is unreachable, that cause is looked up instead. */
+/** True if the problem list already explains this API error. While the API server is unreachable, the outage explains every error. */
 function isErrorListed(
   error: string | undefined,
   kubernetes: Kubernetes,
@@ -104,7 +103,7 @@ function isErrorListed(
   return cause !== undefined && listedProblems.has(cause);
 }
 
-/** True if the problem list already shows what is wrong with a Kubernetes watch. It always does when a relist has lost objects. */
+/** True if the problem list already explains a failing Kubernetes watch. Objects missing from a relist are always in that list. */
 function isWatchErrorListed(
   { doubt, error }: ReflectorStatus,
   kubernetes: Kubernetes,
@@ -141,7 +140,6 @@ function routedLinkRows(virtual: StatusDocument['virtual']): readonly (readonly 
   return [[`  ${name}`, obstacle === undefined ? text : { text, style: 'red' }]];
 }
 
-/** The first line of the status, which says whether there are problems. */
 function summaryLine(document: StatusDocument, paint: Paint): string {
   const errors = document.problems.filter((problem) => problem.severity === 'error').length;
   const warnings = document.problems.length - errors;
@@ -281,7 +279,7 @@ function servicesTable(document: StatusDocument, { isVerbose, listedProblems }: 
   const repeated = new RepeatedReasons(isVerbose ? [] : all.flatMap(({ rows }) => rows));
   const groups = all.map(({ service, rows }) => ({
     rows: rows.map((row) => [...row.cells, repeated.markOf(row) ?? row.reason]),
-    // A healthy Service may be omitted to fit the screen. That includes one whose reason is a footnote, because the footnote stays.
+    // Healthy Services may be omitted to fit the screen. A reason in a footnote stays visible, so its rows may be omitted too.
     isHealthy:
       service.state === 'announced' &&
       rows.every((row) => row.reason === '' || repeated.markOf(row) !== undefined),
@@ -413,7 +411,7 @@ function sysctlsTable(sysctls: readonly SysctlState[]): StatusTable {
   };
 }
 
-/** The VALUE cell of a sysctl. An unexpected value is red only with an error: it may be stricter than needed, or not enforced. */
+/** The VALUE cell of a sysctl. It is red only on an error, because an unexpected value may be stricter than needed or not enforced. */
 function sysctlValueCell({ current, expected, error }: SysctlState): Cell {
   const value = current ?? 'unknown';
   // `expected` is `1 or 2` if several values are acceptable.

@@ -1,12 +1,10 @@
 import { type Cell, type Column, type Paint, renderTable, wrap } from './table.ts';
 import { plural } from './text.ts';
 
-/** A table of `lbctl status`. */
 export type StatusTable = {
   readonly header: readonly Column[];
   /** The table's rows, in groups of one Service, pool or sysctl each. */
   readonly groups: readonly RowGroup[];
-  /** Lines below the table. */
   readonly notes?: readonly string[];
   /** What one group of rows describes, such as `Service`, for the footer "Healthy and not shown: 38 Services". */
   readonly groupNoun: string;

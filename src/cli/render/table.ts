@@ -62,7 +62,6 @@ const MIN_WRAPPED_WIDTH = 30;
 /** The indent of a last column's text that is printed below its row, because the terminal is too narrow. */
 const BELOW_INDENT = '    ';
 
-/** The indexes of the columns that fit in `width`. */
 function fittingColumns(
   header: readonly Column[],
   widths: readonly number[],
@@ -115,7 +114,7 @@ function layOut(cells: Rows<NormalizedCell>, paint: Paint, width?: number): read
 
 function lineOf(row: readonly NormalizedCell[], widths: readonly number[], paint: Paint): string {
   let line = '';
-  // `end` is where the text so far ends, and `start` is where the next column begins.
+  // The screen column at which the line's text ends so far.
   let end = 0;
   let start = 0;
   row.forEach((cell, column) => {

@@ -65,7 +65,7 @@ export function formatCount(count: bigint): string {
   return `${isExact ? '' : 'about '}${roundCount(count)}`;
 }
 
-/** Like `formatCount()` but without "about", for table columns. */
+/** Formats a count of addresses for a table column. From ten digits on, it is rounded to a power of two, such as `2^64`. */
 export function roundCount(count: bigint): string {
   return count < MIN_ROUNDED_COUNT ? String(count) : `2^${Math.round(Math.log2(Number(count)))}`;
 }

@@ -54,7 +54,6 @@ function parse(file: string, text: string, dropIns: readonly string[]) {
   return parseConfigFiles(texts, { hostName: hostname() });
 }
 
-/** Returns the setup step that appends the TOML text `tables` to the configuration file, if the result is valid. */
 export function appendStep({ file, dropIns }: ExistingConfig, tables: string, io: CliIo): Step {
   return {
     command: `cat >>${file} <<'END'\n${tables}END`,

@@ -21,8 +21,8 @@ export type SetupInputs = {
 };
 
 /**
- * Throws if setup would generate a new gossip key while lbd runs on another host. Only warns if this host already has a key, which
- * may be the cluster's, or a working configuration without gossip.
+ * Throws if setup would generate a new gossip key while lbd runs on another host. A host that already has a key gets only a warning,
+ * because the key may be the cluster's. So does a host with a working configuration without gossip.
  */
 export async function refuseSecondCluster(
   inputs: SetupInputs,

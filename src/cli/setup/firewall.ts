@@ -1,6 +1,6 @@
 import { parseYesOrNo, type Questions } from './questions.ts';
 
-/** Asks whether to block host ports on VIPs. Resolves with the `[firewall]` table, or undefined for "no": older versions reject its key. */
+/** Asks whether to block host ports on VIPs, and returns the `[firewall]` table. "No" adds no table, since older versions reject it. */
 export async function promptFirewall(
   flagValue: string | undefined,
   questions: Questions,

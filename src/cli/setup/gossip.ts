@@ -13,7 +13,7 @@ import { toToml } from '../render/render-config.ts';
 import { type InvalidAnswer, invalidAnswer, type Questions } from './questions.ts';
 import { type PlannedSteps, shellQuote } from './steps.ts';
 
-/** Prompts for this host's IP and returns the `[gossip]` table. Even the first host needs it, or a second would announce the same VIPs. */
+/** Prompts for this host's IP and returns the `[gossip]` table. Without it, a host added later would announce the same VIPs. */
 export async function promptGossip(
   host: HostView,
   ownIp: Ip,

@@ -10,7 +10,7 @@ import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 
-/** The most IPs probed per second. Switches with ARP inspection disable a port above 15 ARP frames per second, and the kernel sends some. */
+/** The most IPs probed per second. Switches with ARP inspection disable a port above 15 ARP frames per second, the kernel's included. */
 const MAX_PROBE_BATCH = 10;
 /** Send several ARP or NDP probes per IP, because a machine in power saving may miss the first. */
 const PROBE_TIMING: ProbeTiming = { intervalMs: 1_100, presumeFreeMs: 300, listenMs: 300 };
@@ -25,7 +25,7 @@ export async function probeForFreeIps(nic: Nic, ips: readonly Ip[]): Promise<rea
     logger: SILENT_LOGGER,
     onFrame: (frameIfIndex, message, at) => {
       const claim = wireClaimOf(message);
-      // Mark the IP as used. That includes another machine's ARP or NDP probe for it, since that machine is about to use the IP.
+      // Mark the IP in this ARP or NDP frame as used. Another machine's probe counts too, because that machine is about to use the IP.
       if (frameIfIndex === ifIndex) probing.onWireClaim(claim.ip, claim.mac, at);
     },
   });

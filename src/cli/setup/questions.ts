@@ -9,7 +9,6 @@ export type Question<Value> = {
   /** The equivalent flag, such as `--addresses`. */
   readonly flag: string;
   readonly flagValue: string | undefined;
-  /** The default for an empty answer, if there is one. */
   readonly defaultAnswer: string | undefined;
   readonly parse: (answer: string) => Result<Value, InvalidAnswer>;
 };

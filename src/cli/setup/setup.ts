@@ -62,7 +62,6 @@ export async function readHostView(config: Config): Promise<HostView> {
   throw new LbdError('setup.no-host', `cannot list the NICs of this host: ${observed}`);
 }
 
-/** Runs all prompts, and returns the steps that they lead to. */
 async function planSetup(
   existing: ExistingConfig,
   host: HostView,

@@ -1,7 +1,6 @@
 import type { CliIo } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
 
-/** One action of `lbctl setup`. */
 export type Step = {
   /** The equivalent shell command. */
   readonly command: string;

@@ -59,7 +59,7 @@ export function runBounded(
   return promise;
 }
 
-/** Like `runBounded()`, but blocks the event loop. It makes `lbctl events` 15 ms faster. */
+/** Runs a program with time and size limits, blocking the event loop. For `lbctl events`, that is 15 ms faster than the async way. */
 export function runBoundedSync(
   program: string,
   args: readonly string[],

@@ -35,7 +35,7 @@ const ABSOLUTE_PATH = /^(?:\/[\w.@-]+)+$/;
 /** Names of an exec plugin's environment variables that may hold a secret. */
 const SECRET_VARIABLE = /passw|secret|token|key|credential/i;
 
-/** Collects the secrets that the configuration refers to. `configFiles` may be invalid; `listings` are parsed, running or on disk. */
+/** Collects the secrets that the configuration refers to. Searches the raw `configFiles` and the parsed configurations in `listings`. */
 export function findOwnSecrets(
   configFiles: readonly string[],
   listings: readonly ConfigListing[],

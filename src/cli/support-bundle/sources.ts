@@ -40,10 +40,10 @@ const LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 4 * MIB };
 const JSON_LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 16 * MIB };
 const JOURNAL_LIMITS: Limits = { timeoutMs: 6_000, maxBytes: 20_000_000 };
 
-/** The timeout is slightly longer than `lbctl doctor` takes when all its probes time out. */
+/** The limits for `lbctl doctor` in a support bundle. The timeout is slightly longer than doctor takes when all its probes time out. */
 const DOCTOR_LIMITS: Limits = { timeoutMs: 8_000, maxBytes: 4 * MIB };
 
-/** The timeout lets `lbctl events` fall back to the journal if the daemon does not respond within 5 s. */
+/** The limits for `lbctl events` in a support bundle. The timeout leaves time to read the journal after a 5 s wait for the daemon. */
 const EVENTS_LIMITS: Limits = { timeoutMs: 8_000, maxBytes: 16 * MIB };
 
 /** The bundle files that come from the daemon. Fetched one at a time, because with thousands of Services each request blocks it briefly. */
@@ -133,7 +133,6 @@ function fromDaemon(file: string, args: readonly string[], limits = LIMITS): Bun
   };
 }
 
-/** Resolves with the running configuration, or rejects if the daemon does not respond. */
 async function listingOf(context: SourceContext): Promise<ConfigListing> {
   const runningConfig = await context.runningConfig;
   if (runningConfig instanceof LbdError) throw runningConfig;

@@ -85,7 +85,7 @@ function describeCause(setting: string | undefined, keeps: KeptAddresses, lifeti
   return `whose ${setting} keeps only the addresses that it configured`;
 }
 
-/** Returns the `KeepConfiguration=` value with which networkd also keeps the VIPs. Says `dhcp` for `dynamic`, which needs systemd 257. */
+/** Returns the `KeepConfiguration=` value that makes networkd keep VIPs. Uses `dhcp`, because its new name `dynamic` needs systemd 257. */
 function keepConfigurationValue(keeps: KeptAddresses, vipKind: 'static' | 'dynamic'): string {
   if (keeps !== 'nothing') return 'yes';
   return vipKind === 'dynamic' ? 'dhcp' : 'static';

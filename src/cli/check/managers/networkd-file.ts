@@ -3,8 +3,8 @@
 export type NetworkFile = { readonly path: string; readonly text: string };
 
 /**
- * Which foreign addresses networkd keeps when it reconfigures a NIC (KeepConfiguration= in systemd.network(5)). `static`: those
- * without a lifetime. `dynamic`: those with one; called `dhcp` before systemd 257.
+ * Which addresses of other programs networkd keeps when it reconfigures a NIC (KeepConfiguration= in systemd.network(5)). `static`
+ * addresses have no lifetime. `dynamic` addresses have a lifetime; before systemd 257, that value was called `dhcp`.
  */
 export type KeptAddresses = 'nothing' | 'static' | 'dynamic' | 'everything';
 
@@ -46,7 +46,7 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
       if (name === 'Network.DHCP') hasDhcp = TRUE_WORDS.has(value.toLowerCase()) || DHCP_VALUES.has(value);
       if (name === 'Network.KeepConfiguration')
         keepKey = toKeepSetting(parseKeepValue(value), setting) ?? keepKey;
-      // The name of KeepConfiguration= until systemd 243. networkd still honours it if KeepConfiguration= is missing.
+      // CriticalConnection= was the name of KeepConfiguration= until systemd 243. networkd still uses it as a fallback.
       if (name === 'DHCP.CriticalConnection')
         legacyKey = toKeepSetting(parseKeepBoolean(value), setting) ?? legacyKey;
     }
