@@ -1,10 +1,10 @@
-/** Announces a VIP again when a stalled or isolated previous owner may have announced it, because clients may cache that MAC. */
+/** Repeats a VIP's gratuitous ARP or NDP when its previous owner returns, because clients may have cached that host's MAC again. */
 
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
 import { VipTimers } from './ownership/wake-ups.ts';
 
-/** When to announce a VIP again after its old owner reappears. That host releases it within 200 ms; repeats cover lost frames. */
+/** Delays of the repeated announcements. A returning owner releases the VIP within 200 ms; several frames cover packet loss. */
 const ANNOUNCE_AFTER_MS: readonly number[] = [10, 250, 1_000];
 /** The most VIPs with pending announcements. Further VIPs rely on the ARP and NDP conflict defence in `src/iface`. */
 const MAX_VIPS = 16_384;

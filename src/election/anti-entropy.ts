@@ -15,7 +15,7 @@ export class AntiEntropy {
     this.#out = out;
   }
 
-  /** Call when a heartbeat shows that the member's claim table differs from ours. `to`: its address in the heartbeat's subnet. */
+  /** Records that a member's table of VIP claims differs from ours. Exchanges full state with `to` if the mismatch persists. */
   recordMismatch(name: MemberName, to: Endpoint, now: Instant): void {
     const mismatch = this.#mismatches.get(name);
     if (mismatch === undefined) {

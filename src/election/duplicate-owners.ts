@@ -8,7 +8,7 @@ import type { Swim } from './membership/swim.ts';
 import type { Ownership } from './ownership/ownership.ts';
 import type { Claim, MemberName, VipStateOnHost } from './types.ts';
 
-/** Resolves duplicate owners: sends the current claim to a member that may answer for our VIPs, and announces them again. */
+/** Stops other members from answering ARP for our VIPs: sends them our ownership claim, and announces the VIPs again. */
 export class DuplicateOwners {
   readonly #name: MemberName;
   readonly #swim: Swim;
@@ -31,7 +31,7 @@ export class DuplicateOwners {
       this.#formerOwners.recordFailover(ip, acquisition.previousOwner.name, now);
   }
 
-  /** Removes VIPs left by an earlier process that others now own, and re-announces our VIPs that the sender claims too. */
+  /** Handles received VIP claims. Removes leftover VIPs that another member owns, and re-announces ours that the sender claims. */
   claimsReceived(claims: readonly Claim[], from: MemberName, now: Instant): void {
     const leftOverVips: Ip[] = [];
     for (const { ip, owner } of claims) {
@@ -41,7 +41,7 @@ export class DuplicateOwners {
     if (leftOverVips.length > 0) this.#out.push({ kind: 'withdraw', ips: leftOverVips });
   }
 
-  /** Another MAC answers for our VIP. If it is a member's, send it our claim. Otherwise it may be a new host, so contact the seeds. */
+  /** Handles another MAC that answers for our VIP. A member gets our claim. An unknown MAC may be a new host, so contact the seeds. */
   conflictSeen(ip: Ip, mac: Mac, now: Instant): void {
     for (const { name, meta } of this.#swim.members().values()) {
       if (!meta.segments.some((segment) => segment.mac === mac)) continue;

@@ -70,7 +70,7 @@ export type Report =
   /** A neighbour's TCP packets arrive, but its UDP packets are lost. */
   | { readonly kind: 'udp-lost'; readonly name: MemberName; readonly segment: SegmentKey }
   | { readonly kind: 'isolated' | 'reconnected'; readonly segment: SegmentKey }
-  /** This host stalled for `forMs`. If `by` is set, only that neighbour noticed the gap, and may have stalled itself instead. */
+  /** This host stalled for `forMs`. `by` is set if only that neighbour noticed the gap; the neighbour may have stalled instead. */
   | { readonly kind: 'paused'; readonly forMs: number; readonly by?: MemberName }
   /** A live member claims these VIPs, but does not answer ARP or NDP for them. `more` counts VIPs omitted from `addresses`. */
   | {

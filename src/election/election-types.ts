@@ -1,5 +1,3 @@
-/** The options and input events of `Election`. */
-
 import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Random } from '../lib/prng.ts';
@@ -34,9 +32,9 @@ export type ElectionOptions = {
   readonly lifetimeLeftMs: (now: Instant) => number | undefined;
   /** Whether a member seems dead only because its gossip key differs from ours. Used only in messages for people. */
   readonly keyMismatchOf?: ((member: Member) => KeyMismatch | undefined) | undefined;
-  /** Whether this host still forwards connections to a member. If so, the member is not forgotten, however long it is dead. */
+  /** Whether this host still forwards connections to a member. Such a member stays in the member table while it is dead. */
   readonly isForwardedTo?: ((name: MemberName) => boolean) | undefined;
-  /** Whether this host still lacks nftables rules for the VIP, and would reset its connections. If so, it declines hand-overs. */
+  /** Whether the VIP's nftables rules are still missing. This host then declines hand-overs, because it would reset connections. */
   readonly lacksNftRules?: ((ip: Ip) => boolean) | undefined;
   readonly now: Instant;
 };
@@ -50,10 +48,10 @@ export type ElectionEvent =
       readonly segment: SegmentKey | undefined;
       /** The TCP connection on which the message arrived, for the reply. */
       readonly connection: number | undefined;
-      /** When the message reached the socket; by default now. A hand-over offer's timeout includes the time in the socket's queue. */
+      /** When the message reached the socket; by default now. The timeout of a hand-over offer counts from this time. */
       readonly arrivedAt?: Instant;
     }
-  /** Neighbours' liveness from the native addon, delivered before other events. `dueAt`: when our own next pulse packet is due. */
+  /** The native addon's report on neighbours' liveness, delivered before other events. Our next liveness packet is due at `dueAt`. */
   | { readonly kind: 'pulses'; readonly dueAt: Instant; readonly updates: readonly PulseUpdate[] }
   | { readonly kind: 'watch-opened'; readonly peer: MemberName; readonly segment: SegmentKey }
   | {
@@ -67,7 +65,7 @@ export type ElectionEvent =
   | { readonly kind: 'wanted-changed'; readonly wanted: Wanted }
   /** This host's NICs, weight or configuration changed. */
   | { readonly kind: 'meta-changed'; readonly meta: MemberMeta }
-  /** State changes of granted VIPs, or of VIPs that an earlier process left in the kernel. */
+  /** The state of these VIPs on this host has changed, such as from probing to held. Includes VIPs left by an earlier process. */
   | { readonly kind: 'layer2-changed'; readonly changes: readonly (readonly [Ip, VipStateOnHost])[] }
   /** Another machine answers ARP or NDP for a VIP that this host holds. */
   | { readonly kind: 'rival-heard'; readonly ip: Ip; readonly mac: Mac }

@@ -28,7 +28,7 @@ import type { Farewell, Heartbeat, StateMessage } from './wire/message.ts';
 
 /** How many members' endpoints are saved on disk, so that lbd can rejoin after a restart when no seed is reachable. */
 const MAX_SAVED_PEERS = 64;
-/** Events read from sockets. They trigger no timeouts, because an awaited reply may still be queued behind them. */
+/** The events that come from sockets. Timeouts are not checked after them, because the awaited reply may be next in the socket. */
 const SOCKET_EVENTS: ReadonlySet<ElectionEvent['kind']> = new Set([
   'pulses',
   'message',
@@ -47,15 +47,13 @@ export class Election {
   readonly #ownership: Ownership;
   readonly #duplicateOwners: DuplicateOwners;
   readonly #failureReports: FailureReports;
-  /** Endpoints of members, restored from the state directory. */
   readonly #savedPeers: readonly Endpoint[];
   #meta: MemberMeta;
   readonly #isolationPolicy: IsolationPolicy;
-  /** The earliest deadline of all components except the failure detector. */
   #nonDetectorDeadline: Instant;
   /** The time of the current step, for callbacks within it. */
   #now: Instant;
-  /** True if this host is isolated in a subnet, but still receives members' packets at an IP outside its gossiped subnets. */
+  /** True if this host is isolated in one subnet, but members still reach it over a network that it does not gossip. */
   #hasOtherNetwork = false;
   readonly #antiEntropy = new AntiEntropy(this.#out);
 
@@ -118,7 +116,7 @@ export class Election {
   step(event: ElectionEvent, now: Instant): readonly Effect[] {
     this.#now = now;
     if (event.kind === 'pulses') this.#detector.setPulseDue(event.dueAt);
-    // Check first whether this process stalled, so that the event is handled knowing that its VIPs may have failed over.
+    // Check for a stall of this process before handling the event, because our VIPs may have failed over during the stall.
     if (this.#detector.detectStall(now)) this.#onStall(now);
     this.#handle(event, now);
     // Fast path: heartbeats and pulse packets are 1,000 times more frequent than other events, and most only update a timestamp.
@@ -126,7 +124,7 @@ export class Election {
       event.kind === 'pulses' || (event.kind === 'message' && event.message.kind === 'heartbeat');
     const isQuiet = isLiveness && this.#out.length === 0;
     if (!this.#propagateEvents(now) && isQuiet) return NO_EFFECTS;
-    // Evaluate timeouts only after events that did not come from a socket, in which an awaited reply may still be queued.
+    // Do not check timeouts after a socket event: the awaited reply may still be queued in the socket.
     if (!SOCKET_EVENTS.has(event.kind)) this.#advanceTimers(now);
     if (event.kind !== 'message' && now >= this.#ownership.deadline()) this.#ownership.advance(now);
     this.#duplicateOwners.advance(now);
@@ -172,14 +170,14 @@ export class Election {
     };
   }
 
-  /** Whether a member's lbd has exited while its kernel may still hold VIPs. False without a third host to report its restart. */
+  /** Whether a member's lbd has exited and its VIPs may still be in its kernel. Needs a third host, which would report a restart. */
   hasExited(name: MemberName, now: Instant): boolean {
     const isThirdHost = (member: Member): boolean => member.name !== name && member.name !== this.#name;
     if (!Iterator.from(this.#swim.alive()).some(isThirdHost)) return false;
     const { state, meta } = this.#swim.member(name) ?? {};
     const { why, lifetimeEndsAt = NEVER } = this.#swim.failure(name) ?? {};
     if (now > after(lifetimeEndsAt, maxRemovalDelayMs(meta?.lifetimeMs ?? 0))) return false;
-    // Require a responsive neighbour: after a partition, unreachable members seem alive for seconds, but cannot report a restart.
+    // Require a responsive neighbour, which could report the member's restart. After a partition, gossip's `alive` lags by seconds.
     const neighbours = this.#detector.peers();
     if (neighbours.length > 0 && !neighbours.some(({ armed, failure }) => armed && failure === undefined))
       return false;
@@ -333,7 +331,7 @@ export class Election {
     this.#duplicateOwners.claimsReceived(claims, from, now);
   }
 
-  /** Handles a stall of this process: peers must confirm its claims. With three hosts or more, it waits for a peer in each subnet. */
+  /** Handles a stall of this process, during which its VIPs may have moved. From three hosts on, waits for a peer in each subnet. */
   #onStall(now: Instant): void {
     const { expectsMajority } = this.#isolationPolicy;
     const segments = segmentKeysOf(this.#meta);
@@ -345,7 +343,7 @@ export class Election {
     this.#propagateEvents(now);
   }
 
-  /** This host's metadata for gossip. While another network works, it omits isolated subnets, so that our VIPs there fail over. */
+  /** The metadata that this host gossips. If another network works, isolated subnets are left out, so that our VIPs there fail over. */
   #advertisedMeta(): MemberMeta {
     const meta = this.#meta;
     const isIsolated = ({ subnet }: Segment): boolean => this.#detector.isIsolated(segmentKey(subnet));
@@ -367,8 +365,8 @@ export class Election {
   }
 
   /**
-   * Delays VIPs in newly added subnets. With three hosts or more, this host adds or renews none until it receives a peer's packet
-   * there. A subnet that was lost and is back counts as isolated already. Smaller clusters only wait `settleMs`.
+   * Delays VIPs in newly added subnets. With three hosts or more, this host first waits for a peer's packet in the subnet. Smaller
+   * clusters only wait `settleMs`. A subnet whose NIC came back is skipped, because it counts as isolated already.
    */
   #onSegmentsAdded(added: ReadonlySet<SegmentKey>, now: Instant): void {
     if (!this.#isolationPolicy.expectsMajority) {
@@ -455,7 +453,7 @@ export class Election {
         break;
       case 'returned':
         this.#hasOtherNetwork &&= this.#detector.isAnyIsolated;
-        // The isolation ended. Mark the subnet stale before restoring VIPs: until a peer replies, an unanswered ARP probe proves nothing.
+        // Our VIPs may have moved during the isolation. Flag that before restoring them: ARP probes prove nothing until a peer replies.
         this.#updateStaleSegments([event.segment], now);
         this.#swim.setMeta(this.#advertisedMeta(), now);
         this.#ownership.reconnected(event.segment, event.afterMs, now);
@@ -471,7 +469,7 @@ export class Election {
     this.#updateStaleSegments([], now);
   }
 
-  /** Publishes where this host may have missed claims. VIPs in `staleSegments` may have failed over, so they are probed again. */
+  /** Publishes the subnets where this host may have missed VIP moves. Its VIPs in `staleSegments` are probed by ARP or NDP again. */
   #updateStaleSegments(staleSegments: Iterable<SegmentKey>, now: Instant): void {
     this.#ownership.staleSegmentsChanged(this.#detector.staleSegments(), now);
     this.#out.push({ kind: 'renewals-changed', staleSegments: [...staleSegments] });

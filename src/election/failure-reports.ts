@@ -34,7 +34,6 @@ export class FailureReports {
     this.#out = out;
   }
 
-  /** Sends this host's failure report about a neighbour. */
   send({ name, incarnation, segment, failure: detected }: DetectedFailure, now: Instant): void {
     const failure = withLaterLifetime(detected, this.#swim.member(name)?.meta.lifetimeMs);
     this.#swim.applyFailureReport(name, incarnation, failure, this.#name, now);
@@ -48,7 +47,7 @@ export class FailureReports {
       segment,
       failure: update,
     };
-    // Send to each member's IP in the failed neighbour's subnet: the standbys are there, and their gossip IP may be unreachable.
+    // Send to each member's IP in the failed neighbour's subnet. The standbys are in that subnet, and their gossip IP may be down.
     for (const member of this.#recipients(name)) {
       const to = addressOn(member, segment) ?? member.meta.endpoint;
       this.#out.push({ kind: 'send', to, message, segment: undefined });
@@ -93,7 +92,7 @@ export class FailureReports {
   }
 }
 
-/** Postpones the VIP expiry in a failure report if the member was seen after it. Pings through relays do not reveal renewals. */
+/** Moves a failure report's VIP expiry later if the member was seen after that expiry. The member may have renewed its VIPs unseen. */
 function withLaterLifetime(failure: MemberFailure, lifetimeMs: number | undefined): MemberFailure {
   const { why, lastSeenAt, lifetimeEndsAt } = failure;
   if (why !== 'silent' || lifetimeMs === undefined || lifetimeEndsAt > lastSeenAt) return failure;

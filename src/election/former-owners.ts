@@ -1,4 +1,4 @@
-/** Resends our VIP claims to unreachable previous owners, which may answer ARP again and receive packets before they can send any. */
+/** Resends our VIP claims to unreachable previous owners. A recovering host may answer ARP and receive before it can send gossip. */
 
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant, NEVER } from '../lib/time.ts';
@@ -9,7 +9,7 @@ const REMIND_EVERY_MS = 1_000;
 /** How many previous owners are sent our claims at a time, round-robin. */
 const MEMBERS_PER_ROUND = 8;
 const VIPS_PER_REMINDER = 32;
-/** The most failed-over VIPs that are remembered per previous owner. It learns of the others when it returns. */
+/** The most failed-over VIPs that are remembered per previous owner. That host learns about further VIPs when it returns. */
 const MAX_VIPS_PER_MEMBER = 16_384;
 
 export type Reminder = { readonly to: MemberName; readonly ips: readonly Ip[] };

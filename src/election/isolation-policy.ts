@@ -28,7 +28,7 @@ export class IsolationPolicy {
     return this.releasesVips && this.#hostCount >= MIN_HOSTS_FOR_MAJORITY;
   }
 
-  /** Updates the host count, and returns whether it changed. Only members that leave lower it: dead ones may just be unreachable. */
+  /** Updates the host count, and returns whether it changed. A member that leaves lowers it. A dead one may just be unreachable. */
   membersChanged(members: ReadonlyMap<MemberName, Member>, changed: readonly MemberName[]): boolean {
     const hasAnyLeft = changed.some((name) => members.get(name)?.state === 'left');
     if (!hasAnyLeft && members.size <= this.#hostCount) return false;

@@ -13,7 +13,7 @@ export function addressOn({ meta }: Member, segment: SegmentKey): Endpoint | und
   return found === undefined ? undefined : { ip: found.ip, port: meta.endpoint.port };
 }
 
-/** Endpoints to try besides a member's gossip endpoint. Its isolated subnets come first, and secondary IPs of its NICs last. */
+/** A member's other endpoints, for when its gossip endpoint fails. Its isolated subnets come first, and secondary IPs last. */
 export function fallbackEndpoints({ meta }: Member): readonly Endpoint[] {
   const { endpoint, segments, isolatedSegments = [], others = [] } = meta;
   const allSegments = [...isolatedSegments, ...segments];

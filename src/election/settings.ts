@@ -13,7 +13,7 @@ export type ElectionSettings = {
   readonly indirect: number;
   /** Minimum delay between the last sign of life from an owner and the failover of its VIPs. */
   readonly takeoverFloorMs: number;
-  /** An owner that receives nothing for this long releases its VIPs. Below `takeoverFloorMs`, to allow for kernel and timer latency. */
+  /** An owner releases its VIPs after receiving nothing for this long. It is below the failover delay, to allow for kernel and timer lag. */
   readonly isolationMs: number;
   readonly isolation: 'release' | 'hold';
   /** A timer that fires this late means that this host stalled. */

@@ -44,8 +44,8 @@ export type MemberMeta = {
   /** The member has just booted and cannot forward traffic to pods yet, so it is the last choice for VIPs. */
   readonly isBooting?: boolean;
   /**
-   * Ascending hashes, at most MAX_UNREADY: of each VIP for which the member's kube-proxy is not ready, and of texts that act as flags
-   * ("tags", `wire/member-tags.ts`). `all`: kube-proxy is not ready for any VIP with `externalTrafficPolicy: Local`.
+   * A sorted list of at most MAX_UNREADY hashes. Each stands for a VIP for which the member's kube-proxy is not ready, or for a flag
+   * (a "tag", see `wire/member-tags.ts`). `all` means that kube-proxy is not ready for any VIP with `externalTrafficPolicy: Local`.
    */
   readonly unready?: readonly number[] | 'all' | undefined;
   /** The member's relative share of the VIPs, 1 to 1000; the default is 100. */
@@ -97,7 +97,7 @@ export type MemberFailure = {
 /** A gossip key mismatch between live hosts. `refuses-key`: the member rejects our key. `refused`: we reject the member's. */
 export type KeyMismatch = 'refuses-key' | 'refused';
 
-/** Says who owns a layer 2 VIP. Of two claims, the higher epoch wins; at equal epochs, the owner that ranks higher for the VIP. */
+/** Says who owns a layer 2 VIP. Of two claims, the higher epoch wins. At equal epochs, the owner with the higher hash rank wins. */
 export type Claim = {
   readonly ip: Ip;
   /** The member that owns the VIP; undefined if the VIP was released, so that an eligible host may acquire it. */
@@ -143,11 +143,11 @@ export type HostRule = {
   readonly hashes: CheckTags;
 };
 
-/** The hashes (tags) that a host lists in its gossip metadata to report the health check state of one [[address]]. */
+/** The hashes that a host puts into its gossip metadata to report the health check state of one [[address]]. */
 export type CheckTags = {
   readonly able: number;
   readonly unable: number;
-  /** Listed alone: the check timed out. Listed with `able`: it may time out soon, so the host keeps the VIP but acquires none. */
+  /** The hash for a check timeout. Together with `able`, it means that a timeout is near: the host keeps its VIPs but acquires none. */
   readonly late: number;
 };
 
@@ -172,9 +172,9 @@ export type Wanted = {
   readonly unhealthyNodes?: ReadonlyMap<string, string>;
   /** The labels of each Node; undefined until they are known. The same object until they change. */
   readonly labels?: LabelsByName | undefined;
-  /** Returns the node selectors of the pool that contains a free address, which a new Service with that address would get. */
+  /** Returns the node selectors of the pool that contains this free address. */
   readonly poolChoiceOf?: ((ip: Ip) => NodeChoice | undefined) | undefined;
-  /** False while the API server is unreachable. This host then trusts other members' hand-over offers and requests over its own data. */
+  /** False while the API server is unreachable. This host then trusts other members when they offer or request a VIP. */
   readonly isFresh: boolean;
   /** VIPs that this host may not serve because its own health checks fail, each with the reason. */
   readonly unready?: ReadonlyMap<Ip, string>;
@@ -186,7 +186,7 @@ export type Acquisition =
   | { readonly kind: 'first' }
   /** Re-adding: this host removed the VIP, as in an isolation, but still owns it. Probe briefly, and ignore older results. */
   | { readonly kind: 'return' }
-  /** Planned hand-over: the owner still serves the VIP. Add it at once, but not after `until`, when the owner offers it elsewhere. */
+  /** Planned hand-over from an owner that still serves the VIP. Add the VIP at once. At `until`, the owner tries another host. */
   | { readonly kind: 'hand-over'; readonly from: MemberName; readonly until: Instant }
   /** Failover: the previous owner has failed. Add the VIP once ARP or NDP probes get no reply. */
   | { readonly kind: 'take-over'; readonly previousOwner: PreviousOwner };
@@ -196,11 +196,11 @@ export type PreviousOwner = {
   readonly name: MemberName;
   /** The previous owner's MAC in the VIP's subnet. An ARP or NDP reply for the VIP from any other MAC is a conflict. */
   readonly mac: Mac;
-  /** The previous owner's node IP in the subnet. If that gets no ARP reply, the host serves no VIP, even if a switch replies. */
+  /** The previous owner's node IP. If this IP does not answer ARP, the host serves no VIP; a switch may still reply for the VIP. */
   readonly ip: Ip;
   /** The earliest time at which the previous owner's VIPs may fail over. */
   readonly notBefore: Instant;
-  /** Minimum delay from the previous owner's last ARP or NDP reply to the failover. That reply may be later than its gossip. */
+  /** Minimum delay from the previous owner's last ARP or NDP reply to the failover. A host may answer ARP after its gossip has stopped. */
   readonly minDelayMs: number;
   readonly lifetimeEndsAt: Instant;
   /** How long after `lifetimeEndsAt` the previous owner's kernel may still have the VIPs. */
@@ -211,7 +211,7 @@ export type PreviousOwner = {
 export type ReplyEvidence = {
   /** When this host sent the last packet that is known to have got a reply. */
   readonly until: Instant;
-  /** Whether a missing reply means that this host is isolated. By default true with three hosts or more; two hosts cannot tell. */
+  /** Whether a missing reply means that this host is isolated. By default false with only two hosts, as the peer may just be down. */
   readonly isExpected: boolean;
 };
 
@@ -225,11 +225,11 @@ export type VipStateOnHost = 'absent' | 'taking' | 'held' | 'conflict' | 'failed
 export type PersistentState = {
   /** The SWIM incarnation for the next start. If peers have seen a higher one, this host raises its own above theirs. */
   readonly incarnation: number;
-  /** The peak number of live members, minus those that left. Below three, a host cannot tell a dead peer from its own isolation. */
+  /** The peak number of live members, minus those that left. It decides whether an isolated host releases its VIPs: from three, it does. */
   readonly memberCount: number;
   /** Members' gossip endpoints, so that lbd can rejoin after a restart when no seed is reachable. */
   readonly peers: readonly Endpoint[];
-  /** The last known owner of each VIP. After the next start, a dead member's claim does not keep others from acquiring the VIP. */
+  /** The last known owner of each VIP. A restored claim of a dead member does not block a failover. */
   readonly claims: readonly Claim[];
 };
 

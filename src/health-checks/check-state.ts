@@ -26,7 +26,7 @@ const GOSSIP_DELAY_MS = 300;
 const STALL_GRACE_MS = 2_000;
 /** A timer that is later than this means that lbd or the host stalled. */
 const STALL_THRESHOLD_MS = 250;
-/** A health check timeout that flap damping has lengthened returns to its configured value after passing for this long. */
+/** After the health check has passed for this long, flap damping ends and its timeout returns to the configured value. */
 export const FLAP_EXPIRY_MS = 600_000;
 /** How the health check timeout grows while the VIP keeps moving because checks time out. */
 const CHECK_TIMEOUT_DAMPING = {
@@ -53,11 +53,10 @@ export function checkIntervalMs(timeoutMs: number): number {
 }
 
 export class CheckState {
-  /** The growth of the health check timeout, starting at the configured timeout (`firstDelay`). */
+  /** The flap damping policy for the health check timeout. `firstDelay` is the configured timeout. */
   readonly #damping = { ...CHECK_TIMEOUT_DAMPING, firstDelay: 0 };
-  /** Counts the VIP's moves caused by check timeouts on any host, and lengthens the timeout. Each failed check delays the reset. */
+  /** Lengthens the check timeout each time a timeout on any host moves the VIP. Each failed check postpones its reset. */
   readonly #damper = new FlapDamper(this.#damping);
-  /** How many VIPs of the [[address]] this host holds. */
   #heldCount = 0;
   #state: AddressCheckState;
   #passesInRow = 0;
@@ -83,9 +82,9 @@ export class CheckState {
   }
 
   /**
-   * Sets how many of the [[address]]'s VIPs this host holds; returns whether it lost the last one to a check timeout. Call before
-   * `recordResult()` and `checkDeadline()`. A new VIP restarts the timeout, or hosts whose checks failed together would each lose it
-   * at once.
+   * Sets how many VIPs of the [[address]] this host holds. Returns whether it lost the last VIP to a check timeout. A new VIP
+   * restarts the timeout; otherwise it would move on at once when all hosts' checks fail. Call before `recordResult()` and
+   * `checkDeadline()`.
    */
   setHeldCount(count: number, now: Instant): boolean {
     const hasLost = count === 0 && this.#heldCount > 0 && this.#state === 'late';
@@ -103,7 +102,7 @@ export class CheckState {
       this.#timeoutStartedAt = now;
       this.#wasStallExcused = false;
       if (this.#passesInRow >= REQUIRED_PASSES) this.#state = 'able';
-      // A failing owner keeps its VIPs after a single pass. Otherwise a host whose check recovered a moment earlier would get them.
+      // One pass lets a failing owner keep its VIPs. Otherwise they would move to a host whose check recovered a moment earlier.
       else if (!this.isPassing && this.#heldCount > 0) this.#state = 'keeps';
       if (this.isPassing) this.#reason = undefined;
       this.#damper.resetIfExpired(now);
@@ -115,7 +114,7 @@ export class CheckState {
     if (outcome === 'ending' && this.isPassing) this.#state = 'unable';
   }
 
-  /** Applies the health check timeout; call at `deadline()`. A stall of lbd extends it once per pass, so a slow host still fails. */
+  /** Applies the health check timeout; call at `deadline()`. A stall of lbd extends the timeout, but only once until the next pass. */
   checkDeadline(now: Instant): void {
     if (now < this.deadline()) return;
     const failsAt = after(this.#timeoutStartedAt, this.failAfterMs);
@@ -185,14 +184,14 @@ export class CheckState {
   }
 
   /**
-   * How long after its last pass this host may still acquire VIPs. It is below the timeout by one check interval and the gossip
-   * delay, so that an owner finds no standby when all servers fail together.
+   * How long after its last passed check this host may still acquire VIPs: the timeout, minus one check interval and the gossip
+   * delay. So when all servers fail together, no standby is left when the owner times out, and the VIP stays.
    */
   get #eligibleForMs(): number {
     return this.#timeoutMs - checkIntervalMs(this.#timeoutMs) - GOSSIP_DELAY_MS;
   }
 
-  /** When this host's health check state gets worse, unless the check passes before. */
+  /** When this host's health check state next gets worse if no check passes. */
   deadline(): Instant {
     if (!this.isPassing) return NEVER;
     return this.#state === 'able'

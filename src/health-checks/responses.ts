@@ -33,8 +33,8 @@ export function resultOfResponse({ request, status, body }: CheckResponse): Chec
 }
 
 /**
- * The result when a check still gets 401 because of `cause`. It passes, though it shows only that the server runs: k3s and RKE2
- * return 401 without credentials, and the VIP must exist before lbd can get any.
+ * The result for a 401 that lbd cannot avoid; `cause` says why. The check passes, although it shows only that the server runs. k3s
+ * and RKE2 return 401 without credentials, and lbd can get credentials only once the VIP exists.
  */
 export function resultOfUnauthorized({ request }: CheckResponse, cause: string): CheckResult {
   return { ...PASSED, weakness: `${request} returned 401, and ${cause}` };

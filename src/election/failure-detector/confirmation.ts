@@ -29,7 +29,7 @@ export class ClaimConfirmation {
     return this.#isPending;
   }
 
-  /** Starts waiting for a peer to confirm our claims. `seq` is the next heartbeat's number; earlier ones may predate the stall. */
+  /** Starts waiting for a peer to confirm which VIPs we own. Only acks from heartbeat `seq` on count: older ones may predate the stall. */
   start(seq: number, now: Instant): void {
     this.#isPending = true;
     this.#startedAt = now;
@@ -43,19 +43,18 @@ export class ClaimConfirmation {
     this.#probeAt = NEVER;
   }
 
-  /** Whether heartbeat `seq` was sent since the last `start()`. */
   isSentSinceStart(seq: number): boolean {
     return seq >= this.#firstSeq;
   }
 
-  /** Whether the rate limit allows a full state exchange now, with a peer that disagrees on our claims. Counts it if so. */
+  /** Rate-limits full state exchanges with peers that disagree on which VIPs we own. Returns true if one may start now. */
   mayExchange(now: Instant): boolean {
     if (now < this.#exchangeAt) return false;
     this.#exchangeAt = after(now, MIN_EXCHANGE_INTERVAL_MS);
     return true;
   }
 
-  /** Whether to request a confirmation from the peers again now. That happens often at first, then at the heartbeat interval. */
+  /** Returns true when it is time to probe the peers again, to confirm which VIPs we own. Probes start fast, then slow down. */
   advance(now: Instant): boolean {
     if (!this.#isPending || now < this.#probeAt) return false;
     const isRecent = now - this.#startedAt < this.#timing.isolationMs;

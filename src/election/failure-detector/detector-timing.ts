@@ -27,13 +27,13 @@ export type DetectorTiming = {
   readonly indirectProbeAfterMs: number;
   readonly indirectProbeMs: number;
   readonly detectionMs: number;
-  /** Rounds of probes through other members before a neighbour can be declared failed, so that our own stall cannot fail it. */
+  /** The fewest rounds of indirect probes before a neighbour is declared failed. Elapsed time is not enough: this host may stall. */
   readonly minIndirectRounds: number;
   readonly isolationMs: number;
   readonly isolationProbeAfterMs: number;
   /** A host that expects peers in a subnet, but receives nothing there for this long, considers itself isolated. */
   readonly firstPeerTimeoutMs: number;
-  /** How long a neighbour must keep reporting that it is isolated before it counts as failed. Our reply may be about to reach it. */
+  /** Delay before a neighbour that reports itself isolated counts as failed. Our reply may still arrive and end its isolation. */
   readonly isolatedGraceMs: number;
   readonly stallMs: number;
   readonly relayCount: number;
@@ -50,7 +50,7 @@ export function detectionMs(settings: ElectionSettings): number {
   return heartbeatMs * missedHeartbeats + heartbeatSlackMs + inquiryMs;
 }
 
-/** Pulse (liveness) packet timing. A neighbour is probed after `silentMs` without one. Sending ours `lateMs` late means a stall. */
+/** Timing of pulse (liveness) packets: the interval, the silence before a neighbour is probed, and the delay that means a stall. */
 export type PulseTiming = { readonly everyMs: number; readonly silentMs: number; readonly lateMs: number };
 
 export function pulseTiming(settings: ElectionSettings): PulseTiming | undefined {

@@ -1,5 +1,3 @@
-/** The options, events and views of the failure detector. */
-
 import type { Random } from '../../lib/prng.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
@@ -44,7 +42,7 @@ export type DetectorOptions = {
  *   isolated   no longer receives anything                  no (1)  no (1)    any packet: paused
  *
  * A host that turns out to be alone becomes `trusted`. `ownership/hold-down.ts` may delay acquiring further. (1) A host that is set
- * to hold its VIPs renews them, and acquires those that no unreachable member can still have.
+ * to hold its VIPs still renews them. It also acquires the VIPs of members that are known to be down.
  */
 export type SegmentState = 'trusted' | StaleReason | 'isolated';
 /** Why this host may have missed VIP claims in a subnet. `unheard`: it has seen no peer yet. `paused`: it stalled or was isolated. */
@@ -52,7 +50,7 @@ export type StaleReason = 'unheard' | 'paused';
 
 /** What the failure detector reports to the election, in order. */
 export type DetectorEvent =
-  /** This host has declared a neighbour failed, so its VIPs in this subnet may fail over. Valid until `revived`. */
+  /** This host has declared a neighbour failed. The neighbour's VIPs in this subnet may fail over, until a `revived` event. */
   | {
       readonly kind: 'verdict';
       readonly name: MemberName;
@@ -60,7 +58,7 @@ export type DetectorEvent =
       readonly segment: SegmentKey;
       readonly failure: MemberFailure;
     }
-  /** A failed neighbour's packets arrive again, and it has not released its VIPs. */
+  /** A neighbour that was declared failed sends packets again, and still has its VIPs. */
   | {
       readonly kind: 'revived';
       readonly name: MemberName;
@@ -75,7 +73,7 @@ export type DetectorEvent =
   | { readonly kind: 'found'; readonly segment: SegmentKey }
   /** This host's isolation has ended: packets arrive again after `afterMs` of silence. An `unconfirmed` event follows. */
   | { readonly kind: 'returned'; readonly segment: SegmentKey; readonly afterMs: number }
-  /** This host's VIPs may have failed over during a stall of `forMs`, or an isolation (0). It renews none until `confirmed`. */
+  /** This host stops renewing its VIPs, which may have failed over. `forMs` is the length of its stall; 0 after an isolation. */
   | { readonly kind: 'unconfirmed'; readonly segment: SegmentKey; readonly forMs: number }
   /** A peer agrees on which VIPs this host owns, or no peer is left that could disagree. */
   | { readonly kind: 'confirmed'; readonly segment: SegmentKey };
@@ -96,7 +94,7 @@ export type PulseUpdate = {
 export type SignOfLife = {
   readonly segment: SegmentKey;
   readonly lastSeenAt: Instant;
-  /** When the member's VIPs expire in its kernel; undefined unless it is a neighbour, whose heartbeats say so. */
+  /** When the member's VIPs expire in its kernel. Known only for neighbours, from their heartbeats. */
   readonly lifetimeEndsAt: Instant | undefined;
 };
 

@@ -45,16 +45,14 @@ export class FailureDetector {
   readonly #segments = new Map<SegmentKey, SegmentDetector>();
   /** Each subnet's detector with this host's address there, as an array for fast iteration at every heartbeat interval. */
   #segmentList: readonly { readonly own: Segment; readonly detector: SegmentDetector }[] = [];
-  /** Subnets in which this host had peers, but has no working NIC now. The value is true if no peer had been seen yet. */
+  /** Subnets whose NIC went down while this host had peers there. The value says whether it was still awaiting its first peer. */
   readonly #lostSegments = new Map<SegmentKey, boolean>();
   #events: DetectorEvent[] = [];
   #releasesVips: boolean;
-  /** When the last round of heartbeats was sent or due; NEVER while this host has no subnet. */
   #tickedAt: Instant = NEVER;
   #rttMeasuredAt: Instant = instant(0);
-  /** When our next pulse (liveness) packet is due; undefined if we send none. Unlike heartbeats, they keep their rate when idle. */
+  /** When our next pulse (liveness) packet is due; undefined if we send none. Used to detect stalls, as its interval is constant. */
   #pulseDueAt: Instant | undefined;
-  /** The time of the last event that the failure detector handled. */
   #now: Instant = instant(0);
 
   constructor(options: DetectorOptions) {
@@ -148,7 +146,7 @@ export class FailureDetector {
     detector.recordPacket(name, now);
   }
 
-  /** Applies the native addon's report on a neighbour's pulse (liveness) packets. The addon reports their loss, so no timer does. */
+  /** Applies the native addon's report that a neighbour's pulse (liveness) packets arrive or have stopped. */
   recordPulse(pulse: PulseUpdate): void {
     this.#segments.get(pulse.segment)?.recordPulse(pulse);
   }
@@ -208,7 +206,7 @@ export class FailureDetector {
     }
   }
 
-  /** Call after sending ARP or NDP probes for a failover. Checks that our packets get through, or no reply would prove nothing. */
+  /** Call after sending ARP or NDP probes for a failover. Verifies that this host can send, or unanswered probes would prove nothing. */
   checkTwoWayForFailover(now: Instant): void {
     if (this.#context.hasPendingFailover())
       for (const { detector } of this.#segmentList) detector.checkTwoWay(now);
@@ -249,7 +247,7 @@ export class FailureDetector {
     return earliestAt;
   }
 
-  /** Detects and handles a stall of this process of over `overrunMs`. Every event calls this, as packets are read before timers fire. */
+  /** Returns whether this process stalled for over `overrunMs`, and handles the stall. Every event calls this: packets precede timers. */
   detectStall(now: Instant): boolean {
     this.#now = now;
     const lateMs = now - (this.#pulseDueAt ?? this.#tickAt());
@@ -263,7 +261,6 @@ export class FailureDetector {
     return true;
   }
 
-  /** Returns and clears the pending events. */
   takeEvents(): readonly DetectorEvent[] {
     return this.#events.length === 0 ? NO_EVENTS : this.#events.splice(0);
   }
@@ -295,7 +292,7 @@ export class FailureDetector {
     return this.#segments.get(segment)?.hadPeers === true;
   }
 
-  /** Whether this host receives nothing in the subnet, or had peers there and has lost its NIC. */
+  /** Whether this host is isolated in the subnet: it receives nothing there, or its NIC went down. */
   isIsolated(segment: SegmentKey): boolean {
     return this.#segments.get(segment)?.isIsolated ?? this.#lostSegments.has(segment);
   }
@@ -314,7 +311,7 @@ export class FailureDetector {
     return this.#segments.get(segment)?.isAwaitingFirstPeer === true;
   }
 
-  /** Until when our packets are known to have reached other machines in the subnet; undefined if this host is alone there. */
+  /** When this host last proved that its packets reach other machines in the subnet; undefined if it is alone there. */
   replyEvidence(segment: SegmentKey): ReplyEvidence | undefined {
     const until = this.#segments.get(segment)?.repliedUntil;
     return until === undefined ? undefined : { until, isExpected: this.#releasesVips };
@@ -354,7 +351,7 @@ export class FailureDetector {
 }
 
 const NO_EVENTS: readonly DetectorEvent[] = [];
-/** Every this many heartbeat intervals, a heartbeat requests an immediate reply to measure the round trip. */
+/** The round-trip time to the neighbours is measured once in this many heartbeat intervals. */
 const RTT_INTERVALS = 64;
 /** While all is healthy and pulse packets prove liveness (`isIdle`), only one heartbeat is sent in this many intervals. */
 const IDLE_INTERVALS = 200;
@@ -385,7 +382,7 @@ function updateRing(
       lifetimeMs,
     });
   }
-  // A live member that no longer lists this segment has left it gracefully, unless it is isolated there.
+  // A live member that no longer lists this subnet has left it on purpose. An isolated member has not, and is still probed.
   const isolatedSegment = member?.meta.isolatedSegments?.find((segment) => isSameSubnet(segment, own));
   const hasLeft = member?.state === 'left' || (member?.state === 'alive' && isolatedSegment === undefined);
   const port = member?.meta.endpoint.port;

@@ -20,9 +20,10 @@ export class HeartbeatSender {
   /** The last heartbeat's sequence number. Starts at random, so that replies to an earlier lbd process do not match. */
   #seq: number;
   #pingSeq = FIRST_PING_SEQ;
-  /** This host's incarnation and VIP expiry (undefined: no VIPs) as last sent, and the first heartbeat that carried these values. */
+  /** This host's incarnation, as sent in its last heartbeat. */
   #advertisedIncarnation = 0;
   #advertisedLifetime: AdvertisedLifetime | undefined;
+  /** The first heartbeat that carried this host's current incarnation and VIP expiry time. */
   #advertisedSinceSeq = 0;
 
   constructor(options: DetectorOptions) {
@@ -36,7 +37,6 @@ export class HeartbeatSender {
     this.#seq = 1 + Math.floor(options.random() * 2 ** 30);
   }
 
-  /** The sequence number of the last heartbeat sent. */
   get seq(): number {
     return this.#seq;
   }
@@ -51,7 +51,6 @@ export class HeartbeatSender {
     return seq > FIRST_PING_SEQ && seq <= this.#pingSeq;
   }
 
-  /** The sequence number for a new ping-request. */
   nextPingSeq(): number {
     this.#pingSeq += 1;
     return this.#pingSeq;

@@ -18,7 +18,7 @@ const GATEWAY_PROBE_INTERVAL_MS = 200;
 export class Isolation {
   readonly #timing: DetectorTiming;
   #lastSeenAt: Instant;
-  /** When this host last received a packet in the subnet. Unlike `#lastSeenAt`, a stall does not reset it. Undefined if unknown. */
+  /** When this host last received a packet in the subnet; undefined if unknown. A stall of this host does not reset it. */
   #silentSince: Instant | undefined;
   #hadPeers = false;
   #isIsolated = false;
@@ -27,7 +27,7 @@ export class Isolation {
   #gatewayProbeAt: Instant = NEVER;
   #probeAt: Instant = NEVER;
   #probeRounds = 0;
-  /** Whether this host has delayed declaring itself isolated because its timer fired late. It does so once per silence. */
+  /** Whether a late timer has postponed declaring this host isolated. That is allowed only once until a packet arrives. */
   #wasPostponed = false;
   #extraProbeAt: Instant = NEVER;
 
@@ -41,7 +41,6 @@ export class Isolation {
     return this.#isIsolated;
   }
 
-  /** Whether peers are expected, but no packet has arrived yet. */
   get isAwaitingFirstPeer(): boolean {
     return this.#awaitingPeerSince !== undefined;
   }
@@ -115,7 +114,7 @@ export class Isolation {
     }
     if (!this.#hadPeers) return undefined;
     if (now < after(this.#lastSeenAt, this.#timing.isolationProbeAfterMs)) return undefined;
-    // If this timer is late, a reply may be queued in a socket. Wait one more round, before which the sockets are read.
+    // A late timer may mean that a reply is queued in a socket. Probe for one more round, so that the sockets are read first.
     const isLate = now >= after(this.#probeAt, this.#timing.probeEveryMs);
     const isTimedOut = now >= this.#isolatedAt && this.#probeRounds >= MIN_ISOLATION_ROUNDS;
     if (isTimedOut && (this.#wasPostponed || !isLate)) {
@@ -130,7 +129,7 @@ export class Isolation {
     return 'probe-all';
   }
 
-  /** Like `deadline()`, but NEVER unless this host is already probing for isolation or waiting for its first peer. */
+  /** The next timer while this host probes for isolation or waits for its first peer; otherwise NEVER. */
   get probingDeadline(): Instant {
     return this.#probeRounds === 0 && this.#awaitingPeerSince === undefined ? NEVER : this.deadline();
   }
@@ -145,7 +144,7 @@ export class Isolation {
       : this.#probeAt;
   }
 
-  /** When this host declares itself isolated unless a packet arrives, once it has sent MIN_ISOLATION_ROUNDS rounds of probes. */
+  /** When this host will declare itself isolated if no packet arrives. It must also have sent MIN_ISOLATION_ROUNDS rounds of probes. */
   get #isolatedAt(): Instant {
     return this.#wasPostponed ? this.#probeAt : after(this.#lastSeenAt, this.#timing.isolationMs);
   }

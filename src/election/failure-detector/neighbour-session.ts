@@ -25,7 +25,7 @@ export type WatchState = 'closed' | 'opening' | 'open' | 'verifying';
 
 /** The longest wait for a neighbour that announced a restart. Then it is probed, and can be declared failed as usual. */
 const MAX_RESTART_MS = 300;
-/** A heartbeat whose sequence number is more than this below the last one was not reordered: its sender has restarted. */
+/** How far heartbeat sequence numbers can go back through reordering. A larger step back means that the sender has restarted. */
 const MAX_REORDERING = 64;
 
 type SentHeartbeat = { readonly seq: number; readonly at: Instant };
@@ -38,7 +38,7 @@ export class NeighbourSession {
   /** When the neighbour was last seen, directly or through another member. Also reset when this host stalls or stops probing. */
   lastSeenAt: Instant;
   udpSeenAt: Instant;
-  /** When the neighbour's last direct packet arrived. `#widestGapMs` is the longest gap between its packets since its last heartbeat. */
+  /** The start of the current gap in the neighbour's packets: its last direct packet, or the end of this host's stall. */
   #directPacketAt: Instant;
   #widestGapMs = 0;
   /** When to probe the neighbour next; NEVER while it is healthy (`quiet`). */
@@ -47,13 +47,12 @@ export class NeighbourSession {
   indirectRounds = 0;
   pingSeq = 0;
 
-  /** The sequence number of the neighbour's last heartbeat. `gapMs` is the longest gap in its packets before that heartbeat. */
+  /** The sequence number of the neighbour's last heartbeat. */
   peerSeq = 0;
   gapMs = 0;
-  /** The sequence numbers of the last heartbeat sent to the neighbour, and of the last one that it acknowledged. */
   #sentSeq = 0;
   ackedSeq = 0;
-  /** Two heartbeats sent to the neighbour at least `maxDelayMs` apart. `isHeartbeatDelayed()` expects the older one to have arrived. */
+  /** A heartbeat sent to the neighbour, sampled once per `maxDelayMs`. The sample before it must have arrived by now. */
   #recentHeartbeat: SentHeartbeat;
   #olderHeartbeat: SentHeartbeat;
   readonly #maxDelayMs: number;
@@ -63,7 +62,7 @@ export class NeighbourSession {
   #advertisedLifetime: AdvertisedLifetime;
   /** Whether the neighbour keeps renewing the kernel lifetime of VIPs. False if it has none, or has announced its exit. */
   #isRenewing = false;
-  /** When the neighbour's last direct packet arrived. Unlike `#directPacketAt`, a stall of this host does not reset it. */
+  /** When the neighbour's last direct packet arrived. A stall of this host does not reset it. */
   #lastPacketAt: Instant;
   isolatedSince: Instant | undefined;
 
@@ -114,7 +113,7 @@ export class NeighbourSession {
     return predictedExpiry(this.#lastPacketAt, this.#advertisedLifetime, this.member.lifetimeMs);
   }
 
-  /** Records how long the neighbour's VIPs stay in its kernel without renewal. Undefined is permanent; 0 means that it has none. */
+  /** Records how long the neighbour's VIPs stay in its kernel without renewal: undefined if permanent, 0 if it has no VIPs. */
   recordLifetime(leftMs: number | undefined, now: Instant): void {
     this.#advertisedLifetime = { endsAt: after(now, leftMs ?? NEVER), at: now };
     this.#isRenewing = leftMs !== 0;
@@ -136,7 +135,6 @@ export class NeighbourSession {
     return this.#sentSeq;
   }
 
-  /** Records that heartbeat `seq` was sent to the neighbour. */
   recordSent(seq: number, now: Instant): void {
     this.#sentSeq = seq;
     if (now - this.#recentHeartbeat.at < this.#maxDelayMs) return;
@@ -145,8 +143,8 @@ export class NeighbourSession {
   }
 
   /**
-   * Whether a received heartbeat was delayed in the network, and so does not prove that its sender is alive. It was if `ackSeq` is
-   * below a heartbeat of ours that must have arrived by now. 0 is never late: it comes from a new process or neighbour.
+   * Whether a received heartbeat was delayed in the network, and so does not prove that its sender is alive. A delayed heartbeat
+   * fails to acknowledge one of ours that must have arrived by now. An `ackSeq` of 0 just means a new process or neighbour.
    */
   isHeartbeatDelayed(ackSeq: number, now: Instant): boolean {
     const { seq } =
@@ -159,7 +157,6 @@ export class NeighbourSession {
     return seq > this.peerSeq || this.peerSeq - seq > MAX_REORDERING;
   }
 
-  /** Records a packet that came directly from the neighbour. */
   recordPacket(now: Instant): void {
     const gapMs = now - this.#directPacketAt;
     if (gapMs > this.#widestGapMs) this.#widestGapMs = gapMs;
@@ -170,7 +167,7 @@ export class NeighbourSession {
     if (this.phase !== 'quiet' && this.phase !== 'failed') this.stopProbing(now);
   }
 
-  /** Records the neighbour's pulse packets up to the time `at`. Returns its longest silence in ms, which is at most `gapMs`. */
+  /** Records that the neighbour's pulse (liveness) packets arrived until `at`. Returns the longest gap between its packets, in ms. */
   recordPulse(at: Instant, gapMs: number): number {
     if (at > this.#lastPacketAt) this.#lastPacketAt = at;
     if (at > this.udpSeenAt) {
@@ -196,7 +193,7 @@ export class NeighbourSession {
   recordFarewell({ why, lifetimeLeftMs }: Farewell, takeoverFloorMs: number, now: Instant): void {
     this.recordLifetime(lifetimeLeftMs, now);
     this.#isRenewing = false;
-    // Wait less if the neighbour's VIPs expire soon: it may not come back, and the standbys must start probing before the expiry.
+    // Shorten the wait for the restart if the neighbour's VIPs expire soon. Its standbys must start probing before that expiry.
     const remainingMs = lifetimeLeftMs ?? Number.POSITIVE_INFINITY;
     const backInMs = Math.min(MAX_RESTART_MS, Math.max(0, remainingMs - takeoverFloorMs));
     this.restartUntil = why === 'leaving' ? NEVER : after(now, backInMs);
@@ -228,7 +225,7 @@ export class NeighbourSession {
 
   recordRtt(sampleMs: number): void {
     const smoothedMs = this.rttMs;
-    // Follow a smaller sample at once, and a larger one slowly: if a reply is lost, the next heartbeat acks and inflates the sample.
+    // Smooth only increases of the round-trip time. A large sample may just mean that the reply was lost and a later heartbeat acked.
     this.rttMs =
       smoothedMs === undefined || sampleMs < smoothedMs ? sampleMs : smoothedMs + (sampleMs - smoothedMs) / 8;
   }

@@ -10,7 +10,7 @@ import type { Ring } from './ring.ts';
 
 /** How many dead members this host remembers, to probe them during and after its own isolation. The oldest is dropped first. */
 const MAX_LOST_MEMBERS = 16;
-/** How often to request the signing key of a neighbour whose pulse (liveness) packets do not arrive. It may be new, or send none. */
+/** How often to request a neighbour's signing key while its pulse (liveness) packets do not arrive. The key may have changed. */
 const KEY_REQUEST_INTERVAL_MS = 1_000;
 /** Minimum interval between gateway probes while isolated: switches count ARP frames, and may disable a busy port. */
 const ISOLATED_GATEWAY_PROBE_MS = 250;
@@ -35,7 +35,6 @@ export class ProbeEscalation {
   readonly #relayCount: number;
   readonly #random: Random;
   readonly #releasesVips: () => boolean;
-  /** When an isolated host next probes its gateways. */
   #gatewayProbeAt: Instant = instant(0);
   readonly #lostMembers: { readonly name: MemberName; readonly to: Endpoint }[] = [];
 
@@ -63,7 +62,7 @@ export class ProbeEscalation {
       session.requestKeyAt = after(now, KEY_REQUEST_INTERVAL_MS);
       this.#heartbeatSender.sendPulseKey(member.to, this.#key, true);
     }
-    // Copy an urgent heartbeat to TCP only while the neighbour's UDP is lost. Otherwise two hosts would keep each other on TCP for ever.
+    // Request a TCP reply only while the neighbour's UDP packets are lost. Otherwise two hosts would keep each other on TCP for ever.
     const requestsTcp = urgent && session.udpLost;
     if ((now >= session.tcpUntil && !requestsTcp) || session.connection !== 'open') return;
     const copy = urgent && !requestsTcp ? { ...message, urgent: false } : message;

@@ -1,4 +1,4 @@
-/** Orders a subnet's members in a ring by hash. Each monitors the two next to it, its neighbours; all hosts compute the same order. */
+/** Orders a subnet's members in a hash ring, alike on all hosts. Each member monitors the two adjacent members, its neighbours. */
 
 import type { Random } from '../../lib/prng.ts';
 import type { Instant } from '../../lib/time.ts';
@@ -104,7 +104,6 @@ export class Ring {
     return found;
   }
 
-  /** A random member other than this host, if there is one. */
   randomMember(random: Random): RingMember | undefined {
     return this.#order[Math.floor(random() * this.#order.length)];
   }

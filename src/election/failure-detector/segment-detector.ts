@@ -1,7 +1,7 @@
 /**
  * Failure detection in one subnet. Hot path: each packet touches one `NeighbourSession` and allocates nothing. This host declares a
- * neighbour failed only if another machine has replied meanwhile, and its own claims need no confirmation. If its heartbeats go
- * unacknowledged for long, it stops renewing its VIPs until a peer confirms its claims.
+ * neighbour failed only while it is healthy itself: another machine replies, and a peer has confirmed which VIPs it owns. If its
+ * heartbeats go unacknowledged for long, it stops renewing its VIPs until a peer confirms them again.
  */
 
 import { assert } from '../../lib/assert.ts';
@@ -29,7 +29,6 @@ import { WatchConnections } from './watch-connections.ts';
 const CONNECT_DELAY_MS = 200;
 /** After a neighbour has probed this host over TCP, it gets our heartbeats over TCP as well as UDP for this long. */
 const TCP_HEARTBEATS_FOR_MS = 5_000;
-/** How often a failed neighbour is probed. */
 const FAILED_PROBE_INTERVAL_MS = 1_000;
 export const VOUCH_INTERVAL_MS = 100;
 /** If packets arrive but this many of our heartbeats get no acknowledgement, our packets are probably being lost. */
@@ -57,7 +56,6 @@ export class SegmentDetector {
   readonly #probeEscalation: ProbeEscalation;
   readonly #connections: WatchConnections;
   #sessions: readonly NeighbourSession[] = [];
-  /** Whether the member that was most recently removed from this subnet left gracefully, and did not die. */
   #didLastMemberLeave = false;
   #resumedAt: Instant = instant(0);
 
@@ -131,7 +129,7 @@ export class SegmentDetector {
     );
   }
 
-  /** Starts as isolated until a packet arrives, for a NIC that is back up. `isAwaitingFirstPeer`: no peer was seen before either. */
+  /** Starts in the isolated state, for a NIC that has come back up. The first received packet ends the isolation. */
   beginIsolated(isAwaitingFirstPeer: boolean, now: Instant): void {
     if (isAwaitingFirstPeer) this.expectPeers(now);
     this.#segmentHealth.isolation.enterIsolation();
@@ -167,7 +165,7 @@ export class SegmentDetector {
       if (session.phase === 'failed') this.#revive(session, now);
       if (!session.member.isAlive) this.#reportSuspectAlive(session, now);
     }
-    // Reply at once on request, or after a long gap: the neighbour may have stalled without noticing, and the reply reports the gap.
+    // Reply at once if asked to. Also reply after a long gap in the neighbour's packets, to report a stall that it may have missed.
     if (beat.urgent || gapMs > this.#timing.isolationMs)
       this.#probeEscalation.reply(session, connection, now);
   }
@@ -200,7 +198,7 @@ export class SegmentDetector {
     session.receivesPulses = !isLost;
     if (isLost || at === undefined) return;
     if (!session.member.isAlive && session.isolatedSince === undefined) this.#reportSuspectAlive(session, at);
-    // If the neighbour stalled or was declared failed, it may not know. A heartbeat reports that to it, and requests a reply.
+    // The neighbour may not know that it stalled or was declared failed. Send it a heartbeat that says so and requests a reply.
     const mayNotKnow = session.phase === 'failed' || silentMs > this.#timing.isolationMs;
     if (mayNotKnow && at - session.urgentAt >= this.#timing.heartbeatMs)
       this.#probeEscalation.send(session, true, at);
@@ -227,7 +225,7 @@ export class SegmentDetector {
     // Ignore an exit announcement from an older incarnation: it may be delayed or replayed, and not explain the current silence.
     if (session === undefined || message.incarnation < session.incarnation) return;
     session.recordFarewell(message, this.#context.takeoverFloorMs, now);
-    // The announced exit explains the closed TCP connection, which may have been noticed first. Stop checking for a crash.
+    // The neighbour's announced exit explains why its TCP connection closed, so stop checking for a crash.
     if (session.connection === 'verifying') this.#connections.closeUntilRetry(session, now);
   }
 
@@ -290,7 +288,7 @@ export class SegmentDetector {
   #onPacket(isPeer: boolean, now: Instant): void {
     const afterMs = this.#segmentHealth.recordPacket(isPeer, now);
     if (afterMs === undefined) return;
-    // After an isolation longer than the detection time, a neighbour cannot be declared failed until it has sent another heartbeat.
+    // After a long isolation, wait for a new heartbeat from each neighbour before that neighbour can be declared failed.
     const isBrief = afterMs < this.#timing.detectionMs;
     for (const session of this.#sessions) isBrief ? session.resumed(now) : session.awaitHeartbeat(now);
     this.#segmentHealth.reconnected(afterMs, now);
@@ -303,7 +301,7 @@ export class SegmentDetector {
     this.#segmentHealth.resumed(forMs, now);
   }
 
-  /** Stops renewing VIPs until a peer confirms this host's claims. Does nothing if it waits already, or never had peers here. */
+  /** Stops renewing VIPs until a peer confirms that this host still owns them. Does nothing in a subnet that never had peers. */
   startConfirmation(now: Instant): void {
     if (this.isConfirmed && this.hadPeers) this.#segmentHealth.startConfirmation(0, now);
   }
@@ -311,7 +309,7 @@ export class SegmentDetector {
   #probeForConfirmation(now: Instant): void {
     this.#probeEscalation.sendAll(this.#sessions, true, now);
     this.#probeEscalation.probeRandomMembers(1, this.#sessions, now);
-    // Without neighbours, probe the members that seem dead: after a long isolation all do, but one may own our VIPs by now.
+    // After a long isolation all members seem dead, so there are no neighbours. Probe the dead members: one may own our VIPs by now.
     if (this.#sessions.length === 0) this.#probeEscalation.probeLostMembers(now);
   }
 
@@ -350,13 +348,13 @@ export class SegmentDetector {
     this.#heartbeatSender.emit({ kind: 'pulse', segment: this.key, neighbours });
   }
 
-  /** Removes a member from the ring; returns whether it was there. Unless it left, it is still probed at `to`, as we may be isolated. */
+  /** Removes a member from the ring, and returns whether it was there. A dead member is still probed, in case we are the isolated one. */
   remove(name: MemberName, hasLeft: boolean, to: Endpoint | undefined): boolean {
     const member = this.ring.get(name);
     if (!hasLeft) this.#probeEscalation.rememberLost(name, member?.to ?? to);
     if (member === undefined) return false;
     this.ring.remove(name);
-    // Only a host that still receives packets may conclude that it is alone. To an isolated one, live members seem dead.
+    // An isolated host must not conclude that it is alone, because live members seem dead to it.
     this.#didLastMemberLeave = hasLeft && !this.isSilent;
     return true;
   }
@@ -409,7 +407,7 @@ export class SegmentDetector {
   }
 
   advance(now: Instant): void {
-    // Conclude only now that this host is alone, and not right after a stall: a queued message may name another member here.
+    // The last peer has left. Do not act on that right after a stall: a queued message may announce another member in this subnet.
     if (this.#didLastMemberLeave && now > this.#resumedAt) this.lastPeerLeft();
     for (const session of this.#sessions) this.#connections.connectIfDue(session, now);
     if (!this.isIsolated) for (const session of this.#sessions) this.#advanceSession(session, now);
@@ -464,7 +462,7 @@ export class SegmentDetector {
     const failAt = after(session.indirectSince, indirectProbeMs);
     if (now < failAt && failAt < session.probeAt) session.probeAt = failAt;
     this.#probeEscalation.probeIndirectly(session, now);
-    // Until another machine has replied, keep probing those too. If none replies, our own link is down, not the neighbour.
+    // Also probe other members and the gateways until one replies. If none does, our own link is down, and not the neighbour.
     if (this.#segmentHealth.twoWayCheck.repliedUntil < session.indirectSince)
       this.#probeEscalation.probeOtherMachines(session, this.#sessions, now);
   }

@@ -28,9 +28,9 @@ export class SegmentHealth {
   readonly #confirmation: ClaimConfirmation;
   readonly #options: SegmentHealthOptions;
   readonly #timing: DetectorTiming;
-  /** While this host waits for a peer to confirm its claims: since when no peer has sent a packet, not counting our own stalls. */
+  /** When a peer last sent a packet, moved forward by this host's own stalls. Used to conclude that no peer is left. */
   #peersSilentSince: Instant;
-  /** Whether a gateway's packet has arrived since `#peersSilentSince`. */
+  /** Whether a gateway has sent a packet since the last packet from a peer. */
   #hasSeenGateway = false;
 
   constructor(options: SegmentHealthOptions, now: Instant) {
@@ -57,15 +57,15 @@ export class SegmentHealth {
     return this.isolation.hadPeers ? this.twoWayCheck.repliedUntil : undefined;
   }
 
-  /** Records a packet from a peer or gateway. If it ends an isolation, returns the silence in ms, to be passed to `reconnected()`. */
+  /** Records a packet from a peer or gateway. If the packet ends an isolation, returns the isolation's length in ms. */
   recordPacket(isPeer: boolean, now: Instant): number | undefined {
-    // Restart the silence at every peer's packet, so that a peer that dies before it confirms our claims is eventually given up.
+    // Time the peers' silence from their last packet, so that this host stops waiting for a peer that dies before confirming our VIPs.
     if (isPeer) this.#restartSilence(now);
     else this.#hasSeenGateway = true;
     const isFirst = this.state === 'unheard';
     const silentMs = this.isolation.recordPacket(isPeer, now);
     if (isFirst) {
-      // The first packet has arrived. Confirm our claims: another host may now own VIPs that this host had before.
+      // This is the first packet in the subnet. A peer must confirm which VIPs we own, because they may have moved to another host.
       this.#options.events.push({ kind: 'found', segment: this.#options.key });
       this.startConfirmation(0, now);
     }
@@ -102,20 +102,20 @@ export class SegmentHealth {
     this.isolation.resumed(now);
     this.twoWayCheck.resumed();
     this.#peersSilentSince = earliest(now, after(this.#peersSilentSince, forMs));
-    // If this host already waits for a peer to confirm its claims, keep waiting: hosts that share a CPU would restart for ever. A
-    // reply from before the stall is safe, because ARP or NDP probes follow every stall.
+    // A confirmation of our VIP ownership is already pending. Do not restart it: hosts that share a CPU stall often, and would never
+    // finish. A reply from before the stall is safe, because ARP or NDP probes follow every stall.
     if (this.#confirmation.isPending) {
-      // Probe the gateways from here: a host that keeps stalling may never run long enough for `isolation` to send its probes.
+      // Probe the gateways now. A host that keeps stalling may never run long enough for the regular isolation probes.
       const { key, heartbeatSender } = this.#options;
       if (!this.#hasSeenGateway) heartbeatSender.emit({ kind: 'ask-reference', segment: key });
       this.advance(now);
     } else if (this.isolation.hadPeers && !this.isolation.isIsolated) this.startConfirmation(forMs, now);
   }
 
-  /** Handles a neighbour's ack, which may confirm our claims or reveal that we stalled. `previousAckSeq` is its ack before that. */
+  /** Handles a neighbour's ack of our heartbeat. The ack may confirm which VIPs we own, or reveal that this host stalled. */
   acknowledged(beat: Heartbeat, previousAckSeq: number, peer: RingMember, now: Instant): void {
     if (!this.#confirmation.isSentSinceStart(beat.ackSeq)) return;
-    // A neighbour's first ack after a stall reports the gap of that known stall. Only a gap in a later ack is a new stall.
+    // Avoid counting a stall twice: the neighbour's first ack after a known stall reports that same gap in our packets.
     const isGapReported = !this.#confirmation.isSentSinceStart(previousAckSeq);
     if (beat.gapMs <= this.#timing.isolationMs || isGapReported) return this.#onReply(beat, peer, now);
     this.#options.heartbeatSender.emit({
@@ -165,12 +165,12 @@ export class SegmentHealth {
     else this.#options.probePeers(now);
   }
 
-  /** Whether to stop waiting for a peer to confirm our claims, because no peer is left: a gateway replies, but no peer does. */
+  /** Whether all peers seem to be gone: a gateway replies, but no peer does. This host then stops waiting for a peer's confirmation. */
   #hasNoPeerLeft(now: Instant): boolean {
     const { detectionMs, isolationMs } = this.#timing;
     const silentMs = now - this.#peersSilentSince;
     if (this.#hasSeenGateway) return silentMs >= detectionMs;
-    // A host that holds its VIPs when isolated needs no gateway. It must not wait for the isolation timer, which each stall restarts.
+    // A host set to keep its VIPs when isolated needs no gateway reply. Use the peers' silence, as stalls restart the isolation timer.
     return !this.#options.releasesVips() && silentMs >= Math.max(detectionMs, isolationMs);
   }
 

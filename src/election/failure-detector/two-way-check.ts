@@ -1,4 +1,4 @@
-/** Checks by acks and gateway replies that our packets arrive. A host that cannot send would get no ARP reply, and think any VIP free. */
+/** Verifies by acks and gateway replies that this host can send. Otherwise its ARP probes get no reply, and every VIP looks free. */
 
 import type { Instant } from '../../lib/time.ts';
 
@@ -8,9 +8,9 @@ const MAX_PENDING_PROBES = 16;
 export class TwoWayCheck {
   /** The sequence number of our last heartbeat that any peer has acknowledged. */
   #ackedSeq = 0;
-  /** The period in which peers' heartbeats arrived but acknowledged none of our newer ones. Pulse packets carry no acks. */
+  /** The period during which peers sent heartbeats but acknowledged none of our new ones. Pulse packets do not count: they have no acks. */
   #unanswered: { readonly since: Instant; repliedUntil: Instant } | undefined;
-  /** Unanswered probes, each with its time and the number of the last heartbeat before it. An ack of a later heartbeat answers it. */
+  /** Our unanswered probes. Each has its time and our last heartbeat number then. An ack of any later heartbeat answers the probe. */
   readonly #pendingProbes: { readonly seq: number; readonly at: Instant }[] = [];
   #repliedUntil: Instant;
 
@@ -23,24 +23,24 @@ export class TwoWayCheck {
     return this.#repliedUntil;
   }
 
-  /** Whether the peers' latest heartbeats have acknowledged none of our newer heartbeats. */
+  /** Whether peers have stopped acknowledging our new heartbeats, although their own heartbeats arrive. */
   get isAwaitingAck(): boolean {
     return this.#unanswered !== undefined;
   }
 
-  /** For how long the peers' heartbeats have acknowledged none of our newer heartbeats. */
+  /** For how long peers have sent heartbeats without acknowledging our new ones. */
   get unansweredMs(): number {
     return this.#unanswered === undefined ? 0 : this.#unanswered.repliedUntil - this.#unanswered.since;
   }
 
-  /** Records the start of a check that our packets arrive. An ack of any heartbeat after `sentSeq` completes it. */
+  /** Records that this host has sent a probe to test its link. An ack of any heartbeat after `sentSeq` counts as the reply. */
   recordProbe(sentSeq: number, now: Instant): void {
     if (this.#pendingProbes.push({ seq: sentSeq, at: now }) > MAX_PENDING_PROBES) this.#pendingProbes.shift();
   }
 
   /** Handles a peer's ack of our heartbeat `ackSeq`. `sentSeq` is our last heartbeat to any peer, `sentToPeerSeq` to this peer. */
   acknowledged(ackSeq: number, sentSeq: number, sentToPeerSeq: number | undefined, now: Instant): void {
-    // Our packets arrive if the ack is new, or is for our last heartbeat to this peer, however old that heartbeat is.
+    // Two kinds of ack prove that our packets arrive: one for a newer heartbeat, and one for our last heartbeat to this peer.
     if (ackSeq <= sentSeq && (ackSeq > this.#ackedSeq || ackSeq === sentToPeerSeq))
       this.#unanswered = undefined;
     else if (this.#unanswered === undefined) this.#unanswered = { since: now, repliedUntil: now };

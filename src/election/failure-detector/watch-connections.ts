@@ -36,8 +36,8 @@ export class WatchConnections {
   }
 
   /**
-   * Handles a closed TCP connection, and reconnects to learn whether the neighbour's lbd has exited: open → verifying, or closed.
-   * Returns `verify` to also probe the neighbour now, and `gone` if it refused the reconnection. `isReceiving`: we are not isolated.
+   * Handles a closed TCP connection to a neighbour, and reconnects to learn whether its lbd has exited. Returns `verify` if the
+   * caller should also probe the neighbour now. Returns `gone` if the neighbour refused the reconnection.
    */
   closedByPeer(
     session: NeighbourSession,

@@ -74,7 +74,6 @@ export class SeedResolver {
       name.addresses = resolved.slice(0, MAX_ADDRESSES_PER_NAME).sort();
     } catch (error) {
       name.failures++;
-      // Log only the first of consecutive failures.
       if (name.failures === 1) {
         logger.warn({ seed: name.seed.host, error: errorText(error) }, 'gossip.seed.unresolved');
       }

@@ -27,7 +27,7 @@ type QueuedUpdate<K, U> = {
 
 type Batch = { readonly updates: Update[]; bytesLeft: number };
 
-/** The queue of updates to gossip. Each is sent a limited number of times, least sent first, or until a newer one replaces it. */
+/** The queue of updates to gossip, least sent first. Each is sent a limited number of times. A newer update replaces an older one. */
 export class BroadcastQueue {
   readonly #members = new UpdateQueue<MemberName, MemberUpdate>(MAX_QUEUED_MEMBERS);
   readonly #claims = new UpdateQueue<Ip, ClaimUpdate>(MAX_QUEUED_CLAIMS);
@@ -54,7 +54,7 @@ export class BroadcastQueue {
     this.#members.dropWhere((update) => update.by === by && update.state !== 'alive');
   }
 
-  /** Returns up to `maxBytes` of updates for a packet that goes to `copies` members. An update is dequeued after `limit` transmissions. */
+  /** Returns up to `maxBytes` of updates for one packet to `copies` members. An update leaves the queue after `limit` transmissions. */
   take(maxBytes: number, copies: number, limit: number, now: Instant): readonly Update[] {
     if (this.size === 0) return NO_UPDATES;
     const batch: Batch = { updates: [], bytesLeft: maxBytes };

@@ -1,6 +1,6 @@
 import { after, type Instant, instant } from '../../lib/time.ts';
 
-/** The most keys that the rate limiter remembers. It forgets the least recently allowed, which may then be allowed too early. */
+/** The most keys that the rate limiter remembers. Beyond it, the oldest key is forgotten, and so may be allowed too early. */
 const MAX_KEYS = 1_024;
 
 /** Allows each key once per `intervalMs`, and all keys together `perSecond` times a second. */

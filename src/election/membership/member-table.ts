@@ -11,7 +11,7 @@ const DEAD_RETENTION_MS = 24 * 3_600_000;
 /** How many dead members are sampled to choose one to evict. */
 const EVICTION_SAMPLE = 16;
 
-/** Of two updates with the same incarnation, the state with the higher number wins, so members converge in any order of arrival. */
+/** The precedence of member states at equal incarnation: the higher number wins. So the order in which updates arrive is irrelevant. */
 export const STATE_RANK: Readonly<Record<MemberState, number>> = { alive: 0, suspect: 1, dead: 2, left: 3 };
 
 /** A member, with its index in the probe schedule, its last round-trip time, and its cached entry for full state exchanges. */
@@ -31,7 +31,6 @@ export class MemberTable {
   readonly #dead: ProbeSchedule<MemberRow>;
   readonly #failures = new Map<MemberName, MemberFailure>();
 
-  /** `onForget` is called for each member that is removed from the table. */
   constructor(
     self: MemberName,
     random: Random,
@@ -137,7 +136,6 @@ export class MemberTable {
     }
   }
 
-  /** Random other members that are alive or suspect. */
   sampleLive(count: number, except: MemberName | undefined): readonly Member[] {
     return this.#live.sample(count, (row) => row.name !== except);
   }

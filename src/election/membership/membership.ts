@@ -20,14 +20,14 @@ import { SuspicionTimers } from './suspicion-timers.ts';
 /** An update that raises a member's incarnation by more than this is ignored as bogus: no member raises its own that fast. */
 export const MAX_INCARNATION_JUMP = 2 ** 20;
 const MAX_INCARNATION = Number.MAX_SAFE_INTEGER - 2 * MAX_INCARNATION_JUMP;
-/** If another host uses this host's name, this host raises its incarnation above that host's at most once in this time. */
+/** Rate limit for raising our incarnation above that of another host that uses the same name. */
 const OUTBID_INTERVAL_MS = 5_000;
 /** For this long after joining, gossip may still describe this host's earlier process, or members that are long gone. */
 const JOIN_WINDOW_MS = 10_000;
 
 /**
- * The result of a member update. `outdated`: the sender has old state, so the member concerned should restate or refute it. Either
- * the sender considers a suspect or dead member alive, or it suspects an earlier incarnation of this host.
+ * The result of applying a member update. `outdated` means that the sender has old state: it considers a suspect or dead member
+ * alive, or suspects an earlier incarnation of this host. The member concerned should then send its current state.
  */
 export type UpdateOutcome = 'nothing' | 'changed' | 'outdated';
 
@@ -130,7 +130,7 @@ export class Membership {
     };
   }
 
-  /** Applies a member update, and gossips it on if `rebroadcast`. A death from a full state exchange may be old, so it is a suspicion. */
+  /** Applies a member update. A `dead` state from a full state exchange may be old, so it only makes the member suspect. */
   apply(
     update: MemberUpdate,
     options: { readonly isPushPull: boolean; readonly rebroadcast: boolean },
@@ -184,7 +184,7 @@ export class Membership {
     this.#applyDeadOrLeft(current, update, true, now);
   }
 
-  /** Marks a member that only this host suspected as alive again, without gossiping that. */
+  /** Withdraws a suspicion that only this host raised: marks the member alive again, without gossip. */
   retractSuspicion(name: MemberName, now: Instant): void {
     const current = this.table.get(name);
     if (current?.state !== 'suspect') return;
@@ -194,7 +194,7 @@ export class Membership {
     this.#store(name, current.incarnation, 'alive', current.meta, now);
   }
 
-  /** Gossips that a dead member has left for good, which all lbd versions accept. If it is alive after all, it refutes that as usual. */
+  /** Gossips that a dead member has left for good. All lbd versions accept this update. A member that is still alive refutes it. */
   declareLeft(name: MemberName, now: Instant): void {
     const current = this.table.get(name);
     if (current?.state === 'dead')
@@ -308,7 +308,7 @@ export class Membership {
     return 'changed';
   }
 
-  /** Merges a neighbour's report that a member has failed. Returns whether it is the first; later ones only adjust the failover time. */
+  /** Merges a neighbour's report that a member has failed. Returns true for the first report. Later ones adjust the failover time. */
   #recordFailure(
     member: Member,
     incarnation: number,
@@ -347,7 +347,7 @@ export class Membership {
     });
   }
 
-  /** How long a member that was reported as failed stays suspect before it is dead: enough to refute, or for an announced restart. */
+  /** How long a member stays suspect after a failure report: long enough to refute it, or to finish an announced restart. */
   #timeoutAfterReportMs(failure: MemberFailure): number {
     const { suspicionMinMs, suspicionMaxMs } = this.#settings;
     return failure.why === 'restarting' ? suspicionMaxMs : suspicionMinMs;
@@ -373,7 +373,7 @@ export class Membership {
     return 'changed';
   }
 
-  /** Whether to raise our incarnation above another host with our name. Reports a name conflict unless that may be our old process. */
+  /** Handles another host with our name, and returns whether to raise our incarnation. Just after joining, it may be our old process. */
   #outbid(endpoint: Endpoint, now: Instant): boolean {
     if (!this.#outbids.allows(this.#name, now)) return false;
     const ownEndpoint = this.#self.meta.endpoint;

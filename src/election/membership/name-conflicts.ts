@@ -1,7 +1,7 @@
 import { after, type Instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName } from '../types.ts';
 
-/** If a member name returns to its previous endpoint within this time, two hosts use it. A host whose IP changed would not go back. */
+/** Two hosts share a name if that member's endpoint changes back within this time. A host with a new IP would not change back. */
 export const CONFLICT_WINDOW_MS = 60_000;
 /** The most members whose last endpoint change is remembered. The oldest change is forgotten first. */
 const MAX_ENDPOINT_CHANGES = 256;

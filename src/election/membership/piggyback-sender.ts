@@ -10,11 +10,11 @@ import type { Membership } from './membership.ts';
 
 /** The most rounds of gossip packets in one gossip interval, when the queued updates do not fit into one packet. */
 const PACKETS_PER_TICK = 8;
-/** The lowest factor by which `retransmitMult` is multiplied. Even among three members, one lost packet must not lose an update. */
+/** The minimum cluster-size factor for `retransmitMult`. It keeps one lost packet from losing an update in a small cluster. */
 const MIN_RETRANSMIT_SCALE = 2;
 /** After this many probe intervals without receiving a packet, this host stops gossiping queued updates. */
 const ISOLATED_PROBE_INTERVALS = 4;
-/** Rate limits, per member and in total, for notifying a member that it is suspect or dead here, so that it can refute that. */
+/** Rate limits, per member and in total, for notifying a member that we consider it suspect or dead. */
 const NOTIFY_INTERVAL_MS = 100;
 const NOTIFICATIONS_PER_S = 512;
 
@@ -48,7 +48,7 @@ export class PiggybackSender {
     this.#receivedAt = now;
   }
 
-  /** Records a received packet. If it ends an isolation, this host's suspicions are unreliable: they are not gossiped, and get more time. */
+  /** Records a received packet. After an isolation, our suspicions are unreliable, so stop gossiping them and extend their timeouts. */
   recordPacket(now: Instant): void {
     if (this.#isIsolated(now)) {
       this.#membership.queue.dropAccusations(this.#name);
@@ -105,7 +105,7 @@ export class PiggybackSender {
     if (this.#notifications.allows(name, now)) this.notifyNow(name, now);
   }
 
-  /** Like `notify()`, without the rate limit. For a suspected member that has just been seen, and may have missed earlier packets. */
+  /** Sends a member our record of it at once, without a rate limit. For a suspect that was just seen, and may have missed packets. */
   notifyNow(name: MemberName, now: Instant): void {
     const member = this.#membership.table.get(name);
     if (member === undefined) return;
@@ -122,7 +122,6 @@ export class PiggybackSender {
     this.send(to, { kind: 'ping', from: this.#name, seq, target, updates: this.#updatesFor(target, now) });
   }
 
-  /** Pings a member at all its known addresses. */
   pingAllEndpoints(target: Member, seq: number, now: Instant): void {
     this.ping(target.name, target.meta.endpoint, seq, now);
     for (const to of fallbackEndpoints(target)) this.ping(target.name, to, seq, now);
@@ -142,7 +141,7 @@ export class PiggybackSender {
     this.#out.push({ kind: 'send', to, message, segment: undefined });
   }
 
-  /** The updates to piggyback on a packet. A receiver that is suspect or dead here learns that first, so that it can refute it. */
+  /** The updates to piggyback on a packet. If we consider the receiver suspect or dead, that update goes first, so it can refute it. */
   #updatesFor(
     receiver: MemberName | undefined,
     now: Instant,

@@ -31,7 +31,6 @@ export class ProbeSchedule<T extends Positioned> {
     this.#put(item, position);
   }
 
-  /** Replaces the entry at `item.position`. */
   replace(item: T): void {
     this.#items[item.position] = item;
   }
@@ -55,7 +54,7 @@ export class ProbeSchedule<T extends Positioned> {
     return item;
   }
 
-  /** Up to `count` distinct random items for which `accepts` holds; fewer if they are rare. */
+  /** Returns up to `count` distinct random items that pass `accepts`. May return fewer if few items pass. */
   sample(count: number, accepts: (item: T) => boolean): T[] {
     const found: T[] = [];
     const size = this.#items.length;

@@ -27,7 +27,7 @@ export type ProbeStep =
   | { readonly kind: 'connect'; readonly target: Member }
   | { readonly kind: 'failed'; readonly target: MemberName; readonly incarnation: number };
 
-/** A member whose heartbeats arrive gets a SWIM probe only once in this many rounds, to measure latency and test its gossip endpoint. */
+/** A member whose heartbeats arrive is probed by SWIM only once in this many rounds. That measures latency and tests its gossip IP. */
 const SEEN_MEMBER_ROUNDS = 4;
 
 type Probe = {
@@ -68,7 +68,6 @@ export class Prober {
     this.#lastSeenAt = lastSeenAt;
   }
 
-  /** Starts probing at `firstAt`, unless it has started already. */
   start(firstAt: Instant): void {
     if (this.#nextAt === NEVER) this.#nextAt = firstAt;
   }
@@ -148,7 +147,7 @@ export class Prober {
     return { kind: 'ping', target, seq };
   }
 
-  /** Whether to skip probing a member that was just seen. Never while our Lifeguard health score is bad, as only acks improve it. */
+  /** Whether to skip probing a member that was just seen. A host with a bad Lifeguard score never skips: only acks improve the score. */
   #canSkip(name: MemberName, now: Instant): boolean {
     if (this.#health.score > 0 || this.#table.probeRound % SEEN_MEMBER_ROUNDS === 0) return false;
     const lastSeenAt = this.#lastSeenAt(name);
@@ -175,7 +174,7 @@ export class Prober {
     return { kind: 'ping-indirectly', target, seq: probe.seq, relays: probe.relays };
   }
 
-  /** Ends an unanswered probe. Each relay that sent neither ack nor nack suggests packet loss here, and worsens our Lifeguard score. */
+  /** Ends an unanswered probe. Each relay that sent no nack worsens our Lifeguard score, as the packet loss may be on our side. */
   #fail(probe: Probe): ProbeStep {
     this.#probe = undefined;
     const silentRelays = probe.relays.length - probe.nackCount;

@@ -7,7 +7,7 @@ import { KeyedRateLimit } from './keyed-rate-limit.ts';
 import type { MemberTable } from './member-table.ts';
 import { Seeds } from './seeds.ts';
 
-/** How long state exchanges and pings to dead members run more often, after a burst of updates or the return of a dead member. */
+/** How long to sync faster after a burst of updates or a dead member's return. State exchanges and pings to dead members speed up. */
 const FAST_SYNC_MS = 3_000;
 const FAST_PUSH_PULL_MS = 1_000;
 /** Up to this many members, full state is exchanged every `pushPullMs`. Each doubling of the cluster adds another `pushPullMs`. */

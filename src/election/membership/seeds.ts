@@ -6,14 +6,14 @@ import type { Endpoint } from '../types.ts';
 const MAX_SEEDS = 4_096;
 /** How many seeds this host contacts at a time while it knows no other live member. */
 const SEEDS_AT_ONCE = 3;
-/** The first retry delay while alone. Half the seeds may be unreachable, so a dozen are tried before this host first claims VIPs. */
+/** The first delay between seed contacts. Half the seeds may be down, so a dozen must be tried before this host first claims VIPs. */
 const ALONE_RETRY_MS = 250;
 /** The longest retry delay while no other member is known, so that 1,000 hosts that start before the network do not flood it. */
 const MAX_ALONE_RETRY_MS = 8_000;
 /** Retry interval for seeds that are not members. They may be in another partition that has never seen this one. */
 const NON_MEMBER_RETRY_MS = 10_000;
 
-/** Decides when to contact which seeds, for ever: often while this host is alone, and later occasionally those that are not members. */
+/** Decides when to contact which seeds. A host that is alone tries often. After joining, it occasionally tries non-member seeds. */
 export class Seeds {
   readonly #random: Random;
   /** The seeds' endpoints, in the order in which they are contacted. */
@@ -59,7 +59,6 @@ export class Seeds {
     this.#nextAt = after(now, delayMs * (0.5 + this.#random()));
     const count = isAlone ? SEEDS_AT_ONCE : 1;
     const chosen = this.#endpoints.filter((endpoint) => !isMember(endpoint)).slice(0, count);
-    // Move the chosen seeds to the end of the list.
     this.#endpoints = [...this.#endpoints.filter((endpoint) => !chosen.includes(endpoint)), ...chosen];
     return chosen;
   }

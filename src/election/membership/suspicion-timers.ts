@@ -18,7 +18,6 @@ export type SuspicionStep =
  */
 export class SuspicionTimers {
   readonly #suspicions = new Map<MemberName, Suspicion>();
-  /** The next deadline of each suspicion. */
   readonly #due = new Alarms<MemberName>();
 
   get(name: MemberName): Suspicion | undefined {

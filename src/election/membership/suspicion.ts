@@ -4,7 +4,7 @@ import type { MemberName } from '../types.ts';
 /** How many other members must also suspect a member for its suspicion timeout to drop to the minimum. */
 export const SUSPICION_CONFIRMATIONS = 3;
 
-/** Lifeguard's dynamic suspicion timeout: falls logarithmically from `maxMs` without confirmations to `minMs` with `needed` of them. */
+/** Lifeguard's suspicion timeout. It falls logarithmically from `maxMs` to `minMs` as `confirmations` goes from 0 to `needed`. */
 export function suspicionMs(confirmations: number, needed: number, minMs: number, maxMs: number): number {
   if (needed <= 0 || confirmations >= needed) return minMs;
   return Math.max(minMs, maxMs - (maxMs - minMs) * (Math.log(confirmations + 1) / Math.log(needed + 1)));
@@ -48,7 +48,6 @@ export class Suspicion {
     return this.#accusers.includes(name);
   }
 
-  /** Whether no member other than `accuser` suspects this member. */
   isOnlyAccuser(accuser: MemberName): boolean {
     return this.#accusers.length === 1 && this.#accusers[0] === accuser;
   }

@@ -28,9 +28,9 @@ import { Prober, type ProbeStep } from './prober.ts';
 import { PushPull } from './push-pull.ts';
 import type { Suspicion } from './suspicion.ts';
 
-/** At most this many updates from one full state exchange are gossiped on, because the other hosts exchange state too. */
+/** The most updates from one full state exchange that are gossiped on. Other hosts get the rest from their own exchanges. */
 const MAX_REBROADCASTS = 32;
-/** How many dead members are pinged at a time. `FAST_DEAD_PING_MS` is the interval while a partition may be healing. */
+/** How many dead members are pinged at a time. */
 const DEAD_PINGS_PER_ROUND = 4;
 const FAST_DEAD_PING_MS = 100;
 /** A leaving host announces its departure directly to this many times `gossipFanout` members. */
@@ -98,7 +98,6 @@ export class Swim {
     return this.#membership.table.get(name);
   }
 
-  /** The members in the state `alive`, including this host. */
   *alive(): Iterable<Member> {
     for (const member of this.#membership.table.all.values()) if (member.state === 'alive') yield member;
   }
@@ -108,7 +107,6 @@ export class Swim {
     return this.#membership.table.liveCount;
   }
 
-  /** Up to `count` random other members that are alive. */
   sampleAlive(count: number, except?: MemberName): readonly Member[] {
     return this.#membership.table.sampleAlive(count, except);
   }
@@ -189,7 +187,7 @@ export class Swim {
     this.#startTimers(now);
   }
 
-  /** Applies the report of `by` (possibly this host) that `name` has failed. It is suspect at once, with just enough time to refute. */
+  /** Applies a report by the host `by` that the member `name` has failed. The member becomes suspect at once, with a short timeout. */
   applyFailureReport(
     name: MemberName,
     incarnation: number,
@@ -207,7 +205,7 @@ export class Swim {
     this.#piggybackSender.recordPacket(now);
     const member = this.#membership.table.get(name);
     if (member === undefined || member.state === 'alive' || name === this.#name) return;
-    // Notify the member even if this host retracts: the suspicion may have spread, and only the member can refute it everywhere.
+    // Always notify the member of the suspicion. It may have spread to other hosts, and only the member can refute it there.
     this.#piggybackSender.notifyNow(name, now);
     if (this.#membership.suspicions.get(name)?.isOnlyAccuser(this.#name) === true) {
       this.#membership.retractSuspicion(name, now);
@@ -225,7 +223,7 @@ export class Swim {
     } else if (incarnation > member.incarnation) {
       this.#pushPull.request(from ?? member.meta.endpoint, now);
     } else if (member.incarnation - incarnation > MAX_INCARNATION_JUMP) {
-      // The recorded incarnation is too far above the member's for it to refute, so it must be bogus. Forget the member and relearn it.
+      // Our recorded incarnation is bogus: it is so high that the member cannot refute it. Forget the member, and learn it again.
       this.#membership.forget(name);
       this.#pushPull.request(member.meta.endpoint, now);
     } else {
@@ -246,7 +244,7 @@ export class Swim {
     this.#membership.table.forgetLeft(name);
   }
 
-  /** Sets the endpoints at which to look for members, which may include our own. They are contacted at once, and then periodically. */
+  /** Sets the seed endpoints, which may include our own. They are contacted at once, and then periodically. */
   setSeeds(endpoints: readonly Endpoint[], now: Instant): void {
     this.#pushPull.setSeeds(endpoints, now);
   }
@@ -428,7 +426,7 @@ export class Swim {
     }
   }
 
-  /** Chooses members to ping a suspect for us, excluding its accusers, which cannot reach it. The second ping uses twice as many. */
+  /** Chooses members to ping a suspect for us. Skips its accusers, which cannot reach it. The second ping uses twice as many members. */
   #relaysFor(suspect: MemberName, suspicion: Suspicion): readonly Member[] {
     const { table } = this.#membership;
     const count = this.#settings.indirect * suspicion.pingCount;
@@ -472,7 +470,7 @@ export class Swim {
     return claims ?? NO_CLAIMS;
   }
 
-  /** Exchanges state with a dead member that reports itself alive: a partition may have healed, and it may know more such members. */
+  /** Exchanges full state with a dead member that reports itself alive. A partition may have healed, so it may know other survivors. */
   #onSelfUpdate(previous: Member | undefined, update: MemberUpdate, now: Instant): void {
     if (previous === undefined || isLive(previous.state) || update.state !== 'alive') return;
     this.#pushPull.request(previous.meta.endpoint, now);

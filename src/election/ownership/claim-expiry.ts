@@ -1,6 +1,6 @@
 /**
- * Expires claims on VIPs that no Service uses. Normally the owner releases them. If the owner has long been gone, every host does,
- * with the same next epoch. Each host forgets a released claim a day later.
+ * Expires claims on VIPs that no Service uses. Normally the owner releases them. If the owner has long been gone, every host releases
+ * them, with the same next epoch. Each host forgets a released claim a day later.
  *
  * Forgetting cannot revive an old claim: a VIP's first claim starts above every known release (`Claims.baseEpoch`), and the highest
  * release is never forgotten, so that joining hosts learn it. The old claims of a returning host are below that epoch.

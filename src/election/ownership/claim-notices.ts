@@ -42,7 +42,6 @@ export class ClaimNotices {
     this.#sendAt = earliest(this.#sendAt, after(now, BATCH_DELAY_MS));
   }
 
-  /** Queues a hand-over request to `owner`. */
   requestHandOver(owner: MemberName, claim: Claim, now: Instant): void {
     append(this.#requests, owner, claim);
     this.#sendAt = earliest(this.#sendAt, after(now, BATCH_DELAY_MS));

@@ -12,13 +12,13 @@ import type { Instant } from '../../lib/time.ts';
 import type { Claim, MemberName } from '../types.ts';
 import { hashText, mix, winsTie } from '../wire/rank.ts';
 
-/** The size of the claim table. Beyond it, the oldest sixteenth is evicted: unused VIPs first, and never this host's own. */
+/** The size of the VIP claim table. When it is full, the oldest sixteenth is evicted, unused VIPs first. Our own claims stay. */
 export const MAX_CLAIMS = 65_536;
-/** The most VIPs in use (`daemon/plan` enforces it). Below MAX_CLAIMS, because evicting their claims would allow two owners. */
+/** The most VIPs in use; `daemon/plan` enforces it. It is below MAX_CLAIMS, because evicting a used VIP's claim allows two owners. */
 export const MAX_WANTED_VIPS = 50_000;
-/** The highest valid epoch of a claim. Epochs grow by one per move, so a larger one is the sender's bug, and hard to outbid. */
+/** The highest valid epoch of a VIP claim. Epochs grow by one per move, so only a bug exceeds it. No host could outbid that claim. */
 export const MAX_EPOCH = 2 ** 40;
-/** The highest epoch accepted for a VIP that has no claim here yet. It leaves room for as many moves again. */
+/** The highest epoch accepted in the first claim seen for a VIP. It is half of MAX_EPOCH, which leaves room for later moves. */
 const MAX_FIRST_EPOCH = 2 ** 39;
 /** The largest accepted increase of a VIP's epoch: more moves than any host could have missed. */
 const MAX_EPOCH_JUMP = 2 ** 20;
@@ -29,7 +29,6 @@ type ClaimEntry = {
   readonly claim: Claim;
   readonly since: Instant;
   readonly digest: number;
-  /** The last owner of a released VIP. */
   readonly lastOwner: MemberName | undefined;
 };
 
@@ -95,7 +94,7 @@ export class Claims {
     return claims;
   }
 
-  /** Forgets the claim of a released VIP, except the one with the highest epoch, from which joining hosts learn `baseEpoch`. */
+  /** Forgets the claim of a released VIP. The release with the highest epoch is kept, so that joining hosts learn `baseEpoch`. */
   forget(ip: Ip): void {
     const entry = this.#entries.get(ip);
     if (entry === undefined || entry.claim.owner !== undefined || entry.claim.epoch >= this.#baseEpoch)
@@ -117,7 +116,7 @@ export class Claims {
   /** Compares `claim` with the VIP's current claim, and stores it if it is newer. */
   merge(claim: Claim, now: Instant): MergeResult {
     const previous = this.#entries.get(claim.ip);
-    // Ignore an old release of an unused VIP, which this host may have expired already. Later claims start above `baseEpoch`.
+    // Ignore an old release of an unused VIP: this host may have forgotten it on purpose. A new claim gets a higher epoch anyway.
     const isReleased = previous === undefined && claim.owner === undefined;
     if (isReleased && claim.epoch <= this.#baseEpoch && !this.#isWanted(claim.ip)) return 'same';
     const maxEpoch = previous === undefined ? MAX_FIRST_EPOCH : previous.claim.epoch + MAX_EPOCH_JUMP;

@@ -24,10 +24,10 @@ const ANY_HOST = 'any';
 export class Failback {
   /** For each VIP, a flap damper for each host that lost it recently. */
   readonly #dampers = new Map<Ip, ReadonlyMap<string, FlapDamper>>();
-  /** Each VIP that is waiting to move. `host` is the preferred host; undefined if the VIP's selectors no longer match this host. */
+  /** The VIPs that are waiting to move. `host` is the preferred host; undefined if the VIP waits to be withdrawn from this host. */
   readonly #waits = new Map<Ip, { readonly host: string | undefined; readonly since: Instant }>();
 
-  /** Records that `host` lost the VIP by a failure. `isSilent`: it is alive but did not answer ARP, so it may fail again at once. */
+  /** Records that `host` lost the VIP by a failure. `isSilent` marks a live host that ignored ARP, and so may fail again at once. */
   recordFailure(ip: Ip, now: Instant, isSilent = false, host = ANY_HOST): void {
     const damper = this.#damperOf(ip, host, now) ?? new FlapDamper(FAILBACK_DAMPING);
     damper.recordFlap(isSilent);

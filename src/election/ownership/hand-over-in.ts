@@ -15,7 +15,7 @@ import type { ElectionSettings } from '../settings.ts';
 import type { Claim, Endpoint, MemberName } from '../types.ts';
 import type { HandOver } from '../wire/message.ts';
 
-/** How often the new owner sends its `taken` message. It retries quickly, because both hosts have the VIP until one arrives. */
+/** The most times that the new owner sends `taken`. Retries are quick, because both hosts answer ARP until the message arrives. */
 const TAKEN_TRIES = 20;
 const TAKEN_RETRY_MS = 15;
 /** How long to wait for more VIPs of the same offer to be added, so that one `taken` message confirms them all. */
@@ -66,7 +66,7 @@ export class IncomingHandOvers {
     return this.#pending.get(ip)?.expiresAt;
   }
 
-  /** Handles a hand-over offer, also a repeated one. Returns the newly accepted VIPs, confirms those owned here, and declines the rest. */
+  /** Handles a new or repeated hand-over offer. Returns the newly accepted VIPs. Confirms VIPs that we own, and declines the rest. */
   receiveOffer(
     offer: HandOver,
     endpoint: Endpoint,
@@ -100,7 +100,7 @@ export class IncomingHandOvers {
     return accepted;
   }
 
-  /** The VIPs in a repeated offer that this host has confirmed already, so its `taken` message was lost. */
+  /** The VIPs in a repeated offer that this host has already acquired. The repeat means that our `taken` message was lost. */
   unacknowledgedVips(offer: HandOver): readonly Ip[] {
     const batch = this.#batches.get(keyOf(offer));
     if (batch === undefined || batch.tries === 0) return [];
@@ -190,7 +190,7 @@ export class IncomingHandOvers {
   }
 
   #newBatch({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): AcceptedOffer {
-    // Expire before the owner times out and offers the VIPs elsewhere, so that two standbys never acquire the same VIP.
+    // Let the offer expire here before the owner's timeout. The owner then tries another standby, and only one may acquire the VIP.
     const expiresAt = after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
     const pending = new Set<Ip>();
     return { seq, from, endpoint, pending, taken: new Map(), expiresAt, resendAt: NEVER, tries: 0 };

@@ -16,7 +16,7 @@ import type { Claim, Endpoint, MemberName } from '../types.ts';
 import type { HandOver, HandOverDone } from '../wire/message.ts';
 import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
 
-/** Why a VIP is handed over. `leave`: this host is ineligible, so any standby will do. The others have one fixed recipient. */
+/** Why a VIP is handed over. `leave`: this host is ineligible, so any standby will do. `rebalance` and `request` name one recipient. */
 export type HandOverKind = 'leave' | 'rebalance' | 'request';
 
 /** The most VIPs offered at a time because this host is ineligible, as in a drain. */
@@ -98,7 +98,6 @@ export class OutgoingHandOvers {
     return this.#moves.size + this.#overlaps.size;
   }
 
-  /** The pending hand-over of `ip`, if there is one. */
   moveOf(
     ip: Ip,
   ): { readonly reason: HandOverKind; readonly to: MemberName; readonly isOffered: boolean } | undefined {
@@ -128,7 +127,7 @@ export class OutgoingHandOvers {
     }
     if (existing !== undefined) this.#dequeue(existing);
     const lane = reason === 'leave' ? this.#urgentLane : this.#normalLane;
-    // Count this host as tried: when drained it is still a last resort, and must not offer the VIP to itself.
+    // Put this host in `triedMembers`, so that it never offers the VIP to itself. A drained host still ranks as a last resort.
     const move: PendingMove = {
       ip,
       reason,
@@ -142,7 +141,7 @@ export class OutgoingHandOvers {
     this.#enqueue(move);
   }
 
-  /** Cancels a queued hand-over, as this host is eligible again. A sent offer stays, because the standby may have the VIP. */
+  /** Cancels a queued hand-over when this host is eligible again. An offer that was sent stays: the standby may have added the VIP. */
   cancelLeave(ip: Ip): void {
     const move = this.#moves.get(ip);
     if (move?.reason === 'leave' && move.offer === undefined) this.forget(ip);
@@ -164,7 +163,7 @@ export class OutgoingHandOvers {
     }
   }
 
-  /** Handles another host's claim on our VIP. If it completes our hand-over, starts the overlap and returns the ms taken. */
+  /** Handles another host's claim on our VIP. If that completes our hand-over, returns its duration in ms; we answer ARP a bit longer. */
   superseded(claim: Claim, now: Instant): number | undefined {
     const move = this.#moves.get(claim.ip);
     const offer = move?.offer;
@@ -175,7 +174,7 @@ export class OutgoingHandOvers {
     return now - offer.startedAt;
   }
 
-  /** Replies `released` to a `taken` message, once this host answers for none of its VIPs. Merge the message's claims first. */
+  /** Replies `released` to the new owner's `taken`, once this host has removed all those VIPs. Merge the message's claims first. */
   receiveTaken(message: HandOver, from: Endpoint): void {
     if (message.claims.some(({ ip }) => this.#overlaps.has(ip) || this.#callbacks.ownClaim(ip) !== undefined))
       return;

@@ -19,7 +19,7 @@ const MAX_SEGMENT_STATES = 64;
 type SegmentHoldDown = {
   /** When this host may acquire other hosts' VIPs. */
   endsAt: Instant;
-  /** The latest time to which `endsAt` may be postponed. */
+  /** The limit for postponing `endsAt` while other members return. */
   latestEndsAt: Instant;
   isOver: boolean;
   /** The subnet appeared after lbd started, and this host is still waiting for the other hosts there. */
@@ -34,12 +34,11 @@ export class HoldDown {
   readonly #settings: ElectionSettings;
   readonly #startupEndsAt: Instant;
   #isStartupOver = false;
-  /** The subnets that this host has had since lbd started. Once the set is full, no subnet counts as new. */
+  /** The subnets that this host has had since lbd started. After MAX_SEGMENT_STATES, further subnets get no startup wait. */
   readonly #seenSegments: Set<SegmentKey>;
   /** The subnets with a restriction. In all others, this host may acquire VIPs once the startup hold-down is over. */
   readonly #segments = new Map<SegmentKey, SegmentHoldDown>();
 
-  /** `segments`: this host's subnets at startup. */
   constructor(settings: ElectionSettings, segments: Iterable<SegmentKey>, startedAt: Instant) {
     this.#settings = settings;
     this.#seenSegments = new Set(segments);
@@ -69,12 +68,12 @@ export class HoldDown {
     segment.isNew = true;
   }
 
-  /** Whether, in at least one of these subnets, this host needs no peer to confirm its claims, as it does after a stall. */
+  /** Whether this host's VIP ownership is trusted in at least one of these subnets. After a stall, a peer must confirm it first. */
   isConfirmed(keys: readonly SegmentKey[]): boolean {
     return keys.some((key) => this.#segments.get(key)?.staleReason === undefined);
   }
 
-  /** Since when this host has waited for a peer to confirm its claims on all these segments; NEVER if it is not waiting. */
+  /** Since when this host has waited, in all these subnets, for a peer to confirm which VIPs it owns; NEVER if it is not waiting. */
   unconfirmedSince(keys: readonly SegmentKey[]): Instant {
     const since = keys
       .map((key) => this.#segments.get(key))
@@ -106,7 +105,7 @@ export class HoldDown {
     return staleReasons.includes(undefined) ? 'returning' : staleReasons[0];
   }
 
-  /** Sets the subnets in which this host may have missed claims. Returns whether the set changed, and whether a subnet left it. */
+  /** Sets the subnets in which this host may have missed VIP moves. `hasRecovered` says that a subnet is no longer among them. */
   setStaleSegments(
     staleReasons: ReadonlyMap<SegmentKey, StaleReason>,
     now: Instant,
@@ -126,7 +125,7 @@ export class HoldDown {
       segment.staleReason = undefined;
       hasChanged = true;
       hasRecovered = true;
-      // After this long without a reply, this host may consider live members dead, so wait for them as after an isolation.
+      // No peer replied for so long that live members may seem dead. Wait for them before acquiring VIPs, as after an isolation.
       if (now - segment.staleSince >= this.#settings.suspicionMinMs && this.#isStartupOver)
         this.reconnected(key, () => false, Number.POSITIVE_INFINITY, now);
       this.#forgetIfIdle(key, segment);
@@ -134,7 +133,7 @@ export class HoldDown {
     return { hasChanged, hasRecovered };
   }
 
-  /** Records that this host receives nothing in the subnet. It will wait for `liveMembers`, which were alive until now. */
+  /** Records that this host is isolated in the subnet. Afterwards it waits for `liveMembers` to return before it acquires their VIPs. */
   isolated(key: SegmentKey, liveMembers: Iterable<MemberName>, now: Instant): void {
     if (this.#segments.size >= MAX_SEGMENT_STATES && !this.#segments.has(key)) return;
     const segment = this.#segment(key);
@@ -146,7 +145,7 @@ export class HoldDown {
     if (now >= segment.endsAt) this.#forgetIfIdle(key, segment);
   }
 
-  /** Starts a hold-down, because packets arrive in the subnet again after `afterMs`. A running one is never shortened. */
+  /** Starts the wait before acquiring VIPs, when an isolation of `afterMs` ends in the subnet. Never shortens a running wait. */
   reconnected(
     key: SegmentKey,
     isUnreachable: (name: MemberName) => boolean,
@@ -156,7 +155,7 @@ export class HoldDown {
     const segment = this.#segment(key);
     const { returnSettleMs } = this.#settings;
     for (const name of segment.awaitedMembers) if (!isUnreachable(name)) segment.awaitedMembers.delete(name);
-    // If the outage was too short for a host to be declared failed or a switch to restart, wait only as long as it lasted.
+    // After a brief outage, wait only as long as it lasted. It was too short for a host to be declared failed or a switch to restart.
     const isBrief = afterMs < Math.min(detectionMs(this.#settings), returnSettleMs);
     const endsAt = after(now, isBrief ? afterMs : returnSettleMs);
     segment.endsAt = Math.max(segment.endsAt, endsAt) as Instant;
@@ -166,7 +165,7 @@ export class HoldDown {
     segment.isNew = false;
   }
 
-  /** Extends running hold-downs in the subnets of a returning member (`isMemberIn`), so that it can restore its own VIPs first. */
+  /** Extends the wait before acquiring VIPs in a returning member's subnets, so that the member can restore its own VIPs first. */
   memberReturned(name: MemberName, isMemberIn: (key: SegmentKey) => boolean, now: Instant): void {
     for (const [key, segment] of this.#segments) {
       if (!isMemberIn(key)) continue;

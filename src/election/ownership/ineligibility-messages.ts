@@ -65,7 +65,7 @@ function drainText({ isStopping }: Pick<HostState, 'isStopping'>): string {
   return isStopping === true ? 'its lbd is stopping' : 'it is drained';
 }
 
-/** Says which of the VIP's preferred node selectors the host matches, or that it misses the first; undefined without any. */
+/** Says which preferred node selector of the VIP the host matches, or that it matches none. Undefined if the VIP prefers no nodes. */
 export function preferenceText(
   { node }: IneligibilityContext['host'],
   { choice }: Pick<VipConstraints, 'choice'>,
@@ -105,7 +105,7 @@ export const OUTAGE_TEXTS: Readonly<Record<Outage, string>> = {
   'no-router': 'none of its BGP sessions is up',
 };
 
-/** Why no host may serve a VIP with node selectors. Names the hosts that match them if there are any, and otherwise all hosts. */
+/** Why no host may serve a VIP with node selectors. Lists the matching hosts, or all hosts if none matches. */
 export function noSelectedHostText(
   hosts: readonly { readonly name: string; readonly node: string; readonly text: string }[],
   { choice }: Pick<VipConstraints, 'choice'>,

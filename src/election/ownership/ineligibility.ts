@@ -1,4 +1,4 @@
-/** Decides whether a host may serve a VIP. The election, the desired state and all messages share it. Pure, and builds no text. */
+/** Decides whether a host may serve a VIP. The election, the desired state and all messages use these rules. Pure; builds no text. */
 
 import type { Ip } from '../../lib/ip.ts';
 import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
@@ -25,7 +25,7 @@ export type Ineligibility =
   | 'not-ready'
   /** The host is drained, and an undrained host is eligible. */
   | 'drained'
-  /** The host has just booted and cannot forward traffic yet, and another eligible host can, even if that one is drained. */
+  /** The host has just booted and cannot forward traffic yet. Another eligible host can, possibly a drained one. */
   | 'booting'
   /** The host's Node is deleted, not ready or labelled out of load balancing, and a host with a healthy Node is eligible. */
   | 'yields'
@@ -56,7 +56,7 @@ export type HostState = {
   readonly name: string;
   readonly node: string;
   readonly isUsable: boolean;
-  /** The host's lbd is down or starting, but routers still have its routes, so for routed VIPs its last gossiped state applies. */
+  /** The host's lbd is down or starting, but routers still have its routes. Routed VIPs then use the host's last gossiped state. */
   readonly isAbsent?: boolean;
   /** Why the host is not usable, as text for people. */
   readonly whyGone?: string;
@@ -79,7 +79,7 @@ export type VipConstraints = {
   readonly choice?: NodeChoice | undefined;
 };
 
-/** A live host, with the fields that rank it. `tier` is its priority for VIPs of Services; `tierFor()` gives it for any VIP. */
+/** A live host, with the fields that rank it for a VIP. `tier` is its priority tier for the VIPs of Services. */
 export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'tags'> & {
   readonly isExcluded: boolean;
   /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
@@ -116,13 +116,13 @@ export function ineligibilityOf(
   return TIER_REASONS[tier];
 }
 
-/** Why an eligible host neither adds nor removes a routed VIP; other hosts cannot tell. Layer 2 VIPs rely on ARP probes instead. */
+/** Why an eligible host neither adds nor removes a routed VIP. Only that host knows the reason. Layer 2 VIPs use ARP probes instead. */
 export type HoldReason =
   /** The VIP is in no pool. If hosts added it, anyone who can write a Service's status could blackhole any address. */
   | 'no-pool'
-  /** This host depends on a machine that has the VIP's address, such as its router. The allocator did not know that. */
+  /** The VIP is the address of a machine that this host depends on, such as its router. The allocator did not know about that machine. */
   | 'needed-here'
-  /** This host cannot tell yet whether the VIP is in another host's subnet, and so a layer 2 VIP. */
+  /** This host does not know the other hosts' subnets yet. The VIP may be in one of them, which would make it a layer 2 VIP. */
   | 'too-early';
 
 export function holdReasonOf(inputs: {

@@ -17,7 +17,7 @@ import type { OwnerHealth } from './owner-health.ts';
 import type { SelfState } from './self-state.ts';
 import type { SilentVips } from './silent-vips.ts';
 
-/** A claim that arrives this soon after the old or new owner became reachable may stem from a partition, not a planned move. */
+/** A VIP move is not taken as planned if either owner became reachable within this time. A partition may have caused the move. */
 const PARTITION_CATCH_UP_MS = 1_000;
 
 /** A change of a VIP's owner whose reason is not known yet. */
@@ -43,7 +43,7 @@ export class MoveReasons {
     this.#sources = sources;
   }
 
-  /** Why the VIP moved, if no later gossip could change the answer. `vip` is undefined for a VIP that this host does not know. */
+  /** Why the VIP moved; undefined if later gossip could still change the reason. `vip` is undefined if the VIP is unknown here. */
   certainReason(move: ObservedMove, vip: VipPlacement | undefined): MoveReason | undefined {
     const { ip, from, ownReason } = move;
     if (this.#sources.silentVips.hasMovedFrom(ip, from)) return 'no-answer';
@@ -65,18 +65,17 @@ export class MoveReasons {
     return ownReason ?? 'unknown';
   }
 
-  /** Why a host should not own the VIP now, as a move reason. */
+  /** Why the host `name` should not own the VIP now, such as being dead or drained; undefined if it may own the VIP. */
   observedReason(name: MemberName, vip: VipPlacement | undefined): MoveReason | undefined {
     const { eligibility } = this.#sources;
     const ineligibility = vip && eligibility.ineligibility(name, vip);
     const checkFailure = vip && eligibility.checkFailure(name, vip);
-    // Count a drain even if the host seems eligible as a last resort: this host may not know the better host that got the VIP.
+    // A drain explains the move although the host may seem eligible as a last resort. We may not know the better host yet.
     const drainReason = this.isDrained(name) ? this.#drainReasonOf(name) : undefined;
     if (ineligibility === undefined) return checkFailure ?? this.goneReasonOf(name) ?? drainReason;
     return this.goneReasonOf(name) ?? this.reasonFor(ineligibility, name, vip);
   }
 
-  /** Maps a host's ineligibility to a move reason. */
   reasonFor(ineligibility: Ineligibility, name: MemberName, vip: VipPlacement | undefined): MoveReason {
     switch (ineligibility) {
       case 'gone':
@@ -107,7 +106,7 @@ export class MoveReasons {
     return this.#metaOf(name)?.drained === true;
   }
 
-  /** `left` if the member drains because its lbd is stopping, so that the reason is the same before and after it exits. */
+  /** The move reason for a drained member. A stopping lbd gives `left`, so that the reason is the same before and after its exit. */
   #drainReasonOf(name: MemberName): MoveReason {
     return isStopping(this.#metaOf(name)) ? 'left' : 'drained';
   }

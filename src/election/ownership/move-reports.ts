@@ -7,7 +7,7 @@ import type { MoveReasons, ObservedMove } from './move-reasons.ts';
 
 /** How long the report of a VIP's move waits for a reason. The new claim may arrive before its cause, such as a drain. */
 export const REASON_TIMEOUT_MS = 1_000;
-/** The longer wait for a VIP with a health check, because `health-checks/check-state.ts` counts moves by their reason. */
+/** How long the move of a health-checked VIP waits for its reason. Longer, because flap damping (`check-state.ts`) needs the reason. */
 const CHECK_REASON_TIMEOUT_MS = 3_000;
 
 /** A VIP's move that waits for its reason. `inferredReason` is the best guess from when the new claim arrived. */
@@ -48,7 +48,7 @@ export class MoveReports {
     this.#deadline = earliest(this.#deadline, until);
   }
 
-  /** Looks for the pending moves' reasons again. Call when members, Nodes or endpoints change: every step would cost too much. */
+  /** Retries finding the reasons for unexplained VIP moves. Call when members, Nodes or endpoints change; each step would be costly. */
   recheck(): void {
     this.#needsRecheck = this.#unexplained.size > 0;
   }
@@ -86,7 +86,7 @@ export class MoveReports {
     this.#needsRecheck = false;
   }
 
-  /** Reports a move with the best known reason. Uses the guesses from then and now, as the hosts' ranking may have changed. */
+  /** Reports a move with the best known reason. Tries both the original guess and a new one, as the hosts' ranking may have changed. */
   #reportBestReason({ move, inferredReason }: UnexplainedMove): void {
     const inferredReasons = [inferredReason, this.#inferredReason(move)];
     const byRank = (['not-preferred', 'rebalance'] as const).find((why) => inferredReasons.includes(why));

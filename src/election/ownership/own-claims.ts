@@ -9,7 +9,7 @@ import type { ObservedMove } from './move-reasons.ts';
 /** Called when a VIP changes its owner. `isOwn`: this host made the new claim. `releasedAt`: when the previous owner lost it. */
 type OnMove = (move: Omit<ObservedMove, 'ownReason'>, isOwn: boolean, releasedAt: Instant) => void;
 
-/** Stores all claims, this host's grants (the VIPs that it should hold) and their state on this host. `ownership.ts` decides. */
+/** Stores who owns each VIP (claims), which VIPs this host should hold (grants), and their state here. `ownership.ts` changes them. */
 export class OwnClaims {
   readonly claims: Claims;
   readonly #self: MemberName;
@@ -42,7 +42,6 @@ export class OwnClaims {
     this.claims = new Claims(self, isWanted);
   }
 
-  /** The VIP's current claim, if this host is the owner. */
   ownClaim(ip: Ip): Claim | undefined {
     const claim = this.claims.get(ip);
     return claim?.owner === this.#self ? claim : undefined;
@@ -109,7 +108,7 @@ export class OwnClaims {
     return this.#pendingFailovers.size > 0;
   }
 
-  /** Whether this host holds the VIP, or has held it at some time under its current grant. */
+  /** Whether this host holds the VIP, or has held it since the election last assigned the VIP to it. */
   isServed(ip: Ip): boolean {
     return this.stateOnHost(ip) === 'held' || (this.#grants.has(ip) && !this.#notYetHeld.has(ip));
   }
@@ -122,7 +121,7 @@ export class OwnClaims {
     this.#grantsChanged = true;
   }
 
-  /** Changes the grant of a held VIP to `return`, in case it must be re-added. Emits no `grants-changed`: nothing is to be done. */
+  /** Marks a held VIP as owned, so that re-adding it needs only a brief probe. Emits no `grants-changed`, as the VIP stays as it is. */
   markOwned({ ip, epoch }: Claim): void {
     this.#grants.set(ip, { ip, epoch, acquisition: REACQUIRE });
     this.#pendingFailovers.delete(ip);
@@ -140,7 +139,6 @@ export class OwnClaims {
     if (state === 'held') this.#notYetHeld.delete(ip);
   }
 
-  /** The VIP's state on this host, such as being probed or held. */
   stateOnHost(ip: Ip): VipStateOnHost {
     return this.#statesOnHost.get(ip) ?? 'absent';
   }

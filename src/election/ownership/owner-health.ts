@@ -58,7 +58,7 @@ export class OwnerHealth {
     return member === undefined || this.of(name).isGone;
   }
 
-  /** Whether the member is known to be down, not just unreachable: it announced an exit or isolation, or closed its connection. */
+  /** Whether the member is known to be down: it announced an exit or isolation, or closed its connection. False if just unreachable. */
   hasConfirmedExit(name: MemberName): boolean {
     const { member, failure } = this.of(name);
     return member?.state === 'left' || (failure !== undefined && failure.why !== 'silent');
@@ -73,7 +73,7 @@ export class OwnerHealth {
     }
   }
 
-  /** Whether the member is live and in the subnet. A host that is isolated there may still be alive on another network. */
+  /** Whether the member is alive and still gossips this subnet. An isolated member may be alive on another network only. */
   isLiveIn(name: MemberName, key: SegmentKey): boolean {
     const { member, isGone } = this.of(name);
     return member !== undefined && !isGone && hasSegment(member.meta.segments, key);
@@ -137,7 +137,7 @@ export class OwnerHealth {
       const notBefore = after(failure.lastSeenAt, minDelayMs);
       return { ...common, notBefore, lifetimeEndsAt: failure.lifetimeEndsAt };
     }
-    // No failure was reported: the member left, dropped the subnet or has long been dead. Count from when this host learned that.
+    // No failure was reported: the member left, dropped the subnet or has long been dead. Time the failover from when we learned that.
     const notBefore = current === undefined ? health.segmentsChangedAt : member.since;
     const lifetimeEndsAt = lifetimeMs === 0 ? NEVER : after(notBefore, lifetimeMs);
     return { ...common, notBefore, lifetimeEndsAt };
@@ -158,7 +158,7 @@ export function samePreviousOwner(left: PreviousOwner, right: PreviousOwner): bo
   );
 }
 
-/** Hosts on a failing switch notice the failure within this time of each other. */
+/** A member that dropped a subnet within this time may share our outage. Hosts on a failing switch notice it this close together. */
 const RECENT_CHANGE_MS = 1_000;
 const UNKNOWN_MEMBER: MemberHealth = {
   member: undefined,

@@ -1,7 +1,7 @@
 /**
- * Blocks of egress source ports, each named by its first port. A host claims a block like a VIP, so that all hosts agree on its
- * owner. The claim's address is the first port within the discard prefix 100::/64 (RFC 6666). Older versions gossip such claims like
- * any other.
+ * Port blocks: ranges of SNAT source ports for egress, each named by its first port. A host claims a range like a VIP, so that all
+ * hosts agree on its owner. The claim's address is the discard prefix 100::/64 (RFC 6666) plus the first port. Older versions just
+ * gossip it on.
  */
 
 import { assert } from '../../lib/assert.ts';
@@ -13,7 +13,7 @@ const DISCARD_PREFIX = parseIp('100::');
 assert(DISCARD_PREFIX !== undefined, 'the prefix of RFC 6666');
 const DISCARD_BASE = ipToNumber(DISCARD_PREFIX);
 
-/** The first port of each block. Excludes ports below 1,024 and NodePorts, which clients use at every IP of a node, even VIPs. */
+/** The first port of each SNAT port range. Skips ports below 1,024. Also skips NodePorts, which are open on every IP, VIPs included. */
 export const PORT_BLOCKS: readonly number[] = Array.from(
   { length: (LAST_PORT + 1) / PORTS_PER_BLOCK },
   (_, index) => index * PORTS_PER_BLOCK,

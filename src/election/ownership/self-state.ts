@@ -5,7 +5,6 @@ import type { VipPlacement } from './eligibility.ts';
 /** This host's gossip metadata, the subnets in which it is isolated, and whether its data from the API server is current. */
 export class SelfState {
   readonly name: MemberName;
-  /** Whether the data from the API server is current. */
   isApiDataFresh = false;
   /** Whether the API server has responded since lbd started. */
   hasApiData = false;
@@ -45,17 +44,17 @@ export class SelfState {
     return true;
   }
 
-  /** Whether the Nodes and endpoints that decide who may own the VIP are current. Always true for an [[address]], which uses none. */
+  /** Whether the API data that decides who may own the VIP is current. Always true for an [[address]], which needs no API data. */
   hasFreshDataFor({ rule }: VipPlacement): boolean {
     return this.isApiDataFresh || rule !== undefined;
   }
 
-  /** Like `hasFreshDataFor()`, but also true if the data from the API server has become stale since it was loaded. */
+  /** Whether the API data that decides who may own the VIP has been loaded. It may be stale. Always true for an [[address]]. */
   hasDataFor({ rule }: VipPlacement): boolean {
     return this.hasApiData || rule !== undefined;
   }
 
-  /** Whether this host is isolated in all its subnets that contain the VIP, including those in which it keeps its VIPs. */
+  /** Whether this host is isolated in all of its subnets that contain the VIP. */
   isIsolatedFrom(vip: VipPlacement): boolean {
     return this.segmentsOf(vip).every((key) => this.#isolatedHolding.has(key));
   }
@@ -64,7 +63,7 @@ export class SelfState {
     return [...this.#segments].filter((key) => !this.#isolated.has(key));
   }
 
-  /** This host's subnets that contain the VIP, except those in which it is isolated and releases its VIPs. */
+  /** This host's subnets that contain the VIP. Omits subnets where it has released its VIPs because it is isolated. */
   segmentsOf(vip: VipPlacement): readonly SegmentKey[] {
     const keys: SegmentKey[] = [];
     for (const { key } of vip.groups) if (this.#segments.has(key) && !this.#isolated.has(key)) keys.push(key);

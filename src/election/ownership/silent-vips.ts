@@ -26,7 +26,7 @@ const SILENT_VIP_MOVE_DAMPING = {
 };
 /** If a moved VIP is reported as not answering ARP again within this many `verifyIntervalMs()`, the move did not help. */
 const DAMPING_EXPIRY_INTERVALS = 8;
-/** Intervals added to `DAMPING_EXPIRY_INTERVALS` for each further silent VIP, because hosts probe the moved VIPs one after another. */
+/** Extra intervals before flap damping expires, per additional VIP that does not answer ARP. Hosts probe moved VIPs one at a time. */
 const INTERVALS_PER_VIP = 2;
 const MAX_EXPIRY_INTERVALS = 40;
 
@@ -43,7 +43,7 @@ export type SilentVip = {
   readonly moveAt: Instant;
 };
 
-/** A VIP that is or was silent. `damper.stableSince` is NEVER while it is, and then the time when it recovered or moved. */
+/** A VIP whose owner does not or did not answer ARP. `damper.stableSince` is when it recovered or moved; NEVER until then. */
 type SilentVipEntry = SilentVip & { readonly damper: FlapDamper; hasMoved: boolean };
 
 export type SilentVipsOptions = {
@@ -56,7 +56,6 @@ export type SilentVipsOptions = {
 
 export class SilentVips {
   readonly #options: SilentVipsOptions;
-  /** The live members, this host included. */
   readonly #members = new Map<MemberName, MemberMeta>();
   /** The live members that report VIPs as not answering ARP or NDP. */
   readonly #reporters = new Map<MemberName, MemberMeta>();
@@ -64,7 +63,7 @@ export class SilentVips {
   readonly #entries = new Map<Ip, SilentVipEntry>();
   /** VIPs that moved because they did not answer ARP or NDP, and that this host has not probed at their new owner yet. */
   readonly movedVipsToProbe = new Set<Ip>();
-  /** VIPs that only one member reports as not answering ARP. `reportedVipsToProbe` has those that this host has not probed itself yet. */
+  /** VIPs that only one member reports as not answering ARP or NDP. A second report is needed before they move. */
   #reportedOnce: ReadonlySet<Ip> = new Set();
   readonly reportedVipsToProbe = new Set<Ip>();
   /** The owners that any member reports as not answering ARP or NDP for a VIP. */
@@ -122,7 +121,7 @@ export class SilentVips {
 
   /** Updates a member's metadata. Pass undefined for a member that is gone, so that its reports of silent VIPs are dropped. */
   memberChanged(name: MemberName, meta: MemberMeta | undefined): void {
-    // Any member's change can matter: an owner may now withhold a VIP on purpose, or a host may become able to confirm a report.
+    // Re-evaluate the reports after any member's change. An owner may now withhold a VIP on purpose, or a new host may confirm a report.
     this.invalidate();
     if (meta === undefined) this.#members.delete(name);
     else this.#members.set(name, meta);
@@ -136,7 +135,7 @@ export class SilentVips {
     this.#isOutdated ||= this.#reporters.size > 0;
   }
 
-  /** Records a VIP's move from `from`. The reports about it may have ended already, because the new owner answers ARP. */
+  /** Records that a VIP has moved away from the host `from`. The reports that it does not answer ARP may have ended already. */
   moved(ip: Ip, from: MemberName, now: Instant, to?: MemberName): void {
     const entry = this.#entries.get(ip);
     // The VIP is back on the host where it did not answer ARP. Keep its entry, so that the next move is delayed.
@@ -171,7 +170,7 @@ export class SilentVips {
     return { newlySilent, recovered };
   }
 
-  /** The owner of each VIP that two members, or the only possible one, report as not answering. Updates `reportedVipsToProbe` too. */
+  /** Maps each VIP that does not answer ARP to its owner. Needs reports from two members, or from the only member that can probe. */
   #confirmedReports(): ReadonlyMap<Ip, MemberName> {
     const { self, ownedBy, expectedOn } = this.#options;
     const isVerificationOff = tagsOf(this.#members.get(self) ?? {}).isVerificationOff;

@@ -21,7 +21,6 @@ export class VipTimers {
     return this.#earliest;
   }
 
-  /** Removes and returns the VIPs that are due. */
   takeDue(now: Instant): readonly Ip[] {
     if (this.#earliest > now) return [];
     const due: Ip[] = [];

@@ -10,7 +10,6 @@ import type { MetaExtension } from '../types.ts';
 import { type FieldReader, varintBytes, writeVarint } from './codec-fields.ts';
 import { MAX_EXTENSIONS, MAX_META_BYTES } from './message.ts';
 
-/** How many bytes `writeExtensions()` writes. */
 export function extensionsBytes(extensions: readonly MetaExtension[]): number {
   return extensions.reduce((bytes, { value }) => bytes + 1 + varintBytes(value.length) + value.length, 1);
 }

@@ -25,7 +25,7 @@ const MAC_BYTES = 6;
 /** Added to an IPv6 prefix length, so that one byte also gives the address family: 0 to 32 are IPv4 lengths. */
 const V6_LENGTH_OFFSET = 33;
 
-/** Reads a message's fields and records the first error. Later reads return empty values, so check `malformed` in loops and at the end. */
+/** Reads a message's fields, and records the first error in `malformed`. Later reads return empty values, so loops must check it. */
 export class FieldReader {
   readonly #reader: ByteReader;
   #malformed: Malformed | undefined;

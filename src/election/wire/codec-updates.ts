@@ -70,7 +70,7 @@ const META_UNREADY_ALL = 0x02;
 /** Metadata flag: the `unready` list, a count and that many hashes, follows the VIP lifetime field. */
 const META_UNREADY = 0x04;
 const META_UNREADY_BITS = META_UNREADY_ALL | META_UNREADY;
-/** Metadata flag: extension fields follow (`codec-extensions.ts`). Older builds, such as 4329bb10, reject such a message. */
+/** Metadata flag: extension fields follow (`codec-extensions.ts`). Older lbd builds, such as commit 4329bb10, reject this flag. */
 const META_EXTENSIONS = 0x08;
 const META_FLAGS = META_DRAINED | META_UNREADY_BITS | META_EXTENSIONS;
 /** The size of an encoded failure report: its reason, the time since the member was seen, and the remaining VIP lifetime. */
@@ -80,7 +80,7 @@ const DIGEST_DIGITS = 2 * DIGEST_BYTES;
 const VERSION_WITH_DIGEST = /^(.*?)(?:@([0-9a-f]{8}))?(?:=([a-z0-9.,-]+))?#([0-9a-f]{8})$/;
 const MAX_WEIGHT = 1000;
 const BOOTING_WEIGHT = 1;
-/** As the first `unready` entry, this says that the member is booting and unready for all VIPs. Its real weight follows. */
+/** A marker at the start of the `unready` list: the member is booting and unready for all VIPs. The next entry is its real weight. */
 const ALL_WHILE_BOOTING = 0;
 
 export function writeUpdate(out: ByteWriter, update: Update): void {
@@ -189,7 +189,7 @@ function writeMeta(out: ByteWriter, meta: MemberMeta): void {
 function unreadyOnWire({ unready = [], isBooting, weight }: MemberMeta): readonly number[] | 'all' {
   if (isBooting !== true) return unready;
   if (unready === 'all' || unready.length === MAX_UNREADY) return [ALL_WHILE_BOOTING, weight];
-  // The list must ascend, so drop hashes that could be mistaken for a weight. Hardly any hash is that small.
+  // The list must be ascending and starts with the weight, so drop hashes as small as a weight. Such hashes are very rare.
   return [weight, ...unready.filter((hash) => hash > MAX_WEIGHT)];
 }
 
@@ -201,7 +201,7 @@ function decodeBooting(hashes: readonly number[]): Pick<MemberMeta, 'weight' | '
   return first <= MAX_WEIGHT && second > MAX_WEIGHT ? { weight: first, unready: hashes.slice(1) } : undefined;
 }
 
-/** The member's isolated subnets, then the addresses that it depends on and its other IPs, each disguised as a /32 or /128 subnet. */
+/** The metadata's second subnet list: isolated subnets, then protected addresses and other IPs, encoded as /32 or /128 subnets. */
 function withHostPrefixes({
   segments,
   isolatedSegments = [],
@@ -230,7 +230,7 @@ function hostPrefix(ip: Ip): Prefix {
   return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
 }
 
-/** The metadata field that an entry of `withHostPrefixes()` came from: `isolatedSegments` (`cut-off`), `needed` or `others`. */
+/** Classifies an entry of the metadata's second subnet list: an isolated subnet, a protected address, or another IP of the member. */
 function metaFieldOf({ subnet, ip }: Segment): 'cut-off' | 'needed' | 'other' {
   if (subnet.length < hostPrefix(ip).length) return 'cut-off';
   return subnet.network === ip ? 'other' : 'needed';
@@ -343,7 +343,7 @@ function readSegments(reader: FieldReader): readonly Segment[] {
 
 export function writeFailure(out: ByteWriter, { why, silentMs, lifetimeLeftMs }: FailureUpdate): void {
   out.u8(FAILURE_REASONS.indexOf(why));
-  // Round the member's silence down, so that the receiver waits longer before a failover.
+  // Round the time since the member was last seen down, so that the receiver waits longer before a failover.
   writeMs(out, silentMs, 'down');
   writeOptionalMs(out, lifetimeLeftMs);
 }

@@ -29,7 +29,7 @@ export function fromFailureUpdate(update: FailureUpdate, now: Instant): MemberFa
   return { why, lastSeenAt: after(now, -silentMs), lifetimeEndsAt };
 }
 
-/** When reports of one failure differ, the higher reason wins: the host's own announcement, then a closed connection, then silence. */
+/** Which reason wins when failure reports differ: the higher number. A host's own announcement beats a closed connection or silence. */
 const REASON_RANK: Readonly<Record<MemberFailure['why'], number>> = {
   silent: 0,
   'process-gone': 1,

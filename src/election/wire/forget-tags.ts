@@ -2,7 +2,7 @@
 
 import { hashText } from './rank.ts';
 
-/** Gossip tag: the member relays at least one `lbctl forget`. Receivers skip the search for `forgetTag()` in other members. */
+/** Gossip flag: the member relays at least one `lbctl forget`. Receivers look for such requests only in members with this flag. */
 export const HAS_FORGET_TAG = hashText('forgets');
 
 /** The gossip tag that requests `lbctl forget` for `subject`: a member name, a Node name or an IP. */

@@ -19,12 +19,12 @@ export function maxRemovalDelayMs(lifetimeMs: number): number {
 /** A host's report, made at the time `at`, that its VIPs expire at `endsAt` unless they are renewed. */
 export type AdvertisedLifetime = { readonly endsAt: Instant; readonly at: Instant };
 
-/** A predicted VIP expiry time counts as correct if it is within this of the real one. */
+/** The tolerance when a predicted VIP expiry time is compared with the real one. */
 const EXPIRY_TOLERANCE_MS = 20;
 /** How much later than scheduled a busy host may renew its VIPs' kernel lifetime. */
 const RENEWAL_DELAY_MS = 50;
 
-/** When a host's VIPs expire, assuming that it renewed them on schedule from its `advertised` report until `lastSeenAt`. */
+/** Predicts when a host's VIPs expire. Starts from the `advertised` expiry, and adds the renewals that were due until `lastSeenAt`. */
 export function predictedExpiry(
   lastSeenAt: Instant,
   advertised: AdvertisedLifetime,
@@ -39,7 +39,7 @@ export function predictedExpiry(
   );
 }
 
-/** Whether peers can still predict our VIPs' real expiry `endsAt` from what we `advertised`. Undefined means that there are no VIPs. */
+/** Whether our VIPs' real expiry `endsAt` matches what peers predict from our last heartbeat. Undefined means that we have no VIPs. */
 export function isAsAdvertised(
   endsAt: Instant | undefined,
   advertised: AdvertisedLifetime | undefined,

@@ -12,7 +12,7 @@ import { hashText } from './rank.ts';
 import { EXTERNAL_ROUTING_TAG, HAS_BGP_PEERS_TAG, NODE_DELETED_TAG, STARTING_TAG } from './route-tags.ts';
 import { HAS_SILENCE_REPORTS, VERIFICATION_OFF_TAG } from './silence-tags.ts';
 
-/** The flags in a member's gossip metadata. Those that name a VIP or host are hashes, and need a lookup such as `checkStateOf()`. */
+/** The decoded flags of a member's gossip metadata. Flags about one VIP or host stay in `hashes`, for lookup functions. */
 export type MemberTags = Readonly<ReturnType<typeof decodeTags>>;
 
 export function decodeTags(list: MemberMeta['unready']) {
@@ -114,15 +114,15 @@ export const CILIUM_PROXY_TAG = hashText('cilium proxy');
 /** The gossip tags that the egress IP feature adds to this host's metadata. */
 export type EgressTags = {
   readonly always: readonly number[];
-  /** One tag for each Service that cannot use its egress IP. They get the entries that other tags leave free, and at least one. */
+  /** One gossip tag per Service that cannot use its egress IP. These tags fill the remaining room; one entry is reserved for them. */
   readonly refused: readonly number[];
   /** The single tag that is gossiped instead of the `refused` tags if those do not fit in the metadata. */
   readonly overflow: number;
 };
 
 /**
- * Builds the gossip tags for [[address]] health checks: lists the passing ones or, if too many, the failing ones. If those do not fit
- * either, some look passing, and the host declines their VIPs. Egress and active-active tags go first, as released versions expect.
+ * Builds the gossip tags for [[address]] health checks. Lists the passing checks, or the failing ones if too many pass. A failure
+ * that does not fit looks like a pass; the host declines those VIPs. Released versions expect egress and active-active tags first.
  */
 export function checkStateTags(
   states: Iterable<readonly [name: string, state: AddressCheckState]>,
@@ -146,7 +146,7 @@ export function checkStateTags(
   return [...refused, ...advertised].slice(0, MAX_STATE_TAGS);
 }
 
-/** Builds `MemberMeta.unready` from unready VIPs and tags. If they exceed `room` entries, it marks all Service VIPs as unready. */
+/** Builds `MemberMeta.unready` from unready VIPs and gossip tags. If they need over `room` entries, all Service VIPs become unready. */
 export function advertisedUnready(
   ips: Iterable<Ip>,
   states: readonly number[] = [],
@@ -195,14 +195,14 @@ export function outageOf({ outage }: MemberTags, family: Family): Outage | undef
   return outage === 'no-ipv6' && family === 'v4' ? undefined : outage;
 }
 
-/** Gossip tag: the member has an address conflict on some VIP. Receivers skip the search per VIP in members without this tag. */
+/** Gossip flag: the member has an address conflict on some VIP. Receivers check individual VIPs only in members with this flag. */
 const HAS_CONFLICTS_TAG = hashText('conflicts');
 const conflictTag = (ip: Ip): number => hashText(`conflict ${ip}`);
 const defenceTag = (ip: Ip): number => hashText(`defends ${ip}`);
-/** The most VIPs with address conflicts that a host gossips. Other hosts show its remaining VIPs as announced normally. */
+/** The most VIPs with address conflicts that a host gossips. Other hosts do not learn of further conflicts. */
 export const MAX_CONFLICTS = 16;
 
-/** Adds gossip tags for VIPs that other machines also use, as far as they fit. This host withholds `ips`, and keeps `defended`. */
+/** Adds a gossip tag for each VIP with an address conflict, as far as they fit. This host withholds `ips`, and keeps `defended`. */
 export function withConflicts(
   unready: MemberMeta['unready'],
   ips: readonly Ip[],

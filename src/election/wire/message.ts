@@ -37,8 +37,8 @@ export type ClaimUpdate = { readonly kind: 'claim' } & Claim;
 export type Update = MemberUpdate | ClaimUpdate;
 
 /**
- * Sent between neighbours in a subnet when its content changes, and every 50 ms while a failure is suspected. In between, smaller
- * pulse packets prove liveness. It carries no piggybacked updates, because its timing matters.
+ * A heartbeat between neighbours in a subnet. It is sent when its content changes, and every 50 ms while a failure is suspected. In
+ * between, smaller pulse packets prove liveness. It carries no piggybacked updates, because its timing matters.
  */
 export type Heartbeat = {
   readonly kind: 'heartbeat';
@@ -48,7 +48,7 @@ export type Heartbeat = {
   readonly seq: number;
   /** The last `seq` received from the recipient; 0 for none. */
   readonly ackSeq: number;
-  /** The longest gap in the recipient's packets before its heartbeat `ackSeq`. It reveals a stall that the recipient may have missed. */
+  /** The longest gap that the sender saw in the recipient's packets, up to `ackSeq`. It reveals a stall of the recipient. */
   readonly gapMs: number;
   /** Requests an immediate reply. */
   readonly urgent: boolean;
@@ -56,14 +56,14 @@ export type Heartbeat = {
   readonly isolated: boolean;
   /** Whether the sender agrees on which VIPs the recipient owns, judged by the recipient's last `ownDigest`. */
   readonly claimsMatch: boolean;
-  /** A hash of the sender's own VIP claims. `tableDigest` is a hash of all claims that it knows (`ownership/claims.ts`). */
+  /** A hash of the sender's own VIP claims (`ownership/claims.ts`). */
   readonly ownDigest: number;
   readonly tableDigest: number;
   /** How long the sender's VIPs stay in its kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: number | undefined;
 };
 
-/** Gives a neighbour the key that signs the sender's pulse (liveness) packets. Not a heartbeat field, which older versions would reject. */
+/** Sends a neighbour the key that signs our pulse (liveness) packets. Older versions would reject the key as a heartbeat field. */
 export type PulseKeyNotice = {
   readonly kind: 'pulse-key';
   readonly from: MemberName;
@@ -133,7 +133,6 @@ export type HandOverDone = { readonly kind: 'released'; readonly from: MemberNam
 export type StateMessage = {
   readonly kind: 'state';
   readonly from: MemberName;
-  /** Whether the recipient should reply with its own state. */
   readonly wantsReply: boolean;
   readonly members: readonly MemberUpdate[];
   readonly claims: readonly Claim[];
@@ -166,7 +165,7 @@ export type Message =
   | Farewell
   | PulseKeyNotice;
 
-/** With all headers, a packet of this size passes every path without fragmentation. */
+/** The size limit for a gossip packet. With IP and UDP headers added, it passes every path without fragmentation. */
 export const MAX_PACKET_BYTES = 1_400;
 /** Room for gossip updates in one packet, after the encryption overhead and the message's own fields. */
 export const MAX_UPDATES_BYTES = 1_200;

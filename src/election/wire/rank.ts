@@ -38,7 +38,7 @@ function score(rendezvousHash: number, weight: number): number {
 
 type WeightedMember = { readonly name: MemberName; readonly weight: number };
 
-/** Whether member `left` outranks `right` for a VIP, given their hashes from `rendezvousHash()`. Names break ties, which are 1 in 2^32. */
+/** Whether member `left` outranks `right` for a VIP, given their rendezvous hashes. Names break a tie, whose odds are 1 in 2^32. */
 export function ranksBefore(
   left: WeightedMember,
   leftDraw: number,

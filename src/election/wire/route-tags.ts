@@ -15,29 +15,29 @@ import { hashText, mix } from './rank.ts';
 export const REACHES = ['down', 'none', 'some', 'all'] as const;
 export type Reach = (typeof REACHES)[number];
 
-/** Hashes of the groups that contain a VIP, widest first: its family, its pool, and the VIPs that match the same BGP rules. */
+/** Hashes of the groups that contain a routed VIP, widest first: its address family, its pool, and the VIPs with the same BGP rules. */
 export type VipGroupHashes = readonly number[];
 
 /**
- * The most gossip tags about which BGP peers get a host's routes. Beyond it, each tag describes a wider group by its worst VIP, so
- * other hosts keep more routes, never fewer.
+ * The most gossip tags that say which BGP peers get a host's routes. If more are needed, VIPs are merged into wider groups. A merged
+ * group reports its worst VIP, so other hosts keep more routes, never fewer.
  */
 export const MAX_REACH_TAGS = 12;
 
 /** Gossip tag: the host has BGP peers. */
 export const HAS_BGP_PEERS_TAG = hashText('has bgp peers');
-/** Gossip tag: the host's lbd is starting, so what its previous process gossiped about its routes may still apply. */
+/** Gossip tag: the host's lbd is starting. What its previous process gossiped about its routes may still apply. */
 export const STARTING_TAG = hashText('routes starting');
 /** Gossip tag: the host's Node was deleted, and the host has no routed VIP. */
 export const NODE_DELETED_TAG = hashText('retired');
 /** Gossip tag: the host has `[virtual] external_routing` set. */
 export const EXTERNAL_ROUTING_TAG = hashText('external routing');
 
-/** Gossip tag: the host's BGP rules allow the routes of this group of VIPs, but no session can carry their address family. */
+/** Gossip tag: the host should advertise this group of VIPs, but none of its BGP sessions supports their address family. */
 export const blockedTag = (scopes: VipGroupHashes): number => hashText(`blocked ${scopes.at(-1)}`);
 export const isBlockedIn = ({ hashes }: TagSet, scopes: VipGroupHashes): boolean =>
   hashes.has(blockedTag(scopes));
-/** The most `blockedTag()` tags per host. Other hosts assume that its rules withhold further routes, which only causes a warning. */
+/** The most gossip tags per host about routes that no BGP session can carry. Further routes look withheld, which only causes a warning. */
 export const MAX_BLOCKED_TAGS = 4;
 
 export const familyScope = (family: Family): number => hashText(`routes ${family}`);
@@ -60,7 +60,7 @@ export function reachOf({ hashes }: TagSet, scopes: VipGroupHashes): Reach {
 
 export type ScopedReach = { readonly scopes: VipGroupHashes; readonly reach: Reach };
 
-/** Encodes which BGP peers get each VIP's route, as one gossip tag per largest group of equal VIPs. `all` needs no tag. */
+/** Encodes which BGP peers get each VIP's route. A group of VIPs with the same result shares one gossip tag; `all` needs none. */
 export function reachTags(routes: readonly ScopedReach[]): readonly number[] {
   let depth = routes.reduce((deepest, { scopes }) => Math.max(deepest, scopes.length), 0);
   let tags = reachTagsAt(routes, 0, depth);
@@ -86,7 +86,7 @@ export type ExitKind = (typeof EXIT_KINDS)[number];
 /** For each kind of exit, how many ms other hosts may wait for this host's lbd to return before they treat the host as gone. */
 export type ExitWaits = Readonly<Record<ExitKind, number>>;
 
-/** The waits for a returning lbd that gossip tags can express; others are rounded down. The longest covers a watchdog restart. */
+/** The wait times for a restarting lbd that gossip can encode; other values are rounded down. The longest covers a watchdog restart. */
 const EXIT_WAIT_STEPS_MS = [12_000, 7_000, 4_000, 2_000, 1_000, 700, 400, 200, 100, 0];
 
 const waitTag = (exit: ExitKind, waitMs: number): number => mix(hashText(exit) + waitMs);

@@ -6,10 +6,10 @@
 import type { NodeChoice, TagSet } from '../types.ts';
 import { hashText } from './rank.ts';
 
-/** Gossip tag: the host lists all pool selectors whose routed VIPs it serves. Without it, the host is assumed to serve all that it may. */
+/** Gossip flag: the host lists the pool selectors whose routed VIPs it serves. Without it, the host counts as serving all it may. */
 const LISTS_POOLS_TAG = hashText('lists node choices of pools');
 const LISTS_SERVICES_TAG = hashText('lists node choices of services');
-/** The most selector sets that a host lists as served, for pools and for Services separately. A longer list is omitted entirely. */
+/** The most node selector sets that a host gossips as served, for pools and for Services each. A longer list is not sent at all. */
 export const MAX_SERVING_TAGS = 12;
 
 /** The index of the preferred selector that a host matches. `unranked`: it serves the VIPs, but no host should withdraw in its favour. */
@@ -29,7 +29,7 @@ export function servingTags(served: readonly (readonly [NodeChoice, ServingRank]
   );
 }
 
-/** Whether the member gossips that it serves routed VIPs with these selectors, at this preference; undefined if it lists none. */
+/** Whether the member gossips that it serves the routed VIPs with these node selectors, at this rank. Undefined if it sends no list. */
 export function confirmsServing(
   { hashes }: TagSet,
   choice: NodeChoice,

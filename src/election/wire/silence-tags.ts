@@ -13,9 +13,9 @@ export type SilenceReport = {
   readonly ips: ReadonlySet<Ip>;
 };
 
-/** Gossip tag: the member reports VIPs that do not answer ARP or NDP. Receivers skip the search per VIP in other members. */
+/** Gossip flag: the member reports VIPs that do not answer ARP or NDP. Receivers look for reports only in members with this flag. */
 export const HAS_SILENCE_REPORTS = hashText('silence');
-/** Gossip tag: `owner` does not answer ARP or NDP for some VIP. Receivers then search only that owner's VIPs. */
+/** Gossip tag: `owner` does not answer ARP or NDP for some VIP. Receivers then need to check only that owner's VIPs. */
 export const silentOwnerTag = (owner: MemberName): number => hashText(`silence of ${owner}`);
 export const silentSegmentTag = (owner: MemberName, key: SegmentKey): number =>
   hashText(`silence of ${owner} on ${key}`);
@@ -50,7 +50,7 @@ export function reportsVip(owner: MemberName, key: SegmentKey, ip: Ip): (tags: T
   return ({ hashes }) => hashes.has(ofSegment) || hashes.has(ofVip);
 }
 
-/** Whether the member can probe VIPs in the subnet and report the result. It has no room for reports if its `unready` is `all`. */
+/** Whether the member can probe VIPs in the subnet and gossip the result. An `unready` list of `all` has no room for results. */
 export function canVerify({ list, hashes }: TagSet & { readonly list: unknown }, key: SegmentKey): boolean {
   return list !== 'all' && !hashes.has(VERIFICATION_OFF_TAG) && !hashes.has(cannotVerifyTag(key));
 }

@@ -42,7 +42,6 @@ export class Attempt {
   readonly #result = Promise.withResolvers<CheckResult>();
   readonly #timer: NodeJS.Timeout;
   #isFinished = false;
-  /** The request or connection in progress. */
   #pending: { destroy(): void } | undefined;
   #socket: Socket | undefined;
   #hasCredentials = false;
@@ -81,7 +80,6 @@ export class Attempt {
     this.#pending = undefined;
   }
 
-  /** Describes the current request, for messages. */
   get #request(): string {
     const { scheme, host = 'localhost', port, path } = this.#options.check;
     const server = endpointText(this.#socket?.remoteAddress ?? host, port);

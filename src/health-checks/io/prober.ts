@@ -18,17 +18,16 @@ export type ProberOptions = {
   readonly delayMs?: number;
   /** A run of the health check fails after this long, and the next one uses a new connection. Default: 10 s. */
   readonly deadlineMs?: number;
-  /** Called with the result of each run of the health check. */
   readonly onResult: (result: CheckResult) => void;
   /** Called when the server's certificate changes. */
   readonly onCertificate?: (certificate: ServerCertificate) => void;
   readonly getCredentials: GetCredentials;
 };
 
-/** Why a check runs. `open`, `closed`: the interval is over, with the connection in that state. `just-closed`: the server closed it. */
+/** Why a check runs. `open` or `closed`: it is due, and the connection is in that state. `just-closed`: the server just closed it. */
 type Trigger = 'open' | 'closed' | 'just-closed';
 
-/** Repeats a health check, one attempt at a time. It keeps a connection open, and checks again at once when an exiting server closes it. */
+/** Repeats a health check, one attempt at a time. Keeps the connection open, and rechecks at once when the server closes it. */
 export class Prober {
   readonly #options: ProberOptions;
   readonly #agent: HttpAgent | undefined;
@@ -71,7 +70,7 @@ export class Prober {
     const result = await this.#attempt.result;
     this.#attempt = undefined;
     if (this.#isClosed) return;
-    // Learn whether the server keeps connections open, even from a failed check. One that does not must not be checked in a tight loop.
+    // Note whether the server keeps connections open. If it closes each one, rechecking after every close would be a tight loop.
     if (trigger !== 'closed') this.#closeSuggestsExit = trigger === 'open';
     const delayMs = Math.max(0, startedAt + (everyMs?.() ?? 1_000) - performance.now());
     this.#timer = setTimeout(
@@ -110,7 +109,6 @@ export class Prober {
   }
 }
 
-/** Runs a check once. */
 export function checkOnce(
   check: CheckConfig,
   getCredentials: GetCredentials,

@@ -36,7 +36,7 @@ const FORMAT_PLAINTEXT = 0x20;
 
 /** The type of a gossip packet. `pulse` is a small liveness packet with its own header and signature (native/pulse.c). */
 export type PacketKind = 'data' | 'challenge' | 'echo' | 'stream' | 'pulse';
-/** Packet kinds, indexed by the low nibble of the first byte. Append only. Value 4 was never sent by a release. */
+/** Packet kinds, indexed by the low nibble of the first byte. Append only. Index 4 is unused; no release has sent it. */
 const KINDS: readonly (PacketKind | undefined)[] = [
   'data',
   'challenge',
@@ -210,7 +210,7 @@ function deriveKey({ secret }: GossipKey, label: string): DerivedKey {
   };
 }
 
-/** A packet's keyed checksum: 16 bits of the header's hash, then 16 bits of a payload hash that is keyed with the header's hash. */
+/** A packet's keyed checksum: 16 bits of the header's hash, then 16 bits of the payload's hash. The first hash keys the second. */
 function checksumOf(packet: DataView, header: number, [k0, k1]: DerivedKey['check']): number {
   const rest = halfSipHash(k0 ^ header, k1, packet, HEADER_BYTES, packet.byteLength);
   return ((header & 0xffff_0000) | (rest >>> 16)) >>> 0;

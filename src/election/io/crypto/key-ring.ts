@@ -68,12 +68,12 @@ export function loadKeys(file: string): readonly GossipKey[] {
   return parsed.value;
 }
 
-/** Decodes a key file. An unknown encoding such as Latin-1 is read as UTF-8, which damages only comments, as keys are ASCII. */
+/** Decodes a key file. Unknown encodings such as Latin-1 are read as UTF-8. Keys are ASCII, so only comments can be garbled. */
 export function keyFileText(bytes: Buffer): string {
   return decodeText(bytes) ?? bytes.toString('utf8');
 }
 
-/** Returns the key file's text without validating the keys. Throws like `loadKeys()`. */
+/** Returns the key file's text without validating the keys. Throws `gossip.bad-keys` if the file cannot be read. */
 export function readKeyFile(file: string): string {
   return keyFileText(readSecretFile(file, secretKindOf(file)));
 }

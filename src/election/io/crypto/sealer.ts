@@ -86,12 +86,11 @@ export class Sealer<Context> {
     return this.#sessions.lateCount;
   }
 
-  /** Encrypts a message into a packet. */
   seal(body: Uint8Array): Uint8Array {
     return this.#seal('data', body);
   }
 
-  /** Decrypts a packet. If it must wait for an anti-replay challenge, `context` is returned with its message later. Never throws. */
+  /** Decrypts a packet; never throws. A packet that may be a replay is queued with `context`, and returned once its sender is verified. */
   open(packet: Buffer, context: Context): OpenResult<Context> {
     if (packet.length > MAX_PACKET_BYTES) return REFUSED.size;
     const header = this.#envelope.readHeader(packet);
@@ -145,7 +144,7 @@ export class Sealer<Context> {
     }
   }
 
-  /** Replies to an anti-replay challenge that names this host's current session. Records it, so that a replay gets no second reply. */
+  /** Echoes an anti-replay challenge for this host's current session. Remembers the challenge, so that a replay gets no second echo. */
   #echoChallenge(key: string, body: Buffer): OpenResult<Context> {
     if (body.length !== ECHO_BYTES + SESSION_BYTES) return REFUSED.size;
     this.#challenges.add(key);

@@ -14,17 +14,17 @@
  */
 
 export const REPLAY_WINDOW = 1_024;
-/** A packet that may be older than this could misstate the sender's current state, so it is not delivered. */
+/** The age limit for gossip packets. An older packet is not delivered, because it could misstate the sender's current state. */
 export const MAX_PACKET_AGE_MS = 500;
-/** A session is challenged again after this long. Meanwhile, clocks that differ by 800 ppm drift by less than `MAX_PACKET_AGE_MS`. */
+/** How often a sender's clock offset is measured again. In this time, a drift of 800 ppm stays below `MAX_PACKET_AGE_MS`. */
 export const RECHALLENGE_AFTER_MS = 600_000;
-/** The timeout for the echo of a challenge. After a slower one, all of the sender's packets would count as too old. */
+/** The timeout for the reply to an anti-replay challenge. A slower reply would make all of the sender's packets seem too old. */
 const CHALLENGE_VALID_MS = MAX_PACKET_AGE_MS;
 const MIN_CHALLENGE_INTERVAL_MS = 50;
-/** The most sessions that have echoed a challenge: one for each member of the largest cluster. */
+/** The most senders' sessions that have passed the anti-replay challenge: one for each member of the largest cluster. */
 export const MAX_PROVEN_SESSIONS = 4_096;
 export const MAX_UNPROVEN_SESSIONS = 1_024;
-/** Limits on packets that wait for a challenge to be echoed. The per-session limit drops the oldest, and the global one the newest. */
+/** Limits on packets queued until their sender passes the anti-replay challenge. A full session queue drops its oldest packet. */
 export const MAX_QUEUED_PER_SESSION = 8;
 export const MAX_QUEUED_PACKETS = 2_048;
 
@@ -36,7 +36,7 @@ export type PacketFreshness =
 type Session<Item> = {
   proven: boolean;
   lastSeenMs: number;
-  /** The highest packet number received. `window` has a bit for each of the last `REPLAY_WINDOW` numbers. */
+  /** The highest packet number received in this session. */
   highestNumber: number;
   readonly window: Uint32Array;
   provenAtMs: number;
@@ -69,7 +69,7 @@ export class Sessions<Item> {
     return { proven: this.#proven.size, unproven: this.#unproven.size, held: this.#queuedCount };
   }
 
-  /** The number of packets that waited for a challenge's echo, and were dropped as too old or because the queue was full. */
+  /** The number of packets dropped while their sender's anti-replay challenge was pending: too old, or the queue was full. */
   get lateCount(): number {
     return this.#lateCount;
   }
@@ -80,13 +80,13 @@ export class Sessions<Item> {
     return session !== undefined && isSeen(session, number);
   }
 
-  /** Whether the packet number is older than the replay window, so that this host cannot tell whether it is a replay. */
+  /** Whether the packet number is older than the replay window. Such a packet may or may not be a replay. */
   isOutdated(id: string, number: number): boolean {
     const session = this.#find(id);
     return session !== undefined && number <= session.highestNumber - REPLAY_WINDOW;
   }
 
-  /** Whether this host expects a challenge's echo from the session: for a pending challenge, or as a duplicate of the last echo. */
+  /** Whether this host has sent the session an anti-replay challenge, and so expects an echo. Duplicate echoes are expected too. */
   isChallenged(id: string): boolean {
     const session = this.#find(id);
     return session?.challenge !== undefined || session?.lastEchoed !== undefined;
@@ -201,7 +201,7 @@ export class Sessions<Item> {
     this.#queuedCount++;
   }
 
-  /** The challenge to send now, if any. It stays the same while it is valid, so that a slow echo of an earlier copy still counts. */
+  /** Returns the anti-replay challenge to send now, if any. Retries reuse it until it expires, so that a slow echo still counts. */
   #challenge(session: Session<Item>, nowMs: number): Uint8Array | undefined {
     if (session.challenge === undefined || nowMs - session.challengedAtMs > CHALLENGE_VALID_MS) {
       session.challenge = this.#randomBytes();

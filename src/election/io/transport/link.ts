@@ -4,7 +4,7 @@ import { MAX_STATE_BYTES } from '../../wire/message.ts';
 import type { Envelope } from '../crypto/envelope.ts';
 import { SealedStream, type StreamFailure } from '../crypto/sealed-stream.ts';
 
-/** The connection is closed if the peer leaves more than this unread. It allows one full gossip state and a few messages. */
+/** The most unsent bytes before a slow peer's connection is closed. Enough for one full gossip state and a few messages. */
 const MAX_UNREAD_BYTES = MAX_STATE_BYTES + 65_536;
 /** The most outgoing messages that are queued until the peer's handshake (its preamble) arrives. */
 const MAX_QUEUED_MESSAGES = 16;
@@ -84,7 +84,7 @@ export class GossipConnection {
     return true;
   }
 
-  /** Ends the connection in `ms`, unless called again before. `expected` names the awaited event for the error. Undefined cancels. */
+  /** Fails the connection after `ms`, replacing any earlier timeout; undefined cancels it. The error says "no `expected`". */
   setTimeoutFor(ms: number | undefined, expected: string): void {
     clearTimeout(this.#timer);
     if (ms !== undefined) this.#timer = setTimeout(() => this.#fail(`no ${expected} in ${ms} ms`), ms);

@@ -11,13 +11,13 @@ import { type ConnectionEnd, GossipConnection } from './link.ts';
 import { Listeners } from './listeners.ts';
 import type { SourceFilter } from './source-filter.ts';
 
-/** Limits on inbound connections, in total and per IP. They allow two neighbours' connections per subnet, and all hosts joining at once. */
+/** The most inbound TCP connections, in total and per IP. Enough for two neighbours per subnet, and for all hosts to join at once. */
 const MAX_INBOUND = 1_024;
 const MAX_INBOUND_PER_IP = 32;
 const MAX_EXCHANGES = 32;
 /** The timeout for the peer's handshake or, on an inbound connection, for its first authenticated message. */
 const HANDSHAKE_TIMEOUT_MS = 2_000;
-/** The maximum lifetime of a TCP connection, except the idle ones that neighbours keep open to notice each other's exit. */
+/** The timeout for a full state exchange over TCP. The idle connections between neighbours have no timeout. */
 const EXCHANGE_TIMEOUT_MS = 10_000;
 /** The TCP keep-alive delay, which cleans up idle inbound connections from neighbours that have died. */
 const KEEP_ALIVE_MS = 60_000;
@@ -31,13 +31,13 @@ export type GossipConnectionsOptions = {
   readonly filter: SourceFilter;
   readonly logger: Logger;
   readonly nowMs: () => Instant;
-  /** Returns this host's full gossip state, which opens a state exchange. `hello` opens a neighbour's idle connection instead. */
+  /** Returns this host's full gossip state, which is the first message of a state exchange. */
   readonly state: () => StateMessage;
   readonly hello: () => Hello;
   readonly onMessage: (message: Message, link: GossipConnection) => void;
   /** Called when this host has rejected and closed a connection. */
   readonly onRefused: (why: StreamFailure | 'source', from: Ip) => void;
-  /** Called for each outbound connection, with whether the peer rejected this host's key. */
+  /** Called for each outbound connection. `isRefused` says whether the peer rejected this host's gossip key. */
   readonly onKeyResult: (peerIp: Ip, isRefused: boolean) => void;
   readonly onWatchOpened: (peer: MemberName, segment: SegmentKey) => void;
   readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: ConnectionEnd) => void;
@@ -54,14 +54,13 @@ type Watch = {
 export class GossipConnections {
   readonly #options: GossipConnectionsOptions;
   readonly #listeners: Listeners<Server>;
-  /** Source IPs for connections that are not tied to a subnet. */
   #addresses: readonly Ip[];
   readonly #links = new Map<number, GossipConnection>();
   readonly #accepted = new Set<GossipConnection>();
   readonly #acceptedPerIp = new Map<string, number>();
   /** Inbound connections without an authenticated message yet, oldest first. A handshake proves nothing, because it can be replayed. */
   readonly #unauthenticated = new Set<GossipConnection>();
-  /** The idle connections that neighbours keep open to notice this host's exit, by the neighbour's name and our IP. */
+  /** Idle connections that neighbours keep open to notice this host's exit. The key is the neighbour's name and our IP. */
   readonly #inboundWatches = new Map<string, GossipConnection>();
   readonly #exchanges = new Map<string, GossipConnection>();
   readonly #outboundWatches = new Map<string, Watch>();
@@ -219,9 +218,9 @@ export class GossipConnections {
       },
       onEnd: (how, failure) => {
         logger.debug({ to: to.ip, how, failure }, 'gossip.connection.ended');
-        // Detect a rejected key: such a host sends its handshake and closes at once. A later close may be a timeout after a stall.
+        // A peer that rejects our key sends its handshake and closes at once. A later close may just be a timeout after a stall.
         const isImmediate = nowMs() - startedAt < HANDSHAKE_TIMEOUT_MS / 2;
-        // A peer that exits right after its handshake looks like one that rejects our key, so exclude peers whose handshake uses our key.
+        // A peer that exits right after its handshake also closes at once. If its handshake used our key, it did not reject the key.
         if (!hasReply) onKeyResult(to.ip, isOpen && how !== 'timeout' && isImmediate && !link.sharesKey);
         events.onEnd(how);
       },
@@ -275,7 +274,7 @@ export class GossipConnections {
     link.setTimeoutFor(HANDSHAKE_TIMEOUT_MS, 'message');
   }
 
-  /** Whether to accept a connection. At the limit, evicts the oldest unauthenticated connection, so that only members can fill the slots. */
+  /** Whether to accept a connection. At the limit, the oldest unauthenticated one is closed, so that outsiders cannot block members. */
   #admit(remoteIp: Ip): boolean {
     if (!this.#options.filter.allows(remoteIp)) {
       this.#options.onRefused('source', remoteIp);

@@ -17,7 +17,6 @@ export type ListenersOptions<Socket> = {
   /** Opens a socket on the IP. Rejects with the system's error if the bind fails. */
   readonly open: (ip: Ip) => Promise<Socket>;
   readonly close: (socket: Socket) => void;
-  /** Called when a new socket is available from `get()`. */
   readonly onOpened?: () => void;
 };
 

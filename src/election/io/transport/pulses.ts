@@ -9,7 +9,7 @@ import type { PulseTiming } from '../../failure-detector/detector-timing.ts';
 import type { PulseUpdate } from '../../failure-detector/detector-types.ts';
 import type { Endpoint, PulseKey, SegmentKey } from '../../types.ts';
 
-/** Generates the key that signs this process's pulse (liveness) packets for as long as it runs. */
+/** Generates the key that signs this process's pulse (liveness) packets. The key lasts until lbd exits. */
 export function newPulseKey(): PulseKey {
   return randomBytes(PULSE_KEY_BYTES).toString('hex') as PulseKey;
 }
@@ -18,7 +18,6 @@ export type PulsesOptions = PulseTiming & {
   readonly key: PulseKey;
   /** The first bytes of each pulse (liveness) packet: its kind and the hash of the cluster label. */
   readonly header: Uint8Array;
-  /** Returns this host's IP in a subnet. */
   readonly addressIn: (segment: SegmentKey) => Ip | undefined;
   readonly socketOf: (ip: Ip) => RawSocket | undefined;
   readonly addressOf: (to: Endpoint) => Uint8Array;

@@ -163,7 +163,7 @@ export class Transport {
     this.#envelope.setKeys(keys);
   }
 
-  /** Returns changes in the neighbours' liveness since the last call, as their pulse packets show it; undefined without any. */
+  /** Returns changes in the neighbours' liveness since the last call; undefined if nothing changed or pulse packets are disabled. */
   pollPulses(): ReturnType<Pulses['poll']> {
     return this.#pulses?.poll();
   }
@@ -247,7 +247,7 @@ export class Transport {
   #receive(packet: Buffer, { address, port, localIp, at }: PacketSource): void {
     this.#received++;
     this.#receivedBytes += packet.length;
-    // Drop link-local sources, as gossip cannot carry their zone. Do not log: members use them while their global IP is tentative.
+    // Drop link-local senders, as gossip cannot carry IPv6 zones. Do not log it: a member sends from one while its IP is tentative.
     if (address.includes('%')) return void this.#countRejection('source');
     if (!this.#filter.allows(address)) return this.#refuse('source', address);
     const origin = { ip: address as Ip, port, localIp, at };
@@ -270,7 +270,7 @@ export class Transport {
   #deliver(body: Uint8Array, { ip, port, localIp, at }: Origin): void {
     const decoded = decodeMessage(body);
     if (!decoded.ok) return this.#refuse(`malformed-${decoded.error.code}`, ip);
-    // The sender's key is valid now, so clear the wrong-key warning for all its IPs, including those from which it rarely sends.
+    // The sender now has a valid key. Clear the wrong-key warning for all its IPs, because it rarely sends from some of them.
     const refused = this.#rejectedSenders.get('key');
     if (refused?.delete(ip)) for (const other of this.#options.memberIpsOf?.(ip) ?? []) refused.delete(other);
     const segment = localIp === undefined ? undefined : this.#segmentOf.get(localIp);

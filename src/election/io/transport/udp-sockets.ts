@@ -23,7 +23,7 @@ import { Listeners, WILDCARD_ADDRESSES } from './listeners.ts';
 
 /** The receive buffer: enough for half a second of traffic from a thousand members. The kernel caps it at net.core.rmem_max. */
 const RECEIVE_BUFFER_BYTES = 1 << 20;
-/** The receive buffer for pulse (liveness) packets: one or two from each possible neighbour. Older ones are not worth reading. */
+/** The receive buffer for pulse (liveness) packets. It holds one or two per possible neighbour, because older ones are useless. */
 const PULSE_BUFFER_BYTES = 1 << 17;
 /** The send buffer: enough for one message to each of a thousand members. The kernel caps it at net.core.wmem_max. */
 const SEND_BUFFER_BYTES = 1 << 20;
@@ -170,8 +170,8 @@ export class UdpSockets {
   }
 
   /**
-   * Binds the socket for pulse (liveness) packets. Call after binding the main socket: the filter selects the second one bound.
-   * Returns undefined if the kernel lacks such filters, and for wildcard addresses, as pulse packets go to an IP in a shared subnet.
+   * Binds the socket for pulse (liveness) packets. Call after binding the main socket: the kernel filter selects the second one.
+   * Returns undefined if the kernel lacks such filters. Wildcard addresses get no socket: pulse packets always go to a subnet IP.
    */
   #bindPulse(ip: Ip): RawSocket | undefined {
     if (WILDCARD_ADDRESSES.includes(ip)) return undefined;
@@ -211,7 +211,6 @@ export class UdpSockets {
     return source;
   }
 
-  /** The cached sockaddr of an endpoint. */
   addressOf(to: Endpoint): Uint8Array {
     const cached = this.#sockaddrCache.get(to.ip);
     if (cached !== undefined && cached.port === to.port) return cached.bytes;
