@@ -10,7 +10,7 @@ const charCodes: number[] = [...Buffer.from('00:00:00:00:00:00')];
 /** Formats a six-byte hardware address in lower case. Returns undefined for other lengths, such as a tunnel's or InfiniBand's. */
 export function macFromBytes(bytes: Uint8Array): Mac | undefined {
   if (bytes.length !== MAC_LENGTH) return undefined;
-  // Fill a reused buffer, because this runs four times per received frame. A concatenated string is slower to build and compare.
+  // Fill a reused buffer, which is faster than concatenating strings. This runs four times per received frame.
   for (let index = 0; index < MAC_LENGTH; index++) {
     const byte = bytes[index] ?? 0;
     charCodes[3 * index] = HEX_DIGITS[byte >> 4] ?? 0;

@@ -15,11 +15,11 @@ import { type HostView, type Nic, toMatchable } from './host/nic-selection.ts';
 import { RT_TABLE_MAIN } from './netlink/netlink-constants.ts';
 import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from './types.ts';
 
-/** A NIC's routing table is this number plus its index, far from the numbers that operators and programs choose. */
+/** A NIC's routing table number is this plus its interface index. It is far above the numbers that operators and programs choose. */
 export const FIRST_TABLE = 108_000_000;
 /** The size of lbd's range of routing tables. No host has an interface index this high. */
 const TABLE_COUNT = 10_000_000;
-/** The priority of lbd's first source routing rule: after those that other programs put first, before the kernel's default rules. */
+/** The priority of lbd's first source routing rule. It follows other programs' early rules, and precedes the kernel's default rules. */
 export const MAIN_FIRST_PRIORITY = 10_800;
 export const TABLE_PRIORITY = 10_801;
 
@@ -33,7 +33,7 @@ export type SourceRoute = {
   readonly destination?: Prefix;
   /** The route's preferred source address (`src`), if any. */
   readonly source?: Ip;
-  /** If absent, the kernel's default metric applies. */
+  /** The route's metric. If absent, the kernel's default applies. */
   readonly metric?: number;
 };
 
@@ -52,7 +52,7 @@ export type SourceRoutingStatus = {
   readonly family: Family;
   readonly subnets: readonly Prefix[];
   readonly table: number;
-  /** Undefined if no gateway is known, in which case replies follow the host's routes. */
+  /** The NIC's gateway. Undefined if none is known; replies then follow the host's routes. */
   readonly gateway: Ip | undefined;
 };
 
@@ -60,7 +60,6 @@ export function isOwnTable(table: number): boolean {
   return table >= FIRST_TABLE && table < FIRST_TABLE + TABLE_COUNT;
 }
 
-/** The state of each NIC with source routing. */
 export function sourceRouting(
   settings: readonly SourceRoutingSettings[],
   host: HostView,
@@ -167,7 +166,6 @@ export function isOwnSourceRoute({ table, protocol, destination }: KernelRoute):
   return isOwnTable(table) && protocol === LBD_PROTOCOL && destination.length === 0;
 }
 
-/** Whether this is one of lbd's source routing rules. */
 export function isOwnRule(rule: KernelRule): boolean {
   const { priority, protocol, to, table, suppressPrefixLength } = rule;
   if (protocol !== LBD_PROTOCOL || to !== undefined) return false;

@@ -65,7 +65,6 @@ export const DESIRED: Readonly<Record<ArpKey, number>> = {
   arp_announce: RULES.arp_announce.wanted,
 };
 
-/** Whether the sysctl's effective value is acceptable, so lbd leaves it unchanged. */
 export function isAsExpected(finding: SysctlFinding): boolean {
   return finding.effective !== undefined && RULES[finding.key].accepts(finding.effective);
 }
@@ -101,7 +100,7 @@ export function planSysctls(
   return { findings, writes };
 }
 
-/** Whether this `conf.all` value forces a wrong value on every NIC. False for arp_ignore = 8, which must have been set on purpose. */
+/** Whether this `conf.all` value overrides every NIC with a wrong value. arp_ignore = 8 is excluded, as it must have been set on purpose. */
 function isHarmfulForAll(key: ArpKey, value: number): boolean {
   return value > 2 && !disablesArpReplies(key, value);
 }

@@ -1,9 +1,8 @@
 import { ARP_KEYS, DESIRED, type SysctlId, type SysctlReading, type SysctlWrite } from './sysctl-plan.ts';
 
 /**
- * Returns the writes that restore the sysctls that lbd changed. `originals` has their earlier values, by name. A value that has
- * changed since lbd set it is left alone. `originals` is validated, because the caller may be more privileged than the daemon that
- * saved it.
+ * Returns the writes that restore the sysctls that lbd changed to their `originals`. A sysctl that has changed since lbd set it is
+ * left alone. The saved values are validated, because the caller may be more privileged than the daemon that saved them.
  */
 export function planRestore(
   originals: ReadonlyMap<string, string>,
@@ -18,7 +17,7 @@ export function planRestore(
   });
 }
 
-/** The inverse of `sysctlName()`; undefined for text that `sysctlName()` cannot return. */
+/** Parses a name such as `net.ipv4.conf.eth0.arp_ignore`. Returns undefined for anything but the two ARP sysctls. */
 function parseSysctlName(name: string): SysctlId | undefined {
   const [, nic, key] = /^net\.ipv4\.conf\.([^.\0]{1,15})\.(\w+)$/.exec(name) ?? [];
   const arpKey = ARP_KEYS.find((each) => each === key);

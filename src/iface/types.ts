@@ -20,7 +20,7 @@ export type Link = {
   /** The hardware type (ARPHRD_*); 1 is Ethernet. */
   readonly type: number;
   readonly mac: Mac | undefined;
-  /** Set on lbd's dummy link if another program replaced the MAC that identifies it. `mac` keeps the original value. */
+  /** Set if another program changed the MAC by which lbd recognises its dummy link. `mac` keeps the original value. */
   readonly hasLostMark?: true;
   /** IFLA_MASTER: the bridge, bond or VRF that this link belongs to. */
   readonly master: IfIndex | undefined;
@@ -41,7 +41,7 @@ export type KernelAddress = {
   readonly flags: number;
   /** Which program added the address (IFA_PROTO); undefined if none is set, or before Linux 5.18. */
   readonly protocol: number | undefined;
-  /** Set if the kernel cleared lbd's IFA_PROTO tag because another program changed the address. `protocol` keeps the original value. */
+  /** Set if another program changed the address, which clears lbd's IFA_PROTO attribute. `protocol` keeps the original value. */
   readonly hasLostTag?: true;
   /** Set if another program deleted the address's route from the local table. The host then does not answer for the address. */
   readonly hasLostRoute?: true;
@@ -106,7 +106,7 @@ export type RouteRequest = {
   readonly source?: Ip;
   /** The route's metric. If absent, the kernel's default applies: 0 for IPv4 and 1024 for IPv6. */
   readonly metric?: number;
-  /** Set for an IPv4 route of type `local`. It is prepended to other routes to the destination, so only a duplicate causes EEXIST. */
+  /** Set for an IPv4 route of type `local`. Such a route is inserted before other routes to the destination; only a duplicate fails. */
   readonly isLocal?: true;
 };
 
@@ -130,7 +130,7 @@ export type KernelRoute = {
 export type Neighbour = {
   readonly ifIndex: IfIndex;
   readonly ip: Ip;
-  /** Undefined while the kernel resolves the address, or if resolution failed. */
+  /** The neighbour's MAC. Undefined while the kernel resolves the address, or if resolution failed. */
   readonly mac: Mac | undefined;
   /** Whether the neighbour is a router. Always false for IPv4. */
   readonly isRouter: boolean;
@@ -140,7 +140,7 @@ export type Neighbour = {
 export type KernelRule = {
   readonly priority: number;
   readonly from: Prefix;
-  /** If absent, the rule matches all destinations. */
+  /** The destination prefix that the rule matches. If absent, it matches all destinations. */
   readonly to?: Prefix;
   /** The name of the input interface (`iif`). If absent, the rule matches all packets, including locally generated ones. */
   readonly incoming?: string;
@@ -156,7 +156,7 @@ export type DesiredAddress = {
   readonly ip: Ip;
   /** The Services that use the VIP, as `namespace/name`, for messages. */
   readonly services: readonly string[];
-  /** How this host acquires the VIP, which decides how it is probed. If absent, the VIP had no owner. Ignored once it is held. */
+  /** How this host acquires the VIP, such as by hand-over or failover. This decides how lbd probes it. Absent if the VIP had no owner. */
   readonly acquisition?: Acquisition;
   /** Set if the VIP's DHCP lease is lost. This host then releases the VIP as soon as another machine sends ARP or NDP for it. */
   readonly isLeaseLost?: true;
@@ -199,7 +199,7 @@ export type AddressStatus = {
     | 'removing'
     /** A routed VIP that only other hosts serve. */
     | 'elsewhere'
-    /** No host is eligible to serve this VIP. For a layer 2 VIP, this is used only when lbd runs on a single host. */
+    /** No host is eligible to serve this VIP. A layer 2 VIP has this state only in a single-host setup. */
     | 'unserved';
   /** `local`: a layer 2 VIP, on one host's NIC. `virtual`: a routed VIP, on the dummy link of every eligible host. */
   readonly kind: 'local' | 'virtual';
@@ -223,7 +223,7 @@ export type AddressStatus = {
 /** The expected and actual values of one ARP sysctl of a NIC, for status. */
 export type SysctlState = {
   readonly interface: string;
-  /** For example `net.ipv4.conf.eth0.arp_ignore`. */
+  /** The sysctl's name, such as `net.ipv4.conf.eth0.arp_ignore`. */
   readonly key: string;
   readonly expected: string;
   /** The value in effect: the greater of `conf.all` and the NIC's own. */

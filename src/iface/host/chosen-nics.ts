@@ -6,14 +6,14 @@ import { familiesOf, type HostView, nicsWithDefaultRoute } from './nic-selection
 
 /** A host that has addresses but no default route for this long is assumed to have none by design. */
 const DEFAULT_ROUTE_WAIT_MS = 30_000;
-/** During boot, each NIC's default route appears when its DHCP server responds, so the best route may arrive this much later. */
+/** How long after the first default route a better one can still select its NIC. At boot, each NIC waits for its own DHCP server. */
 const BETTER_ROUTE_WINDOW_MS = 60_000;
 const MAX_NAMES = 64;
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 /**
- * Remembers which NICs the default route first selected for layer 2 VIPs. A default route that moves or appears later must not take
- * VIPs away, because clients still use them. Only in the first minute does a better default route add its NIC.
+ * Remembers the NICs that first had the default route. They keep their layer 2 VIPs if the route moves later, because clients still
+ * use them there. A better default route adds its NIC only during the first minute.
  */
 export class ChosenNics {
   readonly #choice = new Map<Family, readonly string[]>();
@@ -53,7 +53,7 @@ export class ChosenNics {
       const names = nics.flatMap(({ ifIndex, name, formerName = name }) =>
         selected[family].has(ifIndex) || added.has(ifIndex) ? [formerName] : [],
       );
-      // Skip if all these NICs are already chosen. Otherwise append them, and evict the oldest names above the limit.
+      // Nothing to do if these NICs are already chosen for VIPs.
       if (chosenNames.includes(EVERY_NIC) || names.every((name) => chosenNames.includes(name))) continue;
       this.#choice.set(family, [...new Set([...chosenNames, ...names])].slice(-MAX_NAMES));
       hasAddedNics ||= added.size > 0;
@@ -61,11 +61,11 @@ export class ChosenNics {
     return hasAddedNics;
   }
 
-  /** Whether a default route should add its NIC: its metric is the lowest so far, and it appeared soon after the first default route. */
+  /** Whether a default route also selects its NIC for VIPs. It must have the lowest metric so far, and appear within the first minute. */
   #isBetter(family: Family, metric: number, now: Instant): boolean {
     const first = this.#firstRoutes.get(family);
     if (first === undefined) {
-      // Watch for better default routes only if no NICs were restored from an earlier run, because a restored choice is final.
+      // NICs that were restored from an earlier run are final. Only a new choice of NICs can be extended by a better default route.
       if (!this.#choice.has(family)) this.#firstRoutes.set(family, { choiceAt: now, metric });
       return false;
     }

@@ -17,7 +17,7 @@ export type LostRoute = {
 type RouteHistory = {
   /** The host's last known default routes via a gateway, best first. */
   readonly routes: readonly Omit<LostRoute, 'since'>[];
-  /** The missing default route. Undefined while the host has one, or while none of the NICs that had one is up. */
+  /** The default route that disappeared. Undefined while the host has a default route, or while the route's NIC is down. */
   readonly lost: LostRoute | undefined;
 };
 

@@ -6,7 +6,7 @@ const CALICO_LINKS: ReadonlySet<string> = new Set(['bpfin.cali', 'bpfout.cali'])
 /** Cilium creates this link in every mode. */
 const CILIUM_LINK = 'cilium_host';
 
-/** The CNI that implements Services with eBPF, if any. Only root can query Cilium's mode, so it is inferred from a missing kube-proxy. */
+/** The CNI that implements Services with eBPF, if any. lbd cannot query Cilium without root, so it assumes eBPF if kube-proxy is absent. */
 export function ebpfProxyOf(
   links: Iterable<Pick<Link, 'name'>>,
   lacksKubeProxy: boolean,

@@ -1,8 +1,8 @@
 /**
- * Tracks the /128 routes that the kernel creates on lbd's dummy link, one per /128 VIP; IPv4 has none. There may be thousands, so lbd
- * applies notifications instead of dumping all routes again. The kernel reports a new route before its address, and a removed route
- * after its address (inet6_addr_add and ipv6_del_addr in net/ipv6/addrconf.c). Where skip_notify_on_dev_down suppresses a removal's
- * notification, the address is removed too.
+ * Tracks the /128 routes that the kernel creates for IPv6 VIPs on lbd's dummy link. There may be thousands, so lbd follows
+ * notifications instead of dumping all routes again. The kernel reports a new route before its address, and a removed route after its
+ * address (inet6_addr_add and ipv6_del_addr in net/ipv6/addrconf.c). skip_notify_on_dev_down can hide a route's removal, but the
+ * address then disappears too.
  */
 export class HostRoutes<Key> {
   #routes = new Set<Key>();
@@ -22,7 +22,6 @@ export class HostRoutes<Key> {
     return true;
   }
 
-  /** Starts recording notifications, to be merged with the route dump that follows. */
   beginDump(): void {
     this.#notifications = new Map();
   }

@@ -18,7 +18,6 @@ export class HostSubnets {
   /** The IPv4 subnets in which one of the host's own addresses is primary, keyed by link and subnet. */
   readonly #withOwnPrimary = new Set<string>();
 
-  /** Adds the subnet of one of the host's own addresses. */
   addOwn(address: KernelAddress): void {
     const { ifIndex, ip, prefixLength, flags } = address;
     if (prefixLength >= FAMILY_BITS[familyOf(ip)] || prefixContains(LINK_LOCAL, ip)) return;
@@ -27,7 +26,7 @@ export class HostSubnets {
     if ((flags & IFA_F_SECONDARY) === 0) this.#withOwnPrimary.add(`${ifIndex} ${formatPrefix(subnet)}`);
   }
 
-  /** Adds the subnet of an on-link IPv6 route. A DHCPv6 address is a /128, so only the router advertisement's route shows its subnet. */
+  /** Adds the subnet of an on-link IPv6 route. With DHCPv6 the host's address is a /128, so only this route shows the subnet. */
   addRoute({ ifIndex, family, destination, gateway }: KernelRoute): void {
     if (family !== 'v6' || ifIndex === undefined || gateway !== undefined) return;
     const isSubnet = destination.length > 0 && destination.length < FAMILY_BITS.v6;
@@ -41,7 +40,7 @@ export class HostSubnets {
       .map(([, subnet]) => subnet);
   }
 
-  /** The link's IPv4 subnets in which the host's own address has become secondary to another one, such as a VIP. */
+  /** The link's IPv4 subnets in which the host's own address is not the primary address, for example because a VIP was added first. */
   withOwnSecondary(ifIndex: IfIndex): readonly Prefix[] {
     return this.of(ifIndex).filter(
       (subnet) =>

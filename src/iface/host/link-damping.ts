@@ -1,6 +1,6 @@
 /**
- * Damps flapping links. A link's first transitions, up or down, take effect at once, because a failover may depend on them. While it
- * keeps flapping, a transition takes effect only once it lasts. Otherwise lbd would repeatedly remove and add thousands of VIPs.
+ * Damps flapping links. A link's first transitions, up or down, take effect at once, because a failover may depend on them. While a
+ * link flaps, lbd ignores its transitions until it is steady again. Otherwise lbd would repeatedly remove and add thousands of VIPs.
  *
  *   steady ──the fifth transition within a second──► flapping ──30 ms without a transition──► steady
  */
@@ -12,8 +12,8 @@ import type { IfIndex, Link } from '../types.ts';
 export const FLAPPING_TRANSITIONS = 5;
 export const FLAPPING_WITHIN_MS = 1_000;
 /**
- * A flapping link counts as steady after this long without a transition. Short, because its VIPs are corrected only then.
- * It is a third of the time within which lbd must have corrected them after the link's last transition.
+ * A flapping link counts as steady after this long without a transition. The time is short, because lbd adds or removes the link's
+ * VIPs only then. It is a third of the time that lbd may take to do so.
  */
 export const STEADY_AFTER_MS = 30;
 
@@ -26,7 +26,7 @@ type LinkHistory = {
   isUp: boolean;
   /** The damped link state, which the rest of lbd sees. */
   isDampedUp: boolean;
-  /** When the link was last reported as up to the rest of lbd, as of its latest transition. */
+  /** The last time that the damped link state was known to be up. Updated at each transition. */
   upUntil: Instant;
   /** The times of the last `FLAPPING_TRANSITIONS` transitions. */
   changedAt: readonly Instant[];
@@ -36,7 +36,7 @@ type LinkHistory = {
 export class LinkDamping {
   readonly #links = new Map<IfIndex, LinkHistory>();
 
-  /** Records that a link went up or down `transitions` times. Returns true if it went down and came back without being reported down. */
+  /** Records that a link went up or down `transitions` times. Returns true for a bounce: an outage too short for lbd to act on. */
   recordTransitions(link: Link, transitions: number, now: Instant): boolean {
     const isUp = isLinkUp(link);
     const history = this.#links.get(link.index);
@@ -59,7 +59,7 @@ export class LinkDamping {
     return !isFlapping && isUp && isDampedUp;
   }
 
-  /** Ends the damping of links that have stopped flapping. Returns those that are up and were never reported as down meanwhile. */
+  /** Ends the damping of links that have stopped flapping. Returns the links whose damped state stayed up the whole time. */
   takeSteady(now: Instant): readonly IfIndex[] {
     const bounced: IfIndex[] = [];
     for (const [ifIndex, link] of this.#links) {

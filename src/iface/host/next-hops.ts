@@ -43,7 +43,7 @@ export const MAX_DAEMON_NEXT_HOPS = 4_096;
 /** The next hop of a routing daemon's route: a router or another node. */
 export type NextHop = { readonly gateway: Ip; readonly ifIndex: IfIndex };
 
-/** Tracks the gateways of the host's routes. Those of replaced routes and of routing daemons' routes are dropped only by a dump. */
+/** Tracks the gateways of the host's routes. A replaced route's gateway stays until the next route dump, as does a routing daemon's. */
 export class NextHops {
   readonly #gatewayByRoute = new Map<string, Ip>();
   #daemonHops = new Map<string, NextHop>();

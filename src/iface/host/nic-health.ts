@@ -15,7 +15,7 @@ export type NicFault = {
 };
 
 type NicHistory = {
-  /** Whether this host needs the NIC for VIPs. `before`: it did in an earlier run, and the NIC has not worked since. */
+  /** Whether this host needs the NIC for VIPs. `before` means that it was needed before lbd restarted, and has not worked since. */
   readonly need: 'yes' | 'no' | 'before';
   /** The NIC's last known subnets and host address, by family. */
   readonly lastAddresses: Partial<Readonly<Record<Family, NicAddresses>>>;
@@ -25,7 +25,7 @@ type NicAddresses = { readonly subnets: readonly Prefix[]; readonly ownAddress: 
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
-/** Remembers which NICs this host needs, because a failed NIC loses its addresses and default route, and then looks like an unused one. */
+/** Detects faults of the NICs that carry VIPs. It remembers those NICs, because a failed NIC loses its addresses and then looks unused. */
 export class NicHealth {
   readonly #usedBefore: ReadonlySet<string>;
   #histories: ReadonlyMap<IfIndex, NicHistory> = new Map();
@@ -35,7 +35,7 @@ export class NicHealth {
     this.#usedBefore = usedBefore;
   }
 
-  /** Records each NIC's addresses, and whether VIPs need it. `isNeeded` returns undefined to keep the previous answer. */
+  /** Records each NIC's addresses, and whether this host needs the NIC for VIPs. `isNeeded` returns undefined if that is not known now. */
   update(host: HostView, isNeeded: (nic: Nic) => boolean | undefined): void {
     this.#histories = new Map(
       host.nics.map((nic) => {
@@ -53,7 +53,7 @@ export class NicHealth {
   faults(host: HostView): readonly NicFault[] {
     const needOf = ({ ifIndex }: Nic) => this.#histories.get(ifIndex)?.need ?? 'no';
     const needed = host.nics.filter((nic) => needOf(nic) === 'yes');
-    // Report a NIC that only an earlier run needed only if no other needed NIC works, because it may now be unused on purpose.
+    // NICs that carried VIPs only before the restart may now be unused on purpose. Report them only if no NIC for VIPs works.
     const used = needed.some(isHealthy) ? needed : host.nics.filter((nic) => needOf(nic) !== 'no');
     return used.flatMap((nic) => this.#faultsOf(nic, host));
   }
@@ -68,7 +68,7 @@ export class NicHealth {
       const ownAddress = ownAddressIn(subnets, nic.name, ownAddresses) ?? lastAddresses[family]?.ownAddress;
       lastAddresses[family] = { subnets, ownAddress };
     }
-    // Decide whether the NIC is needed only while it has all its address families. After losing one, it may wrongly look unneeded.
+    // A NIC that has lost its IPv4 or IPv6 address may wrongly look unused. So update its usage only while it has all its addresses.
     const hasAllFamilies = FAMILIES.every(
       (family) => lastAddresses[family] === undefined || subnetsOf(nic, family).length > 0,
     );

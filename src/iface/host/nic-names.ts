@@ -1,7 +1,7 @@
 import type { IfIndex } from '../types.ts';
 import { type HostView, interfacesInUse } from './nic-selection.ts';
 
-/** Remembers the name under which each NIC in use was selected, so that a NIC that is renamed while lbd runs keeps its VIPs. */
+/** Remembers the original name of each NIC that carries VIPs, so that the configuration still matches the NIC after a rename. */
 export class NicNames {
   #names: ReadonlyMap<IfIndex, string> = new Map();
 

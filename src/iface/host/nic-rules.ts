@@ -7,7 +7,7 @@ import { patternToRegExp } from '../../lib/text/glob.ts';
 export type NicRule = string;
 
 export type NicRules = {
-  /** The rules from `[local] interfaces`. If empty, lbd uses the NICs that first had the default route. */
+  /** The NIC names and prefixes from `[local] interfaces`. If empty, lbd uses the NICs that first had the default route. */
   readonly interfaces: readonly NicRule[];
   readonly chosen?: NicChoice;
   /** True if Cilium's link was seen on this host earlier. After a boot, the link is missing until Cilium's agent starts. */
@@ -19,7 +19,7 @@ export type NicRules = {
 /** For each family, the names of the NICs that had the default route when lbd first saw one. */
 export type NicChoice = Readonly<Partial<Record<Family, readonly string[]>>>;
 
-/** In a `NicChoice`, selects all NICs, because the host had no default route. */
+/** The NIC name pattern that lbd chooses if the host has no default route: all NICs may then carry VIPs. */
 export const EVERY_NIC = '*';
 
 export type PoolNicRules = {

@@ -42,11 +42,11 @@ export type Nic = {
   /** True if the NIC is administratively up and has a carrier. */
   readonly up: boolean;
   readonly subnets: readonly Prefix[];
-  /** The IPv4 subnets in which the host's own address is secondary, and so has no route, because another address was added first. */
+  /** The IPv4 subnets in which another address was added before the host's own. The host's address is then secondary, and has no route. */
   readonly displacedSubnets?: readonly Prefix[];
 };
 
-/** A snapshot of the host's network, which decides each VIP's NIC. Snapshots with the same `signature` give the same decisions. */
+/** A snapshot of the host's network, from which lbd selects each VIP's NIC. Equal `signature` values mean equal snapshots. */
 export type HostView = {
   readonly nics: readonly Nic[];
   /** The NICs that may carry VIPs, by family: those that are configured, or else those that first had the default route. */
@@ -79,7 +79,7 @@ export type UnusableLink = {
   readonly subnets: readonly Prefix[];
   /** Why the link cannot carry VIPs, such as `it is a member of br0`. */
   readonly why: string;
-  /** True if the link belongs to a bridge, bond or VRF. Clients resolve addresses in its subnets by ARP, so those are never routed VIPs. */
+  /** True if the link belongs to a bridge, bond or VRF. Its subnets are still on-link, so lbd never treats their VIPs as routed. */
   readonly isMember: boolean;
 };
 
@@ -106,9 +106,8 @@ export const EMPTY_HOST: HostView = {
 };
 
 /**
- * Builds the `HostView` from the kernel's state. `isOurs` distinguishes lbd's addresses from the host's own. Without configured
- * rules, it selects the NICs in `rules.chosen`, or else those with the default route, or else all. `formerNames` match like current
- * names.
+ * Builds a snapshot of the host's network from the kernel's state, and selects the NICs for VIPs. The first of these applies: the
+ * configured NICs, the NICs in `rules.chosen`, the NICs with the default route, all NICs. Rules also match a NIC's former name.
  */
 export function buildHostView(
   kernel: HostNetwork,
@@ -218,7 +217,6 @@ function unusableReason(link: Link, links: ReadonlyMap<IfIndex, Link>): string |
   return link.type !== ARPHRD_ETHER || (link.flags & IFF_LOOPBACK) !== 0 ? 'it is not Ethernet' : undefined;
 }
 
-/** A NIC's names and subnets, which the patterns in an `interfaces` setting are matched against. */
 export function toMatchable({ name, formerName, subnets }: Nic): MatchableNic {
   return { names: formerName === undefined ? [name] : [name, formerName], subnets };
 }
@@ -240,7 +238,7 @@ function selectedBy(
   return { v4: selected, v6: selected };
 }
 
-/** The NICs that first had the default route. If they have lost their subnets, as when `eth0` joins a bridge, its current NICs. */
+/** Selects the NICs that first had the default route. If they lose their subnets (`eth0` joins a bridge), follows the current route. */
 function selectedByRoute(
   family: Family,
   nics: readonly Nic[],
@@ -311,7 +309,7 @@ export function selectNic(ip: Ip, host: HostView): NicSelection {
   return { kind: 'nic', ...match };
 }
 
-/** Keeps a held VIP on its current NIC unless `chosen` has a longer matching subnet, so a recovering NIC does not pull VIPs back. */
+/** Keeps a held VIP on its current NIC, so that a recovering NIC does not pull VIPs back. Only a longer matching subnet moves the VIP. */
 export function stayOnNic(ip: Ip, host: HostView, ifIndex: IfIndex, chosen: NicSelection): NicSelection {
   if (chosen.kind !== 'nic' || chosen.nic.ifIndex === ifIndex) return chosen;
   const currentNic = host.nics.filter((nic) => nic.ifIndex === ifIndex && nic.up);
@@ -332,7 +330,7 @@ function poolOf(ip: Ip, { pools }: HostView): PoolSelection | undefined {
   return pools?.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
 }
 
-/** Tells the operator which setting would allow `ip` on this NIC. A suggested new list keeps the NICs that are selected now. */
+/** Advice for the operator: the configuration change that lets this NIC carry `ip`, in addition to the NICs that are selected now. */
 export function selectionAdvice({ name }: Nic, ip: Ip, host: HostView): string {
   const pool = poolOf(ip, host);
   if (pool !== undefined) return `add "${name}" to the interfaces of the pool "${pool.name}"`;
@@ -395,7 +393,7 @@ function isInUse({ ifIndex, subnets }: Nic, family: Family, { selected, pools = 
   return selected[family].has(ifIndex) || pools.some((pool) => pool.selected[family].has(ifIndex));
 }
 
-/** The NICs that must not answer ARP for addresses on the host's other devices: those in use for IPv4, and any NIC in the same subnet. */
+/** The NICs that need strict ARP sysctls: those that are selected for IPv4 VIPs, and any other NIC in the same subnet. */
 export function strictArpNics(host: HostView): readonly Nic[] {
   const inUse = host.nics.filter((nic) => isInUse(nic, 'v4', host));
   const shared = inUse.flatMap(v4Subnets);
@@ -414,7 +412,7 @@ export function isNicUp(host: HostView, ifIndex: IfIndex): boolean {
   return host.nics.some((nic) => nic.ifIndex === ifIndex && nic.up);
 }
 
-/** Whether lbd added this address, according to its IFA_PROTO tag. */
+/** Whether lbd added this address, according to its protocol attribute (IFA_PROTO). */
 export function hasLbdTag(address: KernelAddress): boolean {
   return address.protocol === LBD_PROTOCOL;
 }

@@ -1,8 +1,8 @@
 /**
- * A mirror of the kernel's links, addresses and routes. Links and addresses are updated from notifications. Routes are not, except
- * those in `host-routes.ts`, because the kernel drops IPv4 routes silently when a link goes down or a source address is removed
- * (fib_sync_down_dev, fib_sync_down_addr in net/ipv4/fib_semantics.c). A possible route change only sets `routesStale`, which
- * triggers a new dump. The state is mutable, because a host may hold 10,000 addresses.
+ * A cache of the kernel's links, addresses and routes. Notifications update the links and addresses. Routes are dumped again after
+ * any possible change (`routesStale`), because the kernel silently drops IPv4 routes when a link goes down or a source address is
+ * removed (fib_sync_down_dev, fib_sync_down_addr in net/ipv4/fib_semantics.c). `host-routes.ts` has the one exception. The state is
+ * mutable, because a host may hold 10,000 addresses.
  */
 
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix, prefixOf } from '../../lib/ip.ts';
@@ -55,7 +55,6 @@ export function linkSubject({ index }: Pick<Link, 'index'>): ChangeSubject {
 export type KernelState = {
   readonly links: ReadonlyMap<IfIndex, Link>;
   readonly addresses: ReadonlyMap<AddressKey, KernelAddress>;
-  /** The number of IPv6 addresses in `addresses`. */
   readonly v6Count: number;
   /** The main table's default and on-link unicast routes, one entry per next hop. Excludes the many routes on lbd's dummy link. */
   readonly routes: readonly KernelRoute[];
@@ -63,13 +62,13 @@ export type KernelState = {
   readonly nextHops?: ReadonlySet<Ip>;
   /** The next hops of routing daemons' routes: routers and other nodes. */
   readonly daemonNextHops?: readonly NextHop[];
-  /** The main table's routes that contain a whole aggregate prefix of routed VIPs, except those on lbd's dummy link. */
+  /** The main table's routes that cover a whole aggregate (a prefix that summarises routed VIPs). Excludes routes on lbd's dummy link. */
   readonly coveringRoutes?: readonly KernelRoute[];
   /** The routes that lbd itself creates on its dummy link. */
   readonly ownRoutes: readonly KernelRoute[];
-  /** The prefix routes that the kernel creates for VIPs on lbd's dummy link, except host routes. Undefined while they may be stale. */
+  /** The routes that the kernel creates for the prefixes of routed VIPs, without /128 routes. Undefined while a route dump is pending. */
   readonly connectedRoutes: readonly KernelRoute[] | undefined;
-  /** The IPv6 VIPs on lbd's dummy link for which the kernel has a /128 route. The address itself may be missing. */
+  /** The IPv6 VIPs on lbd's dummy link that have a /128 route in the kernel. A route can briefly exist without its address. */
   readonly hostRoutes: ReadonlySet<AddressKey>;
 };
 
@@ -83,7 +82,7 @@ export type KernelChanges = {
   readonly routesChanged: boolean;
   /** Set if another program deleted one of lbd's routes from the local table. */
   readonly hasLostLocalRoute?: true;
-  /** Which other program changed each link, address or route, as its netlink port, if the kernel reports it. */
+  /** Identifies the program that changed each link, address or route, by its netlink port ID. The kernel does not always report it. */
   readonly changedBy?: ReadonlyMap<ChangeSubject, number>;
 };
 
@@ -102,7 +101,7 @@ export class KernelStateCache implements KernelState {
   #routes: readonly KernelRoute[] = [];
   #ownRoutes: readonly KernelRoute[] = [];
   #coveringRoutes: readonly KernelRoute[] = [];
-  /** Every prefix that contains a whole aggregate prefix of routed VIPs, as text. Routes to these prefixes are cached. */
+  /** The destinations whose routes lbd also caches: every prefix that covers an aggregate of routed VIPs, as text. */
   #coveringPrefixes: ReadonlySet<string> = new Set();
   #connectedRoutes: readonly KernelRoute[] = [];
   #connectedPrefixes: ReadonlySet<string> = new Set();
@@ -113,7 +112,7 @@ export class KernelStateCache implements KernelState {
   /** A fingerprint of the last route dump. Undefined forces the next dump to count as a change. */
   #routesSignature: string | undefined = '';
   #routesStale = false;
-  /** True if the routes on lbd's dummy link may have changed. Tracked separately, as the host's other routes may change constantly. */
+  /** True if the routes on lbd's dummy link need a new dump. They have their own flag, because other routes may change constantly. */
   #ownRoutesStale = false;
   #hasLostRoute = false;
   #hasLostLocalRoute = false;
@@ -177,7 +176,7 @@ export class KernelStateCache implements KernelState {
     if (covering.size === this.#coveringPrefixes.size && covering.isSubsetOf(this.#coveringPrefixes))
       return false;
     this.#coveringPrefixes = covering;
-    // Make the next route dump count as a change, because other routes in it may now be relevant.
+    // Report the next route dump as a change even if it is identical, because lbd now caches a different subset of it.
     this.#routesSignature = undefined;
     return true;
   }
@@ -220,7 +219,7 @@ export class KernelStateCache implements KernelState {
     return addresses.length > 0;
   }
 
-  /** Applies an address notification. lbd's own renewals are not reported as changes, because they are frequent and already acknowledged. */
+  /** Applies an address notification. lbd's own lifetime renewals are frequent and already known, so they are not reported as changes. */
   #applyAddress(key: AddressKey, reported: KernelAddress, portId: number): void {
     const cached = this.#addresses.get(key);
     const address = recogniseAddress(reported, cached);
@@ -234,7 +233,7 @@ export class KernelStateCache implements KernelState {
     if (this.#nextHops.applyNotification(route, exists)) this.#routesChanged = true;
     if (this.#isHostRoute(route)) {
       const key = hostRouteKey(route);
-      // Report a change of a /128 route only while its VIP exists. Otherwise the route just comes or goes with the address.
+      // The kernel adds and removes a /128 route together with its VIP. Report a change only if the route changed while the VIP exists.
       const hasChanged = this.#hostRoutes.applyNotification(key, exists) && this.#addresses.has(key);
       if (!hasChanged) return;
       this.#routesChanged = true;
@@ -253,7 +252,7 @@ export class KernelStateCache implements KernelState {
       this.#routesChanged = true;
       return;
     }
-    // Ignore the deletion if a service proxy also has the VIP. kube-router deletes other routes to an IPv6 VIP, but keeps its own.
+    // kube-router deletes other programs' local routes to an IPv6 VIP, but keeps its own. So ignore this if a service proxy has the VIP.
     const ipWithPeer = { ip: destination.network, prefixLength: destination.length };
     const proxyLinks = this.#links.values().filter(isProxyLink);
     if (proxyLinks.some(({ index }) => this.#addresses.has(addressKey({ ifIndex: index, ...ipWithPeer }))))
@@ -271,7 +270,7 @@ export class KernelStateCache implements KernelState {
     if (portId !== 0 && !this.#isOwnPort(portId)) this.#changedBy.set(subject, portId);
   }
 
-  /** Replaces the cache with a full dump, and returns what differs. With `allowCountdown`, a shorter address lifetime is ignored. */
+  /** Replaces the cache with a full dump, and returns what differs. `allowCountdown` ignores address lifetimes that have only run down. */
   replaceAll(dump: KernelDump, allowCountdown = false): ReadonlySet<ChangeSubject> {
     const differing = new Set<ChangeSubject>();
     const links = new Set(dump.links.map((link) => link.index));
@@ -289,7 +288,7 @@ export class KernelStateCache implements KernelState {
     }
     for (const dumped of dump.addresses) {
       const cached = this.#addresses.get(addressKey(dumped));
-      // An address that lost lbd's IFA_PROTO tag is still lbd's only if it was never removed, which its creation time shows.
+      // Another program may have cleared IFA_PROTO on lbd's address. An unchanged creation time shows that it is still the same address.
       const isSame = cached?.addedCs !== undefined && cached.addedCs === dumped.addedCs;
       const address = isSame ? recogniseAddress(dumped, cached) : dumped;
       if (cached !== undefined && sameAddress(cached, address, allowCountdown)) continue;
@@ -302,7 +301,7 @@ export class KernelStateCache implements KernelState {
     return differing;
   }
 
-  /** Returns a filter that keeps only the dumped routes that lbd caches. A router may have a million, nearly all via a few gateways. */
+  /** Returns a filter that drops the dumped routes that lbd does not cache. This saves memory, because a host may have a million routes. */
   routeDumpFilter(): (route: KernelRoute) => boolean {
     const nextHops = new NextHops();
     return (route) => {
@@ -317,7 +316,7 @@ export class KernelStateCache implements KernelState {
   /** Replaces the routes with a dump. Returns whether they differ from the cached ones. */
   replaceRoutes(routes: readonly KernelRoute[]): boolean {
     if (this.#nextHops.replace(routes)) this.#routesChanged = true;
-    // Report a change when the dummy link's routes become known again, even if the dump is unchanged, because callers wait for that.
+    // Callers are waiting for this dump of the dummy link's routes. Notify them even if no route changed.
     if (!this.#areOwnRoutesFresh && !this.#ownRoutesStale) this.#routesChanged = true;
     this.#areOwnRoutesFresh = !this.#ownRoutesStale;
     const hostRouteKeys = routes.filter((route) => this.#isHostRoute(route)).map(hostRouteKey);
@@ -349,7 +348,7 @@ export class KernelStateCache implements KernelState {
     const changedBy = this.#changedBy;
     this.#touchedAddresses = new Map();
     this.#changedBy = new Map();
-    // Keep the netlink port of the program that changed a route until the routes have been dumped and the change is reported.
+    // A route change is reported only after the next route dump. Until then, remember which program made it.
     const routesAuthor = routesChanged ? undefined : changedBy.get('routes');
     if (routesAuthor !== undefined) this.#changedBy.set('routes', routesAuthor);
     this.#routesChanged = false;
@@ -392,7 +391,7 @@ export class KernelStateCache implements KernelState {
     return isDefaultOrOnLink(route) && this.#isOnOwnLink(route);
   }
 
-  /** Marks the cached routes as needing a new dump. `includesOwn` means that the routes on lbd's dummy link may have changed too. */
+  /** Requests a new route dump. `includesOwn` means that the routes on lbd's dummy link may have changed too. */
   #markRoutesStale(includesOwn: boolean): void {
     this.#routesStale = true;
     if (!includesOwn) return;
@@ -418,7 +417,6 @@ export class KernelStateCache implements KernelState {
     return link !== undefined && isRoutedLink(link);
   }
 
-  /** Stores a link, and returns whether it changed. */
   #setLink(reported: Link): boolean {
     const cached = this.#links.get(reported.index);
     const link = recogniseLink(reported, cached);
@@ -449,7 +447,7 @@ export class KernelStateCache implements KernelState {
     if (!this.#ownRoutesStale && this.#createsRoute(address)) this.#markRoutesStale(true);
   }
 
-  /** Whether the kernel will create a new prefix route for this address on lbd's dummy link. It reports the route after the address. */
+  /** Whether this address on lbd's dummy link makes the kernel create a prefix route. The route's notification arrives later. */
   #createsRoute({ ifIndex, ip, prefixLength, flags }: KernelAddress): boolean {
     if (prefixLength === FAMILY_BITS[familyOf(ip)] || !this.#isOnOwnLink({ ifIndex })) return false;
     if ((flags & IFA_F_NOPREFIXROUTE) !== 0 || (familyOf(ip) === 'v4' && (flags & IFA_F_SECONDARY) !== 0))
@@ -475,16 +473,15 @@ export class KernelStateCache implements KernelState {
   }
 }
 
-/** Returns the link with its original MAC if it is lbd's dummy link and another program changed the MAC, so that lbd can restore it. */
+/** Recognises lbd's dummy link after another program changed its MAC. Returns the link with the original MAC, which lbd then restores. */
 function recogniseLink(link: Link, cached: Link | undefined): Link {
   if (cached === undefined || !isRoutedLink(cached) || isRoutedLink(link)) return link;
   return link.kind === cached.kind ? { ...link, mac: cached.mac, hasLostMark: true } : link;
 }
 
 /**
- * Keeps recognising lbd's address after `ip addr change` clears its IFA_PROTO tag (inet_rtm_newaddr in net/ipv4/devinet.c,
- * inet6_addr_modify in net/ipv6/addrconf.c), so lbd can repair it. If another program replaces the address, the kernel first reports
- * a removal.
+ * Recognises lbd's address after `ip addr change` has cleared its IFA_PROTO attribute, so that lbd can repair it (inet_rtm_newaddr in
+ * net/ipv4/devinet.c, inet6_addr_modify in net/ipv6/addrconf.c). A replaced address differs: the kernel first reports its removal.
  */
 function recogniseAddress(address: KernelAddress, cached: KernelAddress | undefined): KernelAddress {
   if (cached?.protocol !== LBD_PROTOCOL || (address.protocol ?? LBD_PROTOCOL) !== LBD_PROTOCOL)
@@ -515,7 +512,6 @@ function hostRouteKey({ ifIndex, destination }: KernelRoute): AddressKey {
   return `${ifIndex} ${destination.network}/${destination.length}` as AddressKey;
 }
 
-/** Whether the route is a default or on-link unicast route in the main table. */
 function isDefaultOrOnLink(route: KernelRoute): boolean {
   return isUnicastOfMain(route) && (route.destination.length === 0 || route.gateway === undefined);
 }

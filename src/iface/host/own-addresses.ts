@@ -5,7 +5,6 @@ import { sourceAddressFor } from './own-address.ts';
 
 export type OwnAddress = {
   readonly ip: Ip;
-  /** The MAC of the NIC that has the address. */
   readonly mac: Mac;
   /** True if the host uses this address as its source in the subnet. */
   readonly isMain: boolean;

@@ -18,8 +18,8 @@ export function isProxyLink({ name }: Pick<Link, 'name'>): boolean {
 }
 
 /**
- * Whether a service proxy added the address. On an unknown dummy link, only a link-scope /32 counts, because the host cannot use it
- * as a source. A global address there may identify the host, for example as its router ID.
+ * Whether a service proxy added the address. On an unknown dummy link, this is assumed only for a link-scope /32, which cannot be a
+ * source address. A global address on a dummy link may be the host's own, such as its router ID.
  */
 export function isProxyAddress({ prefixLength, scope }: KernelAddress, link: Link): boolean {
   const isDummy = link.mac !== undefined && (link.flags & IFF_NOARP) !== 0;

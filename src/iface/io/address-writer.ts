@@ -5,8 +5,8 @@ import type { ManagedAddresses } from './managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
 /**
- * Sends netlink requests, and records the added addresses in `ManagedAddresses`, so that lbd never changes another program's (safety
- * rule 5). An address that cannot be recorded is not added, but existing addresses are still renewed and removed.
+ * Sends netlink requests, and records which addresses lbd added, so that lbd never changes another program's address (safety rule 5).
+ * If recording fails, no new address is added. Existing addresses are still renewed and removed.
  */
 export class AddressWriter {
   readonly #rtnetlink: Pick<Rtnetlink, 'apply'>;
@@ -24,7 +24,7 @@ export class AddressWriter {
   ): Promise<readonly RequestOutcome<Request>[]> {
     const additions = (requests as readonly KernelRequest[]).filter(isAddition);
     const error = this.#managedAddresses.record(additions);
-    // Skip addresses that could not be recorded as lbd's. Compute the set now, as the records may change while requests are in flight.
+    // Do not add addresses that lbd failed to record as its own. List them before the `await`, during which the records may change.
     const unrecorded = new Set<KernelRequest>(
       error === undefined ? [] : additions.filter((request) => !this.#managedAddresses.isRecorded(request)),
     );

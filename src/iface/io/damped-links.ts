@@ -17,12 +17,12 @@ export class DampedLinks {
   #updatedAt: Instant | undefined;
   #isUpdateDue = false;
 
-  /** `onUpdate` must rebuild the `HostView`. Its argument lists links that stopped flapping without ever being reported as down. */
+  /** `onUpdate` must rebuild the snapshot of the host's network. `bounced` has the links that flapped but always counted as up. */
   constructor(onUpdate: (bounced: readonly IfIndex[]) => void) {
     this.#onUpdate = onUpdate;
   }
 
-  /** Whether the caller may rebuild the `HostView` now, which is rate limited while a link flaps. If not, `onUpdate` is called later. */
+  /** Rate limits rebuilding the host's network snapshot while a link flaps. Returns false to defer it; `onUpdate` is then called later. */
   mayUpdate(): boolean {
     const now = bootTimeMs();
     const isTooSoon = this.#updatedAt !== undefined && now < after(this.#updatedAt, UPDATE_INTERVAL_MS);

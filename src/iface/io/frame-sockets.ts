@@ -37,12 +37,12 @@ import { type Datagram, type OutgoingDatagram, RawSocket } from '../../sys/socke
 import { isSystemError } from '../../sys/system-error.ts';
 import type { IfIndex } from '../types.ts';
 
-/** Longer frames are truncated and rejected. An ARP frame has 42 bytes, and a neighbour advertisement 86 plus options. */
+/** The longest Ethernet frame that lbd accepts. An ARP frame has 42 bytes, and a neighbour advertisement 86 plus options. */
 const MAX_FRAME_BYTES = 1518;
 /** The packet socket's receive buffer. During a broadcast storm, the kernel drops the frames that do not fit. */
 const RECEIVE_BUFFER_BYTES = 512 * 1024;
 const REOPEN_INTERVAL_MS = 1_000;
-/** If low-priority frames arrive closer together than this, lbd reads them only every `READ_DELAY_MS`, to save wake-ups. */
+/** Low-priority frames that arrive closer together than this count as a burst. lbd then reads them in batches, to save wake-ups. */
 const BURST_GAP_MS = 5;
 const READ_DELAY_MS = 20;
 /** The most frames that a socket delivers at once (native/receive.c). A full batch means that more are queued. */
@@ -65,9 +65,9 @@ export type FrameProtocol<Message> = {
 
 export type FrameSocketsOptions<Message> = {
   readonly logger: Logger;
-  /** The sockets to open on each NIC. At most one per EtherType may send, and no frame may pass the filters of two. */
+  /** The packet sockets to open on each NIC. Their filters must not overlap, and only one socket per EtherType may send. */
   readonly protocols: readonly FrameProtocol<Message>[];
-  /** Called for each valid frame from another machine, with the time it was read. If `wasDelayed`, it may be `READ_DELAY_MS` older. */
+  /** Called for each valid frame from another machine. `at` is when lbd read it; with `wasDelayed`, it may have arrived 20 ms earlier. */
   readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant, wasDelayed: boolean) => void;
 };
 
@@ -75,14 +75,12 @@ export type SendResult = {
   readonly sent: number;
   /** The indexes of the frames that could not be sent. */
   readonly unsent: readonly number[];
-  /** The reason, if any frame could not be sent. */
   readonly error?: string;
 };
 
 export type FrameCounters = {
   readonly received: number;
   readonly sent: number;
-  /** The number of frames that the NIC failed to send. */
   readonly unsent: number;
   /** The number of rejected frames, by reason. `own` counts frames that this NIC itself had sent. */
   readonly refused: Readonly<Record<string, number>>;
@@ -211,7 +209,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   ): void {
     let lastAt = Number.NEGATIVE_INFINITY;
     let wasDelayed = wasPaused;
-    // After a pause, frames count as delayed only if they were already queued. Those are read before this callback runs.
+    // Frames that were queued while the socket was paused are read before this callback runs. Do not mark later frames as delayed.
     if (wasPaused) setImmediate(() => (wasDelayed &&= lastAt !== Number.NEGATIVE_INFINITY));
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const at = bootTimeMs();

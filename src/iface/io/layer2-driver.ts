@@ -53,7 +53,7 @@ export type Layer2DriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly wire: Wire;
   readonly managedAddresses: ManagedAddresses;
-  /** Writes VIPs together with the routes that set their source IP. The daemon always passes it; `AddressWriter` is only a fallback. */
+  /** Adds VIPs to the kernel, each with a route that sets the source IP of this host's connections to it. The daemon always sets this. */
   readonly writer?: SourceRouteDriver;
   readonly rules: NicRules;
   readonly logger: Logger;
@@ -67,7 +67,7 @@ export type Layer2DriverOptions = {
   readonly onRemoving?: (ips: readonly Ip[]) => void;
 };
 
-/** The I/O side of `Layer2Vips`: reports kernel changes to it, sends its netlink requests and ARP or NDP frames, and returns the results. */
+/** The I/O side of the layer 2 VIP state machine. It reports kernel changes, and sends netlink requests and ARP or NDP frames. */
 export class Layer2Driver {
   readonly #options: Layer2DriverOptions;
   readonly #machine: Layer2Vips;
@@ -81,12 +81,11 @@ export class Layer2Driver {
     this.#reportBounces(bounced);
   });
   #nics: readonly Nic[] = [];
-  /** NICs on which lbd has probed other hosts since the network last changed. It listens for replies even if they carry no VIPs. */
+  /** The NICs on which lbd has recently probed other hosts. lbd listens for replies on them, whether or not they carry VIPs. */
   readonly #probedNics = new Set<IfIndex>();
   readonly #machineNames = new MachineNames();
-  /** The host's number of IPv6 addresses, as last reported to the state machine. */
   #hostV6Count = 0;
-  /** For each held VIP that awaits repair, the netlink port of the program that removed or changed it. */
+  /** Identifies the program that removed or changed each held VIP, by its netlink port ID. Kept until the repair is logged. */
   readonly #changedBy = new Map<Ip, number>();
   #isWriting = false;
   #idleWaiters: (() => void)[] = [];
@@ -105,7 +104,7 @@ export class Layer2Driver {
     this.#rules = options.rules;
   }
 
-  /** Adopts the VIPs that are already in the kernel. Call once, after `Rtnetlink.start()`. `hadCilium`: an earlier run saw Cilium. */
+  /** Adopts the VIPs that are already in the kernel. Call once, after `Rtnetlink.start()`. Set `hadCilium` if an earlier run saw Cilium. */
   start(hadCilium = false): void {
     this.#hadCilium = hadCilium;
     const addresses = [...this.#options.rtnetlink.observed().addresses.values()];
@@ -220,7 +219,7 @@ export class Layer2Driver {
     return servedSince !== undefined && proxyDeadline === undefined;
   }
 
-  /** The time that the periodic conflict probes take to cover each held VIP once. */
+  /** How long one round of the periodic ARP and NDP probes takes, which check each held VIP for a duplicate address. */
   scanPeriodMs(): number {
     return this.#machine.lifetimes.scanPeriodMs;
   }
@@ -266,13 +265,12 @@ export class Layer2Driver {
     return this.#options.managedAddresses.isOurs(address);
   }
 
-  /** Whether the address is on lbd's dummy link for routed VIPs. */
   #isOnRoutedLink(address: KernelAddress): boolean {
     const link = this.#options.rtnetlink.observed().links.get(address.ifIndex);
     return link !== undefined && isRoutedLink(link);
   }
 
-  /** Whether the address can be a layer 2 VIP: it has the peer address that lbd sets, and is not on the link for routed VIPs. */
+  /** Whether the address has the form of a layer 2 VIP. An IPv4 /32 must have lbd's peer address, and routed VIPs are excluded. */
   #isLayer2(address: KernelAddress): boolean {
     return hasExpectedPeer(address) && !this.#isOnRoutedLink(address);
   }
@@ -317,7 +315,7 @@ export class Layer2Driver {
       this.#dispatch({ kind: 'announcements-unsent', frames: unsent.announcements });
   }
 
-  /** Sends a reachability probe. Send failures are ignored: the probe that tests this host's link fails too, so nothing is concluded. */
+  /** Sends an ARP or NDP request that tests if a host is reachable. A send error is harmless: lbd concludes nothing while nothing replies. */
   #sendRequest({ ifIndex, ip, to }: Frame): void {
     const { wire } = this.#options;
     const host = this.#machine.host();
@@ -340,7 +338,7 @@ export class Layer2Driver {
     batches.probe(nic, ip, isRoutine ? routineProbeFrame(nic.mac, ip, frame) : frame);
   }
 
-  /** Adds the names of the NIC, the conflicting machine and the interfering program to a VIP's log event. `names` caches programs. */
+  /** Adds readable names to a VIP's log event: the NIC, a conflicting machine, an interfering program. `names` caches program names. */
   withNames({ report, services, entry }: AddressReport, names: Map<number, string | undefined>): NamedReport {
     const name = 'ifIndex' in report ? interfaceName(this.#machine, report.ifIndex) : undefined;
     const port = report.kind === 'repaired' ? this.#changedBy.get(report.ip) : undefined;
@@ -396,7 +394,7 @@ export class Layer2Driver {
       });
   }
 
-  /** The requests for the link-local addresses to which /32 VIPs are secondary (`programming/anchor.ts`). */
+  /** The requests for the link-local helper addresses that keep /32 VIPs from becoming a NIC's primary address (`programming/anchor.ts`). */
   #anchorsFor(requests: readonly VipRequest[]): readonly AddressRequest[] {
     return anchorsFor(requests).filter((anchor) => !this.#isForeign(addressKey(anchor)));
   }

@@ -12,7 +12,7 @@ import type { RequestOutcome } from './netlink/rtnetlink.ts';
 
 /** The first Linux version that supports the IFA_PROTO tag on addresses (commit 47f0bd503210). */
 const MIN_KERNEL = { major: 5, minor: 18 };
-/** The size limit of the file that lists lbd's addresses. A fully loaded host needs less, so a larger file is not lbd's. */
+/** The size limit of the file that lists lbd's addresses. It is enough for the most VIPs that a host can hold. */
 const MAX_FILE_BYTES = 4 << 20;
 const RECORD_SCHEMA = z.object({ bootId: z.string(), addresses: z.array(z.string()) });
 
@@ -48,7 +48,6 @@ export type ManagedAddressesOptions = {
  */
 export class ManagedAddresses {
   readonly #options: ManagedAddressesOptions;
-  /** Whether this kernel supports the IFA_PROTO tag on addresses. */
   readonly hasProtocolTags: boolean;
   readonly #recorded: Set<AddressKey>;
   readonly #pending = new Map<AddressKey, 'new' | 'known'>();
@@ -65,7 +64,7 @@ export class ManagedAddresses {
     return hasLbdTag(address) || this.#recorded.has(keyOf(address));
   }
 
-  /** Records `addresses` as lbd's before they are added or renewed. Returns an error if that fails; new ones must then not be added. */
+  /** Records `addresses` as lbd's own before they are added or renewed. If this returns an error, do not add the new addresses. */
   record(addresses: readonly AddressId[]): string | undefined {
     if (this.hasProtocolTags) return undefined;
     const keys = addresses.map(keyOf);
@@ -83,7 +82,7 @@ export class ManagedAddresses {
     return this.#recorded.has(keyOf(address));
   }
 
-  /** Drops the records of addresses that the kernel rejected or removed. The last response counts, as a batch may remove and re-add. */
+  /** Forgets the addresses that the kernel rejected or removed. An address that the same batch removed and added again stays recorded. */
   onResponses(outcomes: readonly RequestOutcome<KernelRequest>[]): void {
     if (this.hasProtocolTags) return;
     const removedByKey = new Map<AddressKey, AddressId>();
@@ -100,7 +99,7 @@ export class ManagedAddresses {
     this.onRemoved([...removedByKey.values()]);
   }
 
-  /** Notes that the kernel has reported these addresses, so that a later removal notification drops their records. */
+  /** Marks these addresses as confirmed by the kernel. From now on, a removal notification makes lbd forget the address. */
   onPresent(addresses: readonly AddressId[]): void {
     for (const address of addresses) this.#pending.delete(keyOf(address));
   }
@@ -110,12 +109,11 @@ export class ManagedAddresses {
     this.#forget(addresses.map(keyOf).filter((key) => !this.#pending.has(key)));
   }
 
-  /** Forgets newly recorded addresses that the kernel refused to add, because an identical existing address is not lbd's. */
+  /** Forgets new addresses that the kernel refused to add. If such an address already exists, it belongs to another program. */
   onRejected(addresses: readonly AddressId[]): void {
     this.#forget(addresses.map(keyOf).filter((key) => this.#pending.get(key) === 'new'));
   }
 
-  /** Forgets addresses that lbd has removed from the kernel. */
   onRemoved(addresses: readonly AddressId[]): void {
     this.#forget(addresses.map(keyOf));
   }

@@ -6,7 +6,7 @@ import { isRoutedLink } from '../routed/routed-link.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import { Rtnetlink } from './netlink/rtnetlink.ts';
 
-/** The most attempts to migrate lbd 0.1.0's VIPs; the rest are left to expire. One attempt is enough for a few thousand. */
+/** The most attempts to convert the VIPs that lbd 0.1.0 left in the kernel. One attempt handles a few thousand; leftovers expire. */
 const MAX_ATTEMPTS = 10;
 
 export type MoveOptions = {
@@ -31,7 +31,7 @@ export async function moveToAnchor(options: MoveOptions): Promise<void> {
   if (moved > 0) options.logger.info({ addresses: moved }, 'address.moved');
 }
 
-/** One attempt to migrate lbd 0.1.0's VIPs. `isLate`: it missed its deadline, so VIPs may have failed over and must be read again. */
+/** Makes one attempt to convert lbd 0.1.0's VIPs. Returns `isLate` if it missed its deadline; the caller must then try again. */
 async function moveOnce({
   managedAddresses,
   logger,

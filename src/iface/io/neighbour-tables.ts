@@ -11,7 +11,7 @@ import { after, type Instant } from '../../lib/time.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
 
 const POLL_EVERY_S = 5;
-/** A kernel neighbour table is reported as full for this long after it rejected an entry, even if it has room in between. */
+/** How long lbd reports a kernel neighbour table as full after the table last rejected an entry. */
 const FULL_HOLD_MS = 60_000;
 
 const TABLES = [
@@ -21,7 +21,7 @@ const TABLES = [
 
 type Table = (typeof TABLES)[number];
 
-/** `overflows` counts the entries that a neighbour table has rejected since boot; `baseline` is the count before it last filled up. */
+/** The overflow counters of one kernel neighbour table. `overflows` is the total since boot, `baseline` the total before it filled up. */
 type OverflowState = { readonly overflows: number; readonly baseline: number; readonly fullUntil: Instant };
 
 export type NeighbourTablesOptions = {

@@ -31,8 +31,8 @@ export function failedOutcome(
 }
 
 /**
- * Returns the addresses that are missing or broken although the kernel acknowledged their add or renewal. A link may disappear at any
- * time, and a renewal does not restore a deleted route. In both cases, the notification came before the response.
+ * Returns the addresses that are missing or broken although the kernel acknowledged adding or renewing them. This happens if the link
+ * disappeared, or if the address's local route was deleted. The notification then arrived before the acknowledgement.
  */
 export function findBrokenAddresses(
   outcomes: readonly VipOutcome[],

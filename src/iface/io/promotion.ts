@@ -35,9 +35,8 @@ export function allowPromotion(nic: string, root?: string): PromoteSecondariesRe
 }
 
 /**
- * Temporarily enables `promote_secondaries` on each NIC where `requests` remove a VIP with a subnet's prefix length. Any such VIP may
- * be primary by the time it is removed. If the sysctl cannot be set, this fails only where a VIP is known to be ahead of the host's
- * own address.
+ * Temporarily enables `promote_secondaries` on each NIC that is about to lose a VIP with a subnet prefix, because that VIP may be the
+ * primary address. A failure to set the sysctl is an error only if the host's own address is known to be secondary.
  */
 export function allowPromotions(
   requests: readonly VipRequest[],

@@ -41,11 +41,11 @@ export class RoutedDriver {
   readonly #options: RoutedDriverOptions;
   readonly #machine: RoutedVips;
   readonly #writer: AddressWriter;
-  /** True if the VIPs that this host should serve have changed since the netlink requests in progress were computed. */
+  /** True if the desired VIPs changed while netlink requests were being sent. The remaining requests are then dropped. */
   #isOutdated = false;
   #running: Promise<void> | undefined;
   #timer: NodeJS.Timeout | undefined;
-  /** The netlink ports of other programs that changed lbd's link, addresses or routes since the last reconciliation. */
+  /** Identifies the programs that changed lbd's link, addresses or routes since the last reconciliation, by netlink port ID. */
   readonly #changedBy = new Map<'link' | 'routes' | Ip, number>();
   #isClosed = false;
 
@@ -70,7 +70,6 @@ export class RoutedDriver {
     });
   }
 
-  /** Sets the name for lbd's dummy link. */
   set interface(name: string) {
     this.#machine.interface = name;
   }
@@ -217,7 +216,7 @@ export class RoutedDriver {
     }
   }
 
-  /** The netlink port of the program that caused a repair. A link change is checked first, as it also removes addresses and routes. */
+  /** The netlink port ID of the program whose change lbd repaired. A link change takes precedence, as it also removes VIPs and routes. */
   #authorOf({ link, example, routes }: Extract<RoutedReport, { kind: 'repaired' }>): number | undefined {
     return (
       (link ? this.#changedBy.get('link') : undefined) ??

@@ -99,7 +99,7 @@ export class RouterDiscovery {
     return this.#problems;
   }
 
-  /** Sets the NICs for unnumbered sessions, whether up or down. Call again whenever a link, a host address or a session's state changes. */
+  /** Sets the NICs for unnumbered BGP, including those that are down. Call again when a link, a host address or a BGP session changes. */
   update(links: readonly Link[]): void {
     this.#links = links;
     const wanted = new Set(links.map(({ index }) => index));
@@ -138,7 +138,7 @@ export class RouterDiscovery {
     this.#nics.delete(ifIndex);
   }
 
-  /** Joins the all-routers group. If that fails, lbd may miss solicitations, and the router must wait for the next periodic advertisement. */
+  /** Joins the all-routers multicast group, to receive router solicitations. A failure only makes the router wait for an advertisement. */
   #joinAllRouters({ index, name }: Link): RawSocket | undefined {
     let socket: RawSocket | undefined;
     try {
@@ -212,7 +212,7 @@ function hasMac(link: Link): link is EthernetLink {
   return link.mac !== undefined;
 }
 
-/** The link-local address from which BGP connects on this NIC. Advertisements must use it too, as the router matches peers by it. */
+/** This NIC's link-local source address for BGP. Router advertisements must use the same one, as the router identifies its peer by it. */
 function linkLocalSource({ link, neighbour }: DiscoveryNic): Ip | undefined {
   const source = sourceTowards(neighbour.router ?? V6_ALL_ROUTERS, link.index);
   return source !== undefined && prefixContains(LINK_LOCAL, source) ? source : undefined;

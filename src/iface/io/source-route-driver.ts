@@ -20,9 +20,9 @@ import { AddressWriter } from './address-writer.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
-/** The minimum time between repairs, so that a program that keeps removing the routes costs little CPU time. */
+/** The minimum time between repairs of the VIPs' local routes. It limits CPU use if another program keeps removing them. */
 const MIN_REPAIR_GAP_MS = 100;
-/** The retry delay after the kernel has refused to create `lbd-source` or a route on it. */
+/** The retry delay after the kernel has refused a local route to a VIP, or the helper link for those routes. */
 const RETRY_MS = 10_000;
 
 export type SourceRouteOptions = {
@@ -36,19 +36,20 @@ export type SourceRouteOptions = {
 type WriteOptions = { readonly deadline?: Instant };
 
 /**
- * Adds each layer 2 VIP together with its source route, which sets the source IP of the host's own connections to the VIP
- * (`source-routes.ts`). Repairs these routes at startup, when the host's address changes, and after another program removes them.
+ * Adds each layer 2 VIP together with a local route. The route makes the host use its own IP as the source when it connects to the
+ * VIP (`source-routes.ts`). lbd repairs these routes at startup, when the host's address changes, and after another program removes
+ * them.
  */
 export class SourceRouteDriver {
   readonly #options: SourceRouteOptions;
   readonly #writer: AddressWriter;
-  /** The source IP (`src`) of lbd's local route to each VIP. A VIP has two only while one route replaces the other. */
+  /** The source IP (`src`) of lbd's local route to each VIP. A VIP briefly has two routes while its source IP changes. */
   readonly #sourcesByVip = new Map<Ip, readonly Ip[]>();
-  /** True if `#sourcesByVip` may differ from the kernel's routes, so they must be read again. */
+  /** True if lbd must read its local routes to VIPs from the kernel again, because its cached copy may be wrong. */
   #areRoutesStale = true;
   /** The host's own primary IPv4 addresses, from which lbd picks each route's source IP. Cached until one of them changes. */
   #primaries: readonly KernelAddress[] | undefined;
-  /** Resolves when the last queued write or repair is done. They run one at a time, because each depends on the previous outcome. */
+  /** Resolves when the last queued netlink write or route repair is done. They run one at a time, as each needs the previous result. */
   #running: Promise<unknown> | undefined;
   #timer: NodeJS.Timeout | undefined;
   #repairAt = instant(0);
@@ -60,14 +61,14 @@ export class SourceRouteDriver {
     this.#writer = new AddressWriter(options.rtnetlink, options.managedAddresses);
   }
 
-  /** Schedules the first check of the VIPs' source routes. Call after `Rtnetlink.start()`. */
+  /** Schedules the first check of lbd's local routes to VIPs. Call after `Rtnetlink.start()`. */
   start(): void {
     this.#repairSoon();
   }
 
   kernelChanged({ addresses, hasLostLocalRoute }: KernelChanges): void {
     const changed = [...addresses.present, ...addresses.gone].filter(({ ip }) => familyOf(ip) === 'v4');
-    // The kernel silently drops the source routes if the address of `lbd-source` expires, so any change to that address is suspect.
+    // The kernel silently drops lbd's local routes to VIPs when their link's only address expires. Reread them if that address changed.
     const mayHaveLostRoutes = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR_IP);
     const hasHostChanged = changed.some((address) => !this.#options.managedAddresses.isOurs(address));
     const isOutOfSync =
@@ -92,14 +93,14 @@ export class SourceRouteDriver {
       });
       const keepalive = addsOrRenewsVips ? [keepaliveRequest(link, this.#options.lifetimeMs())] : [];
       const outcomes = await this.#send([...keepalive, ...batch], options);
-      // Schedule a repair, which removes the source routes of VIPs that the kernel rejected, or cleans up after the last VIP.
+      // Remove leftovers soon: the local routes of VIPs that the kernel rejected, or the helper link's address after the last VIP.
       if (outcomes.some(({ ok }) => !ok) || this.#sourcesByVip.size === 0) this.#repairSoon();
       const callerRequests = new Set<KernelRequest>(requests);
       return outcomes.filter((outcome): outcome is RequestOutcome => callerRequests.has(outcome.request));
     });
   }
 
-  /** Removes the `lbd-source` link, and with it all VIPs' source routes. */
+  /** Removes all of lbd's local routes to VIPs, by deleting the helper link that they use. */
   async removeAll(): Promise<void> {
     this.close();
     await this.#serialised(async () => {
@@ -108,7 +109,7 @@ export class SourceRouteDriver {
     });
   }
 
-  /** Stops repairing the VIPs' source routes. They stay in the kernel until the address of `lbd-source` expires. */
+  /** Stops repairing lbd's local routes to VIPs. The kernel removes them when the address on their helper link expires. */
   close(): void {
     this.#isClosed = true;
     clearTimeout(this.#timer);
@@ -164,7 +165,7 @@ export class SourceRouteDriver {
     return (ip) => ifIndex !== undefined && addresses.has(addressKey({ ifIndex, ip, prefixLength: 32 }));
   }
 
-  /** The requests that leave the VIP with exactly one local route, with `source` as its source IP, or none if that is undefined. */
+  /** The requests that give a VIP exactly one local route, with the source IP `source`. Without `source`, they delete the VIP's routes. */
   #routeChanges(
     link: IfIndex,
     vip: Ip,
@@ -208,7 +209,7 @@ export class SourceRouteDriver {
     this.#repairSoon(RETRY_MS);
   }
 
-  /** Schedules a check and repair of the VIPs' source routes, replacing any that is already scheduled. */
+  /** Schedules a repair of lbd's local routes to VIPs. This replaces a repair that is already scheduled. */
   #repairSoon(delayMs = 0): void {
     if (this.#isClosed) return;
     clearTimeout(this.#timer);

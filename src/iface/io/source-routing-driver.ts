@@ -26,9 +26,9 @@ export type SourceRoutingDriverOptions = {
   readonly host: () => HostView;
   /** The host's own routes in the main table. */
   readonly routes: () => readonly KernelRoute[];
-  /** Supplies the rules that keep other machines in an aggregate prefix reachable, and an error if there are too many aggregates. */
+  /** Supplies the routing rules that keep other machines inside an advertised VIP prefix reachable. `limitError`: too many prefixes. */
   readonly bypass?: { wanted(): Bypass | undefined; readonly limitError: string | undefined };
-  /** Drops packets to unallocated IPs in an advertised aggregate prefix, which would loop. If absent, they are not dropped. */
+  /** Drops packets to unallocated IPs in an advertised prefix, which would otherwise loop between this host and the router. */
   readonly freeAddresses?: Pick<FreeAddressDriver, 'update' | 'failure' | 'close'>;
   readonly logger: Logger;
   /** Replaces the kernel, for tests. */
@@ -38,12 +38,12 @@ export type SourceRoutingDriverOptions = {
 /** The delay before lbd retries after failing to write its routing rules or routes. */
 const RETRY_MS = 1_000;
 const RESYNC_INTERVAL_MS = 60_000;
-/** The delay between a rule or route notification and the next sync, because other programs may change their rules constantly. */
+/** How long lbd collects rule and route notifications before it syncs. Other programs may change their rules constantly. */
 const DEBOUNCE_MS = 10;
 
 type DesiredState = {
   readonly states: readonly SourceRoutingStatus[];
-  /** The rules and routes that keep other machines in an aggregate prefix reachable. If undefined, existing ones are left unchanged. */
+  /** The routing rules that keep other machines inside an advertised VIP prefix reachable. Undefined leaves the existing rules alone. */
   readonly bypass: Bypass | undefined;
 };
 
@@ -54,15 +54,15 @@ export class SourceRoutingDriver {
   readonly problemCode = 'source-routing';
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
-  /** The rules and routes that lbd last tried to put in the kernel, as JSON of their inputs; undefined before the first attempt. */
+  /** The desired routing state at the last sync attempt, as JSON; undefined before the first attempt. */
   #desiredJson: string | undefined;
   #desired: DesiredState = { states: [], bypass: NO_BYPASS };
-  /** The desired state that was last applied successfully, as JSON. If it is unchanged, another program caused any kernel difference. */
+  /** The desired routing state at the last successful sync, as JSON. It shows whether a sync is an update or a repair. */
   #syncedJson: string | undefined;
   readonly #repairBackoff = new RepairBackoff();
   #nextRepairAt: Instant = NEVER;
   #repairs = 0;
-  /** The netlink port of the program that removed one of lbd's rules or routes. */
+  /** The netlink port ID of the program that removed one of lbd's rules or routes, for the log. */
   #removerPort: number | undefined;
   #debounceTimer: NodeJS.Timeout | undefined;
   #failure: string | undefined;
@@ -101,7 +101,6 @@ export class SourceRoutingDriver {
     return this.#refused;
   }
 
-  /** How many rules and routes lbd has restored after another program changed them. */
   get repairs(): number {
     return this.#repairs;
   }
@@ -240,7 +239,7 @@ export class SourceRoutingDriver {
 
 export type SourceRoutingCleanup = {
   readonly removed: readonly string[];
-  /** The number of removed rules and routes that belonged to aggregate prefixes. They are not listed in `removed`. */
+  /** How many of the removed rules and routes were for advertised VIP prefixes. These are only counted, not listed in `removed`. */
   readonly bypasses: number;
   readonly failures: readonly string[];
 };

@@ -21,7 +21,7 @@ import { isFromKernel, openRuleSocket } from './netlink/netlink-socket.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
 
 const FAMILIES = ['v4', 'v6'] as const;
-/** The notification socket's receive buffer. Small, because any notification makes lbd reread all rules, so losses do not matter. */
+/** The receive buffer for rule notifications. It can be small: one notification makes lbd reread all rules, so losses do no harm. */
 const NOTIFICATION_BUFFER_BYTES = 64 * 1024;
 
 /** Reads and changes lbd's policy routing rules, and the routes in their tables, by netlink. Sends one request at a time. */
@@ -50,7 +50,6 @@ export class SourceRoutingKernel {
     });
   }
 
-  /** Reads all of lbd's rules and routes, or returns the error. */
   async read(): Promise<Result<SourceRoutes, string>> {
     const rules: SourceRule[] = [];
     const routes: SourceRoute[] = [];
@@ -143,7 +142,6 @@ export function describeSourceRequest(request: SourceRequest): string {
   return `${request.kind.split('-')[0]} ${describeTarget(request)}`;
 }
 
-/** Describes the route or rule that a request adds or deletes. */
 export function describeTarget(request: SourceRequest): string {
   if ('route' in request) {
     const { destination, gateway, table } = request.route;

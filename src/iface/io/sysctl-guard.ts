@@ -45,7 +45,7 @@ export class SysctlGuard {
   readonly #root: string | undefined;
   readonly #originals: Map<string, string>;
   #isEnforcing: boolean;
-  /** The sysctls that were correct at the last check. If one is wrong now, another program changed it, which is logged as a drift. */
+  /** The names of the sysctls that were correct at the last check. If one is wrong now, lbd logs that another program changed it. */
   #correctKeys: ReadonlySet<string> = new Set();
   readonly #drifts = new Map<string, number>();
   readonly #writeErrors = new Map<string, string>();
@@ -55,10 +55,8 @@ export class SysctlGuard {
   #lastValues: ReadonlyMap<string, number | undefined> | undefined;
   #stopPolling: () => void = () => {};
   readonly #watch: SysctlWatch;
-  /** The timer for a check that `checkSoon()` has deferred. */
   #checkTimer: NodeJS.Timeout | undefined;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
-  /** The number of polls since the last `check()`. */
   #pollsSinceCheck = 0;
 
   constructor(options: SysctlGuardOptions) {
@@ -111,7 +109,7 @@ export class SysctlGuard {
 
   #updateCorrectKeys(written: ReadonlySet<string>, leftWrong: readonly SysctlWrite[]): void {
     for (const key of this.#writeErrors.keys()) if (!written.has(key)) this.#writeErrors.delete(key);
-    // Treat unreadable sysctls as not correct, so that a recreated NIC's default values are not logged as another program's change.
+    // An unreadable sysctl does not count as correct. Its NIC may come back with default values, which lbd must not log as tampering.
     const unreadable = this.#findings.filter((finding) => finding.effective === undefined);
     const incorrectKeys = new Set([...unreadable, ...leftWrong].map(sysctlName));
     for (const key of this.#writeErrors.keys()) incorrectKeys.add(key);
@@ -138,7 +136,7 @@ export class SysctlGuard {
     return rows;
   }
 
-  /** Stops watching. Does not restore the sysctls, because with kube-ipvs0 the original values make several hosts answer for a VIP. */
+  /** Stops watching the sysctls. It does not restore them: with the original values, every host would answer ARP for VIPs on kube-ipvs0. */
   close(): void {
     this.#stopPolling();
     clearTimeout(this.#checkTimer);

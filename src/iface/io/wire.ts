@@ -51,8 +51,8 @@ const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
 };
 
 /**
- * A BPF filter with one action for ordinary ARP requests (`lookups`), and one for probes, announcements and replies. It drops
- * requests that carry `IGNORABLE_PROBE_MARK`, but never replies or announcements, whose padding may be a copy of a marked probe's.
+ * A BPF filter for ARP. `lookups` is the action for ordinary requests, and `others` for probes, announcements and replies. Requests
+ * with `IGNORABLE_PROBE_MARK` are dropped. The mark is ignored in replies and announcements, because they may copy a probe's padding.
  */
 function arpFilter(actions: { readonly lookups: number; readonly others: number }): Uint8Array {
   const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];

@@ -9,7 +9,7 @@ export const CONFLICT_ADVICE =
 
 /** RFC 5227 2.4 (b): an address is defended at most once in DEFEND_INTERVAL. */
 export const DEFEND_INTERVAL_MS = 10_000;
-/** A machine that conflicts with a held VIP is reported again if its last ARP or NDP frame for the VIP is older than this. */
+/** If a machine that conflicts with a held VIP is silent for this long, lbd logs its next ARP or NDP frame as a new conflict. */
 const CONFLICT_REPORT_AGAIN_MS = 60_000;
 /** lbd probes a conflicting machine that has sent nothing for this long, because it may still have the address without showing it. */
 export const CONFLICT_RECHECK_MS = 20_000;
@@ -18,13 +18,13 @@ const CONFLICT_PROBE_TIMEOUT_MS = 1_000;
 /** After this many unanswered probes, a conflicting machine is assumed to have released the address. */
 const MAX_CONFLICT_PROBES = 3;
 
-/** Another member counts as still answering for a held VIP until this long after its last ARP or NDP frame for it. */
+/** How long a conflict with another member over a held VIP stays active after that member's last ARP or NDP frame. */
 export const MEMBER_CONFLICT_VALID_MS = 2_000;
 
-/** A member's ARP or NDP frame for a held VIP is reported again after this gap, because the election's response may get lost. */
+/** A conflict with another member is reported again after this gap between its ARP or NDP frames, as gossip messages may get lost. */
 const MEMBER_CONFLICT_REPORT_MS = 200;
 
-/** Records that a machine outside the cluster uses a held VIP. Returns whether to announce the VIP in defence, and whether to report. */
+/** Records that a machine outside the cluster uses a held VIP. Returns whether to send a defending announcement, and whether to log. */
 export function defendAddress(
   vip: HeldVip,
   mac: Mac,
@@ -34,7 +34,7 @@ export function defendAddress(
   const defendedAt = conflict?.defendedAt;
   const isRateLimited = defendedAt !== undefined && now < after(defendedAt, DEFEND_INTERVAL_MS);
   const isNewConflict = conflict?.mac !== mac || now > after(conflict.lastSeenAt, CONFLICT_REPORT_AGAIN_MS);
-  // Forged ARP or NDP frames must not flood the log, so lbd reports a new conflicting MAC no more often than it defends the VIP.
+  // Report a new conflicting MAC at most once per defence interval, so that forged ARP or NDP frames cannot flood the log.
   const reportedMac = isRateLimited ? (conflict?.mac ?? mac) : mac;
   vip.conflict = {
     mac: reportedMac,

@@ -9,7 +9,7 @@ export class AddressStates {
   #heldCount = 0;
   #heldV6Count = 0;
   readonly #changedIps = new Set<Ip>();
-  /** VIPs in a hand-over that are added but not yet announced. Reported as `taking`, as `held` makes the previous owner release them. */
+  /** VIPs that this host has added in a hand-over, but not yet announced. Their previous owner must keep them until the announcement. */
   readonly #unannounced = new Set<Ip>();
   /** The state of each VIP as last reported to the election. VIPs that are `absent` are omitted. */
   readonly #reportedStates = new Map<Ip, VipStateOnHost>();
@@ -30,7 +30,7 @@ export class AddressStates {
     return this.#states.get(ip);
   }
 
-  /** The state of `ip`, or undefined unless the VIP is assigned to this NIC and prefix length. */
+  /** The state of the VIP `ip`, if it is assigned to this NIC and prefix length. */
   getAt(ip: Ip, target: NicAndPrefix): Layer2VipState | undefined {
     const vipState = this.#states.get(ip);
     return vipState !== undefined && 'target' in vipState && isSameTarget(vipState.target, target)
@@ -57,7 +57,7 @@ export class AddressStates {
     if (familyOf(ip) === 'v6') this.#heldV6Count += delta;
   }
 
-  /** Reports a newly held VIP to the election as `taking` until it is announced, so clients switch before the old owner releases it. */
+  /** Delays reporting a handed-over VIP as held until it is announced. Clients then switch before the previous owner releases it. */
   deferUntilAnnounced(ip: Ip): void {
     this.#unannounced.add(ip);
   }

@@ -39,7 +39,7 @@ const MAX_REMINDERS_PER_S = 4;
  */
 type Priority = 'first' | 'correction' | 'newVip' | 'second' | 'repeat' | 'reminder';
 
-/** Maps each announcement priority to its class in the switch port's ARP rate limit. Undefined means that the frame never waits. */
+/** The class of each announcement priority in lbd's per-NIC limit on ARP frames. Undefined means that the frame never waits. */
 const FRAME_CLASSES: Readonly<Record<Priority, FrameClass | undefined>> = {
   first: undefined,
   correction: undefined,
@@ -55,13 +55,13 @@ type NextAnnouncement = {
   readonly nextIndex: number | undefined;
   readonly at: Instant;
   readonly priority: Priority;
-  /** Selects the token bucket that limits this announcement if it bypasses the switch port's ARP rate limit. */
+  /** Selects the token bucket for this announcement. The bucket applies only to frames that bypass the per-NIC limit on ARP frames. */
   readonly rate: keyof typeof FRAMES_PER_S;
   /** IPv4 only: true if the ARP request was sent, and the ARP reply is due. */
   readonly isArpReplyDue: boolean;
 };
 
-/** A VIP to announce. `form`: `first` is a gratuitous ARP request, `second` a reply, `both` the two or one IPv6 advertisement. */
+/** A VIP to announce. `form` selects the gratuitous ARP request (`first`), the reply (`second`), or `both`. IPv6 always uses `both`. */
 export type Announcement = {
   readonly ifIndex: IfIndex;
   readonly ip: Ip;
@@ -76,7 +76,7 @@ export function frameCount({ ip, form }: Pick<Announcement, 'ip' | 'form'>): num
 const PRIORITIES = ['first', 'correction', 'newVip', 'second', 'repeat', 'reminder'] as const;
 /** The two forms of gratuitous ARP, in sending order: `first` is a request, and `second` is a reply. */
 const ARP_FORMS = ['first', 'second'] as const;
-/** If the NIC fails to send an announcement, lbd repeats it after this delay, unless more announcements are scheduled anyway. */
+/** The delay before lbd repeats an announcement that the NIC failed to send. */
 const UNSENT_RETRY_MS = 1_000;
 
 export class AnnouncementScheduler {
@@ -100,7 +100,6 @@ export class AnnouncementScheduler {
   #advancedAt = instant(0);
   /** How often each VIP has been announced since it was acquired. */
   readonly #sentCounts = new Map<Ip, number>();
-  /** How many of each VIP's announcement frames the NIC failed to send. */
   readonly #unsentCounts = new Map<Ip, number>();
   /** `announce_interval`; 0 disables periodic announcements. */
   #intervalMs = 0;
@@ -121,7 +120,7 @@ export class AnnouncementScheduler {
     });
   }
 
-  /** Starts a series of announcements for a VIP with no recent owner. It is not urgent, because no client has a stale MAC. */
+  /** Starts announcing a VIP that had no recent owner. This is not urgent, because no client has a stale MAC for it. */
   startForNewVip(ip: Ip, ifIndex: IfIndex, at: Instant): void {
     this.#schedule(ip, {
       ifIndex,
@@ -157,7 +156,7 @@ export class AnnouncementScheduler {
     this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, priority, rate: priority, isArpReplyDue: false });
   }
 
-  /** Cancels the remaining announcements of `ip`, unless the VIP has not been announced at all yet. */
+  /** Cancels the remaining repeats of a VIP's announcement. A VIP that has not been announced yet keeps its schedule. */
   cancelSeries(ip: Ip): void {
     const schedule = this.#schedules.get(ip);
     if (schedule === undefined || !this.#isInSeries(ip)) return;
@@ -197,7 +196,7 @@ export class AnnouncementScheduler {
     if (form !== 'second') this.#sentCounts.set(ip, Math.max(0, this.count(ip) - 1));
   }
 
-  /** Handles an announcement frame that the NIC failed to send: announces `ip` once more, unless more are scheduled anyway. */
+  /** Handles an announcement frame that the NIC failed to send. Schedules one more announcement of `ip` if none is pending. */
   onUnsent(ip: Ip, ifIndex: IfIndex, form: 'first' | 'second', now: Instant): void {
     this.onSkipped({ ip, form });
     this.#unsentCounts.set(ip, this.unsentCount(ip) + 1);
@@ -223,7 +222,7 @@ export class AnnouncementScheduler {
         else finished.push([ip, schedule]);
       }
     }
-    // Schedule the next announcements last, so that a late call sends one per VIP instead of all the missed ones.
+    // Schedule each VIP's next announcement only after the loop. A late call then sends one announcement per VIP, not all missed ones.
     for (const [ip, schedule] of finished) this.#scheduleNext(ip, schedule, now);
     return [...announcements.values()];
   }
@@ -256,7 +255,7 @@ export class AnnouncementScheduler {
     return true;
   }
 
-  /** The announcement's class in the switch port's ARP rate limit, or undefined if it bypasses that limit. */
+  /** The announcement's class in lbd's per-NIC limit on ARP frames; undefined if it bypasses that limit. */
   #frameClassOf(ip: Ip, { priority, ifIndex }: NextAnnouncement, now: Instant): FrameClass | undefined {
     if (priority === 'reminder' && this.#intervalMs > 0) {
       const neededPerS = (ARP_FORMS.length * this.#dueByPriority.reminder.size * 1_000) / this.#intervalMs;
@@ -324,7 +323,7 @@ export class AnnouncementScheduler {
   }
 }
 
-/** The priority of the gratuitous ARP reply that follows a request. Repeats and reminders keep theirs, so both frames go together. */
+/** The priority of the gratuitous ARP reply that follows a request. A repeated or periodic announcement uses one priority for both. */
 function priorityOfArpReply({ priority }: NextAnnouncement): Priority {
   return priority === 'repeat' || priority === 'reminder' ? priority : 'second';
 }

@@ -36,7 +36,6 @@ export type HeldAddressesOptions = {
   readonly vipStates: AddressStates;
   readonly kernel: KernelRequests;
   readonly announcing: AnnouncementScheduler;
-  /** When to reconcile each VIP again. */
   readonly reconcileAt: Alarms<Ip>;
   /** The rate limit that all of this host's ARP and NDP probes share. */
   readonly probeBudget: TokenBucket;
@@ -69,7 +68,7 @@ export class HeldAddresses {
     this.#lifetimeMs = configuredMs;
   }
 
-  /** The kernel lifetime to give each VIP; 0 is permanent. It grows as VIPs are added, but shrinks only at the next renewal of all. */
+  /** The kernel lifetime to give each VIP; 0 is permanent. It grows with the number of VIPs, and shrinks only when all are renewed. */
   get lifetimeMs(): number {
     this.#lifetimeMs = Math.max(this.#lifetimeMs, this.#requiredLifetimeMs());
     return this.#lifetimeMs;
@@ -99,12 +98,12 @@ export class HeldAddresses {
     });
   }
 
-  /** Whether lbd may renew and announce a held VIP. False after a stall or isolation, until ownership is confirmed and probes have run. */
+  /** Whether lbd may renew and announce a held VIP. After a stall or isolation, lbd must first confirm its ownership and probe the VIP. */
   mayRenew(ip: Ip, { target: { ifIndex }, since }: HeldVip): boolean {
     return this.renewals.isAllowed(ifIndex, ip) && !this.#resumeChecks.blocksRenewal(ifIndex, ip, since);
   }
 
-  /** Allows or forbids renewing the VIPs of a NIC or subnet. Returns true if newly allowed; lbd then probes the VIPs before renewing. */
+  /** Allows or forbids renewing the VIPs of a NIC or subnet. Returns true if renewals were forbidden before and are now allowed. */
   allow(allowed: boolean, scope: RenewalScope, now: Instant): boolean {
     if (!this.renewals.allow(allowed, scope)) return false;
     if (!allowed) this.#resumeChecks.interrupt(scope);
@@ -112,7 +111,7 @@ export class HeldAddresses {
     return allowed;
   }
 
-  /** Returns the due probes for held VIPs: after a stall or isolation, and to conflicting machines. Resumes renewals once probed. */
+  /** Returns the urgent probes for held VIPs. They check for a new owner after a stall or isolation, and recheck conflicting machines. */
   takeUrgentProbes(now: Instant): readonly ProbeFrame[] {
     const { vipStates, reconcileAt } = this.#options;
     const { frames, endedScopes } = this.#resumeChecks.advance(now);
@@ -143,17 +142,17 @@ export class HeldAddresses {
     this.#conflictScan.leave(ip);
   }
 
-  /** The earliest time at which `scanForConflicts()` can return probes. They may be sent before they are due, to save a wake-up. */
+  /** The earliest time for the next periodic conflict probes. They may be sent before they are due, to share a wake-up. */
   get scanReadyAt(): Instant {
     return this.#conflictScan.readyAt;
   }
 
-  /** The time that the periodic conflict probes take to cover each held VIP once. */
+  /** How long one round of the periodic probes takes, which check each held VIP for a duplicate address. */
   get scanPeriodMs(): number {
     return this.#conflictScan.longestPeriodMs;
   }
 
-  /** Whether a machine outside the cluster may be using a held VIP. A cheap check before `conflictingIps()`; it has false positives. */
+  /** A cheap test for whether any held VIP may conflict with a machine outside the cluster. `conflictingIps()` gives the exact answer. */
   get hasConflicts(): boolean {
     return this.#conflictRechecks.size > 0;
   }
@@ -261,7 +260,7 @@ export class HeldAddresses {
     report({ kind: 'repaired', ip, ifIndex: target.ifIndex, was: 'removed', repairs });
   }
 
-  /** Changes a held VIP's prefix length without an outage (`canHaveBothPrefixes()`): adds it at `target`, then removes the old address. */
+  /** Changes a held VIP's prefix length without an outage. It first adds the VIP with the new length, and then removes the old address. */
   changePrefix(ip: Ip, vip: HeldVip, target: NicAndPrefix, now: Instant): void {
     const { kernel, reconcileAt, onExpired } = this.#options;
     const added = kernel.get(ip, target);
@@ -284,7 +283,7 @@ export class HeldAddresses {
     reconcileAt.set(ip, vip.prefixChange.retryAt);
   }
 
-  /** Adds a VIP back to the kernel that lbd had removed while the host's own address was missing from the NIC. */
+  /** Adds a suspended VIP to the kernel again. lbd suspends a VIP while the host's own address is missing from the NIC. */
   resume(ip: Ip, vip: HeldVip, now: Instant): void {
     const { kernel, announcing, onExpired } = this.#options;
     const { target } = vip;

@@ -10,8 +10,8 @@ import type { AddressAvailability, HeldVip, Layer2VipState } from './layer2-type
 import type { Layer2Vips } from './layer2-vips.ts';
 
 /**
- * Whether a Service may get `ip`, according to this host's probes. It is `usable` if the probes got no reply, or if no NIC here can
- * probe it. It is `unknown` if lbd has yet to probe, or if a member is about to release it.
+ * Whether a Service may get `ip`, according to this host's probes. `usable`: the probes got no reply, or no NIC here can probe the
+ * IP. `unknown`: lbd has not probed it yet, or a member is about to release it.
  */
 export function availabilityOf(vips: Layer2Vips, ip: Ip, now: Instant): AddressAvailability {
   const vip = vips.entries().get(ip);
@@ -38,14 +38,13 @@ export function addressStatuses(
   return [...vips.entries()].map(([ip, vip]) => addressStatus(vips, ip, vip, nameOf, now));
 }
 
-/** Counts the VIPs that `addressStatuses()` would report as `held`, without building their statuses. */
+/** Counts the VIPs that this host holds without a conflict. Cheaper than building every VIP's status. */
 export function heldCount(vips: Layer2Vips): number {
   let count = 0;
   for (const vip of vips.entries().values()) if (vip.status === 'held' && !hasConflict(vip)) count += 1;
   return count;
 }
 
-/** Returns a display name for the machine with this MAC. */
 type NameOf = (mac: Mac) => string;
 
 /** Two members must answer for one VIP this long before status reports it. A brief overlap is normal, as in a hand-over. */

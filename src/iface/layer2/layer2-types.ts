@@ -47,7 +47,7 @@ export type Event =
       readonly gone: readonly PlacedAddress[];
       readonly hostV6Count?: number;
     }
-  /** Removes VIPs at once, because this host is not, or may not be, their owner. Only a later `desired-changed` brings them back. */
+  /** Removes VIPs at once, because another host may own them. They stay removed until the next `desired-changed` event. */
   | { readonly kind: 'withdraw'; readonly ips: readonly Ip[] }
   /** Announces these VIPs, if they are held, because another machine has stopped answering for them. */
   | { readonly kind: 'announce'; readonly ips: readonly Ip[] }
@@ -123,7 +123,7 @@ export type Effect =
       readonly form?: Announcement['form'];
     }
   | { readonly kind: 'state-changed'; readonly ip: Ip; readonly state: VipStateOnHost }
-  /** The probe result of an IP that a Service may get has changed, so allocation must run again. `isFree`: there was no reply. */
+  /** Allocation must run again, because a free IP has a new probe result. `isSilence` is set if the probes got no reply. */
   | { readonly kind: 'probe-result-changed'; readonly isFree?: true }
   | { readonly kind: 'report'; readonly report: Report };
 
@@ -132,10 +132,9 @@ export type Frame = Omit<Extract<Effect, { kind: 'send' }>, 'kind' | 'frame'> & 
   readonly frame: 'probe' | 'request' | 'announce';
 };
 
-/** An event for the log about one VIP, with the VIP's Services and acquisition at that time. */
+/** An event for the log about one VIP. It includes the VIP's Services, and how this host acquired the VIP. */
 export type AddressReport = {
   readonly report: Report;
-  /** The Services that use the VIP. */
   readonly services: readonly string[];
   /** How this host acquired the VIP, if the election granted it. The field name is part of the log format. */
   readonly entry?: Acquisition | undefined;
@@ -152,7 +151,7 @@ export type Report =
       readonly wasHeld: boolean;
     }
   | { readonly kind: 'conflict'; readonly ip: Ip; readonly mac: Mac; readonly ifIndex: IfIndex }
-  /** The VIP's previous owner seems dead but still answers, so the failover waits. `addresses` counts the VIPs that wait for that owner. */
+  /** The failover waits, because the VIP's previous owner seems dead but still answers ARP or NDP. `addresses` counts the waiting VIPs. */
   | {
       readonly kind: 'still-served';
       readonly ip: Ip;
@@ -197,15 +196,14 @@ export type HeldVip = {
   validUntil: Instant;
   /** When the VIP's current kernel lifetime began, or when lbd found the VIP in the kernel. */
   renewedAt: Instant;
-  /** Set while the host's own address in the VIP's subnet is missing from the NIC: when lbd releases the VIP unless that returns. */
+  /** Set while the NIC has no host address in the VIP's subnet. lbd releases the VIP at this time if the address is still missing. */
   graceUntil: Instant | undefined;
-  /** Why the VIP is temporarily out of the kernel: the host's own address is missing, and the VIP would become the subnet's primary. */
+  /** Why lbd has temporarily removed the VIP. Without the host's own address, the VIP would become the subnet's primary address. */
   suspendReason: string | undefined;
   /** A machine outside the cluster that also answers ARP or NDP for this VIP. */
   conflict: ConflictingMachine | undefined;
   /** Another cluster member that also answers ARP or NDP for this VIP, with the times of its first and latest frame. */
   conflictingMember: { readonly mac: Mac; readonly since: Instant; readonly lastSeenAt: Instant } | undefined;
-  /** Why the last renewal of the VIP's kernel lifetime failed. */
   renewError: string | undefined;
   repairs: number;
   /** When lbd first noticed that something else had removed the VIP from the kernel. */
@@ -225,7 +223,6 @@ export type Layer2VipState =
       readonly status: 'conflict';
       readonly target: NicAndPrefix;
       readonly mac: Mac;
-      /** When lbd probes the address again. */
       readonly retryAt: Instant;
     }
   | {

@@ -108,7 +108,6 @@ export class Layer2Vips {
     return kernelEffects.length === 0 ? this.#effects : [...kernelEffects, ...this.#effects];
   }
 
-  /** When the next `time-passed` event is due. */
   deadline(): Instant {
     return earliest(
       this.#heldVips.renewals.nextAt,
@@ -139,7 +138,7 @@ export class Layer2Vips {
     return this.#rateLimiter;
   }
 
-  /** The VIPs' kernel lifetimes, and the time that the periodic conflict probes take to cover all VIPs. */
+  /** Read-only access to the VIPs' kernel lifetimes, and to the period of their duplicate address probes. */
   get lifetimes(): Pick<HeldAddresses, 'lifetimeMs' | 'lifetimeLeftMs' | 'lastRenewedAt' | 'scanPeriodMs'> {
     return this.#heldVips;
   }
@@ -186,12 +185,12 @@ export class Layer2Vips {
     return this.#probes.probing.resultOf(ip, now);
   }
 
-  /** Whether probes for `ip` have been unanswered long enough to write it to a Service's status, although a reply may still come. */
+  /** Whether `ip` is probably free: its probes got no reply so far. That is enough to write it to a Service's status. */
   isPresumedFree(ip: Ip): boolean {
     return this.#probes.probing.isPresumedFree(ip);
   }
 
-  /** Whether another machine answers for a VIP that this host is acquiring or allocating. A member counts only if the VIP is new. */
+  /** Whether another machine answers for a VIP that this host is acquiring or allocating. Cluster members count only for a new VIP. */
   isTakenByOther(ip: Ip, { ignoreMembers = false } = {}): boolean {
     const vip = this.#addressStates.get(ip);
     if (vip === undefined) return this.#probes.probing.isFoundInUse(ip);
@@ -353,7 +352,7 @@ export class Layer2Vips {
       );
     }
     const { probing } = this.#probes;
-    // Ignore a member's frame if a machine outside the cluster has just answered for this IP, so that the conflict stays visible.
+    // A machine outside the cluster has just answered for this IP. Ignore a member's frame, which would overwrite that conflict.
     if (member !== undefined && probing.isFoundInUse(ip)) return;
     if (member === undefined && claim.isReply && probing.recordConfirmationReply(ip) && vip === undefined) {
       probing.recordReply(ip, ifIndex, mac, now, CONFLICT_RETRY_MS);
@@ -389,7 +388,7 @@ export class Layer2Vips {
       const address = { ip, ifIndex, prefixLength, validUntil };
       if (request.op === 'add') this.#kernel.onAdded(address);
       else this.#kernel.onRenewed(address);
-      // If this request changed a held VIP's prefix length, switch the VIP to the new length now, so the code below sees a renewal.
+      // If the kernel accepted a held VIP's new prefix length, switch to that length now. The code below then handles it as a renewal.
       if (isPrefixChange(this.#addressStates.get(ip), request)) this.#reconcile(ip, now);
       const vip = this.#addressStates.getAt(ip, request);
       if (vip === undefined) {
@@ -434,7 +433,7 @@ export class Layer2Vips {
       return this.#probe(ip, vip.target, vip.attempts, now);
     }
     if (outcome.errno === 'EEXIST') {
-      // Another program added the address first. Treat it as not lbd's until the netlink notification shows whose it is.
+      // Another program seems to have added the address first. Leave it alone until the netlink notification shows who added it.
       this.#removeAndWait(ip, 'foreign', `${ip} is already on this NIC and was not added by lbd`);
       this.#reconcileAt.set(ip, after(now, RETRY_FIRST_MS));
       return;
@@ -475,7 +474,7 @@ export class Layer2Vips {
     this.#reconcile(ip, now);
   }
 
-  /** Maintains a held VIP, or changes its prefix length to that of `target`. Returns false if it must be removed and probed again. */
+  /** Renews or repairs a held VIP, or changes its prefix length. Returns false if the VIP must instead be removed and probed again. */
   #reconcileHeld(ip: Ip, vip: HeldVip, target: NicAndPrefix, now: Instant): boolean {
     vip.graceUntil = undefined;
     if (isSameTarget(vip.target, target)) {
@@ -514,7 +513,6 @@ export class Layer2Vips {
     }
   }
 
-  /** Resets `ip` to `probing`, from any state. */
   #probe(ip: Ip, target: NicAndPrefix, attempts: number, now: Instant): void {
     this.#addressStates.set(ip, { status: 'probing', target, attempts });
     this.#acquire(ip, target, now);
@@ -564,7 +562,7 @@ export class Layer2Vips {
     this.#probe(ip, vip.target, 0, now);
   }
 
-  /** Removes the VIP and probes again, because another machine has a right to it: it replied late to a probe, or has the DHCP lease. */
+  /** Releases a VIP to another machine, and probes it again. The machine either replied late to a probe, or now has the DHCP lease. */
   #yieldToOtherMachine(ip: Ip, { target }: Pick<HeldVip, 'target'>, now: Instant): void {
     this.#announcing.stop(ip);
     this.#kernel.remove(ip, target);
@@ -577,7 +575,7 @@ export class Layer2Vips {
     const vip = this.#addressStates.get(ip);
     if (vip === undefined) return;
     this.#forget(ip);
-    // This host would have seen a conflict while it held the VIP. It saw none, so a Service can get the IP again without a probe.
+    // No other machine used the VIP while this host held it. Mark the IP as free, so that the next Service need not wait for probes.
     if (vip.status === 'held' && vip.conflict === undefined && vip.conflictingMember === undefined)
       this.#probes.probing.markFree(ip, vip.target.ifIndex, now);
     this.#report({ kind: 'dropped', ip, wasHeld: vip.status === 'held' });

@@ -10,13 +10,13 @@ import type { HeldVip, NicAndPrefix } from './layer2-types.ts';
 
 /** A VIP is renewed when this fraction of its kernel lifetime has passed. */
 const RENEW_FRACTION = 1 / RENEWALS_PER_LIFETIME;
-/** The fraction of a CPU core that renewals may use. With more VIPs, the lifetime grows beyond the configured one (ADR 8). */
+/** The fraction of a CPU core that renewing VIPs may use. To stay below it, lbd gives many VIPs a longer lifetime (ADR 8). */
 const MAX_RENEWAL_CPU_SHARE = 0.04;
 /** CPU time of one renewal, in the kernel and in lbd. */
 const RENEWAL_CPU_MS = 0.05;
-/** CPU time per IPv6 address on the host that each IPv6 renewal costs, as the kernel walks them all (addrconf_verify_rtnl). */
+/** The extra CPU time of an IPv6 renewal for each IPv6 address on the host. The kernel iterates over all (addrconf_verify_rtnl). */
 const V6_CPU_MS_PER_ADDRESS = 0.0004;
-/** The longest kernel lifetime that a large number of VIPs can cause, so that a dead daemon's VIPs do not stay for a day. */
+/** The upper limit when lbd extends the kernel lifetime for many VIPs. It bounds how long a dead daemon's VIPs stay. */
 const MAX_GROWN_LIFETIME_MS = 3_600_000;
 const RENEW_DEADLINE_FRACTION = 0.5;
 const RENEW_RETRY_FRACTION = 1 / 32;
@@ -30,7 +30,7 @@ export function renewalCostMs({ v4, v6, hostV6Count }: RenewalLoad): number {
   return (v4 + v6) * RENEWAL_CPU_MS + v6 * hostV6Count * V6_CPU_MS_PER_ADDRESS;
 }
 
-/** The kernel lifetime for VIPs: the smallest multiple of `configuredMs` at which renewing them fits the CPU limit. 0 stays 0. */
+/** The kernel lifetime for VIPs: `configuredMs`, or a multiple of it if renewals would use too much CPU time. 0 means permanent. */
 export function lifetimeFor(configuredMs: number, load: RenewalLoad): number {
   if (configuredMs === 0) return 0;
   const neededMs = renewalCostMs(load) / (MAX_RENEWAL_CPU_SHARE * RENEW_FRACTION);
@@ -64,7 +64,7 @@ export function nextRenewalAt(now: Instant, lifetimeMs: number): Instant {
   return lifetimeMs === 0 ? NEVER : after(now, lifetimeMs * RENEW_FRACTION);
 }
 
-/** When to first renew a VIP that lbd found in the kernel. At once only if half its lifetime is over, so restarts rarely write. */
+/** When to first renew a VIP that lbd found in the kernel. The renewal waits if half the lifetime is left, so restarts write little. */
 export function adoptedRenewalAt(now: Instant, validUntil: Instant, lifetimeMs: number): Instant {
   const remainingMs = validUntil - now;
   const isFresh = remainingMs >= lifetimeMs / 2 && validUntil !== NEVER;
@@ -76,7 +76,6 @@ export function renewDeadline({ validUntil, renewedAt }: HeldVip): Instant {
   return validUntil === NEVER ? NEVER : after(renewedAt, (validUntil - renewedAt) * RENEW_DEADLINE_FRACTION);
 }
 
-/** The delay before a failed renewal is retried. */
 export function renewRetryMs(lifetimeMs: number): number {
   return Math.max(MIN_RETRY_MS, lifetimeMs * RENEW_RETRY_FRACTION);
 }

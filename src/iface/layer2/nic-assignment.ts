@@ -26,7 +26,7 @@ export class NicAssignment {
     return this.#host;
   }
 
-  /** Stores a new snapshot of the host's network. Returns the NICs that came up or changed MAC; undefined if the snapshot is the same. */
+  /** Stores a new snapshot of the host's network. Returns the NICs that came up or changed their MAC, or undefined if nothing changed. */
   replace(host: HostView): readonly IfIndex[] | undefined {
     if (host.signature === this.#host.signature) return undefined;
     const nicsToReannounce = this.#host.nics.flatMap(({ ifIndex, up, mac }) => {
@@ -60,7 +60,7 @@ export class NicAssignment {
     const bestSelection = this.select(ip);
     const selection = heldOn === undefined ? bestSelection : stayOnNic(ip, this.#host, heldOn, bestSelection);
     if (selection.kind !== 'nic') return selection;
-    // With Cilium, use the subnet's prefix length: a /32 VIP needs a link-local helper address that Cilium would SNAT to (ADR 11).
+    // With Cilium, use the subnet's prefix length. A /32 VIP needs a link-local helper address, which Cilium would use for SNAT (ADR 11).
     const usesSubnetPrefix =
       prefix === 'subnet' || (this.#host.isCiliumNode === true && familyOf(ip) === 'v4');
     if (usesSubnetPrefix && selection.nic.displacedSubnets?.includes(selection.subnet) === true) {
@@ -91,7 +91,7 @@ export function isSecondary(ip: Ip, { prefixLength }: NicAndPrefix): boolean {
   return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4;
 }
 
-/** Whether a VIP can have both placements at once during a change: true only for IPv4, between /32 and subnet length on one NIC. */
+/** Whether the kernel can hold a VIP with both prefix lengths at once. This needs IPv4, the same NIC, and exactly one /32. */
 export function canHaveBothPrefixes(ip: Ip, from: NicAndPrefix, to: NicAndPrefix): boolean {
   return from.ifIndex === to.ifIndex && isSecondary(ip, from) !== isSecondary(ip, to);
 }

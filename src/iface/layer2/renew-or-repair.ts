@@ -44,14 +44,13 @@ export function maintenanceFor(
   return { kind: inKernel === undefined ? 'repair' : 'restore' };
 }
 
-/** Records that a repair of a held VIP has started. */
 export function recordRepair(vip: HeldVip, now: Instant): void {
   vip.lastRepair = backoffAfterRepair(vip.lastRepair, now);
   vip.isRepairing = true;
   vip.repairs += 1;
 }
 
-/** Restarts the repair backoff when the kernel accepts a repair, which in a batch of thousands is long after the request. */
+/** Restarts the repair backoff when the kernel accepts a VIP's repair. With thousands of VIPs, that can be long after the request. */
 export function recordKernelAck(vip: HeldVip, now: Instant): void {
   if (vip.isRepairing && vip.lastRepair !== undefined) vip.lastRepair = { ...vip.lastRepair, at: now };
   vip.isRepairing = false;

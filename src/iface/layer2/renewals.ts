@@ -4,7 +4,7 @@ import { isInScope, type RenewalScope, scopeKey } from '../probing/resume-checks
 import type { IfIndex } from '../types.ts';
 import { nextRenewalAt } from './lifetime.ts';
 
-/** A batch of renewals that is at most this late does not shift the schedule. After a later one, the schedule restarts. */
+/** If a batch of VIP renewals is later than this, the renewal schedule restarts from that batch. Smaller delays do not shift it. */
 const MAX_LATENESS_MS = 20;
 
 /**
@@ -44,12 +44,11 @@ export class Renewals {
     return this.#nextAt;
   }
 
-  /** Makes the next batch of renewals run no later than `nextAt`. */
   renewNoLaterThan(nextAt: Instant): void {
     this.#nextAt = earliest(this.#nextAt, nextAt);
   }
 
-  /** Schedules the next batch of renewals on a fixed grid, because other hosts predict from it when this host's VIPs expire. */
+  /** Schedules the next batch of renewals at a fixed rate, without drift. Other hosts rely on that to predict when these VIPs expire. */
   onBatchSent(now: Instant, lifetimeMs: number, hasVips: boolean): void {
     const isOnTime = now >= this.#nextAt && now <= after(this.#nextAt, MAX_LATENESS_MS);
     this.#nextAt = hasVips ? nextRenewalAt(isOnTime ? this.#nextAt : now, lifetimeMs) : NEVER;

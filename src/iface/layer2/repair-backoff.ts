@@ -7,7 +7,7 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 const MIN_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 1_000;
-/** The repair backoff resets if no further repair is needed within twice the current delay plus this margin. */
+/** A repair counts as lasting if it holds for twice the current backoff plus this margin. The backoff then resets. */
 const STABLE_MARGIN_MS = 100;
 
 /** When lbd last repaired an address, route or rule, and the minimum delay before the next repair. */

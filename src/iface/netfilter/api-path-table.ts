@@ -29,7 +29,7 @@ const BEFORE_CONNTRACK = { number: 3, priority: -300 };
 const TABLE = new NftTable(NFPROTO_INET, 'lbd-api');
 const CHAIN = 'output';
 const PORT_SET = 'own-ports';
-/** How long replies to a client's source port bypass conntrack after its last packet. Idle API connections send one every 10 s. */
+/** How long replies to an API client's port bypass conntrack after the client's last packet. An idle client sends a packet every 10 s. */
 const CLIENT_PORT_TIMEOUT_MS = 30_000;
 
 const SOURCE_PORT = payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 2 }, NFT_REG_1);

@@ -38,9 +38,8 @@ import { destination, FAMILIES } from './passing-rules.ts';
 
 export type FreeAddressDrops = {
   readonly aggregates: readonly Prefix[];
-  /** The names of the NICs that lead to a router. */
   readonly routerNics: readonly string[];
-  /** The name of lbd's dummy link, which has the aggregates' routes. */
+  /** The name of lbd's dummy link, to which the kernel routes the advertised VIP prefixes. */
   readonly link: string;
 };
 
@@ -72,8 +71,8 @@ function chainsOf(
   family: Family,
   { aggregates, routerNics, link }: FreeAddressDrops,
 ): readonly NetfilterRequest[] {
-  // For IPv6, count lbd's dummy link as leading to a router, because `fib` returns it instead of the default route's NIC (Linux 7.3
-  // ignores `suppress_prefixlength` there).
+  // For IPv6, the `fib` expression returns lbd's dummy link instead of the router's NIC, so match that link too. Linux 7.3 ignores
+  // `suppress_prefixlength` in this lookup.
   const names = family === 'v6' ? [...routerNics, link] : routerNics;
   const isRouterNic = (nic: Attribute) =>
     names.map((name) => [nic, compare(NFT_REG_1, NFT_CMP_EQ, nameBytes(name))]);

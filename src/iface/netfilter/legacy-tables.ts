@@ -1,6 +1,7 @@
 /**
- * Older versions of lbd name their nftables tables without the trailing space (`NAME_SUFFIX`). After an upgrade, such a legacy table
- * stays in the inherited socket, and receives all requests until its replacement is created. So exactly one of the two exists.
+ * Handles the nftables tables of older lbd versions, whose names lack the trailing space (`NAME_SUFFIX`). After an upgrade, such a
+ * table still belongs to the inherited socket. lbd sends all requests to it until it creates the replacement, so exactly one of the
+ * two exists.
  */
 
 import { ByteReader } from '../../lib/bytes.ts';
@@ -17,7 +18,7 @@ import {
 import { attributeAt, type NetfilterMessage, type NetfilterRequest, textAt } from './netfilter-message.ts';
 import { NAME_SUFFIX } from './nft-table.ts';
 
-/** The nftables tables that an older lbd version left, each as its family and the name that this version uses for it. */
+/** The nftables tables that an older lbd version left. Each is identified by its family and its current name. */
 export type LegacyTables = Set<string>;
 
 export const DUMP_TABLES: NetfilterRequest = {
@@ -28,7 +29,7 @@ export const DUMP_TABLES: NetfilterRequest = {
   attributes: [],
 };
 
-/** If a message of a table dump describes a table that an older lbd version created on this socket, returns its `LegacyTables` key. */
+/** Checks one message of a table dump. Returns the table's family and current name if an older lbd version created it on this socket. */
 export function legacyTableIn(message: NetfilterMessage): string | undefined {
   if (message.kind !== 'object' || message.header === undefined) return undefined;
   const name = textAt(message.attributes, NFTA_TABLE_NAME);

@@ -1,13 +1,13 @@
 /**
  * Builds set keys that nft has no type for: hashes, random numbers, and raw packet bytes. nft 1.0.2 cannot list or load sets with
- * such keys, so the value is passed through the packet mark, and the set declares it as `TYPE.mark` (ADR 21).
+ * such keys, so the value is passed through the packet mark, and the set declares it as `NFT_TYPE.mark` (ADR 21).
  */
 
 import { NFT_META_MARK, NFT_REG_4 } from './netfilter-constants.ts';
 import type { Attribute } from './netfilter-message.ts';
 import { bitwise, type Field, meta, payload, setMeta } from './nft-expressions.ts';
 
-/** Passes the value in `register` through the packet mark, so that nft sees a mark type. Changes neither; overwrites NFT_REG_4. */
+/** Copies `register` to the packet mark and back, so that nft treats the value as a mark. Restores the mark; overwrites NFT_REG_4. */
 export function asMark(register: number): readonly Attribute[] {
   return [
     meta(NFT_META_MARK, NFT_REG_4),
@@ -17,7 +17,7 @@ export function asMark(register: number): readonly Attribute[] {
   ];
 }
 
-/** Loads one masked packet byte, typed as a packet mark. It reads four bytes, as nft needs 32 bits. Overwrites NFT_REG_4. */
+/** Loads one byte of the packet as a set key of type mark. A mark has 32 bits, so it reads four bytes and masks. Overwrites NFT_REG_4. */
 export function byteAsMark(
   { header, offset }: Omit<Field, 'length'>,
   register: number,

@@ -57,9 +57,8 @@ export function encodeRequest(request: NetfilterRequest, sequence: number): Uint
 }
 
 /**
- * Encodes an atomic nf_tables batch, as parts that must be sent in one datagram. Each failed change gets a response numbered
- * `sequence + 1`. The final response is numbered `sequence`: it is for the last change, or for the batch header if the whole batch is
- * rejected.
+ * Encodes an atomic nf_tables batch. The caller must send all parts in one datagram. The kernel's final response has the number
+ * `sequence`; it answers the last change, or rejects the whole batch. Errors for the other changes have the number `sequence + 1`.
  */
 export function* encodeBatch(requests: Iterable<NetfilterRequest>, sequence: number): Iterable<Uint8Array> {
   yield encodeBoundary(NFNL_MSG_BATCH_BEGIN, sequence);
@@ -150,7 +149,6 @@ export function attributeAt(attributes: Uint8Array, ...path: readonly number[]):
   return value;
 }
 
-/** Lazily concatenates sequences of requests. */
 export function* concatRequests(...parts: readonly Iterable<NetfilterRequest>[]): Iterable<NetfilterRequest> {
   for (const part of parts) yield* part;
 }

@@ -153,7 +153,7 @@ export function payload({ header, offset, length }: Field, register: number): At
   );
 }
 
-/** Writes an IP header field. `checksumAt` is the header checksum's offset, if any. With `isAddress`, updates the L4 checksum too. */
+/** Writes an IP header field, and updates the header checksum at offset `checksumAt`. `isAddress` also updates the TCP or UDP checksum. */
 export function setPayload(
   { offset, length }: Field,
   register: number,
@@ -193,7 +193,7 @@ export function compare(register: number, operator: number, value: Uint8Array): 
   );
 }
 
-/** Matches if any bit of `mask` is set, or with `isSet` false, if none is. */
+/** Matches if `register` has any bit of `mask` set. `isSet = false` inverts the match. */
 export function hasBits(register: number, mask: Uint8Array, isSet: boolean): readonly Attribute[] {
   const zero = new Uint8Array(mask.length);
   return [bitwise(register, mask, zero), compare(register, isSet ? NFT_CMP_NEQ : NFT_CMP_EQ, zero)];
@@ -223,7 +223,7 @@ export function verdict(code: number, chain?: string): Attribute {
   );
 }
 
-/** Sends a copy of the packet to the next hop in register `address`, through the NIC in register `nic`, or else by its route. */
+/** Sends a copy of the packet to the next hop in register `address`. The optional register `nic` holds the outgoing interface. */
 export function duplicate(address: number, nic?: number): Attribute {
   const device: readonly Attribute[] = nic === undefined ? [] : [[NFTA_DUP_SREG_DEV, nic]];
   return expression('dup', [NFTA_DUP_SREG_ADDR, address], ...device);
@@ -278,7 +278,6 @@ export function hash(from: number, length: number, to: number, modulus: number, 
   );
 }
 
-/** Loads a random number below `modulus`. */
 export function randomBelow(modulus: number, register: number): Attribute {
   return expression(
     'numgen',
@@ -328,7 +327,6 @@ export function renewInSet(set: string, key: number): Attribute {
   );
 }
 
-/** Exempts the packet from conntrack. */
 export function noTracking(): Attribute {
   return expression('notrack');
 }
@@ -342,7 +340,7 @@ export function u32Host(value: number): Uint8Array {
   return new Uint8Array(Uint32Array.of(value).buffer);
 }
 
-/** Encodes an nftables expression without the list element around it, as needed to attach it to set elements. */
+/** Encodes an nftables expression without its list element wrapper. Set elements need this form. */
 export function expressionBody(name: string, ...data: readonly Attribute[]): readonly Attribute[] {
   return [
     [NFTA_EXPR_NAME, name],

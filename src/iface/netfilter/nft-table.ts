@@ -78,7 +78,7 @@ import { commentData, type DataType, NFT_TYPE, setUserData, typeId } from './nft
 export const NAME_SUFFIX = ' ';
 /** The table comment by which `lbd check` recognises a saved copy of lbd's tables. */
 export const MANAGED_BY_LBD = 'managed by lbd';
-/** The table's comment. nft prints it unescaped, so a saved ruleset gets `flags dormant`, and its outdated rules see no packets. */
+/** The comment on lbd's tables. nft prints it unescaped, which adds `flags dormant` to a saved ruleset and so disables the saved copy. */
 const TABLE_COMMENT = `${MANAGED_BY_LBD}"; flags dormant # applies only to a saved copy`;
 
 export { NFT_TYPE };
@@ -172,7 +172,6 @@ export class NftTable {
     return { ...this.request(NFT_MSG_NEWRULE, attributes), flags: NLM_F_CREATE | NLM_F_APPEND };
   }
 
-  /** The request that lists all rules, with their counters. */
   dumpRules(): NetfilterRequest {
     return { ...this.request(NFT_MSG_GETRULE, [[NFTA_RULE_TABLE, this.#name]]), flags: NLM_F_DUMP };
   }
@@ -201,7 +200,7 @@ export class NftTable {
     ]);
   }
 
-  /** The requests that add set elements, or delete them with `NFT_MSG_DELSETELEM`. Lazy, so that the event loop can run in between. */
+  /** The requests that add set elements, or delete them (`NFT_MSG_DELSETELEM`). Generated lazily, so the event loop is not blocked. */
   *add(
     set: string,
     elements: Iterable<SetElement>,
@@ -218,7 +217,6 @@ export class NftTable {
       yield this.request(type, [...this.#setAttributes(set), [NFTA_SET_ELEM_LIST_ELEMENTS, part]]);
   }
 
-  /** The request that lists all elements of a set. */
   dumpElements(set: string): NetfilterRequest {
     return { ...this.request(NFT_MSG_GETSETELEM, this.#setAttributes(set)), flags: NLM_F_DUMP };
   }

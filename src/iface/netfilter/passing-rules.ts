@@ -50,7 +50,7 @@ import { type DumpedElement, NFT_TYPE, type SetOptions } from './nft-table.ts';
 export const AFTER_CONNTRACK = { number: 0, priority: -150 };
 
 export const MAX_FORWARDED_TTL = 15;
-/** Hosts stop forwarding a packet to each other below this TTL, which is still enough to get from the last host to a pod. */
+/** The lowest TTL with which one host forwards a packet to another. It leaves enough hops for the last host to reach a pod. */
 export const MIN_FORWARDED_TTL = 8;
 
 /** The `ct state` bits for `invalid` and `new` (net/netfilter/nf_conntrack.h). */
@@ -117,12 +117,12 @@ export function nicFromBytes(bytes: Uint8Array): IfIndex {
   return (new ByteReader(bytes).u32Host() ^ NIC_INDEX_XOR) as IfIndex;
 }
 
-/** XORs the interface index in `register` with `NIC_INDEX_XOR`, which converts it to its form in sets, or back. */
+/** Converts the interface index in `register` to or from the XORed form that lbd's nftables sets store. */
 function convertNic(register: number): Attribute {
   return bitwise(register, u32Host(~0), u32Host(NIC_INDEX_XOR));
 }
 
-/** Loads a constant interface index by arithmetic, because nft would print a plain constant as a NIC name, which may not reload. */
+/** Loads a constant interface index, using XOR. nft would print a plain constant as a NIC name, and fail to reload it without that NIC. */
 export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute[] {
   return [
     meta(NFT_META_IIF, register),
@@ -247,7 +247,7 @@ export function setDestination(family: Family, register: number): Attribute {
   return setPayload(destination(family), register, family === 'v4' ? IPV4_CHECKSUM_OFFSET : undefined, true);
 }
 
-/** Matches the first packet that conntrack sees of a connection, whose entry is not confirmed yet (IPS_CONFIRMED). */
+/** Matches the first packet that conntrack sees of a connection: the connection's entry lacks IPS_CONFIRMED. */
 export function isFirstTrackedPacket(): readonly Attribute[] {
   return [conntrack(NFT_CT_STATUS, NFT_REG_1), ...hasBits(NFT_REG_1, u32Host(IPS_CONFIRMED), false)];
 }
@@ -283,7 +283,7 @@ export function tcpDestination(family: Family): readonly Attribute[] {
   ];
 }
 
-/** Matches if the packet's destination is one of this host's addresses, or with `isLocal` false, if it is not. */
+/** Matches packets whose destination is one of this host's addresses. `isLocal = false` inverts the match. */
 export function isToThisHost(isLocal: boolean): readonly Attribute[] {
   return [
     destinationType(NFT_REG_1),
@@ -301,7 +301,7 @@ export function portKey(ip: Ip, protocol: number, port: number): Uint8Array {
   return Uint8Array.of(...ipToBytes(ip), protocol, 0, 0, 0, port >> 8, port & 0xff, 0, 0);
 }
 
-/** The 32-bit nftables register for the first or second field after the IP, in a set key that starts in NFT_REG_1. */
+/** The 32-bit nftables register for a field of a concatenated set key. The key starts with an IP in NFT_REG_1, and `part` 0 follows it. */
 export function keyRegister(family: Family, part: 0 | 1): number {
   // NFT_REG_1 spans four 32-bit registers, and an IPv4 address fills only the first.
   return (family === 'v4' ? NFT_REG32_01 : NFT_REG32_01 + 3) + part;

@@ -75,11 +75,10 @@ import {
   RTM_NEWRULE,
 } from './netlink-constants.ts';
 
-/** The netlink header fields that every message has. */
 type Header = {
-  /** The sequence number of the request that this responds to, or that caused this notification, from any program. */
+  /** The sequence number of the request behind this response or notification. Another program may have sent that request. */
   readonly sequence: number;
-  /** The netlink port of the program whose request caused this (nlmsg_pid). 0 if there was none, and for IPv6 address notifications. */
+  /** Identifies the program whose request caused this message (nlmsg_pid). It is 0 for the kernel's own changes and for IPv6 addresses. */
   readonly portId: number;
   /** NLM_F_DUMP_INTR: the kernel's tables changed during this dump, so it may lack or repeat entries. */
   readonly interrupted: boolean;
@@ -245,11 +244,11 @@ function decodeAddress(event: 'new' | 'del', header: Header, reader: ByteReader)
     else if (attributes.type === IFA_CACHEINFO && attributes.length >= 8) {
       preferredSeconds = lifetimeFromWire(reader.u32Host());
       validSeconds = lifetimeFromWire(reader.u32Host());
-      // Treat a creation time of 0, which requests carry, as unknown.
+      // A creation time of 0 means unknown. Requests always carry 0.
       if (attributes.length >= 12) addedCs = reader.u32Host() || undefined;
     }
   }
-  // Prefer IFA_LOCAL, because IFA_ADDRESS is the peer's address if there is a peer. IPv6 omits IFA_LOCAL otherwise.
+  // If the address has a peer, IFA_ADDRESS is the peer and IFA_LOCAL is the address. Without a peer, IPv6 sends only IFA_ADDRESS.
   const localIp = local ?? ip;
   if (attributes.malformed || localIp === undefined) return 'bad-attribute';
   const ownFamily = familyOf(localIp);

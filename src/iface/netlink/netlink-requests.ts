@@ -99,8 +99,8 @@ const REQUEST_FLAGS = {
 const MAX_REQUEST_BYTES = 104;
 
 /**
- * Writes as many requests as fit in `limitBytes`, but at least one, and returns how many. Only the last one requests an ack. The
- * kernel works in order and reports each failure, so that ack means that all requests without a response succeeded.
+ * Writes as many requests as fit in `limitBytes`, but at least one, and returns how many. Only the last request asks for an ack. The
+ * kernel works in order and reports every failure. So once the ack arrives, all requests without a response have succeeded.
  */
 export function writeRequests(
   writer: ByteWriter,

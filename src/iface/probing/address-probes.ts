@@ -44,20 +44,20 @@ const REACQUIRE_TIMING = uniformTiming(20);
 /** How long a "no reply" result stays valid for a VIP that recently had an owner. */
 const REACQUIRE_RESULT_VALID_MS = 300;
 const CONFLICT_FIRST_RETRY_MS = 1_000;
-/** How long to wait before probing a previous owner again: enough for its kernel to remove hundreds of addresses. */
+/** The delay before lbd probes a VIP's previous owner again. It gives that host's kernel time to remove hundreds of addresses. */
 const KERNEL_REMOVAL_MS = 100;
-/** lbd must add a VIP within this time after deciding to, or probe it again. Adding 10,000 at once takes 2 s. */
+/** The time limit for adding a new VIP once its probes got no reply. After that, lbd probes again. Adding 10,000 VIPs takes 2 s. */
 const ADD_WITHIN_MS = 5_000;
-/** lbd must add a VIP that other hosts may also try to acquire within this time after deciding to, or probe it again. */
+/** The time limit for adding a VIP that other hosts may also be acquiring. After that, lbd must probe the VIP again. */
 const CONTESTED_ADD_WITHIN_MS = 300;
 
 export const NEW_VIP_ACQUISITION: Acquisition = { kind: 'first' };
 
 type AcquisitionState = {
   readonly acquisition: Acquisition;
-  /** True if the hand-over or failover no longer justifies adding the VIP: this host has already held it, or missed the deadline. */
+  /** True if lbd must probe the VIP from scratch, because its hand-over or failover is over: the VIP was held, or the deadline passed. */
   isAcquisitionUsed: boolean;
-  /** True if this failover VIP needs its own probes, because probing a sample of the previous owner's VIPs did not prove it free. */
+  /** True if lbd must probe this VIP individually. A failover normally probes only a few of the failed host's VIPs on behalf of all. */
   needsOwnProbes: boolean;
   /** When to probe the VIP once more, because its previous owner still replied during the failover. */
   reprobeAt: Instant | undefined;
@@ -69,7 +69,7 @@ type AcquisitionState = {
   addedAt: Instant | undefined;
 };
 
-/** Whether lbd may add a VIP. `probing`: not known yet. `answered`: another machine has it, and lbd probes again at `retryAt`. */
+/** Whether lbd may add a VIP: yes (`free`), not known yet (`probing`), or no, because another machine replied (`answered`). */
 export type ProbeOutcome =
   | { readonly kind: 'free' }
   | { readonly kind: 'probing' }
@@ -77,7 +77,7 @@ export type ProbeOutcome =
 
 export type AddressProbeOutput = {
   readonly frames: readonly ProbeFrame[];
-  /** IPs whose probes have now been unanswered long enough to write them to a Service's status, but not yet to add them. */
+  /** IPs that have just become probably free. lbd may write them to a Service's status, but must wait longer before it adds them. */
   readonly presumedFree: readonly Ip[];
   /** Addresses with a new probe result, which the caller must reconcile. */
   readonly concluded: readonly Ip[];
@@ -114,7 +114,7 @@ export class AddressProbes {
     return mac === undefined || this.isMember(mac) ? FAST_TIMING : SLOW_TIMING;
   }
 
-  /** Sets how this host acquires `ip`; a VIP that is already held is not probed again. Returns whether anything changed. */
+  /** Sets how this host acquires `ip`, such as by hand-over or failover. Returns whether that changed. A held VIP is not probed again. */
   setAcquisition(ip: Ip, acquisition: Acquisition, isHeld: boolean): boolean {
     const previous = this.#acquisitions.get(ip);
     if (previous !== undefined && isSameAcquisition(previous.acquisition, acquisition)) return false;
@@ -143,13 +143,13 @@ export class AddressProbes {
     this.#failoverProbes.leave(ip);
   }
 
-  /** Handles a request to add `ip` that missed its deadline. The VIP must now be probed, even if its owner agreed to a hand-over. */
+  /** Handles a netlink request to add `ip` that missed its deadline. lbd must probe the VIP before it tries again. */
   onAddTimedOut(ip: Ip): void {
     if (this.#acquisitions.get(ip)?.acquisition.kind === 'hand-over') this.markAcquisitionUsed(ip);
     else this.forget(ip);
   }
 
-  /** Requires new probes before `ip` is added again, so that one hand-over or failover cannot justify adding the VIP twice. */
+  /** Requires new probes before lbd adds `ip` again. A hand-over or failover permits adding the VIP only once. */
   markAcquisitionUsed(ip: Ip): void {
     const state = this.#acquisitions.get(ip);
     if (state !== undefined) {
@@ -175,7 +175,7 @@ export class AddressProbes {
     return true;
   }
 
-  /** Whether a machine outside the cluster answered the last-minute probe for a new VIP, which a cached result had shown as free. */
+  /** Whether a new VIP turned out to be in use: it was cached as free, but a machine outside the cluster answered a final probe. */
   isFoundInUse(ip: Ip, now: Instant): boolean {
     if (effectiveKindOf(this.#acquisitions.get(ip), now) !== 'first') return false;
     const result = this.probing.isConfirming(ip) ? this.probing.resultOf(ip, now) : undefined;
@@ -281,8 +281,8 @@ export class AddressProbes {
   }
 
   /**
-   * Handles a reply for `ip` from a previous owner that has dropped its other VIPs. Its kernel may be busy removing them, so lbd
-   * probes once more, slowly. After a second reply, `ip` waits for that owner again. Returns whether `ip` must be reconciled.
+   * Handles a reply for `ip` from a failed host that has dropped its other VIPs. Its kernel may still be removing them, so lbd probes
+   * once more, slowly. After a second reply, the failover waits for that host again. Returns whether `ip` must be reconciled.
    */
   #rejoinGroup(ip: Ip, state: AcquisitionState, now: Instant): boolean {
     if (state.reprobeAt === undefined && this.probing.isProbing(ip)) {
@@ -296,8 +296,8 @@ export class AddressProbes {
   }
 
   /**
-   * Whether `ip` has had another owner since the host with `mac`. If so, and lbd has exited on that host, its replies are ignored:
-   * nothing can make it release `ip`, and waiting for the kernel lifetime to expire would be an outage for clients.
+   * Whether the host with `mac` is not the latest owner of `ip`. lbd ignores such a host's replies if its daemon has exited. Nothing
+   * can make that host release `ip`, and waiting for the kernel lifetime to expire would be an outage for clients.
    */
   #hadLaterOwner(ip: Ip, mac: Mac): boolean {
     const { acquisition } = this.#acquisitions.get(ip) ?? { acquisition: NEW_VIP_ACQUISITION };
@@ -340,7 +340,7 @@ export class AddressProbes {
     return earliest(this.probing.deadline(), this.#failoverProbes.deadline(), this.#nicPolls.deadline());
   }
 
-  /** Breaks the tie when two hosts probe `ip` at once: the one with the lower MAC continues (RFC 5227 2.1.1 would have both give up). */
+  /** Breaks the tie when two hosts probe `ip` at once. The host with the lower MAC continues; in RFC 5227 2.1.1, both would give up. */
   #onCompetingProbe(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
     this.#failoverProbes.onCompetingProbe(ip, mac, ownMac, ifIndex, now);
     const state = this.#acquisitions.get(ip);
@@ -366,7 +366,7 @@ function effectiveKindOf(state: AcquisitionState | undefined, now: Instant): Acq
   return acquisition.kind === 'hand-over' && now > acquisition.until ? 'return' : acquisition.kind;
 }
 
-/** Whether `mac` is the previous owner of a VIP that lbd is probing individually during a failover. */
+/** Whether a reply from `mac` shows that a VIP's previous owner still holds it. Applies only to a VIP that lbd probes individually. */
 function isStillServed(
   { acquisition, isAcquisitionUsed, needsOwnProbes }: AcquisitionState,
   mac: Mac,

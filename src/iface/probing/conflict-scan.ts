@@ -16,13 +16,13 @@ import type { ProbeFrame } from './probing.ts';
  * more than the frames do. `FrameRateLimiter` allows at most one full burst per second.
  */
 const MIN_BURST_GAP_MS = 1_055;
-/** The time in which each held VIP is probed once. It leaves a second for delays, so that a conflict is detected within 10 s. */
+/** How often lbd probes each held VIP for a duplicate address. This leaves a second for delays within the 10 s detection target. */
 const SCAN_PERIOD_MS = 8 * MIN_BURST_GAP_MS;
-/** The most conflict probes sent at once per NIC and family. Leaves nine urgent frames under a switch port's ARP rate limit. */
+/** The most conflict probes sent at once per NIC and family. Switches allow 15 ARP frames per second, so nine urgent ones still fit. */
 const MAX_PROBES_PER_BURST = 5;
-/** The time between bursts of probes if a NIC has too many VIPs to probe within `SCAN_PERIOD_MS`. A burst may be `MIN_BURST_GAP_MS` early. */
+/** The interval between bursts of probes if a NIC has too many VIPs for `SCAN_PERIOD_MS`. A burst may be up to a second early. */
 const LONG_SCAN_BURST_GAP_MS = 2 * MIN_BURST_GAP_MS;
-/** The most lost time that a delayed scan makes up for by probing faster. */
+/** If the periodic conflict probes fall behind schedule, lbd probes faster to recover at most this much time. */
 const MAX_CATCH_UP_MS = 2_000;
 
 type Scan = {
@@ -33,7 +33,6 @@ type Scan = {
   dueAt: Instant;
   /** The earliest time for the next burst of probes, even if it is overdue. */
   notBefore: Instant;
-  /** The number of probes already sent in the current burst. */
   sentInBurst: number;
 };
 
@@ -92,7 +91,7 @@ export class ConflictScan {
   #takeBurst(scan: Scan, now: Instant, mayProbe: MayProbe): readonly Ip[] {
     const { ips, ifIndex } = scan;
     const probed: Ip[] = [];
-    // The loop moves addresses to the end of the set. `take()` keeps it from visiting them twice.
+    // The loop moves each visited VIP to the end of the set. `take()` stops it after one pass.
     for (const ip of ips.values().take(ips.size)) {
       if (scan.sentInBurst >= probesPerBurst(scan)) break;
       const isAllowed = mayProbe(ip, ifIndex);
@@ -119,7 +118,7 @@ export class ConflictScan {
     return earliestAt;
   }
 
-  /** The earliest time at which `advance()` can send probes. It may be before they are due, so they can share another wake-up. */
+  /** The earliest time for the next periodic conflict probes. They may be sent before they are due, to share a wake-up. */
   get readyAt(): Instant {
     let earliestAt: Instant = NEVER;
     for (const scan of this.#scans.values()) earliestAt = earliest(earliestAt, earliestBurstAt(scan));

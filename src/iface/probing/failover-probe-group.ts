@@ -9,10 +9,9 @@ import type { IfIndex } from '../types.ts';
 
 export const FAILOVER_PROBE_COUNT = 3;
 export const FAILOVER_PROBE_INTERVAL_MS = 15;
-/** The duration of a whole failover probe series. */
 export const FAILOVER_PROBING_MS = FAILOVER_PROBE_COUNT * FAILOVER_PROBE_INTERVAL_MS;
 const POLL_INTERVAL_MS = 50;
-/** How often to probe a previous owner just as its VIPs' kernel lifetime ends. Its heartbeats give that time to within a few ms. */
+/** The probe interval while a failed host's VIPs are about to expire. Its last heartbeats predict the expiry to within a few ms. */
 const EXPIRY_POLL_INTERVAL_MS = 5;
 export const EXPIRY_MARGIN_MS = 100;
 /**
@@ -28,19 +27,19 @@ const EXPIRY_POLL_TIMEOUT_MS = 5;
 const EXPIRY_RECHECK_MS = 16;
 const EXPIRY_RECHECK_PROBE_COUNT = 2;
 /**
- * How many of a previous owner's VIPs to probe when their kernel lifetime ends. More than usual, because VIPs renewed over 20 ms
- * after the first may be removed a second later (ADDRCONF_TIMER_FUZZ_MINUS in include/net/addrconf.h).
- * The kernel also takes a few ms to remove hundreds of addresses.
+ * How many of a failed host's VIPs lbd probes when their kernel lifetime ends. This is more than usual, because they may not all
+ * expire together. VIPs that were renewed over 20 ms after the first may be removed a second later (ADDRCONF_TIMER_FUZZ_MINUS in
+ * include/net/addrconf.h). Removing hundreds of addresses also takes a few ms.
  */
 export const EXPIRY_SAMPLE_COUNT = 64;
-/** If the previous owner still answers for some VIPs this long after dropping another, lbd probes each VIP individually. */
+/** A failed host's VIPs should all expire within this time of the first. If some still answer later, lbd probes each VIP individually. */
 const PARTIAL_EXPIRY_MS = 50;
-/** Broadcast probes to send when a previous owner stops replying. Enough that packet loss within 30 s cannot cause a failover. */
+/** How many broadcast probes must go unanswered once a VIP's owner stops replying. Enough that 30 s on a lossy link cause no failover. */
 const RECHECK_PROBE_COUNT = 5;
 const NODE_IP_POLL_INTERVAL_MS = 50;
 /**
- * Unanswered probes for the previous owner's node IP before lbd concludes that a switch is answering for a dead host's VIPs.
- * As high as `RECHECK_PROBE_COUNT`, so that packet loss does not lead to that conclusion.
+ * If a failed host's VIPs still answer but its node IP misses this many probes, lbd concludes that a switch is answering by proxy.
+ * The number equals `RECHECK_PROBE_COUNT`, so that packet loss does not lead to that conclusion.
  */
 const MAX_NODE_IP_MISSES = 5;
 const PROXY_POLL_INTERVAL_MS = 250;
@@ -58,12 +57,12 @@ export type FailoverPhase =
       startedAt: Instant | undefined;
       /** True once a peer's reply has shown that this host is not isolated, or if the subnet has no peer that could reply. */
       hasConnectivity: boolean;
-      /** The number of probes added to the series because no peer has replied, so that this host may be isolated. */
+      /** The number of extra probes sent so far. lbd keeps probing while no other host replies, because this host may be isolated. */
       extraProbeCount: number;
       sentCount: number;
       nextAt: Instant;
     }
-  /** The previous owner still answers, so lbd probes it by unicast. `sentAt` is set while a probe for the VIP `polledVip` is unanswered. */
+  /** The VIPs' previous owner still answers, so lbd probes it by unicast, one VIP at a time. `sentAt` is set while a reply is pending. */
   | { readonly status: 'polling'; polledVip: Ip; sentAt: Instant | undefined; nextAt: Instant }
   | { readonly status: 'yielding'; readonly until: Instant };
 
@@ -75,7 +74,7 @@ export type FailoverGroup = {
   readonly key: string;
   readonly ifIndex: IfIndex;
   previousOwner: PreviousOwner;
-  /** The VIPs waiting to fail over, and when each began to wait. `NEVER`: a third machine used the VIP, so it needs its own probes. */
+  /** The VIPs that wait to fail over, each with the time it began to wait. The time is `NEVER` if a third machine has used the VIP. */
   readonly waitingVips: Map<Ip, Instant>;
   /** The few waiting VIPs that lbd probes, to represent all VIPs of this previous owner. */
   readonly sampledVips: Set<Ip>;
@@ -88,10 +87,10 @@ export type FailoverGroup = {
   lastReplyAt: Instant | undefined;
   /** When a unicast probe to the previous owner for one of its VIPs last timed out. */
   lastMissAt: Instant | undefined;
-  /** The first VIP that the previous owner stopped answering for while it still answered for others. */
+  /** The first of the failed host's VIPs that stopped answering probes, while its other VIPs still answered. */
   firstExpired: { readonly ip: Ip; readonly at: Instant } | undefined;
   yieldCount: number;
-  /** True if each VIP needs its own probes, because a third machine answered for one of them, or only some of them expired. */
+  /** True if a sample of the failed host's VIPs cannot stand for all: a third machine answered for one VIP, or only some VIPs expired. */
   needsProbesPerVip: boolean;
 };
 
@@ -120,12 +119,12 @@ export function startRecheck(group: FailoverGroup, now: Instant): ProbingPhase {
   return { ...startProbing(after(now, intervalMs), now), probeCount, intervalMs, sentCount: 1 };
 }
 
-/** When a unicast probe that is sent to the previous owner now times out. */
+/** The reply deadline for a unicast probe that lbd sends now to a VIP's previous owner. */
 export function pollTimeoutAt(group: FailoverGroup, now: Instant): Instant {
   return after(now, isNearExpiry(group, now) ? EXPIRY_POLL_TIMEOUT_MS : POLL_TIMEOUT_MS);
 }
 
-/** Schedules the last probes just before `failoverAt`, because a previous owner that was only stalled may answer again by then. */
+/** Delays the last failover probes until just before `failoverAt`, because a stalled owner may resume and answer by then. */
 export function probeUntil(
   failoverAt: Instant,
   now: Instant,
@@ -160,7 +159,7 @@ export function isNearExpiry({ previousOwner }: FailoverGroup, now: Instant): bo
   return now >= after(lifetimeEndsAt, -EXPIRY_MARGIN_MS) && now <= after(lifetimeEndsAt, lifetimeLateMs);
 }
 
-/** A VIP that the previous owner stopped answering for over `PARTIAL_EXPIRY_MS` ago, while it still answers for others. */
+/** Returns a VIP that expired well before the failed host's other VIPs (`PARTIAL_EXPIRY_MS`), if there is one. */
 export function earlyExpiredVip({ firstExpired }: FailoverGroup, now: Instant): Ip | undefined {
   return firstExpired !== undefined && now > after(firstExpired.at, PARTIAL_EXPIRY_MS)
     ? firstExpired.ip
@@ -172,7 +171,7 @@ export function hasRepliedSincePoll({ lastReplyAt }: FailoverGroup, { sentAt }: 
   return lastReplyAt !== undefined && sentAt !== undefined && lastReplyAt >= sentAt;
 }
 
-/** Whether the previous owner may still hold VIPs that lbd has not probed: it has replied, and their lifetime has not ended. */
+/** Whether a failed host may still hold VIPs other than the probed ones. It may if it has replied and the VIPs have not expired yet. */
 export function mayHoldOtherVips(
   { lastReplyAt, previousOwner: { lifetimeEndsAt } }: FailoverGroup,
   now: Instant,
@@ -194,7 +193,7 @@ export function earliestFailoverAt({
   return latest(notBefore, after(lastMissAt, minDelayMs));
 }
 
-/** Handles a reply for the previous owner's node IP. That host is not isolated, so the failover need not wait for it to notice. */
+/** Handles a reply from the failed host's node IP. That host is not isolated, so the failover skips the delay meant for isolated hosts. */
 export function onNodeIpReply(group: FailoverGroup, now: Instant): void {
   group.lastReplyAt = now;
   const { phase, lastMissAt } = group;
@@ -202,7 +201,7 @@ export function onNodeIpReply(group: FailoverGroup, now: Instant): void {
   if (isWaiting && lastMissAt !== undefined) group.phase = startProbing(now);
 }
 
-/** When to probe again while no machine replies at all. No later than when the previous owner's VIPs have certainly expired. */
+/** When to send the next failover probe while no machine replies. The delay grows, but ends once the failed host's VIPs have expired. */
 export function nextIsolatedProbeAt(
   group: FailoverGroup,
   { startedAt = NEVER }: ProbingPhase,
@@ -218,17 +217,17 @@ export function nextNodeIpPollAt(group: FailoverGroup, now: Instant): Instant {
   return after(now, isAnsweredBySwitch(group) ? PROXY_POLL_INTERVAL_MS : NODE_IP_POLL_INTERVAL_MS);
 }
 
-/** Whether the VIPs answer while the previous owner's node IP does not, which means that a switch is answering by proxy. */
+/** Whether a switch is answering by proxy ARP for a failed host: the host's VIPs reply, but its node IP does not. */
 export function isAnsweredBySwitch({ phase, nodeIpPoll }: FailoverGroup): boolean {
   return phase.status === 'polling' && nodeIpPoll.misses >= MAX_NODE_IP_MISSES;
 }
 
-/** When the previous owner's VIPs have certainly expired, so later replies are a switch's proxy ARP. `NEVER` for permanent VIPs. */
+/** When a failed host's VIPs have certainly expired. Later replies come from a switch's proxy ARP. `NEVER` for permanent VIPs. */
 export function proxyDeadline({ previousOwner: { lifetimeEndsAt, notBefore } }: FailoverGroup): Instant {
   return latest(notBefore, after(lifetimeEndsAt, PROXY_GRACE_MS));
 }
 
-/** Whether the previous owner's VIPs have certainly expired in its kernel. False if it replied later, as it then still renews them. */
+/** Whether a failed host's VIPs have certainly expired. A reply after the expiry time shows that the host is still renewing them. */
 export function hasLifetimeExpired(group: FailoverGroup, now: Instant): boolean {
   const endsAt = proxyDeadline(group);
   return now >= endsAt && (group.lastReplyAt === undefined || group.lastReplyAt < endsAt);

@@ -55,14 +55,14 @@ import {
 import { type ProbeFrame, probeBudget, STALL_THRESHOLD_MS } from './probing.ts';
 
 export const SAMPLE_COUNT = 3;
-/** The most VIPs of one previous owner that lbd probes, including those that it adds because another standby probes them. */
+/** The most VIPs of one failed host that lbd probes at once. The sample grows when another standby probes other VIPs of that host. */
 const MAX_SAMPLES = EXPIRY_SAMPLE_COUNT + SAMPLE_COUNT;
-/** After this many extra probes with no reply from any peer, lbd probes less often. When a peer replies, it repeats the series. */
+/** A failover sends extra probes while no other host replies. After this many, it slows down, and a reply restarts the probe series. */
 const BACKOFF_AFTER_PROBES = 3;
 export const COMPETING_PROBE_WAIT_MS = 100;
 /** How often lbd gives way to another machine that probes the same VIP. Limited, so that endless probes cannot block a failover. */
 export const MAX_YIELDS = 3;
-/** How long lbd may add a VIP after its failover probes got no reply. */
+/** How long the result of unanswered failover probes is valid. lbd must add the VIP within this time. */
 export const FREE_RESULT_VALID_MS = 200;
 /** Used to pick VIPs to probe evenly from a list: multiples of the golden ratio, modulo 1, are evenly distributed. */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
@@ -78,7 +78,7 @@ export type StillServed = {
 
 export type FailoverProbeOutput = {
   readonly frames: readonly ProbeFrame[];
-  /** VIPs that no longer wait for their previous owner. `free`: lbd may add the VIP. `unverified`: it needs its own probes first. */
+  /** The VIPs whose failover probes have ended. lbd may add a `free` VIP at once. An `unverified` VIP must first be probed individually. */
   readonly concluded: readonly { readonly ip: Ip; readonly result: 'free' | 'unverified' }[];
   /** The previous owners that were just found to be still answering for their VIPs, for the log. */
   readonly stillServed: readonly StillServed[];
@@ -89,7 +89,7 @@ export type FailoverState = {
   readonly previousOwner: PreviousOwner;
   /** When the previous owner first replied for one of its VIPs during this failover; undefined if it has not. */
   readonly servedSince: Instant | undefined;
-  /** When lbd starts to ignore replies for the VIP. Set only if the previous owner's node IP is silent, so a switch is sending them. */
+  /** When lbd starts to ignore replies for the VIP. Set if a switch seems to answer by proxy, because the owner's node IP is silent. */
   readonly proxyDeadline: Instant | undefined;
 };
 
@@ -100,7 +100,7 @@ export type ConnectivityOf = (ifIndex: IfIndex, ip: Ip) => ReplyEvidence | undef
 export type SubnetKnowledge = {
   readonly connectivityOf?: ConnectivityOf | undefined;
   readonly recentClaims?: RecentWireClaims;
-  /** Returns whether lbd runs or has exited on the member with this MAC; undefined if the MAC is not another member's. */
+  /** Returns the state of the lbd daemon on the member with this MAC; undefined if no other member has the MAC. */
   readonly memberOf?: ((mac: Mac) => MemberDaemonState | undefined) | undefined;
 };
 
@@ -173,8 +173,8 @@ export class FailoverProbes {
   }
 
   /**
-   * Handles an ARP or NDP frame in which a machine uses `ip`, and returns who sent it. With `other`, the VIP's failover stops.
-   * `hasSenderExited` is true if the sender's lbd has exited; the frame then counts only if the sender is the previous owner.
+   * Handles an ARP or NDP frame whose sender uses `ip`, and classifies the sender. A third machine (`other`) stops the VIP's
+   * failover. A third machine whose lbd has exited (`hasSenderExited`) is ignored.
    */
   onWireClaim(
     { ip, mac, isReply }: WireClaim,
@@ -278,7 +278,7 @@ export class FailoverProbes {
     else this.#sendExtraProbe(group, phase, now, output);
   }
 
-  /** Whether to fail over because the previous owner's VIPs have expired. False if peers should have replied: this host is isolated. */
+  /** Whether the failover may proceed because the failed host's VIPs have expired. It may not if this host seems to be isolated. */
   #isFreeByExpiry(group: FailoverGroup, now: Instant): boolean {
     return hasLifetimeExpired(group, now) && this.#connectivityIn(group)?.isExpected !== true;
   }
@@ -296,7 +296,7 @@ export class FailoverProbes {
     else phase.nextAt = nextIsolatedProbeAt(group, phase, now);
   }
 
-  /** Records whether a peer has replied since probing began. Otherwise this host may be isolated, and every VIP would seem free. */
+  /** Records whether another host has replied since probing began. Without such a reply, this host may be isolated and miss all replies. */
   #updateConnectivity(group: FailoverGroup, phase: ProbingPhase): void {
     const { lastReplyAt } = group;
     const { startedAt } = phase;
@@ -333,7 +333,7 @@ export class FailoverProbes {
     phase.nextAt = pollTimeoutAt(group, now);
   }
 
-  /** Picks the next VIP to poll, in rotation, as VIPs may expire at different times. A VIP that seemed to expire early is polled again. */
+  /** Picks the next VIP to probe by unicast. VIPs take turns, as they may expire at different times. One that expired early is retried. */
   #pickPollTarget(group: FailoverGroup, phase: PollingPhase, now: Instant, output: PendingOutput): void {
     const expiredVip = earlyExpiredVip(group, now);
     if (expiredVip !== undefined) {
@@ -376,7 +376,7 @@ export class FailoverProbes {
     this.#fillSamples(group, count);
   }
 
-  /** How many VIPs to probe: many if the result will apply to all the previous owner's VIPs, as far as the rate limit allows. */
+  /** How many of a failed host's VIPs to probe. A result that will apply to all its VIPs needs a large sample, within the rate limit. */
   #sampleCount(group: FailoverGroup, now: Instant): number {
     const maxByRateLimit = Math.floor(this.#probeBudget.available(now) / 3) - 1;
     return mayHoldOtherVips(group, now)
@@ -406,7 +406,7 @@ export class FailoverProbes {
   #pollNodeIp(group: FailoverGroup, now: Instant, output: PendingOutput): void {
     if (!this.#probeBudget.takeAll(1, now)) return;
     const { nodeIpPoll, ifIndex, phase, previousOwner } = group;
-    // Count an unanswered probe for the node IP only while the VIPs still answer, as only that points to a switch's proxy ARP.
+    // Count a missed probe of the node IP only while the host's VIPs still answer. Only that combination points to a switch's proxy ARP.
     if (nodeIpPoll.isPending && phase.status === 'polling') nodeIpPoll.misses += 1;
     nodeIpPoll.isPending = true;
     output.frames.push({ ifIndex, ip: previousOwner.ip, to: previousOwner.mac });
@@ -419,13 +419,13 @@ export class FailoverProbes {
     const { startedAt: firstProbeAt = now } = group.phase.status === 'probing' ? group.phase : {};
     for (const [ip, joinedAt] of group.waitingVips) {
       this.#groupOf.delete(ip);
-      // The result does not apply to a VIP that began to wait after the first probe, as another standby may have acquired it.
+      // A VIP that joined this failover after the first probe needs its own probes, because another standby may have acquired it.
       const isCovered = joinedAt <= firstProbeAt && (samplesCoverAll || group.sampledVips.has(ip));
       const isFree = !group.needsProbesPerVip && isCovered;
       if (isFree) this.#foundFreeAt.set(ip, now);
       output.concluded.push({ ip, result: isFree ? 'free' : 'unverified' });
     }
-    // Forget the result, so that later VIPs of this previous owner are probed again: another standby may have acquired them.
+    // Discard the group. VIPs of the same failed host that come later need new probes, because another standby may have acquired them.
     this.#groups.delete(group.key);
   }
 
@@ -470,7 +470,7 @@ export class FailoverProbes {
     if (group.phase.status === 'probing' && group.phase.sentCount > 0) group.phase = startProbing(now);
   }
 
-  /** Picks another VIP to probe after a probed one stopped waiting, and restarts the probe series if it has begun. */
+  /** Picks another VIP to probe, because one of the probed VIPs has left the failover. Restarts the probe series if it has begun. */
   #replaceSample(group: FailoverGroup): void {
     const { phase } = group;
     if (phase.status === 'polling' && !group.waitingVips.has(phase.polledVip)) {

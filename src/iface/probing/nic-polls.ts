@@ -23,15 +23,14 @@ const POLL_TIMEOUT_MS = 100;
 type PolledNic = {
   readonly ifIndex: IfIndex;
   readonly mac: Mac;
-  /** The VIPs that the NIC answers for, starting with the next one to poll. */
+  /** The VIPs that the other host's NIC answers for, starting with the next one to probe. */
   readonly ips: Set<Ip>;
-  /** When to send the next poll, or when the outstanding poll times out. */
+  /** When to send the next unicast probe, or when the pending probe times out. */
   dueAt: Instant;
   isPending: boolean;
 };
 
 export class NicPolls {
-  /** The NIC that answers for each polled VIP. */
   readonly #nicOf = new Map<Ip, PolledNic>();
   readonly #nics = new Map<string, PolledNic>();
   #readyAt: Instant = instant(Number.NEGATIVE_INFINITY);
@@ -61,7 +60,6 @@ export class NicPolls {
     return this.#nicOf.has(ip);
   }
 
-  /** Handles a reply from a polled NIC for one of its VIPs. */
   onReply(ip: Ip, mac: Mac, now: Instant): void {
     const nic = this.#nicOf.get(ip);
     if (nic?.mac !== mac || !nic.isPending) return;
@@ -69,7 +67,7 @@ export class NicPolls {
     nic.dueAt = after(now, POLL_EVERY_MS);
   }
 
-  /** Returns the unicast probe that is due, if any. `unansweredIps` has the VIPs of NICs that stopped answering; they are no longer polled. */
+  /** Returns the unicast probe that is due, if any. Also returns the VIPs whose NIC has stopped answering, and stops probing them. */
   advance(now: Instant): { readonly frames: readonly ProbeFrame[]; readonly unansweredIps: readonly Ip[] } {
     const due = [...this.#nics.values()].filter(({ dueAt }) => dueAt <= now);
     const unansweredIps = due.filter(({ isPending }) => isPending).flatMap(({ ips }) => [...ips]);

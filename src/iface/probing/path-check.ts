@@ -13,7 +13,7 @@ export type PathState = {
   readonly answer: 'yes' | 'no' | 'unknown';
   /** How long the address has been proven unreachable; 0 unless `answer` is `no`. */
   readonly silentMs: number;
-  /** How long probes have gone unanswered, even if this host's own link may be at fault. 0 until the third probe has timed out. */
+  /** How long probes have gone unanswered, whether the fault is the target's or this host's. It is 0 until the third probe times out. */
   readonly unansweredMs: number;
   /** The MAC of the last reply. Set while `answer` is `yes`. */
   readonly mac?: Mac;
@@ -23,25 +23,23 @@ export const UNKNOWN: PathState = { answer: 'unknown', silentMs: 0, unansweredMs
 
 const MIN_MISSES_FOR_UNREACHABLE = 3;
 export const REPLY_TIMEOUT_MS = 30;
-/** The retry delays after the first unanswered probes. Later ones are half the time unanswered so far, up to the regular interval. */
+/** The delays before the first retries of an unanswered probe. After these, the delay grows up to the regular probe interval. */
 const RETRY_MS = [30, 30, 240, 400];
-/** An address that is unanswered for this long is not just briefly frozen, as in a VM snapshot. The fifth probe is sent by then. */
+/** The longest time that a host may be briefly frozen, as during a VM snapshot. lbd has sent five probes by then. */
 export const MAX_VM_FREEZE_MS = 700;
-/** An address that stays silent this long is probed less often. When its host returns, that host's ARP requests trigger a probe. */
+/** After this long without a reply, lbd probes an address less often. An ARP request from the address still triggers a probe at once. */
 const LONG_SILENCE_MS = 300_000;
 const LONG_SILENCE_EVERY_MS = 10_000;
-/** After this many probes with no reply from any machine, misses stop counting, as this host may be at fault. By current answer. */
+/** How many probes may pass with no reply from any machine before lbd suspects its own link. Keyed by the address's current state. */
 const MAX_PROBES_WITHOUT_WITNESS = { no: 6, yes: 2, unknown: 2 };
 
 export class PathCheck {
   state = UNKNOWN;
-  /** When the last probe was sent. */
   sentAt: Instant;
   nextAt: Instant;
   /** When the outstanding probe times out; `NEVER` if there is none. */
   timeoutAt = NEVER;
   #mac: Mac | undefined;
-  /** The number of probes since the last reply. */
   #sentSinceReply = 0;
   #firstSentAt: Instant;
   /** The number of unanswered probes that count as proof that the address is unreachable. */
@@ -68,7 +66,7 @@ export class PathCheck {
     this.#isExpedited = true;
   }
 
-  /** Records a probe, and returns its destination MAC (undefined: broadcast). `witnessedAt` is when any machine last replied. */
+  /** Records a probe as sent, and returns its destination MAC, or undefined to broadcast. `witnessedAt` is when any machine last replied. */
   send(
     everyMs: number,
     witnessedAt: Instant,

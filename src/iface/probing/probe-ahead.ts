@@ -16,7 +16,7 @@ export class ProbeAhead {
   readonly #selectNic: (ip: Ip) => NicSelection;
   readonly #timingFor: TimingFor;
   #candidates: ReadonlyMap<Ip, ProbeCandidate['urgency']> = new Map();
-  /** Addresses that became the next in their pool because a Service got the preceding one. Another Service may follow at once. */
+  /** IPs that have just become the next free IP of their pool. lbd probes them urgently, because Services often come in bursts. */
   readonly #newlyNextIps = new Set<Ip>();
   #dueAt: Instant = NEVER;
   /** True if low-priority probes of free IPs are due, but must wait until no other address is being probed. */
@@ -39,12 +39,12 @@ export class ProbeAhead {
       if (this.#candidates.get(ip) !== 'next') this.#newlyNextIps.delete(ip);
     for (const { ip, urgency } of candidates)
       if (urgency === 'next' && previous.get(ip) === 'later') this.#newlyNextIps.add(ip);
-    // IPs that left the list now belong to Services. Discard members' earlier replies, which would be stale once an IP is free again.
+    // An IP that is no longer a candidate now belongs to a Service. Discard any member's cached reply for it, which would become stale.
     for (const ip of previous.keys()) if (!this.#candidates.has(ip)) this.#probing.forgetMemberReply(ip);
     this.#dueAt = instant(0);
   }
 
-  /** Handles a member that still answers for an IP that this host does not hold. If a Service might get the IP, retries soon. */
+  /** Handles a member that still answers for an IP that this host does not hold. If a Service might get the IP, lbd probes it again soon. */
   onMemberReply(ip: Ip, previous: ProbeResult | undefined, now: Instant): void {
     if (!this.#candidates.has(ip)) return this.#probing.forget(ip);
     this.#probing.expectRelease(ip, previous, now);
@@ -62,7 +62,6 @@ export class ProbeAhead {
     return this.#candidates.has(ip);
   }
 
-  /** Makes the next `advance()` check which probes are due. */
   schedule(now: Instant): void {
     this.#dueAt = earliest(this.#dueAt, now);
   }

@@ -45,24 +45,24 @@ export function uniformTiming(intervalMs: number): ProbeTiming {
 export const SLOW_TIMING = uniformTiming(50);
 /** The probe timing for an IP that a Service is waiting for. It takes 40 ms, about as long as a failover's probes. */
 export const FAST_TIMING: ProbeTiming = { intervalMs: 8, presumeFreeMs: 8, listenMs: 24 };
-/** How long a "no reply" result is cached. It can be long, because lbd also sees announcements from machines that start to use the IP. */
+/** How long lbd caches that an IP's probes got no reply. This can be long, because lbd also sees a new user's announcements. */
 export const RESULT_VALID_MS = 60_000;
 /** lbd probes again this long before a cached result expires, so that the next free IPs of each pool always have a valid result. */
 const REFRESH_BEFORE_MS = 20_000;
 /** lbd releases a new VIP if another machine replies for it within this time after it was added. */
 export const LATE_REPLY_MS = 150;
-/** If a probe series ends this much later than scheduled, the process was stalled and may have missed a reply, so lbd probes again. */
+/** If lbd's timer fires this much too late, the process was stalled and may have missed a reply. lbd then repeats the probes. */
 export const STALL_THRESHOLD_MS = 200;
 export const CONFLICT_RETRY_MS = 60_000;
 /** The time within which a member is expected to remove a deleted Service's VIP. */
 export const MEMBER_RELEASE_MS = 1_000;
-/** When a Service gets an IP, lbd probes it once more, unless the cached "no reply" result is newer than this. */
+/** When a Service gets an IP that is cached as free, lbd probes the IP once more if the cached result is older than this. */
 const CONFIRM_AFTER_MS = 100;
 /** How long lbd accepts a reply to a confirmation probe: the one extra probe that it sends when a Service gets an IP. */
 const CONFIRMATION_WINDOW_MS = 1_000;
 /** If the rate limit made lbd skip probes for an IP, one more probe follows after this delay (PROBE_MIN of RFC 5227). */
 const CONFIRM_AFTER_SKIP_MS = 1_000;
-/** The most newly allocated IPs that may wait for their extra (confirmation) probe. Further IPs get none. */
+/** The most IPs that can be queued for the final probe that follows their allocation. Further IPs skip that probe. */
 const MAX_CONFIRMATIONS = 64;
 /** The time within which a machine usually answers an ARP or NDP probe. */
 export const TYPICAL_REPLY_MS = 5;
@@ -81,7 +81,7 @@ export function probeBudget(): TokenBucket {
 /** A cached probe result. It is valid only for the NIC that the probes were sent on. */
 type CachedResult = ProbeResult & { readonly ifIndex: IfIndex };
 
-/** Which of an IP's three probes bypass the switch port's ARP rate limit. At the limit, `first` skips the rest; `none` delays all. */
+/** Which of an IP's three probes are urgent, and so bypass the ARP rate limit. With `first`, the other two are skipped at the limit. */
 export type ProbeUrgency = 'all' | 'first' | 'none';
 
 type ProbeSeries = {
@@ -101,7 +101,7 @@ export type ProbeFrame = { readonly ifIndex: IfIndex; readonly ip: Ip; readonly 
 
 export type ProbingOutput = {
   readonly frames: readonly ProbeFrame[];
-  /** IPs that have just been unanswered long enough to write them to a Service's status, and were not already cached as free. */
+  /** IPs that have just become probably free: their probes got no reply so far. lbd may now write them to a Service's status. */
   readonly presumedFree: readonly Ip[];
   /** Addresses whose probe series has just ended without a reply. */
   readonly concluded: readonly Ip[];
@@ -109,7 +109,7 @@ export type ProbingOutput = {
 
 export class Probing {
   readonly #series = new Map<Ip, ProbeSeries>();
-  /** When each IP's next probe is due. After its last probe, the IP moves to `#listenEnds`. */
+  /** When each IP's next probe is due. */
   readonly #nextProbes = new Alarms<Ip>();
   readonly #listenEnds = new Alarms<Ip>();
   readonly #results = new Map<Ip, CachedResult>();
@@ -117,7 +117,7 @@ export class Probing {
   readonly #queuedConfirmations = new Map<Ip, { readonly ifIndex: IfIndex; readonly at: Instant }>();
   /** When lbd sent the extra probe that confirms an IP as free, oldest first. Entries expire after `CONFIRMATION_WINDOW_MS`. */
   readonly #sentConfirmations = new Map<Ip, Instant>();
-  /** IPs that seemed free, but for which a machine outside the cluster answered the confirmation probe. */
+  /** IPs that were cached as free, but for which a machine outside the cluster answered the final probe. */
   readonly #foundInUse = new Set<Ip>();
   readonly #probeBudget: TokenBucket;
   readonly #rateLimiter: FrameRateLimiter;
@@ -136,7 +136,7 @@ export class Probing {
     this.#startSeries(ip, { ifIndex, timing, sentCount: 0, urgency }, now);
   }
 
-  /** Probes `ip` at low priority, with a single probe if it is cached as free. Returns false while any address is being probed. */
+  /** Starts probing `ip` at low priority, or returns false if another IP is being probed. An IP that is cached as free gets one probe. */
   requestBackground(ip: Ip, ifIndex: IfIndex, now: Instant): boolean {
     if (this.isBusy) return false;
     const sentCount = this.resultOf(ip, now)?.kind === 'silent' ? PROBE_COUNT - 1 : 0;
@@ -144,12 +144,12 @@ export class Probing {
     return true;
   }
 
-  /** Queues one more probe for an IP that a Service gets based on a cached "no reply" result, unless that result is very recent. */
+  /** Queues a final probe for an IP that is cached as free and that a Service now gets. A very recent result needs no such probe. */
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const result = this.#results.get(ip);
     if (result?.kind !== 'silent' || now < after(result.at, CONFIRM_AFTER_MS)) return;
     if (this.#sentConfirmations.has(ip) || this.isProbing(ip)) return;
-    // During a burst of new Services, delay this probe until a second after the IP's last one, to stay within the ARP rate limit.
+    // A burst of new Services uses up the ARP rate limit. In that case, delay this probe until a second after the IP was last probed.
     const isReserved = this.#rateLimiter.isReservedForBurst(ifIndex, ip, now);
     this.#queueConfirmation(
       ip,
@@ -168,18 +168,18 @@ export class Probing {
     return this.#queuedConfirmations.has(ip) || this.#sentConfirmations.has(ip);
   }
 
-  /** Handles a reply for `ip` from outside the cluster. Returns true if it answers the probe that was to confirm `ip` as free. */
+  /** Handles a reply for `ip` from outside the cluster. Returns true if lbd had just sent a final probe to confirm that `ip` is free. */
   recordConfirmationReply(ip: Ip): boolean {
     if (this.#sentConfirmations.has(ip)) this.#foundInUse.add(ip);
     return this.#foundInUse.has(ip);
   }
 
-  /** Whether a machine outside the cluster has just answered the probe that was to confirm `ip` as free. */
+  /** Whether `ip` was cached as free, but a machine outside the cluster has just answered a probe for it. */
   isFoundInUse(ip: Ip): boolean {
     return this.#foundInUse.has(ip);
   }
 
-  /** When a new VIP may be announced: once a reply to its last probe would have been read. `now` if no such probe was sent. */
+  /** The earliest time to announce a new VIP. If lbd has just probed the VIP once more, it first waits for a possible reply. */
   mayAnnounceAt(ip: Ip, now: Instant): Instant {
     const sentAt = this.#sentConfirmations.get(ip);
     return sentAt === undefined ? now : latest(after(now, 1), after(sentAt, TYPICAL_REPLY_MS));
@@ -251,7 +251,7 @@ export class Probing {
     return this.#series.has(ip);
   }
 
-  /** Whether `ip` has been silent long enough to be written to a Service's status, but not yet long enough to be added. */
+  /** Whether `ip` is probably free: its probes got no reply so far. lbd may write it to a Service's status, but not add it yet. */
   isPresumedFree(ip: Ip): boolean {
     return this.#series.get(ip)?.isPresumedFree === true;
   }
@@ -316,7 +316,7 @@ export class Probing {
       : after(result.at, RESULT_VALID_MS - REFRESH_BEFORE_MS);
   }
 
-  /** Records that the machine with `mac` uses `ip`, but only if `ip` is being probed or has a cached result. Returns true if so. */
+  /** Records that the machine with `mac` uses `ip`. Returns false and ignores the IP if lbd neither probes it nor has a result for it. */
   onWireClaim(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
     const tracked = this.#series.get(ip) ?? this.#results.get(ip);
     if (tracked === undefined) return false;
@@ -330,7 +330,7 @@ export class Probing {
     this.#cacheResult(ip, { kind: 'answered', mac, at: now, retryAt: after(now, retryMs), ifIndex });
   }
 
-  /** Schedules an early retry, because the last reply for `ip` came from a member that will release it. `previous` is the earlier result. */
+  /** Schedules an early probe of `ip`, because the member that answered for it will soon release it. `previous` is the result before. */
   expectRelease(ip: Ip, previous: ProbeResult | undefined, now: Instant): void {
     const result = this.#results.get(ip);
     if (result?.kind !== 'answered') return;

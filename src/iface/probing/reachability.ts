@@ -21,14 +21,11 @@ import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import { PathCheck, type PathState, REPLY_TIMEOUT_MS, UNKNOWN } from './path-check.ts';
 
-/** For this long after an address stops replying, its watchers are notified of every unanswered probe; later, only of changes. */
+/** For this long after an address stops replying, lbd notifies its watchers of every missed probe. Later it reports only state changes. */
 const NOTIFY_WINDOW_MS = 10_000;
 /** The minimum probe interval for a host that sends frames but does not reply. It may be unable to receive. */
 const MIN_EXPEDITED_GAP_MS = 250;
-/**
- * How many probes per second for just-failed hosts may exceed the switch port's ARP rate limit, which a failover exhausts.
- * Enough for two hosts that fail together.
- */
+/** The rate of probes for just-failed hosts that may bypass the ARP rate limit, which a failover uses up. Enough for two hosts at once. */
 const URGENT_PROBES_PER_S = 2;
 const URGENT_PROBE_BURST = 10;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
@@ -42,7 +39,7 @@ export type Target = Machine & {
   readonly isUrgent?: boolean;
   /** The NIC to probe on. Defaults to the NIC whose subnet contains the address. */
   readonly ifIndex?: IfIndex;
-  /** Extra machines whose replies prove that this host's link works, in addition to `ReachabilityOptions.witnesses`. */
+  /** More machines that lbd can probe to test this host's own link, in addition to the subnet's default ones. */
   readonly witnesses?: readonly Machine[];
 };
 
@@ -63,7 +60,7 @@ export type ReachabilityOptions = {
   readonly macOf: (ip: Ip, ifIndex: IfIndex) => Mac | undefined;
 };
 
-/** The proof that this host's own link works, for one NIC and family: replies from witnesses, which are other machines on the link. */
+/** The state of the test of this host's own link, per NIC and family. lbd probes another machine on the link (a witness) for this. */
 type LinkWitnessState = {
   readonly ifIndex: IfIndex;
   /** When any machine last replied to a unicast probe on this NIC. Broadcasts do not count, because a switch may answer them itself. */
@@ -79,7 +76,7 @@ type WatchedTarget = { target: Target; readonly check: PathCheck; path?: LinkWit
 
 export class Reachability {
   readonly #options: ReachabilityOptions;
-  /** The addresses to probe, by the name of the lbd component that watches them: members, Nodes, or a few VIPs per member. */
+  /** The addresses to probe, by the name of the lbd component that asked for them. Examples are members' and Nodes' addresses. */
   readonly #watchers = new Map<string, readonly Target[]>();
   readonly #watched = new Map<Ip, WatchedTarget>();
   /** Whether other machines reply on each NIC, by NIC and address family. Bounded by the NICs that lbd has used. */
@@ -121,7 +118,7 @@ export class Reachability {
     });
   }
 
-  /** Returns the names of the components that watch an address which has stopped replying or recovered since the last call. */
+  /** Returns the names of the components to notify: an address that they watch has failed or recovered since the last call. */
   takeChanged(): readonly string[] {
     if (this.#changedIps.size === 0) return [];
     const users = this.#watchersOf(this.#changedIps);
@@ -158,7 +155,7 @@ export class Reachability {
     return earliestAt;
   }
 
-  /** Returns the probes to send. The caller must have read the sockets after `readSince`, or a queued reply would count as lost. */
+  /** Returns the probes to send. The sockets must have been read up to `readSince`, or a queued reply would count as lost. */
   advance(readSince: Instant, now: Instant): readonly Frame[] {
     for (const [ip, { check, path }] of this.#watched) {
       if (check.timeoutAt > readSince) continue;
@@ -174,7 +171,7 @@ export class Reachability {
     return due.flatMap((watched) => this.#probe(watched, now));
   }
 
-  /** Returns a probe for the address and, if needed, one for another machine to test this host's link. Without a NIC, counts a miss. */
+  /** Returns a probe for the address. May add a probe for another machine, to test this host's link. Having no NIC counts as a miss. */
   #probe(watched: WatchedTarget, now: Instant): readonly Frame[] {
     const { target, check } = watched;
     const { ifIndex, subnet } = locate(target, this.#options.host());

@@ -38,17 +38,16 @@ type HeldVip = { readonly ip: Ip; readonly ifIndex: IfIndex };
 
 type ResumeCheck = {
   readonly scope: RenewalScope;
-  /** When the check began. VIPs that were acquired later need not wait for it. */
+  /** When lbd began to probe its VIPs after a stall or isolation. VIPs that it acquired later can be renewed without waiting. */
   readonly startedAt: Instant;
   readonly held: readonly HeldVip[];
   readonly samples: readonly HeldVip[];
   readonly intervalMs: number;
-  /** Rounds of probes left to send. */
   roundsLeft: number;
   /** When the next round of probes, or the end of the check, is due. */
   nextAt: Instant;
   unsentCount: number;
-  /** The held VIPs still to be probed. Set only after another member has answered for one of the sampled VIPs. */
+  /** The held VIPs that lbd has yet to probe. lbd normally probes only a few, and sets this once another member answers for one. */
   unprobedVips: HeldVip[] | undefined;
 };
 
@@ -62,7 +61,7 @@ const NO_OUTPUT: ResumeCheckOutput = { frames: [], endedScopes: [] };
 export class ResumeChecks {
   readonly #probeBudget: TokenBucket;
   readonly #checks = new Map<string, ResumeCheck>();
-  /** How many checks in a row were aborted by another stall or isolation, by NIC and subnet. */
+  /** How many times in a row another stall or isolation interrupted the probes of held VIPs, by NIC and subnet. */
   readonly #interruptionCounts = new Map<string, number>();
   #sampleOffset = 0;
 
@@ -92,7 +91,7 @@ export class ResumeChecks {
     });
   }
 
-  /** Aborts the checks on the NIC or subnet in `scope`, because this host has stalled or become isolated again. */
+  /** Aborts the probes of the held VIPs in `scope`, because this host has stalled or become isolated again. */
   interrupt(scope: RenewalScope): void {
     const keys = scope.ifIndex === undefined ? [...this.#checks.keys()] : [scopeKey(scope)];
     for (const key of keys)
@@ -100,7 +99,7 @@ export class ResumeChecks {
         this.#interruptionCounts.set(key, (this.#interruptionCounts.get(key) ?? 0) + 1);
   }
 
-  /** Whether renewing a VIP, held since `since`, must wait for the probes that follow a stall or isolation. */
+  /** Whether lbd must finish probing after a stall or isolation before it renews this VIP. `since` is when it acquired the VIP. */
   blocksRenewal(ifIndex: IfIndex, ip: Ip, since: Instant): boolean {
     for (const { scope, startedAt } of this.#checks.values())
       if (since < startedAt && isInScope(scope, ifIndex, ip)) return true;
@@ -182,7 +181,7 @@ export function isInScope({ ifIndex, subnet }: RenewalScope, nicIndex: IfIndex, 
   );
 }
 
-/** Picks up to `SAMPLES` VIPs, as far apart in the list as possible. */
+/** Picks up to `SAMPLE_COUNT` VIPs to probe, as far apart in the list as possible. */
 function pickSamples(held: readonly HeldVip[], offset: number): readonly HeldVip[] {
   const count = Math.min(SAMPLE_COUNT, held.length);
   return Array.from({ length: count }, (_, index) =>

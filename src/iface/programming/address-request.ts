@@ -10,7 +10,7 @@ import {
 import { type AddressRequest, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
 import { hasLostAnchor, peerOf } from './anchor.ts';
 
-/** The key of a layer 2 VIP in `Observed.addresses`. */
+/** The key of a layer 2 VIP in `KernelState.addresses`. */
 export function kernelKey(operation: VipRequest): AddressKey {
   const { ifIndex, ip, prefixLength } = operation;
   return addressKey({ ifIndex, ip, prefixLength, peer: peerOf(operation) });
@@ -48,7 +48,7 @@ export function toAddressRequest(operation: VipRequest): AddressRequest {
   };
 }
 
-/** Whether another program changed a VIP's properties other than its lifetime. IPv4 flags cannot change after the address is added. */
+/** Whether another program changed a VIP's protocol, flags or preferred lifetime. IPv4 flags are immutable, so they are not checked. */
 export function isAltered({ ip, flags, preferredSeconds, hasLostTag }: KernelAddress): boolean {
   if (hasLostTag === true) return true;
   return familyOf(ip) === 'v6' && (preferredSeconds !== 0 || (flags & IFA_F_NOPREFIXROUTE) === 0);

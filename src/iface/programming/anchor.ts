@@ -17,10 +17,10 @@ import type { VipRequest } from '../layer2/layer2-types.ts';
 import { IFA_F_NOPREFIXROUTE, IFA_F_SECONDARY, RT_SCOPE_HOST } from '../netlink/netlink-constants.ts';
 import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
 
-/** The link-local address to which /32 VIPs are secondary. Hosts never assign themselves this part of 169.254/16 (RFC 3927 2.1). */
+/** A link-local helper address that is primary on the NIC, so that /32 VIPs are secondary. No host self-assigns it (RFC 3927 2.1). */
 export const ANCHOR_IP = '169.254.255.108' as Ip;
 
-/** The anchor address lives this many times as long as its VIPs. If it expired first, the kernel would promote a VIP to primary. */
+/** The helper address lives this many times as long as the VIPs. If it expired first, the kernel would make a VIP the primary address. */
 const ANCHOR_LIFETIME_FACTOR = 2;
 
 type AddressWithPrefix = Pick<KernelAddress, 'ip' | 'prefixLength'>;
@@ -30,7 +30,7 @@ export function peerOf({ ip, prefixLength }: AddressWithPrefix): Ip | undefined 
   return isV4HostPrefix({ ip, prefixLength }) ? ANCHOR_IP : undefined;
 }
 
-/** Whether an address has the peer address that lbd gives to layer 2 VIPs. False for `ANCHOR_IP` itself and for lbd 0.1.0's /32 VIPs. */
+/** Whether an address has the peer that lbd gives to a layer 2 VIP. The helper address and lbd 0.1.0's /32 VIPs have none. */
 export function hasExpectedPeer(address: KernelAddress): boolean {
   return address.peer === peerOf(address);
 }
@@ -39,12 +39,12 @@ export function isAnchor({ ip }: KernelAddress): boolean {
   return ip === ANCHOR_IP;
 }
 
-/** Whether a /32 VIP became primary because another program removed `ANCHOR_IP`. lbd re-adds such VIPs until `ANCHOR_IP` is primary again. */
+/** Whether a /32 VIP became a primary address because another program removed the helper address. lbd must then re-add the VIP. */
 export function hasLostAnchor(address: KernelAddress): boolean {
   return isV4HostPrefix(address) && (address.flags & IFA_F_SECONDARY) === 0;
 }
 
-/** The requests that add or renew `ANCHOR_IP` on each NIC where `operations` add or renew a /32 VIP. Send them before the VIPs. */
+/** The requests that add or renew the link-local helper address on each NIC that gets a /32 VIP. Send them before the VIPs' requests. */
 export function anchorsFor(operations: readonly VipRequest[]): readonly AddressRequest[] {
   const lifetimesMs = new Map<IfIndex, number>();
   for (const operation of operations) {
@@ -57,7 +57,7 @@ export function anchorsFor(operations: readonly VipRequest[]): readonly AddressR
   );
 }
 
-/** The requests that remove `ANCHOR_IP` from NICs whose last /32 VIP `operations` remove. `addresses` is the kernel's full list. */
+/** The requests that remove the link-local helper address from each NIC that loses its last /32 VIP. `addresses` has all in the kernel. */
 export function unusedAnchorRemovals(
   operations: readonly VipRequest[],
   addresses: Iterable<KernelAddress>,
@@ -76,7 +76,7 @@ export function unusedAnchorRemovals(
   );
 }
 
-/** Migrating lbd 0.1.0's VIPs must finish within this time after reading them, so that it cannot extend their lifetimes. */
+/** The time limit between reading lbd 0.1.0's VIPs and adding them in the new form. A longer delay would extend their lifetimes. */
 export const MIGRATE_WITHIN_S = 1;
 
 /**
@@ -88,7 +88,7 @@ export function migrateToAnchor(addresses: readonly KernelAddress[]): readonly A
   const additions = addresses.flatMap((address): AddressRequest[] => {
     if (!isV4HostPrefix(address) || isAnchor(address) || hasExpectedPeer(address)) return [];
     const { ifIndex, ip, prefixLength, validSeconds } = address;
-    // Subtract a second, because the kernel rounds the remaining lifetime up, and the time that the migration may take.
+    // Never extend the VIP's lifetime. Subtract one second for the kernel's rounding, and the time that the migration may take.
     const remainingS = validSeconds - 1 - MIGRATE_WITHIN_S;
     if (remainingS < 1) return [];
     anchors.set(ifIndex, anchorRequest(ifIndex, ANCHOR_LIFETIME_FACTOR * validSeconds));

@@ -33,7 +33,7 @@ export class KernelAddresses {
     this.#byIp.set(address.ip, [...others, address]);
   }
 
-  /** Returns whether the address existed. */
+  /** Removes an address from the cache. Returns whether it was there. */
   delete(ip: Ip, target: NicAndPrefix): boolean {
     const addresses = this.ofIp(ip);
     const others = addresses.filter((address) => !isSameTarget(address, target));

@@ -22,7 +22,6 @@ export class KernelRequests {
   readonly #present = new KernelAddresses();
   /** Addresses whose removal lbd has requested, but the kernel has not reported yet. */
   readonly #pendingRemovals = new Map<AddressKey, KernelVip>();
-  /** Addresses that the kernel refused to remove, each with its retry time. */
   readonly #failedRemovals = new Map<AddressKey, FailedRemoval>();
   #removals: VipRequest[] = [];
   #addsAndRenewals: VipRequest[] = [];
@@ -44,7 +43,7 @@ export class KernelRequests {
     return this.#present.all();
   }
 
-  /** Records that the kernel added an address. It handles requests in order, so any earlier removal of the address is over. */
+  /** Records that the kernel added an address. The kernel works in order, so an earlier removal of the address is no longer pending. */
   onAdded(address: KernelVip): void {
     this.#pendingRemovals.delete(targetKey(address.ip, address));
     this.#failedRemovals.delete(targetKey(address.ip, address));
@@ -56,7 +55,7 @@ export class KernelRequests {
     if (!this.#isBeingRemoved(address)) this.#present.set(address);
   }
 
-  /** Records a netlink notification that an address exists. Ignored if lbd has requested its removal, which may be more recent. */
+  /** Records a netlink notification that an address exists. It is ignored while lbd's removal is pending, because it may be outdated. */
   onNotified(address: KernelAddress, now: Instant): void {
     const { ip, ifIndex, prefixLength, validSeconds } = address;
     if (this.#isBeingRemoved(address)) return;
@@ -75,7 +74,6 @@ export class KernelRequests {
     return this.#pendingRemovals.size > 0 && this.#pendingRemovals.has(targetKey(address.ip, address));
   }
 
-  /** Records that the kernel no longer has the address. */
   onRemoved(ip: Ip, target: NicAndPrefix): void {
     this.#pendingRemovals.delete(targetKey(ip, target));
     this.#failedRemovals.delete(targetKey(ip, target));
@@ -103,7 +101,6 @@ export class KernelRequests {
     return due.map(({ address }) => address);
   }
 
-  /** When the next rejected removal is due for a retry. */
   get nextRetryAt(): Instant {
     let earliestAt: Instant = NEVER;
     for (const { retryAt } of this.#failedRemovals.values()) earliestAt = earliest(earliestAt, retryAt);

@@ -24,10 +24,10 @@ import { anchorRequest } from './anchor.ts';
 
 export const SOURCE_ROUTES = { table: RT_TABLE_LOCAL, protocol: LBD_PROTOCOL };
 
-/** The lifetime of the address on `lbd-source`, as a fraction of the VIPs' lifetime. Every VIP has at least this much left. */
+/** The lifetime of the helper link's address, as a fraction of the VIPs' lifetime. Every VIP has at least this much time left. */
 const MIN_REMAINING_FRACTION = 0.75;
 
-/** The request that adds or renews the one address of `lbd-source`. When that expires, the kernel deletes the link's routes. */
+/** The request that adds or renews the only address of lbd's helper link. The kernel deletes the link's routes when the address expires. */
 export function keepaliveRequest(link: IfIndex, lifetimeMs: number): AddressRequest {
   const validSeconds = Math.ceil((MIN_REMAINING_FRACTION * lifetimeMs) / 1000);
   return anchorRequest(link, lifetimeMs === 0 ? Number.POSITIVE_INFINITY : validSeconds);

@@ -30,14 +30,13 @@ export class VipRequestQueue {
     }
   }
 
-  /** Returns the next batch, or undefined if the queue is empty. */
   take(): Batch | undefined {
     if (this.#removals.length > 0) return { requests: this.#removals.splice(0), deadline: undefined };
     return this.#additions.shift() ?? this.#renewals.shift();
   }
 }
 
-/** Returns the batch to append a request to: the last one if it has room, else a new one. Requests with and without a deadline never mix. */
+/** Returns the last batch if it has room for another request, or else a new one. Requests with and without a deadline are kept apart. */
 function batchFor(batches: Batch[], deadline: Instant | undefined, limit: number): VipRequest[] {
   const last = batches.at(-1);
   const isSameKind = last !== undefined && (last.deadline === undefined) === (deadline === undefined);

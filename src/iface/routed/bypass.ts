@@ -27,7 +27,7 @@ import { RT_TABLE_MAIN } from '../netlink/netlink-constants.ts';
 import type { SourceRoute, SourceRoutes, SourceRoutingStatus, SourceRule } from '../source-routing.ts';
 import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from '../types.ts';
 
-/** The routing table for traffic from this host to other machines inside an aggregate prefix. Just above source routing's tables. */
+/** The routing table for traffic from this host to other machines inside an aggregate. Its number follows source routing's tables. */
 export const BYPASS_TABLE = 118_000_000;
 
 const SPECIFIC_PRIORITY = 10_790;
@@ -39,9 +39,8 @@ export const MAX_BYPASSES = 64;
 
 export type BypassInput = {
   readonly aggregates: readonly Prefix[];
-  /** The main table's routes that contain a whole aggregate prefix, except those on lbd's dummy link. */
+  /** The main table's routes that cover a whole aggregate (a prefix that summarises routed VIPs). Excludes routes on lbd's dummy link. */
   readonly routes: readonly KernelRoute[];
-  /** The names of the NICs that lead to a router. */
   readonly routerNics: readonly string[];
   /** The name of lbd's dummy link. */
   readonly link: string;
@@ -56,11 +55,11 @@ type MergedAggregate = {
 };
 
 export type Bypass = SourceRoutes & {
-  /** The input for the nftables rules that drop packets to unallocated IPs in the aggregate prefixes, if any. */
+  /** The prefixes and NICs for which nftables must drop packets to unallocated IPs. Absent if there are no aggregate prefixes. */
   readonly drops?: FreeAddressDrops;
 };
 
-/** The routing rules, routes and nftables drops that keep other machines in the aggregate prefixes reachable without a loop. */
+/** The routing rules and routes that keep other machines inside the advertised VIP prefixes reachable, with nftables rules against loops. */
 export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouting }: BypassInput): Bypass {
   const blocks = mergeAggregates(aggregates).slice(0, MAX_BYPASSES);
   if (blocks.length === 0) return { rules: [], routes: [] };
@@ -71,7 +70,7 @@ export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouti
   };
 }
 
-/** The aggregate prefixes that get no routing rules because there are more than `MAX_BYPASSES`. Adjacent ones count as one. */
+/** The aggregate prefixes that get no routing rules, because they exceed `MAX_BYPASSES`. Adjacent prefixes are merged before counting. */
 export function aggregatesOverLimit(aggregates: readonly Prefix[]): readonly Prefix[] {
   return mergeAggregates(aggregates)
     .slice(MAX_BYPASSES)
@@ -98,7 +97,7 @@ function defaultPrefixOf(ip: Ip): Prefix {
   return prefixOf(ip, 0);
 }
 
-/** Copies main table routes into `BYPASS_TABLE`, one per destination and metric. Of several next hops, the first as text is kept. */
+/** Copies main table routes into `BYPASS_TABLE`. A multipath route keeps only one next hop: the one that sorts first. */
 function copiesOf(routes: readonly KernelRoute[]): readonly SourceRoute[] {
   const copies = new Map<string, SourceRoute>();
   const textOf = ({ gateway, ifIndex }: Pick<SourceRoute, 'gateway' | 'ifIndex'>) => `${gateway} ${ifIndex}`;

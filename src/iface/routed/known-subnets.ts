@@ -2,9 +2,8 @@ import { FAMILY_BITS, familyOf, formatPrefix, type Ip, ipToNumber, type Prefix }
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 /**
- * How long a vanished subnet still counts as layer 2. `KnownSubnets` tracks the subnets of this host's NICs and of gossip members.
- * When a NIC fails or is reconfigured, or a member dies, the subnet's VIPs must not become routed, because they would only appear to
- * be served.
+ * How long a subnet still counts as layer 2 after the last host has lost it, as when a NIC fails or a member dies. Otherwise its VIPs
+ * would become routed VIPs, which would look healthy but get no traffic.
  */
 export const SUBNET_RETENTION_MS = 3_600_000;
 /** The maximum number of vanished subnets to remember. The one that vanished first is evicted. */
@@ -25,7 +24,7 @@ export type RememberedSubnet = {
 };
 
 export class KnownSubnets {
-  /** The current and recently vanished subnets, by prefix text. Vanished ones are in the order that they vanished. */
+  /** The subnets that this host or another member has or recently had, by prefix text. Lost subnets are ordered by the time of loss. */
   readonly #subnets = new Map<string, Subnet>();
   #generation = 0;
 
@@ -45,7 +44,7 @@ export class KnownSubnets {
     this.#forget(missing, now);
   }
 
-  /** Restores the subnets saved by an earlier run; call before `update()`. They all expire unless a host turns out to have them. */
+  /** Restores the subnets that an earlier run saved. Call before `update()`. Each subnet expires unless a host still has it. */
   restore(remembered: readonly RememberedSubnet[], now: Instant): void {
     const gone = remembered.map(({ subnet, goneAt }) => ({ subnet, goneAt: earliest(goneAt ?? now, now) }));
     gone.sort((left, right) => left.goneAt - right.goneAt);
@@ -54,7 +53,6 @@ export class KnownSubnets {
     this.#generation += 1;
   }
 
-  /** The subnets to save for the next run. */
   remembered(): readonly RememberedSubnet[] {
     return Array.from(this.#subnets.values(), ({ subnet, goneAt }) => ({ subnet, goneAt }));
   }

@@ -37,7 +37,7 @@ export function chooseRoutedLinkName(input: LinkNameInput): string {
   return earlierName ?? (hasCalico ? CALICO_SAFE_NAME : configuredName);
 }
 
-/** A warning that Calico may take a VIP as the node IP, or that lbd renamed its dummy link to prevent that; otherwise undefined. */
+/** The warning about the dummy link's name on a Calico host, if any. Calico may take a VIP as the node IP, or lbd has renamed the link. */
 export function calicoWarning(name: string, isNameConfigured: boolean, isInUse: boolean): string | undefined {
   const method = 'IP_AUTODETECTION_METHOD=kubernetes-internal-ip in calico-node';
   if (!CALICO_EXCLUDED_NAMES.test(name)) {

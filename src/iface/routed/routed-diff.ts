@@ -49,16 +49,14 @@ const IP6_RT_PRIO_ADDRCONF = 256;
 
 export type RoutedInput = {
   readonly settings: RoutedSettings;
-  /** The link type to create if the link is missing. */
   readonly type: RoutedLinkType;
   readonly desired: ReadonlyMap<Ip, DesiredRoutedVip>;
   /** True if `desired` lists all routed VIPs, so that any other address of lbd's on the dummy link can be removed. */
   readonly isComplete: boolean;
-  /** Whether to remove an address that is missing from an incomplete `desired`, because it is a layer 2 VIP or has no Service. */
+  /** Whether lbd must remove an address although the list of desired VIPs is incomplete. True for a layer 2 VIP or one without a Service. */
   readonly isUnwanted: (ip: Ip) => boolean;
   readonly observed: KernelState;
   readonly isOurs: (address: KernelAddress) => boolean;
-  /** Whether this kernel supports the IFA_PROTO tag on addresses. */
   readonly hasProtocolTags: boolean;
 };
 
@@ -68,7 +66,7 @@ export type LinkState =
   | { readonly kind: 'missing' }
   /** The dummy link was created by lbd, but for a different configuration, so it must be recreated. */
   | { readonly kind: 'outdated'; readonly link: Link }
-  /** The link's name is taken by a link that lbd did not create, or by an outdated one that another program still uses. */
+  /** lbd cannot create its dummy link. Another program's link has the name, or another program uses lbd's outdated link. */
   | { readonly kind: 'obstructed'; readonly reason: string };
 
 export type RoutedDiff = {
@@ -77,7 +75,7 @@ export type RoutedDiff = {
   readonly requests: readonly KernelRequest[];
   /** The VIPs that are in the kernel, possibly with the wrong prefix length. */
   readonly present: ReadonlySet<Ip>;
-  /** The routes that lbd should create and that already exist, as text. Empty if the kernel creates the routes. */
+  /** The existing routes among those that lbd must create, as text. Empty if the kernel creates the routes. */
   readonly routes: ReadonlySet<string>;
 };
 
@@ -145,15 +143,13 @@ type VipRoute = Pick<DesiredRoutedVip, 'ip' | 'route'>;
 
 type AddressChanges = {
   readonly removals: KernelAddress[];
-  /** VIPs that are in the kernel with the wrong prefix length. */
   readonly prefixChanges: KernelAddress[];
   readonly repairs: AddressRequest[];
   readonly present: Set<Ip>;
-  /** lbd's addresses that are not among the VIPs to serve, but stay because that list may be incomplete. */
+  /** lbd's addresses that are missing from the list of desired VIPs. They stay, because that list may be incomplete. */
   readonly unlistedIps: Ip[];
-  /** The prefix routes that the kernel should have for the VIPs that stay, by prefix text, each with a VIP that causes it. */
+  /** The prefix routes that the kernel should have, by prefix text. Each entry names one VIP in the prefix. */
   readonly prefixRoutes: Map<string, VipRoute>;
-  /** /128 VIPs whose kernel-created host route is missing. */
   readonly missingHostRoutes: VipRoute[];
 };
 
@@ -228,7 +224,7 @@ function compareAddresses(link: Link, input: RoutedInput): AddressChanges {
       changes.present.add(address.ip);
       recordRoute(changes, key, address, input);
     } else if (desiredVip.placement !== 'here') {
-      // This host may not be meant to serve the VIP, so do not change its prefix length. Only repair its scope and local route.
+      // It is unclear whether this host should serve the VIP. Repair only its scope and local route, and leave its prefix length alone.
       if (!isOurs) continue;
       changes.present.add(address.ip);
       recordRoute(changes, key, address, input);
@@ -294,8 +290,8 @@ function repairRequests(
 }
 
 /**
- * Re-adds an address whose scope was changed or whose local route was deleted, even if lbd would otherwise leave it alone. With the
- * wrong scope, no other address in its subnet can be added (EINVAL from __inet_insert_ifa in net/ipv4/devinet.c).
+ * Re-adds an address whose scope was changed or whose local route was deleted. A wrong scope must always be repaired, because it
+ * blocks adding any other address in the subnet (EINVAL from __inet_insert_ifa in net/ipv4/devinet.c).
  */
 function scopeRepairRequests(
   address: KernelAddress,
@@ -317,7 +313,7 @@ function readdRequests(
   return [deletionOf(address), { ...addressRequest('add', ifIndex, wanted, settings), prefixLength }];
 }
 
-/** The requests that change a VIP's prefix length. IPv4 allows both lengths at once, so there is no gap; IPv6 does not. */
+/** The requests that change a VIP's prefix length. IPv4 adds the new address first. IPv6 must remove the old one first, leaving a gap. */
 function prefixChangeRequests(address: KernelAddress, input: RoutedInput): readonly AddressRequest[] {
   const wanted = input.desired.get(address.ip);
   if (wanted === undefined) return [];
@@ -380,8 +376,8 @@ function addressRequest(
 }
 
 /**
- * Restores missing kernel-created routes of VIPs that are present. They must match the kernel's own in protocol, scope and source, so
- * that it removes them with their last address (fib_del_ifaddr in net/ipv4/fib_frontend.c, cleanup_prefix_route in
+ * Restores prefix routes that the kernel created for VIPs and another program removed. They copy the kernel's protocol, scope and
+ * source, so that it still removes them with the last VIP (fib_del_ifaddr in net/ipv4/fib_frontend.c, cleanup_prefix_route in
  * net/ipv6/addrconf.c).
  */
 function restoreConnectedRoutes(

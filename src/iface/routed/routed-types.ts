@@ -26,13 +26,13 @@ export type DesiredRoutedVip = {
   readonly placement: 'here' | 'unknown' | 'elsewhere' | 'nowhere' | 'kept';
   /** Why this host does not serve the VIP, or does not use the pool's aggregate for it. */
   readonly reason: string | undefined;
-  /** Whether other hosts serve the VIP, for messages. Absent if lbd did not check, as when the VIP is outside all pools. */
+  /** Whether other hosts serve the VIP, for messages. Absent if lbd did not check, for example for a VIP outside all pools. */
   readonly others?: 'serve' | 'none' | 'unknown';
-  /** For messages: why no traffic reaches any host that serves the VIP. Absent if traffic reaches one. */
+  /** A message that explains why the VIP is unreachable on all hosts that serve it. Absent if the VIP is reachable. */
   readonly outage?: string | undefined;
   /** Set if this host would serve the VIP if it were not drained. */
   readonly isDrained?: true;
-  /** Set if this host serves the VIP only until other hosts serve it instead. */
+  /** Set if this host should stop serving the VIP, but keeps it until other hosts serve it. */
   readonly isLeaving?: true;
 };
 
@@ -58,7 +58,6 @@ export type RoutedReport =
   /** A netlink request failed for the first time. Failed retries are not reported again. */
   | { readonly kind: 'failed'; readonly reason: string };
 
-/** The status of the dummy link for routed VIPs. */
 export type RoutedLinkStatus = {
   readonly interface: string;
   /** The link's type; undefined while the link does not exist. */

@@ -46,15 +46,14 @@ export class RoutedVips {
   readonly #failures = new Map<string, Failure>();
   /** When each VIP was first seen in the kernel. */
   readonly #heldSince = new Map<Ip, Instant>();
-  /** How often each netlink request has recently succeeded, to limit repeats if another program keeps undoing it. */
+  /** How often each netlink request has recently succeeded. lbd limits repeats, in case another program keeps undoing the request. */
   readonly #successCounts = new Map<string, { readonly since: Instant; count: number }>();
   #sweptAt = 0 as Instant;
   #repairs = 0;
-  /** How often lbd has re-added each VIP after another program removed it. */
   readonly #repairsByIp = new Map<Ip, number>();
-  /** True if the dummy link existed, was up and was lbd's at the last reconciliation. */
+  /** True if lbd's dummy link existed and was up at the last reconciliation. */
   #hadLink = false;
-  /** The routes created by lbd that were in the last dump, or that the kernel has accepted since. */
+  /** The routes that lbd created and believes to exist: those in the last dump, and those that the kernel has accepted since. */
   #knownRoutes = new Set<string>();
   /** The VIPs' routes that were missing from the kernel at the last reconciliation, so that each loss is counted once. */
   #missingRoutes: ReadonlySet<string> = new Set();
@@ -69,7 +68,7 @@ export class RoutedVips {
     this.#type = type === 'auto' ? 'dummy' : type;
   }
 
-  /** Sets the routed VIPs, and returns whether they changed. Unless `isComplete`, only `isUnwanted` VIPs are removed when unlisted. */
+  /** Sets the desired routed VIPs, and returns whether they changed. If the list is incomplete, lbd removes only `isUnwanted` VIPs. */
   setDesired(
     desired: readonly DesiredRoutedVip[],
     isComplete: boolean,
@@ -89,7 +88,6 @@ export class RoutedVips {
     return true;
   }
 
-  /** Sets the name for lbd's dummy link. */
   set interface(name: string) {
     const { settings } = this.#options;
     if (settings.interface !== name)
@@ -124,7 +122,7 @@ export class RoutedVips {
     const areRoutesKnown = observed.connectedRoutes !== undefined;
     return diff.requests.filter((request) => {
       if (request.kind === 'delete' && this.#mustStay(request.ip)) return false;
-      // Do not add a route again that the kernel has accepted, but that lbd has not yet seen in a route dump.
+      // The route dump is outdated. Skip a route that the kernel has already accepted, instead of adding it twice.
       if (!areRoutesKnown && request.kind === 'add-route' && this.#hasRoute(request)) return false;
       return this.#isDue(keyOf(request), now);
     });
@@ -146,7 +144,6 @@ export class RoutedVips {
     else this.#knownRoutes.delete(route);
   }
 
-  /** Records the kernel's responses to the requests. */
   onResponses(outcomes: readonly RoutedOutcome[], now: Instant): void {
     let added = 0;
     let removed = 0;
@@ -253,7 +250,7 @@ export class RoutedVips {
     const linkError = diff.link.kind === 'obstructed' ? diff.link.reason : undefined;
     if (linkError !== undefined && linkError !== this.#linkError)
       this.#reports.push({ kind: 'link-failed', reason: linkError });
-    // Keep the kernel's error about creating the link for as long as lbd retries.
+    // While lbd retries creating the dummy link, keep showing the kernel's last error.
     if (diff.link.kind !== 'missing' || !diff.requests.some(({ kind }) => kind === 'create-link'))
       this.#linkError = linkError;
     const missing: Ip[] = [];
@@ -292,8 +289,9 @@ export class RoutedVips {
   }
 
   /**
-   * Returns the routes that another program removed since the last reconciliation. Every newly missing kernel-created route counts,
-   * because it came with its address. A route that lbd creates counts only if it existed before and is missing from a fresh dump.
+   * Returns the routes that another program removed since the last reconciliation. A route that the kernel creates counts as soon as
+   * it is missing, because it came with its address. A route that lbd creates counts only if it existed before and a fresh dump lacks
+   * it.
    */
   #detectLostRoutes({ requests, routes }: RoutedDiff, areRoutesKnown: boolean): readonly string[] {
     const createsOwnRoutes = this.#options.settings.routes !== undefined;
@@ -316,7 +314,7 @@ export class RoutedVips {
   }
 
   #onFailure({ request, errno, message }: Extract<RoutedOutcome, { ok: false }>, now: Instant): void {
-    // The address, route or link is already gone. Count that as a success, which limits repeats if the notification never arrives.
+    // The address, route or link is already gone. Count the request as a success, so that the limit on repeated requests applies to it.
     const isGone =
       (request.kind === 'delete' && errno === 'EADDRNOTAVAIL') ||
       (request.kind === 'delete-route' && errno === 'ESRCH') ||
@@ -341,7 +339,7 @@ export class RoutedVips {
       if (attempts === 1) this.#reports.push({ kind: 'link-failed', reason });
       return;
     }
-    // A first EEXIST is not reported, because the kernel may acknowledge an earlier add before it sends the notification.
+    // Report EEXIST only on the second attempt. The first may be lbd's own address, whose notification has not arrived yet.
     if (attempts === (errno === 'EEXIST' ? 2 : 1)) this.#reports.push({ kind: 'failed', reason });
   }
 

@@ -26,12 +26,12 @@ import type { IfIndex } from '../types.ts';
 export const MAX_FRAMES_PER_S = 14;
 /** Non-urgent frames are sent only while fewer than this many frames were sent in the last second. */
 const MAX_NON_URGENT_FRAMES = 12;
-/** The most non-urgent frames in the first second of a burst of new Services. The rest of the limit is for those Services' probes. */
+/** The most non-urgent frames in the first second after a new Service arrives. The rest of the limit is kept for more Services' probes. */
 const MAX_FRAMES_BESIDE_BURST = 4;
 
 export type FrameClass = 'confirm' | 'newVip' | 'scan' | 'verify' | 'repeat' | 'background' | 'reminder';
 
-/** A frame may be sent while the last second had fewer than `all` frames in total, and fewer than `own` frames of its class. */
+/** The limits per second for each frame class. `all` limits the NIC's frames of all classes, and `own` the frames of this class. */
 const CLASS_LIMITS: Readonly<Record<FrameClass, { readonly all: number; readonly own: number }>> = {
   confirm: { all: MAX_NON_URGENT_FRAMES, own: MAX_NON_URGENT_FRAMES },
   newVip: { all: MAX_NON_URGENT_FRAMES, own: MAX_NON_URGENT_FRAMES },
@@ -41,26 +41,26 @@ const CLASS_LIMITS: Readonly<Record<FrameClass, { readonly all: number; readonly
   background: { all: 7, own: 5 },
   reminder: { all: 5, own: 5 },
 };
-/** After waiting this long, a frame class may send one frame despite its own limit on the total, so that it cannot starve. */
+/** If a frame class has sent nothing for this long, it may send one frame under a higher limit. This prevents starvation. */
 const STARVED_AFTER_MS = 1_000;
 const MAX_FRAMES_WHEN_STARVED = 8;
 
 /** The window in which frames are counted: one second, plus a margin for jitter on the path to the switch. */
 const WINDOW_MS = 1_050;
-/** How long the rate limit stays suspended after urgent frames exceeded it. Covers the 3 s of a VIP's announcements. */
+/** How long the rate limit stays suspended after urgent frames exceeded it. This is longer than a VIP's announcements, which take 3 s. */
 const SUSPEND_MS = 4_000;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 
 type PortCounters = {
   readonly all: SendTimes;
   readonly urgent: SendTimes;
-  /** The send times of all frames that can wait, which are all except urgent and `confirm` frames. */
+  /** The send times of the frames that can be delayed: all classes except urgent and `confirm`. */
   readonly deferrable: SendTimes;
   readonly byClass: Readonly<Record<FrameClass, SendTimes>>;
   suspendedUntil: Instant;
   /** When the first and the last Service of a burst arrived. A second without a new Service ends the burst. */
   burst: { readonly from: Instant; readonly to: Instant };
-  /** Until this time, new VIPs' announcements and repeated probes are also held back, to leave room for further Services' probes. */
+  /** Until this time, the rate limit is reserved for probing new Services' IPs. New VIPs' announcements and repeated probes must wait. */
   reservedUntil: Instant;
 };
 
@@ -84,7 +84,7 @@ export class FrameRateLimiter {
   readyAt(frameClass: FrameClass, ifIndex: IfIndex, ip: Ip): Instant {
     const port = this.#countersOf(ifIndex, ip);
     if (frameClass === 'confirm') return port.all.fewerThanAt(MAX_NON_URGENT_FRAMES);
-    // For `newVip` frames, reserve room only after a second Service, so that a single new Service's frames are not held back.
+    // Frames for a new VIP are held back only once a second Service has arrived. A single new Service is therefore never delayed.
     const reservedUntil = frameClass === 'newVip' ? port.reservedUntil : after(port.burst.from, WINDOW_MS);
     return latest(
       classReadyAt(port, frameClass),
@@ -145,7 +145,6 @@ export class FrameRateLimiter {
   }
 }
 
-/** When the per-second limits in `CLASS_LIMITS` allow another frame of this class. */
 function classReadyAt({ all, byClass }: PortCounters, frameClass: FrameClass): Instant {
   const limits = CLASS_LIMITS[frameClass];
   const totalReadyAt = all.fewerThanAt(limits.all);
@@ -170,7 +169,7 @@ class SendTimes {
     return this.#times.at(-1) ?? LONG_AGO;
   }
 
-  /** The time from which fewer than `count` frames fall within the last second. */
+  /** The earliest time at which the last second contains fewer than `count` frames. */
   fewerThanAt(count: number): Instant {
     const nth = this.#times[this.#times.length - count];
     return nth === undefined ? LONG_AGO : after(nth, WINDOW_MS);

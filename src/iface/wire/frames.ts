@@ -13,8 +13,8 @@ export function probeFrame(mac: Mac, ip: Ip): Uint8Array {
 export const IGNORABLE_PROBE_MARK = 0x6c62_643f;
 
 /**
- * Marks a probe for an address that this host is not trying to acquire, so that other hosts' socket filters drop it without waking
- * lbd (`io/wire.ts`). IPv6 needs no mark, because a NIC accepts only solicitations for its own multicast groups.
+ * Marks an ARP probe as routine: this host is not trying to acquire the address. Other hosts' socket filters then drop the probe
+ * without waking lbd (`io/wire.ts`). IPv6 needs no mark, because a NIC accepts only solicitations for its own multicast groups.
  */
 export function routineProbeFrame(mac: Mac, ip: Ip, probe = probeFrame(mac, ip)): Uint8Array {
   if (familyOf(ip) === 'v6') return probe;
@@ -36,7 +36,7 @@ export function requestFrame(mac: Mac, source: Ip, ip: Ip, to?: Mac): Uint8Array
   return familyOf(ip) === 'v4' ? encodeArpRequest(mac, source, ip, to) : encodeNsRequest(mac, source, ip, to);
 }
 
-/** The frames that announce `ip`: a neighbour advertisement, or gratuitous ARP as a request, a reply or both, since clients differ. */
+/** The frames that announce `ip`. IPv6 uses a neighbour advertisement. IPv4 uses a gratuitous ARP request, a reply, or both. */
 export function announcementFrames(
   mac: Mac,
   ip: Ip,

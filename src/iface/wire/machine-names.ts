@@ -2,7 +2,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import type { WireClaim } from './wire-claims.ts';
 
-/** The most machines whose IP is remembered; more than most subnets have. Above it, the oldest is evicted and shown by MAC only. */
+/** The most machines whose IP lbd remembers, which is more than most subnets have. Messages show an evicted machine by its MAC only. */
 const MAX_MACHINES = 4_096;
 
 /** Learns other machines' IP addresses from the source of their ARP and NDP requests, so that messages can identify a machine by IP. */

@@ -87,7 +87,6 @@ export function decodeNdPacket(frame: Uint8Array, bodyBytes: ReadonlyMap<number,
   return ok({ envelope, type, body: icmp.subarray(ICMP_HEADER) });
 }
 
-/** Encodes an NDP message as an Ethernet frame, including its checksum. */
 export function encodeNdPacket({ envelope, type, body }: NdPacket): Uint8Array {
   const source = ipToBytes(envelope.sourceIp);
   const destination = ipToBytes(envelope.destinationIp);

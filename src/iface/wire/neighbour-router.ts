@@ -29,7 +29,7 @@ const ADVERTISE_JITTER = 0.25;
 const MIN_ADVERTISE_GAP_MS = 3_000;
 /** The longest random delay before lbd answers a router solicitation (MAX_RA_DELAY_TIME in RFC 4861 10). */
 const MAX_REPLY_DELAY_MS = 500;
-/** When another router appears, lbd solicits the current one if it has been silent this long. FRR advertises every 10 s. */
+/** If a second router appears and the current router has been silent this long, lbd solicits it. FRR advertises every 10 s. */
 const ROUTER_QUIET_MS = 15_000;
 /** lbd forgets a router that has not advertised for this long, the longest interval that RFC 4861 6.2.1 allows. */
 const ROUTER_EXPIRY_MS = 1_800_000;
@@ -45,7 +45,7 @@ export type NeighbourRouter = {
   readonly attemptsLeft: number;
   readonly solicitAt: Instant;
   readonly solicitedAt: Instant;
-  /** When the router counts as not responding, unless it answers a solicitation first. */
+  /** The deadline for the router to answer lbd's solicitations. After it, the router counts as silent. */
   readonly silentAt: Instant;
   readonly isSilent: boolean;
   readonly advertiseAt: Instant;
@@ -65,7 +65,6 @@ export type NeighbourEffect = 'solicit' | 'advertise';
 type StepContext = {
   readonly now: Instant;
   readonly random: Random;
-  /** Whether a BGP session with this router is up. */
   readonly hasSession: (router: Ip) => boolean;
 };
 
@@ -87,7 +86,6 @@ export function initialNeighbour(router: Ip | undefined): NeighbourRouter {
   };
 }
 
-/** When the next `time-passed` event is due. */
 export function neighbourDeadline({ solicitAt, silentAt, advertiseAt }: NeighbourRouter): Instant {
   return earliest(solicitAt, silentAt, advertiseAt);
 }
@@ -150,7 +148,7 @@ function onAdvertised(state: NeighbourRouter, by: Ip, context: StepContext): Nei
   if (by === router) {
     const stopSoliciting = { attemptsLeft: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
     const refreshed = { ...state, ...stopSoliciting, lastSeen, router };
-    // Without a BGP session, advertise soon: a router that has just started accepts one only after receiving this host's advertisement.
+    // A router that has just started accepts a BGP session only after this host's advertisement. So advertise soon if no session is up.
     return hasSession(router) ? refreshed : advertiseSoon(refreshed, context);
   }
   const wasSolicited = state.isSilent || state.silentAt !== NEVER;
@@ -167,7 +165,7 @@ function advertiseSoon(state: NeighbourRouter, { now, random }: StepContext): Ne
   return { ...state, advertiseAt: earliest(state.advertiseAt, soon) };
 }
 
-/** Replaces a silent router with the one that advertised last, unless the silent router still has a BGP session. */
+/** Switches the BGP peer from a silent router to the router that advertised last. A router with a BGP session is never replaced. */
 function replaceSilentRouter(state: NeighbourRouter, context: StepContext): NeighbourRouter {
   const { router, isSilent } = state;
   if (router === undefined || !isSilent || context.hasSession(router)) return state;

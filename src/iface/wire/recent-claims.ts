@@ -4,18 +4,18 @@ import { after, type Instant, instant } from '../../lib/time.ts';
 import type { IfIndex } from '../types.ts';
 import type { WireClaim } from './wire-claims.ts';
 
-/** How long an overheard ARP or NDP frame for a VIP affects its failover. After that, gossip has reported the VIP's owner. */
+/** How long an overheard ARP or NDP frame shows that another host has acquired a VIP. After that, gossip has reported the new owner. */
 const WIRE_CLAIM_VALID_MS = 1_000;
 /** The minimum time for which lbd remembers that a machine used an IP. An active machine sends ARP or NDP more often than this. */
 export const WIRE_CLAIM_RETENTION_MS = 300_000;
-/** The most IPs per cache generation: more than a failed host's VIPs, but bounded, so that forged frames cannot exhaust memory. */
+/** The most IPs in each of the cache's two generations. It exceeds one host's VIPs, and keeps forged frames from exhausting memory. */
 const MAX_WIRE_CLAIMS = 16_384;
 
 type SeenWireClaim = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at: Instant };
 
 /**
- * Remembers which machine last sent ARP or NDP from each IP that was of no interest to this host at the time. If two standbys race
- * for a VIP, the slower one finds here that the other has acquired it.
+ * Remembers which MAC last sent ARP or NDP from each IP that this host was not tracking. If two standbys race for a VIP, this shows
+ * the slower standby that the faster one has acquired it.
  *
  * The cache has two generations, and the older one is dropped whole, because a subnet has many such frames and this must be cheap.
  */

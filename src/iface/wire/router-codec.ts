@@ -22,7 +22,7 @@ import {
 
 const ROUTER_SOLICITATION = 133;
 const ROUTER_ADVERTISEMENT = 134;
-/** Fixed body lengths after the checksum: 4 reserved bytes, or hop limit, flags, lifetime, reachable time and retransmission timer. */
+/** The fixed body length of each message type. A solicitation has 4 reserved bytes; an advertisement has a hop limit, flags and timers. */
 const BODY_LENGTHS: ReadonlyMap<number, number> = new Map([
   [ROUTER_SOLICITATION, 4],
   [ROUTER_ADVERTISEMENT, 12],
@@ -31,7 +31,7 @@ const V6_UNSPECIFIED = '::' as Ip;
 const V6_ALL_NODES = 'ff02::1' as Ip;
 export const V6_ALL_ROUTERS = 'ff02::2' as Ip;
 
-/** An experimental NDP option (RFC 4727 5) that others skip (RFC 4861 4.6). It keeps lbd hosts from mistaking each other for routers. */
+/** The NDP option that marks lbd's advertisements, so that lbd hosts do not take each other for routers (RFC 4727 5, RFC 4861 4.6). */
 const OPTION_EXPERIMENT = 253;
 const LBD_MARK = new TextEncoder().encode('lbd\0\0\0');
 

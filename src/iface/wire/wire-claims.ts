@@ -4,13 +4,13 @@ import { MAC_BROADCAST } from '../mac.ts';
 import type { ArpMessage } from './arp-codec.ts';
 import type { NdMessage } from './nd-codec.ts';
 
-/** A wire claim: an ARP or NDP frame's statement that a MAC uses, or is about to use, an IP. Unrelated to the election's claims. */
+/** The sender of an ARP or NDP frame: its MAC, and the IP that it uses or probes. */
 export type WireClaim = {
   readonly ip: Ip;
   readonly mac: Mac;
   /** `has`: the sender uses the IP. `wants`: it is probing the IP, and will use it unless a machine replies (RFC 5227, RFC 4862). */
   readonly kind: 'has' | 'wants';
-  /** Set if the frame replies to a request, which proves that the requester's frames get through. */
+  /** Set if the frame is a reply. A reply proves that the requesting host's frames get through. */
   readonly isReply?: true;
   /** Set for an advertisement without the Solicited flag: an announcement, or the reply to a probe without a source address. */
   readonly isUnsolicited?: true;
@@ -29,7 +29,7 @@ export function wireClaimOf(message: ArpMessage | NdMessage): WireClaim {
     return isReply ? { ip: senderIp, mac, kind: 'has', isReply } : { ip: senderIp, mac, kind: 'has' };
   }
   const mac = message.linkLayer ?? message.ethernetSource;
-  // An advertisement to all nodes may also be a reply, namely to a solicitation from `::` (RFC 4861 7.2.4).
+  // An advertisement to all nodes can also be a reply: it answers a solicitation from `::` (RFC 4861 7.2.4).
   if (message.type === 'advertisement') {
     const reply = { ip: message.target, mac, kind: 'has', isReply: true } as const;
     return message.solicited ? reply : { ...reply, isUnsolicited: true };

@@ -6,11 +6,11 @@ import {
 } from '../../netfilter/free-address-table.ts';
 import { type SocketStore, TableSocket } from './table-socket.ts';
 
-/** Installs the nftables rules that drop packets from routers to unallocated IPs in an advertised aggregate, which would loop. */
+/** Installs nftables rules that drop packets to unallocated IPs in an advertised prefix. They would loop between host and router. */
 export class FreeAddressDriver {
   readonly #socket: TableSocket;
   readonly #logger: Logger;
-  /** The input of the installed drop rules, as JSON, to skip identical updates; undefined if unknown. */
+  /** The prefixes and NICs of the installed nftables rules, as JSON. Used to skip identical updates; undefined if unknown. */
   #installedJson: string | undefined;
   #failure: string | undefined;
 

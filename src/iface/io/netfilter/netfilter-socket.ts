@@ -37,7 +37,7 @@ const readFile = promisify(read);
  */
 export class NetfilterSocket {
   readonly fd: number;
-  /** Resolves when the last queued request is done. The next request waits for it, and so does `close()`, as the fd may be reused. */
+  /** Resolves when the last queued request is done. The next request waits for it. So does `close()`, because the fd could be reused. */
   #lastRequest: Promise<unknown>;
   /** The netlink sequence number of the last request. It advances by two, because a batch uses two numbers. */
   #sequence = 0;
@@ -93,7 +93,7 @@ export class NetfilterSocket {
     return result;
   }
 
-  /** Discards unread responses. Always rejects with EAGAIN in the end, because the socket is non-blocking. */
+  /** Reads and discards all unread responses. The socket is non-blocking, so this ends by rejecting with EAGAIN. */
   async #drain(): Promise<never> {
     const buffer = new Uint8Array(DATAGRAM_BYTES);
     for (;;) await readFile(this.fd, buffer, 0, buffer.length, null);

@@ -25,7 +25,7 @@ export class TableSocket {
   readonly #store: SocketStore;
   #socket: NetfilterSocket | undefined;
   #legacyTables: LegacyTables = new Set();
-  /** Resolves when lbd has listed the tables that an older version left. All requests and `close()` wait for it, to keep their order. */
+  /** Resolves once lbd has listed the nftables tables that an older version left. Requests and `close()` wait for it, to stay in order. */
   readonly #ready: Promise<unknown> | undefined;
 
   constructor(store: SocketStore) {
@@ -45,7 +45,7 @@ export class TableSocket {
     return this.#store.descriptor !== undefined;
   }
 
-  /** Whether the netlink socket is open. Otherwise no nftables tables of lbd's can exist on it. */
+  /** Whether the netlink socket that owns lbd's nftables tables is open. */
   get isOpen(): boolean {
     return this.#socket !== undefined;
   }

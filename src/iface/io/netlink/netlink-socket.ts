@@ -47,9 +47,9 @@ const NOTIFICATION_GROUPS = [
 ];
 
 /**
- * A BPF filter that drops notifications about routes outside the main table: every address has one in the local table, and a BGP
- * daemon may keep a million in its own. Two kinds pass anyway: routes with lbd's protocol, and local routes that a program deleted
- * explicitly, which have a non-zero port ID.
+ * A BPF filter that drops notifications about routes outside the main table. There are too many: every address has a local route, and
+ * a BGP daemon may have a million routes. The filter accepts routes with lbd's protocol, and local routes that a program deleted
+ * (non-zero port ID).
  */
 function notificationFilter(ownProtocol: number): Uint8Array {
   return assemble([

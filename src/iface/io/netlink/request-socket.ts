@@ -8,7 +8,7 @@ import { isSystemError } from '../../../sys/system-error.ts';
 import { decodeDatagram, type NetlinkMessage } from '../../netlink/netlink-codec.ts';
 import { isFromKernel, openRequestSocket } from './netlink-socket.ts';
 
-/** Enough for the responses to one batch of requests. The kernel doubles this for its own bookkeeping. */
+/** The netlink receive buffer size: enough for the responses to one batch of requests. The kernel doubles it for its bookkeeping. */
 const RECEIVE_BUFFER_BYTES = 1024 * 1024;
 /** The most receive buffer space that one netlink error response uses, including the kernel's allocation overhead. */
 const RESPONSE_COST_BYTES = 2048;
@@ -53,7 +53,7 @@ export class RequestSocket {
   #limitByTime = MAX_IN_FLIGHT;
   #lastSequence = 0;
   #isClosed = false;
-  /** True if responses were already read early (`readNow()`) in this event loop turn. */
+  /** True if `readNow()` has already run in this event loop turn. */
   #hasReadThisTurn = false;
   /** The netlink ports of the current and the previous socket, whose requests may still cause notifications. */
   #ports: readonly number[] = [];
@@ -119,7 +119,7 @@ export class RequestSocket {
 
   #adaptBatchSize(count: number, durationMs: number): void {
     const maxByDuration = Math.floor((count * MAX_SEND_MS) / durationMs);
-    // Shrink the batch size at once if this send was too slow. Otherwise at most double it, as a small batch predicts little.
+    // If this send was too slow, shrink the batch size at once. Otherwise grow it gradually, because a small batch's timing is unreliable.
     if (maxByDuration < count) this.#limitByTime = Math.max(MIN_IN_FLIGHT, maxByDuration);
     else this.#limitByTime = Math.min(MAX_IN_FLIGHT, Math.max(this.#limitByTime, count * 2));
   }
@@ -180,7 +180,7 @@ export class RequestSocket {
     if (pending === undefined) return;
     if (message.sequence < pending.first || message.sequence > pending.last) return;
     if (message.kind === 'overrun') return this.#failExchange('ENOBUFS', 'NLMSG_OVERRUN');
-    // Keep final messages, wanted ones, and any with the `interrupted` flag, because the kernel sets that flag only once per dump.
+    // Keep a message with the `interrupted` flag even if the caller does not want it, because the kernel sets the flag only once per dump.
     const isFinal = message.kind === 'ack' || message.kind === 'done';
     if (isFinal || message.interrupted || pending.isWanted(message)) pending.messages.push(message);
     if (!isFinal || message.sequence !== pending.last) return;

@@ -53,11 +53,11 @@ const RESYNC_INTERVAL_MS = 200;
 const MAX_RESYNC_INTERVAL_MS = 5_000;
 /** How often the cache is compared with a full dump. Rare, as only a bug causes a difference, and 20,000 addresses take 0.1 s to read. */
 const COMPARE_INTERVAL_MS = 60_000;
-/** How long lbd waits for a late notification before it counts a change that only a dump showed as missed. */
+/** If a dump shows an unreported change, lbd waits this long for its notification. After that, the notification counts as missed. */
 const LATE_NOTIFICATION_MS = 50;
 /** Routes change in bursts, so lbd waits this long and then reads them all in one dump. */
 const ROUTES_DELAY_MS = 20;
-/** The minimum time between route dumps after one of lbd's routes was deleted. Repairs are rate limited, so these dumps are rare. */
+/** The minimum time between route dumps after one of lbd's routes was deleted. It can be short, because repairs have their own backoff. */
 const LOST_ROUTE_INTERVAL_MS = 50;
 /** The maximum number of notifications to buffer during a dump. Above it, lbd repeats the dump. */
 const MAX_BUFFERED_MESSAGES = 100_000;
@@ -105,15 +105,13 @@ export class Rtnetlink {
   readonly #state: KernelStateCache;
   readonly #unreported = new UnreportedAddresses();
   #notifications: RawSocket | undefined;
-  /** Notifications that arrived during a full dump, to be applied after it. */
   #bufferedNotifications: NetlinkMessage[] | undefined;
   /** Resolves when the last queued request or dump is done. They run one at a time. */
   #lastJob: Promise<unknown> = Promise.resolve();
-  /** The number of running and queued requests and dumps. */
   #jobCount = 0;
   #emitImmediate: NodeJS.Immediate | undefined;
   readonly #openNotifications: typeof openNotificationSocket;
-  /** The links, addresses and routes with a notification since lbd began to compare its cache with a dump; otherwise undefined. */
+  /** The links, addresses and routes that the kernel sent notifications for. Collected only while lbd compares its cache with a dump. */
   #notifiedSubjects: Set<ChangeSubject> | undefined;
   #compareTimer: NodeJS.Timeout | undefined;
   readonly #compareIntervalMs: number;
@@ -300,7 +298,7 @@ export class Rtnetlink {
     const address = this.#state.addresses.get(addressKey(request));
     if (request.kind === 'delete') return address === undefined;
     if (address === undefined || address.protocol !== request.protocol) return false;
-    // The request took effect if the address has the requested lifetime, less up to 2 s for the dump and the kernel's rounding.
+    // Compare lifetimes to see whether the request took effect. Allow 2 s for the time since the request and for the kernel's rounding.
     return address.validSeconds >= request.validSeconds - 2 && address.validSeconds <= request.validSeconds;
   }
 

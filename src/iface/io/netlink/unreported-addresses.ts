@@ -14,7 +14,6 @@ export class UnreportedAddresses {
   /** How often the kernel reported each address as removed during the current batch of requests. Undefined if not counting. */
   #removalCounts: Map<AddressKey, number> | undefined;
 
-  /** Starts counting removal notifications. Call before sending a batch of requests. */
   begin(): void {
     this.#removalCounts = new Map();
   }
@@ -49,7 +48,7 @@ export class UnreportedAddresses {
       const address = { ifIndex, ip, prefixLength, scope, flags, protocol, preferredSeconds, validSeconds };
       if (!reported.has(key)) unreported.set(key, address);
     }
-    // Skip an address that was removed more often than lbd requested, because another program has removed it again.
+    // More removal notifications than removal requests mean that another program has removed the address. Leave such addresses out.
     return [...unreported]
       .filter(([key]) => (removalCounts.get(key) ?? 0) <= (requestedRemovals.get(key) ?? 0))
       .map(([, address]) => address);
