@@ -58,7 +58,7 @@ export function parseAccountToken(token: string): AccountToken | undefined {
   };
 }
 
-/** Returns the object that the token is bound to. Checks Pod first, as a Pod's token also names its Node (pkg/serviceaccount/claims.go). */
+/** Returns the object that the token is bound to. Pod comes first: a Pod's token also names its Node (pkg/serviceaccount/claims.go). */
 function boundObject(claims: Readonly<Record<string, unknown>>): BoundObject | undefined {
   for (const kind of ['Pod', 'Secret', 'Node'] as const) {
     const reference = recordOf(claims[kind.toLowerCase()]);
@@ -77,7 +77,7 @@ function decodePart(part: string): unknown {
   }
 }
 
-/** Whether to use the `renewed` token instead of the kubeconfig's: it is for the same account and not older than that token. */
+/** Whether the renewed token replaces the kubeconfig's token. It must be for the same account, and at least as new. */
 export function supersedes(renewed: string, configured: string): boolean {
   const [renewedClaims, configuredClaims] = [parseAccountToken(renewed), parseAccountToken(configured)];
   if (renewedClaims === undefined || configuredClaims === undefined) return false;
@@ -93,7 +93,7 @@ export function renewalTimeMs(token: AccountToken): number {
   return token.issuedAtMs + (token.expiresAtMs - token.issuedAtMs) / 2;
 }
 
-/** Whether half of the token's lifetime has passed. Also true before its issue time: the clock is then wrong, and renewing is harmless. */
+/** Whether half of the token's lifetime has passed. A token from the future is due too, because this host's clock must be wrong. */
 export function isRenewalDue(token: AccountToken, nowMs: number): boolean {
   return nowMs >= renewalTimeMs(token) || nowMs < token.issuedAtMs - CLOCK_SKEW_MS;
 }
@@ -141,7 +141,6 @@ export type TokenStatus = {
   readonly renewsInMs: number;
   /** More than 80 % of the token's lifetime has passed. */
   readonly isLate: boolean;
-  /** Why the last renewal failed, if it did. */
   readonly error: string | undefined;
 };
 

@@ -29,7 +29,7 @@ export function loopbackHint(server: string): string | undefined {
   return `${hostname} is this host; if the API server is on another host, put its address in the kubeconfig`;
 }
 
-/** The default filter for error responses. It is given none of lbd's credentials, so it redacts only text that looks like a secret. */
+/** The default filter for error responses. It does not know lbd's credentials, so it redacts only text that looks like a secret. */
 const GENERIC_SECRET_FILTER = new SecretFilter([]);
 
 /** Describes an HTTP error response. `filter` redacts lbd's credentials from `body`, because a proxy may echo the request. */
@@ -65,7 +65,7 @@ export function isAccessDenied({ status }: ApiFailure): boolean {
   return status === 401 || status === 403;
 }
 
-/** Whether a 403 means a missing RBAC rule, not an admission policy or a terminating namespace. A proxy may send no message. */
+/** Whether a 403 comes from RBAC, not from an admission policy or terminating namespace. A proxy's empty message counts as RBAC. */
 function isMissingRbacRule({ message }: ApiFailure): boolean {
   return message === '' || / cannot \S+ (?:resource|path) /.test(message);
 }

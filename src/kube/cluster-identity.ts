@@ -1,6 +1,6 @@
 /**
- * Identifies a cluster, to check that a state file belongs to it. The cluster's UID decides if it is known. While the API server is
- * unreachable, either the same URL or the same CA is enough, because the URL changes when the server moves to another address.
+ * Identifies a cluster, so that lbd can check that a state file belongs to it. lbd compares the cluster's UID if it is known.
+ * Otherwise the API server's URL or its CA must match. One is enough, because the URL changes when the server moves.
  */
 
 import { listOf, recordOf, shortTextOf } from './raw.ts';
@@ -18,7 +18,7 @@ export const NO_CLUSTER: ClusterIdentity = { server: undefined, authorities: [],
 
 /** Every cluster has this Service, so its UID identifies the cluster. */
 export const CLUSTER_SERVICE = 'default/kubernetes';
-/** The most CA certificates that identify a cluster. A kubeconfig with more has a bundle of public CAs, which lbd ignores here. */
+/** The most CA certificates that lbd uses to identify a cluster. A longer list is a bundle of public CAs, and identifies nothing. */
 export const MAX_AUTHORITIES = 8;
 
 /** Returns the JSON fields that record the cluster's identity in a state file. */
@@ -45,7 +45,7 @@ export function parseIdentity(fields: unknown): ClusterIdentity {
   };
 }
 
-/** Whether a state file's cluster is the current one. Also true without a usable kubeconfig, as nothing then contradicts that. */
+/** Whether a state file was saved for the current cluster. Without a usable kubeconfig, lbd assumes that it was. */
 export function isSameCluster(saved: ClusterIdentity, current: ClusterIdentity): boolean {
   if (saved.uid !== undefined && current.uid !== undefined) return saved.uid === current.uid;
   if (!current.server) return true;

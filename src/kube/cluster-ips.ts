@@ -13,17 +13,17 @@ import {
 } from '../lib/ip.ts';
 import { fullListOf, listOf, recordOf, shortTextOf } from './raw.ts';
 
-/** The prefix length of the largest clusterIP range that lbd infers. API servers without ServiceCIDR objects accept no larger one. */
+/** Limits how large an inferred clusterIP range can be. API servers without ServiceCIDR objects accept no larger range. */
 const MIN_PREFIX_LENGTH: Readonly<Record<Family, number>> = { v4: 12, v6: 64 };
 const MAX_RANGES = 64;
 const MAX_ADDRESS_LENGTH = 64;
 
 /**
- * Tracks the clusterIP ranges. From Kubernetes 1.33, ServiceCIDR objects list them. Otherwise, or without permission to read those,
- * lbd infers them: the smallest prefix that covers the observed clusterIPs must lie within the real range.
+ * Tracks the clusterIP ranges. From Kubernetes 1.33, ServiceCIDR objects list them. If lbd cannot read those, it infers the ranges
+ * from the Services' clusterIPs. The smallest prefix that covers them always lies within the real range.
  */
 export class ClusterIps {
-  /** The inferred clusterIP ranges: for each /12 or /64 in which clusterIPs were seen, the smallest prefix that covers them. */
+  /** The clusterIP ranges inferred from Services. Each is the smallest prefix that covers the clusterIPs seen in one /12 or /64. */
   readonly #inferred = new Map<string, Prefix>();
   #serviceCidrs: readonly Prefix[] = [];
   #ranges: readonly Prefix[] = [];
@@ -74,7 +74,6 @@ export class ClusterIps {
   }
 }
 
-/** Returns the smallest prefix that covers both `prefix` and `ip`. */
 function widened(prefix: Prefix, ip: Ip): Prefix {
   let wider = prefix;
   while (!prefixContains(wider, ip)) wider = prefixOf(prefix.network, wider.length - 1);

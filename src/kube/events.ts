@@ -3,7 +3,7 @@
  *
  * - The queue is fair among namespaces. When it is full, the namespace with the most Events loses its oldest.
  * - A repeat within DEDUPLICATE_MS only increments the Event's `series` count, which is written at most every SERIES_UPDATE_MS.
- * - A Service's last Event must show its current state, so "Allocated" after "Released" is written again, at most every REWRITE_MS.
+ * - A Service's newest Event must show its state. So a repeat that follows a different Event is written anew, at most every REWRITE_MS.
  */
 
 import { FairQueue } from '../lib/fair-share.ts';
@@ -18,7 +18,7 @@ const SERIES_UPDATE_MS = 60_000;
 const REWRITE_MS = 10_000;
 const MAX_BURST = 25;
 const EVENTS_PER_S = 5;
-/** Once Events are rate-limited, they are written in batches of this size, which wakes the process less often at the same rate. */
+/** Rate-limited Events are written in batches of this size. The rate stays the same, but the process wakes less often. */
 const BATCH_SIZE = 20;
 /** The longest message of an Event. events.k8s.io/v1 allows 1,024 bytes. */
 export const MAX_NOTE_LENGTH = 1_000;
@@ -72,9 +72,9 @@ export type EventQueue = {
   readonly waiting: FairQueue<EventWrite>;
   /** Recent Events, oldest first, keyed by their object, reason and message, to detect repeats. */
   readonly recent: Map<string, RecentEvent>;
-  /** The last Event of each object, by UID, to write again at its `dueAt` if it was deduplicated. At most MAX_RECENT_EVENTS. */
+  /** The last Event of each Kubernetes object, by UID. If it was suppressed as a repeat, it is written later. Bounded in size. */
   readonly latest: Map<string, LatestEvent>;
-  /** No Event in `latest` needs to be written again before this time. */
+  /** The earliest time at which a suppressed Event must be written. */
   dueAt: Instant;
   tokens: number;
   refilledAt: Instant;
@@ -135,7 +135,7 @@ function remember(queue: EventQueue, uid: string, latest: LatestEvent): void {
   if (queue.latest.size > MAX_RECENT_EVENTS && oldest !== undefined) queue.latest.delete(oldest);
 }
 
-/** Queues again each object's last Event that was suppressed as a repeat, once REWRITE_MS has passed, so that it shows as the newest. */
+/** Queues the suppressed Events that are now due. Otherwise an object's newest Event would show an outdated state. */
 function writeDue(queue: EventQueue, now: Instant): void {
   if (now < queue.dueAt) return;
   queue.dueAt = NEVER;

@@ -1,5 +1,5 @@
 /**
- * Tracks whether this host's kube-proxy is ready for each Service with `externalTrafficPolicy: Local`, by its healthCheckNodePort
+ * Tracks whether this host's kube-proxy is ready for each `externalTrafficPolicy: Local` Service. It checks the healthCheckNodePort
  * (kubernetes.io/docs, Preserving the client source IP; kube-proxy healthcheck/service_health.go). Pure: the caller sends the
  * requests.
  *
@@ -23,7 +23,7 @@ export const FALL_COUNT = 3;
 /** Consecutive passes that make a Service ready again after its first flap. Each further flap doubles the number. */
 export const RISE_COUNT = 2;
 export const MAX_RISE_COUNT = 32;
-/** After a Service has been ready for this long, its earlier flaps no longer raise the number of checks that it must pass. */
+/** lbd forgets a Service's health check flaps after the Service has been ready for this long. */
 export const FLAP_EXPIRY_MS = 60_000;
 const READINESS_DAMPING = {
   firstDelay: RISE_COUNT,
@@ -57,7 +57,7 @@ type Check = {
   state: 'unknown' | 'ready' | 'unready';
   /** Consecutive results that contradict `state`: failures while ready, or passes while unready. */
   oppositeResultCount: number;
-  /** Raises, with each flap, the number of checks that the Service must pass to be ready again. */
+  /** Counts the Service's flaps. After each flap, the Service must pass more checks to be ready again. */
   readonly damper: FlapDamper;
   checkAt: Instant;
   isInFlight: boolean;
@@ -74,7 +74,6 @@ export class HealthChecks {
     this.#nextSendAt = now;
   }
 
-  /** Sets the Services to check from now on. */
   setTargets(targets: Iterable<CheckedService>, now: Instant): void {
     const wanted = new Set<ServiceKey>();
     for (const { service, port, isServed } of fairOrder(targets, (target) => namespaceOf(target.service))) {
@@ -100,7 +99,7 @@ export class HealthChecks {
   takeDue(now: Instant): readonly { readonly service: ServiceKey; readonly port: number }[] {
     if (now < this.#nextSendAt || this.#inFlight >= MAX_CHECKS_IN_FLIGHT) return [];
     const due = [...this.#checks].filter(([, { checkAt, isInFlight }]) => !isInFlight && checkAt <= now);
-    // Start with Services whose last result contradicted their state, so that lbd notices a stopped kube-proxy without checking them all.
+    // Check first the Services whose state may be about to change. With many Services, lbd then notices a stopped kube-proxy sooner.
     due.sort(
       ([, left], [, right]) =>
         Number(isStable(left)) - Number(isStable(right)) || left.checkAt - right.checkAt,
@@ -152,7 +151,7 @@ export class HealthChecks {
     return new Map(found.map(([service, { reason }]) => [service, reason]));
   }
 
-  /** Returns how many more checks a Service that has flapped must pass. Undefined unless it is unready after having been ready. */
+  /** Returns how many more health checks a flapping Service must pass to be ready. Undefined if it is ready or has never flapped. */
   damperStatus(service: ServiceKey): DamperStatus | undefined {
     const check = this.#checks.get(service);
     if (check?.state !== 'unready' || check.damper.flaps === 0) return undefined;
@@ -165,7 +164,6 @@ export class HealthChecks {
     };
   }
 
-  /** Number of Services in each state. */
   counts(): Readonly<Record<Check['state'], number>> {
     const counts = { unknown: 0, ready: 0, unready: 0 };
     for (const { state } of this.#checks.values()) counts[state] += 1;

@@ -37,24 +37,24 @@ export const LEASE_DURATION_MS = 15_000;
 const RENEW_DEADLINE_MS = 10_000;
 /** How often the holder renews the Lease. Longer than client-go's 2 s, to reduce the load on an idle host and on etcd. */
 const RENEW_INTERVAL_MS = 4_000;
-/** The retry delay after a failed Lease request, for hosts that do not hold it. The holder retries sooner, as its deadline is near. */
+/** The retry delay after a failed Lease request, for hosts that do not hold the Lease. */
 const RETRY_MS = 2_000;
 const HOLDER_RETRY_MS = 1_000;
-/** The minimum interval at which other hosts read the Lease. RETRY_MS applies instead while gossip cannot reach the holder. */
+/** The minimum interval at which non-holders read the Lease. They read it more often while gossip cannot reach the holder. */
 const CANDIDATE_POLL_MS = 4_000;
 /** As in client-go, each delay grows by a random 0 to 1.2 times its length, so that hosts do not all read the Lease at once. */
 const JITTER_FACTOR = 1.2;
 /** The longest random delay before reading an expired Lease, so that hosts do not all read it at once. */
 const EXPIRY_JITTER_MS = 400;
 const RECHECK_JITTER_MS = 1_000;
-/** How long a host that may not know the Services' former VIPs waits before it acquires a free Lease, so that another host gets it. */
+/** A host that may lack the Services' VIP history waits this long before it acquires a free Lease, so that other hosts go first. */
 export const DEFER_ACQUIRE_MS = 10_000;
 const DEFER_POLL_MS = 1_000;
-/** How long a host waits before it acquires a free Lease, if a larger group of hosts has a different configuration. */
+/** A host whose configuration is in the minority waits this long before it acquires a free Lease. */
 export const OUTVOTED_DEFER_MS = 15_000;
-/** How long a host with a minority configuration keeps a Lease that no other host took. Those may be unable to reach the server. */
+/** How long a host with a minority configuration keeps a Lease that the majority left free. The majority may lack API access. */
 export const OUTVOTED_KEEP_MS = 600_000;
-/** The retry delay after MAX_FAST_DENIALS denied Lease requests. The first retries are faster: a starting API server denies everyone. */
+/** The retry delay after many denied Lease requests. The first retries are faster, because a starting API server denies everyone. */
 const DENIED_RETRY_MS = 15_000;
 const MAX_FAST_DENIALS = 10;
 const MAX_CONFLICTS = 3;
@@ -107,12 +107,12 @@ export type LeaseState = {
   readonly isHolderLost: boolean;
   /** Another lbd renews the Lease under this host's name, so acquire it only after it has expired. */
   readonly hasNameConflict: boolean;
-  /** Until when this host keeps the Lease despite its minority configuration, because no other host acquired it. */
+  /** This host has a minority configuration, but no other host acquired the Lease. It keeps the Lease until this time. */
   readonly keepsUntil: Instant | undefined;
   readonly error: string | undefined;
 };
 
-/** Whether a larger group of hosts has a different configuration than this host, so that one of them should hold the Lease. */
+/** Whether this host's configuration is in the minority. A host with the majority's configuration should then hold the Lease. */
 type Outvoted = { readonly isOutvoted?: () => boolean };
 
 export type LeaseEvent =
@@ -134,7 +134,7 @@ export type LeaseEvent =
   /** A reflector noticed that the API server responds again. */
   | { readonly kind: 'server-recovered' }
   | (Outvoted & { readonly kind: 'deadline-passed' })
-  /** Gossip cannot reach host `name` (undefined: any other host). If it was the holder, it may have released the Lease. */
+  /** Gossip lost host `name`, or all other hosts if it is undefined. A lost holder may have released the Lease. */
   | { readonly kind: 'missed'; readonly name: string | undefined }
   | { readonly kind: 'stopped' };
 
@@ -290,7 +290,7 @@ function onNameConflict(state: LeaseState, now: Instant, random: Random): LeaseS
   return { state: { ...waiting.state, error, hasNameConflict: true }, effects: lost.effects };
 }
 
-/** Stores the Lease as just seen. `since`, from which its expiry is counted, is reset only if the Lease changed. */
+/** Stores the Lease that was just read or written. Its expiry timer restarts only if its content changed. */
 function observe(state: LeaseState, record: LeaseRecord, now: Instant): LeaseState {
   const previous = state.observedLease;
   const isUnchanged =
@@ -445,7 +445,7 @@ function acquireFree(
   const acquireAt = after(freeAt, deferMs);
   if (now >= acquireAt)
     return write({ ...state, keepsUntil: outvoted ? after(now, OUTVOTED_KEEP_MS) : undefined }, now);
-  // This host is leaving the free Lease to others. Read it again soon, because the reason for that may end before `acquireAt`.
+  // This host is letting other hosts acquire the Lease first. Read it again soon, because this host may stop deferring early.
   const until = earliest(acquireAt, after(now, DEFER_POLL_MS));
   return { state: { ...state, phase: { kind: 'waiting', until } }, effects: [] };
 }

@@ -1,8 +1,8 @@
 /**
- * Remembers the labels and network condition of each Node, even after its deletion. Without labels, its host would escape every rule
- * that withholds a route, and lose every VIP that selects it (safety rule 15). Pure.
+ * Remembers the labels and network condition of each Node, even after its deletion. Otherwise node selectors would stop matching the
+ * host: it would lose VIPs and advertise routes that it must not (safety rule 15). Pure.
  *
- *   listed ──missing from the list──► deleted ──no host names it──► forgotten
+ *   listed ──missing from the list──► deleted ──no host uses it───► forgotten
  *     ▲                                  │ listed again
  *     └──has its former labels again, ── recreated
  *        or RELABEL_MS has passed
@@ -14,7 +14,7 @@ import { labelsByName } from './label-copy.ts';
 import { EXCLUDE_LABEL } from './objects.ts';
 import type { Node, RememberedNode } from './types.ts';
 
-/** How long lbd still applies a recreated Node's former labels. kubelet sets only its own, so an operator must restore the others. */
+/** How long a recreated Node keeps its former labels in lbd. An operator has this long to restore labels that kubelet does not set. */
 export const RELABEL_MS = 30_000;
 /** The most deleted Nodes whose labels lbd remembers. */
 export const MAX_DELETED_NODES = 4_096;
@@ -42,12 +42,12 @@ export class NodeMemory {
     this.#deleted = new Set(deleted);
   }
 
-  /** The labels by Node name, as the same object while unchanged. Undefined if Nodes were never listed, even before a restart. */
+  /** The labels of each Node. The object changes only if the labels do. Undefined if lbd has never listed the Nodes. */
   get labels(): LabelsByName | undefined {
     return this.#labels;
   }
 
-  /** Takes in all Nodes of the cluster. While they may be stale (`isCurrent` is false), recreated Nodes keep their former labels. */
+  /** Stores the current list of Nodes. `isCurrent` is false if the list may be stale; recreated Nodes then keep their former labels. */
   update(nodes: ReadonlyMap<string, Node>, isCurrent: boolean, now: Instant): void {
     const recreated = new Map<string, Recreated>();
     const listed = Array.from(nodes.values(), ({ name, labels = {} }) => {
@@ -70,7 +70,7 @@ export class NodeMemory {
       ...this.#networkUnavailable.intersection(this.#deleted),
       ...nodes.values().flatMap(({ name, networkUnavailable }) => (networkUnavailable ? [name] : [])),
     ]);
-    // Put deleted Nodes first, so that those deleted longest ago are the ones that stay within MAX_DELETED_NODES.
+    // Keep deleted Nodes at the front. At the limit, lbd then still remembers the earliest deletions and drops the newest.
     this.#labels = labelsByName([...deleted, ...listed], this.#labels);
     this.#recreated = recreated;
     this.#isListed = true;

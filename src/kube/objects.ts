@@ -54,13 +54,13 @@ export type Item<Value> = {
   readonly value: Value | undefined;
 };
 
-/** Kubernetes' limit on an object's name (RFC 1123). The limits below also bound values and lists that Kubernetes does not. */
+/** Kubernetes' limit on the length of an object's name (RFC 1123). */
 const MAX_NAME_LENGTH = 253;
 const MAX_KEY_LENGTH = 317;
 const MAX_IP_LENGTH = 64;
 const MAX_ANNOTATION_LENGTH = 1_024;
 const MAX_LABEL_LENGTH = 63;
-/** The most ports of a Service: every port of three protocols, because a dropped port could hide a conflict on a shared VIP. */
+/** The most ports stored per Service. It allows every port of three protocols: a dropped port could hide a conflict on a shared VIP. */
 const MAX_PORTS = 3 * 65_535;
 const MAX_INGRESS = 64;
 const MAX_EXTERNAL_IPS = 64;
@@ -68,7 +68,6 @@ const MAX_ENDPOINTS = 1_000;
 const MAX_SLICE_PORTS = 100;
 const MAX_SOURCE_RANGES = 256;
 const MAX_MANAGER_LENGTH = 128;
-/** The maximum length of a condition's message. */
 export const MAX_MESSAGE_LENGTH = 1_024;
 const MAX_NODE_ADDRESSES = 64;
 
@@ -195,7 +194,7 @@ function portsOf(raw: unknown): readonly ServicePort[] {
   return ports;
 }
 
-/** Parses loadBalancerSourceRanges, all or none: from a partial list, lbd could conclude that one IP family is open to all clients. */
+/** Parses loadBalancerSourceRanges. One invalid entry discards all, because a partial list could make an IP family look unrestricted. */
 function sourceRangesOf(raw: unknown): Pick<Service, 'sourceRanges'> {
   const { length } = fullListOf(raw);
   if (length === 0) return {};
@@ -305,10 +304,10 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
   if (identity === undefined) return undefined;
   const labels = recordOf(recordOf(object['metadata'])['labels']);
   const isPlaceholder = isCiliumPlaceholder(object);
-  // For its placeholder slice, some Cilium versions omit the service-name label, and name the slice after its Service.
+  // Some Cilium versions omit the service-name label from their placeholder slice. The slice then has the name of its Service.
   const service = shortTextOf(labels[SERVICE_NAME_LABEL] ?? (isPlaceholder ? identity.name : undefined), 63);
   const isApiServerSlice = identity.key === CLUSTER_SERVICE;
-  // Trust pod IPs only in slices whose edits the EndpointSlice controller reverts. It skips deleted slices that a finalizer keeps.
+  // Trust pod IPs only in slices that the EndpointSlice controller maintains. It no longer corrects a slice that is being deleted.
   const isDeleting = typeof recordOf(object['metadata'])['deletionTimestamp'] === 'string';
   const isMaintained = labels[MANAGED_BY_LABEL] === SLICE_CONTROLLER && !isDeleting;
   const pods = isMaintained ? podsOn(node, object['endpoints']) : [];
@@ -336,7 +335,7 @@ function isCiliumPlaceholder(slice: RawRecord): boolean {
   return others.length === 0 && address === '192.192.192.192' && recordOf(port)['port'] === 9999;
 }
 
-/** Returns the endpoints that kube-proxy uses. Skips FQDN slices, where the API server does not reject loopback or link-local IPs. */
+/** Returns the endpoints that kube-proxy uses. Skips FQDN slices, because the API server allows loopback and link-local IPs in them. */
 function targetsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
   const labels = recordOf(recordOf(slice['metadata'])['labels']);
   if (enumOf(slice['addressType'], IP_FAMILIES) === undefined || isIgnoredByKubeProxy(labels)) return {};
@@ -387,7 +386,7 @@ function endpointOf(record: RawRecord): Endpoint {
   };
 }
 
-/** Parses a Node. Its lists are filtered before they are truncated, so that irrelevant entries cannot displace the needed ones. */
+/** Parses a Node. Its addresses are filtered by type before they are truncated, so that irrelevant ones cannot displace needed ones. */
 export function nodeItem(raw: unknown): Item<Node> | undefined {
   const object = recordOf(raw);
   const identity = identityOf(object, false);

@@ -1,4 +1,4 @@
-/** A Kubernetes permission that lbd needs. packaging/kubernetes, `lbctl kubeconfig` and `lbd check` derive from `PERMISSIONS`. */
+/** The Kubernetes permissions that lbd needs. The packaged RBAC manifests, `lbctl kubeconfig` and `lbd check` all use this list. */
 
 import { LEASE_NAME } from './lease.ts';
 import type { Kind } from './resource-paths.ts';
@@ -9,9 +9,9 @@ export type Permission = {
   /** The RBAC resource, including any subresource, as in `services/status`. */
   readonly resource: string;
   readonly verb: 'get' | 'list' | 'watch' | 'create' | 'patch';
-  /** Where the permission applies: the cluster, the namespace of the Lease or of lbd's ServiceAccount (`self`), or lbd's ConfigMap. */
+  /** Where the permission applies. `lease`: the Lease's namespace. `self`: the ServiceAccount's namespace. `config-map`: that object. */
   readonly scope: 'cluster' | 'lease' | 'self' | 'config-map';
-  /** Restricts the permission to one object. Undefined if there are several, or RBAC cannot name one (`create`, `list`). */
+  /** The one object to which the permission is limited. Undefined for all objects; RBAC cannot limit `create` to a name. */
   readonly name: string | undefined;
   readonly reason: string;
   /** False if lbd can serve Services without this permission. */
@@ -178,7 +178,6 @@ export function accessRules(options: AccessOptions, granted = PERMISSIONS): read
   });
 }
 
-/** A Kubernetes object to be applied. */
 export type Manifest = {
   readonly apiVersion: string;
   readonly kind: Kind;

@@ -1,4 +1,4 @@
-/** Maps this node's pod IPs to namespaces, from Pods. EndpointSlices are no proof, because a tenant can put any IP in them. */
+/** Maps this node's pod IPs to namespaces. It reads Pods and not EndpointSlices, because a tenant can put any IP in a slice. */
 
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { type Item, resourceVersionOf } from './objects.ts';
@@ -33,8 +33,8 @@ export function podItem(raw: unknown): Item<Pod> | undefined {
 }
 
 /**
- * Returns the namespace of each pod IP. Stale statuses may list an IP twice. Live Pods then win over deleted ones, which a finalizer
- * can keep forever. If two namespaces remain, the IP belongs to neither until kubelet updates the Pods.
+ * Returns the namespace of each pod IP. Two Pods can list the same IP if one status is stale. A live Pod then wins over a deleted
+ * Pod, which a finalizer can keep forever. If Pods of two namespaces still tie, the IP is omitted until kubelet updates them.
  */
 export function podOwners(pods: Iterable<Pod>): PodOwners {
   const podIps = Iterator.from(pods).flatMap((pod) => pod.ips.map((ip) => ({ ip, pod })));

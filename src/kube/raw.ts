@@ -17,7 +17,7 @@ export function listOf(value: unknown, limit: number): readonly unknown[] {
   return value.length > limit ? value.slice(0, limit) : value;
 }
 
-/** Like `listOf()` without a limit, for lists that are only searched and not stored. */
+/** Returns the value if it is an array, or else an empty array. There is no size limit, so do not store the result. */
 export function fullListOf(value: unknown): readonly unknown[] {
   return Array.isArray(value) ? value : [];
 }

@@ -16,7 +16,7 @@ const RESOURCES = {
 
 export type Kind = keyof typeof RESOURCES;
 
-/** Returns the RBAC resource name and the API path: of a list if there is no name, and cluster-wide if there is no namespace. */
+/** Returns the RBAC resource name and the API path. Omit `name` for the path of a list, and `namespace` for a cluster-wide path. */
 export function resourcePath(
   kind: Kind,
   { namespace, name }: { readonly namespace?: string | undefined; readonly name?: string } = {},

@@ -47,8 +47,8 @@ function conditionEntries(service: Service, changes: ConditionChanges, at: strin
 }
 
 /**
- * Whether only lbd's conditions changed, in a way that needs no reconciliation. Two changes do need one: a refusal, after which hosts
- * stop keeping the Service's former VIPs, and newly recorded ports, for which Services that want to share its VIP may be waiting.
+ * Whether a Service change needs no reconciliation, because only lbd's conditions changed. Two condition changes do need one. After a
+ * refusal, hosts must drop the Service's former VIPs. After new ports are recorded, waiting Services may share its VIP.
  */
 export function isConditionsOnly({ before, after }: ServiceChange): boolean {
   if (before === undefined || after === undefined) return false;

@@ -8,7 +8,7 @@ export type NodeName = string & { readonly __brand: 'NodeName' };
 
 export type IpFamily = 'IPv4' | 'IPv6';
 
-/** How many unknown `lbd.io/` annotations of a Service are stored, to warn about them and suggest the right spelling. */
+/** The most unknown `lbd.io/` annotations stored per Service. lbd uses them to warn about typos. */
 export const MAX_UNKNOWN_ANNOTATIONS = 8;
 
 /** The fields of a core/v1 Service that lbd uses. All others are dropped on arrival. */
@@ -109,7 +109,7 @@ export type ServiceChange = {
   readonly isConditionsOnly?: boolean;
 };
 
-/** What changed in the cluster: one Service, only `endpoints` (which needs no new allocation), or anything (undefined). */
+/** What changed in the cluster: one Service, or only `endpoints`, which needs no new allocation. Undefined: anything may have changed. */
 export type ClusterChange = ServiceChange | 'endpoints' | undefined;
 
 export type ServicePort = {
@@ -126,7 +126,7 @@ export type Ingress = {
   readonly ipMode: string | undefined;
 };
 
-/** The fields that lbd uses of the ConfigMap with the cluster-wide configuration. */
+/** The fields that lbd uses from its ConfigMap, which holds the cluster-wide configuration. */
 export type ConfigMap = {
   readonly namespace: string;
   readonly name: string;
@@ -153,7 +153,7 @@ export type EndpointSlice = {
   readonly service: ServiceKey | undefined;
   readonly addressType: string;
   readonly endpoints: readonly Endpoint[];
-  /** The slice's only endpoint is a placeholder for Cilium's Envoy, which serves a Gateway or Ingress on all nodes and families. */
+  /** The slice has only Cilium's dummy endpoint. Cilium's Envoy serves such a Gateway or Ingress on every node, in both IP families. */
   readonly isCiliumPlaceholder?: true;
   /** The endpoint IPs. Stored only for the `default/kubernetes` Service, whose endpoints are the API servers. */
   readonly addresses?: readonly Ip[];
@@ -192,7 +192,7 @@ export type Node = {
   readonly isOutOfService: boolean;
 };
 
-/** A Node's last known state. `unlisted`: Nodes have not been listed yet. `recreated`: the new Node still lacks former labels. */
+/** A Node that lbd knows only from memory. `unlisted`: loaded from disk, not listed yet. `recreated`: it still lacks its old labels. */
 export type RememberedNode = Pick<Node, 'isExcluded' | 'networkUnavailable'> & {
   readonly name: string;
   readonly state: 'unlisted' | 'deleted' | 'recreated';
@@ -210,7 +210,7 @@ export type ReflectorStatus = {
   readonly relists: number;
   /** The last failure, kept until the next success. */
   readonly error: string | undefined;
-  /** Set while `missing` of the `known` cached objects were absent from the last list, and a second list must confirm their deletion. */
+  /** Set while a second list must confirm deletions. `missing` counts the objects absent from the last list, `known` all cached ones. */
   readonly doubt: { readonly missing: number; readonly known: number } | undefined;
 };
 
@@ -225,10 +225,8 @@ export type EventNote = {
   readonly note: string;
 };
 
-/** An Event to be written on a Node. */
 export type NodeEventNote = Omit<EventNote, 'service'> & { readonly node: NodeName };
 
-/** An Event to be written on lbd's ConfigMap. */
 export type ConfigMapEventNote = Omit<EventNote, 'service'> & {
   readonly configMap: Pick<ConfigMap, 'namespace' | 'name' | 'uid'>;
 };

@@ -15,7 +15,7 @@ import { KEEPALIVE_MS } from './credentials/agents.ts';
 import type { Connection, Credentials } from './credentials/credentials.ts';
 
 export const MAX_BODY_BYTES = 32 * 1_024 * 1_024;
-/** The longest line of a watch, which has one object. etcd stores up to 1.5 MiB, and JSON escapes can make that six times as large. */
+/** The longest line in a watch stream. A line is one object: up to 1.5 MiB in etcd, and six times that with JSON escapes. */
 export const MAX_LINE_BYTES = 10 * 1_024 * 1_024;
 const DEFAULT_TIMEOUT_MS = 10_000;
 /** A response above this size takes a millisecond or more to parse, so it is parsed in its own event loop turn. */
@@ -73,7 +73,6 @@ export class ApiClient {
   #reachability: Reachability = { reachable: false, lastResponseAt: undefined, error: undefined };
   #address: Ip | undefined;
 
-  /** `onReachability` is called when `reachability.reachable` changes. */
   constructor(credentials: Credentials, now: () => Instant, onReachability: () => void = () => {}) {
     this.#onReachability = onReachability;
     this.#credentials = credentials;
@@ -148,7 +147,7 @@ export class ApiClient {
     }
   }
 
-  /** Sends the request, retrying if the server had closed the idle connection. A watch fails instead: the server may have restarted. */
+  /** Sends the request. Retries if the server had closed the idle connection. Watches are not retried: the server may have restarted. */
   async #exchange(request: ApiRequest, connection: Connection): Promise<IncomingMessage> {
     for (let attempt = 0; ; attempt++) {
       const outcome = await exchange(request, connection);
@@ -328,7 +327,7 @@ function startRequest(request: ApiRequest, { server, headers, agent }: Connectio
   });
 }
 
-/** Describes a network error. Unwraps the AggregateError without a message that Node.js throws if all IPs of a host name refuse. */
+/** Describes a network error. If every IP of a host name fails, Node.js throws an empty AggregateError, so use its first error. */
 function networkText(error: Error, server?: URL): string {
   const first: unknown = error instanceof AggregateError ? (error.errors[0] ?? error) : error;
   const code = first instanceof Error && 'code' in first ? first.code : undefined;

@@ -44,13 +44,13 @@ import { ServiceCidrs } from './service-cidrs.ts';
 import { type StatusOutcome, StatusWriter } from './status-writer.ts';
 
 /**
- * How often lbd checks one watch, in rotation, for a silently dead connection. Each of the three is checked every 24 s (8 s more per
- * optional watch), so a dead connection is detected within that time plus 2 s, and a hung API server within 16 s.
+ * How often lbd checks a watch for a silently dead connection. The watches take turns, so each of the three is checked every 24 s.
+ * Each optional watch adds 8 s. lbd detects a dead connection 2 s after its check, and a hung API server within 16 s.
  */
 const VERIFY_INTERVAL_MS = 8_000;
 const VERIFY_TIMEOUT_MS = 8_000;
 const KUBECONFIG_POLL_S = 1;
-/** The timeout of a ping to the API server. Short, so that a connection that died when the control plane VIP moved is replaced soon. */
+/** The timeout of a ping to the API server. It is short, so that lbd soon drops a dead connection after the control plane VIP moves. */
 const PING_TIMEOUT_MS = 3_000;
 
 /** A small page size for listing Nodes, because one Node can have 20 KB, mostly its list of images. */
@@ -59,7 +59,7 @@ const NODES_PER_PAGE = 40;
 /** A small page size for listing Services, because they can have large annotations and parsing a page blocks the event loop. */
 const SERVICES_PER_PAGE = 50;
 
-/** How Services are cached. One that vanishes from a list may be kept for a while, but is dropped once another Service has its VIP. */
+/** The settings of the Service cache. If a list lacks most Services, they stay cached until a second list or until their VIP is reused. */
 export const SERVICES_REFLECTOR: ReflectorConfig<Service> = {
   resource: 'services',
   suspect: 'most',
@@ -79,13 +79,12 @@ export type KubeClusterOptions = {
   readonly onChange: (change: ClusterChange) => void;
   /** Called when the API server responds again after a failure or the kubeconfig changed, so that callers can end their backoff. */
   readonly onRecovered: () => void;
-  /** Called when `reachable` changes. */
   readonly onReachability?: () => void;
   /** Called when the result of `configMap()` may have changed, before `onChange`. */
   readonly onConfigMap?: () => void;
-  /** Whether to let other hosts acquire a free allocator Lease first, as this host may not know Services' former VIPs. Default: no. */
+  /** Whether other hosts should get a free allocator Lease first. True if this host may lack the Services' VIP history. Default: no. */
   readonly shouldDefer?: () => boolean;
-  /** Whether a larger group of hosts has a different configuration than this host, so that one of them should hold the allocator Lease. */
+  /** Whether this host's configuration is in the minority. A host with the majority's configuration should then be the allocator. */
   readonly isOutvoted?: () => boolean;
   /** Whether lbd may start without a kubeconfig, and load one when it appears. Default: no. */
   readonly mayLackKubeconfig?: boolean;
@@ -136,7 +135,6 @@ export class KubeCluster {
   readonly #nodeLabels: NodeLabels;
   readonly #namespaces: NamespaceWatch;
   readonly #pods: PodWatch;
-  /** Undefined unless `config_map` is configured. */
   readonly #configMap: ConfigMapWatch | undefined;
   readonly #lease: LeaseDriver;
   readonly #events: EventWriter;
@@ -153,7 +151,6 @@ export class KubeCluster {
   #syncedAt: Instant | undefined;
   #verifyTimer: NodeJS.Timeout | undefined;
   #verifyIndex = 0;
-  /** Stops polling for a missing kubeconfig. */
   #stopPolling: () => void = () => {};
   #isPinging = false;
   #stopped = false;
@@ -178,7 +175,7 @@ export class KubeCluster {
     this.#cacheHasSavedNodes = cached.hasSavedNodes;
     this.#cachedUid = cached.cluster.uid;
     const notify = () => this.#notify();
-    // End all backoffs when one watch recovers, but in the next event loop turn, because that reflector is still handling its event.
+    // When one watch recovers, retry all others. Wait one event loop turn, because the recovered watch is still handling its event.
     const recovered = () => setImmediate(() => this.#endBackoffs());
     const common = { client, logger, random, now, recovered };
     this.#services = new ReflectorDriver({
@@ -212,7 +209,7 @@ export class KubeCluster {
       convert: (raw) => endpointSliceItem(raw, options.node),
       cached: [],
       notify: (change) => {
-        // A change to the API servers' slice, the only one with `addresses`, needs a new allocation: those IPs must not become VIPs.
+        // Only the API servers' slice has `addresses`. If it changes, run the allocator again, because those IPs must not become VIPs.
         if (change === undefined || (change.after ?? change.before)?.addresses !== undefined) notify();
         else if (concernsService(change, this.services())) this.#notify('endpoints');
       },
@@ -305,7 +302,6 @@ export class KubeCluster {
     return this.#credentials.localServerConnection();
   }
 
-  /** Whether a usable kubeconfig has been loaded. */
   get hasKubeconfig(): boolean {
     return this.#credentials.isLoaded;
   }
@@ -337,7 +333,7 @@ export class KubeCluster {
     this.#credentials.close();
   }
 
-  /** Returns a live map of all LoadBalancer Services, and of other Services with externalIPs or with leftovers in their status. */
+  /** Returns a live map of the LoadBalancer Services. It also has other Services with externalIPs, an old VIP or an lbd condition. */
   services(): ReadonlyMap<ServiceKey, Service> {
     return this.#services.objects as ReadonlyMap<ServiceKey, Service>;
   }
@@ -352,24 +348,24 @@ export class KubeCluster {
     return this.#nodes.objects as ReadonlyMap<NodeName, Node>;
   }
 
-  /** Returns the labels of all Nodes, including deleted ones. Until Nodes are listed, they come from disk. Same object while unchanged. */
+  /** Returns the labels of all Nodes, including deleted ones. They come from disk at first. The object changes only if the labels do. */
   nodeLabels(): LabelsByName | undefined {
     return this.#nodeLabels.labels;
   }
 
-  /** Returns the Nodes for which lbd uses remembered labels. First forgets the deleted Nodes that are not in `hosts`, if given. */
+  /** Returns the Nodes whose labels lbd only remembers, such as deleted Nodes. Forgets each deleted Node that `hosts` does not name. */
   rememberedNodes(hosts: ReadonlySet<string> | undefined): readonly RememberedNode[] {
     if (hosts !== undefined) this.#nodeLabels.keepDeleted(hosts);
     return this.#nodeLabels.remembered();
   }
 
-  /** Starts or stops the Namespace watch as `isNeeded` says, and returns all namespaces' labels once listed. Same object while unchanged. */
+  /** Returns the labels of all namespaces, once listed. `isNeeded` starts or stops their watch. The object changes only if the labels do. */
   namespaceLabels(isNeeded: boolean): NamespaceLabels | undefined {
     this.#namespaces.setNeeded(isNeeded);
     return this.#namespaces.labels();
   }
 
-  /** Returns this node's Pods, watched only while `isNeeded`. Waits for the Service list, as a starting API server denies everything. */
+  /** Returns this node's Pods. They are watched only if `isNeeded`, and only after Services are listed: a starting API server denies all. */
   pods(isNeeded: boolean): NodePods {
     this.#pods.setNeeded(isNeeded && this.synced() && !this.#stopped);
     return this.#pods.pods();
@@ -385,28 +381,27 @@ export class KubeCluster {
     return this.#services.synced;
   }
 
-  /** Whether the Services come from the cache file of an old lbd that saved no Nodes. Their VIPs are then served before Nodes are listed. */
+  /** Whether the Services come from a cache file of an older lbd that saved no Nodes. lbd then serves their VIPs without Node data. */
   isLegacyServiceCache(): boolean {
     return !this.#cacheHasSavedNodes && !this.synced();
   }
 
-  /** Whether both the EndpointSlices and the Nodes have been listed since startup. Until then, lbd cannot tell where Services can run. */
+  /** Whether both the EndpointSlices and the Nodes have been listed since startup. lbd needs both to choose a host for each VIP. */
   endpointsSynced(): boolean {
     return this.#endpointSlices.synced && this.#nodes.synced;
   }
 
-  /** Whether the Nodes have been listed since startup. */
   nodesSynced(): boolean {
     return this.#nodes.synced;
   }
 
-  /** Whether the Nodes were listed, or lbd may not list them. Ignores denials before the Service list: a starting server denies all. */
+  /** Whether the Nodes were listed, or the list was denied. A starting API server denies all, so Services must have been listed first. */
   areNodesListedOrDenied(): boolean {
     if (this.#nodes.synced) return true;
     return this.#syncedAt !== undefined && this.#nodes.isDeniedSince(this.#syncedAt);
   }
 
-  /** Whether this host holds the allocator Lease and has listed the Services since. Before that, just-assigned VIPs could look free. */
+  /** Whether this host is the allocator. It must hold the Lease and have listed the Services again, or assigned VIPs could look free. */
   isAllocator(): boolean {
     const heldSince = this.#lease.heldSince();
     return !this.#stopped && heldSince !== undefined && this.#services.isListedSince(heldSince);
@@ -417,7 +412,7 @@ export class KubeCluster {
     return this.#configMap?.found();
   }
 
-  /** Whether this host is the allocator and knows the Nodes' IPs and the ConfigMap's pools. It does not wait for those it may not read. */
+  /** Whether this host is the allocator and has read the Nodes and lbd's ConfigMap. If access to one is denied, it allocates without it. */
   mayAllocate(): boolean {
     return (
       this.synced() &&
@@ -443,7 +438,7 @@ export class KubeCluster {
     return this.#services.status().doubt !== undefined;
   }
 
-  /** Reports that gossip cannot reach host `name` (undefined: any other host). If it is the allocator, its Lease may be free soon. */
+  /** Reports that gossip lost host `name`, so that lbd checks soon whether the allocator Lease is free. Undefined means all other hosts. */
   hostLost(name: string | undefined): void {
     this.#lease.hostLost(name);
   }
@@ -453,7 +448,6 @@ export class KubeCluster {
     return this.#statusWriter.write(service, change);
   }
 
-  /** Queues a Kubernetes Event, subject to deduplication and a rate limit. */
   event(note: AnyEventNote): void {
     this.#events.offer(note);
   }
@@ -468,7 +462,6 @@ export class KubeCluster {
     return this.#serviceCidrs.hasResponded;
   }
 
-  /** How this host reaches the API server. */
   get contact(): ApiContact {
     const { server, proxyUrl } = this.#credentials;
     return { server, proxyUrl, address: this.#client.address };

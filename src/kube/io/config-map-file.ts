@@ -27,7 +27,7 @@ export type SavedConfigMap = { readonly name: string; readonly text: string };
 /** Rollback state for a ConfigMap change that affects the VIP through which this host reaches the API server. */
 export type SavedLockout = {
   readonly vip?: Ip | undefined;
-  /** The ConfigMap text to roll back to if the new one makes the API server unreachable. No `text`: only the host's own files apply. */
+  /** The previous ConfigMap text. lbd rolls back to it if the API server becomes unreachable. Without `text`, only local files apply. */
   readonly fallback?: { readonly text?: string | undefined } | undefined;
   /** The ConfigMap revision that was rolled back, so that it is not applied again. */
   readonly skipped?: string | undefined;

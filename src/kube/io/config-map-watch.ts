@@ -5,7 +5,6 @@ import { type ReflectorDependencies, ReflectorDriver } from './reflector-driver.
 export type ConfigMapWatchOptions = ReflectorDependencies & {
   /** The ConfigMap's `namespace/name`. */
   readonly name: string;
-  /** Called when the result of `found()` may have changed. */
   readonly onChange: () => void;
 };
 

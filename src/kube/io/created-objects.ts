@@ -21,7 +21,7 @@ export type ObjectName = {
 };
 
 export type CreatedObjects = {
-  /** lbd's objects in deletion order: the ServiceAccount first, to revoke its tokens. Bindings are last: a rerun finds the rest by them. */
+  /** lbd's objects in deletion order. The ServiceAccount is first, to revoke its tokens. Bindings are last, because a retry needs them. */
   readonly objects: readonly ObjectName[];
   readonly leases: readonly { readonly namespace: string; readonly record: LeaseRecord }[];
   /** The Services whose status lbd wrote. */
@@ -93,7 +93,7 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
 
 /** Returns the objects that `lbctl kubeconfig` and the allocator may have created. */
 async function candidates(client: ApiClient): Promise<readonly ObjectName[]> {
-  // A tenant may have a Role or Lease of the same name, so search only namespaces with a binding to lbd's ServiceAccount.
+  // Search only namespaces that have a binding to lbd's ServiceAccount. Elsewhere, a Role or Lease with lbd's name may be a tenant's.
   const boundNamespaces = await list(client, 'RoleBinding', ACCOUNT_NAME, (raw) =>
     fullListOf(raw['subjects']).some(isOwnAccount) ? nameOf('RoleBinding', raw).namespace : undefined,
   );

@@ -19,7 +19,7 @@ import { microTime } from './lease-driver.ts';
 
 export const REPORTING_CONTROLLER = 'lbd.io/lbd';
 const MAX_CONCURRENT_WRITES = 4;
-/** Events are delayed this long, because most arise while a new VIP is being set up, which should get the host and API server first. */
+/** The delay before Events are sent. Most Events are about a new VIP, and sending them at once would slow down its setup. */
 const SEND_DELAY_MS = 100;
 /** events.k8s.io/v1 limits reportingInstance to 128 bytes. */
 const MAX_INSTANCE_LENGTH = 128;
@@ -114,7 +114,7 @@ export class EventWriter {
     }
   }
 
-  /** Builds a unique name as in client-go, from the object's name and the time in hex. A serial number separates Events in one ms. */
+  /** Builds a unique Event name as client-go does: the object's name and the time in hex. A counter separates Events within one ms. */
   #eventName(subject: string): string {
     this.#serial = (this.#serial + 1) % 0x1_0000;
     const time = Date.now().toString(16);

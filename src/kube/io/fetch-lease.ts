@@ -15,7 +15,7 @@ export function fetchLease(
   return getOnce(reader, target, leaseRecord);
 }
 
-/** Waits until a host renews or acquires the allocator Lease, which shows that lbd runs there. Returns the host, if within `watchMs`. */
+/** Waits until a host renews or acquires the allocator Lease, which shows that lbd is running. Returns that host, or undefined on timeout. */
 export async function awaitRenewal(
   reader: KubeconfigAccess,
   namespace: string,

@@ -10,15 +10,15 @@ export const KUBE_PROXY_METRICS: readonly ProxyEndpoint[] = [
   { ip: '::1' as Ip, port: 10_249 },
 ];
 
-/** The request for kube-proxy's metrics. Avoid it where `/proxyMode` suffices: on k3s it returns over 10 MiB and takes seconds. */
+/** The request for kube-proxy's metrics. On k3s the response has over 10 MiB and takes seconds, so prefer `/proxyMode`. */
 const METRICS_REQUEST = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30 };
 const MODE_REQUEST = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
 /** A large response costs the server CPU time, so lbd delays the next scrape by this much per MiB. */
 export const DELAY_PER_MIB_MS = 200;
-/** How long `lastSyncQueuedAtMs()` waits for kube-proxy's metrics. Short, because its caller is waiting to write nftables rules. */
+/** How long to wait for kube-proxy's metrics when reading its last sync time. It is short, because an nftables update is waiting. */
 const CHANGE_WAIT_MS = 1_000;
 
-/** Matches the metric of when kube-proxy last synced its rules (0: never). Newer versions have one per IP family, once it has synced. */
+/** Matches the time of kube-proxy's last rule sync, 0 for never. Newer versions export one line for each IP family that has synced. */
 const SYNCED_PATTERN = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
 const QUEUED_PATTERN = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(\{[^}\n]*\})? /gm;
 
@@ -66,7 +66,7 @@ export class KubeProxyMetrics {
     return hasMode && rules === 'absent' ? 'unknown' : rules;
   }
 
-  /** Returns the wall-clock time when kube-proxy last queued a sync of its rules, if known. A slow response serves the next call. */
+  /** Returns the wall-clock time when kube-proxy last queued a sync of its rules. If the scrape is slow, uses the previous scrape. */
   async lastSyncQueuedAtMs(): Promise<number | undefined> {
     const { promise: timeout, resolve } = Promise.withResolvers<void>();
     const timer = setTimeout(resolve, CHANGE_WAIT_MS);

@@ -33,11 +33,10 @@ export type LeaseDriverOptions = {
   readonly now: () => Instant;
   /** Whether to let other hosts acquire a free Lease first, because this host may not know the Services' former VIPs. */
   readonly shouldDefer: () => boolean;
-  /** Whether a larger group of hosts has a different configuration than this host, so that one of them should hold the Lease. */
+  /** Whether this host's configuration is in the minority. A host with the majority's configuration should then hold the Lease. */
   readonly isOutvoted: () => boolean;
   /** Resolves when this host has no status write in flight. No write may follow the release of the Lease. */
   readonly drained: () => Promise<void>;
-  /** Called when this host acquires or loses the Lease. */
   readonly notify: () => void;
 };
 
@@ -72,7 +71,7 @@ export class LeaseDriver {
     this.#dispatch({ kind: 'started' });
   }
 
-  /** Reports that gossip cannot reach host `name` (undefined: any other host). If it holds the Lease, that may be free soon. */
+  /** Reports that gossip lost host `name`, so that lbd checks soon whether the Lease is free. Undefined means all other hosts. */
   hostLost(name: string | undefined): void {
     this.#dispatch({ kind: 'missed', name });
   }
@@ -82,7 +81,7 @@ export class LeaseDriver {
     this.#dispatch({ kind: 'server-recovered' });
   }
 
-  /** Releases the Lease. First waits for a pending renewal, as the release needs its resourceVersion. At most 2 × RELEASE_TIMEOUT_MS. */
+  /** Releases the Lease, within twice RELEASE_TIMEOUT_MS. Waits for a pending renewal first, to get the Lease's new resourceVersion. */
   async stop(): Promise<void> {
     clearTimeout(this.#timer);
     const timeout = new Promise<void>((resolve) => setTimeout(resolve, RELEASE_TIMEOUT_MS).unref());

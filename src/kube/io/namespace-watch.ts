@@ -4,7 +4,6 @@ import type { Namespace, NamespaceLabels } from '../types.ts';
 import { type ReflectorDependencies, ReflectorDriver } from './reflector-driver.ts';
 
 export type NamespaceWatchOptions = ReflectorDependencies & {
-  /** Called when the result of `labels()` changes. */
   readonly onChange: () => void;
 };
 

@@ -10,7 +10,7 @@ import { labelsOf } from '../objects.ts';
 import { fullListOf, recordOf } from '../raw.ts';
 import type { Node, RememberedNode } from '../types.ts';
 
-/** Enough for 1,000 Nodes with 100 labels each. If the file would be larger, no labels are saved, so a restart needs the API server. */
+/** The size limit of the Node label file, enough for 1,000 Nodes with 100 labels each. Above it, no labels are saved at all. */
 export const MAX_LABEL_FILE_BYTES = 8 * 1_024 * 1_024;
 
 export type NodeLabelsOptions = {

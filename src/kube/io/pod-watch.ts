@@ -7,11 +7,10 @@ const PODS_PER_PAGE = 20;
 
 export type PodWatchOptions = ReflectorDependencies & {
   readonly node: string;
-  /** Called when the result of `pods()` changes. */
   readonly onChange: () => void;
 };
 
-/** Watches one node's Pods only while egress IPs need them, because lbd otherwise lacks the permission. */
+/** Watches one node's Pods, but only while egress IPs need them. Without egress IPs, lbd has no permission to read Pods. */
 export class PodWatch {
   readonly #options: PodWatchOptions;
   #reflector: ReflectorDriver<Pod> | undefined;
@@ -26,7 +25,7 @@ export class PodWatch {
     return this.#reflector === undefined ? [] : [this.#reflector];
   }
 
-  /** Returns the namespace of each pod IP on this node. After the first list, failures keep the last result instead of `forbidden`. */
+  /** Returns the namespace of each pod IP on this node. Once the Pods have been listed, later failures keep the last result. */
   pods(): NodePods {
     return this.#pods;
   }
@@ -51,7 +50,7 @@ export class PodWatch {
       convert: podItem,
       cached: [],
       notify: () => {
-        // Before the first list, this callback means a 401 or 403. Report only the first 403, which means that lbd lacks the permission.
+        // A notification before the first list means that the list was denied. Ignore 401s, and report a missing permission (403) only once.
         if (!reflector.synced && (this.#pods === 'forbidden' || !reflector.isForbidden)) return;
         this.#pods = reflector.synced ? podOwners(reflector.objects.values()) : 'forbidden';
         onChange();

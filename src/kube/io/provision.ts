@@ -30,7 +30,6 @@ export type ProvisionOptions = {
   readonly access: AccessOptions;
   /** The requested lifetime of the token. The API server may grant less. */
   readonly lifetimeMs: number;
-  /** Called for each object after it was applied. */
   readonly onApplied: (manifest: Manifest) => void;
 };
 

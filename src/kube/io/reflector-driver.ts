@@ -20,10 +20,10 @@ import { type ApiClient, ApiError } from './api-client.ts';
 
 const LIST_TIMEOUT_MS = 30_000;
 const WATCH_OPEN_TIMEOUT_MS = 10_000;
-/** How long the extra watch stays open that checks whether the main watch missed changes. The server sends those immediately. */
+/** How long a test watch stays open. It reveals changes that the main watch has missed, and the server sends those at once. */
 const VERIFY_SECONDS = 1;
 const MAX_TIMER_MS = 60_000;
-/** The largest page of a list. Parsing blocks the event loop, so a larger one is requested again with fewer objects. */
+/** The largest page of a list. Parsing blocks the event loop, so a larger page is requested again with fewer objects. */
 const MAX_PAGE_BYTES = 512 * 1_024;
 /** The most objects read from one page of a list: a safety limit, far above any page size that lbd requests. */
 const MAX_PAGE_ITEMS = 100_000;
@@ -45,7 +45,7 @@ type ReflectorDriverOptions<Value> = ReflectorDependencies & {
   readonly query?: string;
   readonly convert: (raw: unknown) => Item<Value> | undefined;
   readonly cached: readonly Item<Value>[];
-  /** Whether the objects listed so far show that those from the cache file belong to another cluster. Default: no. */
+  /** Whether the list shows that the cache file was saved for a different cluster. Default: no. */
   readonly isOtherCluster?: () => boolean;
   /** Called on changes, possibly several times per event loop turn. With `change`, only that object changed. */
   readonly notify: (change?: Change<Value>) => void;
@@ -75,7 +75,6 @@ export class ReflectorDriver<Value> {
     return this.#state.synced;
   }
 
-  /** Whether the last failure was a 403. */
   get isForbidden(): boolean {
     return this.#state.isForbidden === true;
   }
@@ -312,7 +311,7 @@ export class ReflectorDriver<Value> {
     } as const;
   }
 
-  /** Sets the timer for the next deadline, at most MAX_TIMER_MS ahead: timers stop while the host is suspended, but deadlines do not. */
+  /** Sets the timer for the next deadline. The delay is capped, because timers stop while the host is suspended. */
   #schedule(): void {
     clearTimeout(this.#timer);
     const deadline = reflectorDeadline(this.#state);

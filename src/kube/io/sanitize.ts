@@ -36,7 +36,7 @@ function withoutValues(text: string, values: readonly string[]): string {
     .flatMap((value) => value.split(/[\r\n]+/))
     .flatMap((line) => [line.trim(), line.replace(/^\s*[\w.-]+=/, '').trim()])
     .filter((part) => /[^\W_]/.test(part));
-  // Redact the longest first. Otherwise a shorter value inside a longer one would leave the rest of that one visible.
+  // Redact the longest secrets first. Otherwise redacting a short secret inside a long one would leave the rest visible.
   const longestFirst = [...new Set(parts)].sort((left, right) => right.length - left.length);
   return longestFirst.reduce((left, part) => {
     if (part.length >= MIN_SECRET_LENGTH) return left.replaceAll(part, ELLIPSIS);

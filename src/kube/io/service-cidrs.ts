@@ -19,7 +19,6 @@ const MAX_FAILURES = 5;
 export type ServiceCidrsOptions = {
   readonly client: Pick<ApiClient, 'request'>;
   readonly clusterIps: ClusterIps;
-  /** Called when the ranges or `hasResponded` change. */
   readonly onChange: () => void;
 };
 

@@ -9,7 +9,7 @@ import type { Service, ServiceKey } from '../types.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
 const MAX_CONCURRENT_WRITES = 32;
-/** A status write sent just before the Lease's renew deadline (10 s) must finish before another host can acquire the Lease (15 s). */
+/** The timeout of a status write. The allocator may write for 10 s after a Lease renewal, and another host may take over after 15 s. */
 const TIMEOUT_MS = 4_000;
 
 /** `stale`: the Service changed or has a write in flight. `gone`: it was deleted. `error`: retry, but not before `retryAfterMs`. */
@@ -31,7 +31,7 @@ export class StatusWriter {
   #running = 0;
   #withIpMode = true;
 
-  /** `mayWrite` is checked just before each request, as the allocator Lease may be lost meanwhile. `onWritten` gets the updated Service. */
+  /** `mayWrite` is checked just before each request, because this host may lose the allocator Lease while a write is queued. */
   constructor(client: ApiClient, mayWrite: () => boolean, onWritten: (item: Item<Service>) => void) {
     this.#client = client;
     this.#mayWrite = mayWrite;
@@ -49,7 +49,7 @@ export class StatusWriter {
     const { key } = service;
     if (this.#writingVips.has(key)) return 'stale';
     this.#writingVips.add(key);
-    // Wait for a write of this Service's conditions instead of returning `stale`: if it failed, no watch event would trigger a retry.
+    // Wait for any write of this Service's conditions. Giving up would be unsafe: if that write fails, no watch event triggers a retry.
     const earlier = this.#conditionWrites.get(key);
     if (earlier !== undefined) await earlier;
     await this.#acquireSlot(this.#vipQueue, service);

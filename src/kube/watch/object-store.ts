@@ -3,9 +3,9 @@
  *
  * - An object is removed only when a watch reports DELETED or a complete list lacks it.
  * - Updates with an older resourceVersion are ignored, where versions are comparable.
- * - If a list lacks suspiciously many cached objects (`ConfirmDeletionsRule`), they stay cached, as "unconfirmed deletions", until another list
- *   at least CONFIRM_DELETION_AFTER_MS later lacks them too (safety rule 7). Watch events about them apply at once.
- * - Such an object is removed at once when another object gets its IP (a Service's VIP or a Pod's IP), which proves the deletion.
+ * - If a list lacks suspiciously many objects, they stay cached as "unconfirmed deletions" (safety rule 7). A second list must lack
+ *   them too, at least CONFIRM_DELETION_AFTER_MS later. Watch events about them apply at once.
+ * - An unconfirmed deletion is confirmed at once when another object gets the IP (a Service's VIP or a Pod's IP).
  */
 
 import { assert } from '../../lib/assert.ts';
@@ -16,20 +16,20 @@ import { isNotNewer } from './resource-version.ts';
 export const CONFIRM_DELETION_AFTER_MS = 30_000;
 const MIN_OBJECTS_FOR_MASS_DELETION = 10;
 
-/** When objects absent from a list stay cached until a second list. `each`: always. `most`: if over half of 10 or more are absent. */
+/** When a second list must confirm deletions. `each`: for every missing object. `most`: only if over half of 10 or more are missing. */
 export type ConfirmDeletionsRule = 'each' | 'most';
 
 export type ObjectStore<Value> = {
   readonly objects: Map<string, Value>;
   /** The resourceVersion of each stored object. */
   readonly versions: Map<string, string>;
-  /** Cached objects that the last list lacked, kept until a later list confirms their deletion. The value is when a list first did. */
+  /** When each cached object was first missing from a list. These objects stay cached until a later list confirms their deletion. */
   readonly absentSince: Map<string, Instant>;
   readonly confirmDeletions: ConfirmDeletionsRule;
   readonly ownedIpsOf: OwnedIpsOf<Value>;
 };
 
-/** Returns an object's IPs, such as a Service's VIPs. If another object gets one, an object absent from the last list was deleted. */
+/** Returns the IPs that an object owns, such as a Service's VIPs. The reuse of such an IP proves that a missing object was deleted. */
 export type OwnedIpsOf<Value> = (value: Value) => readonly string[];
 
 export function emptyStore<Value>(
@@ -47,7 +47,7 @@ export function forgetAll<Value>(store: ObjectStore<Value>): void {
 /** Applies a watch event. Returns whether the stored objects changed. */
 export function applyChange<Value>(store: ObjectStore<Value>, item: Item<Value>, deleted: boolean): boolean {
   const storedVersion = store.versions.get(item.key);
-  // If the last list lacked this object, accept an event of any resourceVersion: its cached one may predate an etcd restore.
+  // An object that the last list lacked accepts any resourceVersion, because its cached version may be from before an etcd restore.
   const comparable = storedVersion !== undefined && !store.absentSince.has(item.key);
   if (comparable && isNotNewer(item.resourceVersion, storedVersion)) return false;
   if (deleted || item.value === undefined) return remove(store, item.key);
@@ -107,7 +107,7 @@ function handleUnlisted<Value>(
   return changed;
 }
 
-/** Removes objects that the last list lacked and whose IP one of `items` now has, which proves their deletion. Call before storing. */
+/** Removes each missing object whose IP one of `items` has just got, because that proves its deletion. Call before storing `items`. */
 function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<Value>>): boolean {
   if (store.absentSince.size === 0) return false;
   const gained = new Set<string>();
@@ -126,7 +126,7 @@ function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<V
   return changed;
 }
 
-/** Returns when to list again, to confirm that the cached objects that the last list lacked were deleted. NEVER if there are none. */
+/** Returns when to list again to confirm that missing objects were deleted. NEVER if no object is missing. */
 export function confirmationDeadline<Value>(store: ObjectStore<Value>): Instant {
   let first: Instant = NEVER;
   for (const since of store.absentSince.values()) first = earliest(first, since);

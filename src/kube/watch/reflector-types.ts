@@ -9,7 +9,7 @@ import type { ConfirmDeletionsRule, ObjectStore, OwnedIpsOf } from './object-sto
 
 export type ReflectorConfig<Value> = {
   readonly resource: ReflectorStatus['resource'];
-  /** When cached objects that are absent from a list are kept until a second list confirms their deletion. */
+  /** How many objects a list must lack before lbd distrusts it. The objects then stay cached until a second list lacks them too. */
   readonly suspect: ConfirmDeletionsRule;
   readonly exclusiveKeysOf?: OwnedIpsOf<Value>;
   /** Objects per list page, for large objects. Default: `DEFAULT_PAGE_SIZE`. */
@@ -33,7 +33,7 @@ export type ReflectorPhase<Value> =
       readonly kind: 'watching';
       readonly since: Instant;
       readonly overdueAt: Instant;
-      /** A change that a second, short watch has seen. Unless the main watch delivers it by `dueAt`, that watch is dead and is reopened. */
+      /** A change that a short test watch has seen. The main watch must deliver it by `dueAt`, or lbd reopens the main watch. */
       readonly expectedChange: { readonly resourceVersion: string; readonly dueAt: Instant } | undefined;
     }
   | {
@@ -51,7 +51,7 @@ export type ReflectorState<Value> = {
   readonly attempt: number;
   /** Consecutive failures. Reset by a complete list or a stable watch. */
   readonly failures: number;
-  /** Another watch's recovery has already cut a backoff short. Allow that once, or two failing reflectors would wake each other forever. */
+  /** A backoff was already ended early because another watch recovered. This happens only once, or two failing watches would loop. */
   readonly wasWokenEarly: boolean;
   /** Consecutive 410 Gone responses without a watch event between them. */
   readonly expiredVersionCount: number;
@@ -64,9 +64,8 @@ export type ReflectorState<Value> = {
   readonly synced: boolean;
   /** When the last complete list started. The stored objects are at least this recent. */
   readonly listedSince: Instant | undefined;
-  /** If the server denied the last list (401, 403): when that list started. */
+  /** When the last list started, if the server denied it (401, 403). */
   readonly deniedSince: Instant | undefined;
-  /** The last failure was a 403. */
   readonly isForbidden?: boolean;
   readonly relists: number;
   readonly lastResponseAt: Instant | undefined;
@@ -94,7 +93,7 @@ export type ReflectorEvent<Value> =
   | { readonly kind: 'bookmarked'; readonly attempt: number; readonly resourceVersion: string }
   | { readonly kind: 'watch-closed'; readonly attempt: number }
   | { readonly kind: 'request-failed'; readonly attempt: number; readonly failure: ApiFailure }
-  /** A second, short watch, opened to check that the main watch is alive, delivered a change with this resourceVersion. */
+  /** A short test watch saw a change with this resourceVersion. lbd opens test watches to check that the main watch is alive. */
   | { readonly kind: 'change-verified'; readonly attempt: number; readonly resourceVersion: string }
   | {
       readonly kind: 'version-checked';
@@ -123,7 +122,7 @@ export type ReflectorEffect =
       readonly resourceVersion: string;
       readonly timeoutMs: number;
     }
-  /** Fetch the current resourceVersion. After an etcd restore, a server accepts a watch from a future version but stays silent. */
+  /** Fetch the server's current resourceVersion to detect an etcd restore. After a restore, a watch just stays silent. */
   | { readonly kind: 'check-version'; readonly attempt: number; readonly resumedFrom: string }
   | { readonly kind: 'cancel' }
   /** The server responds again after a failure. */

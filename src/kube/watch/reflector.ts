@@ -62,7 +62,7 @@ const MIN_WATCH_MS = 5 * 60_000;
 const MAX_WATCH_MS = 10 * 60_000;
 /** How long a watch may stay open after its server-side timeout before lbd considers it dead and reopens it. */
 const WATCH_GRACE_MS = 15_000;
-/** How long the main watch has to deliver a change that a second watch saw, as API server replicas can lag. Then it is reopened. */
+/** How long lbd waits for the main watch to deliver a change that a test watch saw. It allows for a lagging API server replica. */
 const VERIFY_GRACE_MS = 2_000;
 /** A watch that closes sooner than this counts as a failure. */
 const SHORT_WATCH_MS = 1_000;

@@ -1,4 +1,4 @@
-/** Whether resourceVersion `left` is at most `right`. False unless both are decimal (KEP-5504), so that no update is dropped as old. */
+/** Whether resourceVersion `left` is at most `right`. Only decimal versions are comparable (KEP-5504); others count as newer. */
 export function isNotNewer(left: string, right: string): boolean {
   const order = compareResourceVersions(left, right);
   return order !== undefined && order <= 0;

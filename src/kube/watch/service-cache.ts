@@ -49,7 +49,7 @@ export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity
 
 type Line = { readonly namespace: string; readonly text: string; readonly bytes: number };
 
-/** Returns the Services that fit into the cache file, omitting the newest ones of the namespaces that use the most space. */
+/** Returns the Services that fit into the cache file. The namespaces that use the most space lose their newest Services first. */
 function linesThatFit(all: readonly Line[]): readonly Line[] {
   let freeBytes = MAX_CACHE_BYTES - HEADER_BYTES;
   if (all.length <= MAX_CACHED_SERVICES && all.reduce((sum, { bytes }) => sum + bytes, 0) <= freeBytes)

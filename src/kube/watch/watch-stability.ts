@@ -1,6 +1,6 @@
 import { after, type Instant } from '../../lib/time.ts';
 
-/** A watch that is interrupted for less than this is still stable, because proxies close idle watches and a new one follows at once. */
+/** A watch counts as stable despite interruptions shorter than this. Proxies close idle watches, and lbd reopens them at once. */
 const TOLERATED_BREAK_MS = 5_000;
 
 /** Tracks since when a watch has worked without a significant interruption. Pure. */

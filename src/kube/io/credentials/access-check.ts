@@ -41,7 +41,6 @@ const MAX_CONTINUE_LENGTH = 4_096;
 export type AccessCheckOptions = {
   readonly config: Pick<KubernetesConfig, 'kubeconfig' | 'context' | 'leaseNamespace' | 'configMap'>;
   readonly stateDirectory: string;
-  /** The name of this host's Node. */
   readonly node?: string;
   /** Whether a pool has a `namespace_selector`. If false, the permissions for Namespaces are not checked. */
   readonly selectsNamespaces?: boolean;
@@ -59,7 +58,6 @@ export type ListedService = {
   readonly key: string;
   /** Undefined for a Service that lbd does not store, such as a plain ClusterIP Service. */
   readonly service: Service | undefined;
-  /** Finalizers of other load balancers. */
   readonly foreignFinalizers: readonly string[];
 };
 
@@ -104,10 +102,9 @@ export type ApiReport =
       readonly version: string | undefined;
       readonly tookMs: number;
       readonly responseInfo?: ResponseInfo;
-      /** The number of permissions that were checked. */
       readonly checkedCount: number;
       readonly missing: readonly Permission[];
-      /** All Nodes, if none of them has this host's Node name. Otherwise undefined. */
+      /** All Nodes of the cluster. Set only if no Node has this host's name. */
       readonly nodesIfHostUnknown?: readonly Node[] | undefined;
       /** All Nodes of the cluster. Undefined if they could not be listed in time. */
       readonly nodes?: readonly Node[] | undefined;
@@ -145,7 +142,7 @@ export async function checkAccess(options: AccessCheckOptions): Promise<AccessRe
     if (options.isOffline) return { kubeconfig, api: undefined };
     const api = await queryApi(new ApiClient(credentials, now), options, token);
     if (api.kind === 'answers' || problems.length === 0) return { kubeconfig, api };
-    // Append the warnings from loading the credentials to the failure, because an unreadable token file, for example, explains a 401.
+    // Add the warnings about the credentials to the error. For example, an unreadable token file explains a 401.
     return { kubeconfig, api: { ...api, problem: `${api.problem}; ${problems.join('; ')}` } };
   } finally {
     credentials.close();

@@ -11,9 +11,9 @@ import type { TlsMaterial } from './tls-material.ts';
 /** TCP keepalive detects a dead idle connection after this time plus 10 probes at 1 s (libuv's defaults). */
 export const KEEPALIVE_MS = 10_000;
 /**
- * The TLS key exchange groups, as in Go. A star sends a key share in the ClientHello, which saves older servers a round trip.
- * OpenSSL's default adds the slow groups of RFC 7919, which quadruple the cost of starting a handshake to 1 ms, and lbd may start 32
- * at once.
+ * The TLS key exchange groups, the same as Go's. A `*` sends a key share in the ClientHello, which saves older servers a round trip.
+ * OpenSSL's default list adds the slow groups of RFC 7919. They quadruple the cost of starting a handshake to 1 ms, and lbd may start
+ * 32 handshakes at once.
  */
 const TLS_GROUPS = '*X25519MLKEM768:*X25519:P-256:P-384:P-521';
 const MAX_SOCKETS = 64;
@@ -53,7 +53,7 @@ export async function makeAgent(options: AgentOptions): Promise<HttpAgent> {
   });
 }
 
-/** Returns TLS options that verify the certificate for `serverName`. An IP is not sent as SNI, which forbids that (RFC 6066, section 3). */
+/** Returns TLS options that verify the certificate for `serverName`. An IP is not sent as SNI, as RFC 6066, section 3, forbids it. */
 function nameOptions(serverName: string | undefined, alternativeName?: string) {
   if (serverName === undefined) return {};
   return {
@@ -77,7 +77,7 @@ function contextOf({ ca, cert, key }: TlsMaterial) {
   }
 }
 
-/** Creates a proxy agent with @kubernetes/client-node, which supports all proxy types. It caches one per KubeConfig, so use a new one. */
+/** Creates a proxy agent with @kubernetes/client-node, which supports all proxy types. A fresh KubeConfig avoids its agent cache. */
 async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<HttpAgent> {
   if (!URL.canParse(proxyUrl) || !/^(?:https?|socks\w*):$/.test(new URL(proxyUrl).protocol)) {
     throw new LbdError(

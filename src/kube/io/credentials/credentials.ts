@@ -41,7 +41,7 @@ export type CredentialsOptions = {
   readonly context: string | undefined;
   readonly logger: Logger;
   readonly now: () => Instant;
-  /** A renewed token, which replaces the kubeconfig's token while it is for the same account and not older. */
+  /** A token that lbd got by renewal. It replaces the kubeconfig's token if it is for the same account and at least as new. */
   readonly renewedToken?: string | undefined;
   /** Accept a world-readable kubeconfig. */
   readonly mayBeExposed?: boolean;
@@ -54,7 +54,7 @@ export class Credentials {
   #loaded: LoadedKubeconfig;
   #connection: Connection | undefined;
   #checkedAt = Number.NEGATIVE_INFINITY;
-  /** The kubeconfig's modification time when `noticeNewKubeconfig()` last reported a change. */
+  /** The kubeconfig's modification time at the last reported change, so that each change is reported once. */
   #reportedMtimeMs: number | undefined;
   #refreshing: Promise<Connection> | undefined;
   #agentDigest = '';
@@ -88,7 +88,6 @@ export class Credentials {
     return this.#loaded.server !== '';
   }
 
-  /** Why the current kubeconfig is unusable, if it is. */
   get problem(): string | undefined {
     return this.#problem === '' ? undefined : this.#problem;
   }
@@ -137,7 +136,7 @@ export class Credentials {
   async checkFiles(): Promise<void> {
     const { tokenFile, kubeConfig, exec } = this.#loaded;
     const options = agentOptions(this.#loaded, {});
-    // Check the client certificate only if there is no token: with one, the API server accepts requests despite an invalid certificate.
+    // Skip the client certificate check if there is a token. The API server then accepts requests even with an invalid certificate.
     const hasToken = tokenFile !== undefined || Boolean(kubeConfig.getCurrentUser()?.token);
     if (options.tls !== undefined && !hasToken) {
       checkClientCertificate(options.tls);
@@ -219,7 +218,7 @@ export class Credentials {
     if (this.#connection === connection) {
       this.#reload();
       this.#checkedAt = Number.NEGATIVE_INFINITY;
-      // If the renewed token was rejected, it may be from another cluster with the same account name. Fall back to the kubeconfig's.
+      // A rejected renewed token may be from another cluster with the same account name. Fall back to the kubeconfig's token.
       if (connection.headers['authorization'] === `Bearer ${this.#renewedToken}`)
         this.#renewedToken = undefined;
     }
@@ -287,7 +286,7 @@ export class Credentials {
     return headers;
   }
 
-  /** Reads the token file. If it is unreadable or being written, returns the last good token, or else the kubeconfig's inline token. */
+  /** Reads the token file. If that fails, returns the last good token. Without one, returns the token in the kubeconfig itself. */
   #token(file: NamedFile): string | undefined {
     try {
       return readToken(file);

@@ -122,7 +122,6 @@ export class ExecPlugin {
     return found;
   }
 
-  /** Kills the plugin if it is running. */
   close(): void {
     if (this.#running !== undefined) killGroup(this.#running);
   }
@@ -189,7 +188,7 @@ function startPlugin(command: string, args: readonly string[], env: NodeJS.Proce
 
 const OOM_SCORE_PATH = '/proc/self/oom_score_adj';
 
-/** Runs `start` without the systemd unit's OOMScoreAdjust=-900, which is meant for lbd alone but is inherited by children. */
+/** Runs `start` with a neutral OOM score. Otherwise the child would inherit OOMScoreAdjust=-900 from lbd's systemd unit. */
 function withoutOomScore<T>(start: () => T): T {
   const score = readFileSync(OOM_SCORE_PATH, 'utf8');
   if (!setOomScore('0')) return start();

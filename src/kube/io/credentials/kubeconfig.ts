@@ -110,7 +110,7 @@ const PROVIDER_REPLACEMENTS: Readonly<Record<string, string>> = {
   azure: 'the exec plugin kubelogin',
 };
 
-/** Describes an auth-provider that Kubernetes no longer supports, which is any but `oidc`. */
+/** Returns an error text if the user entry has an auth-provider other than `oidc`. Kubernetes no longer supports those. */
 function removedProvider(user: RawRecord): string | undefined {
   const provider = user['auth-provider'];
   const name = shortTextOf(recordOf(provider)['name'], 64) ?? '';
@@ -303,7 +303,7 @@ function kubeconfigError(code: string, path: string, problem: string, cause?: un
   });
 }
 
-/** Describes a malformed kubeconfig. Uses the library's message only if it names a missing key, as others may quote secrets. */
+/** Describes a malformed kubeconfig. The library's error messages may quote secrets, so only those about a missing key are used. */
 function shapeProblem(error: unknown): string {
   const missing = /^\w+\[\d+\][.\w]* is missing$/.exec(errorText(error));
   return missing?.[0] ?? 'a value in clusters, users or contexts has the wrong type';

@@ -48,7 +48,7 @@ export function yamlProblem(error: unknown, text: string): string {
   if (/input is empty/.test(reason)) return 'expected a document, but the input is empty';
   const found = ERROR_MESSAGES.find(([pattern]) => pattern.test(reason))?.[1] ?? GENERIC_MESSAGE;
   if (mark === undefined) return `got ${found}`;
-  // Look for a Unicode lookalike character in the previous line too: if one breaks a key, js-yaml reports the line after it.
+  // Also search the previous line for Unicode lookalike characters. js-yaml reports a broken key one line too late.
   const lines = text.split('\n').slice(Math.max(0, mark.line - 1), mark.line + 1);
   const lookalike = lookalikeIn(lines.join('\n'))?.replace(/^it/, 'that line or the one before');
   const hint = lookalike === undefined ? '' : `; ${lookalike}`;

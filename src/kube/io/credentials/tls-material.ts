@@ -16,15 +16,14 @@ export type TlsSource = {
   readonly file: NamedFile | undefined;
 };
 
-/** A file that a kubeconfig refers to. */
 export type NamedFile = {
   /** An absolute path. */
   readonly path: string;
-  /** False if the "path" might be a token or key that was pasted by mistake, so that it must not appear in messages. */
+  /** False if the value might be a token or key, pasted in place of a path. Such a value must not appear in messages. */
   readonly isSurelyPath: boolean;
 };
 
-/** Resolves a path from a kubeconfig. Tokens never start with a slash and base64 has no dots, so a value with both is surely a path. */
+/** Resolves a path from a kubeconfig. A value with a leading slash and a dot is surely a path, and not a pasted token or base64 key. */
 export function namedFile(value: string, directory: string): NamedFile {
   return { path: resolve(directory, value), isSurelyPath: /^\/.*\//.test(value) && value.includes('.') };
 }
@@ -69,7 +68,7 @@ export function authorityDigests(sources: TlsSources): readonly string[] {
   }
 }
 
-/** Throws if the client certificate is unusable. Only for `lbd check`: the daemon still tries, as it may have a token or a wrong clock. */
+/** Throws if the client certificate is unusable. Only `lbd check` calls this. The daemon tries anyway: its clock may be wrong. */
 export function checkClientCertificate({ cert, key }: TlsMaterial): void {
   if (cert === undefined) return;
   if (key === undefined) throw failure('the kubeconfig has a client-certificate without its client-key');
@@ -95,7 +94,7 @@ export function redactedProblem(key: string, what: string): string {
 export type CertificateStatus = {
   /** Negative if the certificate has expired. */
   readonly expiresInMs: number;
-  /** Less than a week and less than a fifth of the certificate's lifetime remain, so its renewal is overdue. */
+  /** The certificate's renewal is overdue. It expires within a week, and has less than a fifth of its lifetime left. */
   readonly isLate: boolean;
 };
 
