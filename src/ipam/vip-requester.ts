@@ -220,7 +220,7 @@ function requestsOf(
 
 /**
  * Completes a requested IPv6 interface identifier, such as `::1:7`, with the network's current prefix. A VIP with an older prefix
- * stays requested while it is in the status. A Service that has a global address gets no additional unique local address (ULA).
+ * stays requested while it is in the status. A Service that has a global address gets no additional ULA (fc00::/7).
  */
 function expandHostParts(
   request: AddressRequest,

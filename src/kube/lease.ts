@@ -134,7 +134,7 @@ export type LeaseEvent =
   /** A reflector noticed that the API server responds again. */
   | { readonly kind: 'server-recovered' }
   | (Outvoted & { readonly kind: 'deadline-passed' })
-  /** Gossip lost host `name`, or all other hosts if it is undefined. A lost holder may have released the Lease. */
+  /** Gossip lost host `name`, or a whole subnet if it is undefined. A lost holder may have released the Lease. */
   | { readonly kind: 'missed'; readonly name: string | undefined }
   | { readonly kind: 'stopped' };
 

@@ -11,7 +11,7 @@ export type Permission = {
   readonly verb: 'get' | 'list' | 'watch' | 'create' | 'patch';
   /** Where the permission applies. `lease`: the Lease's namespace. `self`: the ServiceAccount's namespace. `config-map`: that object. */
   readonly scope: 'cluster' | 'lease' | 'self' | 'config-map';
-  /** The one object to which the permission is limited. Undefined for all objects; RBAC cannot limit `create` to a name. */
+  /** The one object to which the permission is limited. Undefined if lbd needs several, or RBAC cannot name one (`create`). */
   readonly name: string | undefined;
   readonly reason: string;
   /** False if lbd can serve Services without this permission. */

@@ -438,7 +438,7 @@ export class KubeCluster {
     return this.#services.status().doubt !== undefined;
   }
 
-  /** Reports that gossip lost host `name`, so that lbd checks soon whether the allocator Lease is free. Undefined means all other hosts. */
+  /** Reports that gossip lost host `name`, so that lbd soon checks for a free allocator Lease. Undefined: it lost a whole subnet. */
   hostLost(name: string | undefined): void {
     this.#lease.hostLost(name);
   }

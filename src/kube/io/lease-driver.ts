@@ -71,7 +71,7 @@ export class LeaseDriver {
     this.#dispatch({ kind: 'started' });
   }
 
-  /** Reports that gossip lost host `name`, so that lbd checks soon whether the Lease is free. Undefined means all other hosts. */
+  /** Reports that gossip lost host `name`, so that lbd checks soon whether the Lease is free. Undefined: it lost a whole subnet. */
   hostLost(name: string | undefined): void {
     this.#dispatch({ kind: 'missed', name });
   }

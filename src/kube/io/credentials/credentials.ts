@@ -62,7 +62,6 @@ export class Credentials {
   #localAgent: { readonly digest: string; readonly agent: Agent } | undefined;
   /** The last client certificate and key from an exec plugin. */
   #pluginOptions: RequestOptions = {};
-  /** The kubeconfig's client certificate, in PEM. */
   #certificate: string | undefined;
   #problem = '';
   #renewedToken: string | undefined;
