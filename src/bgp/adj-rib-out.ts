@@ -40,7 +40,6 @@ export class AdjRibOut {
     this.maxPrefixes = maxPrefixes;
   }
 
-  /** The number of advertised routes per address family. */
   get counts(): Readonly<Record<Family, number>> {
     return this.#counts;
   }
@@ -62,8 +61,8 @@ export class AdjRibOut {
   }
 
   /**
-   * Sets the routes that the peer should have: those in `routes` for which `attributesOf` returns attributes. They are read lazily,
-   * so neither argument may change until the next call.
+   * Sets the routes that the peer should have. `attributesOf` returns undefined to withhold a route. The arguments are read lazily,
+   * so they must not change until the next call.
    */
   setDesired<Desired extends { readonly prefix: Prefix }>(
     routes: ReadonlyMap<string, Desired>,
@@ -73,7 +72,7 @@ export class AdjRibOut {
     this.#restartDiff();
   }
 
-  /** Starts a new session: sends all routes, then End-of-RIB, at which the peer drops the previous session's stale routes. */
+  /** Starts a new session, which sends all routes and then End-of-RIB. The peer then drops the previous session's stale routes. */
   begin(context: SessionContext): void {
     this.end();
     this.#setContext(context);
@@ -142,8 +141,8 @@ export class AdjRibOut {
   }
 
   /**
-   * Yields the UPDATEs that announce new and changed routes. Counts in `desiredCounts` the desired routes that the peer then has.
-   * Returns true if `maxPrefixes` held back some routes.
+   * Yields the UPDATEs for new and changed routes. Counts the desired routes within the prefix limit in `desiredCounts`. Returns true
+   * if the limit held back some routes.
    */
   *#announce(session: Session, desiredCounts: Record<Family, number>): Generator<Uint8Array, boolean> {
     const drafts = new Map<string, UpdateDraft>();
@@ -213,7 +212,7 @@ export class AdjRibOut {
     else for (const key of keys) this.#advertised.delete(key);
   }
 
-  /** Starts comparing desired and advertised routes afresh. `return()` makes the old generator forget the routes that it withdrew. */
+  /** Restarts the comparison of desired and advertised routes. `return()` runs the `finally` block in `#withdraw()`. */
   #restartDiff(): void {
     this.#updates.return();
     this.#updates = this.#diff();
@@ -251,7 +250,6 @@ export class AdjRibOut {
 
 export type SessionContext = { readonly session: Session; readonly nextHops: NextHops };
 
-/** The desired routes, by prefix: the entries of `routes` for which `attributesOf` returns attributes. */
 type DesiredRoutes = {
   readonly routes: ReadonlyMap<string, { readonly prefix: Prefix }>;
   /** Returns a route's attributes, or undefined to withhold it. Method syntax lets implementations take a narrower route type. */

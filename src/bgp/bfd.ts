@@ -1,6 +1,6 @@
 /**
  * A BFD session (RFC 5880 6.8) in asynchronous mode. This state machine decides which packet to send, how often, and the detection
- * time. A native thread (ADR 12) repeats the packet, and reports only timeouts and received packets that differ from the last.
+ * time. A native thread (ADR 12) repeats the packet. The thread reports only timeouts and changes in the peer's packets.
  *
  *            ┌──── peer is Down ────► init ──── peer is Init or Up ────┐
  *   down ────┤                                                          ├──► up
@@ -27,7 +27,7 @@ export type BfdState = {
   readonly diagnostic: number;
   /** The peer's last packet; undefined before the first packet and after a timeout. */
   readonly peer: BfdPacket | undefined;
-  /** The last packet interval that the peer confirmed. Until it confirms a new one, lbd sends at the shorter and expects the longer. */
+  /** The last packet interval that the peer confirmed. During a change, lbd sends at the shorter interval and expects the longer one. */
   readonly agreedMs: number;
   readonly isPolling: boolean;
 };
@@ -50,7 +50,7 @@ export type BfdStep = { readonly state: BfdState; readonly effects: readonly Bfd
 
 /** Tells the native BFD thread which packet to send for one session, how often, and when the peer times out. */
 export type BfdSchedule = {
-  /** The packet to send now and every `everyMs`, less up to 25 % jitter (RFC 5880 6.8.7). If `everyMs` is infinite, it is sent once. */
+  /** The packet to send now and then every `everyMs`. Jitter shortens the interval by up to 25 % (RFC 5880 6.8.7). */
   readonly bytes: Uint8Array;
   readonly everyMs: number;
   /** The detection time; undefined while no packets are expected. */

@@ -52,9 +52,9 @@ const MIN_PREFIX_BACKOFF_MS = 10_000;
 const MAX_PREFIX_BACKOFF_MS = 60_000;
 /** The retry delay is randomly shortened by up to this fraction, so that sessions that failed together do not reconnect together. */
 const RETRY_JITTER = 0.25;
-/** RFC 4271 10: a keepalive timer of 75 to 100 % of a third of the hold time. */
+/** The keepalive interval, a third of the hold time, is randomly shortened by up to this fraction (RFC 4271 10). */
 const KEEPALIVE_JITTER = 0.25;
-/** A hold timer that fires this late shows that lbd stalled. The peer then gets this much more time, so that its messages are read. */
+/** If the hold timer fires this late, lbd itself has stalled. The timer is extended by as much, so lbd can read the waiting messages. */
 const STALL_THRESHOLD_MS = 100;
 /** RFC 9687: close the session if the peer reads nothing for this many hold times. */
 const SEND_HOLD_FACTOR = 2;
@@ -70,14 +70,14 @@ export type SessionSettings = {
 export type SessionEnd = {
   readonly at: Instant;
   readonly reason: string;
-  /** The error that the peer sent or caused in this attempt or an earlier one, if any. `reason` begins with its text. */
+  /** The latest BGP error since a session was last up: the peer's NOTIFICATION or invalid message. `reason` begins with its text. */
   readonly cause: SessionCause | undefined;
   /**
    * Until when the router may retain the last session's routes (RFC 4724). Some routers, such as FRR 10 with `bgp listen range`,
    * reject a new session until then, and then drop the routes.
    */
   readonly routesKeptUntil: Instant;
-  /** The last reconnect delay after the peer's prefix limit was exceeded; 0 once a session has ended for another reason. */
+  /** The current reconnect backoff for exceeding the peer's prefix limit. It is reset to 0 when a session ends for another reason. */
   readonly prefixBackoffMs: number;
 };
 
@@ -105,7 +105,6 @@ export type SessionState = CommonState &
 type NegotiatedState = {
   readonly peer: PeerOpen;
   readonly session: Session;
-  /** When the hold timer expires. */
   readonly holdExpiresAt: Instant;
   readonly keepaliveAt: Instant;
   /** When to close the session because the peer is not reading (send hold timer, RFC 9687); `NEVER` while the peer reads. */
@@ -224,8 +223,8 @@ function disconnectReason(state: SessionState, reason: string, context: StepCont
 }
 
 /**
- * Estimates until when the router retains this host's routes for graceful restart. Before lbd's first session this assumes that it
- * does, because the previous lbd process may have been killed.
+ * Estimates when the router will drop the routes that it retains for graceful restart. At startup it assumes that there are such
+ * routes, because the previous lbd process may have been killed.
  */
 function routesKeptUntil(
   { status, since, lastEnd }: SessionState,
@@ -317,7 +316,7 @@ function onNotification(state: SessionState, { body }: RawMessage, context: Step
   });
 }
 
-/** The reconnect delay after exceeding the peer's prefix limit. It doubles each time, unless the session outlasted the maximum delay. */
+/** The reconnect delay after exceeding the peer's prefix limit. It doubles each time. A long-lived session resets it. */
 function nextPrefixBackoffMs({ since, lastEnd }: SessionState, { now }: StepContext): number {
   const previousMs = now - since > MAX_PREFIX_BACKOFF_MS ? 0 : (lastEnd?.prefixBackoffMs ?? 0);
   return Math.min(MAX_PREFIX_BACKOFF_MS, Math.max(MIN_PREFIX_BACKOFF_MS, 2 * previousMs));
@@ -434,7 +433,6 @@ function withSendHold(
   return { ...state, sendHoldExpiresAt: earliest(state.sendHoldExpiresAt, after(now, holdMs)) };
 }
 
-/** Sends a NOTIFICATION and ends the session. */
 function notifyAndEnd(state: SessionState, error: BgpError, context: StepContext): SessionStep {
   const { code, detail, setting } = error;
   const ended = endSession(state, detail, context, {
@@ -448,7 +446,6 @@ function notifyAndEnd(state: SessionState, error: BgpError, context: StepContext
   };
 }
 
-/** The error codes for an invalid message from the peer. */
 const INVALID_MESSAGE_CODES: ReadonlySet<number> = new Set([
   MESSAGE_HEADER_ERROR,
   OPEN_MESSAGE_ERROR,

@@ -73,9 +73,7 @@ export class MessageStream {
     return this.#partialMessage.slice(0, this.#length);
   }
 
-  /**
-   * Adds received bytes, and calls `onMessage` for each complete message until it returns false. Returns any framing error, which is fatal.
-   */
+  /** Adds received bytes and passes each complete message to `onMessage`, which returns false to stop. Returns any framing error. */
   push(bytes: Uint8Array, onMessage: (message: RawMessage) => boolean): BgpError | undefined {
     let at = 0;
     while (at < bytes.length) {

@@ -31,7 +31,6 @@ import {
 import { finishMessage, startMessage } from './messages.ts';
 import type { Asn, BgpError, PeerSetting, Session } from './types.ts';
 
-/** The contents of the OPEN that this host sends to one peer. */
 export type OwnOpen = {
   readonly asn: Asn;
   readonly routerId: Ip;
@@ -49,7 +48,6 @@ export type OwnOpen = {
 export type PeerOpen = {
   readonly asn: Asn;
   readonly routerId: Ip;
-  /** The hold time that the peer proposes. */
   readonly holdTimeMs: number;
   readonly families: readonly Family[];
   readonly isFourByteAsn: boolean;
@@ -134,7 +132,6 @@ export function decodeOpen(body: Uint8Array, expected: OpenExpectations): Result
   return problem ?? ok({ asn, routerId, holdTimeMs: holdTimeS * 1_000, ...peerCapabilities });
 }
 
-/** Computes the negotiated session parameters from both OPEN messages. */
 export function negotiatedSession(own: OwnOpen, peer: PeerOpen): Session {
   return {
     localAsn: own.asn,
@@ -174,7 +171,7 @@ type Capability = { readonly code: number; readonly value: Uint8Array };
 
 /** Extracts the capabilities from OPEN's optional parameters. Their lengths have one byte, or two in the extended form (RFC 9072). */
 function readParameters(bytes: Uint8Array): Result<readonly Capability[], BgpError> {
-  // A first parameter of type 255 means that lengths have two bytes, whatever the one-byte length before it says (RFC 9072 2).
+  // Detect the extended format, which has two-byte lengths. Its first parameter has type 255 (RFC 9072 2).
   const isExtended = bytes.length >= 4 && bytes[0] !== 0 && bytes[1] === PARAMETER_EXTENDED_LENGTH;
   const reader = new ByteReader(bytes);
   if (isExtended) reader.skip(2);

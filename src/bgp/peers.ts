@@ -63,8 +63,8 @@ export type ExcludedPeer = { readonly name: string; readonly reason: string };
 type SourceIpLookup = (target: PeerTarget) => Ip | undefined;
 
 /**
- * Returns the `current` default gateways, or the `previous` ones while the default route is missing, because those routers may still
- * work. Having lost only the IPv4 default route counts as missing too; `GatewayPeers` limits that case to the hold time.
+ * Returns the default gateways. While the default route is missing, it returns the `previous` ones, because they may still work.
+ * Losing only the IPv4 default route has the same effect, but `GatewayPeers` limits that case to the hold time.
  */
 export function stickyGateways(
   previous: readonly Gateway[],
@@ -76,7 +76,7 @@ export function stickyGateways(
   return isRouteMissing ? previous : current;
 }
 
-/** Resolves `[[bgp.peer]]` into this host's sessions. Duplicates of an earlier one go to `shadowed`. Use `stickyGateways()` for `host`. */
+/** Resolves the `[[bgp.peer]]` entries into this host's sessions. Entries that duplicate an earlier session are listed in `shadowed`. */
 export function peersOf(
   { peers }: BgpConfig,
   host: BgpHostView,
@@ -169,8 +169,8 @@ function sessionsOf(peers: readonly BgpPeerConfig[], host: BgpHostView): Peers {
 }
 
 /**
- * The NICs on which this host has link-local (unnumbered) sessions, including those with a link-local default gateway. On these NICs
- * lbd discovers the router, and sends router advertisements because FRR accepts a session only from a neighbour that has sent one.
+ * Returns the NICs with link-local (unnumbered) BGP sessions, including those to a default gateway. lbd discovers routers on these
+ * NICs. It also sends router advertisements there, because FRR accepts a session only from a neighbour that has sent one.
  */
 export function unnumberedNics(
   { peers }: BgpConfig,

@@ -1,6 +1,6 @@
 /**
- * The format of bgp.json, with which the next lbd process resumes the BGP sessions, or first re-announces the same routes if their
- * connections broke. The file is valid for one boot, and systemd removes it on a stop that is not a restart.
+ * The format of bgp.json, which lets the next lbd process resume the BGP sessions. If a connection broke, that process first
+ * re-announces the saved routes. The file is valid for one boot. systemd removes it when lbd stops without restarting.
  */
 
 import * as z from 'zod/mini';
@@ -38,7 +38,7 @@ export type RestartState = {
   readonly routers: ReadonlyMap<string, Ip>;
   /** Peers that were this host's default gateway until another router replaced them. */
   readonly formerGateways: readonly Gateway[];
-  /** True if routers may have routes that `peers` does not list: the previous file was corrupt, and lbd has not sent its routes since. */
+  /** True if routers may have routes that this state does not list. That happens after lbd has read a corrupt state file. */
   readonly isIncomplete?: boolean | undefined;
 };
 

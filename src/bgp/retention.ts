@@ -9,7 +9,6 @@ export const RESTART_BFD_MS = 1_000;
 export type RouteRetention = { readonly restart: number; readonly crash: number; readonly silence: number };
 
 export type SessionTimers = {
-  /** The negotiated hold time. */
   readonly holdTimeMs: number;
   /** The graceful restart time in lbd's OPEN; undefined if the router does not support graceful restart. */
   readonly restartTimeMs: number | undefined;
@@ -17,7 +16,7 @@ export type SessionTimers = {
   readonly bfdMs: number | undefined;
 };
 
-/** The shortest time for which any peer keeps the routes. Infinite without sessions, because another program then advertises them. */
+/** Returns the shortest route retention among the sessions. It is infinite without sessions: another program then advertises the routes. */
 export function retentionOf(sessions: readonly SessionTimers[]): RouteRetention {
   const shortest = (timeOf: (session: SessionTimers) => number, minBfdMs = 0) =>
     Math.min(
@@ -29,7 +28,7 @@ export function retentionOf(sessions: readonly SessionTimers[]): RouteRetention 
   return {
     restart: shortest(({ holdTimeMs }) => holdTimeMs, RESTART_BFD_MS),
     crash: shortest(({ restartTimeMs = 0 }) => restartTimeMs),
-    // Count on only two thirds of the hold time, because lbd's last KEEPALIVE may already be a third of it old.
+    // Use only two thirds of the hold time: up to a third may have passed since lbd's last KEEPALIVE.
     silence: shortest(({ holdTimeMs }) => (holdTimeMs * 2) / 3),
   };
 }

@@ -1,8 +1,9 @@
 /**
  * Lists every route that this host may advertise, and why it does or does not. BGP, `lbctl` and metrics all use this one list.
  *
- * A route is advertised while it covers a VIP that is in the kernel, belongs on this host, and has an endpoint somewhere. So it is
- * advertised after its first VIP is added, and withdrawn before its last VIP is removed. Unknown inputs change nothing.
+ * A route is advertised while it covers a usable VIP: one that is in the kernel, belongs on this host, and has an endpoint on any
+ * host. So a route appears after its first VIP is added, and is withdrawn before its last VIP is removed. Unknown inputs change
+ * nothing.
  */
 
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
@@ -29,9 +30,8 @@ export type RoutedAddress = {
   readonly pool: string | undefined;
   /** True for a layer 2 VIP, which has one owner and is in a subnet that routers reach anyway. */
   readonly isLayer2: boolean;
-  /** Why this host should not serve the VIP, and so must not advertise it; undefined if it should, or if that is unknown. */
+  /** Why this host should not serve or advertise the VIP. Undefined if no reason is known. */
   readonly absenceReason: string | undefined;
-  /** Whether the VIP is in this host's kernel. */
   readonly isInKernel: boolean;
   /** Ready endpoints on this host, for Services with externalTrafficPolicy Local; undefined for others. */
   readonly localEndpointCount: number | undefined;
@@ -46,7 +46,7 @@ export type AdvertisableRoute = {
   /** The pool of the route's VIP. For an aggregate, the pool of the first VIP that it covers. */
   readonly pool: string | undefined;
   readonly isLayer2: boolean;
-  /** The aggregate that this route is, or that this host route replaces for some peers; undefined for an ordinary host route. */
+  /** Set for an aggregate route, and for the host routes that some peers get instead of the aggregate. */
   readonly aggregate?: Aggregate | undefined;
   /** True for a host route that replaces an aggregate for some peers. */
   readonly replacesAggregate?: boolean;

@@ -1,6 +1,6 @@
 /**
  * Evaluates `[[bgp.advertise]]`. For each route and peer, the first matching rule applies. By default, routed VIPs are advertised and
- * layer 2 VIPs are not. Services that share a VIP are matched separately: a withholding rule wins, otherwise the earliest rule.
+ * layer 2 VIPs are not. If the Services on one VIP match different rules, a withholding rule wins, or else the earliest rule.
  */
 
 import type { BgpRuleConfig } from '../config/types.ts';
@@ -27,7 +27,7 @@ export type RuleInput = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'replac
 
 export type ExportDecision =
   | { readonly kind: 'advertise'; readonly attributes: RouteAttributes }
-  /** Do not advertise the route. `rule` is the index of the `[[bgp.advertise]]` that says so; undefined if no rule allows a layer 2 VIP. */
+  /** Do not advertise the route. `rule` is the index of the withholding rule, or undefined for a layer 2 VIP that matches no rule. */
   | { readonly kind: 'withhold'; readonly rule: number | undefined }
   /** The peer gets host routes instead of this aggregate, because `rule` has a `service_selector`. */
   | { readonly kind: 'split'; readonly rule: number }
@@ -63,7 +63,6 @@ export class PeerRules {
   /** The `[[bgp.advertise]]` rules that name this peer or no peer, including rules that apply only to other hosts. */
   readonly #rules: readonly PreparedRule[];
   readonly #weightedAttributeCache = new Map<PreparedRule, Map<number, RouteAttributes>>();
-  /** Whether a rule for the peer has a `node_selector`. */
   readonly hasNodeSelector: boolean;
 
   constructor(rules: readonly BgpRuleConfig[], hostName: string, peerName: string, labels?: OwnLabels) {
@@ -111,7 +110,7 @@ export class PeerRules {
     );
   }
 
-  /** For status output: the matching rule's label selectors or, if it has none, the first selector that ruled out an earlier rule. */
+  /** Returns the label selector that explains the route's export decision, for status output. */
   selectorOf(route: RuleInput): SelectorResult | undefined {
     const matched = this.#decidingRule(route);
     if (matched === 'unknown' || this.#aggregationDecision(route) !== undefined) return undefined;
@@ -133,7 +132,7 @@ export class PeerRules {
     return undefined;
   }
 
-  /** A peer gets either an aggregate or its host routes. Returns the decision for the form that it does not get, otherwise undefined. */
+  /** Withholds the form of a route that this peer does not get: a peer gets either an aggregate or its host routes. */
   #aggregationDecision({ aggregate, replacesAggregate }: RuleInput): ExportDecision | undefined {
     if (aggregate === undefined) return undefined;
     const splittingRule = this.#rules.find(({ rule }) => splitsAggregate(rule, aggregate.pools));

@@ -29,11 +29,10 @@ export type Session = {
   readonly isFourByteAsn: boolean;
   /** Whether IPv4 routes may have an IPv6 next hop (RFC 8950). */
   readonly hasExtendedNextHop: boolean;
-  /** The negotiated hold time. */
   readonly holdTimeMs: number;
 };
 
-/** How many of the configured peers would get a route if this host had its VIP. `isUp`: the route can be sent to one of them now. */
+/** Which share of the configured peers would get a route from this host. `isUp` is true if one of them can receive it now. */
 export type PeerReach = {
   readonly peers: 'all' | 'some' | 'none';
   readonly isUp: boolean;
@@ -41,7 +40,7 @@ export type PeerReach = {
   readonly isBlocked?: true;
 };
 
-/** Why no peer has a route although the rules allow it and the sessions are up. `isOverLimit`: the cause is `max_prefixes`. */
+/** Why an allowed route is not advertised to any established peer. `isOverLimit` is true if the cause is `max_prefixes`. */
 export type UnsentReason = { readonly reason: string; readonly isOverLimit: boolean };
 
 /** This host's next hop for each address family. Routes of a family without a next hop are not advertised. */

@@ -97,7 +97,7 @@ export class Advertiser {
     };
   }
 
-  /** Applies the export rules to a route for one peer. `unknown` unless the peer's `node_selector` is known to match this node. */
+  /** Applies the export rules to a route for one peer. Returns `unknown` if the peer's `node_selector` does not match this node. */
   decisionOf({ target, rules }: Peer, route: AdvertisableRoute, key: string): ExportDecision {
     return this.#table.matchesNodeSelector(target) === true
       ? rules.decide(this.ruleInputOf(route, key))
@@ -111,7 +111,7 @@ export class Advertiser {
     );
   }
 
-  /** When to withdraw each route that a rule's `node_selector` now assigns to other nodes. They may see the label change later, so wait. */
+  /** Schedules the withdrawal of routes that a `node_selector` now assigns to other nodes. The delay lets those nodes see the change. */
   #withdrawalTimesOf(
     { rules, session, withdrawalTimes }: Peer,
     routes: ReadonlyMap<string, AdvertisableRoute>,
@@ -142,7 +142,7 @@ export class Advertiser {
     return new Map(present.map((route) => [formatPrefix(route.prefix), route]));
   }
 
-  /** Adds the GRACEFUL_SHUTDOWN community and LOCAL_PREF 0 (RFC 8326). The same input returns the same object, for `AdjRibOut`'s cache. */
+  /** Adds the GRACEFUL_SHUTDOWN community and LOCAL_PREF 0 (RFC 8326). Results are reused, because `AdjRibOut` caches by identity. */
   #withGracefulShutdown(attributes: RouteAttributes): RouteAttributes {
     if (attributes.localPref === 0 && attributes.communities.includes(GRACEFUL_SHUTDOWN)) return attributes;
     const cached = this.#shutdownAttributeCache.get(attributes);

@@ -116,7 +116,7 @@ export class BfdSessions {
     return this.#sessionsByKey.get(key)?.state;
   }
 
-  /** Why the session with this key cannot run; undefined if it can. */
+  /** Why the BFD session with this key cannot run; undefined if it can. */
   problem(key: string): string | undefined {
     return this.#problems.get(key) ?? this.#threadProblem ?? this.#sessionsByKey.get(key)?.replyError;
   }

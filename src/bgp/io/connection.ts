@@ -136,7 +136,7 @@ export class Connection {
     return isOpen && this.#fd !== undefined ? fstatSync(this.#fd).ino : undefined;
   }
 
-  /** The socket's descriptor, for the next lbd process to inherit; undefined if it is closed or Node.js still buffers data for it. */
+  /** The descriptor to pass to the next lbd process. Undefined if the socket is closed or Node.js still buffers data for it. */
   get fd(): number | undefined {
     return this.#isClosed || this.#socket?.writableLength !== 0 ? undefined : this.#fd;
   }
@@ -191,8 +191,8 @@ export class Connection {
   }
 
   /**
-   * Reads the data that arrived before a write failed. A router that closes with unread data sends a reset right after its
-   * NOTIFICATION. If a write sees the reset first, Node.js closes the socket without reading, and the reason would be lost.
+   * Reads the data that arrived before a write failed. A router may reset the connection right after its NOTIFICATION. If a write
+   * sees the reset first, Node.js closes the socket without reading, and the NOTIFICATION would be lost.
    */
   #readPendingData(): void {
     const chunk = new Uint8Array(MAX_UNSENT_BYTES);

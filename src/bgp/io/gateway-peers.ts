@@ -16,10 +16,10 @@ import { isEstablished, lastEstablishedAt, type PeerTable } from './peer-table.t
 
 type GatewayPeersOptions = {
   readonly inherited: Pick<InheritedSessions, 'unclaimed'>;
-  /** Routers that were no longer the default gateway, but still had a BGP session, when lbd restarted. */
+  /** Previous default gateways that still had a BGP session when lbd restarted. */
   readonly savedFormerGateways: readonly Gateway[];
   readonly sessionKeyOf: (target: PeerTarget) => string;
-  /** Called when the wait for an IPv4 default route, or a previous gateway's hold time, ends. The caller must recompute its peers. */
+  /** Called when a timer expires that may change which gateways lbd peers with. The caller must then recompute its peers. */
   readonly onTimeout: () => void;
 };
 
@@ -42,8 +42,8 @@ export class GatewayPeers {
   }
 
   /**
-   * Returns the default gateways to peer with. An IPv6 gateway replaces an IPv4 gateway only after the hold time, because the IPv4
-   * default route returns later when a NIC or DHCP client restarts. By then, a session that lost its source IP has expired anyway.
+   * Returns the default gateways to peer with. After a NIC or DHCP client restarts, the IPv4 default route returns later than the
+   * IPv6 one. So lbd waits one hold time before it switches to an IPv6 gateway. By then, the IPv4 session has expired anyway.
    */
   select({ peers }: BgpConfig, current: readonly Gateway[]): readonly Gateway[] {
     this.#gateways = stickyGateways(this.#gateways, current);
@@ -55,8 +55,8 @@ export class GatewayPeers {
   }
 
   /**
-   * Returns the previous default gateways to keep peering with, besides `wanted`, because they still use this host's routes. Each is
-   * kept until its session has been down for the hold time and the new gateway, which may not speak BGP, has a session.
+   * Returns the previous default gateways to keep peering with, because they still use this host's routes. lbd drops one when its
+   * session has been down for the hold time. The new gateway must also have a session first, because it may not speak BGP.
    */
   formerGateways(wanted: ReadonlyMap<string, PeerTarget>): ReadonlyMap<string, PeerTarget> {
     const now = bootTimeMs();
@@ -109,7 +109,7 @@ export class GatewayPeers {
     );
   }
 
-  /** Returns the previous default gateways that had a session before lbd restarted, and whose session is still waiting to be resumed. */
+  /** Returns the previous default gateways whose sessions were saved before lbd restarted and have not been resumed yet. */
   #inheritedGateways(wanted: ReadonlyMap<string, PeerTarget>): readonly (readonly [string, PeerTarget])[] {
     if (this.#options.inherited.unclaimed.size === 0) return [];
     return this.#gatewayTargets(this.#options.savedFormerGateways)

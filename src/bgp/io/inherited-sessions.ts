@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { closeSync } from 'node:fs';
 import type { PeerRestartState } from '../restart-state.ts';
 
-/** How long the previous lbd process's connections wait to be resumed. At startup, lbd may not know the router or its own IP yet. */
+/** Inherited connections are closed if not resumed within this time. At startup, lbd may not know the router or its own IP yet. */
 const UNCLAIMED_TIMEOUT_MS = 3_000;
 
 /** Holds the BGP sessions and TCP connections from before a restart until the speaker resumes them. */

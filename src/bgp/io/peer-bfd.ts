@@ -22,7 +22,7 @@ export class PeerBfd {
   readonly #options: PeerBfdOptions;
   /** BFD sessions from before the restart that have not been resumed yet. */
   #inheritedSessions: readonly BfdSessionRestartState[];
-  /** Keys of the BFD sessions that the previous lbd process started. A key is removed when its session first goes up or down. */
+  /** The keys of BFD sessions that were inherited from the previous lbd process and have not gone up or down since. */
   readonly #resumedKeys: Set<string>;
 
   constructor(table: PeerTable, inherited: readonly BfdSessionRestartState[], options: PeerBfdOptions) {
@@ -68,7 +68,8 @@ export class PeerBfd {
       const { key, address: ip, nic, config } = target;
       if (config.bfdMs === undefined) return [];
       const source = session.localIp ?? this.#table.sourceOf(target);
-      // If the source IP is gone, keep the old BFD session: it can still detect a failed path, and a new session could not start.
+      // Update the BFD addresses only while the source IP exists. Without it no new session can start, but the old one still detects
+      // failures.
       if (source !== undefined && !this.#table.isOwnIpMissing(source)) {
         const isSingleHop =
           nic !== undefined || (this.#table.host?.subnets ?? []).some((subnet) => prefixContains(subnet, ip));

@@ -46,7 +46,7 @@ export type PeerSessionOptions = {
   readonly inherited?: { readonly fd: number; readonly restartState: PeerRestartState } | undefined;
 };
 
-/** How long routes keep a next hop that the host has lost. A NIC that flaps regains its IPv6 addresses only seconds after it is up. */
+/** How long to keep advertising a next hop IP that the host has lost. After a link flap, IPv6 addresses take seconds to return. */
 const NEXT_HOP_GRACE_MS = 10_000;
 /** How long to wait for queued messages to be sent before the connection is passed to the next lbd process. */
 const FLUSH_TIMEOUT_MS = 100;
@@ -64,7 +64,6 @@ export class PeerSession {
   #target: ConnectionTarget;
   #name: string;
   #scheduledSend: NodeJS.Immediate | undefined;
-  /** Address families with a pending ROUTE-REFRESH. */
   readonly #pendingRefreshes = new Set<Family>();
   /** Whether the desired routes have been set. Until then, nothing is announced or withdrawn. */
   #hasDesiredRoutes = false;
@@ -96,7 +95,6 @@ export class PeerSession {
     this.#timer.set(sessionDeadline(this.#state));
   }
 
-  /** How many times the session has been established. */
   get establishedCount(): number {
     return this.#establishedCount;
   }
@@ -118,13 +116,12 @@ export class PeerSession {
     return this.#adjRibOut;
   }
 
-  /** Whether the peer may still have this route. Always true while the peer is not reading, because a withdrawal may be stuck. */
+  /** Whether the peer may still have this route. Returns true while the send buffer is full, because a withdrawal may be stuck in it. */
   mayHaveRoute(prefix: string): boolean {
     const isBlocked = this.#state.status === 'established' && this.#state.sendHoldExpiresAt !== NEVER;
     return isBlocked || this.#adjRibOut.has(prefix);
   }
 
-  /** Whether the session is up and can carry routes of the family. */
   carriesFamily(family: Family): boolean {
     const state = this.#state;
     if (state.status !== 'established' || !state.session.families.includes(family)) return false;
@@ -265,7 +262,7 @@ export class PeerSession {
         this.#establishedCount += 1;
         const nextHops = this.#options.nextHops(effect.session, this.localIp);
         this.#adjRibOut.begin({ session: effect.session, nextHops });
-        // If this session breaks, the next OPEN must not claim that lbd has restarted.
+        // Clear the Restart State flag for later OPEN messages: it applies only to the first session after lbd restarts.
         this.#settings = {
           ...this.#settings,
           own: { ...this.#settings.own, hasRestarted: false, keptForwarding: true },
@@ -337,7 +334,7 @@ export class PeerSession {
     });
   }
 
-  /** Returns the next UPDATE to send. ROUTE-REFRESH requests wait until the peer is up to date, so thousands cost no more than one. */
+  /** Returns the next UPDATE to send. A ROUTE-REFRESH is served only when the peer is up to date, which merges repeated requests. */
   #nextUpdate(): Uint8Array | undefined {
     const update = this.#adjRibOut.next();
     if (update !== undefined || this.#pendingRefreshes.size === 0) return update;

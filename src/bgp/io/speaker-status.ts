@@ -80,8 +80,8 @@ export class SpeakerStatus {
   }
 
   /**
-   * Whether all, some or none of the configured peers would get this route, and whether it can be sent to any of them now. While the
-   * Node's labels are unknown, that is assumed for a peer that already has routes.
+   * Reports whether all, some or none of the configured peers would get this route, and whether any of them can receive it now. While
+   * the Node's labels are unknown, a peer that already has routes counts as able to receive it.
    */
   reachOf(subject: RuleInput): PeerReach {
     const family = familyOf(subject.prefix.network);
@@ -107,7 +107,7 @@ export class SpeakerStatus {
     return { peers, isUp: acceptingPeers.some(({ isUp }) => isUp) };
   }
 
-  /** Explains why no peer has a VIP's routes (`keys`) although the rules allow them. Undefined if a peer has one or may still get one. */
+  /** Explains why a VIP's routes (`keys`) reach no peer although the rules allow them. Undefined if any peer has or may get a route. */
   whyUnsent(keys: readonly string[]): UnsentReason | undefined {
     let unsent: UnsentReason | undefined;
     for (const key of keys) {
@@ -139,7 +139,7 @@ export class SpeakerStatus {
     return retentionOf(sessions);
   }
 
-  /** Summarises the BGP and BFD sessions and the Node's labels as a string. When it changes, `reachOf()` and `retention()` may have too. */
+  /** Serialises the session states and Node labels. Callers compare the string to detect a change in `reachOf()` or `retention()`. */
   fingerprint(): string {
     const peers = Array.from(this.#table.peers, ([key, { target, session, closesAt }]) => [
       key,
@@ -193,7 +193,6 @@ export class SpeakerStatus {
     });
   }
 
-  /** Whether the session with `router` on `nic` is established. */
   hasSession(nic: string, router: Ip): boolean {
     return this.#table.peers.values().some(({ target, session }) => {
       return target.nic === nic && target.address === router && session.state.status === 'established';
@@ -237,7 +236,6 @@ export class SpeakerStatus {
     });
   }
 
-  /** Returns messages that explain why the peer lacks routes that the export rules allow. */
   #missingRouteReasonsOf(peer: Peer): readonly string[] {
     const { session, rules, overLimitRoutes, target } = peer;
     const { state } = session;

@@ -57,8 +57,8 @@ export type SpeakerOptions = {
 };
 
 /**
- * This host's BGP speaker: starts and stops a session for each peer that the configuration and the host's state call for. A session
- * is kept while its OPEN message would stay the same. `Advertiser` chooses the routes, and `status` answers queries.
+ * This host's BGP speaker. It starts and stops one session per peer as the configuration and the host's state change. A session
+ * restarts only if its addresses or OPEN message change. `Advertiser` chooses the routes, and `status` answers queries.
  */
 export class Speaker {
   readonly status: SpeakerStatus;
@@ -115,7 +115,7 @@ export class Speaker {
       peers.reduce((next, { closesAt = NEVER }) => earliest(next, closesAt), NEVER),
     );
     const excluded = excludedPeers(config, hostView);
-    // Report peers whose `node_selector` is waiting for the Node's labels as problems, unless one of them has a resumed session.
+    // Without the Node's labels, a peer with a `node_selector` cannot start. Report that as a problem if no such peer has a session.
     const isWaitingForLabels =
       host.labels === undefined && peers.every(({ target }) => this.#table.matchesNodeSelector(target));
     const awaitingLabels = new Map(
@@ -135,7 +135,7 @@ export class Speaker {
   #stopUnwantedSessions(wanted: ReadonlyMap<string, PeerTarget>): void {
     for (const [key, { target, session }] of this.#table.peers) {
       if (wanted.has(key)) continue;
-      // If a new session with the same router replaces this one, send no NOTIFICATION, so that the router retains the routes meanwhile.
+      // A new session may replace this one to the same router. In that case send no NOTIFICATION, so that the router retains the routes.
       const isReplaced = [...wanted].some(
         ([otherKey, other]) => isSameRouter(other, target) && !this.#table.peers.has(otherKey),
       );
@@ -183,7 +183,7 @@ export class Speaker {
       return problem;
     }
     const bfd = existing?.bfd;
-    // A previous default gateway counts as just seen after lbd restarts, so that it gets one hold time to re-establish its session.
+    // After lbd restarts, treat a previous default gateway's session as just up. That gives the gateway one hold time to reconnect.
     const lastUpAt =
       lastEstablishedAt(session, existing?.lastUpAt) ?? (isFormerGateway ? bootTimeMs() : undefined);
     const isDeselected = this.#table.matchesNodeSelector(target) === false;
@@ -211,7 +211,7 @@ export class Speaker {
     return problem;
   }
 
-  /** Adds to `wanted` the existing sessions whose `node_selector` cannot be checked yet, or has only just stopped matching. */
+  /** Adds running sessions to `wanted` in two cases: the Node's labels are unknown, or the `node_selector` has just stopped matching. */
   #keepUnselectedSessions(unselected: readonly PeerTarget[], wanted: Map<string, PeerTarget>): void {
     for (const first of unselected) {
       const key = this.#sessionKey(first);
@@ -234,7 +234,7 @@ export class Speaker {
       this.update(this.#table.config, this.#table.host);
   }
 
-  /** Whether to keep a session that is absent from `targets`, because the only cause is a NIC that is down or a missing source IP. */
+  /** Whether a session is absent from `targets` only because its NIC is down or its source IP is missing. Such a session is kept. */
   #isTemporarilyMissing(target: PeerTarget, targets: readonly PeerTarget[]): boolean {
     const { config, nic, source } = target;
     const isConfigured = this.#table.hasPeerConfig(config);
@@ -251,8 +251,8 @@ export class Speaker {
   }
 
   /**
-   * Sets the routes to advertise. Until the first call, and while `isEarly`, routers keep the routes from before the restart whose
-   * VIPs are still on this host. `isLeaving` makes routers prefer other hosts before the withdrawal (RFC 8326).
+   * Sets the routes to advertise. `isLeaving` makes routers prefer other hosts before the withdrawal (RFC 8326). `isEarly` keeps the
+   * routes from before a restart instead, as long as their VIPs are still on this host.
    */
   advertise(
     routes: ReadonlyMap<string, AdvertisableRoute>,
@@ -261,7 +261,7 @@ export class Speaker {
     this.#advertiser.setRoutes(routes, isLeaving, isEarly);
   }
 
-  /** NICs on which router discovery must continue while a session remains with a previous gateway or a peer with a `node_selector`. */
+  /** The NICs of sessions that outlive their configuration (previous gateway, `node_selector`). Router discovery must continue there. */
   lingeringSessionNics(): readonly string[] {
     return this.#table
       .list()
@@ -344,8 +344,7 @@ export class Speaker {
       settings: {
         own: {
           ...this.#openOf(target),
-          // Set the Restart State flag if lbd restarted and lost the connection. A restarting router then does not wait for us (RFC
-          // 4724 4.1).
+          // The Restart State flag: lbd restarted and lost the connection. It tells the router not to wait for End-of-RIB (RFC 4724 4.1).
           hasRestarted: inherited !== undefined && fd === undefined,
           keptForwarding: fd !== undefined || this.#options.vipsInKernel().size > 0,
         },
@@ -410,8 +409,8 @@ export class Speaker {
   }
 
   /**
-   * The next hop is the session's source IP, and for the other family the host's address on the same NIC. On a link-local session the
-   * router may have no IPv4 address on the link, so IPv4 routes use the link-local next hop if the peer supports it (RFC 8950).
+   * Chooses each family's next hop: the session's source IP, or the host's IP of the other family on the same NIC. On a link-local
+   * session, the router may have no IPv4 address. IPv4 routes then use the link-local next hop if the peer supports RFC 8950.
    */
   #nextHops(target: PeerTarget, session: Session, localIp: Ip | undefined): NextHops {
     const addresses = this.#table.host?.addresses ?? [];
