@@ -1,7 +1,7 @@
 /*
- * The periodic part of BFD (RFC 5880), in its own thread so that a busy event loop does not make sessions fail. The thread resends
- * each session's packet at its interval, and calls JavaScript when a received packet differs from the previous one, has the poll bit,
- * or is overdue. It stops sending once the event loop has hung for MAX_LOOP_STALL_MS, so that routers notice a hung process.
+ * The periodic part of BFD (RFC 5880). It runs in its own thread, so that a busy event loop does not make sessions fail. The thread
+ * resends each session's packet at its interval. It calls JavaScript when a received packet changes, has the poll bit, or is overdue.
+ * If the event loop hangs for MAX_LOOP_STALL_MS, the thread stops sending, so that routers notice the hung process.
  */
 
 #include "lbd_sys.h"
@@ -147,7 +147,7 @@ static bool has_silent(const struct bfd *bfd, double now_ms) {
   return false;
 }
 
-/* Sends the BFD packets that are due. To save wake-ups, it then also sends those whose minimum interval has passed. */
+/* Sends the BFD packets that are due. Packets that are almost due go with them, which saves wake-ups. */
 static void send_packets(struct bfd *bfd, double now_ms) {
   bool is_due = false;
   for (uint32_t at = 0; at < bfd->count; at++) is_due |= now_ms >= bfd->sessions[at].due_ms;

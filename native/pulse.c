@@ -41,7 +41,7 @@
 #define BATCH 16
 /* Limits the recvmmsg() calls per read of a socket, far above what peers send. The rest waits, or overflows the socket buffer. */
 #define MAX_BATCHES 64
-/* A datagram may be timestamped this much before the previous read, because the kernel stamps it before it can be read. */
+/* How much earlier than the previous read a datagram's timestamp may be. The kernel stamps a datagram before it becomes readable. */
 #define TIMESTAMP_SLACK_MS 5
 /* Heartbeats are sent up to this much early: libuv timers count whole ms, and waking up again would cost more. */
 #define TIMER_ROUNDING_MS 1
@@ -74,7 +74,7 @@ struct pulse {
   double every_ms, silent_ms, late_ms;
   double due_ms;      /* when the next heartbeats are due to be sent */
   double last_read_ms; /* when the sockets were last read */
-  double stall_end_ms;    /* end of our last stall; peers time out from here at the earliest */
+  double stall_end_ms;    /* when our last stall ended; peer timeouts restart from then */
   double sent, received, refused, late;
   uint32_t count;
   struct peer peers[MAX_PEERS];
@@ -168,8 +168,8 @@ static void send_beat(struct pulse *pulse) {
 }
 
 /*
- * Whether a packet acknowledges one of our last max_ack_age heartbeats, which shows that it was not delayed. Without an
- * acknowledgement, it is accepted for that many heartbeats after we began to monitor the peer. Our own stalls do not count.
+ * Whether a packet acknowledges one of our last max_ack_age heartbeats, which shows that it was not delayed. A new peer needs no
+ * acknowledgement during our first max_ack_age heartbeats to it. Age is counted in heartbeats, so our own stalls add nothing.
  */
 static bool is_fresh(const struct pulse *pulse, const struct peer *peer, uint64_t number) {
   if ((number & ACK_FORMAT) == 0) return true;
@@ -503,9 +503,9 @@ napi_value set_pulse_peers(napi_env env, napi_callback_info info) {
 }
 
 /*
- * readPulse(handle, out): reads the sockets and fills a Float64Array with the time of the next beat; the counts of sent, received,
- * rejected and stale datagrams; and for each peer its last arrival time (NaN: never), its longest gap since the last call, and 1 if
- * it is silent. An overdue beat shows the caller that this process has stalled, so onChange is not called for that stall.
+ * readPulse(handle, out): reads the sockets and fills a Float64Array. First come the next send time and the counts of sent, received,
+ * rejected and stale datagrams. Each peer then has its last arrival time (NaN: never), its longest gap since the last call, and 1 if
+ * it is silent. onChange is not called for a stall found here: the caller sees the overdue send time.
  */
 napi_value read_pulse(napi_env env, napi_callback_info info) {
   struct call call;

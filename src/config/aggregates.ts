@@ -65,7 +65,7 @@ function aggregateRangesOf(pool: unknown, index: number): readonly AggregateRang
   return entries;
 }
 
-/** Two pools whose aggregate routes overlap, in file order. `inner` is the one of them whose first address lies within both. */
+/** Two pools' overlapping aggregate ranges, in file order. `inner` repeats whichever of the two starts inside the other. */
 export type SharedAggregate = {
   readonly earlier: AggregateRange;
   readonly later: AggregateRange;

@@ -25,7 +25,7 @@ type HostFilter = {
 
 type Peer = PeerDocument & { readonly index: number; readonly filter: HostFilter };
 
-/** Finds conflicting peer settings. Takes the unvalidated table, so that all errors are reported together; skips invalid peers. */
+/** Finds conflicting peer settings and skips invalid peers. Takes the unvalidated table, so that all errors are reported together. */
 export function bgpErrors(bgpTable: unknown, locations: KeyLocator): readonly Problem[] {
   const peers = validPeersOf(bgpTable);
   return [
@@ -47,7 +47,6 @@ function validPeersOf(bgpTable: unknown): readonly Peer[] {
   });
 }
 
-/** Warns about BGP settings that are valid but probably mistakes. */
 export function bgpWarnings(
   bgp: BgpDocument | undefined,
   pools: readonly PoolDocument[],
@@ -64,7 +63,7 @@ export function bgpWarnings(
   const peerNames = bgp.peer.map(peerName).filter((name) => name !== undefined);
   return [
     ...(locations.lacksConfigMap ? [] : unknownNames('pools', rules, poolNames)),
-    // Check the rules' peer names only if all peers' names are known. A default gateway is named after its IP, at run time.
+    // Report unknown peer names in rules only if every peer has a name now. A default gateway gets its name, its IP, at run time.
     ...(peerNames.length < bgp.peer.length ? [] : unknownNames('peers', rules, peerNames, bgp.peer)),
     ...rules.flatMap((rule, index) => localPrefOverEbgp(rule, index, bgp, hostFilters, locations)),
     ...sharedAggregateWarnings(rules, pools, locations),
@@ -113,7 +112,7 @@ function duplicateNames(peers: readonly Peer[], { locationOf }: KeyLocator): rea
 
 /**
  * Finds peers with the same source and destination IP. A router identifies a session by that pair, so the sessions would reset each
- * other. A peer with a `node_selector` may precede another for the same session: on a node that matches both, the first applies.
+ * other. A duplicate is allowed after a peer with a different `node_selector`: a node that matches both uses the first.
  */
 function duplicateSessions(peers: readonly Peer[], { locationOf }: KeyLocator): readonly Problem[] {
   return peers.flatMap((peer) => {
@@ -147,7 +146,7 @@ function canonicalIp(address: string | undefined): string | undefined {
   return address === undefined ? undefined : (parseIp(address) ?? address.toLowerCase());
 }
 
-/** Whether both filters certainly apply to a common host. `lbd check` finds the overlaps that depend on actual names or labels. */
+/** Whether some host is certain to match both filters. Overlaps that depend on real host names or labels are left to `lbd check`. */
 function matchSameHost(left: HostFilter, right: HostFilter): boolean {
   if ((left.selector ?? right.selector) !== (right.selector ?? left.selector)) return false;
   if (left.hosts.length === 0 || right.hosts.length === 0) return true;

@@ -6,8 +6,8 @@ import type { MergedDocument } from './toml/merge.ts';
 import type { TomlTable } from './toml/syntax.ts';
 
 /**
- * The tables allowed in the ConfigMap (`kubernetes.config_map`), over which each host merges its own files. Whoever can edit the
- * ConfigMap must not gain access to a host's secrets, so other tables, and keys that name files, are rejected.
+ * The tables allowed in the shared ConfigMap (`kubernetes.config_map`). Each host's own files override it. Other tables, and keys
+ * that name files, are rejected, so that editing the ConfigMap gives no access to a host's secrets.
  */
 export const CONFIG_MAP_TABLES = ['pool', 'address', 'local', 'virtual', 'egress', 'bgp'] as const;
 const ALLOWED_TABLES: ReadonlySet<string> = new Set(CONFIG_MAP_TABLES);
@@ -72,7 +72,7 @@ function fileKeys(value: unknown, path: KeyPath): readonly KeyProblem[] {
   });
 }
 
-/** Removes the tables that a ConfigMap must not contain. `forbiddenKeys()` reports them, and later checks would do so again. */
+/** Removes the tables that a ConfigMap must not contain, so that later checks do not report them a second time. */
 export function onlyAllowedTables(document: TomlTable, isKnownTable: (table: string) => boolean): TomlTable {
   const allowed = Object.entries(document).filter(
     ([name]) => ALLOWED_TABLES.has(name) || !isKnownTable(name),
@@ -80,7 +80,7 @@ export function onlyAllowedTables(document: TomlTable, isKnownTable: (table: str
   return Object.fromEntries(allowed);
 }
 
-/** Serialises a table such as a `[[pool]]` with its defaults filled in, to detect one that both the ConfigMap and a file contain. */
+/** Serialises a table such as a `[[pool]]`, with its defaults. Used to detect a table that is in both the ConfigMap and a file. */
 export function identityOf(list: KeyPath, element: TomlTable): string {
   const schema = schemaAt([...list, 0]);
   const parsed = schema && z.safeParse(schema, element);

@@ -29,7 +29,7 @@ import { parseSeed } from './seed.ts';
 
 export type ConfigDefaults = { readonly hostName: string };
 
-/** Builds the `Config`. `isNamed`: the user set `virtual.interface`. Otherwise lbd may choose another interface name to suit Calico. */
+/** Builds the `Config`. `isNamed` is true if the user set `virtual.interface`; otherwise lbd may choose a name that suits Calico. */
 export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isNamed: boolean) {
   const { host, kubernetes, local, virtual, egress, metrics, gossip, bgp } = document;
   const ipamNames = document.ipam.map(({ name }) => name);
@@ -73,7 +73,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       type: virtual.type,
       routes: toRouteSettings(virtual),
     },
-    /** `virtual.external_routing` is stored outside `virtual`, because it can be reloaded and a change in `virtual` needs a restart. */
+    /** Keep `external_routing` outside the `virtual` object. It can be reloaded, whereas any change in `virtual` needs a restart. */
     ...omitUndefined({ hasExternalRouting: virtual.external_routing || undefined }),
     ...omitUndefined({
       egress: egress.enabled
@@ -172,7 +172,6 @@ function toStaticAddress(table: ConfigDocument['address'][number]) {
   const check = table.check === undefined ? undefined : parseCheckUrl(table.check);
   return {
     name: table.name,
-    /** The static VIP's IPv4 address, IPv6 address, or both. */
     ips: [table.v4, table.v6].flatMap((text) => parseIp(text ?? '') ?? []),
     hosts: table.hosts,
     ...omitUndefined({ check: check?.ok === true ? check.value : undefined }),

@@ -12,7 +12,7 @@ export const DEFAULT_CHECK_TIMEOUT = '5s';
 /** The keyword in a pool's `addresses` that selects the host's own IPs. */
 export const HOST_KEYWORD = 'host';
 
-/** A pool with `ipam = "dhcp"` leases its VIPs from a DHCP server, unless an `[[ipam]]` table is named "dhcp". */
+/** The `ipam` value that makes a pool lease its VIPs from a DHCP server. An `[[ipam]]` table with this name takes precedence. */
 export const DHCP = 'dhcp';
 /** The default limit on a pool's DHCP leases. It is low because a home router has few addresses, and other clients need some. */
 export const DEFAULT_MAX_LEASES = 16;

@@ -13,9 +13,9 @@ import type { GossipConfig } from './types.ts';
 export const MAX_MEMBER_NAME_LENGTH = 63;
 /** `takeover_floor` must exceed `isolation` by this much, so that an isolated owner removes its VIPs before another host adds them. */
 const MIN_RELEASE_MARGIN_MS = 40;
-/** The part of `probe_interval` that must remain for probing a member over TCP after the UDP probes have timed out. */
+/** Each gossip probe interval must leave this much time for a TCP probe after the UDP probes have timed out. */
 const MIN_TCP_PROBE_MS = 50;
-/** The timers must let a heartbeat be at least this late before the receiver starts testing whether it is isolated. */
+/** The minimum tolerance for a late heartbeat. With less, a host would keep testing whether it is isolated. */
 const MIN_HEARTBEAT_SLACK_MS = 10;
 
 type GossipDocument = NonNullable<ConfigDocument['gossip']>;
@@ -36,7 +36,7 @@ export function gossipProblems(gossip: unknown): readonly Problem[] {
   return problems;
 }
 
-/** Reports timers in `[gossip.timing]` that violate `TIMER_ORDER`. A timer that is not set has the value of the profile. */
+/** Reports gossip timers that contradict each other. A timer that is not set has the profile's value. */
 function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   return TIMER_ORDER.flatMap(([shorter, longer, marginMs, reason, factor = 1]) => {
     const setKey = longer in timing ? longer : shorter;
@@ -59,7 +59,7 @@ function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: nu
   });
 }
 
-/** Rejects a `heartbeat` so slow that hosts would keep testing for isolation, which starts after `isolation` - `inquiry` of silence. */
+/** Rejects a `heartbeat` interval that is too long. Hosts would mistake the normal gap between heartbeats for possible isolation. */
 function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   const keys = ['heartbeat', 'inquiry', 'isolation'] as const;
   const setKey = keys.find((key) => key in timing);
@@ -110,7 +110,6 @@ const TIMER_ORDER: readonly (readonly [TimingKey, TimingKey, number, string, num
   ['inquiry_every', 'inquiry', 0, 'so that an inquiry sends at least one probe'],
 ];
 
-/** Warns about gossip settings that are valid but probably mistakes. */
 export function gossipWarnings(gossip: GossipDocument | undefined): readonly Problem[] {
   if (gossip === undefined) return [];
   const warnings: Problem[] = [];

@@ -19,7 +19,7 @@ const KEYS_INVALID_IN_HOST_POOL = [
   'prefer_nodes',
 ] as const;
 
-/** Pool keys that cannot be combined with a range like `::1:0/112`. They need fixed addresses, and its IPv6 prefix can change. */
+/** Pool keys that need fixed addresses. They cannot be used with a range like `::1:0/112`, whose IPv6 prefix can change. */
 const FIXED_PREFIX_KEYS = ['interfaces', 'ipam', 'spread'] as const;
 
 /** Reports keys that are not allowed in a pool with a range like `::1:0/112`, which takes its IPv6 prefix from the network. */

@@ -47,7 +47,7 @@ export function parseConfig(
   return parseConfigFiles([{ file, text }], defaults);
 }
 
-/** Like `parseConfig()`, for a main file followed by its drop-ins in order of precedence (see `merge.ts`). */
+/** Parses a main file and its drop-ins, given in order of precedence (see `merge.ts`), into one configuration or a list of errors. */
 export function parseConfigFiles(
   texts: readonly ConfigText[],
   defaults: ConfigDefaults,
@@ -67,7 +67,7 @@ export function parseConfigFiles(
     hasHostFile: texts.some(({ isConfigMap }) => !isConfigMap),
   });
   if (syntaxProblems.length > 0) {
-    // A file has a syntax error. Drop the warnings, which that file's settings might have resolved, and report only errors.
+    // A file has a syntax error, so report only errors. The settings in that file might have resolved the warnings.
     const errors = report.problems.filter((problem) => problem.severity === 'error');
     return fail(sortProblems([...syntaxProblems, ...errors], texts));
   }
@@ -168,7 +168,7 @@ function checkDocument(
   reportConflicts(document, withoutDuplicates(report, schemaErrors));
   if (!parsed.success) return undefined;
   const { address, kubernetes, host } = parsed.data;
-  // Warn if there are no pools, unless there are static VIPs or a ConfigMap, which may not have been read yet and may have pools.
+  // Warn about a missing pool only if there is no other source of VIPs. A ConfigMap that has not been read yet may have pools.
   if (address.length === 0 && kubernetes.config_map === undefined) reportNoPool(document['pool'], report);
   reportHostName(parsed.data, report, defaults);
   // Skip the warnings if there are errors, since most would only be consequences of those.
@@ -252,7 +252,6 @@ function reportRepeatedInterfaces(document: TomlTable, report: Report): void {
   }
 }
 
-/** Reports an `[[interface]]` with two gateways of the same IP family. */
 function reportRepeatedGateways(tables: unknown, report: Report): void {
   if (!Array.isArray(tables)) return;
   for (const [index, table] of tables.entries()) {

@@ -66,7 +66,7 @@ export function parsedRanges(list: unknown): readonly { text: string; range: IpR
   });
 }
 
-/** Reports a pool without addresses, unless it is empty (as in the packaged file) or has an unknown key, which may be a typo. */
+/** Reports a pool without `addresses`. Skips the packaged file's empty pool, and pools with an unknown key, which may be the typo. */
 function missingAddresses(pool: unknown, index: number, keys: ReadonlySet<string>): readonly PoolProblem[] {
   if (typeof pool !== 'object' || pool === null || isEmptyPool(pool)) return [];
   if (Object.hasOwn(pool, 'addresses') || !Object.keys(pool).every((key) => keys.has(key))) return [];
@@ -94,7 +94,7 @@ function duplicateNames(pools: readonly unknown[], { key, locationOf }: KeyLocat
   });
 }
 
-/** Reports overlapping ranges, once per range instead of once per pair: each is compared only with the earlier range that ends last. */
+/** Reports overlapping address ranges. Each range is reported once, however many other ranges it overlaps. */
 function overlapErrors(
   entries: readonly RangeEntry[],
   pools: readonly unknown[],

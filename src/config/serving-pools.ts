@@ -7,8 +7,8 @@ type CacheEntry = { readonly formerRanges: readonly NamedRange[]; readonly servi
 const cache = new WeakMap<readonly PoolConfig[], CacheEntry>();
 
 /**
- * Returns the pools plus the ranges that were removed from them but still contain VIPs (`ipam/former-ranges.ts`). Use the result to
- * find the pool of an existing VIP, and plain `pools` to allocate a new one. The result is memoized.
+ * Returns the pools, including removed ranges that still contain VIPs (`ipam/former-ranges.ts`). Use it to find the pool of an
+ * existing VIP, never to allocate one. The result is memoized.
  */
 export function servingPools({ pools, formerRanges }: PoolsConfig): readonly PoolConfig[] {
   if (formerRanges === undefined || formerRanges.length === 0) return pools;

@@ -75,7 +75,7 @@ export type ConfigListing = {
   /** The main file, then the drop-ins in the order in which they apply. */
   readonly files: readonly string[];
   readonly digest: string;
-  /** Like `digest`, but without the ConfigMap. Set only when a ConfigMap is in use. */
+  /** The digest of the configuration files alone, without the ConfigMap. Set only when a ConfigMap is in use. */
   readonly filesDigest?: string;
   /** The ConfigMap with shared settings that the files override, if one is in use. */
   readonly configMap?: ConfigMapRevision;

@@ -44,7 +44,6 @@ export class Alarms<Key> {
     this.#alarmsByKey.delete(key);
   }
 
-  /** The earliest deadline; `NEVER` if no alarm is set. */
   first(): Instant {
     return this.#top()?.at ?? NEVER;
   }

@@ -12,7 +12,7 @@ import { suggestAddress } from './text/suggest-address.ts';
 export const MAX_SERVICE_VIPS = 16;
 /** The most label requirements in one annotation's node selectors. Every host evaluates them for every node. */
 export const MAX_REQUIREMENTS = MAX_PREFER_SELECTORS;
-/** The longest selector annotation accepted. lbd truncates annotations slightly above this, and a cut selector would match more nodes. */
+/** The longest selector annotation accepted. It is below the length at which lbd truncates annotations, which would widen a selector. */
 const MAX_SELECTOR_LENGTH = 1_000;
 const SELECTOR_CACHE_SIZE = 4_096;
 

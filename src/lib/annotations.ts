@@ -71,7 +71,7 @@ export const ANNOTATIONS = {
 const ALL_ANNOTATIONS: readonly Annotation<unknown>[] = Object.values(ANNOTATIONS);
 const LBD_NAMES = ALL_ANNOTATIONS.map(({ name }) => name);
 
-/** All annotation names that lbd knows. Includes every load balancer's aliases, so changing `compat` needs no new list of Services. */
+/** All annotation names that lbd reads. Every alias is included, so lbd need not list the Services again when `compat` changes. */
 export const KNOWN_ANNOTATION_NAMES: ReadonlySet<string> = new Set([
   ...LBD_NAMES,
   ...ALL_ANNOTATIONS.flatMap(({ aliases = {} }) => Object.values(aliases).flat()),

@@ -21,7 +21,6 @@ export class ByteReader {
     return this.#overrun;
   }
 
-  /** The byte offset of the next read. */
   get offset(): number {
     return this.#offset;
   }

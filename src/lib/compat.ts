@@ -40,7 +40,7 @@ const EGRESS_ADVICE = 'the egress IP applies to all traffic, except to the netwo
 const INTERFACE_ADVICE = 'use a pool with "interfaces"';
 const DHCP_IDENTITY_ADVICE = 'lbd derives its own MAC and host name for DHCP, which "lbctl explain" shows';
 
-/** kube-vip annotations that affect traffic and that lbd does not implement, with advice. Omits kube-vip's state and tuning. */
+/** kube-vip annotations that affect traffic but that lbd does not implement, each with advice for the user. */
 const UNSUPPORTED_ANNOTATIONS: Readonly<Record<string, string>> = {
   'kube-vip.io/egress-allowed-networks': EGRESS_ADVICE,
   'kube-vip.io/egress-denied-networks': EGRESS_ADVICE,

@@ -3,7 +3,7 @@
  * tenants gets at least 1/n, plus what the others leave free.
  */
 
-/** The tenant whose share these Services use: their namespace. Services from several namespaces on one VIP form a tenant of their own. */
+/** Returns the tenant (namespace) that these Services count against. Several namespaces on one VIP count as one separate tenant. */
 export function tenantOf(keys: readonly string[]): string {
   const [firstKey = ''] = keys;
   return keys.length <= 1 ? namespaceOf(firstKey) : [...new Set(keys.map(namespaceOf))].sort().join();
@@ -47,7 +47,7 @@ export function itemsOverLimit<Item>(
   return rejected;
 }
 
-/** Like `itemsOverLimit()`, but limits the number of distinct keys: items with the same key count once. */
+/** Shares a limit on distinct keys fairly between tenants, and returns the items that do not fit. Items with the same key count once. */
 export function itemsOverKeyLimit<Item>(
   items: readonly Item[],
   limit: number,

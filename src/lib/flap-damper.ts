@@ -37,7 +37,6 @@ export class FlapDamper {
     return this.flaps === 0 ? 0 : this.#delayAfter(this.flaps);
   }
 
-  /** The delay that one more flap would cause. */
   get nextDelay(): number {
     return this.#delayAfter(this.flaps + 1);
   }

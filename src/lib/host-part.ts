@@ -19,7 +19,6 @@ export function isUniqueLocal(ip: Ip): boolean {
   return familyOf(ip) === 'v6' && ipToNumber(ip) >> 121n === 0xfcn >> 1n;
 }
 
-/** The /64 prefix that contains the IP. */
 export function networkOf(ip: Ip): Prefix {
   return prefixOf(ip, PREFIX_LENGTH);
 }

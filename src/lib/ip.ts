@@ -39,7 +39,6 @@ export function familyOf(ip: Ip): Family {
   return ip.includes(':') ? 'v6' : 'v4';
 }
 
-/** The address as a 32-bit or 128-bit number. */
 export function ipToNumber(ip: Ip): bigint {
   return familyOf(ip) === 'v4' ? BigInt(v4ToNumber(ip)) : BigInt(`0x${v6ToBytes(ip).toHex()}`);
 }
@@ -58,7 +57,6 @@ export function ipToBytes(ip: Ip): Uint8Array {
   return bytes;
 }
 
-/** Writes the IP in network order into `bytes`, starting at offset `at`. */
 export function writeIp(bytes: Uint8Array, at: number, ip: Ip): void {
   if (familyOf(ip) === 'v4') writeV4(bytes, at, ip);
   else bytes.set(v6ToBytes(ip), at);
@@ -156,7 +154,7 @@ export function prefixesOf({ first, last }: IpRange): readonly Prefix[] {
   return prefixes;
 }
 
-/** Says if `ip` is the subnet's network, broadcast or subnet-router anycast address (RFC 919; RFC 4291 2.6.1); undefined otherwise. */
+/** Names the role of `ip` if it is the subnet's network, broadcast or subnet-router anycast address (RFC 919; RFC 4291 2.6.1). */
 export function specialRoleIn(prefix: Prefix, ip: Ip): string | undefined {
   if (broadcastOf(prefix) === ip) return 'broadcast address';
   if (prefix.network !== ip) return undefined;

@@ -16,7 +16,6 @@ export class Notifier<Topics extends Record<string, readonly unknown[]>> {
     for (const listener of this.#listeners[topic] ?? []) listener(...details);
   }
 
-  /** Returns a callback that emits `topic`. */
   emitter<Topic extends keyof Topics>(topic: Topic): (...details: Topics[Topic]) => void {
     return (...details) => this.emit(topic, ...details);
   }

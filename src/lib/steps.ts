@@ -11,7 +11,7 @@ export function runAllSteps<Result>(work: Iterator<unknown, Result>): Result {
   return step.value;
 }
 
-/** Like `forEach()`, but yields after every `ITEMS_PER_STEP` items. */
+/** Calls `work` for each item, and yields regularly to let the event loop run. */
 export function* eachInSteps<Item>(
   items: Iterable<Item>,
   work: (item: Item, index: number) => void,
@@ -29,7 +29,7 @@ export function* eachInSteps<Item>(
   while (step()) yield;
 }
 
-/** Like `map()`, but yields after every `ITEMS_PER_STEP` items. */
+/** Maps the items with `convert`, and yields regularly to let the event loop run. */
 export function* mapInSteps<Item, Result>(
   items: Iterable<Item>,
   convert: (item: Item, index: number) => Result,

@@ -1,6 +1,6 @@
 import { after, type Instant, instant } from './time.ts';
 
-/** A fraction of a token that is added before rounding down. Otherwise float errors could leave a token missing at `readyAt()`. */
+/** Added to the token count before rounding down, so that floating-point errors cannot make a whole token go missing. */
 const ROUNDING_TOLERANCE = 1e-4;
 
 /** A token bucket rate limiter: `perSecond` tokens on average, and at most `burst` at once. */

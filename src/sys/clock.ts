@@ -11,7 +11,6 @@ export function realTimeMs(): number {
   return loadNative().realTimeMs();
 }
 
-/** The CPU time that this thread has used. */
 export function threadCpuMs(): number {
   const { user, system } = process.threadCpuUsage();
   return (user + system) / 1_000;

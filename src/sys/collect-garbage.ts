@@ -11,8 +11,8 @@ const BYTECODE_AGE = 6;
 const MAX_HEAP_BYTES = 50e6;
 
 /**
- * Forces a full garbage collection, so that V8 returns free pages to the system a few seconds later. Stalls for 20 ms with a 30 MB
- * heap, or twice that on a busy host. Also drops about 7 MB of rarely used bytecode, which the executable preloads to start faster.
+ * Forces a full garbage collection. V8 then returns free pages to the system within seconds, and drops about 7 MB of preloaded,
+ * rarely used bytecode. The call blocks for 20 ms with a 30 MB heap, or twice that on a busy host.
  */
 export function collectGarbage(): void {
   if (process.memoryUsage().heapUsed > MAX_HEAP_BYTES) return;

@@ -2,14 +2,14 @@ import { type Instant, NEVER } from '../lib/time.ts';
 import { bootTimeMs } from './clock.ts';
 import { pollWhileAwake } from './poll-every.ts';
 
-/** The longest delay that setTimeout supports. For a later deadline `onDue` is called early, and must set the timer again. */
+/** The longest delay that setTimeout supports. A timer with a later deadline fires early and must be set again. */
 const MAX_TIMEOUT_MS = 0x7fff_ffff;
 /** Added to each delay, because Node's timers can fire up to 1 ms early and would then have to be set again. */
 const TIMER_ROUNDING_MS = 1;
 
 /**
- * A timer for an absolute CLOCK_BOOTTIME deadline. It calls `onDue` only after the event loop has read queued datagrams (one batch
- * per socket). The call can come early if the deadline is weeks away or the loop was busy, so `onDue` must check the clock.
+ * A timer for an absolute CLOCK_BOOTTIME deadline. The event loop reads one batch of queued datagrams per socket before `onDue` runs.
+ * `onDue` must check the clock: it can be called early if the deadline is weeks away or the loop was busy.
  */
 export class DeadlineTimer {
   readonly #onDue: (firedAt: Instant) => void;
@@ -23,7 +23,6 @@ export class DeadlineTimer {
     this.#onDue = onDue;
   }
 
-  /** The deadline that was last set. */
   get at(): Instant {
     return this.#at;
   }

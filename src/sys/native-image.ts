@@ -35,7 +35,7 @@ export function extractionDirectories(environment: Readonly<Record<string, strin
     '/run/lbd',
     environment['STATE_DIRECTORY']?.split(':')[0],
     '/var/lib/lbd',
-    // For root when /tmp and /dev/shm are noexec. Root refuses to use /run/lbd and /var/lib/lbd, which user lbd owns.
+    // A last resort for root when /tmp and /dev/shm are noexec. Root cannot trust /run/lbd or /var/lib/lbd, which the `lbd` user owns.
     '/var/lib',
     environment['TMPDIR'],
     '/tmp',

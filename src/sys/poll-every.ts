@@ -3,9 +3,9 @@ type Poll = { readonly intervalS: number; readonly callback: () => void };
 const PERIOD_MS = 1_000;
 /** Periodic callbacks may run this much early if the process is awake anyway, which saves a wake-up. */
 const MAX_EARLY_MS = 100;
-/** Added to this timer's 1 s period, so that any other 1 s timer fires first and the callbacks can run in its wake-up. */
+/** Added to the 1 s polling period. Any other 1 s timer then fires first, and the polls share its wake-up. */
 const SLACK_MS = 10;
-/** The longer slack used after sharing another timer's wake-up, to catch its next one too. Gossip's routine probe period is 1,055 ms. */
+/** Added to the 1 s polling period after a shared wake-up. It lets the polls keep following gossip's 1,055 ms probe timer. */
 const SHARED_WAKE_SLACK_MS = 70;
 
 /** All callbacks registered with `pollEvery()`. Global to the process, so that they share one timer. */

@@ -47,7 +47,7 @@ export class ServiceNotifier {
     this.#notify('WATCHDOG=1');
   }
 
-  /** Gives systemd a copy of `fd` for the next lbd process. `name` may have letters, digits and `-`. False if it cannot be sent now. */
+  /** Stores a copy of `fd` in systemd for the next lbd process. Returns false on failure. `name` may have letters, digits and `-`. */
   keepDescriptor(name: string, fd: number): boolean {
     if (this.#socket === undefined || this.#pending.length > 0) return false;
     // FDPOLL=0 makes systemd keep the socket even if its peer closes the connection, so that the next lbd process sees the close.

@@ -35,7 +35,7 @@ export function readSysctl(sysctl: InterfaceSysctl, root?: string): string {
   }
 }
 
-/** Like `readSysctl()`, for an integer. Also throws LbdError `sysctl.not-a-number`. */
+/** Reads an interface's sysctl as an integer. Throws LbdError `sysctl.absent`, `sysctl.unreadable` or `sysctl.not-a-number`. */
 export function readSysctlNumber(sysctl: InterfaceSysctl, root?: string): number {
   const text = readSysctl(sysctl, root);
   if (/^-?\d+$/.test(text)) return Number(text);

@@ -2,14 +2,13 @@ import { execFileSync } from 'node:child_process';
 import { errorText } from '../lib/errors.ts';
 
 /**
- * The timeout for asking systemd whether lbd is being restarted or stopped. A reply takes 10 ms, or 1 s on a busy host. It is
- * generous because without a reply lbd would release its VIPs during a restart, and finite so that a hung systemd cannot block a
- * stop.
+ * The timeout for asking systemd whether lbd is being restarted or stopped. A reply takes 10 ms, or 1 s on a busy host. Without a
+ * reply, lbd would release its VIPs during a restart, so the timeout is long. It keeps a hung systemd from blocking a stop.
  */
 const QUERY_TIMEOUT_MS = 5_000;
 /**
- * How often to run systemctl if SIGTERM kills it. While stopping a unit without `KillMode=mixed`, as in a downgrade to an older
- * package, systemd sends SIGTERM to every new process in the cgroup (cg_kill() in src/basic/cgroup-util.c).
+ * The most attempts to run systemctl if SIGTERM kills it. While a unit stops, systemd sends SIGTERM to every new process in its
+ * cgroup (cg_kill() in src/basic/cgroup-util.c). That affects units without `KillMode=mixed`, as after a package downgrade.
  */
 const MAX_ATTEMPTS = 5;
 

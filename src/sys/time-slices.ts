@@ -9,7 +9,7 @@ const BUSY_TURN_CPU_MS = 15;
 
 /** Jobs that wait for their own event loop turn, in FIFO order. */
 const queuedJobs: (() => void)[] = [];
-/** The thread's CPU time when the first queued job began to wait; undefined once that job has been postponed for one turn. */
+/** The thread's CPU time when the next job started waiting. It is cleared when that job is postponed, so this happens only once. */
 let waitStartCpuMs: number | undefined;
 
 /** Calls `work` soon, in an event loop turn without other long jobs. Several jobs in one turn would add up and delay heartbeats. */

@@ -344,7 +344,7 @@ export class Speaker {
       settings: {
         own: {
           ...this.#openOf(target),
-          // The Restart State flag: lbd restarted and lost the connection. It tells the router not to wait for End-of-RIB (RFC 4724 4.1).
+          // The Restart State flag: lbd restarted and lost the connection. The router then does not wait for End-of-RIB (RFC 4724 4.1).
           hasRestarted: inherited !== undefined && fd === undefined,
           keptForwarding: fd !== undefined || this.#options.vipsInKernel().size > 0,
         },

@@ -21,7 +21,7 @@ const BACKUP_FILE_NAME =
 export type LoadedFiles = LoadedConfig & {
   /** The first 12 hex digits of a SHA-256 over the main file, its drop-ins (names and contents) and the ConfigMap, if any. */
   readonly digest: string;
-  /** Like `digest`, but without the ConfigMap. Set only when a ConfigMap is in use. */
+  /** The digest of the configuration files alone, without the ConfigMap. Set only when a ConfigMap is in use. */
   readonly filesDigest?: string;
   /** The main file, then its drop-ins in the order in which they apply. */
   readonly files: readonly string[];
@@ -36,7 +36,7 @@ export type ParsedFiles = LoadedFiles & { readonly texts: readonly ConfigText[] 
 export type ConfigMapText = {
   readonly name: string;
   readonly text: string;
-  /** Set if the text was extracted from a YAML manifest: where it starts there, so that messages cite the manifest's lines. */
+  /** Where the text starts in a YAML manifest, if it came from one. Messages then cite the manifest's line numbers. */
   readonly source?: { readonly file: string; readonly linesBefore: number };
 };
 
@@ -78,7 +78,6 @@ export function withConfigMap(
   return parseLoaded({ digest: sum, filesDigest: digest, files, texts, configMap });
 }
 
-/** Returns the digest of this host's configuration files, without the ConfigMap. */
 export function filesDigestOf({ digest, filesDigest }: Pick<LoadedFiles, 'digest' | 'filesDigest'>): string {
   return filesDigest ?? digest;
 }

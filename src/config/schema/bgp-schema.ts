@@ -59,7 +59,6 @@ function bgpKeys() {
   };
 }
 
-/** The schema of one `[[bgp.peer]]` table. */
 export function peerSchema() {
   return z.strictObject(peerKeys());
 }

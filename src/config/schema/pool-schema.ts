@@ -25,7 +25,7 @@ const MAX_NAMESPACES = 1000;
 const MAX_KEEP_RELEASED_MS = 720 * 3_600_000;
 const MAX_PER_NAMESPACE = 1_000_000;
 const MAX_LEASES = 1_000;
-/** The most VIPs that one Service can have. It equals the number that lbd reads from a Service's status. */
+/** The most VIPs that one Service can have. lbd reads no more than this from a Service's status. */
 export const MAX_VIPS_PER_SERVICE = 16;
 
 /** The name of a namespace (RFC 1123 label), also with `*` and `?`. */
@@ -34,7 +34,6 @@ const NAMESPACE_PATTERN = /^(?=.{1,63}$)[a-z0-9*?](?:[-a-z0-9*?]*[a-z0-9*?])?$/;
 const SERVICE_KEY =
   /^(?=[^/]{1,63}\/.{1,63}$)[a-z0-9](?:[-a-z0-9]*[a-z0-9])?\/[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$/;
 
-/** The schema of a list of namespace names or patterns. */
 export function namespaceList() {
   return listOf(
     text(NAMESPACE_PATTERN, 'expected the name of a namespace, or a pattern such as "shop-*"'),

@@ -46,12 +46,10 @@ export function durationText(problem: (value: string) => string | undefined) {
   return z.string().check(z.regex(DURATION_PATTERN, { error, abort: true }), checkText(problem));
 }
 
-/** The schema of an optional configuration key, with its description for the documentation. */
 export function optional<Schema extends z.ZodMiniType>(schema: Schema, description: string) {
   return z.optional(schema).check(z.describe(description));
 }
 
-/** The schema of a configuration key with a default value, and its description for the documentation. */
 export function withDefault<Schema extends z.ZodMiniType>(
   schema: Schema,
   value: z.core.util.NoUndefined<z.output<Schema>>,
@@ -75,7 +73,6 @@ export function interfaceRules() {
   return listOf(checkedText(interfaceProblem), MAX_INTERFACES, 'names');
 }
 
-/** The schema of a list of names or glob patterns, empty by default. */
 export function patterns(description: string) {
   return withDefault(
     listOf(text(NAME_PATTERN, 'expected a name, or a pattern with * and ?'), MAX_PATTERNS, 'names'),

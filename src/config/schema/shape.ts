@@ -46,7 +46,7 @@ export function shapeProblems(
     const shown = shownValue(issue, path, value);
     const baseMessage = `${expectation(issue, path, value)}, got ${shown}`;
     const message = withTableHint(path, value, baseMessage, context.knownTables);
-    // Skip the slow "did you mean" search for problems that are explained already, secret, or beyond the display limit.
+    // The "did you mean" search is slow. Skip it if the problem is already explained, involves a secret, or will not be shown.
     const skipsCorrection =
       message !== baseMessage || shown === REDACTED_VALUE || isSecretKey(path) || index >= MAX_PROBLEMS;
     const hint =
@@ -123,7 +123,7 @@ function expectation(issue: core.$ZodIssue, path: KeyPath, value: unknown): stri
     const choices = issue.values.map(String).map(quote);
     return `expected ${[choices.slice(0, -1).join(', '), choices.at(-1)].filter(Boolean).join(' or ')}`;
   }
-  // For a string that fails a union, zod has an issue per alternative. Use the first with one of lbd's own "expected …" messages.
+  // zod reports one issue for each alternative of a union. Use the first issue that has one of lbd's "expected …" messages.
   if (issue.code === 'invalid_union' && typeof value === 'string') {
     return (
       issue.errors.flat().find((nested) => nested.message.startsWith('expected'))?.message ?? issue.message

@@ -2,7 +2,6 @@ import type { core } from 'zod/mini';
 import type { KeyPath } from '../problem.ts';
 import { configSchema } from './schema.ts';
 
-/** Describes one TOML table that lbd.toml may contain. */
 export type ConfigTable = {
   /** The table's name in parts: `['gossip', 'timing']` for [gossip.timing]. */
   readonly path: readonly string[];
@@ -63,7 +62,6 @@ type UnwrappedSchema = {
     readonly element: core.$ZodType;
     readonly valueType: core.$ZodType;
     readonly shape?: Readonly<Record<string, core.$ZodType>>;
-    /** The alternatives of a union. */
     readonly options?: readonly core.$ZodType[];
   };
 };

@@ -12,13 +12,13 @@ export type ConfigLayer = {
   readonly file: string;
   readonly document: TomlTable;
   readonly locate: Locator;
-  /** Set only for the ConfigMap, the first layer: serialises a table such as a `[[pool]]`, so that a file's identical copy is skipped. */
+  /** Serialises a table such as a `[[pool]]`, to detect duplicates. Set only for the ConfigMap: a file's copy of its table is skipped. */
   readonly identityOf?: (list: KeyPath, element: TomlTable) => string;
 };
 
 export type MergedDocument = {
   readonly document: TomlTable;
-  /** Returns the file and line of a merged value. For a value that is not set, those of the nearest enclosing table or array. */
+  /** Returns the file and line of a merged value. An unset value gets the position of its enclosing table or array. */
   readonly originOf: (path: KeyPath) => Origin;
 };
 
@@ -107,7 +107,7 @@ function append(
   { identityOf }: MergeOptions,
 ): MergedValue {
   const sources = existing.map((_, index) => childSourceOf(source, index));
-  // Look for repeated tables only among those with the same `name`, or none (the default), because `identityOf` is slow.
+  // Comparing tables is slow, so compare only those that may have the same `name`. An absent name may equal the default.
   const names = new Set(incoming.map((value) => value['name']));
   const mayRepeat = ({ name }: TomlTable) => name === undefined || names.has(name) || names.has(undefined);
   const candidates = existing.filter((table, index) => sources[index]?.layer === 0 && mayRepeat(table));

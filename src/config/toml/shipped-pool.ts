@@ -1,6 +1,6 @@
 /**
- * The packaged lbd.toml has its `[[pool]]` header commented out, because lbd's first release rejects an empty pool. Users and scripts
- * often uncomment only the keys below it, which worked with other releases' files. lbd then treats the header as uncommented.
+ * Treats the packaged lbd.toml's commented-out `[[pool]]` header as present if the keys below it are uncommented. The header is a
+ * comment because lbd's first release rejects an empty pool. Users and scripts often uncomment only the keys, as with other releases.
  */
 
 import type { ConfigProblem } from '../types.ts';

@@ -57,7 +57,7 @@ function describeFailure(text: string, thrown: unknown): SyntaxProblem {
     return { line: error.line, column: error.column, message: describeSemanticError(error, text) };
   const { offset } = error.location.start;
   const expected = describeExpectations(error.expected, text, offset);
-  // Search the line up to the error for Unicode lookalikes: the parser notices a typographic closing quote only at the line's end.
+  // Search the line for Unicode lookalikes. The parser reports a typographic closing quote only at the end of the line.
   const code = text.codePointAt(offset);
   const linePrefix = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
   const lookalike = lookalikeIn(`${code === undefined ? '' : String.fromCodePoint(code)}${linePrefix}`);
@@ -85,7 +85,7 @@ function describeSemanticError({ message, line }: TomlError, text: string): stri
   return quote(message).slice(1, -1).replaceAll('\\"', '"').replace(/\.$/, '');
 }
 
-/** Returns a hint for a duplicate key or table: use `[[pool]]` for `[pool]`, uncomment a header, or see the first occurrence's line. */
+/** Returns a hint for a duplicate key or table, such as to write `[[pool]]` instead of `[pool]`. */
 function repetitionHint(name: string, lines: readonly string[], line: number): string {
   const tables = configTables();
   if (tables.some(({ path, isList }) => isList && path.join('.') === name))

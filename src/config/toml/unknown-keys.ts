@@ -60,7 +60,7 @@ export function unknownKeys(path: KeyPath, keys: readonly string[], context: Key
   return problems;
 }
 
-/** Returns a hint if the key is another tool's name for an lbd setting. None if all unknown keys fit one table, whose header is missing. */
+/** Returns a hint if the key is another tool's name for an lbd setting. Gives none if the real mistake is a missing table header. */
 function adviceFor(
   path: KeyPath,
   key: string,

@@ -42,8 +42,8 @@ function attributesOfWithheld({ bgp }: ConfigDocument): readonly Warning[] {
 }
 
 /**
- * Warns about rules that never apply because an earlier rule matches all their routes. An earlier `withhold` may be a deliberate
- * override, as from `lbctl import`, so it counts only if the later rule advertises and the last rule is not a catch-all.
+ * Warns about rules that never apply because an earlier rule matches all their routes. An earlier `withhold` rule may be a deliberate
+ * override, as from `lbctl import`. It is assumed to be one if the later rule also withholds, or the last rule is a catch-all.
  */
 function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext): readonly Warning[] {
   const rules = bgp?.advertise ?? [];

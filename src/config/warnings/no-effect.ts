@@ -26,7 +26,6 @@ function warnIfMissing(isMissing: boolean, path: KeyPath, prerequisite: string):
   return warnIf(isMissing, path, `has no effect without ${prerequisite}`);
 }
 
-/** Finds keys that have no effect without another key of their table. */
 function withoutPrerequisite({
   metrics,
   egress,

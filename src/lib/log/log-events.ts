@@ -17,7 +17,7 @@ export type LogEvent = {
   /** For each field, the words that replace its values in the sentence. The key `''` applies to lines without the field. */
   readonly valueTexts?: Readonly<Record<string, Readonly<Record<string, string>>>>;
   readonly remedy?: string;
-  /** The warning events that this event resolves, which resets their repeat suppression. `X.recovered` always resolves `X.failed`. */
+  /** The warnings that this event resolves, so that they are logged again if they recur. `X.recovered` always resolves `X.failed`. */
   readonly ends?: readonly string[];
   /** True if a pause of this host can cause the event. When logged just after a pause, the line gets the field `pausedMs`. */
   readonly mayFollowPause?: true;

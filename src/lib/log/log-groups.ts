@@ -6,14 +6,14 @@ import type { LogSubjects } from './log-subjects.ts';
 const GROUP_WINDOW_MS = 1_000;
 /** The most VIPs whose log lines are merged into one event, so that searching them stays cheap. */
 export const MAX_GROUP_SIZE = 100;
-/** Stands for the VIP in a log sentence. It cannot occur otherwise, because `sentenceOf()` removes control characters. */
+/** The placeholder for the VIP in a log sentence. No sentence contains it, because `sentenceOf()` removes control characters. */
 const ADDRESS_SLOT = '\0';
 
 export type EventGroup<Severity extends string = string> = {
   readonly event: string;
   readonly severity: Severity;
   readonly atMs: number;
-  /** The event's log sentence. If the event concerns exactly one VIP, `ADDRESS_SLOT` stands in for it. */
+  /** The event's log sentence. If the event concerns exactly one VIP, a placeholder replaces that VIP. */
   readonly pattern: string;
   readonly subjects: { addresses?: string[]; services?: string[]; members?: string[] };
 };

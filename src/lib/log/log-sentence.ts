@@ -3,7 +3,7 @@ import { type EventName, LOG_EVENTS, type LogEvent } from './log-events.ts';
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** A piece of a log sentence template: literal text, or the field names in `{a|b}`, of which the first that is present is inserted. */
+/** A piece of a log sentence template: literal text, or the field names in `{a|b}`. The first field that is present is inserted. */
 type TemplatePiece = string | readonly string[];
 type TemplatePart = { readonly pieces: readonly TemplatePiece[]; readonly isOptional: boolean };
 

@@ -3,7 +3,6 @@ export type LogSubjects = {
   readonly addresses?: readonly string[];
   /** Service keys, as `namespace/name`. */
   readonly services?: readonly string[];
-  /** The names of the hosts that the event concerns. */
   readonly members?: readonly string[];
 };
 

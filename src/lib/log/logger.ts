@@ -3,7 +3,7 @@ import type { LogSubjects } from './log-subjects.ts';
 
 type LogFields = Readonly<Record<string, unknown>>;
 
-/** The subset of a pino logger that lbd uses. `about` lists further VIPs, Services or hosts under which `lbctl events` finds the line. */
+/** The subset of a pino logger that lbd uses. `about` names related VIPs, Services or hosts, by which `lbctl events` can filter. */
 export type Logger = {
   debug(fields: LogFields, event: EventName, about?: LogSubjects): void;
   info(fields: LogFields, event: EventName, about?: LogSubjects): void;

@@ -42,7 +42,7 @@ type RepeatedWarning = {
 export class RepeatSuppressor {
   readonly #warnings = new Map<string, RepeatedWarning>();
 
-  /** Returns the lines to write for this log call: none if it is a warning that repeats too often, and any summary that it triggers. */
+  /** Returns the lines to write for one log call. A warning that repeats too often yields none. A recovery may add a summary line. */
   record(line: LogLine, now: Instant): readonly LogLine[] {
     if (line.level === 'debug') return [line];
     if (line.level === 'info') return [...this.#reset(line.event, now), line];
@@ -64,7 +64,7 @@ export class RepeatSuppressor {
     return [line];
   }
 
-  /** When `advance()` must be called next. `record()` can only move this deadline earlier if it was `NEVER`. */
+  /** When `advance()` must be called next. A caller with a pending timer need not check again: new warnings never make this earlier. */
   deadline(): Instant {
     return this.#warnings.values().reduce((first, warning) => earliest(first, dueAt(warning)), NEVER);
   }

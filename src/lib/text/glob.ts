@@ -12,12 +12,12 @@ export function matchesAny(patterns: readonly string[], name: string): boolean {
   return patterns.some((pattern) => patternToRegExp(pattern).test(name));
 }
 
-/** Like `matchesAny()`, but an empty list of patterns matches every name. */
+/** Whether `name` matches any of the glob patterns. An empty list matches every name. */
 export function appliesTo(patterns: readonly string[], name: string): boolean {
   return patterns.length === 0 || matchesAny(patterns, name);
 }
 
-/** A faster `matchesAny()` for many names: compiles the patterns once, and keeps literal names in a set. */
+/** Compiles glob patterns into a fast test for many names. Literal names are looked up in a set. */
 export function nameMatcher(patterns: readonly string[]): (name: string) => boolean {
   const names = new Set(patterns);
   const sources = patterns.filter(isPattern).map(regExpSourceOf);

@@ -1,7 +1,6 @@
 /** A Unicode character that looks like an ASCII one or is invisible. Text pasted from documents has them, so error messages name them. */
 
 type Lookalike = {
-  /** The character's Unicode name. */
   readonly name: string;
   /** The ASCII character to use instead; empty if the lookalike should be deleted. */
   readonly replacement: string;

@@ -29,7 +29,7 @@ export const MOVE_REASONS = {
   unconfirmed: 'could not add the VIP again: no neighbour in the subnet confirmed its claim',
   requested: 'was asked for a hand-over',
   superseded: 'lost contact with the new owner, for example in a pause or a partition',
-  // Other hosts report these two when only the VIP's previous owner knows the real reason.
+  // Other hosts use the next two generic reasons when they do not know why the previous owner released the VIP.
   released: 'released its claim; its own log has the cause',
   unknown: 'may have logged the cause; this host does not know it',
 } as const;

@@ -89,7 +89,7 @@ export class SecretFilter {
   /** Redacts the text and returns at most its first `length` characters. */
   excerpt(text: string, length: number): string {
     const { text: filtered } = this.apply(text.slice(0, MAX_SCAN_LENGTH));
-    // If the input was cut at `MAX_SCAN_LENGTH`, its end may be part of a secret that no longer matches, so drop that end too.
+    // If the input was truncated, drop the end of the result too. It may hold part of a secret, which the patterns would not match.
     const end =
       text.length > MAX_SCAN_LENGTH ? Math.max(0, filtered.length - this.#maxEncodedLength) : length;
     return filtered.slice(0, Math.min(end, length));

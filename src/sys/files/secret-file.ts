@@ -3,16 +3,13 @@
 import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
 import { LbdError } from '../../lib/errors.ts';
 
-/** Describes a kind of secret file for error messages. */
 export type SecretKind = {
   /** The code of the `LbdError` to throw. */
   readonly code: string;
   /** A noun for the file's content, such as `keys`. */
   readonly content: string;
   readonly maxBytes: number;
-  /** Advice for the operator if the file does not exist. */
   readonly adviceIfAbsent: string;
-  /** Advice for the operator if other users can read the file. */
   readonly adviceIfExposed: string;
 };
 

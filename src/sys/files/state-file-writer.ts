@@ -8,7 +8,7 @@ import { replaceStateFile } from './state-file.ts';
 
 /** After writing a large file, wait this many times the write's duration before the next write, to spare slow disks. */
 const COOLDOWN_FACTOR = 50;
-/** Only files above this size delay their next write by `COOLDOWN_FACTOR`. A slow write of a small file just means a busy disk. */
+/** Writes of files above this size are followed by a cooldown. Small files need none: a slow write only means that the disk is busy. */
 const LARGE_FILE_CHARS = 64 * 1_024;
 /** The delay before retrying a failed write, as on a full disk. */
 const RETRY_MS = 30_000;
@@ -25,7 +25,7 @@ export type StateFileWriterOptions = {
   readonly path: string;
   /** Returns the text to write. Called right before each write. */
   readonly text: () => string | Promise<string>;
-  /** How long to collect changes before writing. With 0, each change is written at once, even right after a large, slow write. */
+  /** How long to collect changes before writing. With 0, each change is written at once, without any cooldown. */
   readonly delayMs: number;
   readonly logger: Logger;
   /** Names the log events for a failed write and for the recovery: `EVENT.failed` and `EVENT.recovered`. */

@@ -1,6 +1,6 @@
 /**
- * Safe access to the state and runtime directories. User lbd owns them, but root uses them too, in `lbd run` and `lbd cleanup`. So
- * that user lbd cannot redirect or block root, symlinks are never followed and only regular files are read.
+ * Safe access to the state and runtime directories. The `lbd` user owns them, but root also uses them in `lbd run` and `lbd cleanup`.
+ * That user must not be able to redirect or block root. So symlinks are never followed, and only regular files are read.
  */
 
 import {
@@ -63,7 +63,7 @@ export function replaceStateFile(path: string, text: string): Promise<void> {
   return replaceFile(path, text, STATE_FILE_MODE, ownerFor(path));
 }
 
-/** A synchronous `replaceStateFile()` without fsync, for data that is worthless after a power failure. Throws the system's error. */
+/** Atomically replaces a state file, synchronously and without fsync. For data that is worthless after a power failure. Throws on error. */
 export function replaceStateFileSync(path: string, text: string): void {
   const tempPath = `${path}.new`;
   try {
@@ -117,7 +117,7 @@ function removeIfExists(path: string): void {
   }
 }
 
-/** The owner to give a new file when running as root: that of its directory, so that the service, as user lbd, can read it. */
+/** Returns the owner for a file that root creates. It is the directory's owner, so that the unprivileged daemon can read the file. */
 function ownerFor(path: string): FileOwner | undefined {
   if (process.geteuid?.() !== 0) return undefined;
   const owner = statSync(dirname(path));

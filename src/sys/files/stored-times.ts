@@ -1,8 +1,7 @@
 /**
  * Converts timestamps for state files. An `Instant` is valid for only one boot, so files store wall-clock time. But the wall clock
  * can jump: a host without an RTC battery starts in 1970, or at its last shutdown, until NTP sets the time. So a file also stores the
- * offset between the two clocks. A timestamp is read as follows; `now` makes its age 0, because expiring late is safer than expiring
- * early.
+ * offset between the two clocks. An uncertain timestamp is read as `now`, because expiring late is safer than expiring early.
  *
  *   from the same boot   exactly, whatever the wall clock did since
  *   from another boot    by the wall clock, or as `now` if it was written before the clock was set
@@ -21,7 +20,6 @@ const MAX_DRIFT_MS = 10_000;
 export type StoredClock = { readonly boot: string; readonly zeroAt: number };
 
 export type StoredTimesOptions = {
-  /** Returns the wall-clock time in ms. */
   readonly wallClock?: () => number;
   readonly boot?: string;
 };
@@ -29,7 +27,7 @@ export type StoredTimesOptions = {
 export class StoredTimes {
   readonly #wallClock: () => number;
   readonly #boot: string;
-  /** The wall-clock time of this boot, as stored in the last write; undefined before the first write. */
+  /** The wall-clock time in ms at which this host booted, as last written to the file; undefined before the first write. */
   #zeroAt: number | undefined;
 
   constructor({ wallClock = Date.now, boot = bootId() }: StoredTimesOptions = {}) {

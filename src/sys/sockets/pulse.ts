@@ -31,9 +31,9 @@ export type PulsePeer = {
   readonly socket: RawSocket;
   /** The peer's address, as sockaddr bytes. */
   readonly address: Uint8Array;
-  /** A subnet ID of up to 2^24, equal on both hosts. It prevents a packet that is relayed from another subnet from being accepted. */
+  /** An ID of the shared subnet, up to 2^24 and equal on both hosts. Heartbeats relayed from another subnet fail the check against it. */
   readonly subnet: number;
-  /** The key that verifies the peer's heartbeats. While it is undefined, they are ignored, but this host still sends its own. */
+  /** The key that verifies the peer's heartbeats. Without a key, this host ignores the peer's heartbeats but still sends its own. */
   readonly key: Uint8Array | undefined;
 };
 
@@ -52,7 +52,6 @@ export type PulseReading = {
  */
 export class Pulse {
   readonly #native: NativeAddon;
-  /** The addon's handle for the heartbeat sender; undefined after `stop()`. */
   #handle: PulseHandle | undefined;
   readonly #readings = new Float64Array(SUMMARY_DOUBLES + PEER_DOUBLES * MAX_PULSE_PEERS);
   #peerCount = 0;
@@ -74,7 +73,7 @@ export class Pulse {
     this.#peerCount = peers.length;
   }
 
-  /** Reads queued heartbeats and updates `dueAt`, `counters` and `peer()`. A stall found here shows in `dueAt`, without `onChange`. */
+  /** Reads queued heartbeats and refreshes this object's readings. It does not call `onChange` for a stall: the caller checks `dueAt`. */
   read(): void {
     if (this.#handle !== undefined) this.#native.readPulse(this.#handle, this.#readings);
   }
@@ -84,7 +83,7 @@ export class Pulse {
     return this.#readingAt(0) as Instant;
   }
 
-  /** Heartbeat packet counts. `refused` ones are invalid or replayed. `late` ones were delayed, or their sender does not receive ours. */
+  /** Heartbeat counts. `refused`: invalid or replayed. `late`: delayed, or from a peer that does not receive this host's heartbeats. */
   get counters(): Readonly<Record<'sent' | 'received' | 'refused' | 'late', number>> {
     const [sent, received, refused, late] = [
       this.#readingAt(1),

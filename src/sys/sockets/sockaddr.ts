@@ -46,7 +46,6 @@ export function sockaddrPacket(
     .finish();
 }
 
-/** The link-layer sender of a frame that was received on a packet(7) socket. */
 export type PacketSender = {
   readonly ifIndex: number;
   /** The frame's EtherType (ETH_P_*), in host byte order. */
@@ -89,7 +88,6 @@ export function sockaddrInet6(address: Uint8Array, port: number, scopeId = 0): U
     .finish();
 }
 
-/** Encodes an IP and port as a sockaddr_in or sockaddr_in6. */
 export function sockaddrOf(ip: Ip, port: number, scopeId = 0): Uint8Array {
   const bytes = ipToBytes(ip);
   return bytes.length === 4 ? sockaddrInet(bytes, port) : sockaddrInet6(bytes, port, scopeId);

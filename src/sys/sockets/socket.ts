@@ -19,7 +19,6 @@ export type Datagram = {
   readonly sender: Uint8Array;
   /** The datagram was longer than `maxDatagramBytes`: `bytes` is its beginning. */
   readonly isTruncated: boolean;
-  /** Length of the datagram before truncation. */
   readonly fullLength: number;
   /** msg_flags of recvmsg(2). */
   readonly flags: number;
@@ -42,7 +41,7 @@ export type SocketListener = {
   onThrow(thrown: unknown): void;
 };
 
-/** The result of a send. `blocked` is EAGAIN: retry after `onWritable`. Errors such as a firewall's EPERM are routine, so not thrown. */
+/** The result of a send. `blocked` means EAGAIN: retry after `onWritable`. Errors are returned, because some, like EPERM, are routine. */
 export type SendOutcome = 'sent' | 'blocked' | SystemError;
 
 /** The result of `sendBefore()`. `expired` means that the deadline had passed, so nothing was sent. */
@@ -120,7 +119,7 @@ export class RawSocket {
     return outcomeOf(() => this.#native.sendDescriptor(this.#handle, bytes, fd));
   }
 
-  /** Like `send()`, but sends nothing once `deadline` has passed. Native code checks the clock right before the system call. */
+  /** Sends one datagram unless `deadline` has passed. Native code checks the clock right before the system call. */
   sendBefore(bytes: Uint8Array, address: Uint8Array | undefined, deadline: Instant): SendBeforeOutcome {
     let isExpired = false;
     const outcome = outcomeOf(() => {
@@ -177,7 +176,7 @@ export class RawSocket {
     this.#native.stopPolling(this.#handle);
   }
 
-  /** Requests one call of `onWritable` when the socket can accept data. For an unconnected unix socket, that ignores a full receiver. */
+  /** Requests one `onWritable` call when the socket can accept data. An unconnected unix socket ignores a full receiver. */
   watchWritable(): void {
     this.#native.watchWritable(this.#handle);
   }
