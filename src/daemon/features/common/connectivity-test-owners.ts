@@ -5,10 +5,10 @@
 import type { MemberName } from '../../../election/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 
-/** The port that a test connects to on a gateway: DNS, which many serve. A refusal proves only that the first packet arrives. */
+/** Connectivity tests connect to a gateway's DNS port, which is often open. If it refuses, only the first packet is known to arrive. */
 const GATEWAY_PORT = 53;
 
-/** The machine that a test connects to, in place of a client. `runsLbd`: it runs lbd. Otherwise it is a gateway, which may refuse. */
+/** The machine that a connectivity test connects to: another lbd host (`runsLbd`), or else a gateway, which may refuse connections. */
 export type TestTarget = { readonly ip: Ip; readonly port: number; readonly runsLbd: boolean };
 
 /** The result of a connectivity test: whether clients receive the packets that this host sends from another host's VIP. */
@@ -21,7 +21,6 @@ export type TestedOwner = {
   readonly vip: Ip;
   /** A second VIP of the same owner. While connectivity tests fail, they alternate between `vip` and this one. */
   readonly spareVip?: Ip | undefined;
-  /** This host's own IP in the subnet. */
   readonly localIp: Ip;
   readonly ports: readonly number[];
   readonly targets: readonly TestTarget[];
@@ -32,7 +31,7 @@ export function pathKey(subnet: Prefix, owner: MemberName): string {
   return `${subnet.network} ${owner}`;
 }
 
-/** The machines to connect to: the `members` in the subnet, or else its gateways. Omit this host and the VIP's owner from `members`. */
+/** The machines that a connectivity test connects to: the subnet's `members`, or else its gateways. Omit this host and the VIP's owner. */
 export function targetsIn(
   subnet: Prefix,
   members: Iterable<Omit<TestTarget, 'runsLbd'>>,

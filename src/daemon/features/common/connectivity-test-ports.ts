@@ -7,15 +7,14 @@ import type { MemberName } from '../../../election/types.ts';
 
 const FIRST_PORT = 61_000;
 const PORTS_PER_HOST = 8;
-/** Maximum number of hosts per subnet with ports for connectivity tests. Later hosts, in name order, get no active-active traffic. */
+/** Only this many hosts per subnet, the first by name, get ports for connectivity tests. The others get no active-active traffic. */
 const MAX_HOSTS = 500;
 
-/** The first port after the source ports that `hostCount` hosts use for connectivity tests. */
+/** The end (exclusive) of the range of source ports that `hostCount` hosts use for connectivity tests. */
 export function testPortsEnd(hostCount: number): number {
   return FIRST_PORT + Math.min(hostCount, MAX_HOSTS) * PORTS_PER_HOST;
 }
 
-/** Whether this TCP port is reserved for connectivity tests. */
 export function isTestPort(port: number): boolean {
   return port >= FIRST_PORT && port < testPortsEnd(MAX_HOSTS);
 }

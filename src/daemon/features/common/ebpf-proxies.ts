@@ -16,7 +16,6 @@ export const EBPF_RESET_TEXT = {
   calico: EBPF_BYPASS_TEXT.calico,
 } as const satisfies Readonly<Record<EbpfProxy, string>>;
 
-/** The name of a host's service proxy, for messages. */
 export function proxyName(proxy: EbpfProxy | undefined): string {
   return proxy === undefined ? 'kube-proxy' : PROXY_NAMES[proxy];
 }

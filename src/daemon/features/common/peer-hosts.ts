@@ -9,8 +9,8 @@ import type { FeatureHost } from '../../controllers/feature.ts';
 const SUSPECT_PROBE_MS = 1_000;
 const HEALTHY_PROBE_MS = 3_000;
 /**
- * Stop forwarding to a host after this long without a probe reply, because a reset is better than a hang. This applies when no other
- * machine replies either, so that probes cannot prove the host dead.
+ * Stop forwarding to a host that has not answered probes for this long, because a reset is better than a hang. This timeout is needed
+ * when no machine at all replies. Probes then cannot prove that the host is dead.
  */
 const MAX_UNANSWERED_MS = 5_000;
 
@@ -25,7 +25,7 @@ export class PeerHosts {
     this.#core = core;
   }
 
-  /** Sets the hosts that `caller` needs probed: all `hosts`, or with `missed` only those whose gossip has stopped. Repeat on changes. */
+  /** Sets the hosts to probe for `caller`. `all` probes each of `hosts`, `missed` only those whose gossip stopped. Call it on changes. */
   watch(caller: string, hosts: ReadonlySet<Ip>, which: 'all' | 'missed'): void {
     const { reachability, election } = this.#core;
     const membersByIp = hosts.size === 0 ? undefined : indexMembersByIp(election()?.swim);
@@ -38,7 +38,7 @@ export class PeerHosts {
     reachability.watch(caller, targets);
   }
 
-  /** False once the host has not answered ARP or NDP probes for longer than a short stall, such as a VM pause, would explain. */
+  /** Whether the host answers ARP or NDP probes. A short silence, as during a VM pause, is tolerated. */
   isReachable(host: Ip): boolean {
     const { silentMs, unansweredMs } = this.#core.reachability.of(host);
     return silentMs < MAX_VM_FREEZE_MS && unansweredMs < MAX_UNANSWERED_MS;

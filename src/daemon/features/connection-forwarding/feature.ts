@@ -11,7 +11,7 @@ import { forwardingMetrics } from './metrics.ts';
 /** The host probes and firewall tests that this feature shares with `spread` and `egress`, which also forward packets to hosts. */
 export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
   Pick<PeerHosts, 'isReachable'> & {
-    /** Sends ARP or NDP probes to those of `hosts` whose gossip has stopped arriving, so that `isReachable()` is known for them. */
+    /** Starts ARP or NDP probes of any of `hosts` whose gossip has stopped. `isReachable()` reports the results. */
     watchHosts(user: 'spread' | 'egress', hosts: ReadonlySet<Ip>): void;
     /** Registers other hosts' VIPs that this host also serves, so that a drain waits for their connections too. */
     addCountedVips(vips: () => ReadonlySet<Ip>): void;

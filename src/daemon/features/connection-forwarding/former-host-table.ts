@@ -82,7 +82,6 @@ const FORWARD_CHAIN = 'unknown-connection';
 
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 
-/** Creates lbd's table for this family with empty maps, replacing any existing table. */
 export function replaceTable(family: Family): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const { type, bytes } = FAMILIES[family];
@@ -152,7 +151,6 @@ export function deleteElements(elements: readonly MapElement[]): Iterable<Netfil
   );
 }
 
-/** Requests a dump of all elements of a map. */
 export function dumpElements(family: Family, map: MapName): NetfilterRequest {
   return TABLES[family].dumpElements(map);
 }

@@ -32,7 +32,7 @@ export class FormerHosts {
   readonly #self: MemberName;
   readonly #nicOf: (ip: Ip) => IfIndex | undefined;
   readonly #history = new OwnerHistory();
-  /** The hosts to which this host forwards packets, each with the number of VIPs that use it. */
+  /** For each host that this host forwards packets to, the number of VIPs whose packets go there. */
   readonly #vipCountByHost = new Map<Ip, number>();
   /** Hosts that do not answer probes. Packets are not forwarded to them, so their connections are reset. */
   #unreachable: ReadonlySet<Ip> = new Set();
@@ -43,13 +43,11 @@ export class FormerHosts {
   readonly #pendingOwners = new Map<Ip, MemberName[]>();
   /** VIPs whose owner has no known IP in the VIP's subnet yet. At startup, gossip may name an owner before it lists that member. */
   readonly #unresolvedVips = new Set<Ip>();
-  /** VIPs that this host may have owned before lbd restarted. Undefined until gossip has delivered the first list of VIP owners. */
+  /** The VIPs that this host may have owned before lbd restarted. Undefined while waiting for gossip to list the VIPs. */
   #possiblyOwned: ReadonlySet<Ip> | undefined = new Set();
   /** The forwarding entries that are in the kernel's nftables maps, by VIP. */
   readonly #programmed = new Map<Ip, VipElements>();
-  /** VIPs whose forwarding entries in the nftables maps must be recomputed. */
   readonly #dirtyVips = new Set<Ip>();
-  /** The last reading of each nftables map element's packet counter. */
   #lastPacketCounts: ReadonlyMap<string, number> = new Map();
 
   /** `nicOf` returns the NIC on which this host has or would have the VIP, or undefined if the VIP's connections are not forwarded. */
@@ -72,7 +70,7 @@ export class FormerHosts {
     }
   }
 
-  /** The previous VIP owners to probe: those that this host forwards packets to, and those that it skips only while unreachable. */
+  /** The previous VIP owners to probe. These are the hosts that packets are forwarded to, plus the unreachable ones, which may return. */
   get hostsToProbe(): ReadonlySet<Ip> {
     return this.#unreachable.union(this.#vipCountByHost);
   }
@@ -149,14 +147,13 @@ export class FormerHosts {
     return sum;
   }
 
-  /** Whether this host may be forwarding packets to another host. */
   get isForwarding(): boolean {
     return this.#vipCountByHost.size > 0;
   }
 
   /**
-   * The host that serves the older connections to a VIP of this host: its name, or its IP if it is not a member. A host that has been
-   * down since is not returned, because it probably rebooted and lost them. It still gets their packets, in case only its link was
+   * The previous owner that still serves older connections to this host's VIP, by name or else by IP. Undefined if that host has been
+   * down since, because it probably rebooted and lost its connections. Packets are still forwarded to it, in case only its link was
    * down.
    */
   formerHostOf(ip: Ip): string | undefined {
@@ -167,7 +164,7 @@ export class FormerHosts {
     return this.#members.values().find(hasHostIp)?.name ?? host;
   }
 
-  /** Assumes that this host may have owned any existing VIP. Call it if lbd ran earlier in this boot and left no rules to read. */
+  /** Assumes that this host may have owned every existing VIP. Call it after a restart of lbd that left no rules to read the history from. */
   assumeUnknownHistory(): void {
     this.#possiblyOwned = undefined;
   }
@@ -238,7 +235,7 @@ export class FormerHosts {
     this.#history.markDown(ip, this.#unreachable);
     const owners = this.#history.ownersOf(ip, now);
     const targets = nextHopsOf(owners, (host) => !this.#unreachable.has(host));
-    // Call `#nicOf()` even if the VIP needs no rule yet: the call gets this host's firewall tested before the VIP first moves.
+    // Look up the NIC even if the VIP needs no rule yet. The lookup starts the firewall test, which should run before the VIP moves.
     const ifIndex = owners.length === 0 ? undefined : this.#nicOf(ip);
     const needsRule = ifIndex !== undefined && targets.lastHost !== undefined;
     const programmed = needsRule ? { ...targets, ifIndex, isOwnVip: owners[0] === 'here' } : undefined;

@@ -5,7 +5,7 @@ import { after, type Instant, NEVER } from '../../../lib/time.ts';
 
 /** How long a previous owner is remembered: kube-proxy's default for idle connections (`--conntrack-tcp-timeout-established`). */
 export const OWNER_EXPIRY_MS = 24 * 60 * 60 * 1_000;
-/** Maximum number of owners remembered per VIP, including the current one. So a packet is forwarded at most 8 times. */
+/** Maximum number of owners remembered per VIP, including the current one. A packet is therefore forwarded at most 8 times. */
 export const MAX_OWNERS = 9;
 
 /** This host (`here`), or another host's own IP in the VIP's subnet. */
@@ -18,7 +18,6 @@ export class OwnerHistory {
   /** Each VIP's owners, newest first. Bounded by the maximum number of VIPs in the election. */
   readonly #owners = new Map<Ip, readonly Owner[]>();
 
-  /** Records that `host` now owns the VIP. */
   recordOwner(ip: Ip, host: OwnerHost, now: Instant): void {
     const owners = this.#owners.get(ip) ?? [];
     const [last] = owners;
@@ -65,9 +64,9 @@ export class OwnerHistory {
 
 /** Where this host forwards a VIP's packets that have no conntrack entry. */
 export type NextHops = {
-  /** The host that gets packets which came from a client: the VIP's most recent reachable owner other than this host. */
+  /** Where to forward a packet that came straight from a client: the VIP's most recent owner, skipping this host and unreachable ones. */
   readonly lastHost: Ip | undefined;
-  /** The host that gets packets which another host has already forwarded: the last reachable owner before this host. */
+  /** Where to forward a packet that another host has already forwarded: the last reachable host that owned the VIP before this host. */
   readonly hostBefore: Ip | undefined;
 };
 

@@ -87,7 +87,7 @@ export function packetTestTable(test: PacketTest): readonly NetfilterRequest[] {
   ];
 }
 
-/** Requests the test table's rules with their counters: first the rule that forwards the packet, then the one that counts its copy. */
+/** Requests a dump of the test table's two rules. The first counts the test packet, and the second counts the forwarded copy. */
 export function dumpTestRules(test: PacketTest): NetfilterRequest {
   return tableOf(test).dumpRules();
 }

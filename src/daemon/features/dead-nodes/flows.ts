@@ -29,7 +29,7 @@ export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
 };
 
 /**
- * Which flows to a dead node are deleted. `unanswered`: TCP connections that the pod never accepted, whose retransmitted SYN then
+ * Which conntrack entries of a dead node's pods are deleted. `unanswered`: TCP connections that got no reply, so that the next SYN
  * reaches another pod. `udp`: also UDP flows, which never expire while the client sends. `all`: also established TCP connections.
  */
 export type FlowDeletionLevel = 'unanswered' | 'udp' | 'all';

@@ -24,7 +24,6 @@ export const NODE_GRACE_MS = 50_000;
 const PROBE_EVERY_MS = 1_000;
 
 type DeadNode = {
-  /** The node's state at the moment when it stopped replying. */
   readonly stateAtFailure: SuspectNode;
   sweep: FlowDeletionLevel;
   /** When the node's kernel began to reply to probes again. */

@@ -41,7 +41,7 @@ import { chainKey, type Redirect, targetCount } from './redirects.ts';
 const TABLE = 'lbd-dead-nodes';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 
-/** The NAT hooks: just before kube-proxy's DNAT (prerouting, output), because the first NAT chain wins, and just after its SNAT. */
+/** The DNAT hooks run just before kube-proxy's, because the first NAT chain wins. The SNAT hook runs just after kube-proxy's. */
 const HOOKS = {
   prerouting: { number: 0, priority: -101, type: 'nat' },
   output: { number: 3, priority: -101, type: 'nat' },

@@ -1,4 +1,4 @@
-/** Decides for which VIPs and ports lbd chooses the pod instead of kube-proxy, to avoid dead nodes, and from which live pods. */
+/** Plans the DNAT rules that override kube-proxy while a node is dead, so that connections to a VIP go only to live pods. */
 
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
@@ -8,12 +8,12 @@ import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
 /**
- * Maximum number of (VIP, port, live pod) entries in the redirect table, shared fairly among namespaces. A namespace that exceeds its
- * share has its largest Services left to kube-proxy.
+ * Maximum number of (VIP, port, live pod) entries in the redirect table. Namespaces share this limit fairly. If a namespace exceeds
+ * its share, lbd does not redirect its largest Services.
  */
 export const MAX_TARGETS = 32_768;
 export const MAX_RULES = 256;
-/** Maximum number of (VIP, port, dead pod) combinations to search conntrack for. Shared by namespaces like `MAX_TARGETS`. */
+/** Maximum number of (VIP, port, dead pod) combinations whose conntrack entries lbd deletes. Namespaces share this limit fairly. */
 export const MAX_DEAD_PODS = 32_768;
 
 const PROTOCOLS: Readonly<Record<string, number>> = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP };
@@ -27,14 +27,14 @@ export type Redirect = {
   readonly port: number;
   /** The Service's `loadBalancerSourceRanges`, or undefined if any client may connect. kube-proxy drops the other clients. */
   readonly sources: readonly Prefix[] | undefined;
-  /** Also allow the VIP as a source, because its owner connects from it. kube-proxy does this if the node's IP is allowed. */
+  /** Set if the VIP itself is an allowed source IP, because its owner connects from it. kube-proxy allows it if the node's IP is allowed. */
   readonly allowsVip?: true;
   /** The live pods, grouped by EndpointSlice, because a named port can have a different number in each. */
   readonly targets: readonly { readonly ips: readonly Ip[]; readonly port: number }[];
   readonly deadPods: readonly (readonly Pod[])[];
 };
 
-/** Whether new connections to a Service avoid its ready pods on the dead `nodes`. */
+/** The result for one Service: the dead `nodes` that have its ready pods, and whether new connections avoid those pods. */
 export type ServiceOutcome = {
   readonly nodes: readonly NodeName[];
   /** Why the dead pods cannot be avoided. Absent if new connections avoid them. */
@@ -61,7 +61,7 @@ export type ClusterView = {
   readonly slices: Iterable<EndpointSlice>;
 };
 
-/** Why lbd leaves this Service to kube-proxy even if it has pods on dead nodes. Undefined if lbd may redirect its connections. */
+/** Why lbd never redirects this Service's connections away from dead nodes. Undefined if it may. */
 export function exemptionOf(service: Service): 'local' | 'affinity' | 'other-proxy' | undefined {
   if (service.externalTrafficPolicy === 'Local') return 'local';
   if (service.isSticky) return 'affinity';
@@ -109,8 +109,8 @@ type TableUsage = {
 };
 
 /**
- * Plans the DNAT rules that avoid the pods on `deadNodes`, within the table's limits. `nodeIps` are the addresses of this host's
- * Node, of which kube-proxy checks the first of each family against a Service's source ranges.
+ * Plans the DNAT rules that avoid the pods on `deadNodes`, within the table's limits. `nodeIps` are this node's IPs. Like kube-proxy,
+ * lbd checks the first IP of each family against a Service's source ranges.
  */
 export function* planRedirects(
   candidates: readonly AffectedService[],
@@ -168,7 +168,7 @@ function* tableUsageOf(
   return { service, nodes, redirects, livePodCount, deadPodCount, ruleCountByChain };
 }
 
-/** The order in which Services get table space: namespaces take turns, smallest Services first. Each pays once for a shared chain. */
+/** Orders Services for table space. Namespaces take turns, smallest Service first. A shared chain counts once per namespace. */
 function inFairOrder(demands: readonly TableUsage[]): readonly TableUsage[] {
   const none = new Set<string>();
   const sized = demands.map((demand) => ({ demand, size: fractionOfLimits(demand, none) }));
@@ -187,7 +187,7 @@ function inFairOrder(demands: readonly TableUsage[]): readonly TableUsage[] {
   );
 }
 
-/** The Service's size, as the largest fraction that it needs of any of the table's limits. Existing chains cost nothing. */
+/** The share of the redirect table that a Service needs: the largest of its fractions of the three limits. Existing chains are free. */
 function fractionOfLimits(demand: TableUsage, existingChains: ReadonlySet<string>): number {
   return Math.max(
     demand.livePodCount / MAX_TARGETS,

@@ -4,14 +4,13 @@ import type { EndpointSlice, NodeName } from '../../../kube/types.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import type { AffectedService } from './redirects.ts';
 
-/** A dead pod. `slice` is its EndpointSlice with only this pod. `removedAtMs`: when the real slice dropped it, in wall-clock time. */
+/** A pod on a dead node. `slice` is a copy of its EndpointSlice with only this pod. `removedAtMs`: wall-clock time of its removal. */
 type DeadPod = { readonly node: NodeName; readonly slice: EndpointSlice; removedAtMs?: number };
 
 export class RemovedPods {
   /** The dead pods, keyed by EndpointSlice and pod IP, because Kubernetes removes pods and updates slices one at a time. */
   readonly #entries = new Map<string, DeadPod>();
 
-  /** The dead nodes whose pods are remembered here. */
   get nodes(): ReadonlySet<NodeName> {
     return new Set(this.#entries.values().map(({ node }) => node));
   }
@@ -20,7 +19,7 @@ export class RemovedPods {
     return this.#entries.values().every(({ removedAtMs }) => removedAtMs === undefined);
   }
 
-  /** Returns slices with the dead pods that Kubernetes has removed but kube-proxy may still use, until `isApplied` says otherwise. */
+  /** Returns EndpointSlices for the dead pods that Kubernetes has removed but kube-proxy may still use. `isApplied`: kube-proxy synced. */
   *update(
     candidates: readonly AffectedService[],
     dead: ReadonlySet<NodeName>,

@@ -13,7 +13,7 @@ export type SuspectNode = {
   readonly node: Pick<Node, 'ready' | 'isOutOfService' | 'bootId' | 'internalIps'> | undefined;
 };
 
-/** The nodes that may be dead: their gossip has stopped, or they were `dead` and still boot. Omits nodes outside this host's subnets. */
+/** Finds the nodes in this host's subnets that may be dead, because their gossip has stopped. A `dead` node stays suspect while it boots. */
 export function findSuspectNodes(
   swim: Pick<Election['swim'], 'members' | 'failure'>,
   host: HostView,

@@ -8,10 +8,10 @@ const MAX_WATCH_SKEW_MS = 2_000;
 /** How long lbd trusts its cached Services and endpoints when kube-proxy's metrics cannot confirm that they are current. */
 export const MAX_UNVERIFIED_MS = 300_000;
 
-/** How long lbd allows kube-proxy to apply a change: its default `syncPeriod`. Its metrics do not show what a sync included. */
+/** The time that kube-proxy may take to apply a change: its default `syncPeriod`. Its metrics do not say which changes it has applied. */
 export const PROXY_SYNC_MS = 30_000;
 
-/** Whether kube-proxy must have applied a change that lbd saw at `changedAtMs`. Its watch may lag if it ran through the dead node. */
+/** Whether kube-proxy has had time to apply a change made at `changedAtMs`. Allows longer if its watch lags, as after a node failure. */
 export function hasProxyApplied(
   changedAtMs: number,
   proxyChangedAtMs: number | undefined,
@@ -21,7 +21,7 @@ export function hasProxyApplied(
   return nowMs - changedAtMs >= (isLagging ? MAX_UNVERIFIED_MS : PROXY_SYNC_MS);
 }
 
-/** Whether kube-proxy has seen a change since lbd's cache was last current, or may have if its metrics are missing. Wall-clock times. */
+/** Whether kube-proxy has seen a change that lbd's cache lacks. Without kube-proxy's metrics, the cache's age decides. Wall-clock times. */
 export function isCacheStale(
   currentAtMs: number,
   proxyChangedAtMs: number | undefined,

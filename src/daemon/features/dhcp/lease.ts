@@ -44,7 +44,7 @@ export type LeaseRequest = {
   /** The VIP that the Service has, had or requests. Undefined means any address. */
   readonly ip: Ip | undefined;
   readonly isInStatus: boolean;
-  /** When the Service accepts an offer of a different address. `late`: after `DENIALS_BEFORE_CHANGE` refusals of `ip`. */
+  /** When the Service accepts an offer of a different address. `late` means only after the server has refused `ip` repeatedly. */
   readonly acceptsOther: 'now' | 'late' | 'never';
 };
 
@@ -58,9 +58,9 @@ export type Lease = {
   readonly xid: number;
   /** When this host began to request the lease. Used only while `granted` is undefined. */
   readonly startedAt: Instant;
-  /** When the next `time-passed` event is due. */
+  /** When the client next acts on this lease: it retransmits, retries or renews. */
   readonly dueAt: Instant;
-  /** How many times the DHCPREQUEST of the current state has been sent. */
+  /** How many times the current DHCPREQUEST has been sent. */
   readonly sentCount: number;
   /** The address and lease time that a DHCP server last acknowledged. Kept after the lease expires. */
   readonly granted: GrantedLease | undefined;
@@ -98,7 +98,6 @@ type StepContext = {
 
 type Step = { readonly lease: Lease; readonly send?: DhcpRequest };
 
-/** The state of a new lease, whose first message is due at `dueAt`. */
 export function initialLease(dueAt: Instant): Lease {
   return {
     status: 'bound',
@@ -117,8 +116,8 @@ export function initialLease(dueAt: Instant): Lease {
 }
 
 /**
- * Whether the Service has lost its right to `ip`: the lease expired, is for another address, or is refused. After a restart or
- * failover the expiry is unknown, so the lease counts as expired after one attempt without a reply.
+ * Whether the lease for `ip` is lost: it expired, was refused, or is for another address. After a restart or failover, the expiry
+ * time is unknown. The lease then counts as lost after one attempt without a reply.
  */
 export function isLeaseLost({ granted, refusalCount, timeoutCount }: Lease, ip: Ip, now: Instant): boolean {
   if (refusalCount > 0) return true;
@@ -126,8 +125,8 @@ export function isLeaseLost({ granted, refusalCount, timeoutCount }: Lease, ip: 
 }
 
 /**
- * Whether to discard the lease's state because the Service will not get the leased address: its status now has a different VIP, or
- * this host no longer allocates VIPs. Otherwise this host would keep renewing the lease, in conflict with the host that does.
+ * Whether to discard a lease because the Service will never get its address. That happens when the Service has got a different VIP,
+ * or this host has stopped allocating VIPs. Renewing the lease would then conflict with the host that allocates them.
  */
 export function isObsolete(
   { granted }: Lease,
@@ -223,7 +222,7 @@ function grantingServerOf(
 ): Ip | undefined {
   if (refusalCount > 0) return undefined;
   if (granted !== undefined) return now < granted.expiresAt ? granted.server : undefined;
-  // After a restart or failover, use the lease in the Service's status. Another host may have renewed it until `startedAt`.
+  // After a restart or failover, use the lease from the Service's status. Assume that it was renewed just before this host took over.
   const lease = request.isInStatus ? recordedLease?.() : undefined;
   return lease !== undefined && lease.ip === request.ip && now < after(startedAt, lease.leaseMs)
     ? lease.server
@@ -238,17 +237,17 @@ function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step 
   const grantor = grantingServerOf(previous, context);
   if (grantor !== undefined && reply.server !== grantor && !isForTarget)
     return { lease: { ...previous, ignoredServer: reply.server } };
-  // Do not count an offer of the leased address as a reply. If the server then fell silent, that would look like a refusal.
+  // An offer of the address that is already leased does not count as a reply. Otherwise a timeout after it would count as a refusal.
   if (grantor !== undefined && isForTarget && reply.type === 'offer')
     return status === 'selecting' ? onOffer(previous, reply, context) : { lease: previous };
   switch (reply.type) {
     case 'offer':
       return status === 'selecting' ? onOffer(lease, reply, context) : { lease };
     case 'nak':
-      // Start over with a DISCOVER only when confirming. In `requesting`, another client may simply have got the offered address first.
+      // A NAK for a known address starts a new DISCOVER. A NAK for an offer does not: another client may just have taken that address.
       return status === 'confirming' ? discover(lease, context) : { lease };
     case 'ack':
-      // Accept an ACK for the chosen offer. Also accept a late ACK for the wanted address, even if a faster server offered another.
+      // Accept an ACK for the chosen offer. Also accept a late ACK for the requested address after choosing a faster server's offer.
       return reply.ip === chosenOffer?.ip ||
         (isForTarget && (chosenOffer === undefined || context.request.isInStatus))
         ? bind(reply, context)
@@ -265,7 +264,7 @@ function onOffer(lease: Lease, { ip, server }: DhcpReply, context: StepContext):
     target === undefined ||
     request.acceptsOther === 'now' ||
     (request.acceptsOther === 'late' && lease.refusalCount >= DENIALS_BEFORE_CHANGE);
-  // Ignore an unacceptable offer: another server may offer the right address. Shorten any backoff that built up without replies.
+  // Ignore an offer of the wrong address, because another server may offer the right one. A server is up, so shorten the backoff.
   if (ip !== target && !(mayDiffer && isUsable(ip)))
     return { lease: { ...lease, offeredIp: ip, dueAt: earliest(lease.dueAt, nextRoundAt(lease, context)) } };
   const chosenOffer = { ip, server };

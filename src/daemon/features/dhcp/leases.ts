@@ -1,4 +1,4 @@
-/** Plans the leases of DHCP pools: one per Service, for its first VIP there. If Services share a VIP, the oldest has the lease. */
+/** Plans one DHCP lease per Service, for its first VIP from a DHCP pool. If Services share a VIP, the oldest Service has the lease. */
 
 import type { PoolConfig } from '../../../config/types.ts';
 import { compilePools, isDhcp, isInPool, locate } from '../../../ipam/pools.ts';
@@ -94,15 +94,15 @@ export function planLeases({ pools, allocations, services, isAllocator }: LeaseP
   return { leases, overLimit, vipsInUse, formerVips: new Set(extraVips.filter((ip) => !leasedVips.has(ip))) };
 }
 
-/** How a Service's VIPs change when DHCP leases it `newIp`: that goes first, and the old VIPs follow. Undefined if nothing changes. */
+/** The change to a Service's VIPs when DHCP leases it `newIp`: the new IP comes first, then the old VIPs. Undefined if unchanged. */
 export function renumberingOf({ currentVips }: PlannedLease, newIp: Ip | undefined): Renumbering | undefined {
   if (newIp === undefined || currentVips.length === 0 || currentVips[0] === newIp) return undefined;
   return { old: new Set(currentVips.filter((ip) => ip !== newIp)), keepsOld: true, first: newIp };
 }
 
 /**
- * Whether an offered address is in use elsewhere. A server that lost its leases may offer another Service's VIP, which an ARP probe
- * misses while no host announces it. The Service's own VIPs are exempt, although they answer probes.
+ * Whether another Service or machine uses an offered address. ARP probes alone are not enough: a server that lost its leases may
+ * offer another Service's VIP while no host announces it. The Service's own VIPs answer probes too, but do not count as used.
  */
 export function isUsedElsewhere(
   ip: Ip,
@@ -113,7 +113,7 @@ export function isUsedElsewhere(
   return !currentVips.includes(ip) && (vipsInUse.has(ip) || isBlocked(ip));
 }
 
-/** When this host may accept an offer of a different address. Never unless it allocates VIPs, and so can write Service status. */
+/** When this host may accept an offer of a different address. Only the allocating host may, because only it writes Service status. */
 function whenToAcceptOther(isInStatus: boolean, isAllocator: boolean): LeaseRequest['acceptsOther'] {
   if (!isAllocator) return 'never';
   return isInStatus ? 'late' : 'now';

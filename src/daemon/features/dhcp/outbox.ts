@@ -1,8 +1,8 @@
 import { after, type Instant, instant } from '../../../lib/time.ts';
 
 /**
- * Some switches with DHCP snooping disable a port that receives more than 15 DHCP frames in a second. lbd stays below half of that,
- * because it may restart within that second, and the host has its own client.
+ * The rate limit for DHCP frames. Some switches with DHCP snooping disable a port above 15 frames per second. lbd uses under half of
+ * that, because it may restart within a second and the host has its own DHCP client.
  */
 export const MAX_FRAMES_PER_SECOND = 7;
 /** The rate limit's window: one second, plus a margin for jitter on the path to the switch. */
@@ -10,7 +10,7 @@ const WINDOW_MS = 1_050;
 
 /** Rate-limits the DHCP frames of all NICs together, because VLANs share a switch port. */
 export class Outbox<Frame> {
-  /** The unsent frames, oldest first. Bounded by the number of leases, because their timers add a frame only if the queue is empty. */
+  /** The unsent frames, oldest first. Bounded by the number of leases, because a lease's timer adds a frame only to an empty queue. */
   readonly #queue: Frame[] = [];
   /** The send times of the last `MAX_FRAMES_PER_SECOND` frames, oldest first. */
   readonly #sentAt: Instant[] = [];

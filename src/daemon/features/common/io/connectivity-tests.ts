@@ -19,12 +19,12 @@ const RETEST_INTERVAL_MS = 600_000;
 const MIN_BACKOFF_MS = 250;
 const MAX_BACKOFF_MS = 30_000;
 const MAX_FAILURES = 3;
-/** Minimum time between a test and the early retest that `retry()` requests, which may happen for each of thousands of VIP moves. */
+/** Minimum time between a test and an early retest. Every VIP move may request a retest, and thousands of VIPs can move at once. */
 const MIN_RETRY_GAP_MS = 2_000;
 /** Maximum number of stored test results. Above it, the results for hosts that no longer own a VIP to test are evicted. */
 const MAX_PATHS = 4_096;
 
-/** `failure` is undefined if the test passed. `isConclusive`: the target is known to accept connections, so the network is at fault. */
+/** The result of one test. `failure` is undefined if it passed. `isConclusive`: the target is known to listen, so blame the network. */
 type TestResult = { readonly failure: string | undefined; readonly isConclusive: boolean };
 
 type TestedPath = {
@@ -33,7 +33,7 @@ type TestedPath = {
   failureCount: number;
   testCount: number;
   nextAt: Instant;
-  /** The earliest time to which `retry()` may advance the next test. */
+  /** The earliest time at which the test may be repeated ahead of schedule. */
   retryAt: Instant;
 };
 
@@ -43,13 +43,12 @@ export type ConnectivityTestsOptions = {
   readonly onChange: () => void;
   readonly onFailure: (owner: MemberName, reason: string) => void;
   readonly now: () => Instant;
-  /** The VIP owners with which the test passed before lbd restarted. They are treated as verified until a new test has a result. */
+  /** The VIP owners for which the connectivity test passed before lbd restarted. That result stands until a new test replaces it. */
   readonly verifiedBefore?: readonly MemberName[];
 };
 
 export class ConnectivityTests {
   readonly #options: ConnectivityTestsOptions;
-  /** The VIP owners to test, keyed by subnet and owner (`pathKey()`). */
   #owners: ReadonlyMap<string, TestedOwner> = new Map();
   /** The test result and schedule for each subnet and VIP owner (`pathKey()`). Bounded by the number of owners. */
   readonly #paths = new Map<string, TestedPath>();
@@ -62,7 +61,7 @@ export class ConnectivityTests {
     this.#verifiedBefore = new Set(options.verifiedBefore);
   }
 
-  /** The hosts from whose VIPs this host's test connection succeeded. Includes previous owners, which may get a VIP back. */
+  /** The VIP owners for which this host's connectivity test passed. Includes previous owners, because they may get a VIP back. */
   get verifiedOwners(): readonly MemberName[] {
     const paths = this.#paths.values().filter(({ state }) => state === 'works');
     return [...new Set(paths.map(({ owner }) => owner)).union(this.#verifiedBefore)].sort();
@@ -79,7 +78,6 @@ export class ConnectivityTests {
     return paths.some((path) => path?.state === 'untried' && path.failureCount >= MAX_FAILURES);
   }
 
-  /** The test result for one owner in one subnet. `key` comes from `pathKey()`. */
   stateOf(key: string): ConnectivityState {
     return this.#paths.get(key)?.state ?? 'untried';
   }

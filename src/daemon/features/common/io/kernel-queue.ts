@@ -11,9 +11,8 @@ export class KernelQueue {
   readonly #onFailure: (reason: string) => void;
   #isOpen = false;
   #isSyncDue = false;
-  /** True while a rate-limited sync is queued or running, and during the delay after it. Further requests then only set `#isSyncDue`. */
+  /** True from when a rate-limited sync is queued until the delay after it ends. Requests made meanwhile are merged into one later sync. */
   #isThrottled = false;
-  /** True while a sync that `scheduleNow()` queued has not started. */
   #isUrgentSyncQueued = false;
   #delayTimer: NodeJS.Timeout | undefined;
   /** Resolves when all queued work is done. */

@@ -6,9 +6,8 @@ import { type TestConnection, testSnatTable } from '../connectivity-test-table.t
 const TIMEOUT_MS = 4_000;
 
 /**
- * Opens and closes a TCP connection from `localIp`, rewritten by SNAT to another host's VIP. The replies go to the VIP's owner, which
- * forwards them here as it does for clients. Resolves with the reason on failure, which means that the network drops the packets of
- * hosts that share a VIP.
+ * Tests whether the network accepts this host's packets from another host's VIP. Opens and closes a TCP connection, with SNAT from
+ * `localIp` to the VIP. The VIP's owner receives the replies and forwards them here. Resolves with the reason if the test fails.
  */
 export async function runTestConnection(test: TestConnection, localIp: string): Promise<string | undefined> {
   // The kernel removes the temporary SNAT table when this socket closes.

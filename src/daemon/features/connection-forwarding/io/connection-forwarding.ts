@@ -31,7 +31,6 @@ export type ConnectionForwardingOptions = {
   /** Returns the VIP election and its gossip members. Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
-  /** Whether the layer 2 VIP is currently on one of this host's NICs. */
   readonly isHeld: (ip: Ip) => boolean;
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
   readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
@@ -65,7 +64,6 @@ export class ConnectionForwarding implements Controller {
   );
   #problem: string | undefined;
   #pendingCount: Promise<FlowCounts | undefined> | undefined;
-  /** Packets forwarded to other hosts since this process started. */
   #forwardedPackets = 0;
   /** Whether active-active is in use. It forwards packets too, so the firewall is tested even with `keep_connections = false`. */
   isSpreading = false;
@@ -122,7 +120,7 @@ export class ConnectionForwarding implements Controller {
     this.#queue.schedule();
   }
 
-  /** Updates the rules without the rate limit when a previous owner fails or returns. Until then, its connections are being reset. */
+  /** Updates the forwarding rules at once, because a previous owner may have failed or returned. Outdated rules cause connection resets. */
   onReachabilityChange(): void {
     if (this.#formerHosts.hostsToProbe.size > 0) this.#queue.scheduleNow();
   }
@@ -159,7 +157,7 @@ export class ConnectionForwarding implements Controller {
     return this.#formerHosts.formerHostOf(ip);
   }
 
-  /** Counts the flows that this host serves for other hosts' VIPs; undefined if unknown. Concurrent calls share one dump. */
+  /** Counts the connections that this host serves for other hosts' VIPs, or undefined if unknown. Concurrent calls share one count. */
   connections(): Promise<FlowCounts | undefined> {
     this.#pendingCount ??= this.#countConnections().finally(() => {
       this.#pendingCount = undefined;
@@ -170,7 +168,7 @@ export class ConnectionForwarding implements Controller {
   async #countConnections(): Promise<FlowCounts | undefined> {
     const servedVips = this.#options.servedVips();
     if (this.#problem !== undefined || this.#options.ebpfProxy() !== undefined) return undefined;
-    // Forwarding is off, or blocked by a firewall that other hosts probably share, so conntrack lists connections that were reset.
+    // Without working forwarding, conntrack still lists connections that were reset. Assume that other hosts have the same firewall.
     if ((!this.#isEnabled || this.#paths.blockedReason !== undefined) && servedVips.size === 0)
       return undefined;
     // Sync before counting, so that a VIP that has just moved away, as at the end of a drain, is included.
@@ -193,7 +191,7 @@ export class ConnectionForwarding implements Controller {
     await this.#driver.close();
   }
 
-  /** Syncs unless the kernel has rejected the rules. A retry resends the whole table, so only `#readCounters()` and a reload retry. */
+  /** Updates the rules, but not after the kernel rejected them. A retry resends the whole table, so it waits for a timer or reload. */
   async #syncUnlessFailed(): Promise<void> {
     if (this.#problem === undefined) await this.#sync();
   }
@@ -231,7 +229,7 @@ export class ConnectionForwarding implements Controller {
     const isReachable = (ip: Ip) => this.#options.hosts.isReachable(ip);
     for (;;) {
       const changes = this.#formerHosts.takeChanges(this.#options.now());
-      // All VIPs are done. Stop, unless a host that has just become a forwarding target is already known to be unreachable.
+      // No changes are left. Before stopping, apply the probe results: an unreachable previous owner causes further changes.
       if (changes === undefined && !this.#formerHosts.applyProbes(isReachable)) break;
       if (changes === undefined) continue;
       // If an earlier batch added this element, cancel the addition instead: the kernel rejects removing an element that it lacks.
@@ -244,7 +242,7 @@ export class ConnectionForwarding implements Controller {
     else this.#recordFailure(failure);
   }
 
-  /** Reports that the kernel rejected the forwarding rules. The next `#readCounters()` sends them again. */
+  /** Reports that the kernel rejected the forwarding rules. They are sent again within a minute. */
   #recordFailure(reason: string): void {
     this.#formerHosts.forgetProgrammed();
     if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'connections.not-kept');
@@ -261,8 +259,8 @@ export class ConnectionForwarding implements Controller {
   }
 
   /**
-   * The NIC on which to forward the VIP's packets to its previous owner. Undefined if this host's firewall drops them, and for an
-   * `[[address]]`, whose server on the previous owner may have stopped.
+   * The NIC on which to forward the VIP's packets to its previous owner. Undefined if this host's firewall drops forwarded packets.
+   * Also undefined for a static VIP (`[[address]]`), because its server on the previous owner may have stopped.
    */
   #nicOf(ip: Ip): IfIndex | undefined {
     if (this.#staticVips.has(ip)) return undefined;

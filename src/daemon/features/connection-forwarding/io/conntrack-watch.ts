@@ -5,8 +5,8 @@ import type { Controller } from '../../../controllers/controller.ts';
 const TCP_LOOSE = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
 
 /**
- * Reports a problem if conntrack does not pick up mid-stream TCP packets (`nf_conntrack_tcp_loose` is 0). After a VIP moves, such
- * packets are then neither forwarded by lbd's rules nor sent by kube-proxy to a pod that would reset the connection.
+ * Reports a problem if `nf_conntrack_tcp_loose` is 0. Conntrack then ignores mid-stream TCP packets, so neither lbd nor kube-proxy
+ * handles them. When a VIP moves, its connections hang instead of being forwarded or reset.
  */
 export class ConntrackWatch implements Controller {
   readonly problemCode = 'conntrack-strict';
@@ -41,7 +41,6 @@ export class ConntrackWatch implements Controller {
   }
 }
 
-/** Whether VIPs can move between hosts, which they do only with gossip. */
 function canVipsMove({ gossip }: Config): boolean {
   return gossip !== undefined;
 }

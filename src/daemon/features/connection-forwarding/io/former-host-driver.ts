@@ -18,7 +18,6 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 /** Programs the nftables tables that forward packets of older connections to a VIP's previous owners. */
 export class FormerHostDriver {
   readonly #socket: TableSocket;
-  /** The IP families whose nftables table this process created. */
   readonly #createdFamilies = new Set<Family>();
   /** The IP families whose nftables table must be replaced: an earlier lbd process left it, or the kernel rejected a change. */
   readonly #staleFamilies = new Set<Family>();
@@ -42,8 +41,8 @@ export class FormerHostDriver {
   }
 
   /**
-   * Removes and adds elements, one family at a time. The first call, and the first after a failure, replaces the table with one that
-   * has only `added`. Resolves with the reason if the kernel rejects a change. Calls must not overlap.
+   * Removes and adds nftables map elements. Resolves with the reason if the kernel rejects a change. Calls must not overlap. On the
+   * first call and after a failure, the table is recreated with only the `added` elements.
    */
   async change(removed: readonly MapElement[], added: readonly MapElement[]): Promise<string | undefined> {
     for (const family of FAMILIES) {

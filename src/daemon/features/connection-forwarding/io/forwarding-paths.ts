@@ -11,7 +11,7 @@ import type { TestConnection } from '../../common/connectivity-test-table.ts';
 import { ConnectivityTests } from '../../common/io/connectivity-tests.ts';
 import type { testForwarding } from './test-forwarding.ts';
 
-/** The test packet's port: discard (RFC 863). The result applies to all Services, so no firewall may open this port on purpose. */
+/** The test packet uses the discard port (RFC 863). A port that firewalls open on purpose would not be typical of all Services. */
 const TEST_PORT = 9;
 
 export type ForwardingPathsOptions = {
@@ -34,7 +34,7 @@ export class ForwardingPaths {
   readonly #subnetByVip = new Map<Ip, NicSubnet | undefined>();
   /** The distinct subnets with layer 2 VIPs, keyed by subnet and NIC name. */
   readonly #subnets = new Map<string, NicSubnet>();
-  /** The subnets in which the firewall is tested: those with another host to address the test packet to. */
+  /** The subnets in which the firewall is tested. A test needs another host in the subnet as its destination. */
   #testedSubnets: readonly NicSubnet[] = [];
 
   constructor(options: ForwardingPathsOptions) {
@@ -47,7 +47,7 @@ export class ForwardingPaths {
     });
   }
 
-  /** The NIC for forwarding the VIP's packets, or undefined if there is none or the firewall drops them. Adds its subnet to the tests. */
+  /** The NIC on which to forward the VIP's packets. Undefined if there is none or the firewall blocks it. A new subnet gets tested. */
   nicOf(vip: Ip): IfIndex | undefined {
     if (!this.#subnetByVip.has(vip)) this.#locate(vip);
     const nicSubnet = this.#subnetByVip.get(vip);
@@ -62,7 +62,7 @@ export class ForwardingPaths {
     for (const { vip } of subnets) this.#locate(vip);
   }
 
-  /** Sets the other gossip members, of which one per subnet is the address of test packets. An empty list stops the tests. */
+  /** Picks one of the other gossip members per subnet as the destination of firewall test packets. An empty list stops the tests. */
   update(others: readonly Member[]): void {
     const paths = new Map<string, TestedOwner>();
     for (const [key, { vip, subnet }] of this.#subnets) {
@@ -108,7 +108,7 @@ export class ForwardingPaths {
     this.#subnetByVip.set(vip, nicSubnet && this.#subnets.get(nicSubnet.key));
   }
 
-  /** Whether the firewall drops forwarded packets in the subnet. False until tested: the previous process's rules may be in use. */
+  /** Whether the firewall drops forwarded packets in the subnet. False before the first test, so that existing forwarding continues. */
   #isBlocked({ key }: NicSubnet): boolean {
     return this.#tests.stateOf(key) === 'blocked';
   }

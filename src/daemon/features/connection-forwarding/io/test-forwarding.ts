@@ -30,7 +30,7 @@ export async function testForwarding(test: PacketTest): Promise<TestOutcome> {
   }
 }
 
-/** Sends the test packet. It and its copy pass all chains during the call, which fails with EPERM as the table drops the original. */
+/** Sends the test packet. The kernel runs all chains before the call returns. EPERM is expected: the test table drops the packet. */
 function send(test: PacketTest): void {
   const family = familyOf(test.host);
   const socket = new RawSocket(FAMILIES[family].family, SOCK_RAW, IPPROTO_RAW);

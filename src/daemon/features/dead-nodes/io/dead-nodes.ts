@@ -69,9 +69,7 @@ export class DeadNodes implements Controller {
   #vips: VipPlan['addresses'] = [];
   /** The nodes whose gossip has stopped and that lbd therefore probes. */
   #suspects: ReadonlyMap<NodeName, SuspectNode> = new Map();
-  /** The DNAT rules in the kernel that redirect connections to live pods, and the result for each affected Service. */
   #plan = NO_REDIRECTS;
-  /** The dead nodes whose pods the current rules avoid. */
   readonly #avoidedNodes = new Map<NodeName, AvoidedNode>();
   #kernelError: string | undefined;
   #mayRetry = false;
@@ -155,7 +153,7 @@ export class DeadNodes implements Controller {
     await this.#options.driver.replace([]);
   }
 
-  /** Whether this host is a Node, and so has routes to pods, and runs gossip, and so notices when another node dies. */
+  /** Whether this host is a Kubernetes node and runs gossip. It needs a node's routes to pods, and gossip to notice dead nodes. */
   get #isInCluster(): boolean {
     const { election, nodes, currentConfig } = this.#options;
     return election() !== undefined && nodes()?.has(currentConfig().host.node as NodeName) === true;
@@ -191,7 +189,7 @@ export class DeadNodes implements Controller {
     this.#updateAvoided(deadNodes);
   }
 
-  /** Returns whether Services and endpoints are up to date. */
+  /** Returns whether the API watches of Services and EndpointSlices are healthy, and records the time if so. */
   #checkWatches(): boolean {
     const isCurrent = this.#options
       .watches()

@@ -8,12 +8,12 @@ import { replaceTables } from '../redirect-table.ts';
 import type { Redirect } from '../redirects.ts';
 import { SynAckSender } from './client-prompter.ts';
 
-/** Maximum number of flows to delete that one conntrack dump collects. If there are more, lbd dumps conntrack again. */
+/** Maximum number of flows to collect for deletion from one conntrack dump. If there are more, lbd dumps conntrack again. */
 const MAX_FLOWS = 16_384;
 
 /** Programs the nftables tables that redirect connections away from dead pods, and deletes the conntrack entries of those pods. */
 export class RedirectDriver {
-  /** systemd does not keep this socket, so the rules vanish with the process. Otherwise a stale list of pods would get traffic. */
+  /** The socket that owns the rules. systemd must not keep it after lbd exits, or traffic would follow a stale list of pods. */
   readonly #socket = new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} });
 
   /** Replaces all rules. If the kernel rejects them, removes the tables and resolves with the reason. Calls must not overlap. */

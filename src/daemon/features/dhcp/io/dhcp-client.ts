@@ -43,7 +43,6 @@ import {
 import { Outbox } from '../outbox.ts';
 
 export type WantedLease = {
-  /** The Service's key, for log events. */
   readonly serviceKey: string;
   readonly identity: DhcpIdentity;
   /** The NIC on which to send requests. Undefined while there is none. */
@@ -70,7 +69,7 @@ type Frame = { readonly nic: NonNullable<WantedLease['nic']>; readonly bytes: Ui
 type LeaseEntry = {
   wanted: WantedLease;
   lease: Lease;
-  /** The result of `summaryOf()` after the last state machine step. `onChange` is called when it differs. */
+  /** The lease's state as a string, as of the last step of its state machine. It is compared to detect changes. */
   summary: string;
 };
 
@@ -114,7 +113,7 @@ export class DhcpClient {
       });
   }
 
-  /** Sets the DHCP leases to maintain, and forgets all others. Sends a DHCPRELEASE for those whose VIP `isUnused` by their Service. */
+  /** Sets the DHCP leases to maintain, and forgets all others. A forgotten lease is also released if its Service no longer has the VIP. */
   setLeases(all: readonly WantedLease[], isUnused: (name: string, ip: Ip) => boolean): void {
     const wanted = new Map(all.map((each) => [each.identity.mac, each]));
     // Release old leases before requesting new ones, because another Service may now have the same address.
@@ -194,7 +193,7 @@ export class DhcpClient {
     const { request, isUsable, recordedLease } = entry.wanted;
     const now = bootTimeMs();
     const context = { now, random: this.#options.random, request, isUsable, recordedLease };
-    // If the rate limit is reached, skip the step instead of queueing its frame: the reply timeout would run while the frame waits.
+    // While rate-limited, postpone the timer event. If its frame were queued, the reply timeout would start before the frame is sent.
     const isRateLimited = event.kind === 'time-passed' && !this.#outbox.hasRoom(now);
     const { lease, send } = isRateLimited ? { lease: entry.lease } : stepLease(entry.lease, event, context);
     if (send !== undefined) this.#send(entry, send);
@@ -211,7 +210,7 @@ export class DhcpClient {
     this.#flush();
   }
 
-  /** Sends the queued frames that the rate limit allows. One that the NIC does not accept is dropped, because DHCP retransmits. */
+  /** Sends as many queued frames as the rate limit allows. A frame that fails to send is dropped, because DHCP retransmits. */
   #flush(): void {
     for (const { nic, bytes } of this.#outbox.takeDue(bootTimeMs())) this.#sockets.send(nic.ifIndex, [bytes]);
   }

@@ -30,7 +30,6 @@ export type LeaseControllerOptions = {
   >;
   readonly allocations: () => readonly Allocation[];
   readonly host: () => HostView;
-  /** Whether the VIP is currently on one of this host's NICs. */
   readonly isHeld: (ip: Ip) => boolean;
   /** Whether an unallocated address is available to a Service. */
   readonly availabilityOf: (ip: Ip) => AddressAvailability;
@@ -50,7 +49,7 @@ export class LeaseController implements Controller {
   readonly #client: DhcpClient;
   #config: PoolsConfig;
   #plan: LeasePlan | undefined;
-  /** The DHCP identity of every Service with a lease, so that all hosts choose the same names. Empty until the cluster UID is known. */
+  /** Each Service's DHCP MAC and host name. Covers all leases, so that all hosts choose the same names. Needs the cluster UID. */
   #identities: ReadonlyMap<ServiceKey, DhcpIdentity> = new Map();
   /** The DHCP leases that this host requests and renews, by Service. */
   #activeLeases: ReadonlyMap<ServiceKey, ActiveLease> = new Map();
@@ -141,7 +140,7 @@ export class LeaseController implements Controller {
       : [grantedIp];
   }
 
-  /** The Services to which a DHCP server has leased an address other than their VIP. Each gets it in addition to the old VIP. */
+  /** The Services to which DHCP has leased a new address. Each gets the new address as a VIP and also keeps its old VIP. */
   renumberings(): Renumberings {
     return new Map(
       [...this.#activeLeases.values()].flatMap((active) => {
@@ -151,7 +150,7 @@ export class LeaseController implements Controller {
     );
   }
 
-  /** Sets `isLeaseLost` on VIPs whose DHCP lease is gone. lbd does not defend these against another machine that uses them. */
+  /** Marks the VIPs whose DHCP lease is lost. If another machine starts using such an address, lbd does not defend it. */
   markExpiredLeases(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const lostVips = new Set(this.#plan?.formerVips);
     const now = bootTimeMs();

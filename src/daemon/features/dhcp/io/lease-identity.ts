@@ -20,9 +20,9 @@ export function leaseIdentity(clusterUid: string, service: ServiceKey): DhcpIden
 }
 
 /**
- * Derives the identities of `services`, which must be sorted oldest first. `shop/prod-web` and `shop-prod/web` map to the same host
- * name, which a router would resolve to the VIP that was requested last. So the oldest Service keeps the name, and the others get
- * their MAC after `lbd`, where no other name has a digit.
+ * Derives each Service's DHCP MAC and a unique host name. `services` must be sorted oldest first. `shop/prod-web` and `shop-prod/web`
+ * would get the same name, and a router would resolve it to whichever VIP was requested last. So the oldest Service keeps the name,
+ * and the others insert their MAC after `lbd`. No ordinary name has a digit there.
  */
 export function leaseIdentities(
   clusterUid: string,
