@@ -1,7 +1,6 @@
 /**
- * The rules of `lbd-egress` that let a pod skip a port block, a range of egress source ports that this host owns. The kernel picks a
- * block from one list for all pods, and jumps to the chain `via-BLOCK`. There, the map `detours-BLOCK` diverts some pods to another
- * block's SNAT chain.
+ * The nftables rules that let a pod skip one of this host's SNAT port ranges (blocks). The kernel picks a range from one list for all
+ * pods, and jumps to the chain `via-BLOCK`. There, the map `detours-BLOCK` diverts some pods to the SNAT chain of another range.
  */
 
 import { NFT_GOTO, NFT_REG_1 } from '../../../iface/netfilter/netfilter-constants.ts';
@@ -11,7 +10,7 @@ import type { NftTable } from '../../../iface/netfilter/nft-table.ts';
 import { FAMILIES, source } from '../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 
-/** When the kernel picks the source port range `block` for a connection of `pod`, it uses `toBlock` instead. This host owns both. */
+/** Diverts a pod's connections from the SNAT port range `block` to the range `toBlock`. This host owns both ranges. */
 export type Detour = { readonly pod: Ip; readonly block: number; readonly toBlock: number };
 
 /** The netlink ID of the first detour map, above the IDs of the other sets in `lbd-egress`. */
@@ -25,7 +24,7 @@ export function detourMap(block: number): string {
   return `detours-${block}`;
 }
 
-/** Creates the chain and map that divert pods, for each range of source ports in `blocks`. `snatChain` names a range's SNAT chain. */
+/** Creates the chain and map that divert pods, for each SNAT port range in `blocks`. `snatChain` names the chain that does the SNAT. */
 export function* detourChains(
   table: NftTable,
   family: Family,

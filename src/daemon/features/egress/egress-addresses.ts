@@ -1,4 +1,4 @@
-/** Tracks the VIPs that are egress IPs, or recently were and may still have connections, and whether replies to each reach this host. */
+/** Tracks the current egress IPs, and former ones that may still have connections. Decides whether their replies reach this host. */
 
 import type { MemberName } from '../../../election/types.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
@@ -11,9 +11,9 @@ import type { EgressRefusal } from './messages.ts';
 import { collapseByNamespace } from './namespaces.ts';
 
 /**
- * Maximum number of egress IPs that their owner reports in gossip as used by another machine. Beyond it, the owner reports whole
- * namespaces, largest first, whose pods then use none of that owner's VIPs. If there are too many namespaces, or the pods' host runs
- * an older lbd, no pod uses that owner's VIPs.
+ * Maximum number of egress IPs that a host lists in gossip as having an address conflict. If there are more, it lists whole
+ * namespaces, largest first. Their pods then use none of that host's VIPs. All pods stop using its VIPs if too many namespaces are
+ * affected, and so do pods on hosts with an older lbd.
  */
 const MAX_CONFLICTS = 4;
 const MANY_CONFLICTS = 'many taken';
@@ -41,7 +41,7 @@ function conflictText(ipOrNamespace: string): string {
   return `taken ${ipOrNamespace}`;
 }
 
-/** The egress IPs of each namespace. All hosts order the groups alike, by each namespace's oldest Service. */
+/** Groups the egress IPs by namespace. The groups are ordered by their oldest Service, so that all hosts get the same order. */
 export function egressIpsByNamespace(services: readonly EgressService[]): readonly (readonly Ip[])[] {
   const groups = Map.groupBy(services, ({ key }) => namespaceOf(key));
   return [...groups.values()].map(addressesOf).filter(({ length }) => length > 0);
@@ -53,8 +53,8 @@ function addressesOf(services: readonly EgressService[]): readonly Ip[] {
 }
 
 /**
- * The egress IPs that their namespace has lost: no Service has them, or only Services of another namespace, which could capture
- * replies to old connections by listening on their ports. `served` has each VIP's former Services, or none if they are unknown.
+ * The egress IPs that their namespace no longer has. That includes VIPs that went to another namespace, which could capture replies
+ * to old connections by listening on their ports. `served` lists each VIP's former Services. An empty list means unknown.
  */
 export function lostVips(
   served: EgressAddresses['servicesByVip'],
@@ -69,13 +69,13 @@ export function lostVips(
   return lost;
 }
 
-/** Pods keep using an egress IP for this long after its owner fails, while it fails over and the path via the new owner is tested. */
+/** After a VIP's owner fails, pods keep using the VIP for this long. That covers the failover and the new owner's connectivity test. */
 export const FAILOVER_GRACE_MS = 3_000;
 
 export class EgressAddresses {
   readonly #retentionMs: number;
   readonly #tracked = new Map<Ip, { readonly address: PlannedVip; readonly until: Instant }>();
-  /** Until when pods may use each egress IP: without limit (`NEVER`) while its replies arrive, else until a short grace period ends. */
+  /** When pods must stop using each egress IP. `NEVER` while replies to it arrive, and otherwise the end of a short grace period. */
   readonly #usableUntil = new Map<Ip, Instant>();
 
   /** `retentionMs`: how long connections may continue after a Service stops requesting egress. */
@@ -129,10 +129,7 @@ export class EgressAddresses {
     for (const ip of ips) this.#usableUntil.set(ip, until);
   }
 
-  /**
-   * Why pods may not use this VIP yet: the network may drop packets whose source is another host's VIP. `owner` is undefined if this
-   * host owns it. `pathState` is the test result for that owner in the VIP's subnet.
-   */
+  /** Why pods may not use another host's VIP: the connectivity test (`pathState`) has not passed. No `owner` means this host owns it. */
   pathRefusal(
     { ip, kind }: Pick<PlannedVip, 'ip' | 'kind'>,
     owner: MemberName | undefined,
@@ -153,7 +150,7 @@ export class EgressAddresses {
     return this.#isInGrace(ip, now) ? undefined : { why: 'no-owner' };
   }
 
-  /** Whether pods may still use the VIP although replies are not known to arrive. Starts the grace period if they did until now. */
+  /** Whether an egress IP whose replies may not arrive is still in its grace period. The first call after it stops working starts one. */
   #isInGrace(ip: Ip, now: Instant): boolean {
     if (this.#usableUntil.get(ip) === NEVER) this.#usableUntil.set(ip, after(now, FAILOVER_GRACE_MS));
     return (this.#usableUntil.get(ip) ?? now) > now;

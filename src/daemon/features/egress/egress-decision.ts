@@ -23,13 +23,13 @@ import type { PortUsage, VipPortUsage } from './io/egress-conntrack.ts';
 import type { EgressRefusal } from './messages.ts';
 import type { PortBlockInputs, PortBlocks } from './port-blocks.ts';
 
-/** Connectivity tests take their source port in turn from this many ports at the end of one of this host's port ranges. */
+/** The number of source ports that connectivity tests use in turn. They are the last ports of one of this host's SNAT port ranges. */
 const TEST_PORTS = 8;
-/** A source port range with this many connections to one server is skipped if possible: the kernel rarely finds its free ports. */
+/** Avoid a SNAT port range once it has this many connections to one server, because the kernel then often fails to find a free port. */
 const NEARLY_FULL = (PORTS_PER_BLOCK * 15) / 16;
 /**
- * A host avoids claiming blocks of source ports that contain a Service's port. It ignores a namespace whose Services have ports in
- * more blocks than this, so that other namespaces keep a choice.
+ * Maximum number of SNAT port ranges that a host avoids because they contain one namespace's Service ports. A namespace with ports in
+ * more ranges is ignored, so that it cannot rule out all of them.
  */
 export const MAX_AVOIDED_BLOCKS = 8;
 
@@ -38,14 +38,14 @@ export type EgressInputs = {
   /** The eBPF replacement for kube-proxy on this host, if any. It bypasses lbd's rules. */
   readonly proxy: EbpfProxy | undefined;
   readonly blocks: Pick<PortBlocks, 'openBlocks' | 'isAcked' | 'unackedBy'>;
-  /** Whether pods used this VIP before lbd restarted. They may then continue before other hosts acknowledge this host's source ports. */
+  /** Whether pods used this egress IP before lbd restarted. If so, they keep it without waiting for other hosts' acknowledgements. */
   readonly wasUsedBeforeRestart: (ip: Ip) => boolean;
   readonly excludedBlocks: EgressRules['excluded'];
   /** Why replies to the VIP are not known to reach this host, or undefined if they are. */
   readonly pathRefusal: (address: PlannedVip) => EgressRefusal | undefined;
 };
 
-/** Collects what `PortBlocks` needs to divide the source ports. `isReachable`: whether a host whose gossip stopped answers probes. */
+/** Collects the inputs for dividing the SNAT port ranges among hosts. `isReachable` reports whether a host answers ARP or NDP probes. */
 export function portBlockInputs(
   self: MemberName,
   neighbours: readonly EgressNeighbour[],
@@ -80,9 +80,9 @@ export function portBlockInputs(
 export type EgressDecision = {
   /** The egress IP of each pod. */
   readonly pods: ReadonlyMap<Ip, Ip>;
-  /** The blocks of source ports, each identified by its first port, from which the kernel picks for new connections. */
+  /** The SNAT port ranges that new connections may use, each identified by its first port. */
   readonly activeBlocks: readonly number[];
-  /** For each egress IP of this host's pods, the blocks of source ports that can be used with it. */
+  /** The usable SNAT port ranges for each egress IP of this host's pods. */
   readonly blocksByVip: ReadonlyMap<Ip, readonly number[]>;
   /** Why the pods of a Service do not use its VIP as their egress IP. */
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
@@ -96,7 +96,7 @@ export function decideEgress(
   const refused = new Map(podRefusals);
   const refusals = new Map<Ip, EgressRefusal | undefined>();
   const ips = new Set(candidates.values().map(({ address }) => address.ip));
-  // Drop other VIPs' excluded port ranges early, because thousands of Services may have no pods on this host.
+  // Keep only the port exclusions of local pods' VIPs, for speed: thousands of Services may have no pods on this host.
   const inputs = { ...allInputs, excludedBlocks: allInputs.excludedBlocks.filter(({ ip }) => ips.has(ip)) };
   const { openBlocks } = inputs.blocks;
   const usableWith = (ip: Ip) => openBlocks.filter((block) => blockRefusal(ip, block, inputs) === undefined);
@@ -116,7 +116,7 @@ export function decideEgress(
   return { pods, activeBlocks: openBlocks.filter(isAcked), blocksByVip, refused };
 }
 
-/** Diverts each pod from the port blocks that its VIP cannot use or has nearly filled. Other Services' pods keep using those blocks. */
+/** Diverts each pod away from the SNAT port ranges that its VIP cannot use or has nearly filled. Other Services' pods are unaffected. */
 export function detoursOf(
   { pods, activeBlocks, blocksByVip }: Omit<EgressDecision, 'refused'>,
   portUsage: PortUsage['addresses'],
@@ -145,7 +145,7 @@ function blockRefusal(
     : undefined;
 }
 
-/** The blocks of source ports that are not nearly used up for any server, or all `blocks` if none qualifies. */
+/** The SNAT port ranges that are not nearly full for any server. If all are, returns them all. */
 function blocksWithRoom(blocks: readonly number[], portUsage: VipPortUsage | undefined): readonly number[] {
   const withRoom = blocks.filter((block) => (portUsage?.blocks.get(block) ?? 0) < NEARLY_FULL);
   return withRoom.length > 0 ? withRoom : blocks;
@@ -176,8 +176,8 @@ export function snatPodsOf(
 }
 
 /**
- * Whether a pod's connection may continue although its source is not the pod's egress IP. True if its source is any Service's VIP
- * (`served`), its server is in the cluster's `networks`, or the egress IP does not apply on its NIC.
+ * Whether a pod's connection may continue with a source IP other than its egress IP. It may if the source is any Service's VIP, if
+ * the server is inside the cluster, or if the egress IP does not apply on the outgoing NIC.
  */
 export function mayKeepSourceIp(
   { pod, address, server }: Pick<EgressFlow, 'pod' | 'address' | 'server'>,
@@ -196,7 +196,7 @@ export function mayKeepSourceIp(
   );
 }
 
-/** The key of a connectivity test: a `pathKey()` plus the namespace, because a tenant can make the tests of its own VIP fail. */
+/** The key of a connectivity test: subnet, owner and namespace. Namespaces are tested separately, because one can break its own test. */
 function testKey(path: string, { services }: Pick<PlannedVip, 'services'>): string {
   return `${path} ${namespaceOf(services[0] ?? '')}`;
 }
@@ -212,7 +212,7 @@ export function pathStateOf(
   return works ? 'works' : stateOf(testKey(path, address));
 }
 
-/** The connectivity tests to run, by `testKey()`: one for each other host that owns an egress IP of local pods. */
+/** The connectivity tests to run: one per subnet, namespace and other host that owns an egress IP of local pods. */
 export function ownersToTest(
   { pods }: EgressPods,
   { paths, blocks, excludedBlocks }: Pick<EgressInputs, 'paths' | 'blocks' | 'excludedBlocks'>,

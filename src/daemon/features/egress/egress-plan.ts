@@ -28,7 +28,6 @@ export type EgressNeighbour = {
   readonly isRunning: boolean;
   /** The egress state that the host gossips. Undefined if it has egress disabled or its lbd is not running. */
   readonly egressState: ReturnType<typeof decodeEgressTags>;
-  /** The host's TCP port for gossip. */
   readonly port: number;
   /** The host's IPs in subnets that it shares with this host, each with the local NIC. */
   readonly nextHops: readonly { readonly ifIndex: IfIndex; readonly ip: Ip }[];
@@ -68,8 +67,8 @@ export function egressNeighbours(
 }
 
 /**
- * Adds hosts that own source ports but are missing from gossip, as when the only other lbd has restarted, so that their pods'
- * connections survive. `inherited` lists the hosts to which the previous lbd process's rules forwarded replies.
+ * Adds the owners of SNAT port ranges that gossip does not list, so that their pods' connections survive. Gossip lacks a stopped host
+ * after the only other lbd restarts. `inherited` has their IPs, from the previous process's rules.
  */
 export function withInheritedHosts(
   neighbours: readonly EgressNeighbour[],
@@ -146,12 +145,11 @@ function refusalIfDisabled(hosts: readonly EgressNeighbour[]): EgressRefusal | u
   return refusalBy('not-enabled', disabled);
 }
 
-/** The refusal `why`, naming the `hosts` that cause it. Undefined if `hosts` is empty. */
 function refusalBy(why: EgressRefusalCode, hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
   return hosts.length === 0 ? undefined : { why, hosts: hosts.map(({ name }) => name).sort() };
 }
 
-/** For each block of source ports that another host owns, the IP to which replies are forwarded, per NIC and IP family. */
+/** The hosts to forward egress replies to: for each SNAT port range of another host, that host's IP per NIC and IP family. */
 export function hostsOfBlocks(
   owners: ReadonlyMap<number, MemberName>,
   neighbours: readonly EgressNeighbour[],
@@ -168,7 +166,7 @@ export function hostsOfBlocks(
   });
 }
 
-/** For each VIP, the blocks of source ports that it cannot use for egress, because they contain a port of its Services. */
+/** The SNAT port ranges that each VIP cannot use for egress, because they contain a port of its Services. */
 export function blocksOfServices(
   addresses: readonly Pick<PlannedVip, 'ip' | 'services'>[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -192,7 +190,6 @@ const NO_SNAT_NETWORKS: readonly Prefix[] = [
 });
 
 export type ClusterInputs = {
-  /** The VIPs of all Services. */
   readonly planned: readonly Pick<PlannedVip, 'ip'>[];
   /** The cluster's Nodes. Undefined until the API server has listed them. */
   readonly nodes: Iterable<Pick<Node, 'internalIps' | 'externalIps' | 'podNetworks'>> | undefined;
@@ -205,9 +202,8 @@ export type ClusterInputs = {
 };
 
 /**
- * The cluster's networks, sorted and merged: pod networks, and the IPs of nodes, hosts and Services. `externalIPs` are excluded,
- * because a tenant could list another tenant's server there. Traffic that kube-proxy serves on them already has a pod as its
- * destination.
+ * The networks inside the cluster, sorted and merged: pod networks, and the IPs of nodes, hosts and Services. Services' `externalIPs`
+ * are left out, because a tenant could list another tenant's server there. They need no entry, because kube-proxy DNATs them to pods.
  */
 export function clusterNetworks(inputs: ClusterInputs): readonly Prefix[] {
   const { planned, neighbours, ownIps, inside, inherited } = inputs;

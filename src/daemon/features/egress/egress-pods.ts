@@ -54,7 +54,7 @@ export type PodVerification = {
   readonly podVips: ReadonlyMap<Ip, Ip>;
 };
 
-/** Builds the checks of whether a pod IP is on this host and in the cluster. `networks` are the cluster's, or empty while unknown. */
+/** Builds the checks that a pod IP is on this host and inside the cluster. `networks` is empty until the cluster's networks are known. */
 export function podNetworkOf(
   { routes, links }: Pick<KernelState, 'routes' | 'links'>,
   { ownAddresses }: Pick<HostView, 'ownAddresses'>,
@@ -107,7 +107,6 @@ export function isForEgress(service: Service | undefined, config: EgressSettings
   return allowedNamespaces(egress)(service.namespace);
 }
 
-/** Whether Services of a namespace may use egress. */
 export function allowedNamespaces(egress: Config['egress']): (namespace: string) => boolean {
   return egress?.namespaces === undefined ? () => true : nameMatcher(egress.namespaces);
 }
@@ -199,7 +198,6 @@ function refusalOf(ip: Ip, podNetwork: PodNetwork): EgressRefusalCode | undefine
   return podNetwork.isInside(ip) ? undefined : 'unknown-range';
 }
 
-/** Whether the Service requests that its pods use its VIP as their egress IP. */
 export function requestedEgress(service: Service, compat?: Compat): boolean {
   return service.type === 'LoadBalancer' && annotationValue(service, ANNOTATIONS.egress, compat) === true;
 }

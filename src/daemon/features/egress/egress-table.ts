@@ -92,29 +92,29 @@ import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import { type Detour, detourChains, detourElements, detourMap, viaChain } from './detour-rules.ts';
 
 export type EgressRules = {
-  /** The blocks of source ports that this host owns, each identified by its first port. */
+  /** The SNAT port ranges that this host owns, each identified by its first port. */
   readonly ownBlocks: readonly number[];
-  /** The blocks of source ports that new connections may use. A subset of `ownBlocks`. */
+  /** Those of this host's SNAT port ranges that new connections may use. */
   readonly activeBlocks: readonly number[];
-  /** The pods that must not use some of `activeBlocks`, each with the block of source ports to use instead. */
+  /** The pods that must skip a SNAT port range, each with the range to use instead. */
   readonly detours?: readonly Detour[];
   /** The cluster's networks. Connections to them get no SNAT. They must not overlap. */
   readonly inside: readonly Prefix[];
   /** The egress IPs of all hosts, each with the NICs on which replies arrive. */
   readonly addresses: readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[];
-  /** Where to forward replies whose port is in a block that another host owns: that host's IP, for each incoming NIC. */
+  /** The next hops for replies to other hosts' pods: for each SNAT port range and incoming NIC, the IP of the host that owns the range. */
   readonly hosts: readonly { readonly block: number; readonly ifIndex: IfIndex; readonly host: Ip }[];
-  /** Blocks of source ports that a VIP cannot use for egress, because they contain a port of its Service. */
+  /** The SNAT port ranges that a VIP cannot use for egress, because they contain a port of its Service. */
   readonly excluded: readonly { readonly ip: Ip; readonly block: number }[];
 };
 
 /** A pod and its egress IP, which applies only to connections that leave through `ifIndex`. */
 export type SnatPod = { readonly pod: Ip; readonly address: Ip; readonly ifIndex: IfIndex };
 
-/** A mask that rounds a port down to the first port of its block of `PORTS_PER_BLOCK` ports. */
+/** A mask that rounds a port down to the start of its SNAT port range. */
 const BLOCK_MASK = Uint8Array.of((0x10000 - PORTS_PER_BLOCK) >> 8, 0);
 const ZERO_XOR = new Uint8Array(2);
-/** A new connection picks one of this many slots, and each slot maps to a block of source ports. Must be a power of two. */
+/** The size of the map from which a new connection picks its SNAT port range. A power of two, because the index is a bit mask. */
 const SLOTS = 32;
 
 const TABLE = 'lbd-egress';
@@ -184,12 +184,10 @@ export function* renewPods(
   yield* addPods(family, pods, timeoutMs);
 }
 
-/** Requests a dump of the `pods` map, which has each pod's egress IP. */
 export function dumpPods(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('pods');
 }
 
-/** Decodes the pods and their egress IPs in one message of the reply to `dumpPods()`. */
 export function decodePods(message: NetfilterMessage): readonly SnatPod[] {
   return elementsOfDump(message).flatMap((dumped) => {
     const [pod, address] = [addressOnNicOf(dumped), ipFromBytes(dumped.value)];
@@ -202,7 +200,7 @@ export function dumpHosts(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('hosts');
 }
 
-/** Decodes, from one message of the reply to `dumpHosts()`, the host that gets the replies for each block of source ports. */
+/** Decodes, from one message of an nftables dump, which host gets the replies for each SNAT port range. */
 export function decodeHosts(message: NetfilterMessage): EgressRules['hosts'] {
   return elementsOfDump(message).flatMap(({ key, value, isLegacy }) => {
     // The key is the NIC followed by the port's high byte. Older lbd versions wrote the port first, then the plain interface index.
@@ -213,7 +211,6 @@ export function decodeHosts(message: NetfilterMessage): EgressRules['hosts'] {
   });
 }
 
-/** Requests a dump of the `inside` set, the cluster's networks. */
 export function dumpInside(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('inside');
 }
@@ -329,13 +326,13 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
   ]);
   const randomSlot = [meta(NFT_META_PRANDOM, NFT_REG_1), bitwise(NFT_REG_1, u32Host(SLOTS - 1), u32Host(0))];
   for (const [protocol, slot] of [
-    // TCP picks a random block of source ports. If that has no free port for the SYN, the retransmission picks again.
+    // TCP picks a random SNAT port range. If the range has no free port, the retransmitted SYN picks again.
     [IPPROTO_TCP, [...randomSlot, ...asMark(NFT_REG_1)]],
-    // UDP picks the block by source port, so that all servers see one socket at the same port, as STUN needs (RFC 4787, 4.1).
+    // UDP picks the SNAT port range by source port. All servers then see a socket at the same port, as STUN needs (RFC 4787, 4.1).
     [IPPROTO_UDP, byteAsMark(SOURCE_PORT_LOW_BYTE, NFT_REG_1, SLOTS - 1)],
   ] as const)
     yield table.rule('out', undefined, [...ofProtocol(protocol), ...slot, jumpByMap('from', NFT_REG_1)]);
-  // One SNAT rule per block and protocol, because nft accepts a port range only in a rule that names the protocol.
+  // Add one SNAT rule per port range and protocol, because nft accepts a port range only in a rule that names the protocol.
   for (const block of blocks)
     for (const protocol of PROTOCOLS)
       yield table.rule(chainOf(block), undefined, [
@@ -395,7 +392,7 @@ function matchEgressIp(family: Family): readonly Attribute[] {
   return [...destinationAndNic(family), lookup('addresses', NFT_REG_1, undefined)];
 }
 
-/** Rules that accept packets to a block of ports in which the VIP has a Service port. These are requests, not egress replies. */
+/** Rules that exempt the port ranges in which a VIP has a Service port. Packets to those ports are requests, not egress replies. */
 function excludedBlockRules(family: Family, chain: string): readonly NetfilterRequest[] {
   return PROTOCOLS.map((protocol) =>
     TABLES[family].rule(chain, 'a Service has a port of this block', [
@@ -411,7 +408,7 @@ function excludedBlockRules(family: Family, chain: string): readonly NetfilterRe
 const PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
 const SOURCE_PORT_LOW_BYTE = { ...PORT, offset: 1, length: 1 };
 
-/** Matchers for TCP and UDP replies and for ICMP errors, each with where the packet has the egress connection's source port. */
+/** Matchers for TCP replies, UDP replies and ICMP errors. `port` is the packet field that holds the egress connection's source port. */
 function replyMatchers(family: Family) {
   const { icmp } = FAMILIES[family];
   return [
@@ -435,7 +432,7 @@ function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
   return [payload(port, register), bitwise(register, BLOCK_MASK, ZERO_XOR)];
 }
 
-/** The high bytes of a block's ports, used as set keys because nft gives whole ports conflicting types in TCP and ICMP rules. */
+/** The high bytes of all ports in a SNAT port range. Sets use these as keys: nft types a whole port differently in TCP and ICMP rules. */
 function highBytesOf(block: number): readonly number[] {
   return Array.from({ length: PORTS_PER_BLOCK >> 8 }, (_, index) => (block >> 8) + index);
 }

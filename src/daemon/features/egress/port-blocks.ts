@@ -23,34 +23,30 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import type { PortUsage } from './io/egress-conntrack.ts';
 
-/** No host claims a released block of source ports for this long, because servers may still send to its old connections. */
+/** A released SNAT port range stays unused for this long, because servers may still send packets for its old connections. */
 export const QUARANTINE_MS = 120_000;
-/** A host releases its blocks of source ports after they have been unused for this long. The delay lets pods restart. */
+/** A host releases its SNAT port ranges after they have been unused for this long. The delay lets pods restart. */
 const IDLE_RELEASE_MS = 600_000;
-/** Reassign a host's blocks of source ports after it has been down this long. The delay lets a partition heal first. */
+/** Reassign a host's SNAT port ranges after it has been down this long. The delay lets a partition heal first. */
 const RECLAIM_AFTER_MS = 3_600_000;
-/**
- * A host claims more than one block of source ports only after the set of hosts has been stable for this long. Hosts that start
- * together thus each get a block.
- */
+/** A host claims further SNAT port ranges only after membership has been stable this long, so that every starting host gets one first. */
 const STABLE_AFTER_MS = 10_000;
 export const MAX_OWN_BLOCKS = 8;
-/** This many blocks of source ports stay free for new hosts, because open connections can keep other hosts from releasing theirs. */
+/** This many SNAT port ranges stay free for new hosts, because open connections can keep other hosts from releasing theirs. */
 export const SPARE_BLOCKS = 12;
 
 export type PortBlockInputs = {
   readonly claims: Pick<Claims, 'get' | 'since'>;
   /** The egress IPs of the whole cluster, in the same order on all hosts. */
   readonly addresses: readonly Ip[];
-  /** The egress IPs grouped by namespace: see `egressIpsByNamespace()`. */
   readonly ipsByNamespace?: readonly (readonly Ip[])[];
-  /** The other live hosts with egress enabled. Each function tells whether that host gossips a given string of `ackTexts()`. */
+  /** The other live hosts with egress enabled, each with a function that checks whether the host has gossiped a given acknowledgement. */
   readonly hosts: ReadonlyMap<MemberName, (text: string) => boolean>;
-  /** Whether the owner of a block of source ports is down: it neither gossips nor answers ARP or NDP probes. */
+  /** Whether the owner of a SNAT port range is down: it neither gossips nor answers ARP or NDP probes. */
   readonly isOwnerDown: (owner: MemberName) => boolean;
   /** Whether this host has pods that need egress source ports. */
   readonly hasEgressPods: boolean;
-  /** The blocks of source ports that this host's pods cannot use, because a Service on their VIP listens on one of those ports. */
+  /** The SNAT port ranges that this host's pods cannot use, because a Service on their VIP listens on one of the ports. */
   readonly excluded: ReadonlySet<number>;
   /** The connections that use this host's source ports. `countedAt` is undefined until conntrack has been counted once. */
   readonly portUsage: Pick<PortUsage, 'total' | 'blocks'> & { readonly countedAt: Instant | undefined };
@@ -60,9 +56,9 @@ export type BlockCommand = { readonly command: 'claim' | 'release'; readonly blo
 
 type OwnBlock = {
   readonly claim: Claim;
-  /** For each egress IP, the hosts that have not yet confirmed that they forward this block's replies here. Usable once empty. */
+  /** For each egress IP, the hosts that have not yet confirmed that they forward this port range's replies to this host. */
   readonly unackedBy: Map<Ip, ReadonlySet<MemberName>>;
-  /** When new connections stopped using this block of source ports, so that it can be released. Undefined while it is in use. */
+  /** When this SNAT port range was closed to new connections, in order to release it. Undefined while it is open. */
   closedAt: Instant | undefined;
 };
 
@@ -70,10 +66,10 @@ export class PortBlocks {
   readonly #self: MemberName;
   readonly #ownBlocks = new Map<number, OwnBlock>();
   #lastNeededAt: Instant | undefined;
-  /** The hosts among which the source ports are divided: all block owners, except those that have been down for `RECLAIM_AFTER_MS`. */
+  /** The hosts that share the SNAT port ranges: every host that owns a range and has not been down for an hour. */
   #participants: ReadonlySet<MemberName> = new Set();
   #participantsSince: Instant | undefined;
-  /** For each unreachable host that owns source ports, when this host first found it unreachable. */
+  /** For each unreachable host that owns SNAT port ranges, when it was first found unreachable. */
   readonly #goneSince = new Map<MemberName, Instant>();
   /** The reachable hosts that own source ports, whether or not their lbd is running. */
   #liveOwners: ReadonlySet<MemberName> = new Set();
@@ -82,7 +78,7 @@ export class PortBlocks {
     this.#self = self;
   }
 
-  /** Returns the blocks of source ports to claim or release now. Call it again whenever the election changes a block's owner. */
+  /** Returns the SNAT port ranges to claim or release now. Call it again whenever the election changes a range's owner. */
   update(view: PortBlockInputs, now: Instant): readonly BlockCommand[] {
     this.#syncOwnBlocks(view);
     this.#trackOwners(view, now);
@@ -97,12 +93,12 @@ export class PortBlocks {
     return hasEgressPods && surplus < 0 ? ordersTo('claim', this.#choose(-surplus, view, now)) : [];
   }
 
-  /** All blocks of source ports that this host owns, whether or not it may use them yet. */
+  /** All SNAT port ranges that this host owns, including those that it may not use yet. */
   get own(): readonly number[] {
     return [...this.#ownBlocks.keys()];
   }
 
-  /** This host's blocks of source ports, except those that get no new connections because they are about to be released. */
+  /** This host's SNAT port ranges that are open to new connections. The others are about to be released. */
   get openBlocks(): readonly number[] {
     return [...this.#ownBlocks].flatMap(([block, { closedAt }]) => (closedAt === undefined ? [block] : []));
   }
@@ -132,8 +128,8 @@ export class PortBlocks {
   }
 
   /**
-   * How many blocks of source ports this host should own: its equal share. If Service ports make that many of its blocks unusable, it
-   * needs one more, until other hosts have acknowledged a block that all its pods can use.
+   * How many SNAT port ranges this host should own. Normally that is its equal share. If Service ports make that whole share
+   * unusable, it needs one extra range until other hosts have acknowledged a usable one.
    */
   #wantedCount({ excluded }: PortBlockInputs): number {
     const share = blocksPerHost(this.#participants.size);
@@ -142,7 +138,7 @@ export class PortBlocks {
     return Math.min(MAX_OWN_BLOCKS, this.#ownBlocks.size - others.length >= share ? share + 1 : share);
   }
 
-  /** Closes `count` blocks to new connections (unusable first, then least used) and reopens the rest. Returns the idle closed ones. */
+  /** Closes `count` SNAT port ranges to new connections, unusable and least used first, and reopens the rest. Returns those to release. */
   #closeSurplus(
     count: number,
     { portUsage: { blocks, countedAt }, excluded }: PortBlockInputs,
@@ -159,7 +155,7 @@ export class PortBlocks {
     for (const [index, [, block]] of order.entries())
       block.closedAt = index < count ? (block.closedAt ?? now) : undefined;
     return order.flatMap(([block, { closedAt = countedAt }]) =>
-      // A block is idle only if its connections were counted after it was closed to new ones.
+      // A closed port range is idle only if a count taken after it was closed found no connections.
       closedAt < countedAt && connections(block) === 0 ? [block] : [],
     );
   }
@@ -199,7 +195,7 @@ export class PortBlocks {
     return after(this.#goneSince.get(name) ?? now, ms) <= now;
   }
 
-  /** Picks port blocks to claim: free ones, then those of dead hosts. Each host has its own order, so that hosts rarely collide. */
+  /** Picks SNAT port ranges to claim: free ones first, then those of dead hosts. Each host uses its own order, to avoid collisions. */
   #choose(count: number, { claims, excluded }: PortBlockInputs, now: Instant): readonly number[] {
     const isFirst = this.#ownBlocks.size === 0;
     const lacksUsable = this.own.every((block) => excluded.has(block));
@@ -226,7 +222,7 @@ export class PortBlocks {
     );
     const blocks = [...order.filter(isFree), ...order.filter(isAbandoned)];
     const usable = blocks.filter((block) => !excluded.has(block));
-    // Blocks that contain a Service port come last. The pods of other Services can still use them.
+    // Port ranges that contain a Service port come last. The pods of other Services can still use them.
     const preferred = [...usable, ...blocks.filter((block) => excluded.has(block))];
     if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE_BLOCKS / 2))
       return preferred.slice(0, 1);
@@ -236,7 +232,7 @@ export class PortBlocks {
   }
 }
 
-/** The number of blocks of source ports that each host gets when `hosts` hosts divide them. */
+/** The number of SNAT port ranges that each host gets when that many `hosts` share them. */
 export function blocksPerHost(hosts: number): number {
   const equalShare = Math.floor((PORT_BLOCKS.length - SPARE_BLOCKS) / Math.max(1, hosts));
   return Math.min(MAX_OWN_BLOCKS, Math.max(1, equalShare));
@@ -249,7 +245,7 @@ function ordersTo(command: BlockCommand['command'], blocks: Iterable<number>): r
 /** The start of Linux's ephemeral port range (net.ipv4.ip_local_port_range). */
 const EPHEMERAL_START = 32_768;
 
-/** The owner of each block of egress source ports that has one, keyed by the block's first port. */
+/** The owner of each claimed SNAT port range, keyed by the range's first port. */
 export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, MemberName> {
   const owners = new Map<number, MemberName>();
   for (const block of PORT_BLOCKS) {
@@ -259,17 +255,17 @@ export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, Me
   return owners;
 }
 
-/** Up to this many egress IPs, a host acknowledges each separately. Gossip has little room, so more are acknowledged as one list. */
+/** Maximum number of egress IPs that a host acknowledges one by one. More are acknowledged as one list, to save room in gossip. */
 const MAX_SINGLE_ACKS = 4;
 /**
- * Hosts also acknowledge the egress IPs of this many namespaces as separate lists, because they never agree on the full list while
- * one namespace keeps changing its Services. The namespaces with the newest Services depend on the full list.
+ * Maximum number of namespaces whose egress IPs are acknowledged separately. Separate lists protect them from a namespace that keeps
+ * changing its Services, and so the full list. The namespaces with the newest Services rely on the full list.
  */
 const MAX_ACKED_NAMESPACES = 8;
 
 /**
- * The strings whose hashes a host gossips to acknowledge that its rules forward egress replies: one lists the owner of each port
- * block, and the others list egress IPs. They are separate so that an outdated VIP affects only the pods that use it.
+ * The strings whose hashes a host gossips to confirm that it forwards egress replies. The first lists the owner of each SNAT port
+ * range. The others list egress IPs, so that one outdated IP affects only the pods that use it.
  */
 export function ackTexts(
   claims: Pick<Claims, 'get'>,
@@ -282,7 +278,7 @@ export function ackTexts(
   return [blocksText(claims), ...(addresses.length > MAX_SINGLE_ACKS ? lists : addresses)];
 }
 
-/** Returns a function that lists the acknowledgement strings that include an egress IP. A host needs to gossip only one of them. */
+/** Returns a lookup from an egress IP to the strings that acknowledge it. A host needs to gossip only one of these strings. */
 export function ackTextsByVip(
   addresses: readonly Ip[],
   ipsByNamespace: PortBlockInputs['ipsByNamespace'] = [],

@@ -23,10 +23,9 @@ export type EgressStatusInputs = {
     readonly node: string;
     readonly isEnabled: boolean;
     readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
-    /** The strings with which this host acknowledges the port owners and egress IPs in its rules (`ackTexts()`). */
+    /** The SNAT port range owners and egress IPs that this host's rules cover, as the strings whose hashes it gossips. */
     readonly ackedTexts: readonly string[];
   };
-  /** The egress IPs of the whole cluster. */
   readonly addresses: readonly Ip[];
   readonly ipsByNamespace?: PortBlockInputs['ipsByNamespace'];
   /** Whether Services of a namespace may use egress. Default: all may. */
@@ -41,7 +40,7 @@ export function egressOf(inputs: EgressStatusInputs): (service: Service) => Serv
   let counts: ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> | undefined;
   const hosts = new Map(Iterator.from(members).map((member) => [member.meta.node, member]));
   const textsOf = ackTextsByVip(addresses, inputs.ipsByNamespace);
-  /** Whether a host has acknowledged the Service's VIPs. Only then does the absence of a refusal mean that its pods use them. */
+  /** Whether a host has set up egress for all of the Service's VIPs. Until then, a missing error does not mean that egress works. */
   const hasDecided = ({ ingress }: Service, hasAcked: (text: string) => boolean): boolean => {
     const serviceVips = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
     return serviceVips.length > 0 && serviceVips.every((ip) => textsOf(ip).some(hasAcked));
@@ -80,7 +79,6 @@ type NodeReason = Pick<ServiceEgress['nodes'][number], 'reason' | 'isUnknown'>;
 const UNDECIDED: NodeReason = { reason: 'its lbd has not set up egress yet' };
 const NOT_ENABLED = '[egress] is not enabled there';
 
-/** How many pods each Service has on each node. */
 function podCounts(slices: Iterable<EndpointSlice>): ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> {
   const counts = new Map<ServiceKey, Map<string, number>>();
   for (const { service, endpoints } of slices) {
@@ -119,7 +117,6 @@ export function egressCondition(service: Service, egress: ServiceEgress | undefi
       };
 }
 
-/** This host's egress problems, for `lbctl status`. */
 export function egressProblems(egress: {
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
   readonly portShortages: readonly PortShortage[];

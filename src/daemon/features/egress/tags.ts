@@ -8,7 +8,7 @@ import { collapseByNamespace } from './namespaces.ts';
 
 /** What a host gossips about its egress state. */
 export type EgressState = {
-  /** Strings that list the source port owners and egress IPs for which the host's kernel forwards replies (`ackTexts()`). */
+  /** The SNAT port range owners and egress IPs for which the host forwards replies, as strings whose hashes it gossips. */
   readonly ackedTexts: readonly string[];
   /** The Services, as `namespace/name`, whose pods on the host do not use their egress IP. */
   readonly refused: readonly string[];
@@ -16,13 +16,13 @@ export type EgressState = {
   readonly hasEgressPods: boolean;
 };
 
-/** Maximum number of Services that a host gossips as not using their egress IP. Beyond it, it lists namespaces, or "all" or "some". */
+/** Maximum number of Services that a host gossips as not using their egress IP. If there are more, it gossips only a summary. */
 const MAX_REFUSED = 16;
 
 const ENABLED_TAG = hashText('egress');
 const ALL_REFUSED = hashText('egress not for many');
 const SOME_REFUSED = hashText('egress not for some');
-/** Means that the gossiped Services and namespaces include every refusal. Older versions read only `SOME_REFUSED`, sent with it. */
+/** Gossip flag: the list of Services without egress is complete, but names whole namespaces. Older versions ignore this flag. */
 const BY_NAMESPACE = hashText('egress not for some by namespace');
 const ackTag = (text: string): number => hashText(`egress knows ${text}`);
 const refusedTag = (service: string): number => hashText(`egress not for ${service}`);
@@ -51,9 +51,9 @@ function byNamespace(refused: readonly string[]): readonly number[] | undefined 
 /** Decodes the egress state from a member's gossip metadata. Undefined if the member has egress disabled. */
 export function decodeEgressTags(meta: Pick<MemberMeta, 'unready'>):
   | {
-      /** Whether the member gossips this string of `ackTexts()`, and so forwards replies for the ports or egress IPs that it lists. */
+      /** Whether the member has confirmed in gossip that it forwards replies for the port ranges or egress IPs that `text` lists. */
       readonly hasAcked: (text: string) => boolean;
-      /** Whether the member's pods of the Service do not use the egress IP. Undefined if it has too many such Services to name. */
+      /** Whether the Service's pods on the member fail to use the egress IP. Undefined if the member has too many such Services to list. */
       readonly refuses: (service: string) => boolean | undefined;
     }
   | undefined {

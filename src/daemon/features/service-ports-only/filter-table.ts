@@ -52,9 +52,8 @@ const FILTER_CHAIN = 'to-vip';
 const UNPROXIED_CHAIN = 'not-proxied';
 
 /**
- * NF_INET_PRE_ROUTING, between NF_IP_PRI_MANGLE and NF_IP_PRI_NAT_DST. lbd's other tables have already forwarded what belongs to
- * another host: older connections, `spread`, and replies to egress and test connections. On that host, such a reply is established
- * traffic.
+ * NF_INET_PRE_ROUTING, between NF_IP_PRI_MANGLE and NF_IP_PRI_NAT_DST. The filter runs after lbd's other tables have forwarded the
+ * packets that belong to other hosts. A forwarded reply passes the filter on its final host as established traffic.
  */
 const BEFORE_DNAT = { number: 0, priority: -130 };
 /** NF_INET_LOCAL_IN. IPVS takes its packets at NF_IP_PRI_NAT_SRC - 1, which is 99 (net/netfilter/ipvs/ip_vs_core.c). */
@@ -64,7 +63,7 @@ const AFTER_IPVS = { number: 1, priority: 110 };
 const ESTABLISHED_OR_RELATED = 2 | 4;
 const DESTINATION_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
 
-/** Creates this family's table with empty sets, replacing any old one. Only without kube-proxy may a host process serve a VIP port. */
+/** Creates or replaces the filter table, with empty sets. With kube-proxy, it also keeps Service ports from reaching host processes. */
 export function replaceFilterTable(family: Family, hasKubeProxy: boolean): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const { type, bytes, icmp } = FAMILIES[family];

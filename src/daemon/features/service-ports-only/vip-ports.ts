@@ -38,7 +38,7 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
     if (input.statics.has(ip)) return;
     const users = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
     const previous = input.previous.get(ip);
-    // Keep the old ports if the Services are unchanged, or missing: just deleted, or not cached while the API server is down.
+    // Keep the old ports if the Services are unchanged or missing. They are missing just after deletion, or during an API server outage.
     const isSame = users.length === 0 || (previous !== undefined && isSameList(users, previous.users));
     const vip = isSame ? previous : { users, ports: reuseIfEqual(portsOf(users), previous?.ports) };
     if (vip !== undefined) filtered.set(ip, vip);

@@ -36,9 +36,9 @@ export function hostByBucketOf(hosts: readonly BucketHost[]): readonly (Ip | und
 }
 
 /**
- * For each hash bucket, where to forward a packet without a conntrack entry: the first host to try, and the host after this one.
- * `hosts` must include this host. An `ended` host may have connections but forwards nothing, so it comes last. A `leaving` host is
- * tried both in order and last, as other hosts may have either order. Without a last host, the packet circles until its TTL expires.
+ * For each hash bucket, the hosts to which this host forwards a packet without a conntrack entry. `hosts` must include this host. A
+ * host that has stopped forwarding comes last, because it may still have connections. A host that is about to stop is tried both in
+ * order and last, because other hosts may use either order. If no host can come last, the packet circles until its TTL expires.
  */
 export function searchHopsOf(hosts: readonly SearchedHost[]): SearchHops {
   const hashed = withHashes(hosts);
@@ -65,7 +65,7 @@ function withHashes<Host extends BucketHost>(hosts: readonly Host[]): readonly H
   return hosts.map((host) => ({ ...host, hash: hashText(host.name) }));
 }
 
-/** The bucket's top-ranked host, or the next after `previous`. Allocates nothing, because 1,000 hosts mean a million hashes. */
+/** The top-ranked host for a hash bucket, or the next after `previous`. Avoids allocations: 1,000 hosts need a million hashes. */
 function topRankedHost<Host extends BucketHost>(
   hosts: readonly Hashed<Host>[],
   bucket: number,

@@ -11,9 +11,8 @@ export type TestVip = {
 };
 
 /**
- * Picks the VIPs for connectivity tests from one owner's `vips`, in a subnet with `hostCount` hosts. The first is the lowest VIP, the
- * only one that released versions use. The second is a spare in case tests fail there. One result applies to all of `vips`, so the
- * spare belongs to another namespace if possible.
+ * Picks up to two of one owner's `vips` as source IPs for connectivity tests. The first is the lowest VIP, which released versions
+ * also use. The second is a spare from another namespace if possible, because a failed test affects all of the owner's VIPs.
  */
 export function chooseTestVips(vips: readonly TestVip[], hostCount: number): readonly TestVip[] {
   const first = lowestVip(vips);

@@ -5,18 +5,18 @@ import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
 import { MAX_VISITED_HOSTS } from './spread-plan.ts';
 import type { SubnetMember } from './subnet-hosts.ts';
 
-/** Maximum number of subnets and VIPs whose former serving hosts are remembered. Beyond it, only current hosts are searched. */
+/** Maximum number of subnets and VIPs for which past serving hosts are remembered. For further ones, only current hosts are known. */
 const MAX_SCOPES = 65_536;
 
-/** Remembers which hosts have served a VIP. In a large subnet, a packet without a conntrack entry is forwarded only to those. */
+/** Remembers which hosts have served a VIP. In a large subnet, packets without a conntrack entry are forwarded only to these hosts. */
 export class FormerSpreadHosts {
   readonly #expiryByScope = new Map<string, Map<MemberName, Instant>>();
   /** For each active-active VIP, the last host that served all its connections alone. */
   readonly #lastSoleHosts = new Map<Ip, MemberName>();
-  /** For each active-active VIP, the best rank that its current owner has had among the preferred node selectors. */
+  /** For each VIP, the best match that its current owner has had with the preferred node selectors. A lower rank is better. */
   readonly #ownerRanks = new Map<Ip, { readonly owner: MemberName; readonly rank: number }>();
 
-  /** The hosts that may have a connection that this host does not know. `scope` is the subnet, or a VIP that has its own hosts. */
+  /** The hosts to try for a packet without a conntrack entry. `scope` is the key of the history to use: a subnet, or a single VIP. */
   hostsToSearch(
     scope: string,
     hosts: readonly SubnetMember[],
@@ -33,7 +33,7 @@ export class FormerSpreadHosts {
     return hosts.filter(({ ip, name, isDrained }) => ip === undefined || isDrained || expiries.has(name));
   }
 
-  /** Gives a VIP its own history of serving hosts, and returns its key. It starts as the subnet's, whose hosts may have connections. */
+  /** Starts a separate history of serving hosts for a VIP, and returns its key. It begins as a copy of the subnet's history. */
   separateHistoryOf(ip: Ip, subnet: string): string {
     const wasInSubnet = this.#lastSoleHosts.has(ip) && !this.#expiryByScope.has(ip);
     if (wasInSubnet && this.#expiryByScope.size < MAX_SCOPES)
@@ -42,8 +42,8 @@ export class FormerSpreadHosts {
   }
 
   /**
-   * The best rank among the preferred node selectors that the owner has had since it acquired the VIP. If its Node label moves to
-   * other hosts, they then get the traffic at once. With its current rank, all unlabelled hosts would get some until the VIP moves.
+   * The owner's best rank among the preferred node selectors since it acquired the VIP. If its Node label moves to other hosts, this
+   * rank sends the traffic to them at once. Its current rank would send traffic to all unlabelled hosts until the VIP moves.
    */
   bestRank(ip: Ip, owner: MemberName, current: number): number {
     const previous = this.#ownerRanks.get(ip);
@@ -52,7 +52,7 @@ export class FormerSpreadHosts {
     return rank;
   }
 
-  /** Records and returns the host that last served the VIP alone. If lbd never saw one, it assumes the first owner that it saw. */
+  /** Records and returns the host that last served the VIP alone. If none is known, assumes the VIP's first known owner. */
   lastSoleHost(ip: Ip, owner: MemberName, spreadHosts: ReadonlySet<MemberName>): MemberName {
     const [only = owner] = spreadHosts;
     const host = spreadHosts.size <= 1 ? only : (this.#lastSoleHosts.get(ip) ?? owner);

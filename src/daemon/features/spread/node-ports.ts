@@ -5,7 +5,7 @@ import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import type { NodePort } from './nft/node-port-table.ts';
 import { bucketHostsOf, type SpreadAddress } from './spread-plan.ts';
 
-/** Maps each port of an active-active VIP to its NodePort on one serving node, for this host's own connections without kube-proxy. */
+/** Picks a node's NodePort for each port of each active-active VIP. A host without kube-proxy sends its own connections there. */
 export function nodePortsOf(
   self: MemberName,
   host: HostView,

@@ -11,7 +11,7 @@ export type NodeWithoutLbd = {
   readonly ips: readonly Ip[];
   /** The node is excluded from load balancing, and gets no connections. */
   readonly isExcluded: boolean;
-  /** The node gets traffic only if no other can: its lbd has stopped (maybe a shutdown), or it has low priority (control plane). */
+  /** Whether the node gets traffic only if no other can. Set if its lbd has stopped, as in a shutdown, or if it has low priority. */
   readonly isLastResort: boolean;
 };
 
@@ -57,7 +57,6 @@ export function nodesOutsideGossip(
   return nodesWithoutLbd({ ...inputs, members: election.swim.members().values(), rules });
 }
 
-/** The node's IP in the subnet, if it has one. */
 export function addressIn({ ips }: NodeWithoutLbd, subnet: Prefix): Ip | undefined {
   return ips.find((ip) => prefixContains(subnet, ip));
 }

@@ -18,13 +18,13 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 
-/** A node that answers ARP again is treated as up after this long even if kube-proxy's port stays closed, which may be permanent. */
+/** How long to wait for kube-proxy's port to open on a node that answers ARP again. It may never open, so the node then counts as up. */
 const MAX_PROXY_WAIT_MS = 120_000;
 /** A node is down once ARP probes have failed for this long, or at once if a TCP connection to it has also timed out. */
 const SILENT_AFTER_MS = 300;
-/** The gap between any two ARP probes, shared by all nodes. Nodes whose TCP port does not respond are probed faster. */
+/** The interval between ARP probes, over all nodes together. It is shorter for nodes whose TCP health port does not respond. */
 const PROBE_EVERY_MS = { withPort: 1_000, withoutPort: 300 };
-/** Minimum interval between ARP probes of a node whose TCP port responds. They then serve only to keep its MAC current. */
+/** Minimum interval between ARP probes of a node whose TCP health port responds. These probes only keep its MAC current. */
 const MAC_REFRESH_MS = 10_000;
 
 type NodeHealth = {
@@ -57,7 +57,6 @@ export class PlainNodeStates {
       });
   }
 
-  /** The node's MAC, or undefined unless it is up. */
   macOf(ip: Ip): Mac | undefined {
     const node = this.#nodes.get(ip);
     return node?.state === 'up' ? node.mac : undefined;
@@ -116,7 +115,7 @@ export class PlainNodeStates {
     return isChanged;
   }
 
-  /** Records the result of connecting to a node's kube-proxy, undefined for a timeout. Returns true if the node is thereby up again. */
+  /** Records the result of connecting to a node's kube-proxy (undefined for a timeout). Returns true if the node has become up. */
   recordConnect(ip: Ip, result: 'accepted' | 'refused' | undefined): boolean {
     const node = this.#nodes.get(ip);
     if (node === undefined || node.state === 'silent') return false;

@@ -1,4 +1,4 @@
-/** Plans the rules for active-active VIPs: where the owner sends new connections, and where hosts forward those they do not know. */
+/** Plans the rules for active-active VIPs: which host gets each new connection, and where packets without a conntrack entry go. */
 
 import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
@@ -18,10 +18,7 @@ import { isEbpfProxy, type SpreadAbility } from './tags.ts';
 /** A host with a NIC in a VIP's subnet. */
 export type SubnetHost = SearchedHost & { readonly mac: Mac };
 
-/**
- * A node without lbd. `isUp`: the VIP's owner can reach it. `mac` is set if this host can reach it. `isLastResort`: the node gets
- * connections only if no other host can serve the VIP.
- */
+/** A node on which lbd is not running. `isUp`: the VIP's owner can reach it. `mac` is known only if this host can reach it. */
 export type PlainNode = BucketHost & {
   readonly isUp: boolean;
   readonly isLastResort: boolean;
@@ -39,7 +36,7 @@ type OwnTestVip = Pick<SpreadAddress, 'nic' | 'hosts'> & Pick<TestVip, 'ip' | 's
 
 export type SpreadAddress = {
   readonly ip: Ip;
-  /** The namespace that this VIP counts against where limits are shared fairly (`tenantOf()`). */
+  /** The VIP's namespace. Namespaces get fair shares of lbd's size limits. */
   readonly tenant: string;
   readonly ports: readonly SpreadPort[];
   readonly owner: MemberName;
@@ -47,16 +44,15 @@ export type SpreadAddress = {
   readonly placement: VipPlacement;
   /** The unhealthy Nodes from the state file, each with the reason. Used after a restart, until the API server has listed them. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
-  /** Whether only one host serves the VIP, because its owner's VIPs have too many distinct sets of hosts (`limitHostSets()`). */
+  /** Set if only one host serves the VIP, because its owner has reached the limit on distinct sets of serving hosts. */
   readonly isLimitedToOneHost?: boolean;
-  /** The VIP has `externalTrafficPolicy: Local`, and this host has never seen its endpoints. As the owner, it then serves it alone. */
+  /** Set if the VIP has `externalTrafficPolicy: Local` and its endpoints are unknown here. An owner in this state serves the VIP alone. */
   readonly lacksEndpoints?: boolean;
-  /** This host's NIC in the VIP's subnet. */
   readonly nic: { readonly ifIndex: IfIndex; readonly name: string };
   readonly subnet: SegmentKey;
   /** Whether this host programs rules to distribute the VIP's traffic: it is or just was the owner, or it has no kube-proxy. */
   readonly isDistributedHere: boolean;
-  /** The hosts that may serve the VIP in principle, before those in `blockers` are removed. */
+  /** The hosts that are allowed to serve the VIP. Some of them may be unable to, for example after a failed connectivity test. */
   readonly eligible: ReadonlySet<MemberName>;
   /** The hosts that get new connections. If empty, the owner serves them all. */
   readonly spreadHosts: ReadonlySet<MemberName>;
@@ -105,8 +101,8 @@ export function withPlainNodes(
 }
 
 /**
- * The hosts that best match the VIP's preferred node selectors. Hosts that match better than the owner (`ownerRank`) come last until
- * the VIP fails back to one of them, so that a flapping host does not move traffic.
+ * The hosts that best match the VIP's preferred node selectors. Hosts that match better than the owner are used only as a last
+ * resort. They get traffic once the VIP fails back to one of them, so that a flapping host does not move traffic.
  */
 export function mostPreferred(
   hosts: ReadonlySet<MemberName>,
@@ -118,7 +114,7 @@ export function mostPreferred(
   return new Set(byRank.get(ranks.find((rank) => rank >= ownerRank) ?? ranks[0] ?? 0));
 }
 
-/** Whether endpoints or node selectors restrict which hosts serve the VIP, so that they may differ from other VIPs' in its subnet. */
+/** Whether endpoints or node selectors limit which hosts may serve the VIP. Its hosts may then differ from those of other VIPs. */
 export function hasRestrictedHosts({ nodes, choice }: SpreadAddress['placement']): boolean {
   return (nodes ?? choice) !== undefined;
 }
@@ -136,14 +132,14 @@ export function bucketHostsOf(
 
 export type SpreadPlan = { readonly spread: SpreadRules; readonly search: SearchRules };
 
-/** Maximum number of distinct host lists for finding a connection's host. Further VIPs use the list of all hosts in the subnet. */
+/** Maximum number of distinct lists of hosts to try for packets without a conntrack entry. Further VIPs try all hosts in the subnet. */
 const MAX_ORDERS = 32;
 /** Maximum number of distinct sets of serving hosts among the VIPs of one owner in one IP family. */
 const MAX_HOST_SETS = 64;
 
 /**
- * Caps the distinct sets of serving hosts per owner. The owner serves each further VIP alone, or through one node if it is not a node
- * itself. Namespaces share the limit fairly. Within a namespace the lowest VIPs keep their hosts, so all hosts agree.
+ * Limits the number of distinct sets of serving hosts per owner. A VIP over the limit is served by one host: its owner, or one node
+ * if the owner is not a node. Namespaces share the limit fairly. Within a namespace the lowest VIPs win, so that all hosts agree.
  */
 export function limitHostSets(
   all: readonly SpreadAddress[],
@@ -167,8 +163,8 @@ export function limitHostSets(
 }
 
 /**
- * Caps the size of this host's tables. Beyond `MAX_ORDERS`, a VIP's unknown connections are sought on all hosts. Beyond
- * `MAX_HOST_SETS`, the rules that it prepares for another owner's VIP use one host, from a failover until they are next updated.
+ * Limits the size of this host's nftables tables. A VIP over `MAX_ORDERS` tries all hosts for packets without a conntrack entry.
+ * Another owner's VIP over `MAX_HOST_SETS` gets standby rules with one host. These apply from a failover until the next update.
  */
 export function limitRules(all: readonly SpreadAddress[], self: MemberName): readonly SpreadAddress[] {
   const narrowed = all.filter(({ searchedHosts, hosts }) => searchedHosts.length < hosts.length);
@@ -209,8 +205,8 @@ function pickOneHost(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<Member
 }
 
 /**
- * The number of hosts to which a packet without a conntrack entry can be forwarded in turn. Up to this many, their order has a fixed
- * hash seed, so it works even while gossip keys differ. With more, it uses the seed for new connections, to try the likeliest first.
+ * Maximum number of hosts that a packet without a conntrack entry visits. A subnet with no more hosts orders them with a fixed hash
+ * seed, which works even while gossip keys differ. A larger one uses the seed for new connections, to try the likeliest host first.
  */
 export const MAX_VISITED_HOSTS = 8;
 const SEARCH_SEED = 0;
@@ -236,7 +232,7 @@ export class SpreadPlanner {
     const family = familyOf(ip);
     const keyOf = (hostSet: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(hostSet)}`;
     const by = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
-    // Search only if another host has active-active rules. Until then, the table `lbd` forwards old connections to the previous owner.
+    // Look for connections on other hosts only if one has active-active rules. Until then, packets go to the VIP's previous owner.
     if (searchedHosts.some((host) => host.ip !== undefined && host.searchRole !== 'never')) {
       const hasManyHosts = hosts.length > MAX_VISITED_HOSTS;
       const order = this.orders.indexOf(keyOf(searchedHosts), () => ({
@@ -284,8 +280,8 @@ export class SpreadPlanner {
 }
 
 /**
- * The hosts to which this host would forward the VIP's new connections. A host that is not a node needs some even while another owner
- * serves the VIP alone: it may take the VIP over before its rules are next updated, and would refuse all connections.
+ * The hosts to which this host would forward the VIP's new connections as its owner. A host that is not a node always needs targets.
+ * It may take over the VIP before its rules are next updated, and would otherwise refuse all connections.
  */
 function targetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
   const { spreadHosts, eligible, blockers, hosts, isLimitedToOneHost } = address;
@@ -295,8 +291,8 @@ function targetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
 }
 
 /**
- * The host that last served the VIP alone, to be tried first: a packet's TTL might not reach it later, and other hosts may lack
- * rules. Undefined unless it forwards the packets that it does not know. The VIP's owner does so even before its gossip says it.
+ * The IP of the host that last served the VIP alone. Packets without a conntrack entry go there first, because their TTL might expire
+ * earlier and other hosts may lack rules. Undefined if that host would not forward them further. The VIP's owner always does.
  */
 function lastSoleHostOf({ hosts, lastSoleHost, owner }: SpreadAddress): Ip | undefined {
   const host = hosts.length > 2 ? hosts.find(({ name }) => name === lastSoleHost) : undefined;

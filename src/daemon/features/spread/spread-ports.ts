@@ -17,7 +17,6 @@ export type SpreadPort = {
   readonly port: number;
   /** What is hashed to choose the host: IP and port (`connection`), or only the IP (`client`) for UDP and `sessionAffinity: ClientIP`. */
   readonly by: 'connection' | 'client';
-  /** The Service's NodePort for this port, if any. */
   readonly nodePort?: number;
 };
 
@@ -35,7 +34,6 @@ type SpreadSettings = Pick<Config, 'local' | 'pools'>;
 type ServicesByKey = ReadonlyMap<ServiceKey, Service>;
 type SpreadConfig = Pick<Config, 'local' | 'pools' | 'addresses'>;
 
-/** The active-active VIPs, with their ports. */
 export function spreadPorts(
   addresses: Addresses,
   services: ServicesByKey,
@@ -49,7 +47,7 @@ export function spreadPorts(
   return result;
 }
 
-/** The VIPs that connectivity tests may use. Includes VIPs refused for too many ports, because released versions lack that limit. */
+/** The VIPs that connectivity tests may use. This includes VIPs with too many ports for active-active, as in released versions. */
 export function testVipsOf(
   addresses: Addresses,
   services: ServicesByKey,
@@ -134,7 +132,7 @@ export function spreadRequirements(config: SpreadConfig & Pick<Config, 'gossip'>
   );
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = config.gossip ?? {};
   const excluded = [excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady].join();
-  // Hosts compare the settings string by hash. This part is empty by default, so that it matches that of released versions.
+  // Add no text by default, so that the settings string has the same hash as in released versions.
   const forbidden = config.local.forbidsSpreadAnnotation ? ' forbidden' : '';
   const staticTexts = spreadStatics(config).map(({ name, port }) => `${name} ${port}`);
   return {
@@ -154,7 +152,7 @@ type SpreadRequest = {
   readonly refusal: SpreadRefusal | undefined;
 };
 
-/** The VIPs that request active-active, with a refusal beyond `MAX_PORTS`. A namespace's lowest VIPs win, so all hosts agree. */
+/** The VIPs that request active-active. Those over the total port limit are refused, highest VIP of a namespace first, on all hosts alike. */
 function limitedRequests(
   addresses: Addresses,
   services: ServicesByKey,
@@ -184,7 +182,6 @@ function* spreadRequests(
   }
 }
 
-/** Whether the layer 2 VIP of these Services is active-active. */
 export function isSpreadAddress(ip: Ip, users: readonly Service[], config: SpreadSettings): boolean {
   return allRequestSpread(users, ip, config) && refusalOf(users, ip, config) === undefined;
 }

@@ -13,7 +13,7 @@ import { spreadStatics } from './spread-ports.ts';
 type StaticsConfig = { readonly addresses?: readonly StaticAddressConfig[] };
 type CheckStates = ReadonlyMap<string, AddressCheckState>;
 
-/** The DNAT target for each active-active `[[address]]`: this host's server or, while its health check fails, a healthy host's. */
+/** Picks the DNAT target of each active-active `[[address]]`. That is the local server if it is healthy, and otherwise another host's. */
 export function serversOf(
   config: StaticsConfig,
   self: MemberName,

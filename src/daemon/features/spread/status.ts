@@ -58,7 +58,7 @@ export function spreadStatus(inputs: SpreadInputs): SpreadStatus {
         if (share > 0) return { name, share };
         const node = address.nodes.find((each) => each.name === name);
         if (address.outranked?.has(name)) {
-          // Add the node selector that the host matches only for a node without lbd. The election's report already has it for members.
+          // For a node without lbd, add which node selector it matches. For gossip members, the election's report already says that.
           const preference = node && preferenceText({ node: name }, address.placement, inputs);
           return { name, share, reason: preference ? `${OUTRANKED_TEXT}; ${preference}` : OUTRANKED_TEXT };
         }
@@ -109,7 +109,7 @@ function measuredStatus(
   return { connections, forMs, hosts };
 }
 
-/** Why only one host serves a VIP that `limitHostSets()` has limited. */
+/** The status text for a VIP that only one host serves, because there are too many distinct sets of serving hosts. */
 const TOO_MANY_SETS_TEXT =
   'the VIPs with externalTrafficPolicy Local or node selectors have too many different sets of hosts';
 const NO_ENDPOINTS_KNOWN_TEXT =
@@ -123,7 +123,7 @@ const NO_NODES_TEXT = 'the owner is not a node, and its subnet has no node to fo
 const OUTRANKED_TEXT = 'hosts with another preference rank serve all connections';
 const PENDING_TEXT = 'it will get its share shortly';
 
-/** If the VIP's owner is not a node: the nodes without lbd to which it forwards no connections, each with the reason. */
+/** The nodes without lbd that get none of the VIP's connections, each with the reason. Empty if the VIP's owner is a node. */
 function unusedNodes(inputs: SpreadInputs): ReadonlyMap<MemberName, string> {
   const { address, members, owner, nodes } = inputs;
   if (address.blockers.get(owner as MemberName) !== 'no-node') return new Map();
@@ -168,7 +168,7 @@ export function withSpreadHosts(
   });
 }
 
-/** For each VIP that this host owns and that had recent connections, adds to its status the fraction that each host received. */
+/** Adds each host's measured share of recent connections to the status of the VIPs that this host owns. */
 export function withMeasuredShares(
   owners: readonly OwnerStatus[],
   spreadAddresses: ReadonlyMap<Ip, SpreadAddress>,
@@ -191,7 +191,7 @@ export function withMeasuredShares(
 }
 
 /**
- * Reports hosts that prevent active-active, fail their tests or use an eBPF proxy, and VIPs that no host or only one serves.
+ * Lists the active-active problems: hosts with other settings, failed tests or an eBPF proxy, and VIPs with at most one serving host.
  * `ownerOf` returns undefined for a VIP without an owner. `unanswered` lists the hosts whose tests get no response.
  */
 export function spreadProblems(

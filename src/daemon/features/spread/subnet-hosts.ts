@@ -21,14 +21,12 @@ const MAX_RESTART_MS = 60_000;
 
 /** A host in a subnet, with what gossip says about its ability to serve active-active VIPs. */
 export type SubnetMember = SubnetHost & {
-  /** The host's TCP port for gossip. */
   readonly port: number;
   readonly isDrained: boolean;
   /** Whether lbd is running on the host. A host whose lbd has stopped may still have connections. */
   readonly isRunning: boolean;
-  /** Set if the host's lbd is restarting or was just killed. kube-proxy keeps serving, so it gets new connections until this time. */
+  /** Until when the host keeps getting new connections while its lbd restarts, because kube-proxy still serves them. Otherwise undefined. */
   readonly restartsUntil: Instant | undefined;
-  /** Whether the host runs a version of lbd that predates active-active. */
   readonly predatesSpread: boolean;
   /** Whether the host gossips that it cannot reach `node`, a Kubernetes node on which lbd does not run. */
   readonly cannotReachNode: (node: Ip) => boolean;
@@ -43,7 +41,7 @@ export class SubnetHosts {
   readonly #isReachable: (host: Ip) => boolean;
   readonly #now: Instant;
   readonly #hostsBySubnet = new Map<SegmentKey, readonly SubnetMember[]>();
-  /** The results of `blockers()`, cached because most VIPs of one owner have the same. */
+  /** The hosts that cannot serve an owner's VIPs, with the reasons. Cached, because most VIPs of one owner have the same result. */
   readonly #blockers = new Map<string, ReadonlyMap<MemberName, SpreadBlocker>>();
 
   /** `isReachable` tells whether a host whose gossip has stopped still answers ARP or NDP probes. */
@@ -75,7 +73,7 @@ export class SubnetHosts {
       const tag = host.abilityFor(owner, terms);
       if (tag !== undefined && tag !== 'able') blockers.set(host.name, tag);
     }
-    // A new owner cannot have been tested yet. Accept a host that passed its connectivity test with the same owner as the new one did.
+    // No host has run a connectivity test with a new owner yet. Accept hosts that passed with an owner that the new owner passed with too.
     for (const former of blockers.size === 0 ? [] : this.#ownersVerifiedBy(owner))
       for (const host of this.inSubnet(subnet))
         if (
@@ -88,7 +86,7 @@ export class SubnetHosts {
     return blockers;
   }
 
-  /** The VIP owners, even dead ones, with which `host` passed its connectivity test, and from whose VIPs it can therefore reply. */
+  /** The VIP owners for which `host` passed its connectivity test, including dead ones. */
   #ownersVerifiedBy(host: MemberName): readonly MemberName[] {
     const members = this.#election.swim.members();
     const meta = members.get(host)?.meta;
@@ -138,7 +136,7 @@ export class SubnetHosts {
     return until > this.#now ? until : undefined;
   }
 
-  /** The next time at which a host whose lbd is restarting stops getting connections, among the subnets looked up so far. */
+  /** The next time at which a restarting host stops getting connections. Covers only the subnets that have been looked up. */
   get deadline(): Instant {
     const all = [...this.#hostsBySubnet.values()].flat();
     return all.reduce((first, { restartsUntil = NEVER }) => earliest(first, restartsUntil), NEVER);

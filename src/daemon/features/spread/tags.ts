@@ -24,7 +24,7 @@ export type SpreadState = {
   readonly verifiedOwners: readonly MemberName[];
   /** The VIP owners for which this host's connectivity test failed: the network drops its replies from their VIPs. */
   readonly blockedOwners: readonly MemberName[];
-  /** The host is not a node, and may own active-active VIPs by forwarding to nodes. False while an older lbd runs in its subnets. */
+  /** Whether the host is not a node but can own active-active VIPs, by forwarding to nodes. False while an older lbd is in its subnets. */
   readonly ownsForNodes: boolean;
   /** The IPs of nodes without lbd that this host cannot reach. */
   readonly silentNodes: readonly Ip[];
@@ -43,9 +43,9 @@ export type SpreadRequirements = {
 
 type Meta = Pick<MemberMeta, 'unready'>;
 
-/** Maximum number of VIP owners that a host gossips as having passed its connectivity test. Beyond it, all are assumed to pass. */
+/** Maximum number of owners that a host lists in gossip as having passed its connectivity test. With more, all count as passed. */
 const MAX_VERIFIED_OWNERS = 8;
-/** Maximum number of VIP owners that a host gossips as having failed its connectivity test. Further ones do not learn of it. */
+/** Maximum number of owners that a host lists in gossip as having failed its connectivity test. The rest are not reported. */
 const MAX_BLOCKED_OWNERS = 8;
 /** Maximum number of nodes without lbd that a host gossips as unreachable. Other hosts assume that further ones are up. */
 const MAX_UNREACHABLE_NODES = 8;
@@ -108,7 +108,7 @@ export function isVerifiedWith(meta: Meta, owner: MemberName): boolean {
   return hasTag(meta, verifiedTag(owner));
 }
 
-/** What the member gossips that it does with packets that have no conntrack entry. Still known after its lbd has exited. */
+/** How the member handles packets without a conntrack entry, according to its gossip. Still known after its lbd has exited. */
 export function searchRoleOf(meta: Meta): SearchRole {
   return SEARCH_ROLES.find(([, tag]) => hasTag(meta, tag))?.[0] ?? 'never';
 }

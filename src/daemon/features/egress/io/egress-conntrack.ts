@@ -9,8 +9,8 @@ import { decodeEgressFlow, type EgressFlow } from '../egress-flow.ts';
 const MAX_RESETS = 65_536;
 
 /**
- * Deletes the conntrack entries of these pods that have the wrong source IP because they predate the pod's rule. TCP is reset, and
- * UDP continues with the right IP. `isExempt` selects connections to keep. Resolves with the number deleted.
+ * Deletes the pods' conntrack entries that have the wrong source IP, because they began before the SNAT rule existed. TCP is reset,
+ * and UDP continues with the right IP. `isExempt` selects connections to keep. Resolves with the number deleted.
  */
 export async function resetWrongSourceFlows(
   pods: ReadonlyMap<Ip, Ip>,
@@ -65,7 +65,7 @@ export type VipPortUsage = {
   /** The highest number of connections to one destination IP and port. `server` is that IP. */
   readonly peak: number;
   readonly server: string;
-  /** For each block of source ports, the highest number of its connections that go to one destination. */
+  /** For each SNAT port range, the highest number of connections to a single destination. */
   readonly blocks: ReadonlyMap<number, number>;
 };
 
@@ -73,7 +73,7 @@ export type PortUsage = {
   readonly total: number;
   /** The highest number of connections to one destination, over all egress IPs. */
   readonly peak: number;
-  /** The connections in each block of source ports. Like `addresses`, it omits those without any. */
+  /** The number of connections in each SNAT port range. Ranges without connections are omitted. */
   readonly blocks: ReadonlyMap<number, { readonly total: number }>;
   readonly addresses: ReadonlyMap<Ip, VipPortUsage>;
 };

@@ -22,7 +22,7 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 export type InheritedEgress = Pick<EgressRules, 'inside' | 'hosts'> & { readonly pods: readonly SnatPod[] };
 
-/** Programs the egress nftables tables. Pod entries time out, so that if lbd hangs, a new pod with a reused IP gets no egress IP. */
+/** Programs the egress nftables tables. Pod entries time out in case lbd hangs, so that no new pod inherits an old pod's egress IP. */
 export class EgressDriver {
   readonly #socket: TableSocket;
   /** A fingerprint of the rules that this process programmed. Undefined if there are none or their state is unknown. */
@@ -32,7 +32,6 @@ export class EgressDriver {
     this.#socket = new TableSocket(store);
   }
 
-  /** Whether the kernel still has the egress rules of an earlier lbd process. */
   get hasEarlierRules(): boolean {
     return this.#socket.hasEarlierTables;
   }

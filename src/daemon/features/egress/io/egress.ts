@@ -89,7 +89,7 @@ import type { EgressDriver, InheritedEgress } from './egress-driver.ts';
 const POD_TIMEOUT_MS = 30_000;
 /** lbd renews the pods' nftables entries, or retries after a failure, this many times per `POD_TIMEOUT_MS`. */
 const RENEWALS_PER_TIMEOUT = 3;
-/** At startup, how often to check whether the hold-down, during which this host acquires no VIP, has ended. */
+/** Interval for checking whether the startup wait has ended. During that wait, this host acquires no VIP. */
 const STARTUP_POLL_MS = 200;
 /** After a restart, pods keep their egress IP for this long while other hosts acknowledge which source ports this host owns. */
 const RESTART_GRACE_MS = 30_000;
@@ -113,10 +113,9 @@ export type EgressOptions = {
   readonly endpointsSynced: () => boolean;
   /** Returns this node's Pods. `isNeeded` starts or stops the API watch on them. */
   readonly pods: (isNeeded: boolean) => NodePods;
-  /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly ebpfProxy: () => EbpfProxy | undefined;
   readonly peers: Pick<Peers, 'watchHosts' | 'isReachable'>;
-  /** Claims or releases a block of egress source ports, through the same election as for VIPs. */
+  /** Claims or releases a SNAT port range. Hosts agree on the owners of these ranges with the same election as for VIPs. */
   readonly submitBlockOrder: (submitBlockOrder: BlockCommand) => void;
   /** Gossips this host's metadata again. Called when the egress state in it (`advertised`) changes. */
   readonly gossipMeta: () => void;
@@ -147,7 +146,7 @@ export class Egress implements Controller {
   #podVips: ReadonlyMap<Ip, Ip> = new Map();
   /** Each egress IP with its Services, as of the last rule update. Used to detect that a namespace has lost a VIP. */
   #servicesByVip: EgressAddresses['servicesByVip'] = new Map();
-  /** The pairs of egress IP and outgoing NIC that the kernel has SNAT entries for, formatted by `egressIpNicKey()`. */
+  /** The pairs of egress IP and outgoing NIC for which the kernel has SNAT entries. */
   #egressIpNics: ReadonlySet<string> = new Set();
   /** When the pods' nftables entries were last renewed. The kernel expires them after `POD_TIMEOUT_MS`. */
   #renewedAt: Instant = NEVER;
@@ -156,20 +155,18 @@ export class Egress implements Controller {
   #refused: ReadonlyMap<ServiceKey, EgressRefusal> = new Map();
   /** The pods, cluster networks and next hops that the previous lbd process left in the kernel's egress tables. */
   #inherited: InheritedEgress = { pods: [], inside: [], hosts: [] };
-  /** The cluster's networks, cached. Undefined if they must be recomputed. */
   #networks: readonly Prefix[] | undefined;
-  /** True while lbd may still have egress rules or own source ports, which it must give up if `[egress]` is disabled. */
+  /** True while this host may still have egress rules or own SNAT port ranges. Both must be removed if `[egress]` is disabled. */
   #needsCleanup = true;
   /** The egress IPs of the whole cluster, as last programmed. */
   #egressIps: Pick<PortBlockInputs, 'addresses' | 'ipsByNamespace'> = { addresses: [] };
   #nodePods: NodePods = 'unknown';
-  /** Whether this process has programmed rules. */
   #hasRules = false;
-  /** Strings that list the source port owners and egress IPs in this host's rules. It gossips their hashes as acknowledgements. */
+  /** The SNAT port range owners and egress IPs in this host's rules, as strings. Their hashes are gossiped to acknowledge them. */
   #ackTexts: readonly string[] = [];
   #lastAdvertised = '';
   #portUse: PortUsage & { readonly countedAt?: Instant } = NO_USE;
-  /** The blocks of source ports that this host's pods currently use, overall and per egress IP. */
+  /** The SNAT port ranges that this host's pods currently use, overall and per egress IP. */
   #decision: Pick<EgressDecision, 'activeBlocks' | 'blocksByVip'> = NO_BLOCKS;
   #shortages: readonly PortShortage[] = [];
   #problem: string | undefined;
@@ -201,7 +198,7 @@ export class Egress implements Controller {
     return this.#refused;
   }
 
-  /** Whether to keep a member whose gossip has stopped: its pods' connections continue without lbd, and their replies may arrive here. */
+  /** Whether to keep a dead member in the member list. Its pods' connections continue without lbd, so their replies still need forwarding. */
   mustKeepMember(host: MemberName): boolean {
     return this.#config.egress !== undefined && this.#addresses.size > 0 && this.#blocks.isLiveOwner(host);
   }
@@ -224,7 +221,7 @@ export class Egress implements Controller {
     return this.#shortages;
   }
 
-  /** Whether `ip` is an egress IP and this host has had no egress rules since boot. As its owner, it would reset pods' connections. */
+  /** Whether `ip` is an egress IP and this host has had no egress rules since boot. If it owned the VIP, it would reset pods' connections. */
   lacksRules(ip: Ip): boolean {
     const { driver, services } = this.#options;
     if (
@@ -334,7 +331,7 @@ export class Egress implements Controller {
     // Keep the previous process's rules until gossip has started.
     if (election === undefined) return;
     if (!election.ownership.inspect().holdDown.isStartupOver) {
-      // A freshly booted host has no rules. Forward replies already, because it may acquire a VIP as soon as the startup wait ends.
+      // Right after boot, program the forwarding of replies early, because this host may acquire a VIP as soon as the startup wait ends.
       if (!driver.hasEarlierRules && this.#ackTexts.length === 0)
         await this.#forwardRepliesOnly(election, plan, requesting);
       return this.#timer.set(after(now(), STARTUP_POLL_MS));
@@ -474,7 +471,7 @@ export class Egress implements Controller {
     this.#podVips = pods;
     this.#egressIpNics = new Set(snatPods.map(egressIpNicKey));
     this.#advertise();
-    // Set the renewal timer even without egress pods if this host owns source ports, to check whether they are still in use.
+    // Also set the timer if this host has no egress pods but owns SNAT port ranges, so that unused ranges get released.
     const isDue = pods.size > 0 || this.#blocks.own.length > 0 || conflicted.size > 0;
     const renewal = isDue ? after(now(), POD_TIMEOUT_MS / RENEWALS_PER_TIMEOUT) : NEVER;
     this.#timer.set(earliest(renewal, this.#addresses.deadline(now())));
@@ -489,7 +486,7 @@ export class Egress implements Controller {
     if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
   }
 
-  /** Resets pods' connections from a VIP that their namespace no longer has. They would keep that source IP and get no replies. */
+  /** Resets pods' connections whose egress IP their namespace no longer has. They would otherwise keep that IP and get no replies. */
   async #resetLostVips({ addresses }: VipPlan): Promise<void> {
     // A VIP whose Service merely stopped requesting egress is not lost, so its connections continue.
     const lost = lostVips(this.#servicesByVip, addresses);
@@ -561,7 +558,6 @@ export class Egress implements Controller {
       submitBlockOrder(next);
   }
 
-  /** Gossips this host's egress state if it has changed. */
   #advertise(): void {
     const advertised = JSON.stringify(this.advertised);
     if (advertised === this.#lastAdvertised) return;
@@ -579,7 +575,7 @@ export class Egress implements Controller {
     if (this.#config.egress === undefined) return this.schedule();
     const { own } = this.#blocks;
     const { services, countEgressFlows, now } = this.#options;
-    // Skip the count while the kernel rejects updates: a port range could look idle, and be released, although pods can still use it.
+    // Do not count while the kernel rejects updates. A port range could look idle and be released while the old rules still use it.
     if (own.length === 0 || this.#problem !== undefined) return;
     const countedAt = now();
     const use = await countEgressFlows(this.#addresses.ips, new Set(own));
@@ -617,7 +613,7 @@ export class Egress implements Controller {
     this.#needsCleanup = await this.#releaseIdleBlocks();
   }
 
-  /** Releases this host's blocks of source ports that have no connections. Resolves with true if this host may still own a block. */
+  /** Releases this host's SNAT port ranges that have no connections. Resolves with true if this host may still own a range. */
   async #releaseIdleBlocks(): Promise<boolean> {
     const { election: electionOf, submitBlockOrder, countEgressFlows } = this.#options;
     if (this.#config.gossip === undefined) return false;

@@ -11,7 +11,7 @@ import {
 import type { VipPorts } from '../vip-ports.ts';
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
-/** A netlink batch ends with the VIP that brings it to this many set elements, so that it fits the socket's send buffer. */
+/** Start a new netlink batch after this many set elements, so that each batch fits the socket's send buffer. */
 export const MAX_BATCH_ELEMENTS = 50_000;
 
 type Filters = ReadonlyMap<Ip, { readonly ports: VipPorts }>;
@@ -30,12 +30,11 @@ export class FilterDriver {
     this.#socket = new TableSocket(store);
   }
 
-  /** Whether the kernel still has the rules of the previous lbd process. */
   get isInherited(): boolean {
     return this.#isInherited;
   }
 
-  /** Updates each VIP whose `ports` is a new array. Resolves with the reason if the kernel rejects that. Calls must not overlap. */
+  /** Programs each VIP's allowed ports, comparing lists by reference. Resolves with the reason on failure. Calls must not overlap. */
   async update(wanted: Filters, hasKubeProxy = false): Promise<string | undefined> {
     this.#isInherited = false;
     if (hasKubeProxy !== this.#hasKubeProxy) this.#programmed.clear();

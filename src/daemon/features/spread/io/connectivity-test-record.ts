@@ -5,13 +5,13 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import { validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
-/** Maximum number of VIP owners in the file. More are useless, because gossip reports any number above eight as "many". */
+/** Maximum number of VIP owners saved in the state file. More would not help, because gossip lists at most eight. */
 const MAX_OWNERS = 16;
 const MAX_FILE_BYTES = 64 << 10;
 
 /**
- * Maintains `trials.json` in the state directory: the VIP owners with which this host's connectivity test passed. Without it, a
- * restart would briefly give this host's share to others, and UDP clients would reach other pods.
+ * Saves in `trials.json` the VIP owners for which this host's connectivity test passed. Without this file, a restart would briefly
+ * move this host's traffic to other hosts, and UDP clients would reach other pods.
  */
 export class TestRecord {
   readonly #record: StateRecord<readonly MemberName[]>;
@@ -30,7 +30,6 @@ export class TestRecord {
     this.#owners = this.#record.load() ?? [];
   }
 
-  /** The VIP owners with which this host's connectivity test passed, as last saved by this lbd process or an earlier one. */
   get owners(): readonly MemberName[] {
     return this.#owners;
   }

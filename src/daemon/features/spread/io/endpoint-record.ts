@@ -23,9 +23,8 @@ const ENDPOINTS_ENTRY = z.object({ ip: ipSchema, nodes: z.optional(z.array(z.str
 const UNHEALTHY_ENTRY = z.object({ node: z.string(), reason: z.string() });
 
 /**
- * Maintains `endpoints.json` in the state directory: the endpoint nodes of active-active VIPs with `externalTrafficPolicy: Local`,
- * and the unhealthy or excluded Nodes. After a restart without the API server, lbd can then distribute connections as the other hosts
- * do.
+ * Saves `endpoints.json`, so that lbd can distribute connections like the other hosts after a restart without the API server. The
+ * file lists the unhealthy or excluded Nodes, and the endpoint nodes of active-active VIPs with `externalTrafficPolicy: Local`.
  */
 export class EndpointRecord {
   readonly #record: StateRecord<KnownSpreadHosts>;

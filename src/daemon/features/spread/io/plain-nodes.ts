@@ -13,7 +13,7 @@ import type { PlainNode } from '../spread-plan.ts';
 /** kube-proxy's healthz port, which it opens shortly before it has written its rules. */
 const KUBE_PROXY_HEALTH_PORT = 10_256;
 const POLL_EVERY_MS = 250;
-/** Limit on TCP connection attempts to all nodes without lbd together. With more than 25 nodes, each is polled less often. */
+/** Maximum rate of TCP health checks, summed over all nodes without lbd. With more than 25 nodes, each is checked less often. */
 const POLLS_PER_SECOND = 100;
 /** The weight for dividing traffic. Nodes without lbd cannot configure one, so they all have lbd's default. */
 const DEFAULT_WEIGHT = 100;
@@ -26,7 +26,6 @@ export type PlainNodesOptions = {
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   /** Opens a TCP connection. A refusal also proves that the node is up. Undefined on timeout. */
   readonly connect: (ip: Ip, port: number) => Promise<'accepted' | 'refused' | undefined>;
-  /** Called when a node becomes unreachable or reachable. */
   readonly onChange: () => void;
   readonly now: () => Instant;
 };
@@ -38,7 +37,6 @@ export class PlainNodes {
   readonly #timer = new DeadlineTimer(() => this.#poll());
   #nextPollAt: Instant | undefined;
   #nodes: readonly NodeWithoutLbd[] = [];
-  /** The node IPs that this host probes. */
   #probedIps: ReadonlySet<Ip> = new Set();
   #healthPort = KUBE_PROXY_HEALTH_PORT;
 
@@ -46,7 +44,7 @@ export class PlainNodes {
     this.#options = options;
   }
 
-  /** Refreshes the list of nodes without lbd. `mayForwardToNodes`: this host may have to forward connections to them, so it probes them. */
+  /** Refreshes the list of nodes without lbd. Also probes them if this host may forward connections to them. */
   update(mayForwardToNodes: boolean): void {
     const { listNodes: all, host } = this.#options;
     this.#nodes = all();
@@ -84,7 +82,7 @@ export class PlainNodes {
     return [...this.#probedIps].filter((ip) => !this.#states.isUp(ip)).sort();
   }
 
-  /** The nodes without lbd in a subnet. `isSilent` says which the VIP's owner cannot reach. Without it, this host's probes decide. */
+  /** The nodes without lbd in a subnet. If `isSilent` is given, it decides which nodes are down. Otherwise this host's probes do. */
   inSubnet(subnet: Prefix, isSilent?: (ip: Ip) => boolean): readonly PlainNode[] {
     return this.#usable.flatMap((node) => {
       const ip = addressIn(node, subnet);
@@ -96,7 +94,6 @@ export class PlainNodes {
     });
   }
 
-  /** Applies the results of ARP and NDP probes. */
   applyProbes(): void {
     const { reachability, onChange, now } = this.#options;
     const isChanged = this.#states.applyProbes((ip) => reachability.of(ip), now());

@@ -30,7 +30,7 @@ import { decodeTraffic, type Traffic, TrafficSum } from '../nft/traffic-counters
 
 const BOTH_FAMILIES = ['v4', 'v6'] as const;
 
-/** Programs the active-active nftables tables. They last as long as their socket, so each VIP's entry times out in case lbd hangs. */
+/** Programs the active-active nftables tables. Each VIP's entry has a timeout, so that it expires if lbd hangs. */
 export class SpreadDriver {
   readonly #socket: TableSocket;
   /** A fingerprint of the rules in the kernel. Undefined while their state is unknown. */
@@ -45,14 +45,13 @@ export class SpreadDriver {
   readonly #servers = new Map<Family, string>();
   /** A fingerprint of the `lbd-node-ports` elements, for each family whose table this process created. */
   readonly #nodePorts = new Map<Family, string>();
-  /** Contains `#servers` or `#nodePorts` once the unneeded tables of that kind from an earlier lbd process have been removed. */
+  /** The kinds of table whose leftovers from an earlier lbd process have been removed. A kind is identified by its fingerprint map. */
   readonly #cleanedUpKinds = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
   }
 
-  /** Whether the kernel still has the active-active rules of an earlier lbd process. */
   get hasEarlierRules(): boolean {
     return this.#socket.hasEarlierTables;
   }
@@ -65,8 +64,8 @@ export class SpreadDriver {
   ): Promise<string | undefined> {
     const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
     const isNew = wanted.spread !== this.#programmed?.spread;
-    // Leave the tables that find a connection's host alone if they are unchanged, as during a drain. While a table is being replaced,
-    // a packet may miss both the old and the new one.
+    // Replace the tables that locate existing connections only if they changed, which a drain does not do. During a replacement, a
+    // packet may miss both the old and the new table.
     const isSearchNew = wanted.search !== this.#programmed?.search;
     this.#programmed = undefined;
     // Read the counters before they vanish with the table. Only traffic until the replacement goes uncounted.
@@ -127,7 +126,7 @@ export class SpreadDriver {
     return undefined;
   }
 
-  /** Returns the traffic sent to each host since the last call, even by tables replaced since. Hosts are named by nftables chain. */
+  /** Returns the traffic sent to each host since the last call, keyed by the host's nftables chain. Includes tables replaced meanwhile. */
   async takeTraffic(): Promise<{
     readonly byHost: ReadonlyMap<string, Traffic>;
     readonly byVip: readonly ConnectionCount[];

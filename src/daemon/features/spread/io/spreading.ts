@@ -65,8 +65,8 @@ import { COUNT_EVERY_S, TrafficByHost } from './traffic-by-host.ts';
 /** A previous owner keeps distributing a VIP's traffic for this long, because some clients learn of the new owner late. */
 const OLD_OWNER_LINGER_MS = 5_000;
 /**
- * Before lbd stops, it gossips that it is about to stop forwarding, and then that it has stopped. It waits this long after each step,
- * so that other hosts update their rules and clients follow.
+ * The wait after each of two gossip messages at shutdown: "about to stop forwarding" and "stopped". Other hosts update their rules
+ * and clients follow during this time.
  */
 const LEAVING_STEP_MS = 1_000;
 /** The timeout of a VIP's nftables entry if VIPs are permanent. Otherwise the timeout follows the VIPs' kernel lifetime. */
@@ -76,9 +76,8 @@ const RENEWALS_PER_TIMEOUT = 3;
 const STARTUP_POLL_MS = 200;
 /** Delay before retrying rules that the kernel rejected. */
 const RETRY_MS = 60_000;
-/** Yield to the event loop after this many VIPs. */
 const VIPS_PER_BATCH = 250;
-/** Maximum number of remembered VIPs that are no longer active-active. Beyond it, those without a Service are forgotten. */
+/** Maximum number of formerly active-active VIPs to remember. Above it, VIPs that no longer have a Service are forgotten. */
 const MAX_FORMER_VIPS = 10_000;
 
 type RecentVip = Pick<SpreadAddress, 'ports' | 'tenant'> & { readonly until: Instant };
@@ -104,7 +103,6 @@ export type SpreadingOptions = {
   /** The state file with each VIP's endpoint nodes and the unhealthy Nodes, for a restart without the API server. */
   readonly endpoints: Pick<EndpointRecord, 'lastKnown' | 'update' | 'close'>;
   readonly testRecord: Pick<TestRecord, 'owners' | 'save' | 'close'>;
-  /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly ebpfProxy: () => EbpfProxy | undefined;
   /** The seed for hashing clients to hosts. It is derived from the gossip key, and so is the same on all hosts. */
   readonly clusterSeed: () => number;
@@ -165,12 +163,8 @@ export class Spreading implements Controller {
   readonly #tests: ConnectivityTests;
   #lastAdvertised: string | undefined;
   #searchRole: SearchRole;
-  /**
-   * Whether this host may own active-active VIPs although it is not a node, by forwarding all their traffic to nodes. All lbd
-   * versions in its subnets must support that. Undefined until known.
-   */
+  /** Whether this host is not a node but can own active-active VIPs, by forwarding their traffic to nodes. Undefined until known. */
   #ownsForNodes: boolean | undefined;
-  /** Whether the kernel still uses the rules of the previous lbd process. */
   #hasEarlierRules: boolean;
   #problem: string | undefined;
 
@@ -191,7 +185,7 @@ export class Spreading implements Controller {
     this.#traffic = new TrafficByHost(options.driver);
   }
 
-  /** What this host gossips about active-active. Undefined if its configuration, its VIPs and its inherited rules do not use it. */
+  /** What this host gossips about active-active. Undefined if this host does not use the feature. */
   get advertised(): SpreadState | undefined {
     const { services, statics } = this.#requirements;
     const isRequested = isSpreadConfigured(this.#config) || this.#ports.size > 0 || this.#hasEarlierRules;
@@ -209,13 +203,13 @@ export class Spreading implements Controller {
       search,
       verifiedOwners,
       blockedOwners,
-      // Just after a restart, assume that this is still true, so that the restart alone does not move VIPs to other hosts.
+      // Just after a restart, assume that this host can still forward to nodes, so that the restart alone does not move its VIPs.
       ownsForNodes: this.#ownsForNodes ?? (this.#hasEarlierRules && !this.#options.isNode()),
       silentNodes: this.#options.nodes.unreachableIps,
     };
   }
 
-  /** Whether this host has neither kube-proxy nor active-active rules for the VIP yet. As its owner, it would reset all connections. */
+  /** Whether this host has neither kube-proxy nor active-active rules for the VIP. If it owned the VIP, it would reset all connections. */
   lacksRules(ip: Ip): boolean {
     if (this.#searchRole !== 'never' || this.#problem !== undefined || this.#options.isNode()) return false;
     return this.#termsOf(ip).needsNode && (this.#plan === undefined || this.#pendingVips.has(ip));
@@ -248,7 +242,7 @@ export class Spreading implements Controller {
   }
 
   kernelChanged({ links }: KernelChanges): void {
-    // Update the rules when a link appears or disappears, as a CNI's do, because the kernel removes a NIC's rules with the NIC.
+    // Update the rules when a link appears or disappears, because the kernel deletes a NIC's rules together with the NIC.
     if (links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
@@ -266,12 +260,11 @@ export class Spreading implements Controller {
     return this.#problem === undefined ? [] : [this.#problem];
   }
 
-  /** The active-active VIPs of all owners. */
   get spreadAddresses(): ReadonlyMap<Ip, SpreadAddress> {
     return this.#spreadAddresses;
   }
 
-  /** This host's name if its connectivity tests find no responding machine other than the VIP's owner. Empty otherwise. */
+  /** Contains this host's name if no machine responds to its connectivity tests, and is empty otherwise. */
   get hostsWithoutTestTarget(): ReadonlySet<MemberName> {
     return new Set(this.#tests.isInconclusive ? [this.#self] : []);
   }
@@ -469,7 +462,7 @@ export class Spreading implements Controller {
       this.#recentVips.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: expiresAt });
     for (const [ip, recent] of this.#recentVips) {
       const { ports, until } = recent;
-      // For a formerly active-active VIP, only whether any port is hashed per connection still matters, so keep at most one port.
+      // Keep at most one port of a VIP that is no longer active-active. It only needs to record whether source ports were hashed.
       if (ports.length > 1 && !this.#ports.has(ip))
         this.#recentVips.set(ip, {
           ...recent,
@@ -482,7 +475,6 @@ export class Spreading implements Controller {
     }
   }
 
-  /** Gossips this host's active-active state if it has changed. */
   #advertise(): void {
     const advertised = JSON.stringify([this.advertised]);
     if (advertised === this.#lastAdvertised) return;
@@ -575,7 +567,7 @@ export class Spreading implements Controller {
     const members = election.swim.members();
     const isUnhealthy = (host: MemberName) =>
       placement.rule === undefined && unhealthyNodes.has(members.get(host)?.meta.node ?? '');
-    // A host whose lbd is restarting keeps its traffic, except for an `[[address]]`: that needs lbd's rules, which may be gone.
+    // A host keeps its Service traffic while its lbd restarts. Static VIPs (`[[address]]`) differ: they need lbd's rules, which may be gone.
     const restarting =
       placement.rule === undefined
         ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
@@ -623,14 +615,14 @@ export class Spreading implements Controller {
     };
   }
 
-  /** The VIP's owner. If that host is down and this one is not a node, returns this host, which needs its rules before a failover. */
+  /** The owner to plan the VIP's rules for. A host that is not a node plans as if it had replaced a dead owner, to be ready for failover. */
   #ownerOf(ip: Ip, { ownership }: Election, hosts: readonly SubnetMember[]): MemberName {
     const owner = ownership.claims().get(ip)?.owner ?? this.#self;
     const isRunning = hosts.some((host) => host.name === owner && host.isRunning);
     return isRunning || this.#options.isNode() ? owner : this.#self;
   }
 
-  /** Whether no host in this host's subnets runs an lbd older than active-active, which treats an owner without endpoints as an error. */
+  /** Whether all running peers in this host's subnets support active-active. Older versions treat an owner without endpoints as an error. */
   #allPeersSupportSpread(subnetHosts: SubnetHosts): boolean {
     const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
     return !subnets.some((subnet) =>
@@ -638,7 +630,7 @@ export class Spreading implements Controller {
     );
   }
 
-  /** The nodes without lbd that may serve a VIP. They are up if the VIP's owner can reach them, because it forwards to them. */
+  /** The nodes without lbd that may serve a VIP. A node counts as up if the VIP's owner, which forwards to it, can reach it. */
   #nodesFor(
     placement: VipPlacement,
     subnet: Prefix,

@@ -1,4 +1,4 @@
-/** Computes the same hash bucket as the kernel's rules (`bucketOf()`), so that `lbctl explain` can show which host serves a client. */
+/** Computes a client's hash bucket as the kernel's rules do, so that `lbctl explain` can show which host serves the client. */
 
 import { type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { BUCKETS } from './spread-table.ts';

@@ -1,4 +1,4 @@
-/** The `lbd-node-ports` tables. A host without kube-proxy DNATs its own connections to an active-active VIP to a node's NodePort. */
+/** The `lbd-node-ports` tables let a host without kube-proxy connect to an active-active VIP. They DNAT it to a node's NodePort. */
 
 import {
   NFT_CT_DST_IP,
@@ -28,7 +28,7 @@ export type NodePort = {
   readonly ip: Ip;
   readonly protocol: number;
   readonly port: number;
-  /** This host's own IP, for SNAT. On the VIP's owner the source would otherwise be the VIP, and replies would be lost if it moves. */
+  /** This host's own IP, used for SNAT. Otherwise the VIP's owner would send from the VIP, and lose the replies when the VIP moves. */
   readonly localIp: Ip;
   readonly node: Ip;
   readonly nodePort: number;

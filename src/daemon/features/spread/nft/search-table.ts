@@ -44,9 +44,9 @@ export type SearchOrder = {
   readonly family: Family;
   /** The seed for hashing a client to a bucket. It is the same on all hosts. */
   readonly seed: number;
-  /** For each hash bucket, the first other host to try with a client's packet that has no conntrack entry. Undefined if there is none. */
+  /** For each hash bucket, the first host to try when a client's packet has no conntrack entry here. Undefined if there is no other host. */
   readonly first: readonly (Ip | undefined)[];
-  /** For each hash bucket, the host to try after this one, with a packet that another host has already forwarded. */
+  /** For each hash bucket, the next host to try when a packet that another host forwarded has no conntrack entry here either. */
   readonly next: readonly (Ip | undefined)[];
 };
 
@@ -67,7 +67,7 @@ export type SearchRules = {
 
 const TABLE = 'lbd-spread';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
-/** The TTL that marks a packet as sent to the host that last served the VIP alone. The receiver goes on with the bucket's order. */
+/** The TTL of a packet that was forwarded to the VIP's last sole server. It tells that host to continue with the normal host order. */
 const SOLE_HOST_TTL = MAX_FORWARDED_TTL + 1;
 const HOOK_CHAIN = 'prerouting';
 /** Runs just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner. */

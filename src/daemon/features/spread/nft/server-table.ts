@@ -117,7 +117,7 @@ export function* replaceServers(
 function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   yield table.chain('prerouting', PREROUTING_NAT);
-  // Rewrite another host's VIP to this host's IP for the firewall's sake, because ufw drops packets whose destination is not local.
+  // Rewrite the destination from another host's VIP to this host's IP, because ufw drops packets whose destination is not local.
   yield table.rule('prerouting', 'another host has the VIP', [
     ...tcpDestination(family),
     lookup('ports', NFT_REG_1, undefined),

@@ -105,7 +105,6 @@ type SpreadNic = {
 export type SpreadRules = {
   /** The seed for hashing clients to buckets. It is the same on all hosts, and secret from clients. */
   readonly seed: number;
-  /** The NICs with active-active VIPs. */
   readonly nics: readonly SpreadNic[];
   /** The MACs of the other hosts. Frames from them have already been forwarded once, and are not distributed again. */
   readonly macs: readonly Mac[];
@@ -171,7 +170,7 @@ export function* replaceSpreadTable(
     yield TABLE.set(`trials-${family}`, { id: id++, ...byTestPort });
     const byProtocol = { key: [type, NFT_TYPE.mark], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`errors-${family}`, { id: id++, ...byProtocol });
-    // Type the IPv6 key's protocol as a mark, a plain number, because nft has no name for that field of the fragment header.
+    // For IPv6, give the protocol the type `mark`, a plain number, because nft has no name for that field of the fragment header.
     const key = [type, family === 'v4' ? NFT_TYPE.protocol : NFT_TYPE.mark];
     yield TABLE.set(`fragments-${family}`, { id: id++, ...byProtocol, key });
     yield TABLE.chain(family);
@@ -217,7 +216,7 @@ export function* replaceSpreadTable(
       `errors-${family}`,
       toProtocolElements(ofFamily, ({ by: hashBy, shares }) => chainBy(hashBy, 'quoted', shares)),
     );
-    // Hash fragments by client IP, as they have no port. If TCP thus reaches the wrong host, that reassembles and forwards it.
+    // Hash fragments by client IP, because they have no port. A wrong host reassembles a TCP packet and forwards it to the right one.
     yield* TABLE.add(
       `fragments-${family}`,
       toProtocolElements(ofFamily, ({ shares }) => chainBy('client', 'header', shares)),
@@ -372,9 +371,8 @@ function bucketOf(
   if (hashBy === 'client') return [payload(client, NFT_REG_2), ...toBucket(length)];
   return [
     ...ofProtocol(isQuoted ? icmp : IPPROTO_TCP),
-    // Inside an ICMP error, load the address with the length of the whole hash key, so that nft prints that field alone: nft 1.0.2
-    // cannot load a concatenation of such fields. The port then overwrites the extra bytes, so the hash is still that of address and
-    // port.
+    // A workaround for nft 1.0.2, which cannot parse a concatenation of fields inside an ICMP error. Load the address with the length
+    // of the whole hash key, so that nft prints one field. The port then overwrites the extra bytes, so the hash is unchanged.
     payload(isQuoted ? { ...client, length: hashBytes } : client, NFT_REG_2),
     payload(port, portRegister),
     ...toBucket(hashBytes),

@@ -6,7 +6,7 @@ export type Traffic = { readonly connections: number; readonly bytes: number };
 
 const NO_TRAFFIC: Traffic = { connections: 0, bytes: 0 };
 
-/** Decodes a dumped rule's chain and counter, if it has one. Rules with a condition count SYNs (connections), the others bytes. */
+/** Decodes the chain and counter of a dumped nftables rule. A rule with a match counts new connections, and one without counts bytes. */
 export function decodeTraffic(
   message: NetfilterMessage,
 ): { readonly chain: string; readonly traffic: Partial<Traffic> } | undefined {
@@ -18,7 +18,7 @@ export function decodeTraffic(
 
 /** Accumulates kernel counters, which restart at 0 whenever the table is replaced. */
 export class TrafficSum {
-  /** The last counter values. Like `#increases`, keyed by the nftables chain of each host that gets connections. */
+  /** The last counter values, keyed by the nftables chain of each serving host. */
   #lastReadings = new Map<string, Traffic>();
   #increases = new Map<string, Traffic>();
 
@@ -41,7 +41,6 @@ export class TrafficSum {
     this.#lastReadings = new Map();
   }
 
-  /** Returns how much each chain's counters have grown since the last call. */
   takeIncreases(): ReadonlyMap<string, Traffic> {
     const increase = this.#increases;
     this.#increases = new Map();
