@@ -2,7 +2,7 @@
  * Decides which of the nodes whose gossip has stopped are dead, and how disruptive lbd's reaction may be (safety rule 15).
  *
  *   it answers no ARP or NDP probe, but another machine does   new connections avoid its pods; undone at once if it returns
- *   that has lasted for FREEZE_MS                              UDP flows move to other pods
+ *   that has lasted for MAX_VM_FREEZE_MS                       UDP flows move to other pods
  *   its Node becomes NotReady, or it reboots                   TCP connections are reset
  *
  * A Node that was already NotReady may only lack its kubelet, so its silence must last for NODE_GRACE_MS. A node normally recovers

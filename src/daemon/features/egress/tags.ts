@@ -22,7 +22,7 @@ const MAX_REFUSED = 16;
 const ENABLED_TAG = hashText('egress');
 const ALL_REFUSED = hashText('egress not for many');
 const SOME_REFUSED = hashText('egress not for some');
-/** Gossip flag: the list of Services without egress is complete, but names whole namespaces. Older versions ignore this flag. */
+/** Gossip flag: the list of refusals is complete, but names whole namespaces. Older versions see only `SOME_REFUSED`, sent with it. */
 const BY_NAMESPACE = hashText('egress not for some by namespace');
 const ackTag = (text: string): number => hashText(`egress knows ${text}`);
 const refusedTag = (service: string): number => hashText(`egress not for ${service}`);
