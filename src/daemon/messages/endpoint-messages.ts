@@ -3,7 +3,7 @@
 const LOCAL_POLICY_PREFIX = 'its externalTrafficPolicy is Local, and';
 const MAX_NAMED = 3;
 
-/** The message for endpoints without a nodeName. Cilium's Gateway and Ingress Services get it too unless Cilium replaces kube-proxy. */
+/** The message for endpoints without a nodeName. Cilium's Gateway and Ingress Services have those when kube-proxy runs too. */
 export const WITHOUT_NODE_NAME = `${LOCAL_POLICY_PREFIX} its ready endpoints have no nodeName, so kube-proxy drops its traffic on every node; set nodeName in the EndpointSlice, or use externalTrafficPolicy: Cluster`;
 
 /** Why this host is ineligible for a VIP whose endpoints are only on `nodes`. */

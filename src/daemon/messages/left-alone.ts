@@ -71,9 +71,9 @@ export function inOneLine({ reason, advice, command }: Advice): string {
 }
 
 /**
- * The message for a Service with another loadBalancerClass, and the command that moves it to lbd. spec.loadBalancerClass can change
- * only together with the type, so the command switches the type briefly, which also clears the status, and then restores the fields
- * that only a LoadBalancer may have.
+ * The message for a Service with another loadBalancerClass, with the command that moves it to lbd. The class can change only together
+ * with the Service type. So the command switches the type briefly, which also clears the status. It then restores the LoadBalancer
+ * fields.
  */
 function classMessage(service: Service, served: ServedClasses): Advice {
   const ownClasses = servedClasses(served).map(className).join(' or ');
@@ -81,7 +81,7 @@ function classMessage(service: Service, served: ServedClasses): Advice {
   const ranges = service.sourceRanges?.map(formatPrefix);
   if (ranges !== undefined && (ranges.length === 0 || ranges.length > MAX_RANGES_IN_COMMAND))
     return { reason, advice: `To move it to lbd, recreate it with ${className(served.loadBalancerClass)}` };
-  // The command switches the type to NodePort only if the Service has node ports. Otherwise it would get some, so use ClusterIP.
+  // The temporary type is NodePort if the Service has node ports. Otherwise it is ClusterIP, so that none are allocated.
   const hasNodePorts = service.ports.every(({ nodePort }) => nodePort !== undefined);
   const interimSpec = {
     type: hasNodePorts ? 'NodePort' : 'ClusterIP',

@@ -883,7 +883,7 @@ export const PROBLEM_KINDS = {
   },
   'port-filter-stale': {
     severity: 'warning',
-    // With this topic, `lbctl doctor` shows the problem even after an API server error, which hides other warnings.
+    // After an API server error, `lbctl doctor` hides most warnings. It still shows those with this topic.
     topic: 'Configuration',
     lines: [
       'the service_ports_only filter is stale: it drops ports that were added since lbd last read the Services',

@@ -23,7 +23,7 @@ export function problem<Code extends ProblemCode>(
   return { severity, text, code, remedy: command, ...(entries.length > 0 && { subjects }) };
 }
 
-/** Quotes a value for a suggested shell command. It may come from another machine, so one like `-x` is replaced by a placeholder. */
+/** Quotes a value for a suggested shell command. A value like `-x` becomes a placeholder: another machine may have supplied it. */
 function shellWord(name: string, value = ''): string {
   if (value === '' || value.startsWith('-')) return name.toUpperCase();
   return /^[\w./:@%+-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
@@ -50,7 +50,7 @@ export function problemList<Item>(
   return [...shown, { ...kind, text: moreText(omitted), omitted }];
 }
 
-/** Truncates a list of problems that are already built, like `problemList()`. */
+/** Keeps the first `MAX_LISTED` problems, and appends one that counts the rest. */
 export function truncateProblems(problems: readonly Problem[]): readonly Problem[] {
   return problemList(problems, (one) => one);
 }

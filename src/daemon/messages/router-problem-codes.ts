@@ -1,6 +1,6 @@
 import type { ProblemKind } from './problem-kind.ts';
 
-/** The entries of `PROBLEM_KINDS` with the topic "Routers". */
+/** The problem codes of `lbctl status` that concern routers. */
 export const ROUTER_PROBLEM_KINDS = {
   'bgp-starting': {
     severity: 'warning',

@@ -4,7 +4,7 @@ import type { Explanation, ServiceStatus } from '../types.ts';
 
 /** Derives the state and the reason of each VIP from the status of its Service. */
 
-/** The status text for one VIP of a Service: the VIP's own reason if the VIPs differ, else the Service's. */
+/** The status text for one VIP of a Service. Falls back to the Service's text if all its VIPs have the same one. */
 export function reasonOf({ reason, reasons }: ServiceStatus, ip: Ip | undefined): string | undefined {
   return reasons === undefined || ip === undefined ? reason : reasons[ip];
 }

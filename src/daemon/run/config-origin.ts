@@ -7,7 +7,6 @@ import { problem } from '../messages/problem.ts';
 import type { Problem, StatusDocument } from '../types.ts';
 import type { ConfigMapController } from './config-map/config-map-controller.ts';
 
-/** Metadata of a loaded configuration. */
 export type ConfigInfo = {
   readonly digest: string;
   readonly warnings: readonly ConfigProblem[];
@@ -112,7 +111,7 @@ function isFromConfigMap(table: string, info: ConfigInfo): boolean {
 }
 
 function warningsOf({ warnings }: ConfigInfo): readonly Problem[] {
-  // Format as an error to omit the "warning" label, which the problem code already carries.
+  // Format each warning as an error, which omits the "warning" label. The problem code already says that it is a warning.
   return warnings.map((warning) =>
     problem('config-warning', formatProblem({ ...warning, severity: 'error' })),
   );

@@ -18,7 +18,7 @@ export type ConfigurationOptions = {
   readonly vips: () => VipView;
 };
 
-/** Holds the configuration in use, from files and ConfigMap. Emits `config` after a reload, and when the removed pool ranges change. */
+/** Holds the configuration in use, from files and ConfigMap. Emits `config` after a reload, or when the retired pool ranges change. */
 export class Configuration {
   readonly origin: ConfigOrigin;
   readonly history: PoolHistory;

@@ -71,7 +71,7 @@ export class Daemon {
     this.#logger.info({ version: VERSION, commit: COMMIT, host: host.name }, 'daemon.started');
   }
 
-  /** Shuts down. With `remove`, removes the VIPs now; with `leave`, they stay until a restart adopts them or their lifetime expires. */
+  /** Shuts down. `remove` removes the VIPs now. `leave` keeps them until a restarted lbd adopts them or they expire. */
   async stop(vipAction: 'leave' | 'remove'): Promise<void> {
     const all = this.#subsystems;
     const { bgp } = all.routed;
@@ -93,7 +93,7 @@ export class Daemon {
       each.quiesce();
     if (vipAction === 'remove')
       await Promise.all(all.controllers.map((controller) => controller.removeAll?.()));
-    // The nftables rules will vanish with this process, so shut the features down while other hosts can still be notified.
+    // lbd's nftables rules vanish with this process. Stop the features that use them now, while gossip can still notify other hosts.
     if (!isRestarting || all.fdStore.hasMissingSockets) await all.features.leave();
     await gossip?.close(stopReason ?? 'restarting');
     const closing = all.controllers
@@ -126,7 +126,7 @@ export class Daemon {
   }
 }
 
-/** Builds all subsystems. Each may use earlier ones directly, and later ones only through `changes` and the functions in `context`. */
+/** Builds all subsystems in order. A subsystem reaches those built after it only through `changes` and `context`. */
 function buildSubsystems({ configFile, source, fdStore, logger, reload }: DaemonOptions) {
   const changes = new Notifier<Changes>();
   // Subscribe the controllers first: they update the cached NICs and addresses, which the other listeners read.

@@ -150,7 +150,7 @@ export type StatusSources = {
   readonly wire: Pick<Wire, 'counters'>;
 };
 
-/** The status shows how long it takes to probe all VIPs for address conflicts only if it takes at least this long. */
+/** A scan of all VIPs for address conflicts is slow if it takes this long. The status then shows its duration. */
 const SLOW_SCAN_MS = 10_000;
 /** How many Services or VIPs the status processes before it yields to the event loop. */
 const BATCH_SIZE = 500;
@@ -159,7 +159,6 @@ const BATCH_SIZE = 500;
 export class StatusReporter {
   readonly #daemon: StatusSources;
   readonly #startedAt: number;
-  /** The file and line of a `[[bgp.advertise]]` rule. */
   readonly #locateRule = (rule: number) => locationOfRule(this.#daemon.origin.listing(), rule);
   readonly #locateSetting: SettingLocator = (peer, setting) =>
     locationOfSetting(this.#daemon.origin.listing(), peer, setting);
@@ -295,8 +294,8 @@ export class StatusReporter {
     // A routed VIP stays in the kernel until its route is withdrawn, so count those that are still present.
     const present = routedVips.presentVips();
     const { vipPlan } = this.#daemon.reconciler;
-    // Which routed VIPs stay is known only from a reconciliation after the drain began. While another host is booting, all are
-    // reported as still to move, so that the operator does not reboot this host first.
+    // Whether lbd knows which routed VIPs will stay. That needs a reconciliation since the drain began. While another host boots, all
+    // VIPs count as still to move, so that the operator does not reboot this host too early.
     const isPlanFinal = vipPlan?.isDrained === true && !vipPlan.hosts.isAnotherBooting;
     const planned = isPlanFinal ? vipPlan.addresses : [];
     const staying = new Set(
@@ -372,7 +371,7 @@ export class StatusReporter {
     const statusByIp = byIp(this.addresses());
     const locationSources = this.#locationInputs(statusByIp, election && { get: ownerOf });
     const rolesOf = (ip: Ip) => {
-      // Without gossip, lbd does not know which Nodes run lbd. List their roles only if none of them may serve the VIP.
+      // Without gossip, lbd does not know which Nodes run lbd. It can then list their roles only for a VIP that no Node may serve.
       const isCertain = election !== undefined || locationSources.planned?.get(ip)?.placement === 'nowhere';
       const ownStatus = statusByIp.get(ip);
       if (ownStatus?.kind === 'virtual') {
@@ -557,7 +556,7 @@ export class StatusReporter {
       name: this.#daemon.config().host.node,
       nodes: cluster.endpointsSynced() ? cluster.nodes() : undefined,
       hadNode,
-      // Report that this host gives up its VIPs only with gossip: without it, no other host can take them.
+      // Without gossip, a host keeps its VIPs despite an unhealthy Node, because no other host can take them. So omit the reason.
       unhealthyReason: this.#daemon.gossip() && ownReason,
       ownIps: layer2Driver.host().ownAddresses,
     });

@@ -3,30 +3,30 @@ import { after, exponentialBackoffMs, type Instant, NEVER } from '../../lib/time
 import { PROBLEM_KINDS } from '../messages/problem-codes.ts';
 import type { Problem } from '../types.ts';
 
-/** The shortest interval between checks for ended problems. It grows while nothing changes, because building the status is expensive. */
+/** The shortest interval between checks for resolved problems. It grows while nothing changes, because a check is expensive. */
 export const MIN_CHECK_GAP_MS = 2_000;
 export const MAX_CHECK_GAP_MS = 60_000;
-/** The most problems tracked. Beyond it, a problem that no longer fits in the status is forgotten, and its end is not logged. */
+/** The most unresolved problems tracked. Beyond that, lbd forgets those that the status omits, and never logs their end. */
 const MAX_OPEN_PROBLEMS = 1_000;
 
 type OpenProblem = {
   readonly problem: Problem;
   readonly key: string;
   readonly since: Instant;
-  /** Whether to log the problem's end: it has lasted, or followed a warning. Brief ones, as in a start or failover, are not logged. */
+  /** Whether to log when the problem is resolved. False for brief problems without a logged warning, as during a failover. */
   readonly shouldLogEnd: boolean;
 };
 
 export type ProblemLogOptions = {
-  /** Builds the status, which must pass its problems to `observe()`. */
+  /** Requests a new status document. Its builder must pass the problems to `observe()`. */
   readonly requestStatus: () => void;
   readonly logger: Pick<Logger, 'info'>;
   readonly now: () => Instant;
 };
 
 /**
- * Logs when a problem in the status ends. It sees every status document that is built, and requests one itself only after a logged
- * warning or while problems are open. A healthy host therefore does no extra work.
+ * Logs when a problem in the status is resolved. It sees every status document that is built. It requests one itself only after a
+ * logged warning or while problems remain, so a healthy host does no extra work.
  */
 export class ProblemLog {
   readonly #options: ProblemLogOptions;
@@ -66,11 +66,11 @@ export class ProblemLog {
     });
     this.#isChecking = false;
     if (newSubjects.size > 0) this.#unchangedChecks = 0;
-    // The codes for which the status lists only the first few problems. An unlisted problem with such a code may not have ended.
+    // The problem codes whose lists the status has truncated. A missing problem with such a code may still exist.
     const truncatedCodes = new Set(problems.flatMap(({ code, omitted }) => (omitted ? [code] : [])));
     for (const open of unmatched) {
       const { problem, since, shouldLogEnd } = open;
-      // Do not log an end if a new problem about the same subject replaces this one, as when an unreachable member is declared dead.
+      // A problem is not resolved if a new one about the same subject replaces it, as when a suspect member is declared dead.
       if (!shouldLogEnd || newSubjects.has(subjectOf(problem))) continue;
       const { code, text } = problem;
       if (!truncatedCodes.has(code))
@@ -114,7 +114,7 @@ function keyOf(problem: Problem): string {
   return `${problem.code} ${problem.remedy} ${subjectOf(problem)}`;
 }
 
-/** What the problem is about: its topic, followed by the first VIP, Service or host that it names, or else its code. */
+/** A key for what the problem is about: its topic, and the first VIP, Service or host that it names. Falls back to its code. */
 function subjectOf({ code = '', subjects = {} }: Problem): string {
   const kinds: Readonly<Record<string, { readonly topic: string }>> = PROBLEM_KINDS;
   return `${kinds[code]?.topic} ${Object.values(subjects)[0] ?? code}`;

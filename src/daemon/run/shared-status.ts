@@ -3,7 +3,7 @@ import { threadCpuMs } from '../../sys/clock.ts';
 import { ownLoopTurn, runInSlices } from '../../sys/time-slices.ts';
 import type { StatusDocument } from '../types.ts';
 
-/** The shortest time that the status is cached. It grows with the CPU time of a build: 0.1 s with tens of thousands of VIPs. */
+/** The shortest time that the status is cached. A costly status is cached longer: tens of thousands of VIPs take 0.1 s of CPU. */
 export const MIN_CACHE_MS = 1_000;
 const MAX_CPU_SHARE = 0.01;
 const MAX_CACHE_MS = 5_000;
@@ -25,7 +25,6 @@ export class StatusCache {
   /** The document being built, which callers of `recent()` wait for. */
   #pending: Promise<CachedStatus> | undefined;
 
-  /** `cpuMs` returns this thread's CPU time. */
   constructor(
     build: () => Steps<StatusDocument>,
     nowMs: () => number = () => performance.now(),
@@ -55,7 +54,7 @@ export class StatusCache {
     const build = async () => {
       try {
         const cached = await runInSlices(this.#buildAndCache());
-        // Let the event loop run before resolving, because callers such as the metrics also take long for thousands of VIPs.
+        // Yield to the event loop before resolving. With thousands of VIPs, the caller's own work will block it again.
         await ownLoopTurn();
         return cached;
       } finally {

@@ -22,9 +22,9 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
 
 /** How long a host may be unreachable before its routed VIPs move. Waiting longer would cost clients a second SYN retransmission. */
 export const FAILOVER_DELAY_MS = 1_000;
-/** How long a missing host has at least to answer an ARP or NDP probe. With slow heartbeats, probing starts after `FAILOVER_DELAY_MS`. */
+/** The shortest wait for a missing host's ARP or NDP reply. Slow heartbeats may notice the loss only after the failover delay. */
 const MIN_PROBE_WAIT_MS = 200;
-/** How long to wait for an older lbd to return: it gossips no timeouts, and may have stopped although it announced a restart. */
+/** How long to wait for a host with an older lbd to return. Older versions gossip no timeout, and may announce a restart but stop. */
 export const OLD_VERSION_WAIT_MS = 3_000;
 /** How often to recheck whether this host is isolated. While it is, the wait for missing hosts does not expire. */
 const ISOLATION_RECHECK_MS = 250;
@@ -42,7 +42,7 @@ export type LivenessEvidence = {
 
 type Absence = { end: ExitKind; since: Instant; readonly noticedAt: Instant; isExpired: boolean };
 
-/** Another host's gossip tags (`lastTags`) from when its lbd was last running, and since when that lbd has been missing. */
+/** What this host remembers of another: its last gossiped flags while lbd ran there, and since when that lbd has been missing. */
 type TrackedHost = { readonly lastTags: MemberTags; readonly absence?: Absence };
 
 export class AbsentHosts {
@@ -50,7 +50,7 @@ export class AbsentHosts {
   #hosts: ReadonlyMap<string, TrackedHost> = new Map();
   #deadline: Instant = NEVER;
 
-  /** Returns `others`, but a host whose lbd disappeared recently stays usable, with its last gossip tags, until its wait expires. */
+  /** Returns the other hosts' states. A host whose lbd has just disappeared still counts as usable until its grace period ends. */
   update(others: readonly HostState[], evidence: LivenessEvidence, now: Instant): readonly HostState[] {
     const trackedHosts = new Map<string, TrackedHost>();
     this.#deadline = NEVER;
@@ -89,7 +89,7 @@ export class AbsentHosts {
     absence.isExpired ||= silence?.why === 'isolated';
     if (!absence.isExpired) {
       const probeResult = isUsable ? 'yes' : evidence.probeResultOf(name);
-      // This host may itself be isolated: it has received no failure report, probe result or other packet since the other host vanished.
+      // Nothing has arrived from the network since the other host vanished, so this host may be the isolated one.
       const isIsolated =
         silence === undefined && probeResult === 'unknown' && !evidence.hasReceivedSince(absence.noticedAt);
       if (isIsolated) absence.since = now;

@@ -27,11 +27,11 @@ import { AggregateParts } from './aggregate-parts.ts';
 export type VipRoute = {
   /** The prefix to advertise: the pool's aggregate, a longer prefix within it that covers no other machine, or a host route. */
   readonly route: Prefix;
-  /** The pool's aggregate or its safe sub-prefix, if any. `route` is a host route instead if the aggregate's ip rules are missing. */
+  /** The pool's aggregate route, or its safe sub-prefix. It is also set while missing ip rules force a host route. */
   readonly aggregate?: Prefix;
   /** Why the pool's aggregate must not be advertised whole; undefined if it may be, or if there is no aggregate. */
   readonly aggregateError?: string | undefined;
-  /** A note for the status: why the VIP is not advertised with its pool's whole aggregate, or is reserved in that aggregate. */
+  /** A note for the status: why the VIP has a longer prefix than its pool's aggregate route, or is a reserved address of that route. */
   readonly reason: string | undefined;
   /** Why the address must not be allocated, for example because it is the aggregate's network address. */
   readonly reservedReason: string | undefined;
@@ -86,7 +86,7 @@ export class AddressClassifier {
     this.#knownSubnets.restore(subnets, now);
   }
 
-  /** Restores the layer 2 VIPs that had an owner when lbd last exited. For `LINGER_MS`, they stay layer 2 even outside all subnets. */
+  /** Restores the layer 2 VIPs that had an owner when lbd last exited. They stay layer 2 for `SUBNET_RETENTION_MS`. */
   restoreClaimed(ips: Iterable<Ip>, now: Instant): void {
     this.#claimedVips = new Set(ips);
     this.#claimedUntil = this.#claimedVips.size === 0 ? NEVER : after(now, SUBNET_RETENTION_MS);
@@ -139,13 +139,12 @@ export class AddressClassifier {
     return vipRoute;
   }
 
-  /** The pool in this host's configuration that contains the address. */
   poolOf(ip: Ip): string | undefined {
     if (!this.#poolNames.has(ip)) this.#poolNames.set(ip, this.#rangeOf(ip)?.pool);
     return this.#poolNames.get(ip);
   }
 
-  /** Evicts addresses not in `ips` from a cache that has grown too large. Small caches stay: the same free addresses recur. */
+  /** Shrinks each oversized cache to the addresses in `ips`. Small caches are kept, because the same free addresses recur. */
   trimCaches(ips: ReadonlySet<Ip>): void {
     for (const cached of [this.#routeCache, this.#poolNames]) {
       if (cached.size <= ips.size + MAX_UNUSED_CACHE_ENTRIES) continue;

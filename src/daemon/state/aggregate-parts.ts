@@ -19,11 +19,11 @@ import { findRange, type NumberRange } from '../../lib/number-ranges.ts';
 /**
  * Finds the sub-prefixes ("parts") of a pool's aggregate route that are safe to advertise. Routers send all traffic for an advertised
  * prefix to the hosts, which drop whatever is not for a VIP. So a prefix must not cover another machine: it must lie within pools and
- * contain no protected address. Excluded addresses count as part of the pool: an operator who lists a whole aggregate wants one
- * route, and many routers reject longer prefixes.
+ * contain no address that the cluster depends on. A pool's excluded addresses count as part of it: an operator who lists a whole
+ * aggregate wants one route, and many routers reject longer prefixes.
  */
 
-/** The smallest sub-prefix to advertise has 64 addresses, because the kernel reserves its first and last. Below that, use host routes. */
+/** Advertise no sub-prefix of fewer than 64 addresses, because each loses its first and last address. Use host routes instead. */
 const MIN_SUBPREFIX_HOST_BITS = 6;
 
 /** Why an aggregate cannot be advertised whole, when the cause is not an address that the cluster depends on. */
@@ -33,9 +33,8 @@ export class AggregateParts {
   readonly #protectedAddresses: readonly ProtectedAddress[];
   /** The pool ranges minus the addresses that the cluster depends on, sorted and merged. No other machine uses these addresses. */
   readonly #safeRanges: Readonly<Record<Family, readonly NumberRange[]>>;
-  /** Cache of `whyUnsafe()`, by aggregate. */
   readonly #faults = new Map<string, string>();
-  /** For the first and last address of each sub-prefix examined: whether a Service had it as its VIP. Used to detect changes. */
+  /** Whether the first or last address of each examined sub-prefix was in use as a VIP. A change invalidates cached routes. */
   readonly #boundaryUsage = new Map<Ip, boolean>();
   #usedVips: ReadonlySet<Ip> = new Set();
 
@@ -95,7 +94,7 @@ export class AggregateParts {
     return fault;
   }
 
-  /** Whether `end`, the aggregate's first or last address, is in the pool or is an adjacent network or broadcast address. */
+  /** Whether the aggregate may extend to `end`. It may if `end` is in the pool, or is a network or broadcast address next to it. */
   #isSafeBoundary(end: bigint, safeRange: NumberRange, aggregate: Prefix): boolean {
     if (end >= safeRange.first && end <= safeRange.last) return true;
     if (end !== safeRange.first - 1n && end !== safeRange.last + 1n) return false;
@@ -106,7 +105,7 @@ export class AggregateParts {
     );
   }
 
-  /** Whether `end` is a Service's VIP that advertising `part` would make unusable, such as its network or broadcast address. */
+  /** Whether advertising the sub-prefix would break a VIP in use, by making it the network or broadcast address. */
   #reservesVip(part: Prefix, end: Ip): boolean {
     if (specialRoleIn(part, end) === undefined) return false;
     const isUsed = this.#usedVips.has(end);

@@ -26,7 +26,6 @@ import {
 const IFF_LOOPBACK = 0x8;
 
 export type BgpHostViewOptions = {
-  /** This host's name (`host.name` in the configuration). */
   readonly name: string;
   /** Links, addresses and routes from rtnetlink, with one route for each next hop of a multipath route. */
   readonly kernelState: HostNetwork;
@@ -76,7 +75,7 @@ export function bgpHostViewOf(options: BgpHostViewOptions): BgpHostView {
   };
 }
 
-/** Whether BGP may use the link: not kube-lb0 or a Service proxy's link, which hold VIPs, and not in a VRF (lbd uses the main table). */
+/** Whether BGP may use the link. Links that hold VIPs (kube-lb0, kube-ipvs0) are excluded. So are VRFs: lbd uses the main table. */
 function isHostLink(link: Link, links: ReadonlyMap<IfIndex, Link>): boolean {
   const master = link.master === undefined ? undefined : links.get(link.master);
   return !isRoutedLink(link) && !isProxyLink(link) && master?.kind !== 'vrf';

@@ -11,7 +11,7 @@ import { after, type Instant } from '../../lib/time.ts';
 /** How long to wait for the network after startup. A switch port with spanning tree forwards nothing for 2 x 15 s. */
 export const NETWORK_WAIT_MS = 30_000;
 
-/** Past this uptime, the boot is over: the host should have all its addresses, so lbd waits only `RESTART_WAIT_MS` for them. */
+/** The uptime after which a boot is over. An lbd that starts later waits only briefly for the host's IP addresses. */
 export const MAX_BOOT_MS = 300_000;
 export const RESTART_WAIT_MS = 5_000;
 
@@ -24,7 +24,6 @@ export type ReadinessInputs = {
   readonly isHoldDownOver: boolean;
   /** The number of gossip members when lbd last exited, including this host. */
   readonly memberCount: number;
-  /** Whether another gossip member is alive. */
   readonly hasLiveMember: boolean;
 };
 
@@ -59,7 +58,7 @@ export class ClassifierReadiness {
     now: Instant,
   ): string | undefined {
     const families = ownFamilies(host);
-    // The waits time out only once the host has some address. Without any, its network is not up yet.
+    // The wait for the network never times out while the host has no IP address at all.
     const hasNetwork = families.size > 0;
     const isWaitOver = now >= this.#waitUntil && hasNetwork;
     if (!families.has(family) && !(now >= this.#addressWaitUntil && hasNetwork))

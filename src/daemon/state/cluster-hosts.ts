@@ -34,8 +34,8 @@ export function stoppedMembers({ swim }: Election): readonly MemberTags[] {
 }
 
 /**
- * Returns the Nodes whose lbd is down according to gossip but may still serve VIPs. The cases: lbd is restarting; the gossip keys do
- * not match; all other hosts (at least two) are unreachable, so this host may be isolated. Excludes Nodes that are not ready.
+ * The ready Nodes that may still serve VIPs although gossip reports them as down. Their lbd may be restarting or use another gossip
+ * key. Or this host may be isolated: it has two or more peers and reaches none.
  */
 export function possiblyServingNodes(
   { swim, ownership }: Election,
@@ -55,7 +55,6 @@ export function possiblyServingNodes(
   return new Set(candidates.map(({ meta }) => meta.node).filter((node) => nodes.get(node)?.ready !== false));
 }
 
-/** An IPv6 network of another host. */
 export type OtherNetwork = { readonly host: string; readonly network: Prefix };
 
 /** The IPv6 networks of the other live members; undefined just after startup, while members are still being discovered. */

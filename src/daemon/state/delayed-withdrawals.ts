@@ -9,12 +9,12 @@ import type { Ip } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 export type WithdrawalInputs = {
-  /** Why this host should release the VIP, if it should. `reluctant`: it has a lower priority, as in a drain, and needs no delay. */
+  /** Why this host should release the VIP. `reluctant` means a lower priority, as in a drain; that release is not delayed. */
   readonly ineligibility: 'not-selected' | 'not-preferred' | 'reluctant' | undefined;
   readonly isHeld: boolean;
-  /** Whether another host should serve the VIP but has not confirmed it, or the Node labels are not known yet. */
+  /** Whether the VIP's next host has yet to confirm that it serves the VIP. Also true while Node labels are unknown. */
   readonly awaitsSuccessor: boolean;
-  /** Whether a host that is not drained matches the VIP's preferred node selectors better than this host. */
+  /** Whether another host matches the VIP's preferred node selectors better than this one. Drained hosts do not count. */
   readonly hasPreferredHost: boolean;
 };
 

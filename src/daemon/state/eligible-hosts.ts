@@ -28,7 +28,7 @@ import {
 import { confirmsServing } from '../../election/wire/serving-tags.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 
-/** A group of routed VIPs that the BGP peer filters treat alike, with how many of this host's peers get their routes. */
+/** A group of routed VIPs that are advertised to the same BGP peers, and whether that is all, some or none of this host's peers. */
 export type RouteClass = PeerReach & { readonly key: string; readonly scopes: VipGroupHashes };
 
 /** The state of all hosts in one reconciliation. Kept so that `lbctl explain` shows the inputs that the decision used. */
@@ -52,7 +52,6 @@ export class EligibleHosts {
   /** Cached results, by node selectors and then by query name. Thousands of VIPs share the same result. */
   readonly #resultCache = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
-  /** Cache of the flags that the other hosts gossip, merged into one set. */
   #tags: MemberTags | undefined;
   #withoutAbsent: EligibleHosts | undefined;
 
@@ -60,7 +59,7 @@ export class EligibleHosts {
     this.snapshot = snapshot;
     this.#hosts = [snapshot.self, ...(snapshot.others ?? [])];
     this.#byNode = Map.groupBy(this.#hosts, ({ node }) => node);
-    // Whether any host cannot receive routed traffic. Asking for IPv6 finds every kind of outage, including those of IPv4.
+    // Whether any host cannot receive traffic for routed VIPs. The IPv6 query also covers all IPv4 outages.
     this.#hasOutage = this.#hosts.some(({ tags }) => outageOf(tags, 'v6') !== undefined);
   }
 
@@ -70,7 +69,7 @@ export class EligibleHosts {
     return others.some(({ isUsable, isBooting, isDrained }) => isUsable && isBooting && !isDrained);
   }
 
-  /** A view in which hosts whose lbd has just disappeared are unusable, so that no VIP is released to a host without a running lbd. */
+  /** The same hosts, but those whose lbd has just disappeared count as unusable. No VIP may be handed to such a host. */
   get withoutAbsent(): EligibleHosts {
     const { others } = this.snapshot;
     this.#withoutAbsent ??= others?.some(({ isAbsent }) => isAbsent)
@@ -140,7 +139,7 @@ export class EligibleHosts {
     return this.#memoize(address, 'awaited', () => {
       const { self, rules } = this.snapshot;
       const others = this.#eligibleHosts(address).filter((host) => host !== self);
-      // If this node no longer matches the selectors, even a successor without a BGP peer will do: the operator chose that node.
+      // Whether this node still matches the VIP's selectors. If not, the VIP moves even to a host without BGP peers, as configured.
       const isSelected = excludingSelector(address.choice, rules.labels?.get(self.node)) === undefined;
       const servesVip = (host: HostState) =>
         (isSelected ? this.#canReplace(host, self, address) : this.reachOf(host, address) !== 'down') &&
@@ -150,7 +149,7 @@ export class EligibleHosts {
     });
   }
 
-  /** Whether a host that is not drained matches the VIP's preferred node selectors better than this host, even if it is down. */
+  /** Whether another host matches the VIP's preferred node selectors better than this one. Dead hosts count; drained ones do not. */
   hasPreferredHost(address: VipConstraints): boolean {
     const { self, rules } = this.snapshot;
     const isPreferred = (host: HostState) =>
@@ -163,8 +162,8 @@ export class EligibleHosts {
   }
 
   /**
-   * Whether hosts serve the VIP but no traffic reaches any of them. A missing BGP peer counts as an outage only if some host, even a
-   * dead one, would advertise the route. Otherwise another program is assumed to advertise it.
+   * Whether hosts serve the VIP, but its traffic reaches none of them. Having no BGP peer is an outage only if the cluster relies on
+   * lbd's BGP speaker. Otherwise lbd assumes that another program advertises the route.
    */
   isInOutage(address: VipConstraints): boolean {
     if (this.snapshot.others === undefined || (!this.#hasOutage && this.#isAdvertisedByAll(address)))
@@ -191,8 +190,8 @@ export class EligibleHosts {
   }
 
   /**
-   * Whether no host advertises the VIP, would do so, or reports that another program does. A live host counts as advertising until it
-   * reports otherwise, which an older lbd never does.
+   * Whether nothing advertises the routed VIP: neither lbd on any host, nor another routing daemon. A live host counts as advertising
+   * until it gossips otherwise. Older versions of lbd never gossip that.
    */
   isUnadvertised(address: VipConstraints): boolean {
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
@@ -241,9 +240,9 @@ export class EligibleHosts {
 
   #baseIneligibilityOf(host: HostState, address: VipConstraints): Ineligibility | undefined {
     const hasBetter = (tier: PriorityTier) => {
-      // If this host's health check fails, any replacement will do, however few BGP peers it has: traffic to this host is lost.
+      // A host with a failing health check drops the VIP's traffic, so its replacement needs no minimum of BGP peers.
       const minReach = tier === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
-      // A host that gave up its VIPs when its Node was deleted does not advertise again when the last healthy Node is deleted too.
+      // A host that released its VIPs because its Node was deleted keeps them released, even if all other Nodes are deleted too.
       const isRetired = tier === TIER.unhealthyNode && host.tags.isRetired;
       const cacheKey = `${tier} ${minReach} ${isRetired}`;
       return this.#memoize(address, cacheKey, () => this.#hasBetterHost(address, tier, minReach, isRetired));
@@ -257,8 +256,8 @@ export class EligibleHosts {
   }
 
   /**
-   * How many BGP peers a replacement for `host` must advertise to, as an index into `REACHES`. Sessions that are only briefly down do
-   * not lower the requirement, because after a restart they are about to come up.
+   * The share of BGP peers (an index into `REACHES`) that a host must advertise to before it can replace `host`. This host's sessions
+   * count even while briefly down, because they come up soon after a restart.
    */
   #reachNeededBy(host: HostState, address: VipConstraints): number {
     if (outageOf(host.tags, familyOf(address.ip)) !== undefined) return 0;
@@ -284,7 +283,7 @@ export class EligibleHosts {
     return this.#candidates(address).filter((host) => this.#baseIneligibilityOf(host, address) === undefined);
   }
 
-  /** Whether a more preferred host serves the VIP, so that `host` must not. False while `host` gossips that it still serves it. */
+  /** Whether `host` must leave the VIP to a preferred host that serves it. False while `host` gossips that it still serves the VIP. */
   #isOutranked(host: HostState, address: VipConstraints): boolean {
     const { choice } = address;
     const rank = this.#rankOf(host, address);
@@ -309,7 +308,7 @@ export class EligibleHosts {
     return preferenceRank(choice, this.snapshot.rules.labels?.get(host.node));
   }
 
-  /** Shares one result among VIPs with equal selectors and BGP peers. VIPs with their own endpoints, hosts or peers are not cached. */
+  /** Caches a result for all VIPs with the same node selectors and BGP peers. A VIP with constraints of its own is not cached. */
   #memoize<Result>(address: VipConstraints, topic: string, compute: () => Result): Result {
     if (address.nodes !== undefined || address.rule !== undefined) return compute();
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
@@ -321,10 +320,10 @@ export class EligibleHosts {
     return results.get(cacheKey) as Result;
   }
 
-  /** Whether a usable host has a higher priority than `tier` and advertises to enough BGP peers (`minReach`) to take the VIP. */
+  /** Whether a host with a higher priority than `tier` can take the VIP. That host must advertise to enough BGP peers (`minReach`). */
   #hasBetterHost(address: VipConstraints, tier: PriorityTier, minReach: number, isRetired: boolean): boolean {
     const { self, others } = this.snapshot;
-    // The other hosts are not known yet. A booting or drained host assumes that a better one exists; one with an unhealthy Node does not.
+    // The other hosts are not known yet. A booting or drained host then assumes that another host can take the VIP.
     if (others === undefined && tier >= TIER.drained)
       return address.nodes?.values().some((node) => node !== self.node) ?? true;
     return this.#someCandidate(

@@ -12,8 +12,8 @@ export type EndpointCount = {
 };
 
 /**
- * Returns a Service's endpoint count in one IP family, as the same object while its only slice is unchanged. Returns undefined, not
- * zero, if the Service has no EndpointSlice: a selector without pods would still have an empty slice.
+ * Looks up a Service's endpoint count in one IP family; the same object while its only slice is unchanged. Returns undefined if the
+ * Service has no EndpointSlice. That differs from zero: a selector without pods still has an empty slice.
  */
 export type EndpointsOf = (service: ServiceKey, family: Family) => EndpointCount | undefined;
 
@@ -54,7 +54,6 @@ export class EndpointCounts {
   readonly #isForEgress: (service: ServiceKey) => boolean;
   /** Cached counts. No invalidation is needed, because a changed slice is a new object. */
   readonly #bySlice = new WeakMap<EndpointSlice, SliceCount>();
-  /** The slices that were last passed to `count()`. */
   #slices: readonly EndpointSlice[] = [];
   #countOf: EndpointsOf = () => undefined;
 

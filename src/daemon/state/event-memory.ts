@@ -15,7 +15,7 @@ export const MAX_DEBUG_EVENTS = 512;
 const MAX_TEXT_LENGTH = 2_000;
 /** How many queued log events are formatted per event loop turn. A failover of a thousand VIPs logs thousands at once. */
 export const EVENTS_PER_TURN = 64;
-/** The most log events that wait to be formatted; beyond it, the oldest are formatted at once. Fits a failover of 10,000 VIPs. */
+/** The most log events queued for formatting; enough for a failover of 10,000 VIPs. On overflow, the oldest are formatted at once. */
 export const MAX_QUEUED_EVENTS = 20_000;
 
 /** Memory overhead of an event, of each of its lists, and of each string. Measured with Node 26. */
@@ -51,7 +51,7 @@ export class EventMemory {
   #bytes = 0;
   #debugCount = 0;
 
-  /** `start` is an ID that is unique to this run of lbd. */
+  /** `runId` is unique to this run of lbd. */
   constructor(now: () => Instant, runId: string) {
     this.#now = now;
     this.#startedAt = now();
@@ -105,7 +105,7 @@ export class EventMemory {
   document(host: string, afterId: number, searchTerms: readonly string[] = []): EventsDocument {
     this.#processQueue(this.#queue.length);
     const now = this.#now();
-    // Stop merging into the events returned here: clients poll only for higher IDs, so they would miss later additions.
+    // Never merge later events into those returned here. Clients poll only for higher IDs, so they would miss the additions.
     this.#mergeTargets.clear();
     const matching =
       searchTerms.length === 0

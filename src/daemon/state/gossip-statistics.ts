@@ -5,7 +5,7 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { ElectionStatus } from '../types.ts';
 import { RecentPauses } from './recent-pauses.ts';
 
-/** How long the status shows that two hosts use the same name, after gossip last noticed it (about once a minute). */
+/** How long the status reports a duplicate host name after gossip last detected it. Gossip detects it about once a minute. */
 const NAME_CONFLICT_SHOWN_MS = 90_000;
 
 type MemberChange = 'joined' | 'suspected' | 'died' | 'left' | 'returned' | 'refuted';
@@ -29,7 +29,7 @@ export class GossipStatistics {
     'refuses-key': 0,
     refused: 0,
   };
-  /** How many VIPs this host has acquired: as first owner, by getting them back, by planned hand-over or by failover. */
+  /** How many VIPs this host has acquired, by cause: first assignment, return, planned hand-over or failover. */
   readonly acquisitions: Record<Acquisition['kind'], number> = {
     first: 0,
     return: 0,
@@ -53,7 +53,7 @@ export class GossipStatistics {
     | { readonly name: string; readonly endpoints: readonly string[]; readonly at: Instant }
     | undefined;
 
-  /** Counts an election event. For a host failure, `refusal` is set if the real cause is that the gossip keys do not match. */
+  /** Counts an election event for the metrics. `refusal` is set if a host only seems dead because the gossip keys differ. */
   count(report: Report, now: Instant, refusal?: KeyMismatch): void {
     switch (report.kind) {
       case 'joined':
@@ -105,7 +105,6 @@ export class GossipStatistics {
     }
   }
 
-  /** Counts a VIP that this host has acquired. */
   countAcquisition(kind: Acquisition['kind']): void {
     this.acquisitions[kind] += 1;
   }

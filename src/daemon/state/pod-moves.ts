@@ -13,11 +13,11 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  */
 
 export const PROBE_EVERY_MS = 100;
-/** How long a node with only terminating pods stays eligible after the new node's kube-proxy is ready, so the new node notices first. */
+/** How long the old node may keep the VIP after the new node's kube-proxy is ready. The overlap lets the new node notice first. */
 export const OLD_NODE_OVERLAP_MS = 250;
 /** The longest that a VIP waits for a new node whose kube-proxy reports that it is not ready. */
 export const MAX_NOT_READY_MS = 10_000;
-/** The longest that a VIP waits for a kube-proxy that does not respond, as behind a firewall. Its default `minSyncPeriod` is 1 s. */
+/** How long a VIP waits for an unresponsive kube-proxy, as behind a firewall. kube-proxy's default `minSyncPeriod` is 1 s. */
 export const MAX_UNANSWERED_MS = 2_000;
 /** The most nodes with new endpoints whose kube-proxy is probed at a time. Further nodes may get the VIP without waiting. */
 export const MAX_PENDING_NODES = 32;
@@ -31,10 +31,9 @@ export type EndpointNodes = {
   readonly terminating: ReadonlySet<string>;
 };
 
-/** The nodes that may have a VIP. */
 export type UsableNodes = {
   readonly nodes: ReadonlySet<string>;
-  /** True if nodes with only terminating endpoints may still serve the VIP, and this node has no ready endpoint. */
+  /** True if this node has no ready endpoint, and terminating endpoints may still serve the VIP. */
   readonly isLastResort: boolean;
 };
 
@@ -43,7 +42,7 @@ export type LocalPolicyVip = {
   readonly service: ServiceKey;
   readonly port: number | undefined;
   readonly isRouted: boolean;
-  /** Whether lbd on `node` declines the VIP because of `health_check_node_ports`. */
+  /** Whether lbd on `node` declines the VIP because kube-proxy's health check fails there (`health_check_node_ports`). */
   readonly isRefusedBy: (node: string) => boolean;
 };
 
@@ -61,12 +60,12 @@ type PendingNode = {
 };
 
 type TrackedVip = {
-  /** The nodes that `usableNodes()` last returned. */
+  /** The nodes that were allowed to have the VIP in the last reconciliation. */
   readonly nodes: ReadonlySet<string>;
   /** Whether there are both ready and terminating endpoints. */
   readonly isMoving: boolean;
   readonly arriving: ReadonlyMap<string, Probe>;
-  /** For each node with new endpoints, until when the old nodes stay eligible; NEVER while its kube-proxy is not ready. */
+  /** For each node with new endpoints: until when the old nodes may keep the VIP. NEVER while the new kube-proxy is not ready. */
   readonly overlapEnds: ReadonlyMap<string, Instant>;
 };
 
@@ -78,7 +77,6 @@ export class PodMoves {
   readonly #pendingNodes = new Map<Probe, PendingNode>();
   #overlapEndsAt: Instant = NEVER;
 
-  /** `self` is the name of this host's Node. */
   constructor(self: string) {
     this.#self = self;
   }
@@ -104,7 +102,7 @@ export class PodMoves {
     const keepsOldNodes = terminating.size > 0 && overlapEnds.size === ready.size;
     if (keepsOldNodes)
       for (const at of overlapEnds.values()) this.#overlapEndsAt = earliest(this.#overlapEndsAt, at);
-    // Nodes that must wait for their kube-proxy. For a layer 2 VIP the current owner does the waiting, so this host never excludes itself.
+    // The nodes whose kube-proxy is not ready yet. For a layer 2 VIP, this host never excludes itself: the current owner waits.
     const waiting = new Set(arriving.keys().filter((node) => vip.isRouted || node !== this.#self));
     const admitted = waiting.size === 0 ? ready : ready.difference(waiting);
     const nodes = keepsOldNodes ? admitted.union(terminating) : admitted;
@@ -118,7 +116,7 @@ export class PodMoves {
     return this.#tracked.values().some(({ isMoving }) => isMoving);
   }
 
-  /** Forgets the VIPs that were not passed to `usableNodes()` since the last call, and the probes that no VIP waits for. */
+  /** Forgets the VIPs that the last reconciliation did not use, and stops probing kube-proxy for them. */
   forgetUnusedVips(): void {
     const awaited = new Set<Probe>();
     for (const [key, { arriving }] of this.#tracked)
@@ -128,7 +126,7 @@ export class PodMoves {
     this.#seenKeys.clear();
   }
 
-  /** Returns the probes to send now, and whether the results of `usableNodes()` have changed. Call `recordResult()` for each probe. */
+  /** Returns the kube-proxy probes to send now, and whether any VIP's usable nodes changed. Call `recordResult()` for each probe. */
   advance(now: Instant): { readonly probes: readonly Probe[]; readonly hasChanged: boolean } {
     const probes: Probe[] = [];
     let hasChanged = now >= this.#overlapEndsAt;

@@ -2,7 +2,7 @@ import { after, type Instant } from '../../lib/time.ts';
 
 /** How long a stall of this process is remembered. Its effects, such as a timeout or a gossip suspicion, appear within this time. */
 export const PAUSE_WINDOW_MS = 10_000;
-/** Stalls of this process are reported only if they add up to this much. Busy hosts have shorter ones all the time, without harm. */
+/** The shortest total stall of this process that is reported. Busy hosts have shorter stalls all the time, without harm. */
 export const MIN_REPORTED_PAUSE_MS = 500;
 /** The most stalls remembered; the oldest is dropped first. This many already add up to more than `MIN_REPORTED_PAUSE_MS`. */
 const MAX_PAUSES = 256;

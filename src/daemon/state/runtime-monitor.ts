@@ -1,6 +1,5 @@
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 
-/** The resource usage of the process. */
 export type RuntimeFigures = {
   readonly residentBytes: number;
   readonly cpuSeconds: number;

@@ -20,7 +20,7 @@ export type SavedNetwork = {
   readonly nics: readonly string[];
   /** The NICs that were selected for VIPs because they have the default route; absent in the file of an older lbd. */
   readonly chosen?: NicChoice;
-  /** Whether this host has kube-proxy, and in which boot it could forward traffic or was still waiting to. */
+  /** The result of the packet forwarding test after the last boot, and whether this host has kube-proxy. */
   readonly forwarding?: SavedForwarding;
   /** The name of lbd's link (kube-lb0), which routing daemons may refer to; undefined until the link has existed. */
   readonly link?: string | undefined;

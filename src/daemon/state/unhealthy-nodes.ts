@@ -14,22 +14,20 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  */
 
 export const UNHEALTHY_AFTER_MS = 30_000;
-/** The most Nodes tracked. At the limit, a new Node replaces a deleted one that no host uses, or else is not tracked. */
+/** The most Nodes tracked. At the limit, a new Node is tracked only if it can replace a deleted, unused one. */
 export const MAX_REMEMBERED_NODES = 4_096;
 
 export type NodeView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
   /** The Node names that the hosts have in `host.node`. */
   readonly hostNodeNames: ReadonlySet<string>;
-  /** Deleted and recreated Nodes that still lack their former labels. They stay unhealthy, so that stale labels bring no VIP back. */
+  /** Recreated Nodes that do not have their labels back yet. They stay unhealthy, so that outdated labels attract no VIP. */
   readonly nodesAwaitingLabels?: ReadonlySet<string>;
   /** Since when `nodes` has been continuously up to date; undefined while it may be stale. */
   readonly syncedSince: Instant | undefined;
-  /** Whether a Node that is not ready counts as unhealthy. */
   readonly excludeNotReady: boolean;
 };
 
-/** A Node as it is saved in the state directory. */
 export type SavedNode = { readonly name: string; readonly isDeleted: boolean };
 
 type NodeFault = { readonly reason: string; readonly since: Instant; readonly isConfirmed: boolean };
@@ -49,7 +47,7 @@ export class UnhealthyNodes {
   update(view: NodeView, now: Instant): void {
     const { nodes, hostNodeNames, syncedSince } = view;
     if (syncedSince === undefined) {
-      // The API server is unreachable: restart each fault's 30 s timer. That also keeps a deadline set, in case no event signals its return.
+      // The API server is unreachable, so restart each pending 30 s timer. The timer also rechecks in case no event signals recovery.
       for (const [name, fault] of this.#faults)
         if (fault?.isConfirmed === false) this.#faults.set(name, { ...fault, since: now });
       return;
@@ -87,7 +85,7 @@ export class UnhealthyNodes {
     return [...this.#faults].map(([name, fault]) => ({ name, isDeleted: isDeleted(fault) }));
   }
 
-  /** Changes whenever the result of `remembered()` changes. */
+  /** A version number that increases whenever the list of Nodes to save changes. */
   get revision(): number {
     return this.#revision;
   }

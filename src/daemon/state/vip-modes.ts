@@ -36,7 +36,6 @@ const PROTECTED_UNKNOWN = 'it is not known yet whether an address in its aggrega
 export type VipModesOptions = {
   readonly config: Config;
   readonly rtnetlink: Pick<Rtnetlink, 'observed'>;
-  /** The host's NICs, subnets and own addresses. */
   readonly host: () => HostView;
   /** The NICs selected for VIPs. Restored from the previous run and saved for the next. */
   readonly chosenNics: ChosenNics;
@@ -46,7 +45,7 @@ export type VipModesOptions = {
   readonly isDrained: () => boolean;
   /** Whether the host drains only because lbd is stopping. */
   readonly isStopping?: () => boolean;
-  /** The aggregates whose ip rules are missing on this host. Routing them to kube-lb0 would make other machines in them unreachable. */
+  /** The aggregate routes that lack their ip rules on this host. Using them would make other machines in their range unreachable. */
   readonly rulelessAggregates: () => readonly Prefix[];
   readonly logger: Logger;
   /** Called when the set of routed VIPs may have changed. */
@@ -58,7 +57,7 @@ export type VipClassification = {
   readonly isDrained: boolean;
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
-  /** For each IP family, why it is too early to distinguish a routed VIP from another host's layer 2 VIP; undefined when it is not. */
+  /** For each IP family, why lbd cannot yet classify VIPs as routed or layer 2; undefined once it can. */
   readonly whyModeUnknown: Readonly<Record<Family, string | undefined>>;
   /** The route of a routed VIP; undefined for a layer 2 VIP. */
   readonly routeOf: (ip: Ip) => VipRoute | undefined;
@@ -74,7 +73,6 @@ export type ClusterKnowledge = {
   readonly hasCalico?: boolean | undefined;
   /** The addresses that the cluster depends on, which no aggregate route may cover; undefined while they are not known. */
   readonly protectedAddresses?: readonly ProtectedAddress[] | undefined;
-  /** The VIPs that Services use. */
   readonly usedVips?: ReadonlySet<Ip>;
 };
 
@@ -84,7 +82,7 @@ export class VipModes {
   readonly #classifier = new AddressClassifier();
   readonly #record: SubnetRecord;
   readonly #readiness: ClassifierReadiness;
-  /** Names of NICs that needed strict ARP (`arp_ignore`) in this run or an earlier one, and have no IPv4 subnet now. */
+  /** Names of the NICs that have no IPv4 subnet now, but needed strict ARP (`arp_ignore`) earlier. */
   #nicsWithoutSubnet: ReadonlySet<string>;
   #nicsInUse: readonly string[] = [];
   /** Names of the NICs that carried layer 2 VIPs in an earlier run, or shared a subnet with such a NIC. */
@@ -102,7 +100,7 @@ export class VipModes {
   #linkName: string | undefined;
   /** Whether the API server has been unreachable at any time in this run. */
   #wasApiUnreachable = false;
-  /** The other members' state, serialized for change detection, and the version of the member list that it was built from. */
+  /** Cache of the other members' serialized state, for change detection. Valid for one version of the member list. */
   #membersCache: { readonly version: number; readonly text: string } | undefined;
 
   constructor(options: VipModesOptions) {
@@ -140,7 +138,7 @@ export class VipModes {
     } = cluster;
     this.isCalicoNode = hasCalico === true;
     this.#wasApiUnreachable ||= isServerUnreachable === true;
-    // The name of lbd's dummy link depends on whether Calico runs. The API server is responding, so wait for the Nodes to show that.
+    // The name of the dummy link for routed VIPs depends on whether Calico runs. Wait for the Node list, which shows that.
     const isLinkNameUndecided =
       !endpointsSynced &&
       areServicesListed &&
@@ -162,7 +160,7 @@ export class VipModes {
     this.#lastFingerprint = this.#fingerprint(election, whyModeUnknown);
     this.#classifier.update(this.#options.host(), otherSubnets(election), now, protectedAddresses, usedVips);
     return {
-      // A booting host leaves its VIPs to others, unless it has neither gossip nor an API server and so knows of no other host.
+      // A booting host leaves its VIPs to other hosts. Without gossip and API server it knows no others, so it keeps them.
       isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#wasApiUnreachable),
       isDrained: this.#options.isDrained(),
       ...(this.#options.isStopping?.() === true && { isStopping: true }),
@@ -191,7 +189,6 @@ export class VipModes {
     return this.#options.rtnetlink.observed().links.values().find(isRoutedLink)?.name ?? this.#linkName;
   }
 
-  /** The pool in this host's configuration that contains `ip`. */
   poolOf(ip: Ip): string | undefined {
     return this.#classifier.poolOf(ip);
   }
@@ -210,7 +207,7 @@ export class VipModes {
     return reason === undefined ? undefined : { kind: 'blocked', reason };
   }
 
-  /** Removes each aggregate's reserved addresses, such as its network address, from the pools' blocked lists: they are no problem. */
+  /** Hides the reserved addresses of aggregate routes, such as the network address, from the pools' blocked lists. They are normal. */
   withoutReserved(pools: readonly PoolUsage[]): readonly PoolUsage[] {
     return pools.map((pool) => ({
       ...pool,
@@ -222,7 +219,7 @@ export class VipModes {
     this.#stopPolling();
   }
 
-  /** Names of the NICs that need strict ARP now, or needed it before and have had no IPv4 address since the boot. */
+  /** Names of the NICs that need strict ARP. Includes NICs that needed it earlier and have no IPv4 address yet. */
   strictArpNicNames(): readonly string[] {
     const host = this.#options.host();
     const withoutSubnet = new Set(
@@ -297,7 +294,7 @@ export class VipModes {
     const others = otherMembers(election, this.#options.config.host.name);
     const hosts = others.map(({ tags, ...state }) => JSON.stringify({ ...state, unready: tags.list }));
     const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
-    // Do not cache while a member is down: why it is down can change without a new version of the member list.
+    // Cache only while all members are up. A member's reason for being down can change without a new member list version.
     if (others.every(({ isUsable }) => isUsable)) this.#membersCache = { version, text };
     return text;
   }

@@ -107,7 +107,7 @@ function whyNotExported(decision: ExportDecision, locationOf: (rule: number) => 
   }
 }
 
-/** For `lbctl explain`: an entry for each configured BGP peer that this node does not use, unless it uses another of that name. */
+/** Lists the configured BGP peers that do not apply to this node, for `lbctl explain`. Skips names that are also in use here. */
 export function excludedExports(
   excluded: readonly ExcludedPeer[],
   applicable: readonly BgpExportStatus[],
@@ -130,10 +130,9 @@ function attributeTexts(attributes: RouteAttributes): readonly string[] {
 
 /** How long after startup a BGP peer without a session is reported as an error. */
 const SESSION_TIMEOUT_MS = 10_000;
-/** A healthy lbd has its BGP sessions and its Services within this time after startup, so the status does not warn earlier. */
+/** How long after startup the status does not warn about missing BGP sessions or Services. A healthy lbd has both by then. */
 export const STARTUP_GRACE_MS = 2_000;
 
-/** The BGP and BFD problems for the status. `uptimeMs` is the uptime of lbd. */
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
   const hasSession = peers.some(({ state }) => state === 'established');
   const sessionProblems = peers.flatMap(({ name: peer, address, state, reason }) => {

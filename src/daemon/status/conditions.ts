@@ -37,7 +37,7 @@ export function conditionsOfWrite(
   const { service, addresses, isRestored } = write;
   if (addresses.length === 0) return NO_CONDITIONS;
   const conditions = { [ALLOCATED]: allocatedCondition(write, originOf(service, addresses)) };
-  // If lbd only writes a VIP back to a cleared status, the VIP was announced all along, so keep the Announced condition.
+  // Restoring a cleared status does not interrupt the VIP, so keep the Announced condition in that case.
   return isRestored ? conditions : { ...conditions, [ANNOUNCED]: null };
 }
 
@@ -77,7 +77,7 @@ function announcedCondition(locations: VipLocations, current: Condition | undefi
     const message = locations.map(({ ip, where }) => `${ip} ${where.location}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', message) };
   }
-  // Endpoints without a nodeName are a lasting fault, unlike a starting pod, so set Announced to False even if it was never True.
+  // Endpoints without a nodeName never recover by themselves. So report Announced=False at once, even for a new Service.
   const { ip, where } = unplaced.find((each) => 'lacksNodeName' in each.where) ?? {};
   if (where !== undefined && where.location === undefined)
     return { [ANNOUNCED]: condition('False', 'NoNodeName', `${ip} is not served: ${where.reason}`) };
@@ -108,7 +108,7 @@ function unservedText(unserved: VipLocations): string {
 export class WantedConditions {
   readonly #cache = new WeakMap<Service, CachedConditions>();
 
-  /** The status conditions that `service` should have: `wantedConditions()` with a cache. */
+  /** Returns the status conditions that `service` should have, from the cache if its inputs are unchanged. */
   of(
     service: Service,
     allocation: Allocation | undefined,
@@ -134,14 +134,14 @@ export class WantedConditions {
 /** A cache entry: the desired status conditions of a Service, and the inputs that they were computed from. */
 type CachedConditions = {
   readonly allocation: Allocation | undefined;
-  /** A cache key: where each VIP is served (or the flags of an unserved one), then the message of the `lbd.io/Egress` condition. */
+  /** The cache key: one text per VIP that says where it is served, plus the message of the `lbd.io/Egress` condition. */
   readonly places: readonly string[];
   readonly wanted: ConditionChanges | undefined;
 };
 
 /**
- * Whether the Service's VIPs were written by another controller and adopted by lbd, because they are or were in lbd's pools. The
- * reason `TakenOver` on the Allocated condition then marks them as lbd's even after the pools are removed (`provenance.ts`).
+ * Whether lbd adopted the Service's VIPs from another controller, because they were in lbd's pools. The Allocated condition records
+ * that as `TakenOver`, so the VIPs remain lbd's after the pools are removed (`provenance.ts`).
  */
 function isTakenOver(
   { isIngressOwn, ingressManager, conditions }: Service,
@@ -155,7 +155,7 @@ type RecordedAllocation = Pick<StatusWrite, 'addresses' | 'sharingRecord'> & {
   readonly unmet?: Refusal | undefined;
 };
 
-/** Builds the Allocated condition. Its message records the ports that were granted, even if the Service has changed since. */
+/** Builds the Allocated condition. Its message records the VIPs, and the ports that the Service was granted on them. */
 function allocatedCondition(
   { addresses, unmet, sharingRecord }: RecordedAllocation,
   origin?: VipOrigin,

@@ -27,7 +27,7 @@ export type ElectionProblemSources = {
   readonly addresses: readonly AddressStatus[];
 };
 
-/** The gossip health score (0 to 8) from which this host is reported as slow. It then takes five times as long to declare others dead. */
+/** This host is reported as slow from this gossip health score on (0 to 8). Its failure timeouts are then five times as long. */
 const SLOW_HOST_SCORE = 4;
 
 export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
@@ -36,7 +36,7 @@ export function electionProblems(sources: ElectionProblemSources): readonly Prob
   return withPauseAsCause(gossipProblems(sources, election), election);
 }
 
-/** Problems that blame the network or the configuration for missing replies, although a stall of this process causes them too. */
+/** The problems that are detected by missing replies. A stall of this process can cause them falsely. */
 const MISSING_REPLY_CODES: ReadonlySet<Problem['code']> = new Set([
   'isolated',
   'subnet-unheard',
@@ -45,7 +45,7 @@ const MISSING_REPLY_CODES: ReadonlySet<Problem['code']> = new Set([
   'allocator-unknown',
 ]);
 
-/** If this process stalled recently, replaces the problems about missing replies with `host-paused`. Real ones reappear later. */
+/** After a recent stall of this process, reports `host-paused` in place of network problems. Real network problems reappear later. */
 function withPauseAsCause(
   problems: readonly Problem[],
   { name, pausedMs, segments }: ElectionStatus,
@@ -127,7 +127,7 @@ function unknownAllocatorProblems(
 ): readonly Problem[] {
   const { holder, self } = allocator;
   if (self || holder === undefined || holder === hostName) return [];
-  // No warning if the Lease holder is or recently was a gossip member: a dead host remains the holder until the Lease expires.
+  // Do not warn about a Lease holder that is or was a gossip member. A dead host holds the Lease until it expires.
   if (members.some(({ name }) => name === holder) || removed.includes(holder)) return [];
   const text = `the allocator ${holder} is not a gossip member: until it joins, it announces the same VIPs as these hosts; compare its [gossip] table with this host's`;
   return [problem('allocator-unknown', text, { host: holder })];
@@ -172,7 +172,7 @@ function unservedSubnetProblem({ subnet, ip, why }: UnusedSubnet): Problem {
 function memberProblem(member: MemberStatus): readonly Problem[] {
   const { name, state, isSelf, udpLost, endpoint } = member;
   if (isSelf || state === 'left') return [];
-  // Do not report a member as down if its gossip is only being rejected, or ours is. Other problems report that cause.
+  // The member only seems down because one side rejects the other's gossip. That is reported as a separate problem.
   if (member.silence === REFUSED || member.silence === REFUSES_KEY) return [];
   const silence = downReasonText(member.silence);
   const reason = silence === undefined ? '' : `: ${silence}`;

@@ -109,7 +109,7 @@ export function unusableSubnets(election: Election): readonly string[] {
   return [...ownSubnets.filter((key) => !election.mayRenew(key)), ...lostSubnets];
 }
 
-/** The most pairs of VIP and host that one status evaluates to find standby hosts. At 50 ns each, more would delay heartbeats. */
+/** Limits the search for standby hosts in one status, in pairs of VIP and host. Each takes 50 ns; more would delay heartbeats. */
 const MAX_STANDBY_EVALUATIONS = 200_000;
 
 /** The owner and standby host of each layer 2 VIP. With thousands of VIPs and hundreds of hosts, later entries omit the standby. */
@@ -206,8 +206,8 @@ export function membersOf(election: Election, ip: Ip): readonly MemberView[] {
 }
 
 /**
- * Returns a function that explains why no host is eligible for a VIP. Caches by subnets and node selectors, which thousands of VIPs
- * may share. `Local` VIPs are not cached, because they depend on their own endpoints.
+ * Returns a function that explains why no host is eligible for a VIP. It caches by subnets and node selectors, which thousands of
+ * VIPs may share. VIPs with traffic policy Local depend on their endpoints, so they are not cached.
  */
 function unplacedReasons(state: OwnershipState): (ip: Ip) => string | undefined {
   const cache = new Map<string, string | undefined>();
@@ -322,7 +322,7 @@ function refusalsOf(
   for (const member of election.swim.members().values()) {
     for (const ip of addressesOf(member)) {
       names.set(ip, member.name);
-      // Do not report a member that has left as rejecting our key. Its exit closes a new connection just as a rejection does.
+      // A member that has left does not reject our key. It closes new connections because it exits, which looks the same.
       if (member.state === 'left') rejectingIps.delete(ip);
     }
   }
@@ -357,7 +357,6 @@ function withNames(
   return unique.size === 0 ? undefined : [...unique.values()];
 }
 
-/** The code for why a member is considered down. */
 function downReasonOf(
   { swim, ownership }: Election,
   member: Member,

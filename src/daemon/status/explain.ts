@@ -51,7 +51,6 @@ export type ExplainSources = {
   readonly releaseOf: (ip: Ip) => VipRelease | undefined;
   /** The Service's ports and endpoint counts; undefined while the endpoints are not known. */
   readonly trafficOf?: (service: Service) => ServiceTraffic | undefined;
-  /** The Service's DHCP lease; undefined if it has none. */
   readonly leaseOf?: (service: Service) => ServiceLease | undefined;
   readonly serviceDetails?: (service: Service) => ServiceDetails;
   /** For a VIP from a pool with `addresses = ["host"]`: the host whose address it is. */
@@ -185,7 +184,7 @@ function explainUnmanaged(
   const unmanaged = leftAlone?.find((one) => one.service.uid === service.uid);
   if (unmanaged === undefined) return { ...common, allocation: 'lbd has not processed it yet' };
   const message = unmanagedMessage(unmanaged, served);
-  // Do not warn about another load balancer's finalizer if the Service requests that load balancer, or is already being deleted.
+  // Skip the finalizer warning if the Service requests the other load balancer, or is already being deleted.
   const finalizer =
     requestsOtherLb(unmanaged) || unmanaged.cause === 'deleting' ? undefined : finalizerMessage(service);
   return {
@@ -215,7 +214,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     ...(users.length > 0 ? { obstacle: sources.whyUnavailable(ip) } : availabilityOf(ip, pool, sources)),
     ...(release === undefined ? {} : { released: toReleased(release, pool?.rules?.keepReleasedMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
-    // Omit the previous owner if an eBPF proxy runs: it intercepts packets before lbd can forward existing connections there.
+    // lbd forwards existing connections to a VIP's previous owner. An eBPF proxy bypasses that, so omit the previous owner then.
     ...(formerHost === undefined || sources.proxy !== undefined ? {} : { formerHost }),
     ...details,
   };
@@ -227,7 +226,7 @@ function availabilityOf(
   pool: ExplainedPool | undefined,
   sources: ExplainSources,
 ): Pick<AddressExplanation, 'obstacle' | 'restriction'> {
-  // In a pool with `addresses = ["host"]`, being a host's own address does not block allocation, as it does in other pools.
+  // A pool with `addresses = ["host"]` allocates the hosts' own addresses, so they are not blocked there.
   if (pool?.rules?.isOfHost === true)
     return {
       obstacle: undefined,

@@ -57,7 +57,6 @@ export type MetricSources = {
   /** The BGP peers of this host; undefined without `[bgp]`. */
   readonly bgpPeers: readonly BgpPeerStatus[] | undefined;
   readonly gossip: GossipSources | undefined;
-  /** The metrics of the optional features. */
   readonly features: readonly Metric[];
 };
 

@@ -16,7 +16,6 @@ export const MAX_ADDRESS_ROWS = 500;
 export const MAX_HOST_ROWS = 100;
 export const MAX_PROBLEM_ROWS = 100;
 export const MAX_HISTORY_ROWS = 50;
-/** Limit on the Services listed for one VIP. */
 export const MAX_SERVICES_PER_ROW = 5;
 /** The status page truncates texts to this length. `lbctl` shows them in full. */
 export const MAX_TEXT_LENGTH = 400;
@@ -60,7 +59,7 @@ const HISTORY_EVENTS: ReadonlySet<EventName> = new Set([
 ]);
 
 export type PageProblem = Omit<Problem, 'subjects'> & {
-  /** Equal for problems that differ only in the VIP, Service or pool that they name. The page shows these as one entry. */
+  /** The key by which the page groups problems: the problem's text without the VIP, Service or pool that it names. */
   readonly cause: string;
   /** The VIP, Service or pool that distinguishes this problem from others with the same `cause`, if any. */
   readonly subject?: string;
@@ -94,7 +93,7 @@ export type PageAddress = {
   readonly reason?: string;
   /** The route is withdrawn because no endpoint is ready, which is normal. */
   readonly isIdle?: true;
-  /** Set for a routed VIP that serves none of its Services, for a reason other than having no ready endpoint. */
+  /** Set if a routed VIP serves none of its Services. Not set if the only cause is that no endpoint is ready. */
   readonly isUnserved?: true;
   readonly isLeftToOthers?: true;
 };
@@ -284,7 +283,7 @@ function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
 function groupedSubjects({ code, text, subjects = {} }: Problem): readonly string[] {
   const remedy = PROBLEM_KINDS[code as ProblemCode]?.remedy ?? '';
   const inspected = Object.entries(subjects).find(([kind]) => remedy.endsWith(`{${kind}}`))?.[1];
-  // The reason why a Service has no VIP may be plain text from its condition, so search the text for an IP to group by.
+  // A refused Service's problem may name its IP only in the text, so extract the IP from there for grouping.
   const refusedIp = code === 'service-refused' ? text.split(/:? /).find((word) => parseIp(word)) : undefined;
   const address = code === 'pool-skips' ? subjects.address : refusedIp;
   return [inspected, address].filter((name) => name !== undefined);

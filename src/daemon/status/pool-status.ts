@@ -38,7 +38,7 @@ export type PoolSources = {
 type UnavailableAddress = {
   readonly position: PoolVip;
   readonly state: PoolAddressStatus['state'];
-  /** What `lbctl pools` shows for the address or, if another machine uses it, the entry that names that machine. */
+  /** What `lbctl pools` shows for the address. If another machine uses the address, this names that machine. */
   readonly details: AddressDetails | PoolUsage['blocked'][number];
   readonly count?: number | undefined;
 };
@@ -59,7 +59,6 @@ export function prefixProblems(otherNetworks: readonly OtherNetwork[]): readonly
   });
 }
 
-/** Adds the usage of each IP family to each pool. */
 export function withFamilyCounts(usage: readonly PoolUsage[], figures: CountsByPool): readonly PoolStatus[] {
   return usage.map((pool) => ({ ...pool, families: figures.get(pool.name) ?? [] }));
 }
@@ -99,7 +98,7 @@ export function poolsDocument(
   };
 }
 
-/** The pool addresses that no Service uses but that are not free: used elsewhere, reserved by name, or held after a release. */
+/** Lists the pool addresses that are neither allocated nor free: used elsewhere, reserved for a Service, or recently released. */
 function listUnavailable(sources: PoolSources): readonly UnavailableAddress[] {
   const { ledger, allocations, releaseOf } = sources;
   const { pools } = ledger;

@@ -12,7 +12,7 @@ import type { Problem } from '../types.ts';
 
 /** The problems that this host's ARP and NDP probes have found. Pure. */
 
-/** For each feature that probes other hosts, the consequence of a host not answering. Reported even if that host has left gossip. */
+/** The consequence of a host not answering probes, for each feature that probes hosts. Also reported for hosts that left gossip. */
 const EFFECT_BY_FEATURE: Readonly<Record<string, string>> = {
   'dead nodes': 'new connections avoid its pods if its other addresses do not answer either',
   'nodes without lbd': 'it gets no connections to active-active VIPs',
@@ -50,7 +50,7 @@ function hostProbeProblems({ swim }: Election, { silent, nics }: ReachabilitySta
   );
 }
 
-/** Reports VIPs that fail this host's ARP or NDP probes while nothing else confirms that. Confirmed ones are `address-silent`. */
+/** Reports the VIPs that fail only this host's ARP or NDP probes. A confirmed failure is reported as `address-silent` instead. */
 function unconfirmedVipProblems({ ownership }: Election, { reports }: ReachabilityState): readonly Problem[] {
   return reports.flatMap(({ owner, segment, isAll, ips }) => {
     const owned = ownership.claims().ownedBy(owner).values();

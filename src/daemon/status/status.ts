@@ -48,7 +48,7 @@ export type ServiceStatusSources = LocationSources & {
   readonly endpoints?: EndpointsOf | undefined;
 };
 
-/** Marks as refused the Services that the allocating host has refused, according to their conditions, whatever this host computed. */
+/** Marks a Service as refused if its status conditions say so. The allocating host's decision overrides this host's own result. */
 export function withAllocatorRefusals(
   allocations: readonly Allocation[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -78,7 +78,7 @@ function serviceStatus(
   allocator: AllocatorInfo,
 ): ServiceStatus {
   const name = service.key;
-  // If the allocating host has refused the Service, show its reason: it knows more about addresses in use than this host.
+  // Show the allocating host's reason for a refusal. That host knows more about the addresses in use than this one.
   if (!allocator.self && isRefused(service))
     return refused(service, service.conditions?.[ALLOCATED]?.message);
   if (allocation.kind === 'refused') return refused(service, allocation.reason);
@@ -156,7 +156,7 @@ export type ProblemSources = {
   /** Problems of NICs. They come first, because they may cause other problems. */
   readonly nicProblems?: readonly Problem[];
   readonly kubernetes: Kubernetes;
-  /** True if a cluster is configured, but the API server has not listed the Services within `STARTUP_GRACE_MS` of startup. */
+  /** True if the API server has not listed the Services yet, and the startup grace period is over. False without a kubeconfig. */
   readonly awaitsServiceList?: boolean;
   readonly unwritten: readonly UnwrittenStatus[];
   /** Services whose status another controller has changed recently. */
@@ -166,7 +166,6 @@ export type ProblemSources = {
   readonly nodeProblem?: string | undefined;
   readonly pools: readonly PoolUsage[];
   readonly services: readonly ServiceStatus[];
-  /** VIPs that no host answers for. */
   readonly unservedVips: readonly UnservedVip[];
   readonly addresses: readonly AddressStatus[];
   readonly virtual?: RoutedLinkStatus;
@@ -335,7 +334,7 @@ function certificateProblem({ expiresInMs }: CertificateStatus): Problem {
   return problem('certificate-expiring', `the client certificate of the kubeconfig ${when}`);
 }
 
-/** Reports a ServiceAccount token that has expired or cannot be renewed. The latter is a warning until the expiry is near. */
+/** Reports a ServiceAccount token that has expired or cannot be renewed. A failed renewal is only a warning until expiry is near. */
 function tokenProblems({ account, expiresInMs, isLate, error }: TokenStatus): readonly Problem[] {
   const tokenName = `the token of the ServiceAccount ${account}`;
   const subjects = { name: account };

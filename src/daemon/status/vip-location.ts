@@ -21,9 +21,7 @@ export type VipLocation =
       readonly isUnknown?: true;
       /** This host leaves the VIP to other hosts and cannot see whether they serve it. Without gossip, this is normal and permanent. */
       readonly isLeftToOthers?: true;
-      /**
-       * No BGP peer gets the route from this host, although the rules allow it. With `isUnknown`, the Announced condition becomes Unknown.
-       */
+      /** This host should advertise the VIP's route, but no BGP peer gets it. Other hosts may still advertise it. */
       readonly isUnsent?: true;
       /** The VIP is served, but only for other Services that share it, not for this Service. */
       readonly isForOthers?: true;
@@ -68,15 +66,15 @@ export type LocationSources = {
   readonly unserved: readonly UnservedService[];
   /** Returns which host serves a VIP from a pool with `addresses = ["host"]`, where the VIP is a host's own address. */
   readonly locateHostVip?: ((ip: Ip, service: ServiceKey) => VipLocation | undefined) | undefined;
-  /** The endpoints that decide whether lbd advertises a VIP. Undefined without `[bgp]`: other programs advertise regardless of them. */
+  /** The Services' endpoints, which decide whether lbd advertises a VIP. Undefined without `[bgp]`: other daemons ignore endpoints. */
   readonly bgp?: EndpointState | undefined;
-  /** Why no BGP peer gets the VIP's route from this host. Undefined if other programs may advertise it. */
+  /** Returns why no BGP peer gets the VIP's route from this host. Not set if another routing daemon may advertise the route. */
   readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
   readonly mayHaveHiddenOwner?: ((ip: Ip) => boolean) | undefined;
 };
 
-/** A message if lbd does not advertise the routed VIP because it has no endpoints; undefined if it has some, or without `[bgp]`. */
+/** Returns a message if the routed VIP is not advertised because it has no endpoints. Always undefined without `[bgp]`. */
 export function whyIdle(
   address: Pick<PlannedVip, 'ip' | 'services'>,
   { bgp }: Pick<LocationSources, 'bgp'>,
@@ -145,7 +143,7 @@ function whereIsRouted(
   const reason = localStatus?.reason ?? planned.reason ?? `${ip} is ${localStatus?.state ?? 'adding'}`;
   if (!isHere) {
     if (others === 'none') return { reason, problem };
-    // Do not assume that other hosts serve the VIP. If it should be here but is not, the same fault may affect them too.
+    // This host lacks the VIP. If it should have it, the same fault may affect the other hosts, so do not assume that they serve it.
     const isUnknown = others === undefined || placement === 'here';
     if (isUnknown && outage === undefined) return { reason, isUnknown, problem };
   }
@@ -153,7 +151,7 @@ function whereIsRouted(
   if (idleReason !== undefined) return { reason: idleReason, isIdle: true };
   if (outage !== undefined) return { reason: outage, problem };
   const unsent = isHere ? sources.whyUnsent?.(ip) : undefined;
-  // No BGP peer gets the route from this host. Report that unless gossip covers it (`outage`), which it does not for prefix limits.
+  // No BGP peer gets the route from this host. With gossip, `outage` has already covered every cause but a prefix limit.
   if (unsent !== undefined && (unsent.isOverLimit || sources.owners === undefined))
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
   if (isHere || others === 'serve') return { location: BY_ROUTING };
@@ -162,7 +160,7 @@ function whereIsRouted(
   return { reason: `${reason}; ${LEFT_TO_NODES}`, isUnknown: true, isLeftToOthers: true };
 }
 
-/** Whether these VIPs are not reported as announced only because, without gossip, this host cannot see that other hosts serve them. */
+/** Whether every VIP that this host sees as unserved is meant for other hosts. Without gossip, it cannot verify that they serve it. */
 export function areLeftToOthers(locations: readonly VipLocation[]): boolean {
   const unserved = locations.filter((result) => result.location === undefined);
   return unserved.length > 0 && unserved.every((result) => result.isLeftToOthers === true);
@@ -191,14 +189,14 @@ function isUnplaced({ placement, others }: PlannedVip): boolean {
   return others === 'none' && placement !== 'here';
 }
 
-/** The VIPs that no host can serve now, for Events and metrics. Omits elected layer 2 VIPs: see `unplacedLayer2Vips()`. */
+/** The VIPs that no host can serve now, for Events and metrics. Layer 2 VIPs with gossip come from `unplacedLayer2Vips()`. */
 export function unplacedVips(
   plan: VipPlan | undefined,
   virtual: { readonly presentVips: () => ReadonlySet<Ip> },
   bgp: LocationSources['bgp'],
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
-  // A VIP with the placement `kept` is not added anywhere, but is still served if this host already has it.
+  // No host may newly add a `kept` VIP, but this host still serves it if it already has it.
   const stays = ({ ip, placement }: PlannedVip) => placement === 'kept' && virtual.presentVips().has(ip);
   const isInOutage = (address: PlannedVip) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
@@ -210,7 +208,7 @@ export function unplacedVips(
 
 const HAS_ENDPOINTS = { families: new Set<Family>(), text: undefined };
 
-/** The IP families in which an announced Service has no endpoints, and a note for the status. Normal if it is scaled to zero. */
+/** The IP families in which an announced Service has no endpoints, with a note for the status. */
 export function withoutEndpoints(
   service: ServiceKey,
   addresses: readonly Ip[],

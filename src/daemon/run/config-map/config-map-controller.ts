@@ -40,9 +40,8 @@ export type ConfigMapControllerOptions = Omit<LockoutGuardOptions, 'cluster'> & 
 };
 
 /**
- * Watches the ConfigMap that configures all hosts. Applies or rejects each revision, saves the last good one to disk, and reports the
- * outcome. While the ConfigMap is missing or unreadable nothing changes, unless `LockoutGuard` rolls back the revision that caused
- * it.
+ * Watches the ConfigMap that configures all hosts. Applies or rejects each revision, saves the last good one, and reports the result.
+ * A missing or unreadable ConfigMap changes nothing. `LockoutGuard` rolls back a revision that cuts off the API server.
  */
 export class ConfigMapController implements Controller {
   readonly #options: ConfigMapControllerOptions;
@@ -54,12 +53,11 @@ export class ConfigMapController implements Controller {
   /** Whether to check the ConfigMap again on the next tick. Set on a reload: new files may make a rolled-back revision safe. */
   #isCheckDue = false;
   #isClosed = false;
-  /** The ConfigMap text that was last logged as applied. */
   #loggedText: string | undefined;
   /** The ConfigMap text whose rejection was last reported. Null if none. */
   #rejectedText: Refusal['text'] | null = null;
   #isMissing = false;
-  /** A Kubernetes Event about a rejected ConfigMap. Only the holder of the allocator Lease writes it; kept in case this host gets it. */
+  /** The unsent Kubernetes Event about a rejected ConfigMap. This host writes it if it later acquires the allocator Lease. */
   #pendingRejectionEvent: AnyEventNote | undefined;
 
   constructor(options: ConfigMapControllerOptions) {
@@ -70,7 +68,7 @@ export class ConfigMapController implements Controller {
     this.#file = configMapWriter(stateDirectory, stateToSave, () => cluster().identity(), logger);
   }
 
-  /** After a restart, resumes watching a risky ConfigMap revision for a lockout, without waiting for the API server. */
+  /** After a restart, resumes checking whether the ConfigMap revision must be rolled back. Does not wait for the API server. */
   start(): void {
     this.#updateGuard();
   }
@@ -265,7 +263,7 @@ export class ConfigMapController implements Controller {
     this.#reportRefused(configMap, problems, isClusterWide);
   }
 
-  /** Writes a Kubernetes Event for a rejected ConfigMap. If all hosts reject it, only the holder of the allocator Lease does so. */
+  /** Writes a Kubernetes Event for a rejected ConfigMap. If the error affects all hosts, only the allocating host writes it. */
   #reportRefused(configMap: ConfigMap, problems: readonly string[], isClusterWide: boolean): void {
     const { hostName, cluster } = this.#options;
     const shown = problems.slice(0, MAX_EVENT_PROBLEMS);
@@ -310,7 +308,6 @@ export class ConfigMapController implements Controller {
   }
 }
 
-/** The reference to the ConfigMap in an Event. */
 function subjectOf({ namespace, name, uid }: ConfigMap): Pick<ConfigMap, 'namespace' | 'name' | 'uid'> {
   return { namespace, name, uid };
 }

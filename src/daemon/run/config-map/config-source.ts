@@ -55,9 +55,9 @@ export async function openConfig(file: string): Promise<Result<ConfigSource, rea
   const saved = savedState(config.state.directory, name, { path, context });
   const source = new ConfigSource(file, files.value, saved);
   const withSaved = saved.text === undefined ? undefined : source.tryApply(saved.text);
-  // Do not wait for the API server if the saved ConfigMap text is valid, or if a rollback left this host with only its files.
+  // Start without the API server if the saved ConfigMap text is valid. Do the same after a rollback to the local files alone.
   if (withSaved?.ok ?? saved.skipped !== undefined) return ok(source);
-  // Fetch the ConfigMap now: this is the first start, or the files have changed and are invalid with the saved ConfigMap text.
+  // Fetch the ConfigMap now. Either none is saved yet, or the saved text is invalid with the changed local files.
   const fetched = await fetchConfigMap(config.kubernetes, config.state.directory, FIRST_READ_TIMEOUT_MS);
   const withFetched = fetched.ok ? source.tryApply(fetched.value.text, fetched.value.ignored) : undefined;
   return withFetched?.ok === true || withSaved === undefined ? ok(source) : withSaved;
@@ -84,12 +84,10 @@ export class ConfigSource {
     this.configMap = files.config.kubernetes.configMap;
   }
 
-  /** The configuration in use. */
   get loaded(): LoadedFiles {
     return this.#loaded;
   }
 
-  /** The ConfigMap revision in use, or undefined if there is none. */
   get revision(): string | undefined {
     const { configMap } = this.#loaded;
     return configMap && revisionOf(configMap);
@@ -125,7 +123,7 @@ export class ConfigSource {
     return merged;
   }
 
-  /** The configuration that the ConfigMap text would produce, without applying it. With undefined, that of the files alone. */
+  /** Returns the configuration that a ConfigMap text would produce, without applying it. Pass undefined for the local files alone. */
   preview(text: string | undefined): LoadResult {
     const cached = [this.#loaded, this.#previous].find((one) => one && one.configMap?.text === text);
     return cached === undefined ? this.#merge(this.#files, text) : ok(cached);

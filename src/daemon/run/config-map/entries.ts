@@ -11,7 +11,7 @@ export function missingEntryText(others: readonly string[]): string {
   return `${expected}, got ${others.map(quote).join(', ')}; ${remedy}`;
 }
 
-/** The warning for an entry other than `lbd.toml`. */
+/** The warning for a ConfigMap entry other than `lbd.toml`. */
 export function ignoredEntryText(entry: string): string {
   return `the entry ${quote(entry)} has no effect: lbd reads only "${CONFIG_KEY}"; move its settings there, or remove it`;
 }

@@ -37,7 +37,7 @@ export type LockoutGuardOptions = {
 
 type Probation = LockoutRisk & {
   readonly text: string | undefined;
-  /** How many seconds a new revision must run before it can be accepted. A health check keeps its old result until its timeout. */
+  /** How many seconds a new revision must run before lbd trusts it. Health checks show old results until their timeout. */
   readonly confirmAfterS: number;
   elapsedS: number;
   noResponseS: number;
@@ -51,7 +51,7 @@ export class LockoutGuard {
   readonly #options: LockoutGuardOptions;
   /** The routed VIP settings (`[virtual]`) that are in effect. They date from startup, because a change requires a restart. */
   readonly #routedConfigInUse: RoutedConfig;
-  /** The last ConfigMap text known not to cut this host off from the API server; undefined for this host's files alone. */
+  /** The last ConfigMap text with which this host could reach the API server. Undefined means the local files alone. */
   #goodText: string | undefined;
   #probation: Probation | undefined;
   #state: SavedLockout;
@@ -71,7 +71,7 @@ export class LockoutGuard {
     return this.#state;
   }
 
-  /** The control plane VIP at risk, if the revision in use removes it or should have proven by now that it still works. */
+  /** The control plane VIP that the current revision endangers. Set if the revision removes the VIP, or its confirmation is overdue. */
   get unconfirmedRisk(): LockoutRisk | undefined {
     const probation = this.#probation;
     return probation && (probation.table === undefined || probation.elapsedS > probation.confirmAfterS)
@@ -79,7 +79,7 @@ export class LockoutGuard {
       : undefined;
   }
 
-  /** Whether this ConfigMap text was rolled back and would still endanger the VIP through which this host reaches the API server. */
+  /** Whether to skip this ConfigMap text. True if it was rolled back and would still endanger the control plane VIP. */
   shouldSkip(text: string | undefined): boolean {
     const { skipped } = this.#state;
     if (skipped === undefined) return false;
@@ -142,7 +142,7 @@ export class LockoutGuard {
     return 'rolled-back';
   }
 
-  /** Whether some host can serve the VIP, and no host passes its health check only because it still runs the old revision. */
+  /** Whether the control plane VIP works with the new revision. Some host must be healthy, and none of those may run the old one. */
   #isConfirmed({ vip, table }: Probation): boolean {
     const { source, isRouted, healthyRevisions } = this.#options;
     if (table === undefined) return false;
@@ -153,12 +153,12 @@ export class LockoutGuard {
     return revisions.length > 0 && !revisions.includes(good);
   }
 
-  /** The control plane VIP that the ConfigMap text endangers, if any. Undefined too if no valid text exists to roll back to. */
+  /** The control plane VIP that the ConfigMap text endangers. Undefined if there is none, or if no rollback is possible. */
   #riskOf(text: string | undefined): LockoutRisk | undefined {
     const { source, isRouted } = this.#options;
     const [good, next] = [source.preview(this.#goodText), source.preview(text)];
     if (!good.ok || !next.ok) return undefined;
-    // Treat the endangered VIP that the last run saved as routed: right after a restart, lbd may not have classified it yet.
+    // Right after a restart, the control plane VIP may not be classified yet. Assume that it is routed, which is the stricter case.
     const mayBeRouted = (ip: Ip) => ip === this.#state.vip || isRouted(ip);
     return riskOf(good.value.config, next.value.config, this.#refreshIps(), mayBeRouted);
   }

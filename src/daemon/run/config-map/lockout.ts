@@ -12,7 +12,7 @@ export type LockoutRisk = {
   readonly table: StaticAddressConfig | undefined;
 };
 
-/** The API server's IPs. For a DNS name, uses the IP that lbd connected to or, until it has, the one saved by the last run. */
+/** The API server's IPs. For a DNS name, this is the IP that lbd connected to. Until it connects, the last run's IP is used. */
 export function apiServerIps(
   { server, proxyUrl, address }: ApiContact,
   remembered: Ip | undefined,
@@ -24,7 +24,7 @@ export function apiServerIps(
   return connectedIp === undefined ? literalIps : [...new Set([...literalIps, connectedIp])];
 }
 
-/** Finds an API server IP (`ips`) that is an `[[address]]` VIP in `good` and whose settings differ in `next`; undefined if none. */
+/** Finds a control plane VIP whose settings differ between two configurations. Only `[[address]]` VIPs among `ips` count. */
 export function riskOf(
   good: Config,
   next: Config,

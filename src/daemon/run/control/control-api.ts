@@ -31,7 +31,7 @@ export type ControlHandlers = {
   readonly explain: (subject: string, client: Client | undefined) => Explanation;
   /** Returns undefined if gossip is not configured. */
   readonly gossip: () => GossipController | undefined;
-  /** Drains or undrains this host. Resolves once that is saved to disk, or once `drainStatus()` reports why it could not be. */
+  /** Drains or undrains this host. Resolves after saving the new state to disk. `drainStatus()` reports a failed save. */
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
   readonly drainStatus: () => DrainStatus;
   /** Counts the connections that this host serves for VIPs of other hosts. */

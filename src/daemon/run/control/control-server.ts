@@ -71,7 +71,7 @@ export class ControlServer {
     this.#server.on('clientError', (_error, socket) => socket.destroy());
   }
 
-  /** Binds the socket, replacing an old one, so the caller must hold the lock that allows one lbd per host. Throws `LbdError`. */
+  /** Binds the control socket, replacing an old one. The caller must hold the single-instance lock. Throws `LbdError`. */
   async listen(): Promise<void> {
     try {
       makeDirectory(dirname(this.#path));
@@ -103,7 +103,7 @@ export class ControlServer {
     try {
       if (serviceGid !== undefined) lchownSync(this.#path, -1, serviceGid);
     } catch {
-      // This process is neither root nor in the group, so the socket keeps the process's own group.
+      // Only root or a member may assign the group `lbd`. Otherwise the socket keeps this process's group.
     }
     try {
       if (operatorsGid !== undefined) shareWithGroup(this.#path, operatorsGid);
@@ -175,7 +175,7 @@ function requireEmptyBody(request: IncomingMessage): Promise<void> {
   });
 }
 
-/** Calls the handler and serializes its result. Large results take several event loop turns, whose CPU time delays later requests. */
+/** Calls the handler and serializes its result as JSON. A large result takes several event loop turns, and delays later requests. */
 function buildJson(handler: Handler, query: string | undefined, queue: ResponseQueue): Promise<Buffer> {
   function* make(body: unknown): Generator<unknown, Buffer> {
     const chunks: Buffer[] = [];

@@ -6,7 +6,7 @@ export type ReloadSources = {
   /** Reloads the configuration, as SIGHUP does. */
   readonly reload: () => void;
   readonly origin: Pick<ConfigOrigin, 'status' | 'warnings' | 'listing'>;
-  /** Returns why the gossip keys could not be loaded, if so (`keyProblem`); undefined on a host without gossip keys. */
+  /** Returns the error from loading the gossip keys (`keyProblem`), if any. Returns undefined on a host without keys. */
   readonly keys: () => { readonly keyProblem: string | undefined } | undefined;
 };
 
@@ -22,7 +22,7 @@ export class ReloadRequests {
   /** Reloads the configuration. Rejects with `ControlRefusal` while lbd is stopping: a reload could restart stopped controllers. */
   handle(): Promise<ReloadDocument> {
     return new Promise((resolve, reject) => {
-      // Reload outside the promise, so that a bug crashes lbd, as after SIGHUP, instead of leaving a half-applied configuration.
+      // Reload outside the promise, so that a bug crashes lbd. A caught error would leave the configuration half applied.
       setImmediate(() => {
         if (this.#isClosed) reject(new ControlRefusal(409, 'cannot reload: lbd is stopping'));
         else resolve(this.#reload());

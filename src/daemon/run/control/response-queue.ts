@@ -35,7 +35,7 @@ export class ResponseQueue {
     this.#cpuMs = cpuMs;
   }
 
-  /** Queues a request, which is dropped once `isAborted`. Requests that wait with the same key share one later call of `build`. */
+  /** Queues a request. Waiting requests with the same key share one call of `build`. An aborted request is dropped. */
   add<Body>(key: unknown, build: () => Body, isAborted: () => boolean): Promise<Awaited<Body>> {
     const { promise, resolve } = Promise.withResolvers<unknown>();
     this.#dropAborted();

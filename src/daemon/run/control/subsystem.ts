@@ -86,10 +86,10 @@ export function buildControl(
       await server.listen();
       metrics?.start();
       logger.onWarning(() => problemLog.onWarning());
-      // Warnings logged during startup came before the listener, so look for problems once now.
+      // The listener missed any warnings logged during startup, so check for problems once now.
       problemLog.onWarning();
     },
-    /** Stops accepting reloads and logging the end of problems. Call it when shutdown begins. */
+    /** Stops accepting reloads, and stops logging resolved problems. Call it when shutdown begins. */
     quiesce(): void {
       problemLog.close();
       reloads.close();

@@ -56,7 +56,7 @@ async function removeFromKernel(directory: string): Promise<RemovalCounts> {
     const links = await removeLinks(rtnetlink, observed, managedAddresses);
     const addresses = await removeAddresses(rtnetlink, observed, managedAddresses, links.removedLinks);
     const routing = await cleanUpSourceRouting();
-    // The rules and routes for aggregates are part of kube-lb0's setup, so mention them only if no link was reported.
+    // Print the removal of the ip rules for aggregate routes only if no line about kube-lb0 has implied it.
     if (routing.bypasses > 0 && links.found === 0)
       process.stdout.write('removed the rules and routes for aggregates\n');
     const source = await removeSourceLink(rtnetlink, observed, addresses.found);
@@ -108,7 +108,7 @@ async function removeLinks(
   return { found: links.length, failures, removedLinks };
 }
 
-/** Removes the link `lbd-source`, which sets the source IP for connections to this host's VIPs. Prints a line only if `vips` is 0. */
+/** Removes the helper link that sets the source IP for connections to this host's VIPs. Prints a line only if no VIP was found. */
 async function removeSourceLink(
   rtnetlink: Rtnetlink,
   observed: KernelState,
@@ -176,7 +176,7 @@ async function removeAddresses(
   const nameOf = ({ ifIndex }: KernelAddress) => observed.links.get(ifIndex)?.name ?? `interface ${ifIndex}`;
   const promotions = allowPromotions(vips, nameOf);
   const ours = vips.filter((address) => promotions.get(nameOf(address))?.ok !== false);
-  // Remove lbd's link-local primary addresses (anchors) last: the kernel may remove their secondaries, the VIPs, with them.
+  // Remove the VIPs before lbd's link-local primary addresses. Removing a primary address may also remove its secondaries.
   const outcomes = await rtnetlink.apply([...ours, ...anchors].map(toRemoval));
   let failures = vips.length - ours.length;
   for (const [nic, promotion] of promotions) {
@@ -201,9 +201,7 @@ async function removeAddresses(
   return { found: vips.length, failures };
 }
 
-/**
- * Enables `promote_secondaries` on each NIC where a VIP may be its subnet's primary address, so that the other addresses survive its removal.
- */
+/** Enables `promote_secondaries` on the VIPs' NICs. Otherwise removing a primary address would remove its whole subnet. */
 function allowPromotions(
   addresses: readonly KernelAddress[],
   nameOf: (address: KernelAddress) => string,

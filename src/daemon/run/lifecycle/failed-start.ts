@@ -32,7 +32,7 @@ export async function backOffAfterFailure(
   const saved = readRuntimeFile(file);
   const hash = createHash('sha256').update(failure).digest('hex');
   const times = isFailureRecord(saved) && saved.failure === hash ? saved.times + 1 : 1;
-  // If the failure cannot be saved, repeats cannot be detected, so use the maximum delay.
+  // lbd cannot count repeated failures if it cannot write the file, so it then uses the maximum delay.
   const delayMs = writeRuntimeFile(file, { failure: hash, times }) ? failureBackoffMs(times) : MAX_BACKOFF_MS;
   if (delayMs === 0) return 'failed';
   const status = `cannot start; retrying in ${delayMs / 1_000} s, or when the configuration changes`;

@@ -42,7 +42,6 @@ export type HostLock = { release(): Promise<void> };
 
 /** The process that listens on the lock socket. `pid` is 0 if it is in another PID namespace. */
 type Process = { readonly pid: number; readonly uid: number };
-/** The process that listens on the lock socket, and its reply. */
 type Holder = { readonly process: Process; readonly reply: string };
 
 /** Acquires the lock. Throws `LbdError` `host-lock.held` with the holder's pid if another lbd has it. Tests override `paths`. */
@@ -96,7 +95,7 @@ function netnsInode(): number {
   return statSync('/proc/self/ns/net').ino;
 }
 
-/** Listens on the abstract socket. Throws if another lbd has bound the name, and returns undefined if any other process has. */
+/** Binds the lock's abstract socket. Throws if another lbd holds the name. Returns undefined if an unrelated process does. */
 async function bindLockSocket(paths: HostLockPaths, logger: Logger): Promise<Server | undefined> {
   const server = createServer((socket) => {
     socket.on('error', () => socket.destroy());
@@ -158,7 +157,7 @@ async function socketHolder(name: string): Promise<Holder | undefined> {
     } finally {
       socket.close();
     }
-    // Retry after an empty reply, because lbd closes connections beyond its limit.
+    // An empty reply means that the other lbd is at its connection limit, so retry.
     if (holder !== undefined && holder.reply !== '') return holder;
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   } while (performance.now() < deadline);
@@ -189,7 +188,7 @@ function credentials(bytes: Uint8Array): Process {
   return { pid: view.getInt32(0, true), uid: view.getUint32(4, true) };
 }
 
-/** Whether the process replied with its pid, and belongs to root, to this user, or to user lbd (the owner of the lock file's directory). */
+/** Whether the socket's listener is an lbd. It must reply with its pid, and run as root, this user or the lock directory's owner. */
 function isLbd({ process: { pid, uid }, reply }: Holder, file: string): boolean {
   const [, digits] = /^(\d+)\n$/.exec(reply) ?? [];
   if (digits === undefined || (pid > 0 && !pidsOf(pid).includes(digits))) return false;

@@ -67,7 +67,6 @@ export class JournalWriter {
     this.#immediate ??= setImmediate(() => this.#send());
   }
 
-  /** Writes all queued entries to stderr. */
   flush(): void {
     clearImmediate(this.#immediate);
     this.#immediate = undefined;

@@ -25,9 +25,9 @@ const SUMMARY_EVERY_S = 5;
 const FIRST_GC_MS = 4_000;
 /** Random extra delay, so that hosts that started together do not pause for garbage collection at the same time. */
 const GC_JITTER_MS = 1_000;
-/** This long after a garbage collection, most of the collected memory is free and can be returned to the kernel. */
+/** The delay from a garbage collection to the first return of free memory to the kernel. Most of it is free by then. */
 const FIRST_TRIM_MS = 1_000;
-/** This long after a garbage collection, return free memory to the kernel again: a burst's last writes have finished by then. */
+/** The delay from a garbage collection to the second return of free memory. A burst of work has finished its writes by then. */
 const SECOND_TRIM_MS = 15_000;
 
 export type RunOptions = {

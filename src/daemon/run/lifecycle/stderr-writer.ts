@@ -2,7 +2,7 @@ import { write, writeSync } from 'node:fs';
 
 const STDERR = 2;
 const RETRY_MS = 10;
-/** How often to retry writing the buffered log lines at exit, `RETRY_MS` apart, if the reader of stderr is slow. */
+/** How many times lbd retries writing buffered log lines at exit, if the reader of stderr is slow. */
 const FLUSH_RETRIES = 20;
 
 /** Writes lines to stderr without blocking. Buffers up to a limit for a slow reader, and drops lines beyond it. Write errors are ignored. */

@@ -7,8 +7,8 @@ type Connection = { readonly socket: Socket; readonly client: string; response?:
 /**
  * Limits a server's open connections by evicting an old one for each new one, so that idle or slow clients cannot lock others out.
  *
- * The victim comes from the client IP with the most connections: its oldest idle connection, else its oldest that is slow to read the
- * response. If all are waiting for a response, the newest is evicted, because it has waited least.
+ * The client IP with the most connections loses one. Idle connections go first, then slow readers, oldest first. If all are waiting
+ * for a response, the newest goes, because it has waited least.
  */
 export function limitConnections(server: Server, maxConnections: number): void {
   // The open connections, oldest first.

@@ -66,7 +66,6 @@ export class MetricsController {
     this.#server.start();
   }
 
-  /** Reports why lbd cannot listen on the metrics port, if so. */
   problems(): readonly string[] {
     return this.#server.problem === undefined ? [] : [this.#server.problem];
   }

@@ -34,7 +34,6 @@ export type MetricsServerOptions = {
   readonly ip: Ip;
   /** Tests pass 0 for any free port. */
   readonly port: number;
-  /** Handlers by URL path. */
   readonly paths: Readonly<Record<string, Handler>>;
   readonly logger: Logger;
   readonly limits?: MetricsLimits;

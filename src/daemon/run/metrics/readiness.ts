@@ -10,7 +10,7 @@ export type ReadinessSources = {
   readonly isolatedSubnets: readonly string[];
 };
 
-/** VIP states that do not make this host unready: it has the VIP, or is not expected to. */
+/** The VIP states in which this host is ready: it has the VIP, or is not expected to have it. */
 const READY_STATES = new Set<AddressStatus['state']>(['held', 'elsewhere', 'unserved', 'removing']);
 
 /**

@@ -13,7 +13,6 @@ import { PLAIN_TEXT } from '../metrics/metrics-server.ts';
 import type { DatedStatus } from '../shared-status.ts';
 
 export type StatusPageOptions = {
-  /** Resolves with the cached status document. */
   readonly status: () => Promise<DatedStatus>;
   readonly events: Pick<EventMemory, 'latest'>;
   /** This host's names, which are accepted in the `Host` header. */
@@ -21,7 +20,7 @@ export type StatusPageOptions = {
   readonly nowMs?: () => number;
 };
 
-/** How many `?filter=` queries are evaluated per cached status, and for how long in total. Later ones get an unfiltered response. */
+/** The most `?filter=` queries evaluated per cached status. Later queries get an unfiltered response. */
 export const MAX_FILTERS = 16;
 const MAX_FILTERING_MS = 10;
 const MAX_FILTER_LENGTH = 200;
@@ -137,7 +136,7 @@ function readPage(): string {
     : readFileSync(fileURLToPath(new URL('./page.html', import.meta.url)), 'utf8');
 }
 
-/** The CSP: only the inline script and style, only same-origin requests, and no HTML built from strings (Trusted Types). */
+/** The Content-Security-Policy. It allows only the page's inline script and style, same-origin requests, and no HTML from strings. */
 function securityPolicy(page: string): string {
   const hashes = (tag: string): string =>
     [...page.matchAll(new RegExp(`<${tag}>(.*?)</${tag}>`, 'gs'))]

@@ -19,9 +19,9 @@ import type { ProbeTarget } from './probe-targets.ts';
 
 /** Timeout for reaching a NodePort: a custom `nodePortAddresses` of kube-proxy may exclude the Node's InternalIP. */
 const NODE_PORT_TIMEOUT_MS = 10_000;
-/** Timeout for reaching all nodes. Calico's routes arrive one BGP session at a time, but a node may be dead or have a NetworkPolicy. */
+/** How long to wait for a test connection to every node. Calico's routes arrive node by node, but some may stay unreachable. */
 const ALL_NODES_TIMEOUT_MS = 5_000;
-/** Timeout for reaching Cilium's health port, which may be disabled. A NodePort test is not enough: it passes before the NICs are ready. */
+/** How long to wait for Cilium's health port, which may be disabled. A NodePort test would pass before Cilium has set up the NICs. */
 const CILIUM_TIMEOUT_MS = 30_000;
 /** Timeout for the API server to list the EndpointSlices. Equals the longest backoff between list attempts. */
 const API_SERVER_TIMEOUT_MS = 30_000;
@@ -35,7 +35,6 @@ export type BootState = {
   readonly isNodeReady: boolean;
   /** The pods and NodePorts to test with a TCP connection; undefined until lbd has listed Services, EndpointSlices and Nodes. */
   readonly targets: readonly ProbeTarget[] | undefined;
-  /** The pods and ports that have accepted a test connection. */
   readonly reachedTargets: readonly ProbeTarget[];
 };
 
@@ -47,7 +46,7 @@ export type BootWait = {
   readonly graceMs?: number | undefined;
 };
 
-/** The unmet conditions, in the order in which a booting host meets them. Empty if the host can forward traffic. */
+/** The conditions that a booting host still waits for, in the order in which it meets them. Empty if it can forward traffic. */
 export function waitsOf(bootState: BootState): readonly BootWait[] {
   const { proxyRules, targets, reachedTargets } = bootState;
   if (proxyRules === undefined || proxyRules === 'unwritten') return [KUBE_PROXY_WAIT];
@@ -83,7 +82,7 @@ const API_SERVER_WAIT: BootWait = {
   graceMs: API_SERVER_TIMEOUT_MS,
 };
 
-/** What to wait for if no NodePort has proven that Services work: kube-proxy's rules or, without kube-proxy (k3s, Cilium), a ready Node. */
+/** The boot conditions while no NodePort test has passed. They are kube-proxy's rules, or a ready Node if there is no kube-proxy. */
 function inferredWaits({ proxyRules, hasProxy, isNodeReady }: BootState): readonly BootWait[] {
   if (proxyRules === 'written') return [];
   if (hasProxy) return [KUBE_PROXY_WAIT];

@@ -9,10 +9,10 @@ import { type BootWait, waitsOf } from './boot-waits.ts';
 import type { ProbeTarget } from './probe-targets.ts';
 import { type Connect, probe } from './probes.ts';
 
-/** The longest wait for proof that a booted host can forward traffic, from lbd's first start in this boot. Then lbd assumes so. */
+/** How long a booted host may test its packet forwarding before lbd assumes that it works. Counts from lbd's first start. */
 export const MAX_BOOT_WAIT_MS = 120_000;
 const BOOT_POLL_EVERY_S = 1;
-/** The poll interval once this host can forward. Polling goes on so that the next boot knows whether to wait for kube-proxy. */
+/** How often lbd queries kube-proxy after the boot. The result tells the next boot whether to wait for kube-proxy. */
 const IDLE_POLL_EVERY_S = 60;
 /** After this long without a response, lbd assumes that kube-proxy was uninstalled and is not just restarting. */
 export const FORGET_PROXY_MS = 600_000;
@@ -28,13 +28,13 @@ export type ForwardingWatchOptions = {
   readonly findTargets: () => Promise<readonly ProbeTarget[] | undefined>;
   readonly connect: Connect;
   readonly logger: Logger;
-  /** Called when this host becomes able to forward traffic. */
+  /** Called when this host becomes able to forward traffic to pods. */
   readonly onChange: () => void;
   /** Called when lbd finds that this host has no kube-proxy, or has one again. */
   readonly onProxyChange?: () => void;
 };
 
-/** Whether this host could already forward traffic to pods, saved so that a restarted lbd does not test it again. */
+/** The saved result of the forwarding test after a boot, so that a restarted lbd does not repeat the test. */
 export type SavedForwarding = {
   /** The kernel's boot ID, if this host was found able to forward traffic in that boot. */
   readonly boot?: string | undefined;
@@ -58,7 +58,7 @@ export class ForwardingWatch {
   /** The pods and ports that accepted a test connection. Bounded by the number of probes within `MAX_BOOT_WAIT_MS`. */
   readonly #reached: ProbeTarget[] = [];
   #wait: BootWait | undefined;
-  /** When the timeouts (`graceMs`) of the unmet boot conditions started; NEVER while a condition without a timeout is unmet. */
+  /** When the timeouts of the remaining boot conditions began to run. NEVER while a condition without a timeout remains. */
   #graceFrom = NEVER;
   #isPolling = false;
   #stopPolling: () => void = () => {};
@@ -93,7 +93,6 @@ export class ForwardingWatch {
       : { hasProxy, waiting: { boot, sinceMs: Math.round(this.#startedAt) } };
   }
 
-  /** Whether this host cannot forward traffic yet. */
   get isBooting(): boolean {
     return !this.#canForward;
   }
@@ -115,7 +114,7 @@ export class ForwardingWatch {
   }
 
   start(): void {
-    // After a first install or the loss of the state directory, only the uptime shows whether the host has just booted.
+    // No boot ID is saved after a first install, so use the uptime: a host that has been up for long can forward traffic.
     this.#canForward ||= !this.#hasSavedBoot && this.#startedAt >= MAX_BOOT_WAIT_MS;
     void this.#poll();
     this.#setPollInterval(this.#canForward ? IDLE_POLL_EVERY_S : BOOT_POLL_EVERY_S);
@@ -192,7 +191,7 @@ export class ForwardingWatch {
   }
 }
 
-/** Whether the unmet boot condition indicates a fault: it needs a test connection that a healthy host always completes. */
+/** Whether waiting for this boot condition is a fault. It is if a healthy host would always pass its connection test. */
 function indicatesFault(wait: BootWait | undefined): wait is BootWait {
   return wait !== undefined && wait.targets.length > 0 && wait.graceMs === undefined;
 }

@@ -7,9 +7,9 @@ import type { Steps } from '../../../lib/steps.ts';
 
 /** The most pod ports or NodePorts of one namespace that are candidates for test connections. */
 export const MAX_TARGETS_PER_NAMESPACE = 64;
-/** The most candidates for test connections in total. Each namespace still keeps one of each kind and IP family. */
+/** The most pods and NodePorts to choose test connections from. Every namespace gets at least one per kind and IP family. */
 export const MAX_TARGETS = 1_024;
-/** The administrator's pods are always candidates for test connections, so that no tenant can make all fail (safety rule 14). */
+/** Pods in this namespace are always test targets, so that a tenant's broken pods cannot fail the boot test (safety rule 14). */
 const SYSTEM_NAMESPACE = 'kube-system';
 /** cilium-health listens here once the agent has attached its programs to the NICs (`runServer` in Cilium's pkg/health). */
 const CILIUM_HEALTH_PORT = 4240;
@@ -28,7 +28,6 @@ export type ClusterView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly slices: Iterable<EndpointSlice>;
-  /** The subnets of this host's NICs. */
   readonly subnets: readonly Prefix[];
   readonly hasCilium: boolean;
 };
@@ -42,7 +41,7 @@ export function* findTargets(view: ClusterView): Steps<readonly ProbeTarget[]> {
     if (list.length < MAX_TARGETS_PER_NAMESPACE) list.push(target);
     targetsByGroup.set(key, list);
   };
-  /** The IP families in which a Service with traffic policy Cluster has pods on other nodes, so that the CNI must work. */
+  /** The IP families in which the CNI must work, because a Service with traffic policy Cluster has pods on other nodes. */
   const requiredFamilies = new Set<Family>();
   for (const slice of slices) {
     yield;
@@ -92,7 +91,7 @@ function isBehindCni(ip: Ip, node: Node, { ownNode, subnets }: ClusterView): boo
   return !subnets.some((subnet) => prefixContains(subnet, ip));
 }
 
-/** Drops endpoints outside the Nodes' podCIDRs, if the CNI uses those: an EndpointSlice can list any server as a pod. */
+/** Drops endpoints that are outside the Nodes' podCIDRs, because an EndpointSlice can list any server. Some CNIs ignore podCIDRs. */
 function withoutNonPods(pods: readonly ProbeTarget[], nodes: ClusterView['nodes']): readonly ProbeTarget[] {
   const isInCidr = ({ ip, node }: ProbeTarget) =>
     nodes.get(node)?.podNetworks?.some((cidr) => prefixContains(cidr, ip)) === true;

@@ -30,7 +30,7 @@ export class FormerAddressFile {
   #writtenGeneration = 0;
   /** True if there was no file, so this host does not know which VIPs Services had before it joined. */
   #wasFileMissing = false;
-  /** The Services that had no VIP when this host joined, by UID. */
+  /** The Services that had no VIP when this host joined the cluster, by UID. */
   #pendingAtJoin: ReadonlyMap<string, ServiceKey> | undefined;
   #writeBackDeadline: Instant = NEVER;
   readonly #now: () => Instant;
@@ -59,7 +59,7 @@ export class FormerAddressFile {
     return this.#addresses;
   }
 
-  /** Whether a Service may have had a VIP that only other hosts know, because its status was cleared before this host joined. */
+  /** Whether the file may lack a Service's former VIP. That happens if the Service's status was cleared before this host joined. */
   mayBeIncomplete(services: ReadonlyMap<ServiceKey, Service>): boolean {
     const { addresses } = this;
     if (!this.#wasFileMissing || this.#pendingAtJoin === undefined) return this.#wasFileMissing;
@@ -100,7 +100,7 @@ export class FormerAddressFile {
     return this.addresses.releaseOf(ip, this.#now(), () => true);
   }
 
-  /** Declares that no former VIP is missing from the file. Call when this host holds the allocator Lease: no other host knows more. */
+  /** Marks the record of former VIPs as complete. Call when this host holds the allocator Lease: no other host knows more. */
   markComplete(): void {
     if (!this.#wasFileMissing) return;
     this.#wasFileMissing = false;
@@ -130,8 +130,8 @@ type Writer = Pick<ReturnType<StoredTimes['writer']>, 'toWallClockMs'> & { reado
 type InstantOf = ReturnType<StoredTimes['reader']>;
 
 /**
- * Serializes one Service per line, oldest first: its name, its UID while it still has the VIPs, the VIPs, and an object with the
- * requested pools and the wall-clock time of the release.
+ * Serializes the former VIPs, one Service per line, oldest first. A line has the name, the UID (null after a release), the VIPs, and
+ * an object with the requested pools and the time of the release.
  */
 export function serializeFormer(
   all: Iterable<FormerVips>,

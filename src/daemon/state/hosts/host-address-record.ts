@@ -21,7 +21,6 @@ export type SavedHostAddresses = {
 export type HostAddressRecordOptions = {
   readonly directory: string;
   readonly logger: Logger;
-  /** Returns the state to save. Called at the time of each write. */
   readonly stateToSave: () => SavedHostAddresses;
   readonly now: () => Instant;
   readonly times: StoredTimes;

@@ -56,7 +56,7 @@ const TOO_MANY_ADDRESSES = problem(
 
 type BlockedAddress = PoolUsage['blocked'][number];
 
-/** Feeds `HostAddresses` from the API server, gossip and the kernel, so that no host's own address is used as a VIP. */
+/** Collects the hosts' own IP addresses from the API server, gossip and the kernel, so that none is used as a VIP. */
 export class HostAddressWatch {
   readonly #options: HostAddressWatchOptions;
   readonly #record: StateRecord<SavedHostAddresses>;
@@ -68,7 +68,6 @@ export class HostAddressWatch {
   #knowsNodes: boolean;
   #nodesAnswered: boolean;
   #allocations: readonly Allocation[] = [];
-  /** The version of the member list at the last `update()`. */
   #swimVersion: number | undefined;
   readonly #stopPolling: () => void;
   /** Cache of the hosts' own addresses that lie in each pool. Valid until `HostAddresses.generation` changes. */
@@ -76,7 +75,7 @@ export class HostAddressWatch {
     generation: -1,
     byPool: new Map(),
   };
-  /** Cache of `inAggregates()`. Valid until the pools or `HostAddresses.generation` change. */
+  /** Cache of the hosts' own addresses that lie in an aggregate route. Valid until the pools or those addresses change. */
   #inAggregates: {
     readonly generation: number;
     readonly pools: readonly PoolConfig[];
@@ -124,7 +123,7 @@ export class HostAddressWatch {
     if (isFirstAnswer || this.#addresses.generation !== previous) this.#record.changed();
   }
 
-  /** If `ip` is certainly a host's own address, which no Service may keep as its VIP, returns a message that names the host. */
+  /** Returns a message that names the host if `ip` is certainly a host's own address. No Service may keep such a VIP. */
   whyHostOwned(ip: Ip): string | undefined {
     const owner = this.#addresses.ownerOf(ip);
     return owner?.isCertain === true ? describeOwner(owner) : undefined;
@@ -149,9 +148,9 @@ export class HostAddressWatch {
   }
 
   /**
-   * Splits `desired` into VIPs that may be served (`free`) and VIPs that are another host's own address (`withheld`). An address that
-   * someone else added to this host's NIC stays in `free`: lbd acquires it once it is removed. An [[address]] VIP (`isStatic`) is
-   * withheld only if it is a member's main address; otherwise it was put on the NIC as a VIP.
+   * Splits the desired VIPs into those that may be served (`free`) and those that are another host's own address (`withheld`). An
+   * address on this host's own NIC is `free`: lbd acquires it once it is removed. An [[address]] VIP is withheld only if it is a
+   * member's main address. Any other host that has it got it as a VIP.
    */
   withhold(
     desired: readonly DesiredAddress[],
@@ -173,7 +172,7 @@ export class HostAddressWatch {
     return { free, withheld };
   }
 
-  /** The host addresses inside the pools' aggregates. No advertised prefix may cover them. */
+  /** The hosts' own addresses that lie in a pool's aggregate route. No advertised prefix may cover them. */
   inAggregates(): readonly ProtectedAddress[] {
     const pools = servingPools(this.#options.config());
     const { generation } = this.#addresses;
@@ -187,7 +186,7 @@ export class HostAddressWatch {
     return this.#inAggregates.addresses;
   }
 
-  /** Lists the hosts' own addresses as blocked in each pool's usage, including those that lbd has not yet tried to allocate. */
+  /** Adds the hosts' own addresses to each pool's list of blocked addresses in the status. */
   withHostAddresses(usage: readonly PoolUsage[]): readonly PoolUsage[] {
     const { pools } = this.#options.config();
     return usage.map((pool) => {
@@ -232,7 +231,6 @@ export class HostAddressWatch {
     return notes.filter((note) => !previous.has(keyOf(note)));
   }
 
-  /** The present and former addresses of all hosts. */
   knownAddresses(): readonly KnownAddress[] {
     return this.#addresses.savedAddresses();
   }

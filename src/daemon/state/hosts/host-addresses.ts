@@ -18,21 +18,20 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
 export const FORGET_ADDRESS_AFTER_MS = 7 * 24 * 3_600_000;
 /** How often to look for expired addresses while nothing changes. */
 const CHECK_EVERY_MS = 60_000;
-/** The most addresses tracked for all hosts together. On overflow, drop vanished addresses (oldest first), then the newest present ones. */
+/** The most host addresses tracked in total. On overflow, lbd drops those that vanished first, then the newest ones. */
 export const MAX_HOST_ADDRESSES = 32_768;
 
 export type ReportedAddress = {
   readonly ip: Ip;
-  /** The NIC's MAC address, which VLANs share with their parent; empty for Nodes. A new address on the NIC replaces vanished ones. */
+  /** The MAC address of the NIC that has the address; empty if a Node reports it. VLANs share the MAC of their parent. */
   readonly nic: string;
-  /** Whether this is the host's main address in its subnet. Any other address may be a Service's VIP, as kube-vip adds them. */
+  /** Whether this is the host's main address in its subnet. A secondary address may be a VIP that a program like kube-vip added. */
   readonly isMain: boolean;
 };
 
 export type AddressSource = {
   readonly kind: 'node' | 'member';
   readonly name: string;
-  /** The name of the host's Node. */
   readonly node: string;
   /** False if the host is unreachable; `addresses` are then its last known addresses. */
   readonly isReachable: boolean;
@@ -65,7 +64,7 @@ export type HostAddressSources = {
 };
 
 type TrackedSource = {
-  /** The last update (`#updateCount`) that included this Node or member. An older value means that it has disappeared. */
+  /** The number of the last update that included this Node or member. A number below the current one means that it is gone. */
   lastSeenInUpdate: number;
   reported: readonly ReportedAddress[] | undefined;
   isReachable: boolean;
@@ -81,14 +80,13 @@ export class HostAddresses {
     member: new Map(),
   };
   #generation = 0;
-  /** Counts the calls of `#updateSources()`. */
   #updateCount = 0;
-  /** When expired addresses were last removed, and the value of `#generation` at that time. */
+  /** When expired addresses were last removed, and the version of the address list at that time. */
   #lastExpiryCheck = { at: instant(0), generation: -1 };
   #isFull = false;
   #owners: ReadonlyMap<Ip, HostAddress> = new Map();
   #vipsListedByNodes: readonly KnownAddress[] = [];
-  /** The value of `#generation` when `#owners` and `#vipsListedByNodes` were last rebuilt. */
+  /** The version of the address list for which the lookup tables were last built. */
   #indexedGeneration = 0;
 
   constructor(savedAddresses: readonly KnownAddress[] = []) {
@@ -96,7 +94,7 @@ export class HostAddresses {
       this.#put(this.#ensureSource(address.kind, address.name, address.node), address);
   }
 
-  /** Changes whenever the result of a lookup may have changed. */
+  /** A version number that increases whenever a host address is added, changed or removed. */
   get generation(): number {
     return this.#generation;
   }
@@ -123,7 +121,6 @@ export class HostAddresses {
     return this.#vipsListedByNodes;
   }
 
-  /** The addresses to save for the next run. */
   savedAddresses(): readonly KnownAddress[] {
     return [...this.#allAddresses()];
   }
@@ -186,12 +183,12 @@ export class HostAddresses {
     now: Instant,
   ): void {
     const { addresses, node } = source;
-    // The NICs that gained a new address, whose vanished addresses can be forgotten. A known address may just be of another VLAN.
+    // The NICs that gained a new address, which replaces their vanished ones. A known address does not: it may be another VLAN's.
     const replaced = new Set<string>();
     for (const address of reported) {
       const entry = addresses.get(address.ip);
       if (entry !== undefined && isSame(entry, address, node)) continue;
-      // Keep `isMain` of a known address: another address may briefly come first on the NIC while the main one is missing.
+      // A main address stays the main one. While it is briefly missing, another address comes first on the NIC.
       const { since = now, isLate = wasVip(address.ip), isMain = address.isMain } = entry ?? {};
       const state = { since, goneAt: undefined, isLate, isMain, isForgotten: false };
       this.#put(source, { ...address, kind, name, node, ...state });
@@ -211,8 +208,8 @@ export class HostAddresses {
   }
 
   /**
-   * Whether a vanished address was only a VIP added by hand, and can be forgotten at once. False for addresses that may come back:
-   * one that the Node lists, or the main address of a NIC that has lost all addresses.
+   * Whether a vanished address was a VIP that someone had added by hand. lbd can forget it at once. An address may still come back if
+   * the Node lists it, or if it was the main address of a NIC that now has none.
    */
   #isManualVip(
     { ip, nic, node, isLate, isMain }: KnownAddress,
@@ -227,7 +224,7 @@ export class HostAddresses {
       if (entry.goneAt === undefined) this.#put(source, { ...entry, goneAt: now });
   }
 
-  /** Marks a Node's address as really a VIP if a Service has it, and that Node's lbd reports it on no NIC. */
+  /** Finds the VIPs that kubelet mistook for a Node's address: a Service has the IP, and lbd on that Node sees it on no NIC. */
   #markVipsListedByNodes(wasVip: HostAddressSources['wasVip']): void {
     const members = new Map<string, TrackedSource>();
     for (const member of this.#sources.member.values())
@@ -340,7 +337,6 @@ function isSecondary({ kind, isMain }: KnownAddress): boolean {
   return kind === 'member' && !isMain;
 }
 
-/** A key made of the address's IP family and NIC. */
 export function nicKeyOf({ ip, nic }: Pick<ReportedAddress, 'ip' | 'nic'>): string {
   return `${familyOf(ip)} ${nic}`;
 }

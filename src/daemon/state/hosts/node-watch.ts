@@ -22,7 +22,6 @@ const MAX_FILE_BYTES = 1 << 21;
 const MAX_NAME_LENGTH = 253;
 
 export type NodeWatchOptions = {
-  /** The name of this host's Node. */
   readonly node: string;
   readonly stateDirectory: string;
   /** The identity of the cluster that the kubeconfig currently points to. */
@@ -42,7 +41,7 @@ export class NodeWatch {
   readonly #timer: DeadlineTimer;
   #unhealthy: ReadonlyMap<string, string> = new Map();
   #logged: ReadonlyMap<string, string> = new Map();
-  /** The `UnhealthyNodes.revision` that was last saved; undefined forces a write, because the file names another cluster. */
+  /** The revision of the Node list that was last saved. Undefined forces a write, because the file is from another cluster. */
   #savedRevision: number | undefined = 0;
 
   constructor(options: NodeWatchOptions) {
@@ -62,7 +61,7 @@ export class NodeWatch {
     return this.#unhealthy;
   }
 
-  /** Saves and logs the result of `update()`. */
+  /** Saves the list of unhealthy Nodes, and logs its changes. Call after `update()`. */
   apply(): void {
     this.#timer.set(this.#nodes.deadline());
     const { revision } = this.#nodes;
@@ -122,9 +121,7 @@ function restoreNodes({ nodes, cluster }: SavedNodes, ownCluster: ClusterIdentit
 
 type NodeRecordOptions = {
   readonly directory: string;
-  /** Returns the identity of the Nodes' cluster. Called at the time of each write. */
   readonly cluster: () => ClusterIdentity;
-  /** Returns the Nodes to save. Called at the time of each write. */
   readonly nodes: () => readonly SavedNode[];
   readonly logger: Logger;
 };

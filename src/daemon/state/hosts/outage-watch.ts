@@ -2,11 +2,11 @@ import type { Outage } from '../../../election/types.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 
-/** How long kube-lb0 or all BGP sessions must be down before this host gossips an outage. Sessions need time to come up after a start. */
+/** How long kube-lb0 or all BGP sessions must be down before this host gossips an outage. It gives new sessions time to connect. */
 export const OUTAGE_AFTER_MS = 10_000;
 const POLL_EVERY_S = 1;
 
-/** `down`: kube-lb0 or all BGP sessions are down, however briefly. `no-peer`: no BGP peer is configured. Either loses node preference. */
+/** Why this host cannot be a VIP's preferred node: kube-lb0 or all BGP sessions are `down`, or no BGP peer is configured. */
 export type RoutingFault = 'down' | 'no-peer';
 
 export type OutageWatchOptions = {
@@ -20,7 +20,7 @@ export type OutageWatchOptions = {
   readonly lacksIpv6: () => boolean;
   readonly now: () => Instant;
   readonly onChange: () => void;
-  /** Called when a routing fault begins or ends without changing `outage`, which reports only lasting faults. */
+  /** Called when a routing fault begins or ends, unless `onChange` is called for a lasting outage. */
   readonly onFault?: () => void;
 };
 
@@ -37,7 +37,7 @@ export class OutageWatch {
     this.#options = options;
   }
 
-  /** Starts polling; call after BGP has started. If the previous run had no BGP session (`lackedBgpSession`), that outage continues. */
+  /** Starts polling. Call after BGP has started. `lackedBgpSession` carries a BGP outage over from lbd's previous run. */
   start(lackedBgpSession: boolean): void {
     if (lackedBgpSession && this.#options.lacksBgpSession()) this.#outage = 'no-router';
     this.#lacksIpv6 = this.#options.lacksIpv6();

@@ -7,7 +7,6 @@ export type OwnNodeState = {
   readonly name: string;
   /** All Nodes of the cluster; undefined while lbd does not know them. */
   readonly nodes: ReadonlyMap<NodeName, Node> | undefined;
-  /** Whether lbd has seen a Node with this name before. */
   readonly hadNode: boolean;
   /** Why the Node counts as unhealthy, such as `is not ready`; undefined if it is healthy. */
   readonly unhealthyReason: string | undefined;

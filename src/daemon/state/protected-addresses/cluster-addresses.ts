@@ -11,7 +11,7 @@ import { type Ip, type Prefix, unusableReason } from '../../../lib/ip.ts';
 import { PodNetworks } from './pod-networks.ts';
 import { hostPrefixOf } from './protected-addresses.ts';
 
-/** The most externalIPs that are kept from being allocated. Beyond it, the newest Services of the largest namespaces are ignored. */
+/** The most externalIPs that lbd excludes from allocation. Beyond that, it ignores the newest Services of the largest namespaces. */
 const MAX_EXTERNAL_IPS = 10_000;
 
 /** The Kubernetes objects from which the cluster's own addresses are derived. */
@@ -70,8 +70,8 @@ function withinLimit(withExternalIps: readonly Service[]): readonly Service[] {
 type MayReserve = (service: Service, ip: Ip) => boolean;
 
 /**
- * Returns a function that decides whether a Service may block a pool address by listing it in externalIPs, and charges its quota. The
- * pool's allocation rules apply, or else one namespace could block the pools of all others (safety rule 14).
+ * Returns a function that decides whether a Service's externalIP may block a pool address. The pool's access rules and quota apply.
+ * Otherwise one namespace could block the pools of all others (safety rule 14).
  */
 function poolRules({ pools: configured = NO_POOLS, namespaces }: ClusterObjects): MayReserve {
   const pools = compilePools(configured);
@@ -102,8 +102,8 @@ function apiServerAddresses(endpoints: readonly Ip[]): readonly ProtectedAddress
 }
 
 /**
- * Keeps the addresses in `spec.externalIPs` from being allocated. Exception: Gateway controllers use that field to request a VIP, so
- * an address that only lbd's LoadBalancer Services list may go to them. A Service that had the VIP before always gets it back.
+ * Excludes the addresses in `spec.externalIPs` from allocation. Gateway controllers use that field to request a VIP, so lbd's own
+ * LoadBalancer Services may get an address that only they list. A Service always gets its former VIP back.
  */
 function externalIpAddresses(
   withExternalIps: readonly Service[],

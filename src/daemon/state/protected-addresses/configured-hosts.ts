@@ -23,7 +23,6 @@ export type MachinesConfig = {
     | undefined;
 };
 
-/** The machines that lbd's configuration refers to. */
 export function configuredHosts(config: MachinesConfig): readonly ProtectedHost[] {
   const { bgp, externalIpams = [], gossip, addresses = [] } = config;
   const staticVips = addresses.flatMap(({ name, ips }) => ips.map((host) => ({ host, name })));
@@ -77,7 +76,7 @@ export function apiServerHosts({ server, proxyUrl, address }: ApiContact): reado
 /** This host's next hops: `gateways` of default routes, and `others` of more specific routes. */
 export type Routers = { readonly gateways: Iterable<Ip>; readonly others: Iterable<Ip> };
 
-/** This host's routers. The router of a specific route, such as a VPN gateway, may be a pod behind a Service. */
+/** Lists this host's routers. The next hop of a non-default route may itself be a Service's VIP, such as a VPN gateway. */
 export function gatewayHosts({ gateways, others }: Routers): readonly ProtectedHost[] {
   const why = "the gateway of one of this host's routes";
   const defaultGateways = new Set(gateways);

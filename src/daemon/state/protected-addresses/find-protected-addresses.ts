@@ -29,7 +29,7 @@ export type FindProtectedOptions = {
   readonly isOffline: boolean;
 };
 
-/** Lists the addresses that the cluster depends on, once, for a CLI command. Unlike the daemon, omits gateways and DHCP servers. */
+/** Lists the addresses that the cluster depends on, for a CLI command. It omits gateways and DHCP servers; the daemon does not. */
 export async function findProtectedAddresses(options: FindProtectedOptions): Promise<ProtectedAddresses> {
   const { config, server = '', proxyUrl, services, clusterIps, serverEndpoints, isOffline } = options;
   const nodes = new Map(options.nodes.map((node) => [node.name, node]));

@@ -4,13 +4,13 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { hostPrefixOf } from './protected-addresses.ts';
 
-/** How long an address stays blocked after the last host stops gossiping that it depends on it. That lbd may just be restarting. */
+/** How long another host's router or server stays blocked for VIPs after gossip drops it. That host's lbd may just be restarting. */
 export const RETENTION_MS = 30_000;
 
 /** An address that `host` depends on. `until` is when it stops being blocked; NEVER while a host still gossips it. */
 type GossipedAddress = { readonly host: string; readonly until: Instant };
 
-/** Collects the addresses that other hosts gossip that they depend on, such as their routers and DNS servers. */
+/** Collects the addresses that other hosts depend on, such as their routers and DNS servers, from gossip. */
 export class MemberDependencies {
   readonly #self: string;
   #version: number | undefined;
@@ -19,14 +19,13 @@ export class MemberDependencies {
   #validUntil: Instant = NEVER;
   #addresses: readonly ProtectedAddress[] = [];
 
-  /** `self` is this host's name. Its own addresses are skipped. */
   constructor(self: string) {
     this.#self = self;
   }
 
   /**
-   * The addresses that other hosts depend on, including dead and departed hosts, which need their routers when they return. Undefined
-   * just after startup, before any other host has been seen; empty without gossip. The same array while nothing changes.
+   * The addresses that other hosts depend on. Dead and stopped hosts count too, because they need their routers when they return.
+   * Undefined until startup has found another host or timed out. Returns the same array while nothing changes.
    */
   of(
     election: Pick<Election, 'swim' | 'ownership'> | undefined,

@@ -13,7 +13,7 @@ import {
 } from '../../../lib/ip.ts';
 import type { ProtectedAddresses } from './protected-addresses.ts';
 
-/** The most addresses per pool that the status lists as blocked because the cluster depends on them; there may be thousands. */
+/** The most addresses per pool that the status lists as needed by the cluster. There may be thousands. */
 const MAX_LISTED_PER_POOL = 64;
 
 type BlockedIp = PoolUsage['blocked'][number];
@@ -26,7 +26,7 @@ export class PoolOverlaps {
   #inputs: { readonly protectedAddresses: ProtectedAddresses; readonly pools: Pools } | undefined;
   #overlapsByPool: ReadonlyMap<string, readonly PoolOverlap[]> = new Map();
 
-  /** Lists the addresses that the cluster depends on as blocked in each pool's usage, including those never tried for allocation. */
+  /** Adds the addresses that the cluster depends on to each pool's list of blocked addresses in the status. */
   withProtectedAddresses<Usage extends Pick<PoolUsage, 'name' | 'blocked'>>(
     usage: readonly Usage[],
     protectedAddresses: ProtectedAddresses,

@@ -24,8 +24,8 @@ const POLL_EVERY_S = 1;
 /** How often lbd rereads the host's system files and repeats the DNS lookups. */
 const REFRESH_EVERY_S = 60;
 /**
- * For this long after startup, unresolved names are retried every second: after a boot, the network and DNS may come late, and
- * meanwhile an aggregate may cover the API server. After that, an unresolved name is probably a mistake.
+ * How long after startup lbd retries failed DNS lookups every second. DNS may come up late in a boot, and until then an aggregate
+ * route may cover the API server. Later, an unresolved name is probably a mistake.
  */
 const FAST_RETRY_PERIOD_MS = 10 * 60_000;
 /** New Services wait at most this long for the first DNS lookups, because a DNS server may be unreachable. */
@@ -40,11 +40,10 @@ export type ProtectedAddressWatchOptions = {
   /** Whether the API server has listed the clusterIP ranges, or denied the request. */
   readonly clusterIpsAnswered: () => boolean;
   readonly routers: () => Routers;
-  /** The DHCP servers that have leased VIPs to lbd. */
   readonly dhcpServers: () => Iterable<Ip>;
   /** The addresses that other hosts depend on; undefined while unknown. Must be the same array while nothing changes. */
   readonly memberAddresses: () => readonly ProtectedAddress[] | undefined;
-  /** Called when the protected addresses have changed, or when their first load has finished and allocation can begin. */
+  /** Called when the addresses that the cluster depends on have changed, and once when they are first known. */
   readonly onChange: () => void;
   /** Replaces the system's resolver in tests. */
   readonly resolve?: Resolve;
@@ -66,7 +65,7 @@ export class ProtectedAddressWatch {
     addresses: [],
   };
   readonly #cluster = new ClusterAddresses();
-  /** The inputs of `#list`: the protected addresses of this host, of other hosts, and of the cluster. */
+  /** The addresses that this host depended on when the merged list was last built. */
   #lastOwn: readonly ProtectedAddress[] = [];
   #lastOthers: readonly ProtectedAddress[] | undefined;
   #lastCluster: readonly ProtectedAddress[] = [];
@@ -119,8 +118,8 @@ export class ProtectedAddressWatch {
   }
 
   /**
-   * The addresses that this host gossips as its dependencies, so that no host allocates them: all that lie in `pools`, and a few
-   * other routers and servers in case another host gets a new pool first. Those few exclude DNS results, which change often.
+   * The addresses that this host asks other hosts not to allocate, through gossip. These are all its dependencies inside `pools`. A
+   * few routers and servers outside are added, in case another host gets a new pool first. DNS results change too often for that.
    */
   toGossip(pools: readonly Pick<PoolConfig, 'ranges'>[]): readonly Ip[] {
     const ranges = pools.flatMap((pool) => pool.ranges);
@@ -140,7 +139,7 @@ export class ProtectedAddressWatch {
     return !this.#isReady;
   }
 
-  /** Changes `usable` to `unknown` until all addresses that the cluster depends on are known, because this may be one of them. */
+  /** Reports a `usable` address as `unknown` while lbd is still finding the addresses that the cluster depends on. */
   gateAvailability(availability: AddressAvailability): AddressAvailability {
     const { memberAddresses, clusterIpsAnswered } = this.#options;
     const isReady = this.#isReady && memberAddresses() !== undefined && clusterIpsAnswered();

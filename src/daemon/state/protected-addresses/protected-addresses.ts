@@ -52,7 +52,7 @@ export class ProtectedAddresses {
     return entries;
   }
 
-  /** Like `of()`, but ignores ranges. */
+  /** Finds why the single address `ip` must not be allocated. Ignores protected ranges, such as pod networks. */
   exactMatchOf(ip: Ip, isExempt: (entry: ProtectedAddress) => boolean): ProtectedAddress | undefined {
     return this.#byIp.get(ip)?.find((each) => !isExempt(each));
   }
@@ -86,12 +86,11 @@ export class ProtectedAddresses {
 
 type NumericEntry = { readonly value: bigint; readonly entry: ProtectedAddress };
 
-/** Builds an entry that keeps aggregate routes from covering a host's address. That address may be another program's VIP. */
+/** Builds an entry that keeps aggregate routes from covering a host's address. The address may also turn out to be a VIP. */
 export function protectHostAddress(ip: Ip, host: string): ProtectedAddress {
   return { prefix: hostPrefixOf(ip), why: `an address of the host ${host}`, mayBeService: true };
 }
 
-/** The /32 or /128 of an address. */
 export function hostPrefixOf(ip: Ip): Prefix {
   return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
 }
@@ -100,7 +99,7 @@ function isSingle({ network, length }: Prefix): boolean {
   return length === FAMILY_BITS[familyOf(network)];
 }
 
-/** If `ip` belongs to a machine that the cluster depends on, such as a router, returns a description. lbd must not add it to a NIC. */
+/** Describes the machine at `ip` if the cluster depends on it, such as a router. lbd must not add that address to a NIC. */
 export function machineAt(entries: Pick<ProtectedAddresses, 'exactMatchOf'>, ip: Ip): string | undefined {
   const entry = entries.exactMatchOf(ip, (each) => each.mayBeService === true || each.isForwarded === true);
   return entry && describeProtected(ip, entry);

@@ -21,12 +21,12 @@ export class NameLookups {
     return this.#cache.get(name) ?? [];
   }
 
-  /** Increases after each lookup. */
+  /** Increases after each DNS lookup. */
   get revision(): number {
     return this.#revision;
   }
 
-  /** Whether any name has not resolved yet. */
+  /** Whether any DNS name has not resolved yet. */
   get isIncomplete(): boolean {
     return this.#cache.values().some((addresses) => addresses.length === 0);
   }
@@ -36,7 +36,7 @@ export class NameLookups {
     return this.#cache.has(name);
   }
 
-  /** Resolves `names` one by one, since a lookup blocks one of Node.js's four threads. Evicts other names. A failure keeps old results. */
+  /** Resolves `names` one at a time, because a lookup blocks one of Node.js's four threads. A failed lookup keeps the old result. */
   async lookUp(names: ReadonlySet<string>): Promise<void> {
     for (const name of this.#cache.keys()) if (!names.has(name)) this.#cache.delete(name);
     for (const name of names) {

@@ -3,7 +3,6 @@ import { open, readdir } from 'node:fs/promises';
 import type { ProtectedHost } from '../configured-hosts.ts';
 import { HOST_FILES } from '../host-files.ts';
 
-/** Longer files are read only up to this size. */
 const MAX_FILE_BYTES = 64 * 1024;
 /** Limit on the files that one wildcard path matches. Further files are not read. */
 const MAX_FILES_PER_PATTERN = 64;
