@@ -47,7 +47,7 @@ export type StatusDocument = {
     /** True while Services come from the disk cache, because the API server has not responded since lbd started. */
     readonly fromCache: boolean;
     readonly error: string | undefined;
-    /** The latest errors from writing the Service cache or Events. */
+    /** The latest errors from writing the Service cache to disk, or Events to the API server. */
     readonly unwritten: readonly string[];
     readonly reflectors: readonly ReflectorStatus[];
     /** The ServiceAccount token of the kubeconfig, if it expires. */
@@ -62,7 +62,7 @@ export type StatusDocument = {
   };
   readonly pools: readonly PoolStatus[];
   readonly services: readonly ServiceStatus[];
-  /** LoadBalancer Services that lbd does not manage; absent if none. The list may be truncated, `count` is not. */
+  /** LoadBalancer Services that lbd does not manage; absent if none. `count` is their total, and `services` may be truncated. */
   readonly leftAlone?: {
     readonly count: number;
     readonly services: readonly (UnmanagedStatus & { readonly name: string })[];
@@ -105,15 +105,15 @@ export type UnmanagedStatus = Advice & Pick<IgnoredService, 'cause'>;
 export type ServiceStatus = {
   readonly name: string;
   readonly addresses: readonly Ip[];
-  /** How far the Service has got. `announced`: each of its VIPs is held by this host or owned by another live host. */
+  /** The Service's progress. `announced` means that each of its VIPs is on this host or on another live host. */
   readonly state: 'announced' | 'allocated' | 'probing' | 'refused' | 'partial';
   /** Why the Service is not announced, or a note on an announced one, such as that no endpoint is ready. */
   readonly reason: string | undefined;
-  /** `reason` for each VIP; absent if one reason applies to all. In a `partial` Service, the VIPs without an entry are announced. */
+  /** Why each VIP is not announced, if the reasons differ. In a `partial` Service, the VIPs without an entry are announced. */
   readonly reasons?: Readonly<Record<Ip, string>>;
-  /** The Service is unannounced only because it has no ready endpoint, so BGP withholds its route. Normal when scaled to zero. */
+  /** The Service has no ready endpoint, so BGP withholds its route. Nothing else is wrong. Normal when scaled to zero. */
   readonly isIdle?: true;
-  /** The Service counts as unannounced only because this host cannot see whether others serve it. Normal without gossip. */
+  /** This host does not serve the Service, and does not know whether other hosts do. Normal without gossip. */
   readonly isLeftToOthers?: true;
 };
 
@@ -121,8 +121,8 @@ export type ServiceStatus = {
 export type PoolStatus = PoolUsage & { readonly families?: readonly FamilyCounts[] };
 
 /**
- * A pool's IPs of one family, counted by state. IPs that the pool's rules exclude are in `size` only. `size` and `free` are decimal
- * strings, because they can exceed the exact range of a float.
+ * A pool's IPs of one family, counted by state. `size` also counts the IPs that the pool's rules exclude. `size` and `free` are
+ * decimal strings, because they can exceed the exact range of a float.
  */
 export type FamilyCounts = Readonly<Record<PoolAddressStatus['state'], number>> & {
   readonly family: Family;
@@ -149,7 +149,7 @@ export type PoolsDocument = {
     /** One entry per IP family of the pool, IPv4 first. */
     readonly families: readonly FamilyCounts[];
   }[];
-  /** Up to 1,000 of the pool's IPs that are not free, those without a Service first. Only if the request names a pool. */
+  /** Up to 1,000 of the pool's IPs that are not free. IPs without a Service come first. Present only with `?name=`. */
   readonly addresses?: readonly PoolAddressStatus[];
   /** The total number of the pool's IPs that are not free. Only if the request names a pool. */
   readonly addressCount?: number;
@@ -162,7 +162,7 @@ export type PoolAddressStatus = {
    * (`keep_released`). `taken`: used by another machine or a host, or recorded in an external IPAM.
    */
   readonly state: 'used' | 'reserved' | 'kept' | 'taken';
-  /** The Services that use the IP, that it is reserved for, or that used it last. */
+  /** The Services that the IP belongs to: its current users, those that it is reserved for, or its last users. */
   readonly services: readonly string[];
   /** Which other machine uses the IP, or why the Service in `services` does not have it. */
   readonly reason?: string;
@@ -178,7 +178,6 @@ export type ReloadDocument = {
   readonly digest: string;
   /** Why the reload was refused. */
   readonly problems: readonly string[];
-  /** Warnings about the configuration in use. */
   readonly warnings: readonly string[];
   /** Changed TOML tables that take effect only after a restart. */
   readonly restartNeededFor: readonly string[];
@@ -225,7 +224,7 @@ export type DrainStatus = {
   readonly homelessCount: number;
   /** No other member is running, so no layer 2 VIP can move. */
   readonly isLastHost?: true | undefined;
-  /** If this is the last running host: how many other members have stopped or are dead, and so may return. */
+  /** The number of other members that have stopped or died, and may return. Present only on the last running host. */
   readonly goneHosts?: number | undefined;
   /** The number of layer 2 VIPs that stay because this host has no `[gossip]` or is the last host. Absent if none. */
   readonly staying?: number | undefined;
@@ -248,13 +247,13 @@ export type FlowCounts = { readonly connections: number; readonly udpFlows: numb
 /** The response to `POST /v1/forget?address=…` or `?host=…`. Versions before 0.3.0 send only `version` and `ip`. */
 export type ForgetStatus = {
   readonly version: typeof STATUS_VERSION;
-  /** The IP that the request named. If it named a host, the first IP in `released`. */
+  /** The IP that was passed to `lbctl forget`. If a host name was passed, the first of that host's freed IPs. */
   readonly ip?: Ip | undefined;
   /** The name of the host that lbd forgot; absent if the IP did not belong to a removed host. */
   readonly host?: string | undefined;
   /** The IPs that Services may use again. */
   readonly released?: readonly Ip[];
-  /** For each IP of the forgotten host that was not released, why Services still cannot get it. */
+  /** Why each remaining IP of the forgotten host is still not available to Services. */
   readonly reserved?: readonly string[];
   /** The hosts on which the operator must repeat `lbctl forget`, because gossip cannot pass the request to them. */
   readonly repeatOn?: readonly string[] | 'all';
@@ -288,7 +287,7 @@ export type ElectionOverview = {
   readonly nameConflict: readonly string[] | undefined;
   /** The member name that two hosts use. It need not be this host's. */
   readonly conflictingName?: string | undefined;
-  /** The length of a recent stall of this process; absent if too short to explain a timeout. */
+  /** How long this process recently stalled. Absent if the stall was too short to cause a timeout. */
   readonly pausedMs?: number | undefined;
   /** Senders whose gossip packets this host recently rejected, with the reason; absent if none. */
   readonly refusedLately?: readonly RejectedSender[] | undefined;
@@ -306,7 +305,6 @@ export type ElectionOverview = {
 
 export type RejectedSender = {
   readonly why: string;
-  /** The sender's IP. */
   readonly from: string;
   /** The name of the gossip member that has the sender's IP, if there is one. */
   readonly member?: string;
@@ -325,7 +323,7 @@ export type SegmentStatus = {
   readonly ip: Ip;
   /** This host receives packets from no other host in the subnet. */
   readonly isolated: boolean;
-  /** Other members are in this subnet, but this host has received nothing from them there since it started or joined the subnet. */
+  /** This host has never received a packet in this subnet from the other members that are in it, since startup or since it joined. */
   readonly neverHeard: boolean;
   /** Whether lbd may add and renew VIPs in the subnet now. */
   readonly mayRenew: boolean;
@@ -341,7 +339,7 @@ export type MemberStatus = {
   readonly incarnation: number;
   readonly sinceMs: number;
   readonly rttMs: number | undefined;
-  /** Time since the member's last packet. Only for neighbours, which exchange heartbeats with this host; other members send rarely. */
+  /** Time since the member's last packet. Set only for members that exchange heartbeats with this host; the others send rarely. */
   readonly heardMsAgo: number | undefined;
   readonly isNeighbour: boolean;
   /** This host reaches the member only over TCP. */
@@ -373,19 +371,19 @@ export type OwnerStatus = {
   readonly owner: string | undefined;
   readonly epoch: number;
   readonly sinceMs: number | undefined;
-  /** The standby host, which would take the VIP over. Undefined if there is none, or if it is too costly to compute for so many VIPs. */
+  /** The standby host, which would take the VIP over. Undefined if there is none. Not computed if there are very many VIPs. */
   readonly heir: string | undefined;
   /** Why the VIP is not where it should be, or why it is on a host that serves only as a last resort. */
   readonly reason: string | undefined;
-  /** Another host owns the VIP but does not hold it, because a machine outside the cluster answers ARP or NDP for it. */
+  /** The VIP's owner, another host, has not added it: a machine outside the cluster answers ARP or NDP for the IP. */
   readonly isInConflict?: true;
   /** The owner is alive, but another host's ARP or NDP probes for the VIP get no reply. */
   readonly isSilent?: true;
-  /** Another host holds the VIP, and announces it again because a machine outside the cluster also uses the IP. */
+  /** A machine outside the cluster also uses the IP. The VIP's owner, another host, defends it by announcing it again. */
   readonly isDefended?: true;
   /** For an active-active VIP (`[local] spread`): how many hosts besides the owner serve its connections. */
   readonly otherSharers?: number;
-  /** How an active-active VIP's connections were spread over the hosts. Only on its owner, and only if it had connections. */
+  /** How an active-active VIP's recent connections were distributed over the hosts. Only its owner reports this. */
   readonly measured?: MeasuredShares;
 };
 
@@ -426,7 +424,6 @@ export type EventsDocument = {
 /** `GET /v1/explain?subject=…`: why a Service has its VIP, and why each host does or does not serve it. */
 export type Explanation = {
   readonly version: typeof STATUS_VERSION;
-  /** The name of the host that produced this explanation. */
   readonly host: string;
   /** Whether gossip is on. Without it VIPs have no owners, and each host takes every VIP that it can. */
   readonly gossips: boolean;
@@ -442,9 +439,9 @@ export type Explanation = {
     readonly addresses: readonly Ip[];
     /** Why the Service has these VIPs, or none. */
     readonly allocation: string;
-    /** A problem with the Service that `allocation` does not cover, such as why it is not announced. */
+    /** Any other problem with the Service, such as why it is not announced. */
     readonly reason: string | undefined;
-    /** `reason` for each VIP; absent if one reason applies to all. */
+    /** Why each VIP is not announced; absent if all have the same reason. */
     readonly reasons?: ServiceStatus['reasons'];
     readonly isIdle?: ServiceStatus['isIdle'];
     readonly isLeftToOthers?: ServiceStatus['isLeftToOthers'];
@@ -460,7 +457,7 @@ export type Explanation = {
     readonly dhcp?: ServiceLease;
     /** Which nodes' pods use the Service's VIP as their egress IP; absent if it is not one. */
     readonly egress?: ServiceEgress;
-    /** Whether this host steers connections away from the Service's pods on dead nodes; absent if there are none to avoid. */
+    /** The Service's pods on dead nodes, and whether this host steers connections away from them. Absent if there are none. */
     readonly deadNodes?: ServiceDeadNodes;
     /** Why routers may break the Service's `sessionAffinity: ClientIP`; absent if they cannot. */
     readonly affinity?: string;
@@ -492,7 +489,7 @@ export type ServiceLease = {
 
 /** Whether new connections through this host avoid the pods of a Service on dead nodes. */
 export type ServiceDeadNodes = {
-  /** The dead nodes with ready pods of the Service, as far as this host has probed them. */
+  /** The nodes that have ready pods of the Service, but that this host's probes found dead. */
   readonly nodes: readonly string[];
   /** Why connections still go to pods on the dead nodes; absent if they avoid them. */
   readonly reason?: string;
@@ -505,7 +502,7 @@ export type ServiceEgress = {
     readonly pods: number;
     /** Why the node's pods do not use the egress IP; absent if they do. */
     readonly reason?: string;
-    /** This host cannot tell whether the node's pods use the egress IP; only that node can. `reason` says how to find out. */
+    /** Only the node itself knows whether its pods use the egress IP. `reason` says how to find out. */
     readonly isUnknown?: true;
   }[];
 };
@@ -515,14 +512,13 @@ export type ServiceTraffic = {
   /** The number of endpoints, across all IP families. */
   readonly endpoints: number;
   readonly ready: number;
-  /** Nodes with ready endpoints that gossip cannot reach, and how many each has. Kubernetes notices a dead node much later. */
+  /** Nodes that gossip cannot reach, each with its number of ready endpoints. Kubernetes notices a dead node much later. */
   readonly unreachable?: readonly { readonly node: string; readonly ready: number }[];
 };
 
 /** `GET /v1/wire?address=…`: which machines reply when this host sends an ARP or NDP probe for a layer 2 VIP. */
 export type WireDocument = {
   readonly version: typeof STATUS_VERSION;
-  /** The host that sent the probe. */
   readonly host: string;
   readonly ip: Ip;
   readonly interface: string;
@@ -570,18 +566,18 @@ export type AddressExplanation = {
     readonly why: string;
     readonly agoMs: number;
   };
-  /** The flap dampers, which delay a VIP's return after repeated failures, that now apply on this host; absent if none do. */
+  /** The flap dampers that apply to the VIP on this host; absent if none. A damper delays a VIP's return after repeated failures. */
   readonly dampers?: readonly DamperStatus[];
   /** lbd allocated the VIP, but has not been able to write the Service's status yet. */
   readonly isUnwritten?: boolean;
   /**
-   * The previous owner, to which this host forwards packets of connections that began there. Present only on the current owner, and
-   * only if the previous one has stayed up.
+   * The VIP's previous owner. This host forwards to it the connections that began there. Present only on the current owner, while the
+   * previous owner is still up.
    */
   readonly formerHost?: string;
   /** The hosts that share the connections of an active-active VIP. Absent if `spread` is off for it. */
   readonly sharing?: SpreadStatus;
-  /** Which host serves the client given in `?from=`. Absent without that parameter, or if the client has no IP of the VIP's family. */
+  /** Which host serves the client that `?from=` names. Absent if the request names no client IP of the VIP's family. */
   readonly client?: readonly ClientStatus[];
 };
 
@@ -676,7 +672,7 @@ export type Problem = {
   readonly remedy?: string;
   /** What the problem is about. Absent if it concerns the whole host, and in the status of an older lbd. */
   readonly subjects?: Subjects;
-  /** Set on the last entry of a truncated list: the number of problems of this kind that are not listed. */
+  /** The number of further problems of this kind that are not listed. Set only on the last entry of a truncated list. */
   readonly omitted?: number;
 };
 

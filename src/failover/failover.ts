@@ -44,11 +44,11 @@ import { SilenceHistory } from './silence-history.ts';
 import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, StepContext } from './types.ts';
 import { VERIFIER_USER, VipVerifier } from './vip-verifier.ts';
 
-/** Only `time-passed` may expire the timers of `Layer2Vips`. Other events get a time at least this much before its next deadline. */
+/** A margin that keeps the clock of `Layer2Vips` just before its next deadline. Only a `time-passed` event may fire its timers. */
 const BEFORE_DEADLINE_MS = 0.001;
-/** Gossip address conflicts at most this often. Each change makes all hosts recheck our VIPs, and a migration ends thousands at once. */
+/** The minimum interval for gossiping address conflicts. Each update makes all hosts recheck our VIPs, and thousands can change at once. */
 const CONFLICT_GOSSIP_INTERVAL_MS = 1_000;
-/** How many members `Reachability` may probe, besides the gateways, to check that our own link to a subnet works. */
+/** How many members lbd may probe by ARP or NDP, besides the gateways, to check that this host's link to a subnet works. */
 const MAX_LINK_TEST_MEMBERS = 4;
 const TIME_PASSED = { kind: 'time-passed' } as const;
 const NO_EFFECTS: readonly Effect[] = [];
@@ -61,11 +61,11 @@ type ElectionState = {
   readonly name: MemberName;
   readonly overrunMs: number;
   own: OwnMeta;
-  /** The kernel lifetime of this host's VIPs. This field and the next two hold what this host last gossiped. */
+  /** The VIP lifetime, the unready VIPs and the ARP failure reports, as this host last gossiped them. */
   lifetimeMs: number;
   unready: ReadonlySet<Ip>;
   silenceTags: readonly number[];
-  /** The version of the list of VIPs that do not answer ARP from which `silenceTags` were computed; undefined forces a recompute. */
+  /** The revision of the election's list of unanswered VIPs at the last update of `silenceTags`. Undefined forces an update. */
   silenceRevision: number | undefined;
   /** The time that was last passed to the election. It never decreases. */
   at: Instant;
@@ -83,14 +83,13 @@ export class Failover {
   /** Events from the layer 2 VIPs that the election has yet to receive, in order. */
   #electionInbox: ElectionEvent[] = [];
   readonly #netlinkQueue = new VipRequestQueue();
-  /** A batch of netlink requests is in flight. */
   #isBatchInFlight = false;
-  /** Failure results for netlink requests that became invalid while queued. They are delivered with the results of their batch. */
+  /** Errors for netlink requests that became invalid while queued. `Layer2Vips` gets them with the results of the rest of the batch. */
   #staleOutcomes: VipOutcome[] = [];
   /** The subnets in which the election forbids renewing VIP lifetimes. Kept so that `Layer2Vips` is notified only of changes. */
   readonly #renewalBans = new Map<SegmentKey, OwnSegment>();
   #isStopped = false;
-  /** VIPs that this host withholds because machines outside the cluster answer ARP or NDP for them, oldest first. */
+  /** VIPs that this host has not added, because a machine outside the cluster answers ARP or NDP for them. Oldest first. */
   readonly #conflicts = new Set<Ip>();
   #advertisedConflicts: {
     readonly ips: readonly Ip[];
@@ -99,10 +98,10 @@ export class Failover {
   } = { ips: [], defended: [], at: instant(0) };
   /** When the election's next timer is due, cached; undefined if it must be recomputed. */
   #electionDueAt: Instant | undefined;
-  /** When the next timer of `Layer2Vips` is due. */
   #layer2DueAt: Instant;
-  /** The time of the current step. `#layer2At` is the time last passed to `Layer2Vips`, which may lag behind. */
+  /** The time of the current step. */
   #now = instant(0);
+  /** The time that was last passed to `Layer2Vips`. It may lag behind the current time. */
   #layer2At = instant(0);
   /** This process was paused for so long that the election's timers are overdue, and the election has not run since. */
   #hasStalled = false;
@@ -164,7 +163,7 @@ export class Failover {
       at: now,
       hasLeft: false,
     };
-    // Notify the election of the VIPs that an earlier process left in the kernel. The first plan removes any that it does not know.
+    // Notify the election of the VIPs that an earlier process left in the kernel. Those that the first plan lacks are then removed.
     const heldVips = [...this.layer2Vips.entries()].filter(([, { status }]) => status === 'held');
     if (heldVips.length > 0)
       this.#electionInbox.push({
@@ -178,7 +177,7 @@ export class Failover {
     return this.#electionState?.election;
   }
 
-  /** For status: other hosts' VIPs that do not answer our ARP or NDP probes, and this host's VIPs that recently did not answer theirs. */
+  /** The VIPs that do not answer ARP or NDP, for status. `reports` covers other hosts' VIPs, and `ownVips` this host's recent failures. */
   silentVipStatus(): { readonly reports: readonly SilenceReport[]; readonly ownVips: readonly Ip[] } {
     return {
       reports: this.#electionState?.verifier.reports() ?? [],
@@ -222,7 +221,7 @@ export class Failover {
     const dueAt = this.#electionDeadline();
     const { overrunMs = 0, at = now } = this.#electionState ?? {};
     this.#hasStalled = now - dueAt > overrunMs && now - at > overrunMs;
-    // Before the event itself, the election must learn which hosts' heartbeats have arrived, and whether this process stalled.
+    // First pass the received heartbeats to the election. They also show whether this process stalled.
     if (pulses !== undefined)
       this.#stepElection({ kind: 'pulses', dueAt: pulses.dueAt, updates: pulses.updates }, pulses.readAt);
     this.#handle(event, arrivedAt, dueAt);
@@ -244,7 +243,7 @@ export class Failover {
     return this.#electionDueAt;
   }
 
-  /** Passes an event to the election or to `Layer2Vips`. `dueAt`: the election's deadline before this step's heartbeats moved it. */
+  /** Passes an event to the election or to `Layer2Vips`. `dueAt` is the election's deadline at the start of this step. */
   #handle(event: Event, arrivedAt: Instant, dueAt: Instant): void {
     switch (event.kind) {
       case 'message':
@@ -280,7 +279,7 @@ export class Failover {
         if (this.#electionState !== undefined) this.#electionState.hasLeft = true;
         return;
       case 'time-passed':
-        // Run the election's timers first, because it may forbid renewing VIPs whose renewal is due.
+        // Run the election's timers first. The election may forbid VIP renewals that are due now.
         if (earliest(dueAt, this.#electionDeadline()) <= this.#now)
           this.#stepElection(TIME_PASSED, this.#now);
         if (event.readSince === undefined) return;
@@ -306,7 +305,7 @@ export class Failover {
   }
 
   #onLayer2Event(event: DriverEvent | ClaimEvent): void {
-    // If this process was paused, run the election first: it may forbid renewing or adding VIPs that another host has taken since.
+    // After a stall, run the election first. Another host may have taken VIPs meanwhile, which this host must not renew or add.
     if (this.#hasStalled) this.#stepElection(TIME_PASSED, this.#now);
     if (event.kind === 'sender-seen')
       return this.#stepLayer2({ ...event, member: this.#daemonStateOf(event.claim.mac) });
@@ -392,7 +391,7 @@ export class Failover {
     }
   }
 
-  /** Stops VIP renewals in subnets where the election forbids them. Also briefly in `staleSegments`, to force ARP or NDP probes first. */
+  /** Stops VIP renewals in the subnets where the election forbids them. A brief stop in `staleSegments` makes lbd probe those VIPs again. */
   #forbidRenewals({ election, own }: ElectionState, staleSegments: ReadonlySet<SegmentKey>): void {
     for (const [key, segment] of own.segments) {
       if (this.#renewalBans.has(key) || (election.mayRenew(key) && !staleSegments.has(key))) continue;
@@ -405,7 +404,7 @@ export class Failover {
     this.#stepLayer2({ kind: 'renewals', allowed, ifIndex, subnet });
   }
 
-  /** Evidence that our packets reach another host in the subnet of `ip` on that NIC; undefined if there is no other host. */
+  /** What shows that this host's packets reach other hosts in the subnet of `ip`. Undefined if the subnet has no other host. */
   #replyEvidenceAt(ifIndex: IfIndex, ip: Ip): ReplyEvidence | undefined {
     if (this.#electionState === undefined) return undefined;
     const { election, own } = this.#electionState;
@@ -415,7 +414,7 @@ export class Failover {
     return undefined;
   }
 
-  /** The machines to probe to test our own link: one member, then the gateways (members may fail together), then more members. */
+  /** The machines to probe to test this host's link. The gateways come right after the first member, because members may fail together. */
   #linkTestTargets(ifIndex: IfIndex, subnet: Prefix): readonly Machine[] {
     if (this.#electionState === undefined) return [];
     const { election, name, references } = this.#electionState;
@@ -477,7 +476,7 @@ export class Failover {
     this.#recordConflicts(changes);
   }
 
-  /** Gossips the VIPs' kernel lifetime, which grows with their number. Other hosts need it first: it is how long our VIPs outlive lbd. */
+  /** Gossips the VIPs' kernel lifetime, which grows with their number. Other hosts must know in advance how long VIPs outlive lbd. */
   #advertiseLifetime(): void {
     const member = this.#electionState;
     const { lifetimeMs } = this.layer2Vips.lifetimes;
@@ -494,7 +493,7 @@ export class Failover {
     }
   }
 
-  /** Gossips address conflicts, so that other hosts' status shows them too. Needs no timer, because heartbeats cause further steps. */
+  /** Gossips address conflicts, so that status shows them on other hosts too. Needs no timer, because every heartbeat calls this. */
   #advertiseConflicts(): void {
     const previous = this.#advertisedConflicts;
     const { conflicts } = this.layer2Vips;
@@ -524,7 +523,7 @@ export class Failover {
     if (this.#electionState !== undefined) this.#electionState.silenceRevision = undefined;
   }
 
-  /** Gossips which VIPs of neighbouring hosts do not answer ARP or NDP, and which of this host's own VIPs recently did not. */
+  /** Gossips which VIPs do not answer ARP or NDP: those of the hosts that this host monitors, and its own recent failures. */
   #advertiseSilence(): void {
     const member = this.#electionState;
     const revision = member?.election.ownership.silentVips.revision;
@@ -540,7 +539,7 @@ export class Failover {
     this.#electionInbox.push(this.#metaChanged(member));
   }
 
-  /** The current time, capped just before the next timer of `Layer2Vips`, so that no probe times out while its reply is still unread. */
+  /** The time to pass to `Layer2Vips`. It stays before the next timer, so that no probe times out while its reply is still unread. */
   #timeBeforeDeadline(): Instant {
     if (this.#now < this.#layer2DueAt) return this.#now;
     return latest(this.#layer2At, after(this.#layer2DueAt, -BEFORE_DEADLINE_MS));

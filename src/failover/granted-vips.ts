@@ -9,26 +9,26 @@ export class GrantedVips {
   #desired: readonly DesiredAddress[] | undefined;
   #candidates: readonly ProbeCandidate[] = [];
   #grantedIps: ReadonlySet<Ip> = new Set();
-  /** Whether `setPlan()` has stored a plan that has not been passed on to `Layer2Vips` yet. */
+  /** The latest plan has not been passed on to `Layer2Vips` yet. */
   #isNewPlan = false;
 
   constructor(grants: () => ReadonlyMap<Ip, Grant>) {
     this.#grants = grants;
   }
 
-  /** Stores the planned VIPs. Call this before the election gets the plan, so that a VIP that this host wins at once is already known. */
+  /** Stores the planned VIPs. Call this before the election gets the plan, because the election may grant a new VIP at once. */
   setPlan(desired: readonly DesiredAddress[], candidates: readonly ProbeCandidate[]): void {
     this.#desired = desired;
     this.#candidates = candidates;
     this.#isNewPlan = true;
   }
 
-  /** The events for a new plan, unless `grantsChanged()` has already returned them. Call this after the election has got the plan. */
+  /** The events that pass a new plan to `Layer2Vips`; empty if they were already sent. Call this after the election has got the plan. */
   pendingEvents(): readonly Event[] {
     return this.#isNewPlan ? this.grantsChanged() : [];
   }
 
-  /** The events for `Layer2Vips` after this host won or lost VIPs. Lost ones go first. Nothing is added before the first plan. */
+  /** The events for `Layer2Vips` after this host won or lost VIPs. Lost VIPs are removed first. None is added before the first plan. */
   grantsChanged(): readonly Event[] {
     this.#isNewPlan = false;
     const grants = this.#grants();

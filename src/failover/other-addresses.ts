@@ -9,8 +9,8 @@ import type { OwnSegment } from './own-segments.ts';
 export type OtherAddress = NonNullable<MemberMeta['others']>[number];
 
 /**
- * This host's IPs besides its main one in each gossiped subnet. They are gossiped so that none becomes a VIP. The list may be
- * truncated, so it starts with the NICs in those subnets, and there with IPs that can serve as fallback gossip endpoints. Pure.
+ * This host's secondary IPs: all except its main IP in each gossiped subnet. They are gossiped so that none becomes a VIP. The list
+ * may be truncated, so IPs on the gossiped NICs come first, led by those usable as fallback gossip endpoints. Pure.
  */
 export function otherAddresses(host: HostView, segments: readonly OwnSegment[]): readonly OtherAddress[] {
   const segmentIps = new Set(segments.map(({ segment }) => segment.ip));
@@ -23,12 +23,12 @@ export function otherAddresses(host: HostView, segments: readonly OwnSegment[]):
     .filter(({ mac }) => macs.has(mac))
     .sort((left, right) => +isOnlyFallback(right) - +isOnlyFallback(left));
   const onOtherNics = others.filter(({ mac }) => !macs.has(mac));
-  // lbd 0.1.0 uses the first two IPs of this list as fallback gossip endpoints, so begin with those it would try without the list.
+  // lbd 0.1.0 uses the first two IPs of this list as fallback gossip endpoints. So begin with the main IP of each subnet.
   const legacyFallbacks = segments.map(({ segment }) => segment).slice(0, LEGACY_FALLBACK_COUNT);
   return [...legacyFallbacks, ...onSegmentNics, ...onOtherNics].map(({ ip, mac }) => ({ ip, mac }));
 }
 
-/** How many subnet IPs lead the list for lbd 0.1.0: two that it tries as fallbacks, and one because it skips the main endpoint. */
+/** How many main IPs lead the list. lbd 0.1.0 tries two as fallback gossip endpoints, and skips the one that is the primary endpoint. */
 const LEGACY_FALLBACK_COUNT = 3;
 
 /** Adds as many of this host's further IPs to its gossip metadata as the size limit allows. */

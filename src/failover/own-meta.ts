@@ -79,7 +79,7 @@ function essentialMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip
   return withProtected(withOthers(withUnready, others), needed);
 }
 
-/** Adds as many IPs that this host depends on as fit. The wire format carries only IP families in which the host has a subnet. */
+/** Adds the IPs that this host depends on to its gossip metadata, as many as fit. Only families of its own subnets can be encoded. */
 function withProtected(meta: MemberMeta, requested: readonly Ip[]): MemberMeta {
   const { segments, others = [] } = meta;
   const ownIps = new Set([...segments, ...others].map(({ ip }) => ip));

@@ -19,8 +19,8 @@ export type OwnSegments = {
 };
 
 /**
- * Chooses the subnets that this host gossips. Above the limit, every host omits the highest. Each subnet costs heartbeats, so IPv6
- * subnets are omitted unless a Service uses IPv6 (`usesV6`) or a NIC has no IPv4 subnet. Pure.
+ * Chooses the subnets that this host gossips. Above the limit, it omits those with the highest addresses, as all hosts do. Each
+ * subnet costs heartbeats. So IPv6 subnets are included only if a Service uses IPv6, or a NIC has no IPv4 subnet. Pure.
  */
 export function chooseSegments(
   host: HostView,

@@ -5,12 +5,12 @@ import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
 
 /**
- * How long this host gossips that it failed to answer ARP for a VIP. It cannot retest a VIP that has moved, so it assumes that the
- * fault lasts. Meanwhile it is the last choice for that VIP, or for the whole subnet if none of its VIPs answered there.
+ * How long this host remains the last choice for a VIP for which it did not answer ARP. It cannot retest a VIP that has moved, so it
+ * assumes that the fault lasts. If none of its VIPs in a subnet answered, it is the last choice for the whole subnet.
  */
 
 export const HISTORY_RETENTION_MS = 3_600_000;
-/** The most VIPs that this host lists as not having answered ARP. Above that, it is the last choice for their whole subnets. */
+/** The most VIPs that this host gossips as having failed ARP here. With more, it gossips their whole subnets instead. */
 const MAX_VIP_TAGS = 8;
 
 type SilentVipEntry = {
@@ -27,7 +27,7 @@ export class SilenceHistory {
   /** The VIPs for which this host did not answer ARP or NDP. Bounded by the VIPs that it owned within `HISTORY_RETENTION_MS`. */
   readonly #silentVips = new Map<Ip, SilentVipEntry>();
 
-  /** `graceMs`: how long to remember a VIP that is no longer reported as unanswered but is still here, as it may be about to move. */
+  /** `graceMs`: how long to remember a failed VIP that is still on this host after the reports stop. It may be about to move. */
   constructor(self: MemberName, ownership: Ownership, graceMs: number) {
     this.#self = self;
     this.#ownership = ownership;
@@ -56,7 +56,7 @@ export class SilenceHistory {
     for (const [ip, entry] of this.#silentVips) {
       if (now > after(entry.seenAt, owned.has(ip) ? this.#graceMs : HISTORY_RETENTION_MS))
         this.#silentVips.delete(ip);
-      // The VIP does not answer ARP on its new owner either, so the fault is not this host's and does not affect its other VIPs.
+      // The VIP does not answer ARP on its new owner either. So this host was not at fault, and its other VIPs are not affected.
       else if (!owned.has(ip) && silentVips.get(ip) !== undefined) entry.isHostsFault = false;
     }
   }
@@ -66,7 +66,7 @@ export class SilenceHistory {
     this.#silentVips.clear();
   }
 
-  /** The history as hashes for gossip. Empty while an older lbd is a member: it would pick another standby, and failover would stall. */
+  /** Past ARP failures, as hashes for gossip. Empty while an older lbd is a member, whose different standby would stall a failover. */
   tags(): readonly number[] {
     if (this.#silentVips.size === 0 || this.#ownership.silentVips.hasOlderMembers) return [];
     const isFull = this.#silentVips.size > MAX_VIP_TAGS;

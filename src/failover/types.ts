@@ -39,7 +39,7 @@ export type Event =
   | MemberEvent
   | DriverEvent
   | ClaimEvent
-  /** A new `VipPlan`. `desired`: the layer 2 VIPs that this host may hold. `candidates`: free IPs to probe in advance. */
+  /** A new `VipPlan`: the hosts that may serve each layer 2 VIP, the VIPs that this host may hold, and free IPs to probe in advance. */
   | {
       readonly kind: 'planned';
       readonly wanted: Wanted;
@@ -49,12 +49,12 @@ export type Event =
   /** Sets the IPs to probe by ARP or NDP on behalf of the caller named `user`, replacing its earlier list. */
   | { readonly kind: 'targets-changed'; readonly user: string; readonly targets: readonly Target[] }
   | { readonly kind: 'own-meta-changed'; readonly own: OwnMeta }
-  /** lbd is exiting. The election gets no further events; the VIPs stay until `stopped`, or until they expire. */
+  /** lbd is exiting, so the election gets no further events. The VIPs stay in the kernel until a `stopped` event, or until they expire. */
   | Extract<ElectionEvent, { kind: 'farewell' }>
-  /** A timer is due. `readSince`: all packets up to this time were read, so ARP probes may time out. Without it, only the election runs. */
+  /** A timer is due. All packets up to the time `readSince` were read, so probes may time out. If it is absent, only the election runs. */
   | { readonly kind: 'time-passed'; readonly readSince?: Instant };
 
-/** What the native addon, which sends and receives heartbeat packets, has observed since it was last polled. */
+/** The heartbeat results that the native addon has collected since it was last polled. */
 export type Pulses = Omit<Extract<ElectionEvent, { kind: 'pulses' }>, 'kind'> & { readonly readAt: Instant };
 
 export type StepContext = {
@@ -66,7 +66,7 @@ export type StepContext = {
 
 /** The I/O that `Failover.step()` requests from its driver. Netlink and ARP/NDP come first, then gossip, disk and log. */
 export type Effect =
-  /** A batch of netlink requests, not to be sent after `deadline`. No other batch follows until the driver replies with `programmed`. */
+  /** A batch of netlink requests that expires at `deadline`. The next batch waits until the driver has replied with `programmed`. */
   | {
       readonly kind: 'program';
       readonly requests: readonly VipRequest[];

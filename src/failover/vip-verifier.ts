@@ -1,7 +1,7 @@
 /**
- * Verifies that neighbouring hosts answer ARP or NDP for their VIPs (safety rules 12 and 13), and double-checks what other hosts
- * report. It probes one VIP of each neighbour per interval, round-robin. A VIP that does not reply for an interval is gossiped as
- * silent until it does. If samples of the owner's other VIPs are silent too, all its VIPs in that subnet are reported.
+ * Verifies that neighbouring hosts answer ARP or NDP for their VIPs (safety rules 12 and 13). Also double-checks other hosts'
+ * reports. It probes one VIP of each neighbour per interval, round-robin. A VIP that does not reply for an interval is reported in
+ * gossip until it replies. If a sample of the owner's other VIPs fails too, the report covers all its VIPs in that subnet.
  * `election/ownership/silent-vips.ts` then moves the VIPs.
  */
 
@@ -15,9 +15,9 @@ import { after, type Instant, NEVER } from '../lib/time.ts';
 import type { OwnSegment } from './own-segments.ts';
 
 export const VERIFIER_USER = 'verification';
-/** The most VIPs per owner that this host reports as not answering ARP or NDP. Others are reported after these have moved. */
+/** The most VIPs per owner that this host reports as not answering ARP or NDP. It reports further VIPs after these have moved. */
 export const MAX_REPORTED_VIPS = 8;
-/** How many hosts double-check a report that a VIP does not answer ARP. The owner's neighbours may run a version that cannot. */
+/** How many hosts double-check a report that a VIP does not answer ARP. The owner's neighbours may run a version without such checks. */
 const CONFIRMING_HOST_COUNT = 3;
 
 export type VipVerifierOptions = {
@@ -36,17 +36,17 @@ type OwnerProbe = SilenceReport & {
   isAll: boolean;
   /** Iterates round-robin over the owner's VIPs. */
   cursor?: Iterator<Ip> | undefined;
-  /** The VIP that is being probed. If it does not reply, `others` are more VIPs of its owner, probed to see if all are affected. */
+  /** The VIP that is being probed. If it does not reply, `others` holds a sample of its owner's other VIPs to probe too. */
   current?: { readonly ip: Ip; others?: readonly Ip[] } | undefined;
   /** The owner's VIP that most recently replied to a probe. */
   lastAnswered?: Ip;
-  /** Neither the VIP nor any other machine replied, so our own link may be down. Other hosts must not wait for our result. */
+  /** No machine replied to our probes, so this host's own link may be down. Other hosts must not wait for its result. */
   cannotVerify?: boolean | undefined;
 };
 
 export class VipVerifier {
   readonly #options: VipVerifierOptions;
-  /** One entry per subnet and probed host: the neighbours there, and owners whose VIPs another host reported as not answering. */
+  /** The probing state for each host that this host checks, per subnet: its neighbours, and hosts that others have reported. */
   #ownerProbes: readonly OwnerProbe[] = [];
   #roundAt: Instant;
 
@@ -105,7 +105,7 @@ export class VipVerifier {
     if (current === undefined) return;
     const { answer, silentMs, unansweredMs } = reachability.of(current.ip);
     const shouldAnswer = this.#shouldAnswer(probe, current.ip, now);
-    // Wait one interval for a VIP that does not reply. Wait two if our own link is untested, since one lost frame can delay that test.
+    // Wait one interval for a reply. Wait two while this host's own link is untested, because one lost frame can delay the link test.
     const isPending =
       answer === 'no' ? silentMs < intervalMs : answer !== 'yes' && unansweredMs < 2 * intervalMs;
     if (answer === 'no' && !probe.isAll) current.others ??= this.#sampleOthers(probe, current.ip, now);
@@ -114,7 +114,7 @@ export class VipVerifier {
     if (!shouldAnswer) return;
     probe.cannotVerify = answer === 'unknown';
     if (answer === 'yes') probe.lastAnswered = current.ip;
-    // Ignore the sampled VIPs that have moved meanwhile, or whose Service is gone.
+    // `others` are the owner's extra VIPs that were probed for comparison. Skip those that have since moved or lost their Service.
     const others = current.others?.filter((ip) => this.#shouldAnswer(probe, ip, now)) ?? [];
     const areOthersSilent = others.length > 0 && others.every((ip) => reachability.of(ip).answer === 'no');
     probe.isAll = answer === 'no' && (probe.isAll || areOthersSilent);
@@ -122,7 +122,7 @@ export class VipVerifier {
     else if (answer === 'no' && probe.ips.size < MAX_REPORTED_VIPS) probe.ips.add(current.ip);
   }
 
-  /** Whether to gossip that a VIP does not answer. If no other host can confirm it, a gateway must first reply, to prove our link works. */
+  /** Whether to gossip that a VIP does not answer. If no other host can confirm the failure, a gateway must reply to prove our link works. */
   #mayReport(probe: OwnerProbe): boolean {
     const references = this.#requiredGateways(probe);
     return (
@@ -178,7 +178,7 @@ export class VipVerifier {
     return this.#options.election.ownership.shouldAnswer(ip, owner, segment, now);
   }
 
-  /** A VIP to probe out of turn: another host reported that it does not answer ARP, or it has just moved for that reason. */
+  /** A VIP to probe before all others, because another host reported that it does not answer ARP, or it has just moved for that reason. */
   #priorityVip(probe: OwnerProbe, now: Instant): Ip | undefined {
     const { reportedVipsToProbe, movedVipsToProbe } = this.#options.election.ownership.silentVips;
     for (const waiting of [reportedVipsToProbe, movedVipsToProbe])
@@ -203,7 +203,7 @@ export class VipVerifier {
     return undefined;
   }
 
-  /** Picks more of the owner's VIPs to probe: the last that replied, and two distant ones, as adjacent VIPs often fail together. */
+  /** Picks up to three more VIPs of the owner to probe: the last that replied, and two far apart. Adjacent VIPs often fail together. */
   #sampleOthers(probe: OwnerProbe, silentVip: Ip, now: Instant): readonly Ip[] {
     const owned = [...this.#options.election.ownership.claims().ownedBy(probe.owner)];
     const samples = [1, 2].flatMap((thirds) => {

@@ -17,7 +17,6 @@ import type { Controller } from './controller.ts';
 
 export type AddressCheckOptions = {
   readonly config: Pick<Config, 'addresses' | 'host'>;
-  /** Whether this host holds the VIP now. */
   readonly isHeld: (ip: Ip) => boolean;
   /** Whether the VIP is routed, so that every host whose check passes holds it. */
   readonly isRouted: (ip: Ip) => boolean;
@@ -31,7 +30,7 @@ type RunningCheck = {
   address: StaticAddressConfig & { readonly check: CheckConfig };
   readonly state: CheckState;
   readonly prober: Prober;
-  /** Fires at `timerAt`, no later than the time at which the health check times out. */
+  /** Detects the health check's timeout. It fires at `timerAt`, which may be earlier than the timeout. */
   timer: NodeJS.Timeout | undefined;
   timerAt: Instant;
   certificate: ServerCertificate | undefined;
@@ -39,9 +38,7 @@ type RunningCheck = {
   weakCheckReason: string | undefined;
   /** The check has passed since lbd started, or this host already held the VIP at startup. */
   hasPassed: boolean;
-  /** The last result that was logged for this health check was a failure. Used to log only changes. */
   hasLoggedFailure: boolean;
-  /** The health check state that this host last gossiped to the other hosts. */
   gossipedState: AddressCheckState;
 };
 
@@ -100,7 +97,7 @@ export class AddressCheckController implements Controller {
     return new Map(this.#checks.entries().map(([name, { state }]) => [name, state.isPassing]));
   }
 
-  /** VIPs whose health check has never passed, with the reason. A host without gossip adds a VIP only after its first pass. */
+  /** The VIPs whose health check has never passed, each with the reason. A host without gossip does not add them. */
   neverPassedVips(): ReadonlyMap<Ip, string> {
     const waiting = this.#checks.values().filter(({ hasPassed }) => !hasPassed);
     return new Map(
@@ -160,8 +157,8 @@ export class AddressCheckController implements Controller {
   }
 
   /**
-   * Starts a health check. Until its first result, it uses that of `previous`, the check that it replaces after a reload. `stagger`
-   * is the fraction of the probe interval to wait first, so that checks do not all probe at once.
+   * Starts a health check. After a reload, it starts out with the result of `previous`, the check that it replaces. `stagger` delays
+   * the first probe by that fraction of the probe interval, so that checks do not all probe at once.
    */
   #startCheck(address: RunningCheck['address'], previous: RunningCheck | undefined, stagger: number): void {
     const { name, check, timeoutMs } = address;
@@ -207,7 +204,7 @@ export class AddressCheckController implements Controller {
     this.#checks.delete(name);
   }
 
-  /** Logs and gossips a changed health check result. Moves the timer only to an earlier deadline; a later one is set when it fires. */
+  /** Logs and gossips the health check's result if it has changed. Also makes sure that the timer fires by the check's next timeout. */
   #update(running: RunningCheck): void {
     const { state, gossipedState: previous, address } = running;
     const { isPassing, advertised } = state;
@@ -241,7 +238,7 @@ export class AddressCheckController implements Controller {
 
   #updateHeldCount({ address, state }: RunningCheck, now: Instant): void {
     const hasLost = state.setHeldCount(this.#heldCount(address), now);
-    // Flap damping counts the election's VIP moves. A routed VIP has no election, so count its loss as a move here.
+    // Count the loss of a routed VIP as a move, for flap damping. Only layer 2 VIPs have an election that reports moves.
     if (hasLost && address.ips.some((ip) => this.#options.isRouted(ip))) state.recordTimeoutMove(now);
   }
 

@@ -57,7 +57,7 @@ import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSI
 import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
 
-/** How long the removal of a VIP may wait for routers to read the withdrawal of its route. */
+/** How long lbd waits for routers to read a route's withdrawal before it removes the VIP anyway. */
 const MAX_WITHDRAWAL_WAIT_MS = 1_000;
 /** How long a VIP stays after its route is withdrawn, because routers need time to update their forwarding tables. */
 const FIB_UPDATE_MS = 200;
@@ -78,12 +78,10 @@ export type BgpControllerOptions = {
   /** The labels of this host's Node. Returns the same object while they are unchanged. */
   readonly labels: () => OwnLabels;
   readonly links: () => Iterable<Link>;
-  /** The names of NICs with a carrier. */
   readonly nicsUp: () => readonly string[];
   readonly ifIndexOf: (nic: string) => number;
   /** The VIPs that are configured on this host. */
   readonly heldVips: () => ReadonlySet<Ip>;
-  /** Whether a kernel address is a VIP that lbd added. */
   readonly isOurs: (address: KernelAddress) => boolean;
   /** The routed VIPs that are configured on this host. */
   readonly heldRoutedVips: () => ReadonlySet<Ip>;
@@ -99,10 +97,10 @@ export type BgpControllerOptions = {
   readonly onPeersChange?: () => void;
 };
 
-/** After a route update that took longer than this, the next one waits `UPDATE_BACKOFF_FACTOR` times its duration. */
+/** A route update that takes longer than this counts as slow, and makes the next update back off. */
 const FAST_ROUTE_UPDATE_MS = 10;
 const UPDATE_BACKOFF_FACTOR = 4;
-/** From this many VIPs on, a route update is slow enough to run in an event loop turn of its own. */
+/** With at least this many VIPs, a route update is slow, so it runs in an event loop turn of its own. */
 const MANY_VIPS = 1_000;
 
 /** Advertises this host's VIPs over BGP. A route goes out after its VIP is added, and is withdrawn before the VIP is removed. */
@@ -122,7 +120,6 @@ export class BgpController implements Controller {
   readonly #resumeTimer = new DeadlineTimer(() => this.#updateRoutes());
   /** Finds the routers of unnumbered BGP peers, which are configured by NIC. Undefined until there is such a peer. */
   #discovery: RouterDiscovery | undefined;
-  /** How much CPU time the last route update took, and when it ended. */
   #lastUpdate = { tookMs: 0, at: bootTimeMs() };
   #updateTimer: NodeJS.Timeout | undefined;
   /** An update of the BGP speaker is already scheduled, so that all host changes of one event loop turn share it. */
@@ -141,9 +138,9 @@ export class BgpController implements Controller {
   readonly #routeInputs = new RouteInputCache();
   /** Caches each VIP's route inputs per `VipPlan`. That is safe, because any change to Services or endpoints makes a new plan. */
   #entriesByPlan = new WeakMap<VipPlan, CacheEntries>();
-  /** The VIPs from which the current routes were computed. */
+  /** The BGP input of each VIP, from which the current routes were computed. */
   #routeAddresses: readonly RoutedAddress[] = [];
-  /** `#routeAddresses` by IP, built on first use. */
+  /** The BGP input of each VIP, by IP. Built on first use. */
   #byIp: ReadonlyMap<Ip, RoutedAddress> | undefined;
   #routes: ReadonlyMap<string, AdvertisableRoute> = new Map();
   /** The arguments of the last `speaker.advertise()`, so that an identical call can be skipped. */
@@ -156,7 +153,7 @@ export class BgpController implements Controller {
   #routesByVip: ReadonlyMap<Ip, readonly string[]> = new Map();
   /** VIPs that wait for their route to be withdrawn before they are removed. */
   readonly #pendingRemovals = new Map<Ip, PendingRemoval>();
-  /** Nothing is advertised until Services and endpoints are listed, because the previous process's saved BGP state is unusable. */
+  /** The previous process's BGP state was unusable, so lbd advertises no routes until Services and endpoints are listed. */
   #isHoldingBack: boolean;
   #holdBackUntil: Instant | undefined;
   #servicesKnownAt: Instant | undefined;
@@ -212,7 +209,7 @@ export class BgpController implements Controller {
     this.#hostText = '';
     this.#entriesByPlan = new WeakMap();
     this.#updateSpeaker();
-    // Recompute the routes in time slices, because the reload may have put thousands of VIPs into another pool.
+    // Recompute the routes in time slices. A reload can change the pool of thousands of VIPs.
     const plan = this.#plan;
     if (plan === undefined) this.#schedule();
     else void runInSlices(this.prepare(plan)).then(() => this.#schedule());
@@ -220,7 +217,7 @@ export class BgpController implements Controller {
 
   *prepare(plan: VipPlan): Steps<void> {
     if (this.#speaker === undefined) return;
-    // Keep a reference to the cache: if a reload replaces it meanwhile, the outdated result goes into the discarded one.
+    // Capture the cache now. A reload may replace it while this runs, and the outdated result must not go into the new cache.
     const cache = this.#entriesByPlan;
     const entries = yield* this.#routeInputs.read(
       this.#inputsOf(plan, this.#isLeavingWith(plan), this.#options.heldVips()),
@@ -241,7 +238,7 @@ export class BgpController implements Controller {
     else if (addresses.present.some(({ ip }) => !this.#heldVips.has(ip))) this.#updateWithBackoff();
   }
 
-  /** Updates the routes, with a backoff if that is slow. With thousands of VIPs, the kernel's notifications come in many batches. */
+  /** Updates the routes, after a backoff if updates are slow. Adding thousands of VIPs causes many batches of kernel notifications. */
   #updateWithBackoff(): void {
     const { tookMs, at } = this.#lastUpdate;
     const isShort = tookMs < FAST_ROUTE_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_VIPS;
@@ -271,7 +268,7 @@ export class BgpController implements Controller {
   apply(plan: VipPlan): void {
     this.#plan = plan;
     this.#updateRoutes();
-    // Update the routes before the Node's labels. Otherwise the new labels could advertise a Service by its outdated labels.
+    // Apply new Node labels only after the routes. Otherwise BGP rules could match new Node labels with outdated Service labels.
     if (this.#speaker !== undefined && this.#options.labels() !== this.#labels) this.#updateSpeaker();
   }
 
@@ -449,14 +446,14 @@ export class BgpController implements Controller {
     this.#discovery.update([...this.#options.links()].filter((link) => names.has(link.name)));
   }
 
-  /** Handles a BGP session's state change. Router discovery is updated too, as it keeps a router longer while its session is up. */
+  /** Handles a BGP session's state change. Also updates router discovery, which keeps a router longer while its session is up. */
   #sessionChanged(): void {
     this.#file?.changed();
     this.#peersChanged();
     if (this.#discovery !== undefined && !this.#isStopping) this.#schedule();
   }
 
-  /** Triggers a reconciliation if the BGP peers have changed. Most calls change nothing, because every pod start changes a link. */
+  /** Triggers a reconciliation if the BGP peers have changed. Usually they have not: this also runs whenever a pod starts. */
   #peersChanged(): void {
     const peers = this.#speaker?.status.fingerprint();
     if (peers !== this.#peersText) this.#options.onPeersChange?.();
@@ -487,7 +484,6 @@ export class BgpController implements Controller {
     });
   }
 
-  /** Computes the routes and advertises them. */
   #updateRoutes(): void {
     clearTimeout(this.#updateTimer);
     this.#updateTimer = undefined;
@@ -552,13 +548,13 @@ export class BgpController implements Controller {
     // A drained host advertises its remaining routes with low preference, so that routers switch once another host has an endpoint.
     const isEarly = this.#isResuming;
     if (!isSame || isEarly) speaker.advertise(this.#routes, { isLeaving: isDrained, isEarly });
-    // While the previous process's routes are kept, always advertise again: which of them stay depends on the VIPs in the kernel.
+    // Do not skip the next call while the previous process's routes are in use. Which of them stay depends on the VIPs in the kernel.
     this.#lastAdvertisement = isEarly ? undefined : { speaker, routes: this.#routes, isLeaving: isDrained };
   }
 
   /**
-   * Whether to keep the previous process's routes, because Services or endpoints are not listed yet. The wait for endpoints is
-   * limited, because the API server may deny them permanently. A drain never waits.
+   * Whether to keep the previous process's routes until Services and endpoints are listed. The wait for endpoints has a timeout,
+   * because lbd may lack permission to list them. A drained host does not wait.
    */
   #keepsOldRoutes({ areServicesListed, isDrained }: VipPlan, hasEndpoints: boolean): boolean {
     if (!this.#isResuming || isDrained || (areServicesListed && hasEndpoints)) return false;
@@ -589,7 +585,7 @@ export class BgpController implements Controller {
   #allowRemovals(): void {
     const now = bootTimeMs();
     const pendingCount = this.#pendingRemovals.size;
-    // Keep the timer on a drain's withdrawal time even if that has passed, because the routes are withdrawn only when it fires.
+    // A drained host withdraws its routes only when this timer fires. So keep that deadline, even if it has already passed.
     let next: Instant = this.#isLeaving && this.#withdrawsAt !== undefined ? this.#withdrawsAt : NEVER;
     for (const [ip, removal] of this.#pendingRemovals) {
       const withdrawnRoutes = removal.routes.filter(

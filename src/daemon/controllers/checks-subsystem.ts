@@ -47,7 +47,6 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
   return {
     addressChecks,
     podMoves: podMoves.moves,
-    /** Polls kube-proxy's readiness. Undefined if `health_check_node_ports` is off. */
     kubeProxy,
     controllers: kubeProxy === undefined ? [addressChecks, podMoves] : [addressChecks, podMoves, kubeProxy],
     start: () => addressChecks.start(),

@@ -2,8 +2,8 @@ import { tagsOf } from '../../election/wire/member-tags.ts';
 import type { Context } from './context.ts';
 
 /**
- * Returns a lookup of the nodes where Cilium replaces kube-proxy. `isHere` reports on this node, and gossip on the others. All hosts
- * must agree on these nodes, even while a cluster migrates to Cilium node by node.
+ * Returns a function that lists the nodes where Cilium replaces kube-proxy. It learns about other nodes from gossip. All hosts must
+ * agree on this list, even while a cluster migrates to Cilium node by node.
  */
 export function trackCiliumNodes(context: Context, isHere: () => boolean): () => ReadonlySet<string> {
   const { config, changes, election } = context;

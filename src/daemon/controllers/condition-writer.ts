@@ -24,11 +24,11 @@ import { after, earliest, exponentialBackoffMs, type Instant, instant, NEVER } f
 import { runInSlices } from '../../sys/time-slices.ts';
 import type { WriteOutcome } from './allocation/status-writes.ts';
 
-/** The limit on parallel condition writes. Low, so that thousands of new Services barely load the API server and older hosts. */
+/** The most condition writes in flight at once. Low, so that thousands of new Services do not overload the API server or older hosts. */
 const MAX_CONCURRENT_WRITES = 8;
 /** The minimum interval between two comparisons of all Services' conditions. With thousands of Services, one takes milliseconds. */
 const MIN_COMPARE_GAP_MS = 200;
-/** Compare the conditions at this interval even without a change, because no event signals that all VIP owners are known. */
+/** How often to compare the conditions without a trigger. Writes wait until all VIP owners are known, and no event signals that. */
 const RESYNC_MS = 10_000;
 const MOVE_INTERVAL_MS = 1_000;
 const MESSAGE_INTERVAL_MS = 300_000;
@@ -39,7 +39,7 @@ const STALE_WRITE_RETRY_MS = 5_000;
 
 export type ConditionSource = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** A Service's desired conditions, as the same object while they are unchanged. Undefined: do not touch its conditions. */
+  /** Returns a Service's desired conditions, or undefined to leave them as they are. An unchanged result is the same object. */
   readonly conditionsOf: (service: Service) => ConditionChanges | undefined;
 };
 
@@ -57,7 +57,7 @@ type Backoff = {
   /** Consecutive failures; 0 if the write only hit an outdated version of the Service. */
   readonly failures: number;
   readonly until: Instant;
-  /** Do not retry early when the API server recovers: it sent `Retry-After`, or this Service already had an early retry. */
+  /** This backoff must not end early when the API server recovers. Set by `Retry-After`, and after one early retry. */
   readonly mustRunInFull: boolean;
 };
 type RateLimit = 'now' | 'move' | 'message';
@@ -77,7 +77,7 @@ export class ConditionWriter {
   #timer: NodeJS.Timeout | undefined;
   #timerAt: Instant = NEVER;
   #isComparing = false;
-  /** The desired conditions that each Service version was last found to match, so that the comparison can be skipped. */
+  /** For each Service object that is up to date, the desired conditions that it matched. Saves comparing them again. */
   readonly #upToDate = new WeakMap<Service, ConditionChanges>();
   #isClosed = false;
 
@@ -90,7 +90,7 @@ export class ConditionWriter {
     this.#scheduleAt(after(this.#comparedAt, MIN_COMPARE_GAP_MS));
   }
 
-  /** Retries failed writes early now that the API server is back: once per Service, and never against a `Retry-After`. */
+  /** Retries failed writes at once, because the API server is back. Each Service gets one such retry. `Retry-After` still applies. */
   serverRecovered(): void {
     const until = this.#options.now();
     for (const [key, backoff] of this.#backoffs)
@@ -167,7 +167,7 @@ export class ConditionWriter {
     this.#writeNext();
   }
 
-  /** The earliest time at which backoff and rate limits allow one of the Service's outdated conditions to be written. */
+  /** When the Service's conditions may next be written, given its backoff and the rate limits. */
   #dueAt(service: Service, limits: readonly (readonly [ConditionType, RateLimit])[], now: Instant): Instant {
     const backoff = this.#backoffs.get(service.key);
     if (backoff !== undefined && backoff.until > now && (backoff.failures > 0 || backoff.service === service))

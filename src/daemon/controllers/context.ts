@@ -17,13 +17,13 @@ export type Changes = {
   'plan-input': [];
   /** What this host advertises about itself in gossip changed. */
   'own-meta': [];
-  /** A reload was applied, or lbd's list of removed pool ranges that Services still use has changed. */
+  /** The configuration was reloaded. Also emitted when the set of removed pool ranges that are still in use changes. */
   config: [config: Config];
 
   // Changes on this host:
   /** The kernel's links, addresses or routes changed. */
   kernel: [changes: KernelChanges];
-  /** A NIC changed, or the owner, probe result or state of a layer 2 VIP. */
+  /** A NIC changed, or a layer 2 VIP has a new owner, probe result or state. */
   'layer2-vips': [];
   /** A layer 2 VIP was added, lost, repaired or found in conflict. This goes to the log and into a Kubernetes Event. */
   'vip-report': [report: NamedReport];
@@ -52,7 +52,7 @@ export type Changes = {
   members: [];
   /** A gossip member stopped responding or left. `name` is undefined if this host has lost contact with a whole subnet. */
   'member-missed': [name: string | undefined];
-  /** A host that lbd probes stopped or resumed replying to ARP or NDP. Shortly after it stops, each probe emits this again. */
+  /** A probed host stopped or resumed replying to ARP or NDP. Emitted again for each unanswered probe shortly after it stops. */
   'host-answers': [];
 };
 
@@ -71,7 +71,7 @@ export type Context = {
   readonly descriptors: Descriptors;
 } & Lookups;
 
-/** What a subsystem may read from subsystems that are built after it. Do not call these while building. */
+/** Functions that read from subsystems that are built later. Do not call them while the daemon is being built. */
 export type Lookups = {
   /** The election of layer 2 VIP owners. Undefined on a host without gossip, and until gossip starts. */
   readonly election: () => Election | undefined;
@@ -83,6 +83,5 @@ export type Lookups = {
   readonly allocations: () => readonly Allocation[];
   /** Whether a VIP that is not in the `VipPlan` may be removed even before the API server has listed the Services. */
   readonly mayRemoveUnplanned: (ip: Ip) => boolean;
-  /** Whether the Service's VIP is an egress IP. */
   readonly isForEgress: (service: Service | undefined) => boolean;
 };

@@ -28,7 +28,7 @@ export interface Controller {
   prepare?(vipPlan: VipPlan): Steps<void>;
   /** Brings the host in line with the `VipPlan`, which is the full desired state and not a diff. */
   apply?(vipPlan: VipPlan): void;
-  /** True while urgent netlink requests are pending. The reconciler then lets the kernel's replies be handled before it continues. */
+  /** True while urgent netlink requests are pending. The reconciler then pauses, so that the kernel's replies are handled first. */
   readonly awaitsKernel?: boolean;
   /** Problems to show in `lbctl status`. */
   problems?(): readonly string[];
@@ -42,7 +42,6 @@ export interface Controller {
   close?(): void | Promise<void>;
 }
 
-/** All problems of a controller, for status. */
 export function problemsOf(controller: Controller): readonly Problem[] {
   const code = controller.problemCode ?? 'config-warning';
   return [

@@ -10,9 +10,9 @@ export type DescriptorStore = {
 };
 
 export type Descriptors = {
-  /** Returns the slot in systemd's store for a socket that owns nftables tables. Never change a name: a restart may be an upgrade. */
+  /** Returns the entry in systemd's store for a socket that owns nftables tables. Never change a `name`: upgrades look it up. */
   readonly socket: (name: string) => SocketStore;
-  /** The stored descriptors that no `socket()` call has taken. BGP adopts or closes them when it starts. */
+  /** The remaining stored descriptors, which are BGP sessions. The BGP controller adopts or closes them when it starts. */
   readonly bgpStore: DescriptorStore;
 };
 
@@ -21,8 +21,8 @@ export function divideDescriptorStore(store: DescriptorStore): Descriptors {
   const unreserved = new Map(store.descriptors);
   return {
     socket: (name) => {
-      // Add a suffix, because older versions use other table names (ADR 21). After a downgrade they do not know this socket and close
-      // it, which removes its tables.
+      // The suffix hides the socket from older versions, which use other nftables table names (ADR 21). After a downgrade, the older
+      // version closes the unknown socket, and the kernel removes its tables.
       const storedName = `${name}-2`;
       const legacy = store.descriptors.get(name);
       for (const each of [name, storedName]) unreserved.delete(each);

@@ -17,8 +17,8 @@ import type { UnservedService } from '../plan/eligible-nodes.ts';
 import { unadvertisedText } from '../status/unadvertised.ts';
 
 /**
- * How many `IgnoredService` Events, which mark Services that lbd ignores, are sent per batch. A second load balancer may have thousands of
- * Services, whose Events must leave room in the queue for those of lbd's own Services.
+ * The most Events per batch about Services that lbd ignores (reason `LeftAlone`). A second load balancer may have thousands of
+ * Services. Their Events must leave room in the queue for those about lbd's own Services.
  */
 export const MAX_UNMANAGED_EVENTS = MAX_QUEUED_EVENTS / 4;
 export const UNMANAGED_BATCH_MS = 30_000;
@@ -33,15 +33,14 @@ export class EventReporter {
   readonly #unserved = new EventDeduplicator();
   readonly #unmanaged = new EventDeduplicator();
   readonly #unadvertised = new EventDeduplicator();
-  /** When the `NotAdvertised` Event of each VIP is due. */
   #unadvertisedDue: ReadonlyMap<Ip, Instant> = new Map();
   /** When the next batch of Events about unmanaged Services may be sent; undefined if none is pending. */
   #nextBatchAt: Instant | undefined;
   /** Caches the Event of each unmanaged Service, so that thousands are not formatted again in every reconciliation. */
   readonly #unmanagedEventCache = new WeakMap<Service, CachedNote>();
-  /** Events that are held back until the election reports why their VIP moved. Bounded, because that takes only seconds. */
+  /** Callbacks that emit a VIP's Event once the election reports why the VIP moved. That takes only seconds, which bounds the map. */
   readonly #awaitingReason = new Map<Ip, (move: Move) => void>();
-  /** The VIPs of each Service at the last call of `emitReleases()`, so that a deleted Service's `Released` Event can name them. */
+  /** Each Service's last known VIPs, so that the `Released` Event of a deleted Service can name them. */
   #vipsByService = new Map<
     ServiceKey,
     { readonly reference: EventNote['service']; readonly addresses: readonly Ip[] }
@@ -52,7 +51,6 @@ export class EventReporter {
     this.#host = host;
   }
 
-  /** How many Events were dropped since startup because the queue was full. */
   get droppedEventCount(): number {
     return this.#refusals.droppedEventCount + this.#unserved.droppedEventCount;
   }
@@ -84,7 +82,7 @@ export class EventReporter {
     const { namespace, name, uid } = service;
     const advice = unmanagedMessage(ignored, served);
     const text = `lbd ignores this Service: ${inOneLine(advice)}`;
-    // An Event's text is truncated at `MAX_NOTE_LENGTH`. Leave the advice out then, because half a shell command could do harm.
+    // Leave out the advice if the Event's text would be truncated. Half a shell command could do harm.
     const isTooLong = Buffer.byteLength(text) > MAX_NOTE_LENGTH;
     const note: EventNote = {
       service: { namespace, name, uid },
@@ -100,12 +98,12 @@ export class EventReporter {
     return keyed;
   }
 
-  /** Given all VIPs that currently bring their Services no traffic, emits a `NoEligibleHost` Event for each new case. */
+  /** Emits a `NoEligibleHost` Event for each VIP that has newly stopped serving its Services. Pass all unserved VIPs. */
   emitUnserved(addresses: readonly UnservedVip[]): Steps<void> {
     return this.#unserved.write(addressNotes(addresses, 'NoEligibleHost'), this.#write);
   }
 
-  /** Given all routed VIPs that no host advertises, emits the `NotAdvertised` Events that are due. Returns when the next is due. */
+  /** Emits the due `NotAdvertised` Events for routed VIPs that no host advertises. Returns when the next Event is due. */
   *emitUnadvertised(
     addresses: readonly DesiredAddress[],
     services: ReadonlyMap<ServiceKey, Service>,
@@ -152,8 +150,8 @@ export class EventReporter {
   }
 
   /**
-   * Emits an Event on `services` when their layer 2 VIP was announced, lost or found in conflict. `entry` and `move` say how this
-   * host acquired the VIP. If `move` is `pending`, the Event waits until `moved()` supplies the reason.
+   * Emits an Event on `services` when their layer 2 VIP was announced, lost or found in conflict. If `move` is `pending`, the Event
+   * waits until the election reports why the VIP moved to this host.
    */
   emitVipReport(
     vipReport: NamedReport,
@@ -199,13 +197,13 @@ class EventDeduplicator {
   /** Events that wait to be emitted. Capped at the size of the Event queue, which would drop the older ones anyway. */
   #pendingEvents: KeyedNote[] = [];
 
-  /** Given an Event for each current problem, emits the new ones, one per step. If the caller stops early, the next call continues. */
+  /** Emits an Event for each problem that is new, one per step. `notes` lists all current problems. Unsent Events stay queued. */
   *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
     this.droppedEventCount += this.#enqueueNew(notes, MAX_QUEUED_EVENTS).size;
     yield* this.#flush(write);
   }
 
-  /** Like `write()`, but defers the Events beyond `limit` to the next call. Returns true if none were deferred. */
+  /** Emits at most `limit` new Events, and defers the rest to the next call. Returns true if none were deferred. */
   *writeSome(notes: Iterable<KeyedNote>, write: (note: EventNote) => void, limit: number): Steps<boolean> {
     const deferred = this.#enqueueNew(notes, limit);
     for (const [key] of deferred) this.#lastTextByKey.delete(key);
@@ -284,7 +282,7 @@ export function noTrafficNotes(
   });
 }
 
-/** Says from which host this host got a VIP, and why; undefined if from none. `isDirect`: by failover or hand-over. */
+/** Describes a VIP's previous owner and why the VIP moved here; undefined if it had none. `isDirect`: by failover or hand-over. */
 function originOf({
   entry,
   move,

@@ -28,7 +28,7 @@ export type FeatureHost = Pick<
     /** The `valid_lft` with which layer 2 VIPs are added to the kernel; 0 if they are permanent. */
     readonly lifetimeMs: () => number;
     readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
-    /** Whether an earlier lbd process has already found, since this boot, that the host can forward traffic to pods. */
+    /** Whether a previous lbd process has verified, since the last boot, that this host can forward traffic to pods. */
     readonly forwardedSinceBoot: () => boolean;
     /** The state of each `[[address]]` health check on this host. */
     readonly checkStates: () => NonNullable<OwnMeta['states']>;
@@ -56,7 +56,7 @@ export type Features = {
   readonly controllers: readonly Controller[];
   /** Starts the feature. Runs after lbd has read the kernel's links and addresses, and before gossip starts. */
   start(): void | Promise<void>;
-  /** Runs when lbd stops and its nftables rules will vanish. Gossip is still up, so other hosts can learn not to rely on them. */
+  /** Called at shutdown if the feature's nftables rules will be removed. Gossip is still up, so the feature can warn other hosts. */
   leave(): Promise<void>;
 
   // Hooks that the election uses:
@@ -64,9 +64,8 @@ export type Features = {
   meta(): Pick<OwnMeta, 'spread' | 'egress'>;
   /** Whether the layer 2 VIP of these Services is active-active, so that several hosts share its connections. */
   isSpread(ip: Ip, users: readonly Service[]): boolean;
-  /** Whether the Service's VIP is an egress IP. */
   isForEgress(service: Service | undefined): boolean;
-  /** Whether the feature still needs this member's metadata, so that gossip must not forget the member after it died. */
+  /** Whether gossip must remember this dead member, because the feature still needs its metadata. */
   needsDeadMember(member: MemberName): boolean;
   /** Whether this host must not acquire the VIP yet, because the feature's nftables rules for it are missing. */
   lacksRules(ip: Ip): boolean;
@@ -80,7 +79,7 @@ export type Features = {
   explainService(service: Service): ServiceDetails;
   /** The feature's part of `lbctl explain` for a VIP. `client` has the same family as `ip`. */
   explainAddress(ip: Ip, owner: string | undefined, client: Client | undefined): AddressDetails;
-  /** Returns a lookup of each Service's `lbd.io/Egress` condition (null for none). Its setup runs once for all Services. */
+  /** Returns a lookup of each Service's `lbd.io/Egress` condition (null for none). Call this once, and use it for all Services. */
   egressConditions(): (service: Service) => Condition | null;
   /** Counts the TCP connections and UDP flows that this host still serves for VIPs that have moved; undefined if unknown. */
   countConnections(): Promise<FlowCounts | undefined>;

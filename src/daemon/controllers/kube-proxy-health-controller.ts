@@ -20,7 +20,6 @@ const MAX_TIMER_MS = 60_000;
 const MIN_CHANGE_INTERVAL_MS = 100;
 
 export type KubeProxyHealthOptions = {
-  /** The name of this host's Node. */
   readonly node: string;
   /** The VIPs on this host, with their states. */
   readonly addresses: () => readonly AddressStatus[];
@@ -45,10 +44,7 @@ export class KubeProxyHealthController {
     this.#options = options;
   }
 
-  /**
-   * Returns `wanted`, with the VIPs for which this host's kube-proxy is not ready in `unready`, and updates which Services are
-   * polled. Services without an endpoint on this host are not polled, because their health check port always reports failure.
-   */
+  /** Adds `unready` to the result: the VIPs for which this host's kube-proxy is not ready. Also updates which Services are polled. */
   withReadiness(
     wanted: ServiceEligibility,
     desired: readonly DesiredAddress[],
@@ -58,7 +54,7 @@ export class KubeProxyHealthController {
     const { node } = this.#options;
     const vipsByService = servicesToPoll(wanted, desired, services, node);
     const ownNode = nodes.get(node as NodeName);
-    // If this host's Node was deleted, keep polling its last IP: kube-proxy still listens there, and maybe only there.
+    // If this host's Node was deleted, keep polling the Node's last IP. kube-proxy may listen only on that IP.
     if (ownNode !== undefined) this.#kubeProxyIp = ownNode.internalIps[0] ?? LOOPBACK;
     const isNew = [...vipsByService.keys()].some((service) => !this.#polledServices.has(service));
     const held = new Set(isNew ? heldIpsOf(this.#options.addresses()) : []);
@@ -139,7 +135,6 @@ export class KubeProxyHealthController {
   }
 }
 
-/** Creates the controller, or returns undefined if `health_check_node_ports` is off. */
 export function kubeProxyHealthOf(
   { kubernetes, host }: Config,
   options: Omit<KubeProxyHealthOptions, 'node'>,
@@ -169,7 +164,7 @@ function servicesToPoll(
     wanted.unserved.some((one) => one.key === key && one.ip === ip);
   for (const { ip, services: keys } of desired) {
     const { nodes, isLastResort } = wanted.addresses.get(ip) ?? {};
-    // Skip a VIP with only terminating endpoints: its health check port reports failure, but no other host can take it yet.
+    // Skip a VIP with only terminating endpoints. Its health check port reports failure, but no other host could serve it better.
     if (nodes?.has(node) !== true || isLastResort) continue;
     for (const key of keys as readonly ServiceKey[]) {
       // Skip a Service without an endpoint on this host: its health check port would always report failure.

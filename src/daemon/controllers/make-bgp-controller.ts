@@ -29,7 +29,6 @@ export type BgpSources = {
   readonly onPeers: () => void;
 };
 
-/** Wires the BGP controller to the state of the host and the cluster. */
 export function makeBgpController(sources: BgpSources): BgpController {
   const { config, store, rtnetlink, ownership, layer2, routed, vipModes, cluster, endpointsOf, logger } =
     sources;

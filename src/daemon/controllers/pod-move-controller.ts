@@ -9,7 +9,6 @@ import type { Controller } from './controller.ts';
 const LOOPBACK = '127.0.0.1' as Ip;
 
 export type PodMoveOptions = {
-  /** The name of this host's Node. */
   readonly node: string;
   readonly nodes: () => ReadonlyMap<NodeName, Node>;
   /** Called when the nodes that may serve a VIP have changed, to trigger a reconciliation. */

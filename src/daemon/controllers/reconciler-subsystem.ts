@@ -77,8 +77,8 @@ export function buildReconciler(
       cacheKey: context.currentConfig,
     }),
     scheduler,
-    // The first entry only warms the cache behind `endpointsOf()`, which `BgpController` reads next. Counting endpoints is slow after
-    // thousands of EndpointSlices changed, and as a controller it gets a time slice of its own.
+    // The first entry only counts the endpoints, which `BgpController` then reads from the cache. Counting is slow after thousands of
+    // EndpointSlices changed. As a separate controller, it gets a time slice of its own.
     controllers: () => [{ apply: () => void cluster.endpointsOf() }, ...controllers()],
     logger,
     now,
@@ -89,7 +89,7 @@ export function buildReconciler(
     const conflictingMember = what.kind === 'rival-heard' ? network.failover.memberWith(what.mac) : undefined;
     reportLog.write(vipReport, conflictingMember);
     reconciler.conditions.schedule();
-    // No Event if the conflict is with another lbd host: the election resolves it in milliseconds, and hand-overs overlap on purpose.
+    // Emit no Event for a conflict with another lbd host. The election resolves it in milliseconds, and hand-overs overlap on purpose.
     if (conflictingMember !== undefined) return;
     const knownServices = cluster.client.services();
     const users = services.flatMap((key) => knownServices.get(key as ServiceKey) ?? []);

@@ -23,7 +23,6 @@ export type RoutedControllerOptions = {
   readonly config: Config;
   readonly rtnetlink: Rtnetlink;
   readonly ownership: ManagedAddresses;
-  /** The host's NICs, subnets and own addresses. */
   readonly host: () => HostView;
   readonly vipModes: Pick<
     VipModes,
@@ -34,7 +33,7 @@ export type RoutedControllerOptions = {
   /** Whether a VIP that is not in the `VipPlan` may be removed even before the API server has listed the Services. */
   readonly mayRemoveUnplanned: (ip: Ip) => boolean;
   readonly logger: Logger;
-  /** Routing rules that keep other machines reachable when their IPs lie in an aggregate prefix that is routed to `kube-lb0`. */
+  /** Manages the routing rules that keep other machines inside an aggregate prefix reachable. */
   readonly bypass?: Pick<AggregateBypass, 'setAggregates' | 'withoutRules'>;
   /** Requests a new `VipPlan`. Called when the current one uses an aggregate prefix whose routing rules could not be added. */
   readonly onChange: () => void;
@@ -88,7 +87,7 @@ export class RoutedController implements Controller {
   }
 
   #program(): void {
-    // If the aggregates without routing rules are not the ones that the `VipPlan` assumed, request a new plan and apply nothing.
+    // The plan is outdated if routing rules for an aggregate have failed or succeeded since it was made. Request a new plan then.
     const { bypass, vipModes, onChange } = this.#options;
     if (textOf(bypass?.withoutRules) !== textOf(vipModes.rulelessAggregates)) return onChange();
     if (this.#driverInput !== undefined) this.#driver.plan(...this.#driverInput);

@@ -24,7 +24,7 @@ type Sources = {
   readonly hostWatches: HostsSubsystem;
 };
 
-/** Builds everything for routed VIPs: telling them from layer 2 VIPs, the dummy interface `kube-lb0`, routing rules and BGP. */
+/** Builds everything for routed VIPs: classifying VIPs as routed or layer 2, the dummy interface `kube-lb0`, routing rules and BGP. */
 export function buildRouted(context: Context, { cluster, network, hostWatches }: Sources) {
   const { config, currentConfig, logger, changes, descriptors } = context;
   const { rtnetlink, ownership, layer2, host } = network;
@@ -115,7 +115,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     selectors,
     // BGP comes first, so that it withdraws a route before the route's last VIP is removed.
     controllers: [bgp, vipModes, routedVips, selectors, standby],
-    /** Whether a Service may get the IP: not if an aggregate reserves it, a host has it, or a machine answers ARP or NDP probes for it. */
+    /** Whether a Service may get the IP. It must not be reserved by an aggregate, belong to a host, or answer ARP or NDP probes. */
     availabilityOf: (ip: Ip): AddressAvailability => {
       const availability = vipModes.availabilityOf(ip) ?? layer2.availabilityOf(ip);
       return availability.kind === 'blocked'

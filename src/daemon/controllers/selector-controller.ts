@@ -16,7 +16,7 @@ export type SelectorOptions = {
   readonly onChange: () => void;
 };
 
-/** Times the delayed withdrawal of VIPs after a label change, and reports node selectors that have no effect or match no node. */
+/** Withdraws VIPs with a delay after a Node's labels change. Also reports node selectors that have no effect or match no node. */
 export class SelectorController implements Controller {
   readonly delayedWithdrawals = new DelayedWithdrawals();
   readonly #options: SelectorOptions;

@@ -22,11 +22,11 @@ import { AbsentHosts } from '../state/absent-hosts.ts';
 import type { BgpController } from './bgp-controller.ts';
 import type { Controller } from './controller.ts';
 
-/** Routers keep a failed host's routes for a while. A standby waits this fraction of that time, so that its routes arrive first. */
+/** Routers keep a failed host's routes for a while. A standby advertises after this fraction of that time, so that there is no gap. */
 const STANDBY_WAIT_FRACTION = 0.8;
 const NO_WAITS: ExitWaits = { restart: 0, crash: 0, silence: 0 };
 const ALL_ROUTES_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
-/** For at most this long after startup, lbd gossips that it is starting while its BGP sessions are down. */
+/** After startup, lbd gossips that it is still starting until its BGP sessions are up, but for at most this long. */
 const MAX_STARTING_MS = 12_000;
 const PROBE_EVERY_MS = 250;
 /** When lbd stops, it waits at most this long for a standby to take over. */
@@ -44,11 +44,10 @@ export type StandbyOptions = {
   readonly now: () => Instant;
   /** Called when this host's routing state (`tags`) has changed and must be gossiped. */
   readonly onTags: () => void;
-  /** Triggers a reconciliation. */
   readonly onChange: () => void;
 };
 
-/** Fails routed VIPs over to standby hosts: gossips what this host routes, waits for silent hosts, and hands over at shutdown. */
+/** Fails routed VIPs over to standby hosts. Gossips this host's routes, waits for unreachable hosts, and hands VIPs over at shutdown. */
 export class StandbyController implements Controller {
   readonly #options: StandbyOptions;
   readonly #absentHosts = new AbsentHosts();
@@ -70,7 +69,7 @@ export class StandbyController implements Controller {
     return [STARTING_TAG, ...ALL_ROUTES_DOWN];
   }
 
-  /** Returns the other hosts. One that has vanished still counts as serving while routers keep its routes. Call once per `VipPlan`. */
+  /** Returns the other hosts' states. An unreachable host counts as serving while routers keep its routes. Call once per `VipPlan`. */
   others(members: readonly HostState[]): readonly HostState[] {
     const { election, reachability, bgp, now } = this.#options;
     const current = election();
@@ -83,7 +82,7 @@ export class StandbyController implements Controller {
         const target = this.#probeTargetOf(name);
         return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
       },
-      // Whether this host's own network has worked since `at`. Without BGP sessions assume so, or a standby would wait forever.
+      // Whether this host's own network has worked since `at`. Assume so without BGP sessions, or a standby would wait forever.
       hasReceivedSince: (at: Instant) =>
         isHealthy || bgp.routers().length === 0 || bgp.lastReceivedAt() >= at,
       ownExitWaits: this.#standbyWaits(),
@@ -116,8 +115,8 @@ export class StandbyController implements Controller {
   }
 
   /**
-   * Gossips that this host's routes are about to go, so that standbys do not wait for it. Call this before a stop that closes the BGP
-   * sessions. If only this host serves a VIP, calls `drain` and resolves once the standbys have had time to advertise.
+   * Call this before a shutdown that closes the BGP sessions. Gossips that this host's routes are going away, so that standbys
+   * advertise at once. If only this host serves some VIP, it also calls `drain` and waits for the standbys to advertise.
    */
   async beforeStop(drain: (() => void) | undefined): Promise<void> {
     const { now } = this.#options;
@@ -146,7 +145,7 @@ export class StandbyController implements Controller {
   #updateTags(): void {
     const { bgp, onTags } = this.#options;
     const { serving = [], routeTags, areServicesListed } = this.#plan ?? {};
-    // Until the Services are listed, gossip that this host routes nothing: there may be routed VIPs that it does not know.
+    // Until the Services are listed, gossip that all routes are down. Routed VIPs may exist that this host does not know yet.
     const withoutRouted = areServicesListed ? [] : ALL_ROUTES_DOWN;
     const before = this.tags;
     this.#tags =
@@ -173,7 +172,7 @@ export class StandbyController implements Controller {
     };
   }
 
-  /** How to probe a member by ARP or NDP. Routers are probed too, to test our own link: a two-host cluster has no third host. */
+  /** The ARP or NDP probe target for a member. Includes the BGP routers, which test our own link even in a two-host cluster. */
   #probeTargetOf(name: string): Target | undefined {
     const { election, bgp } = this.#options;
     const meta = election()?.swim.member(name as MemberName)?.meta;
@@ -191,7 +190,7 @@ export class StandbyController implements Controller {
   }
 }
 
-/** Whether this host is a standby for some routed VIP. Only standbys probe a vanished host, as there may be a thousand hosts. */
+/** Whether this host is a standby for some routed VIP. Only standbys probe an unreachable host: there may be a thousand hosts. */
 function isStandby(plan: VipPlan): boolean {
   const { self, rules } = plan.hosts.snapshot;
   const routed = routedVipsOf(plan);

@@ -7,23 +7,22 @@ import type { DescriptorStore } from './descriptors.ts';
 
 /** How long to wait before checking systemd's descriptor store, so that one query covers all sockets stored at startup. */
 export const VERIFY_DELAY_MS = 1_000;
-/** Retry interval while systemd lacks some of lbd's sockets or does not respond. Long, because systemd and SELinux log each denial. */
+/** Retry interval while systemd lacks some of lbd's sockets or does not respond. Long, because each denied attempt is logged. */
 export const RETRY_MS = 300_000;
 
 /**
- * Checks that systemd's file descriptor store has the sockets that lbd sent. sd_notify has no reply, and systemd drops a descriptor
- * when the store is full or disabled (service_add_fd_store), or when SELinux denies it the socket: the kernel then truncates the
+ * Checks that systemd's file descriptor store has the sockets that lbd sent, because sd_notify has no reply. systemd drops a
+ * descriptor if the store is full or disabled (service_add_fd_store). If SELinux denies systemd the socket, the kernel truncates the
  * message, and systemd ignores it (manager_dispatch_notify_fd).
  *
- * lbd sends missing sockets again, so that a fix works without a restart, which would remove their nftables tables. systemd ignores
- * duplicates.
+ * lbd resends missing sockets; systemd ignores duplicates. So a fix needs no restart, which would remove lbd's nftables tables.
  */
 export class VerifiedStore implements DescriptorStore, Controller {
   readonly descriptors: ReadonlyMap<string, number>;
   readonly #store: DescriptorStore;
   readonly #logger: Pick<Logger, 'warn'>;
   readonly #queryUsage: (() => Promise<StoreUsage | undefined>) | undefined;
-  /** The descriptors that systemd should have, by name. Those that lbd got from systemd map to undefined: they need no resending. */
+  /** The descriptors that systemd should have, by name. The value is undefined for one inherited from systemd, which needs no resending. */
   readonly #expectedDescriptors: Map<string, number | undefined>;
   #timer: NodeJS.Timeout | undefined;
   #isClosed = false;

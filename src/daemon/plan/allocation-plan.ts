@@ -5,7 +5,7 @@ import { type Ip, parseIp } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { finalizerMessage, inOneLine } from '../messages/left-alone.ts';
 
-/** What follows from an allocation: the VIPs that hosts should serve and, on the allocator, the statuses to write. */
+/** The actions that an allocation leads to: which VIPs the hosts serve, and which statuses the allocator writes. */
 export type AllocationPlan = {
   readonly desired: readonly DesiredAddress[];
   readonly writes: readonly StatusWrite[];
@@ -23,17 +23,16 @@ export type AllocationPlan = {
 type VipSource = 'list' | 'cache' | 'none';
 
 type ClusterKnowledge = {
-  /** The API server has listed all Services. */
   readonly hasServices: boolean;
   readonly hasCachedServices: boolean;
-  /** lbd need not wait for the Nodes: this run or an earlier one listed them or was denied, or an older version wrote the cache. */
+  /** lbd need not wait for the Node list. This run or an earlier one got it or was denied it, or an older version wrote the Service cache. */
   readonly hasNodes: boolean;
 };
 
 /**
- * Chooses where the list of VIPs comes from. lbd adds no VIP before it knows the Nodes, because a status may contain the IP of a
- * powered-off Node (k3s ServiceLB writes those). Nodes from an earlier run suffice, so that Services work after a reboot while the
- * API server is down. Only the first run waits, unless it is an upgrade from a version that kept no record of Nodes.
+ * Chooses where the list of VIPs comes from. lbd adds no VIP before it knows the Nodes: a status may contain the IP of a powered-off
+ * Node (k3s ServiceLB writes those). The Nodes saved by an earlier run suffice, so Services work after a reboot without the API
+ * server. Older versions saved no Nodes, so lbd does not wait after an upgrade from one.
  */
 export function vipSourceOf({ hasServices, hasCachedServices, hasNodes }: ClusterKnowledge): VipSource {
   if (!hasNodes) return 'none';
@@ -62,7 +61,7 @@ export type AllocationPlanInput = {
   readonly belongsTo: (service: Service, ip: Ip) => boolean;
   /** Whether the IP is a host's own, from the `host` pool. lbd never adds such an IP to a NIC. */
   readonly isHostIp?: (service: Service, ip: Ip) => boolean;
-  /** Returns the Service with its VIPs moved to the current IPv6 prefix, which is the form that the allocation worked on. */
+  /** Returns the Service as the allocation saw it: with its VIPs moved to the current IPv6 prefix. */
   readonly withCurrentPrefix?: (service: Service) => Service;
   /** This host holds the allocator's Lease, and its view of the Services is complete and live. */
   readonly mayAllocate: boolean;
@@ -108,9 +107,9 @@ export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPla
 }
 
 /**
- * The allocated VIPs that hosts may serve: only those that are in the Service's status, or were until another controller overwrote
- * it. The API server may reject a pending write, and two hosts that each trusted their own write would both answer ARP. A VIP that
- * follows a new IPv6 prefix is safe, because all hosts compute the same one.
+ * The Service's VIPs that hosts may serve: those in its status, and those that another controller removed from the status. A VIP in a
+ * pending write is not served yet. The API server may reject the write, and two allocators could then both answer ARP. A VIP that
+ * follows a new IPv6 prefix is served at once, because all hosts compute the same one.
  */
 function vipsToServe(allocation: Allocation, service: Service, input: AllocationPlanInput): readonly Ip[] {
   if (allocation.kind === 'release' || allocation.kind === 'refused') return [];

@@ -22,7 +22,6 @@ export type RoutingInputs = {
   /** Whether the VIP is configured on this host. */
   readonly isHeld: (address: PlannedVip) => boolean;
   readonly poolOf: (ip: Ip) => string | undefined;
-  /** Whether layer 2 VIPs are advertised over BGP, too. */
   readonly advertisesLayer2: boolean;
   /** This host is drained, but advertises its routes until routers have had time to prefer other hosts. */
   readonly isLeaving: boolean;
@@ -57,13 +56,12 @@ const ROUTED_COMPARISON: Comparison<RoutedAddress> = {
  * Caches the BGP input of each VIP until its state changes. There are thousands, and few change at a time.
  *
  * It also ranks the routes for peers with `max_prefixes`: `[[address]]` first, then the oldest Services. A new route ranks after all
- * existing ones, so an old Service cannot displace others by adding VIPs, leaving an aggregate or matching other rules (safety rule
- * 14).
+ * existing ones. So an old Service cannot displace other routes when its spec or labels change (safety rule 14).
  */
 export class RouteInputCache {
   readonly #entries = new Map<Ip, CacheEntry>();
   #lastResult: readonly RoutedAddress[] = [];
-  /** The `max_prefixes` rank that a new route gets: behind all routes that existed at the last `read()`. */
+  /** The priority of the next new route, for peers with `max_prefixes`. It ranks behind all existing routes. */
   #nextRank = 0;
   /** The aggregate routes found by the current `read()`, keyed by prefix text. */
   #aggregates = new Map<string, Aggregate>();
@@ -85,7 +83,7 @@ export class RouteInputCache {
     return entries;
   }
 
-  /** Refreshes cached entries with whether this host holds each VIP and is draining. Returns the same objects for what is unchanged. */
+  /** Updates the cached entries after this host added or removed VIPs, or began to drain. Unchanged entries keep their objects. */
   refresh(entries: CacheEntries, inputs: RoutingInputs): readonly RoutedAddress[] {
     const all = entries.map((entry, index) => {
       const { address, routed, isLeaving } = entry;
@@ -152,12 +150,11 @@ export class RouteInputCache {
   }
 }
 
-/** The cached BGP input of a VIP. It is reused while `cacheKey` is unchanged, and only if the VIP has a single Service. */
+/** The cached BGP input of a VIP. Valid while `cacheKey` is unchanged. The entry of a shared VIP is always recomputed. */
 type CacheEntry = {
   readonly address: PlannedVip;
   readonly isLeaving: boolean;
   readonly minRank: number;
-  /** The last known labels of the VIP's Services. */
   readonly lastLabels: RoutedAddress['labels'];
   readonly cacheKey: readonly unknown[];
   readonly routed: RoutedAddress;
@@ -174,7 +171,7 @@ function isAdvertised({ kind }: PlannedVip, { advertisesLayer2 }: RoutingInputs)
   return kind === 'virtual' || advertisesLayer2;
 }
 
-/** Whether the VIP moved from an aggregate to its own host route because a Service changed, and not because the configuration did. */
+/** Whether a change to a Service moved the VIP from an aggregate to its own host route. A configuration change does not count. */
 function hasLeftAggregate(previous: PlannedVip, current: PlannedVip, { services }: RoutingInputs): boolean {
   const needsOwnRoute = (key: string) => {
     const service = services.get(key as ServiceKey);

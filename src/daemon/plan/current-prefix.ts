@@ -7,8 +7,8 @@ import { familyOf, type Prefix, unusableReason } from '../../lib/ip.ts';
 const UNSTABLE_FLAGS = IFA_F_TEMPORARY | IFA_F_DADFAILED | IFA_F_DEPRECATED;
 
 /**
- * The host's current IPv6 prefix on the selected NICs: the newest global one, else the newest unique local one. A router may keep
- * advertising an old prefix. Returns undefined if there is none. Pure.
+ * The host's current IPv6 prefix on the selected NICs; undefined if it has none. Prefers a global prefix to a unique local one. Picks
+ * the newest, because a router may keep advertising an old prefix. Pure.
  */
 export function currentPrefix(
   view: Pick<HostView, 'ownAddresses' | 'selected'>,
@@ -17,7 +17,7 @@ export function currentPrefix(
   return preferredPrefixes(view, addresses, () => false)[0];
 }
 
-/** This host's IPv6 prefixes, best first: global before ULA, then shared with other hosts (as a VIP needs), then newest. */
+/** This host's IPv6 prefixes, best first: global before ULA, then those that other hosts share (for failover), then the newest. */
 export function preferredPrefixes(
   { ownAddresses, selected }: Pick<HostView, 'ownAddresses' | 'selected'>,
   addresses: Iterable<KernelAddress>,

@@ -28,26 +28,25 @@ export type EligibilityInput = {
   readonly endpointsSynced: boolean;
   /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
-  /** The nodes that may serve an `externalTrafficPolicy: Local` VIP, allowing for pods that move. Default: those with endpoints. */
+  /** Picks the nodes for an `externalTrafficPolicy: Local` VIP while its pods may be moving. Default: the nodes with endpoints. */
   readonly usableNodes?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => UsableNodes) | undefined;
   /** Nodes where Cilium replaces kube-proxy. Cilium treats an endpoint without `nodeName` as local; kube-proxy never does. */
   readonly ciliumNodes?: ReadonlySet<string> | undefined;
   readonly fresh: boolean;
-  /** Whether the Service's VIP is an egress IP. Default: false. */
   readonly isForEgress?: (service: Service) => boolean;
   /** Whether to exclude Nodes labelled `exclude-from-external-load-balancers`. `last`: use them only as a last resort. */
   readonly excludeLabelled: boolean | 'last';
   readonly excludeNetworkUnavailable: boolean;
   /** Unhealthy Nodes, each with the reason. They serve a VIP only if no other Node can. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
-  /** The nodes that run an lbd that can serve the VIP. Undefined if any node will do, or if that is unknown. */
+  /** The nodes on which a live lbd host could serve the VIP. Undefined means any node, or that the hosts are unknown. */
   readonly nodesWithHost: (ip: Ip, isSpread: boolean) => ReadonlySet<string> | undefined;
 };
 
 export type ServiceEligibility = Wanted & {
-  /** Services that get no traffic on their VIP, because its host has none of their endpoints, or holds it only as an egress IP. */
+  /** Services that get no traffic on their VIP, because the VIP's host has none of their endpoints. */
   readonly unserved: readonly UnservedService[];
-  /** The Nodes that serve routed VIPs only as a last resort. Unlike `unhealthyNodes`, has labelled Nodes even before endpoints are listed. */
+  /** The Nodes that serve routed VIPs only as a last resort. Includes Nodes with the exclusion label even before endpoints are listed. */
   readonly unhealthyForRouted?: ReadonlyMap<string, string>;
 };
 
@@ -117,7 +116,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
         .some((node) => !excluded.has(node) && hosts?.has(node) !== false && isAllowed(node));
     };
     const shared = placeSharedVip(sharers, hasHost);
-    // If no host can serve the Service's clients, an egress IP may go to any host: one must still forward replies to the pods.
+    // If no eligible host has endpoints, an egress IP may go to any host. Some host must still forward replies to the pods.
     const placement =
       isEgressIp && shared.nodes !== undefined && !hasHost(shared.nodes) ? placeAnywhere(sharers) : shared;
     add(placement);
@@ -168,14 +167,14 @@ function knownNodes({ nodes, rememberedNodes = [] }: EligibilityInput): readonly
 }
 
 /**
- * Whether the Node's `NetworkUnavailable` is only remembered from an earlier run. Calico sets it when it shuts down, so after a boot
- * without the API server it must not exclude all hosts (safety rule 7).
+ * Whether the Node was `NetworkUnavailable` in an earlier run, and its current state is unknown. Calico sets that condition at
+ * shutdown. After a boot without the API server, the stale condition must not exclude all hosts (safety rule 7).
  */
 function hadNoNetwork({ state, networkUnavailable }: KnownNode): boolean {
   return networkUnavailable && state === 'unlisted';
 }
 
-/** The Nodes that get no share of an active-active VIP while another host can serve it, each with the reason. */
+/** The Nodes that serve an active-active VIP only as a last resort, each with the reason. */
 export function demotedSpreadNodes({
   excludedNodes: excluded,
   unhealthyNodes,
@@ -239,8 +238,8 @@ function slicesOf(
 }
 
 /**
- * The nodes with usable endpoints. kube-proxy also uses a terminating endpoint (KEP-1669) if it is serving, or ready because of
- * `publishNotReadyAddresses`.
+ * The nodes with ready endpoints, and those with usable terminating ones. kube-proxy uses a terminating endpoint (KEP-1669) if it is
+ * serving, or if `publishNotReadyAddresses` makes it ready.
  */
 function nodesOf(
   slices: readonly EndpointSlice[],

@@ -46,14 +46,14 @@ export function followPrefix(
       continue;
     }
     const network = formatPrefix(networkOf(ip));
-    // Hosts may disagree on which of two valid prefixes is newer. If the status has both VIPs, a new allocator must not swap them.
+    // Keep the order if the status has VIPs in two valid prefixes. Hosts may disagree on which is newer, and would swap them.
     const keepsOrder = networks.preferred.has(network) && ingress.some((each) => each.ip === successor);
     if (!keepsOrder) add({ ...entry, ip: successor });
     if (!networks.existing.has(network)) continue;
     add(entry, ip);
     oldIps.push(ip);
   }
-  // Old prefixes can stay valid for weeks. Drop their VIPs, oldest first, so that `MAX_SERVICE_VIPS` does not push out the IPv4 VIP.
+  // Drop VIPs in old prefixes, oldest first, if the status is full. Old prefixes can last weeks, and must not push out the IPv4 VIP.
   for (const ip of oldIps.toReversed()) if (entries.size > MAX_SERVICE_VIPS) entries.delete(ip);
   return [...entries.values()];
 }

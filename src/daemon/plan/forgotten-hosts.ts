@@ -12,8 +12,8 @@ export type KnownHosts = {
 };
 
 /**
- * Returns the member name and Node name of the host that `subject` (a name or an IP) refers to, or an error for the operator. Returns
- * no names for an IP that is unknown, or whose host still exists with other IPs.
+ * Returns the member name and Node name of the host to forget, or an error for the operator. `subject` is a name or an IP. The list
+ * is empty for an unknown IP, and for a former IP of a host that still exists.
  */
 export function namesToForget(subject: string, knownHosts: KnownHosts): Result<readonly string[], string> {
   const ip = parseIp(subject);
@@ -45,7 +45,7 @@ function resolveName(subject: string, knownHosts: KnownHosts): Result<readonly s
     : fail(`no host is named ${JSON.stringify(subject)}; see "lbctl members"`);
 }
 
-/** The member and Node names of all hosts that have one of `names`. */
+/** Expands host names: returns both the member name and the Node name of each host that `names` refers to. */
 function namesOf(names: readonly string[], { members, addresses }: KnownHosts): readonly string[] {
   const hosts = [...members, ...addresses.toSorted((left, right) => left.kind.localeCompare(right.kind))];
   const matches = hosts.filter(({ name, node }) => names.includes(name) || names.includes(node));

@@ -10,7 +10,7 @@ import { memoize } from '../../lib/memoize.ts';
 
 export type SelectorPool = { readonly name: string; readonly rules?: PoolRules | undefined };
 
-/** An unparsed node selector: the annotation or configuration key that it comes from, and label selectors of which one must match. */
+/** An unparsed node selector. `source` is its annotation or configuration key. A node must match one of the selectors in `anyOf`. */
 type SelectorText = readonly [source: string, anyOf: readonly string[]];
 
 const MAX_CACHED_CHOICES = 4_096;

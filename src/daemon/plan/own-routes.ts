@@ -1,4 +1,4 @@
-/** Computes the tags (hashes in this host's gossip metadata) that say which routed VIPs it serves, and to which BGP peers. Pure. */
+/** Computes what this host gossips about its routed VIPs: which it serves, and to which BGP peers. A tag is a hash in gossip. Pure. */
 
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice, Wanted } from '../../election/types.ts';
@@ -20,9 +20,9 @@ import type { EligibleHosts, RouteClass } from '../state/eligible-hosts.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 
 export type OwnRouteTags = {
-  /** Gossip tags for the node selectors whose VIPs this host serves (`serving-tags.ts`). Absent if no routed VIP has selectors. */
+  /** One gossiped hash for each node selector whose VIPs this host serves (`serving-tags.ts`). Absent if no routed VIP has selectors. */
   readonly serving?: readonly number[];
-  /** Gossip tags that say which BGP peers get this host's routes (`route-tags.ts`). Absent if there are no routed VIPs. */
+  /** Gossiped hashes that say which BGP peers get this host's routes (`route-tags.ts`). Absent if there are no routed VIPs. */
   readonly routeTags?: readonly number[];
   /** The BGP sessions for at least one routed VIP are down. */
   readonly hasRoutesDown?: boolean;
@@ -34,7 +34,7 @@ type OwnRouteInputs = {
   readonly isHeld?: ((ip: Ip) => boolean) | undefined;
 };
 
-/** The route state to gossip for a VIP that this host does not add, by `placement`. Other hosts could not work that out themselves. */
+/** The route state to gossip for a VIP that this host is eligible for but does not add. Other hosts would assume that it does. */
 const DECLINED_REACH: Partial<Record<DesiredRoutedVip['placement'], Reach>> = {
   unknown: 'down',
   kept: 'none',
@@ -47,12 +47,12 @@ export function* ownRouteTags(
 ): Steps<OwnRouteTags> {
   if (routed.length === 0) return {};
   const choices = new Map<NodeChoice, Set<'served' | 'left' | 'lacking'>>();
-  /** Which peers get the routes: one entry per group of VIPs that BGP rules treat alike, and one per VIP that this host does not add. */
+  /** Which BGP peers get this host's routes. One entry per group of VIPs with the same BGP rules, and one per VIP that is not added. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
   const blockedClasses = new Set<RouteClass>();
   yield* eachInSteps(routed, ({ ip, placement }) => {
     const { choice, rule } = wanted.addresses.get(ip) ?? {};
-    // Skip an `[[address]]` whose health check fails, because other hosts learn that from the gossiped check state.
+    // An `[[address]]` whose health check fails needs no entry here. Other hosts learn of that from the gossiped check state.
     const declinedReach = rule !== undefined && placement === 'kept' ? undefined : DECLINED_REACH[placement];
     const isKept = declinedReach !== undefined && isHeld?.(ip) === true;
     const routeClass = routeClasses?.get(ip);
@@ -69,7 +69,7 @@ export function* ownRouteTags(
     else if (!reaches.has(routeClass)) reaches.set(routeClass, { scopes: routeClass.scopes, reach });
   });
   const labels = rules.labels?.get(self.node);
-  // Gossip a node selector as served only if this host lacks none of its VIPs: one tag covers all, and older versions read no other.
+  // Gossip a node selector as served only if this host serves all of its VIPs. Older versions cannot read exceptions for single VIPs.
   const served = [...choices].flatMap(([choice, all]) => {
     const isSelected = rules.labels === undefined || excludingSelector(choice, labels) === undefined;
     const isServed = all.has('served') && !all.has('lacking') && isSelected;
@@ -77,7 +77,7 @@ export function* ownRouteTags(
       ? [[choice, fault === 'no-peer' ? 'unranked' : preferenceRank(choice, labels)] as const]
       : [];
   });
-  // Without Node labels this host does not know its `prefer_nodes` rank. Omit the list then, so that other hosts use their labels.
+  // Without Node labels, this host does not know its `prefer_nodes` rank. Gossip no list then, so that other hosts compute the rank.
   const isListed = choices.size > 0 && (rules.labels !== undefined || served.length < choices.size);
   const all = [...reaches.values()];
   return {

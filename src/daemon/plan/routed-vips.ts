@@ -39,9 +39,9 @@ export type RoutedInputs = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   /** Whether the EndpointSlices and Nodes are listed. */
   readonly endpointsSynced: boolean;
-  /** Per IP family, why lbd cannot yet tell if a VIP is routed or is layer 2 in another host's subnet. Undefined once it can. */
+  /** Per IP family, why lbd does not know yet which VIPs are routed: a VIP may be in another host's subnet. Undefined once it knows. */
   readonly whyModeUnknown: Readonly<Record<Family, string | undefined>>;
-  /** Names the machine, such as a router, that this host would lose contact with by adding the IP. Undefined if there is none. */
+  /** Names the machine, such as a router, that uses the IP and that this host depends on. Adding the IP would make it unreachable. */
   readonly protectedPeerAt?: (ip: Ip) => string | undefined;
   /** Whether the VIP is configured on this host. */
   readonly isHeld?: (ip: Ip) => boolean;
@@ -127,7 +127,7 @@ export function placeRoutedVip(
   return { ...common, placement: 'here', reason, others, ...leaving };
 }
 
-/** After a label change, says until when this host keeps serving a VIP that it is no longer eligible for. Undefined: withdraw now. */
+/** After a label change, this host may keep serving a VIP for a while. Returns a text that says until when, or undefined if not. */
 function delayTextOf(
   target: VipConstraints,
   ineligibility: Ineligibility | undefined,
@@ -151,7 +151,6 @@ function delayTextOf(
     : 'until routers have had time to switch to other hosts';
 }
 
-/** Whether other hosts serve the routed VIP. */
 function otherHostsServe(
   target: VipConstraints,
   { hosts, hasGossip, whyModeUnknown }: RoutedInputs,
@@ -159,11 +158,11 @@ function otherHostsServe(
   const isServed = hosts.isServedByOthers(target);
   if (isServed === undefined) return 'unknown';
   if (!isServed) {
-    // No known host serves the VIP. Just after a start some hosts may be unknown, so that is certain only if there is no endpoint.
+    // No known host serves the VIP. Just after startup, an unknown host might, unless the VIP has no endpoints at all.
     const isSure = whyModeUnknown[familyOf(target.ip)] === undefined || target.nodes?.size === 0;
     return isSure ? 'none' : 'unknown';
   }
-  // Be sure only with gossip, as a Node does not show if lbd runs there. And if we lack the hosts' subnets, the others may too.
+  // Another host is eligible. Only gossip shows that lbd runs there. While subnets are unknown, that host may be waiting too.
   return hasGossip && whyModeUnknown[familyOf(target.ip)] === undefined ? 'serve' : 'unknown';
 }
 
@@ -194,8 +193,8 @@ type RoutedPlan = {
 };
 
 /**
- * Lists each host and whether it serves a routed VIP, for `lbctl explain`; serving hosts first. `whyIdle` says why no router gets the
- * route, `failure` why this host cannot add the VIP, and `isHeld` whether this host has the VIP.
+ * Lists all hosts for `lbctl explain`, and whether each serves a routed VIP. Serving hosts come first. `whyIdle` says why no router
+ * gets the route. `failure` says why this host cannot add the VIP.
  */
 export function membersOfRoutedVip(
   ip: Ip,
@@ -207,7 +206,7 @@ export function membersOfRoutedVip(
   const target = constraintsOf(ip, plan.wanted.addresses);
   const { self, rules } = plan.hosts.snapshot;
   const here = plan.addresses.find((address) => address.ip === ip);
-  // With these placements, this host does not add the VIP but keeps it if it has it. Only this host knows the reason.
+  // This host keeps the VIP if it has it, but would not add it. Other hosts do not know the reason.
   const isDeclined = here?.placement === 'unknown' || here?.placement === 'kept';
   const isKept = isDeclined && isHeld;
   const declineReason = isDeclined && !isKept ? here.reason : failure;
@@ -231,7 +230,7 @@ export function membersOfRoutedVip(
       isKept && host === self && !failing
         ? `it keeps the VIP, but would not add it now (${here.reason})`
         : lastResortText(host, target, rules);
-    // Another host whose health check fails serves the VIP only if it already held it, which this host cannot know.
+    // A host whose health check fails serves the VIP only if it already held it. For another host, lbd does not know whether it did.
     const serves =
       failing && host !== self ? 'it serves the VIP only if it already had it' : 'it serves the VIP';
     const remark = priorityNote ?? preferenceText(host, target, rules);
@@ -283,7 +282,7 @@ function outageText(host: HostState, target: VipConstraints, hosts: EligibleHost
   return hosts.advertisesToNoPeer(host, target) ? 'it advertises the route to no BGP peer' : undefined;
 }
 
-/** Caches the text from `make()` for all VIPs with the same nodes, selector or `[[address]]`, because there can be thousands. */
+/** Caches an explanation, because thousands of VIPs may need it. VIPs with the same nodes, selector or `[[address]]` share one. */
 function cachedText(
   { nodes, rule, choice }: VipConstraints,
   hosts: EligibleHosts,

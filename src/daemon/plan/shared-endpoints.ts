@@ -29,8 +29,8 @@ export type SharedPlacement = {
 };
 
 /**
- * Finds the nodes for a shared VIP. Goes through `sharers`, oldest Service first, and narrows the nodes to those with its endpoints.
- * A Service is skipped if that would leave no host. `hasHost`: whether lbd on one of the nodes could serve the VIP.
+ * Finds the nodes that have endpoints of all Services that share a VIP. `sharers` lists the oldest Service first. A Service is left
+ * unserved if it has no host in common with the older ones. `hasHost`: whether lbd on one of the nodes could serve the VIP.
  */
 export function placeSharedVip(
   sharers: readonly Sharer[],
@@ -76,7 +76,7 @@ export function nodesWithHost(
   return new Set((onSegment.length > 0 ? onSegment : members).map(({ meta }) => meta.node));
 }
 
-/** Returns a test for whether lbd on a node has gossiped that its kube-proxy is not ready for a VIP. Reads the members lazily. */
+/** Returns a function that checks whether a node has gossiped that its kube-proxy is not ready for a VIP. */
 export function unreadyNodeTest(liveMembers: () => Iterable<Member>): (node: string, ip: Ip) => boolean {
   let byNode: ReadonlyMap<string, readonly Member[]> | undefined;
   return (node, ip) => {

@@ -2,15 +2,15 @@ import { MAX_UNREADY } from '../../election/wire/message.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 
-/** The most VIPs that a host can always gossip as not ready in kube-proxy. The other half of that list carries other host state. */
+/** The most VIPs that a host can list in gossip as not ready in kube-proxy. The other half of `MAX_UNREADY` is for other host state. */
 export const MAX_UNREADY_VIPS = MAX_UNREADY / 2;
 
 export type UnreadyVip = { readonly ip: Ip; readonly service: string };
 
 /**
- * Caps the list of VIPs that this host declines because its kube-proxy is not ready. If the list overflows in gossip, the host
- * declines all `externalTrafficPolicy: Local` VIPs. That is right when kube-proxy is down, but one tenant must not cause it (safety
- * rule 14). So if kube-proxy works for another namespace, each namespace gets a fair share of the list, and the rest count as ready.
+ * Caps the list of VIPs for which this host's kube-proxy is not ready. A host whose list overflows in gossip declines all
+ * `externalTrafficPolicy: Local` VIPs. One tenant must not be able to cause that (safety rule 14). So while kube-proxy works for
+ * another namespace, each namespace gets a fair share of the list. The remaining VIPs count as ready.
  */
 export function limitUnready<Vip extends UnreadyVip>(
   unready: readonly Vip[],

@@ -31,7 +31,7 @@ export type PlannedVip = DesiredRoutedVip & {
   readonly isUnadvertised?: true;
 };
 
-/** Compares a VIP with the previous plan's. An unchanged one keeps its object, so that controllers can skip thousands by identity. */
+/** How to compare a VIP with the one in the previous plan. An unchanged VIP keeps its object, so that controllers can skip it. */
 const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   ip: isSame,
   kind: isSame,
@@ -60,7 +60,7 @@ export type VipPlan = {
   readonly addresses: readonly PlannedVip[];
   /** Which hosts may serve each VIP. */
   readonly wanted: Wanted;
-  /** Which hosts may serve each layer 2 VIP. This is `wanted` without the routed VIPs, which have no election. */
+  /** Which hosts may serve each layer 2 VIP. Routed VIPs are left out, because they have no election. */
   readonly electionInput: Wanted;
   /** Whether the API server has listed all Services, so that lbd must remove any VIP that is not in `addresses`. */
   readonly areServicesListed: boolean;
@@ -74,7 +74,7 @@ export type VipPlan = {
   readonly isDrained: boolean;
   /** Layer 2 VIPs that no host may announce, for status. */
   readonly unserved: readonly AddressStatus[];
-  /** The state of all hosts, which decided who serves each routed VIP. */
+  /** The state of all hosts, from which lbd decided which of them serve each routed VIP. */
   readonly hosts: EligibleHosts;
 } & OwnRouteTags;
 
@@ -90,7 +90,6 @@ export function searchTermsOf(subject: string | undefined, plan: VipPlan | undef
   return [...names];
 }
 
-/** The Services that use any of these VIPs. */
 export function servicesUsing(ips: ReadonlySet<Ip>, plan: VipPlan | undefined): readonly string[] {
   const users = plan?.addresses.filter(({ ip }) => ips.has(ip)).flatMap(({ services }) => services);
   return [...new Set(users)];
@@ -113,7 +112,6 @@ export type VipPlanInput = Pick<
     readonly desired: readonly DesiredAddress[];
     /** VIPs that lbd does not serve and left out of `desired`, because they are a host's own IP. */
     readonly withheld: readonly AddressStatus[];
-    /** The names of this host and of its Node. */
     readonly host: string;
     readonly node: string;
     /** This host has just booted and cannot forward traffic yet. */
@@ -148,7 +146,7 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     const routeInfo = input.routeOf(address.ip);
     if (routeInfo === undefined) return void local.push(address);
     routed.push([address, routeInfo]);
-    // Group VIPs by the BGP peers that get their routes only with gossip, because the groups serve to compare hosts.
+    // Group the VIPs by which BGP peers get their routes. The groups are used to compare hosts, which needs gossip.
     if (hasGossip && input.classOf !== undefined) classes.set(address.ip, input.classOf(address));
   });
   const isRetired =
@@ -198,13 +196,13 @@ function isUnadvertised(address: DesiredRoutedVip, hosts: EligibleHosts, input: 
   if (!isServed || input.hasExternalRouting === true || input.whyModeUnknown[familyOf(ip)] !== undefined)
     return false;
   if (input.hasGossip) return hosts.isUnadvertised(constraintsOf(ip, input.wanted.addresses));
-  // Without gossip, do not warn if there are other Nodes: a configured BGP peer may apply to them, so they may advertise the VIP.
+  // Without gossip, do not warn if there are other Nodes. One of them may have a BGP peer and advertise the VIP.
   if (input.hasBgpPeers === true && input.others?.length !== 0) return false;
   const routeClass = input.classOf?.(address);
   return routeClass?.peers === 'none' && routeClass.isBlocked !== true;
 }
 
-/** Returns `current`, with each unchanged VIP replaced by its object in `previous`; `previous` itself if nothing changed. */
+/** Returns `current`, but reuses the objects of unchanged VIPs from `previous`. Returns `previous` itself if nothing changed. */
 function* reuseUnchanged<Address extends { readonly ip: Ip }>(
   current: readonly Address[],
   previous: readonly Address[],
@@ -268,14 +266,14 @@ function toLayer2Vip({ ip, services }: DesiredAddress): PlannedVip {
   return { ip, services, kind: 'local', route, placement: 'here', reason: undefined };
 }
 
-/** The layer 2 VIPs that this host may serve. */
+/** The layer 2 VIPs that this host may serve. With gossip, it holds only those that it then wins in the election. */
 export function layer2VipsHere({ addresses }: VipPlan): readonly DesiredAddress[] {
   return addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here');
 }
 
 /**
- * Builds the event that passes the plan's layer 2 VIPs to `Failover`. It also lists the free IPs to probe in advance: all of them on
- * the allocator, and on another host those that it would own.
+ * Builds the event that passes the plan's layer 2 VIPs to `Failover`. The event also lists free IPs to probe in advance. The
+ * allocator probes all of them; any other host probes only those that it would own.
  */
 export function layer2PlanEventOf(plan: VipPlan, election: Election | undefined) {
   const { electionInput, isAllocator } = plan;

@@ -9,9 +9,8 @@ import { unservedStatus } from '../messages/unserved-status.ts';
 import { constraintsOf, type RoutedInputs, whyNotHere } from './routed-vips.ts';
 
 /**
- * Splits layer 2 VIPs into served and unserved on a host without gossip. The host serves every VIP it can, even if its Node is
- * unhealthy, because no other host would. It cannot serve, for example, an `externalTrafficPolicy: Local` VIP without an endpoint
- * here. Pure.
+ * Splits layer 2 VIPs into served and unserved on a host without gossip. An `externalTrafficPolicy: Local` VIP without an endpoint
+ * here is unserved, for example. An unhealthy Node still serves its VIPs, because no other host would take them. Pure.
  */
 export function splitWithoutGossip(
   desired: readonly DesiredAddress[],

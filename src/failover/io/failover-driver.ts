@@ -17,7 +17,7 @@ export type ElectionIo = {
   readonly takePulses: () => Pulses | undefined;
   readonly perform: (effect: MemberEffect) => void;
   readonly report: (report: ElectionReport) => void;
-  /** Called for every ARP or NDP packet that has just arrived, about any IP, because it proves that the NIC receives. */
+  /** Called for every fresh ARP or NDP packet, whatever its IP. Any packet proves that the NIC receives. */
   readonly frameReceived: (ifIndex: IfIndex, claim: WireClaim) => void;
 };
 
@@ -36,14 +36,14 @@ export type HostProbes = Pick<Reachability, 'of' | 'silent'> & {
   readonly watch: (user: string, targets: readonly Target[]) => void;
 };
 
-/** The most follow-up events that one `dispatch()` handles, besides those already queued. The rest wait for the next loop turn. */
+/** The most extra events that one `dispatch()` handles when events cause further events. The rest wait for the next event loop turn. */
 export const MAX_CAUSED_EVENTS = 64;
 
 type QueuedEvent = { readonly event: Event; readonly arrivedAt: Instant | undefined };
 
 /**
- * Every layer 2 VIP goes through this class, not only one that fails over. It runs the `Failover` state machine with the real clock,
- * kernel, ARP/NDP sockets and, after `join()`, gossip.
+ * Runs the `Failover` state machine with the real clock, kernel, ARP/NDP sockets and, after `join()`, gossip. Every layer 2 VIP goes
+ * through this class, whether or not it ever fails over.
  */
 export class FailoverDriver {
   readonly layer2Driver: Layer2Driver;
@@ -87,14 +87,14 @@ export class FailoverDriver {
     return this.#failover.join(options, bootTimeMs());
   }
 
-  /** Runs an event through `Failover` and performs its effects; queued if a step is running. `arrivedAt`: a gossip message's arrival. */
+  /** Runs an event through `Failover` and performs the effects. Queues the event during a step. `arrivedAt` is for gossip messages. */
   dispatch(event: Event, arrivedAt?: Instant): void {
     if (this.#isClosed) return;
     this.#inbox.push({ event, arrivedAt });
     if (this.#isStepping) return;
     this.#isStepping = true;
     try {
-      // On a CPU-starved host each step can notice a stall and cause more events, so yield to the event loop eventually.
+      // Limit the loop. On a CPU-starved host, each step can detect a stall and cause more events.
       for (let budget = this.#inbox.length + MAX_CAUSED_EVENTS; budget > 0; budget--) {
         const next = this.#inbox.shift();
         if (next === undefined) break;

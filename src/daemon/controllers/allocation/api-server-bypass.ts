@@ -1,6 +1,6 @@
 /**
- * Keeps an API server on this host reachable for lbd. If a Service uses the host's own IP and adds the API server's port, kube-proxy
- * captures that port, which lbd needs to revoke the VIP (safety rule 14). So lbd bypasses conntrack and kube-proxy:
+ * Keeps an API server on this host reachable for lbd. A Service on the host's own IP can add the API server's port. kube-proxy then
+ * captures that port, and lbd could never revoke the VIP (safety rule 14). So lbd bypasses conntrack and kube-proxy:
  *
  *   tracked ──the API server is unreachable, but this host listens on its port──► bypassing
  *      ▲──────reachable for BYPASS_MS, or untracked connections fail too─────────────┘
@@ -14,7 +14,7 @@ import type { ApiContact } from '../../../kube/io/cluster.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 
-/** How long API connections bypass conntrack: enough to write the status and for kube-proxy to react. If not, it starts again. */
+/** How long API connections bypass conntrack at a time. Long enough for lbd to revoke the VIP and for kube-proxy to react. */
 export const BYPASS_MS = 60_000;
 /** The delay before trying again when bypassing conntrack did not make the API server reachable. */
 export const RETRY_MS = 5_000;
@@ -39,7 +39,6 @@ export class ApiServerBypass {
   /** The API server port that currently bypasses conntrack, and until when; undefined while connections are tracked normally. */
   #bypass: { readonly port: number; readonly until: Instant } | undefined;
   #retryAt: Instant | undefined;
-  /** The last error that was logged, so that the same one is not logged again. */
   #lastLoggedError: string | undefined;
   #running: Promise<void> | undefined;
 

@@ -18,7 +18,6 @@ import { IpamSync } from './external-ipam-sync.ts';
 
 /** What the allocation needs to know about DHCP leases. */
 export type DhcpLeases = {
-  /** The IPs that a DHCP server granted to the Service. */
   grantedIpsOf(service: ServiceKey): readonly Ip[];
   renumberings(): Renumberings;
   /** Why the Service has no DHCP lease yet. */
@@ -47,12 +46,10 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   readonly #options: ExternalIpamOptions;
   #config: Pick<Config, 'pools' | 'externalIpams'>;
   #syncLoops: ReadonlyMap<string, IpamSync> = new Map();
-  /** The UID of the allocator's Kubernetes Lease when the sync loops were created. They restart if it changes. */
+  /** The UID of the allocator's Kubernetes Lease. The IPAM sync loops restart when it changes. */
   #leaseUid: string | undefined;
-  /** The cached result of `pools()`. */
   #pools: readonly PoolConfig[] = [];
   #fullRangesByIpam: ReadonlyMap<string, readonly IpRange[]> = new Map();
-  /** The cached result of `takenAddresses()`, with its inputs. */
   #takenCache: { readonly inputs: readonly unknown[]; readonly all: PoolUsage['blocked'] } = {
     inputs: [],
     all: [],
@@ -81,7 +78,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return this.#pools;
   }
 
-  /** Whether an IP is free, for any pool: first by ARP or NDP probes, then, if the pool has an external IPAM, once that has recorded it. */
+  /** Whether a Service may get the IP. ARP or NDP probes must find it unused. If its pool has an external IPAM, it must be recorded there. */
   availabilityOf(ip: Ip): AddressAvailability {
     const availability = this.#options.availabilityOf(ip);
     if (availability.kind !== 'usable' || this.#config.externalIpams === undefined) return availability;
@@ -205,7 +202,6 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return why && `The Service is waiting for the external IPAM to record its VIP: ${why}`;
   }
 
-  /** Why the external IPAM has not yet recorded `ip` for the Service. */
   #whyUnrecorded(ip: Ip, service: ServiceKey): string | undefined {
     const ipamName = this.#ipamNameOf(ip);
     const loop = this.#syncLoops.get(ipamName ?? '');
@@ -233,7 +229,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
           pools: this.#config.pools,
           allocations: allocations(),
           services: cluster.services(),
-          // No IP is free before lbd has read the IPAM once: one that was chosen earlier may be assigned to another machine there.
+          // Treat no IP as free until lbd has read the IPAM once. The IPAM may have assigned the IP to another machine.
           isFree: (ip) =>
             this.#syncLoops.get(name)?.view !== undefined && availabilityOf(ip).kind === 'usable',
         }),

@@ -34,13 +34,13 @@ import { runInSlices } from '../../../sys/time-slices.ts';
 const SYNC_INTERVAL_MS = 60_000;
 /** The most IPAM records created per sync cycle. Their Services get their VIPs while the next batch is created. */
 export const MAX_CREATES = 250;
-/** The most IPAM records updated, and the most deleted, per sync cycle. Each takes a request or two, while new Services wait. */
+/** The most IPAM records to update per sync cycle, and the most to delete. Each takes a request or two, which delays new Services. */
 export const MAX_CHANGES = 50;
 const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 60_000;
-/** After the IPAM rejects a record for an IP, or a deletion, lbd does not try that write again for this long. */
+/** How long lbd waits before it retries a write that the IPAM rejected for a specific IP or record. */
 const REJECTION_TTL_MS = 10 * 60_000;
-/** How long a Service is skipped after the IPAM rejected its record: just under one sync interval, because the Service is waiting. */
+/** How long lbd skips a Service whose record the IPAM rejected. Just under the sync interval, so that the next sync retries it. */
 const SERVICE_REJECTION_MS = SYNC_INTERVAL_MS - 10_000;
 
 /** HTTP statuses that mean a bad token or an overloaded IPAM, and fail the whole sync. Others may concern only one record. */
@@ -66,7 +66,7 @@ export type IpamSyncOptions = {
   readonly retryFirstMs?: number;
 };
 
-/** A write that the IPAM rejected. It blocks one IP, Service or record, while all others proceed. */
+/** A write that the IPAM rejected. It blocks only the affected IP, Service or record. */
 type Rejection = { readonly reason: string; readonly until: Instant };
 
 const addressKey = (ip: Ip) => `refuses a record of ${ip}`;
@@ -81,7 +81,7 @@ export class IpamSync {
   /** The writes that the IPAM rejected, keyed by their description. Bounded by the writes within `REJECTION_TTL_MS`. */
   readonly #rejections = new Map<string, Rejection>();
   #unusedSince: ReadonlyMap<string, Instant> = new Map();
-  /** The changes written in the last sync cycle. If the next cycle needs one of them again, the IPAM did not store it. */
+  /** The changes written in the last sync cycle. Used to detect an IPAM that accepts a change but does not store it. */
   #lastWrites: ReadonlySet<string> = new Set();
   #failures = 0;
   #error: string | undefined;
@@ -97,7 +97,6 @@ export class IpamSync {
     return this.#view;
   }
 
-  /** When lbd last read the IPAM; undefined if never. */
   get readAt(): Instant | undefined {
     return this.#readAt;
   }
@@ -111,7 +110,6 @@ export class IpamSync {
     return this.#isRunning;
   }
 
-  /** Why the last sync failed. */
   get error(): string | undefined {
     return this.#error;
   }
@@ -126,7 +124,7 @@ export class IpamSync {
     return this.#rejections.get(serviceKey(service))?.reason;
   }
 
-  /** Syncs now if a Service is waiting for an IPAM record, unless the last sync failed and its backoff is still running. */
+  /** Starts a sync if a Service is waiting for an IPAM record. Does nothing during the backoff after a failed sync. */
   schedule(): void {
     if (this.#isRunning || this.#isClosed || this.#failures > 0) return;
     // Sync only if a record can be written now. Otherwise a Service that waits for something else would cause endless syncs.
@@ -198,7 +196,7 @@ export class IpamSync {
 
   /**
    * Caches the IPAM's content, and returns the records to create, update and delete. Returns undefined if Services changed their VIPs
-   * meanwhile, because a record that would be changed may now be in use.
+   * during the comparison, which makes the result outdated.
    */
   *#compare(content: IpamContent): Generator<undefined, IpamChanges | undefined> {
     const { config, wanted, serviceExists, keepMs, quotaOf, hasUnconfirmedDeletions, now } = this.#options;
@@ -264,7 +262,7 @@ export class IpamSync {
   }
 }
 
-/** Awaits a change to one record, and returns why the IPAM rejected it. An HTTP error for that record is a rejection too: it may recur. */
+/** Awaits a change to one IPAM record. Returns why it failed, or undefined on success. Throws if the error affects all records. */
 async function refusalOf(change: Promise<string | undefined>): Promise<string | undefined> {
   try {
     return await change;

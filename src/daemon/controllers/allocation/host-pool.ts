@@ -32,19 +32,18 @@ export type HostPoolOptions = {
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly ports: Pick<HostPorts, 'refresh' | 'whyInUse' | 'availabilityOf'>;
   readonly now: () => Instant;
-  /** Called when the host's IPs may have changed. */
   readonly onChange: () => void;
 };
 
 /**
- * Where lbd tests for a pod's `hostPort` once a Service has the same port. At the host's IP, kube-proxy would send the test
- * connection to the Service. A `hostPort` accepts on all of the host's IPs, whereas host-only programs listen on 127.0.0.1.
+ * The IP at which lbd tests whether a pod's `hostPort` uses a port. A `hostPort` accepts connections on all of the host's IPs. The
+ * host's main IP would reach the Service with that port instead, and 127.0.0.1 would also reach loopback-only programs.
  */
 const HOST_PORT_PROBE_IP = '127.0.0.2' as Ip;
 
 /**
- * How long a host IP may be missing before Services move to another. Network managers remove and re-add IPs, and Services would
- * otherwise stay on whichever IP the host has in between.
+ * How long lbd waits for a removed host IP to return before it gives Services another one. Network managers often remove and re-add
+ * IPs. Without the wait, Services would stay on whichever IP the host had in between.
  */
 const LOST_IP_GRACE_MS = 2_000;
 
@@ -63,17 +62,16 @@ export class HostPool implements HostAddressLookup {
   #poolIps: readonly Ip[] = NO_ADDRESSES;
   /** All of the host's own IPs, except temporary and deprecated ones. */
   #hostIps: readonly Ip[] = NO_ADDRESSES;
-  /** IPs that the host has just lost. Each stays in `#poolIps` and `#hostIps` until its deadline. */
+  /** IPs that the host has just lost, each with a deadline. Until its deadline, a lost IP still counts as the host's. */
   #lostIps: ReadonlyMap<Ip, Instant> = new Map();
   #otherHostNames: readonly string[] | undefined = NO_HOSTS;
-  /** The cached result of `pools()`, with its input. */
   #cache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
     input: [],
     pools: [],
   };
-  /** The ports of each Service that were last found free on the host, so that ports added later can be checked. */
+  /** Each Service's ports at its last successful check against the host's ports. Used to find the ports that it adds later. */
   readonly #checkedPorts = new Map<ServiceKey, readonly ServicePort[]>();
-  /** A Service is waiting for a port that the host uses, or has the SSH port. Either way, the allocation must be rechecked regularly. */
+  /** The host's ports must be checked again periodically, because a Service is waiting for a busy port or has the SSH port. */
   #needsPortRecheck = false;
   /** The error that new Services get from the host pool because Cilium runs here; undefined without Cilium. */
   #ciliumError: string | undefined;
@@ -134,14 +132,13 @@ export class HostPool implements HostAddressLookup {
     return this.#cache.pools;
   }
 
-  /** Problems with the host pool, for status. */
   problems(): readonly string[] {
     const pool = hostPoolOf(this.#cache.input);
     const reason = pool && ciliumHostPoolError(pool, this.#options.kernelState().links);
     return reason === undefined ? [] : [reason];
   }
 
-  /** Time until the allocation must be redone: when a lost host IP is given up, or a port that a Service waits for may be free. */
+  /** How long the allocation stays valid. It expires when lbd stops waiting for a lost host IP, or must recheck a busy port. */
   get validForMs(): number {
     if (this.#lostIps.size > 0) return Math.max(0, Math.min(...this.#lostIps.values()) - this.#options.now());
     return this.#needsPortRecheck ? PROBE_TTL_MS : Number.POSITIVE_INFINITY;
@@ -150,12 +147,11 @@ export class HostPool implements HostAddressLookup {
   isHostVip = (service: Service, ip: Ip): boolean => {
     if (this.#poolIps.includes(ip)) return true;
     if (!hasHostAddress(service)) return false;
-    // The condition marks only the VIPs in the stored status as host IPs, not a VIP from another pool that lbd is just writing.
+    // Check the stored status. `service` may include a pending write of a VIP from another pool, which is not a host IP.
     const stored = this.#options.services().get(service.key);
     return stored !== undefined && statusAddresses(stored).includes(ip);
   };
 
-  /** Whether all of the Service's `ips` are host IPs. */
   areHostVips = (service: Service, ips: readonly Ip[]): boolean =>
     ips.every((ip) => this.isHostVip(service, ip));
 
@@ -173,18 +169,19 @@ export class HostPool implements HostAddressLookup {
     const blocker =
       availabilities.find(({ kind }) => kind === 'blocked') ??
       availabilities.find(({ kind }) => kind === 'unknown');
-    // Remember the ports that were checked, because the Service may add others before a reconciliation sees it with its VIP.
+    // Remember which ports were checked. The Service may add more ports before the next reconciliation.
     if (blocker === undefined) this.#checkedPorts.set(service.key, service.ports);
     return blocker ?? { kind: 'usable' };
   };
 
   /**
-   * Why the Service must release a host IP: it added a port that the host uses. A program that starts listening later does not evict
-   * a Service, except on the SSH port. After a restart, the ports recorded in the Service's condition show which ones are new.
+   * Why the Service must release a host IP; undefined if it may keep it. A Service loses the IP if it adds a port that the host uses.
+   * A program that starts listening later evicts a Service only from the SSH port. After a restart, lbd finds the added ports by
+   * comparing with those recorded in the Service's condition.
    */
   lossReasonOf(service: Service, ip: Ip): string | undefined {
     if (!this.isHostVip(service, ip)) {
-      // Release a former IP of the host. This happens if another controller cleared the status, and the host's IP has changed since.
+      // Release an IP that the host no longer has. A Service can get one back after another controller has cleared its status.
       return hasHostAddress(service) && !this.#isInAnyPool(ip) ? `${ip}: ${NO_HOST_HAS_IT}` : undefined;
     }
     if (!statusAddresses(service).includes(ip)) return undefined;
@@ -203,7 +200,7 @@ export class HostPool implements HostAddressLookup {
       const reason = isNew(port) ? ports.whyInUse(port, ip) : whyReserved(port);
       if (reason !== undefined) return this.#refusal(port, ip, reason);
     }
-    // Testing for a `hostPort` works only over IPv4. A dual-stack Service loses both VIPs, as keeping one would restore the other.
+    // lbd can test for a `hostPort` only over IPv4. A conflict releases the IPv6 VIP too, or the Service would get the IPv4 VIP back.
     const hasV4 = statusAddresses(service).some((each) => familyOf(each) === 'v4');
     let areAllPortsProbed = true;
     for (const port of hasV4 ? service.ports.filter(isNew) : []) {

@@ -18,13 +18,13 @@ const RESERVED_PORTS: ReadonlyMap<string, string> = new Map([
 ]);
 const SSH_PORT = 22;
 /**
- * A Service may get port 22 once lbd has seen no listener on it for this long, and the host has been up as long. lbd checks only
- * while a Service requests the port. A Service that first requests it during an sshd restart gets it, until sshd is back.
+ * How long port 22 must have had no listener, and the host must have been up, before a Service may get it. lbd looks for a listener
+ * only while a Service requests the port. So a request during an sshd restart can succeed, until sshd is back.
  */
 export const SSH_GRACE_MS = 60_000;
-/** How long the result of a port probe is valid. A port that was taken stays so until a new probe finds it free. */
+/** How long the result of a port probe is valid. After that, lbd probes again and uses the old result meanwhile. */
 export const PROBE_TTL_MS = 10_000;
-/** Forget that a port was taken if it has not been probed again for this long: no Service requests it any more. */
+/** How long lbd remembers a busy port after its probe result has expired. Without a new probe, no Service requests the port any more. */
 const FORGET_TAKEN_PORT_MS = 60_000;
 
 /** Why no Service may have the port, whatever runs on the host. */
@@ -48,7 +48,7 @@ type ProbeResult = { readonly isTaken: boolean; readonly until: Instant };
 
 type ProbeQueue = {
   readonly pending: Map<string, () => Promise<boolean>>;
-  /** A port probe in this queue gave a new result, so a reconciliation is due once the queue is empty. */
+  /** A probe in this queue found that a port became free or busy. lbd reconciles when the queue is empty. */
   hasChanged: boolean;
 };
 
@@ -57,7 +57,6 @@ export type HostPortsOptions = {
   readonly isPortOpen: typeof isLocalPortOpen;
   /** The time since the host booted. */
   readonly now: () => Instant;
-  /** Called when a port's availability has changed. */
   readonly onChange: () => void;
 };
 
@@ -137,7 +136,7 @@ export class HostPorts {
     return listeners;
   }
 
-  /** Runs the queued port probes one at a time, usually in a millisecond each. Namespaces take turns, as one may have thousands. */
+  /** Runs the queued port probes one at a time, about 1 ms each. Serves namespaces round-robin, as one may have thousands of probes. */
   async #runProbes(): Promise<void> {
     if (this.#isProbing) return;
     this.#isProbing = true;

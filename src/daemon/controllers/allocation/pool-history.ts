@@ -26,8 +26,8 @@ export type PoolHistoryOptions = {
 };
 
 /**
- * Remembers ranges that were removed from the pools while Services still use them, in `pool-ranges.json`. After a restart lbd needs
- * them before it knows any Service, to adopt VIPs and to gossip which NICs it uses.
+ * Remembers removed pool ranges that Services still use, in `pool-ranges.json`. After a restart, lbd needs these ranges before it has
+ * listed the Services: to adopt its VIPs, and to gossip which NICs it uses.
  */
 export class PoolHistory {
   readonly #ranges: FormerRanges;

@@ -27,34 +27,30 @@ export type PrefixPoolOptions = {
   readonly addresses: () => Iterable<KernelAddress>;
   /** The IPv6 prefixes of the other live hosts; undefined until they are known. */
   readonly others: () => readonly OtherNetwork[] | undefined;
-  /** Called when the host's IPv6 prefix may have changed. */
   readonly onChange: () => void;
 };
 
 /** How often a starting host checks whether it knows the other hosts yet. */
 const RECHECK_MS = 500;
-/** How many recent IPv6 prefixes to remember. A VIP that is not yet in a status follows a prefix change only from one of these. */
+/** How many recent IPv6 prefixes to remember. They let lbd recognize a VIP that it allocated just before the prefix changed. */
 const MAX_RECENT_PREFIXES = 64;
 
 /**
- * Pools that give only the host part of IPv6 addresses, such as `::1:0/112`, for a network whose prefix changes. Every host computes
- * the new VIPs itself, so they work even without the API server. The allocator then lists them first in the status.
+ * Handles pools that specify only the host part of IPv6 addresses, such as `::1:0/112`, for a network whose prefix changes. After a
+ * change, every host computes the new VIPs itself, even without the API server. The allocator then writes them to the status.
  *
  * The condition reason `HOST_PART` marks VIPs from such pools, so that `followed-prefix.ts` never rewrites any other VIP.
  */
 export class PrefixPool {
   readonly #options: PrefixPoolOptions;
-  /** The IPv6 prefix that the pools currently use, as text. */
   #currentPrefix: string | undefined;
   /** The IPv6 prefixes of all hosts. Undefined while this host has no prefix, or does not know the other hosts. */
   #knownPrefixes: KnownPrefixes | undefined;
   #foreignPrefixes: readonly OtherNetwork[] = [];
-  /** The IPv6 prefixes that the pools used recently. */
   readonly #recentPrefixes = new RecentSet<string>(MAX_RECENT_PREFIXES);
-  /** The IPv6 prefixes of the other live hosts. While none is alive, the last known prefixes stay, because those hosts may return. */
+  /** The IPv6 prefixes of the other live hosts. If all other hosts are down, their last prefixes stay, because they may return. */
   #sharedPrefixes: ReadonlySet<string> = new Set();
   #recheckTimer: NodeJS.Timeout | undefined;
-  /** The cached result of `pools()`, with its input. */
   #cache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
   /** Caches `withCurrentPrefix()` while the prefixes are unchanged. */
   #rewrittenServices = new WeakMap<Service, Service>();
@@ -155,7 +151,7 @@ export class PrefixPool {
     return network !== undefined && isSamePrefix(networkOf(ip), network);
   }
 
-  /** Whether the IP was in a pool under a recent IPv6 prefix. The prefix may change before the status is written, as in an outage. */
+  /** Whether the IP was in a pool under a recent IPv6 prefix. The prefix can change between allocating a VIP and writing the status. */
   #wasInPool(ip: Ip): boolean {
     if (!this.#recentPrefixes.has(formatPrefix(networkOf(ip)))) return false;
     const hostPart = hostPartOf(ip);

@@ -3,24 +3,24 @@ import { ALLOCATED, hasHostAddress, hasHostPart, type Service, TAKEN_OVER } from
 import type { Ip } from '../../../lib/ip.ts';
 
 /**
- * Decides who gave a Service a VIP that is outside all pools. If lbd did and the pool was removed, the Service keeps the VIP (safety
- * rule 6). If another controller did, lbd leaves the Service alone (rule 5).
+ * Decides whether lbd or another controller assigned a VIP that is outside all pools. A Service keeps a VIP from a pool that lbd had
+ * (safety rule 6). lbd does not touch a Service with another controller's VIP (rule 5).
  *
- * A VIP is lbd's if lbd wrote the status, or if `lbd.io/Allocated` has the reason `TakenOver`. The allocator sets that reason while a
- * VIP written by another program is in a pool, as after a migration. Older versions also recorded other controllers' VIPs as their
- * own, so lbd trusts its state file alone only until another machine answers ARP or NDP for the VIP.
+ * A VIP is lbd's if lbd wrote the status, or if `lbd.io/Allocated` has the reason `TakenOver`. That reason marks a VIP in one of
+ * lbd's pools that another program wrote, as before a migration. lbd's state file is weaker proof, because older versions also
+ * recorded other controllers' VIPs there. It no longer counts once another machine answers ARP or NDP for the VIP.
  */
 export class Provenance {
   readonly #formerAddresses: () => Pick<FormerAddresses, 'of' | 'disown'>;
   readonly #isUsedElsewhere: (ip: Ip) => boolean;
 
-  /** `isUsedElsewhere`: another machine answers probes for the IP. Each host finds that out when it tries to take the VIP. */
+  /** `isUsedElsewhere` returns whether another machine answers ARP or NDP for the IP. A host learns this when it tries to add the VIP. */
   constructor(former: () => Pick<FormerAddresses, 'of' | 'disown'>, isUsedElsewhere: (ip: Ip) => boolean) {
     this.#formerAddresses = former;
     this.#isUsedElsewhere = isUsedElsewhere;
   }
 
-  /** Whether another controller assigned `ip`. Without `ip`: whether another controller wrote a status with only hostnames. */
+  /** Whether another controller assigned `ip` to the Service. For a status that has only hostnames, call this without `ip`. */
   isForeign(service: Service, ip?: Ip): boolean {
     if (isAssignedByLbd(service)) return false;
     if (ip === undefined) return service.ingressManager !== undefined;

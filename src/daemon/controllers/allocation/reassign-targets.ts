@@ -6,7 +6,6 @@ import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { ReassignedService } from '../../types.ts';
 
-/** A request of `lbctl reassign`. */
 export type ReassignRequest = {
   /** The Services to reassign. If empty, every Service with a VIP that matches `old`. */
   readonly services: readonly Service[];

@@ -23,10 +23,8 @@ import {
 } from './reassign-targets.ts';
 
 export type ReassignmentOptions = {
-  /** The name of this host. */
   readonly host: string;
   readonly cluster: Pick<KubeCluster, 'services' | 'status' | 'mayAllocate'>;
-  /** Triggers a reconciliation. */
   readonly onChange: () => void;
   readonly logger: Logger;
 };
@@ -41,7 +39,7 @@ type PendingReassignment = {
   readonly finish: (outcome: ReassignedService) => void;
 };
 
-/** Runs every allocation, and adds pending `lbctl reassign` requests, which last until the new VIPs are probed and written. */
+/** Wraps the allocation, to add pending `lbctl reassign` requests to its input. A request is pending until its new VIPs are written. */
 export class Reassignments {
   readonly #options: ReassignmentOptions;
   /** Reassignments in progress. Bounded by the number of Services. */

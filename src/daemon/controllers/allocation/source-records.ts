@@ -34,7 +34,7 @@ export class SourceRecords {
     const cached = this.#cache.get(conditions);
     if (cached !== undefined && cached.version === version && cached.lease === confirmed)
       return cached.result;
-    // A host that has just become the allocator keeps the DHCP lease from the condition until a DHCP server confirms one.
+    // Fall back to the DHCP lease recorded in the condition. A new allocator has no confirmed lease until the DHCP server replies.
     const lease = [confirmed, recordedSource(service).lease].find(
       (each) => each && addresses.includes(each.ip),
     );

@@ -18,7 +18,6 @@ const BACKOFF_RESET_MS = 600_000;
 
 type RestoreState = {
   readonly uid: string;
-  /** How many times in a row lbd has restored the Service's status. */
   readonly count: number;
   readonly isBackingOff: boolean;
   readonly timer: NodeJS.Timeout;

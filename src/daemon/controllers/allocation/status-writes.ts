@@ -5,9 +5,9 @@
  *                        ├──failed──► backoff ──timer, or the API server recovers──► due ──write──► writing
  *                        └──failed with Retry-After──► throttled ──timer──► due
  *
- * An attempt belongs to one `resourceVersion`, which is the write's precondition, so any newer version shows the outcome. Until then,
- * neither the VIPs that it adds nor those that it removes are free for other Services: the API server may have accepted the write
- * even if the response was lost. `StatusRestores` rate limits restoring an overwritten status.
+ * A write has the Service's `resourceVersion` as its precondition, so any newer version shows whether it succeeded. Until then, the
+ * VIPs that it adds or removes stay reserved: the API server may have stored a write whose response was lost. `StatusRestores` rate
+ * limits restoring an overwritten status.
  */
 
 import type { EventNote, Service, ServiceKey } from '../../../kube/types.ts';
@@ -28,7 +28,7 @@ const STALE_WRITE_RETRY_MS = 5_000;
 
 /** If another machine answers ARP or NDP for a VIP this soon after the status write, the Service gets a different VIP. */
 const CONFLICT_WINDOW_MS = 250;
-/** How long a new VIP stays replaceable after a conflict was found, in case reconciling is delayed. Then the Service keeps it. */
+/** After a conflict for a new VIP, how long lbd may still replace that VIP. This allows for a delayed reconciliation. */
 const CONFLICT_REPLACE_MS = 5_000;
 
 export type WriteOutcome =
@@ -61,14 +61,14 @@ type Attempt = {
 };
 
 /**
- * A Service's newly allocated VIPs, which lbd may still replace if another machine turns out to use one. That is allowed until the
- * time `until`, and for as long as lbd has seen no newer version of the Service.
+ * A Service's newly allocated VIPs. lbd replaces one if another machine turns out to use it. The VIPs count as new while their status
+ * write is pending, and up to the time `until`.
  */
 type NewVips = {
   readonly uid: string;
   readonly addresses: readonly Ip[];
   readonly until: Instant;
-  /** The new VIPs that another machine was found to use, and until when a delayed reconciliation may still replace them. */
+  /** The new VIPs that another machine uses, and the deadline for replacing them. */
   readonly conflicts?: { readonly ips: readonly Ip[]; readonly until: Instant };
 };
 
@@ -78,7 +78,7 @@ export class StatusWrites {
   readonly #options: StatusWritesOptions;
   /** The current status write of each Service. An entry is dropped when its Service is deleted. */
   readonly #attempts = new Map<ServiceKey, Attempt>();
-  /** Services that changed while their status write was in flight. The response must trigger a reconciliation to clear the write. */
+  /** Services that changed while their status write was in flight. lbd must reconcile again when the response arrives. */
   readonly #changedDuringWrite = new Set<ServiceKey>();
   /** Services whose write was retried early because the API server recovered. Each gets one early retry until a write succeeds. */
   readonly #retriedEarly = new Set<ServiceKey>();
@@ -92,7 +92,7 @@ export class StatusWrites {
     this.#restores = new StatusRestores(options.onChange);
   }
 
-  /** Returns the Services as they will be once the pending status writes succeed. Services without one are returned as they are. */
+  /** Returns all Services, with their pending status writes applied as if they had succeeded. */
   withPendingWrites(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
     return this.#attempts.size === 0 ? services.values() : this.#applyPendingWrites(services);
   }
@@ -102,7 +102,7 @@ export class StatusWrites {
     return this.#attemptOn(service) !== undefined;
   }
 
-  /** Whether this host allocated the VIP to the Service so recently that an address conflict may still get it replaced. */
+  /** Whether this host has only just allocated the VIP to the Service. If another machine uses a new VIP, lbd replaces it. */
   isNewVip(service: Service, ip: Ip): boolean {
     const newVips = this.#newVips.get(service.key);
     if (newVips?.uid !== service.uid || !newVips.addresses.includes(ip)) return false;
@@ -113,7 +113,7 @@ export class StatusWrites {
     );
   }
 
-  /** Marks the new VIPs that another machine uses, which keeps them replaceable for `CONFLICT_REPLACE_MS`. Returns whether it marked any. */
+  /** Records which new VIPs another machine uses, so that the next reconciliation replaces them. Returns true if it found a new conflict. */
   noteConflicts(isTaken: (ip: Ip) => boolean): boolean {
     const now = this.#options.now();
     let hasNewConflict = false;
@@ -131,7 +131,7 @@ export class StatusWrites {
     return hasNewConflict;
   }
 
-  /** Whether a status write for the Service is in flight, awaits a retry, or has not yet shown up as a new version of the Service. */
+  /** Whether the Service has an unfinished status write. A write is finished once lbd has seen the Service's next version. */
   hasAttemptFor(key: ServiceKey): boolean {
     return this.#attempts.has(key);
   }
@@ -144,8 +144,8 @@ export class StatusWrites {
   }
 
   /**
-   * Starts new status writes, retries the due ones, and drops those of deleted Services. A host that is no longer the allocator drops
-   * all. Returns whether any request is being sent.
+   * Starts new status writes, retries the due ones, and drops those of deleted Services. Drops all writes if this host is no longer
+   * the allocator. Returns whether it sent a request.
    */
   startWrites(
     writes: readonly StatusWrite[],
@@ -175,7 +175,7 @@ export class StatusWrites {
       }
       if (!mayAllocate || service?.uid !== attempt.write.service.uid) this.#forget(key);
       else if (this.#attemptOn(service) !== undefined) {
-        // Retry the same write, unless the allocation now wants another. It treats a pending write as done and does not list it again.
+        // Retry the old write if there is no new one. The allocation treats a pending write as done, and so does not request it again.
         if (attempt.state === 'due') write(wanted.get(key) ?? attempt.write, attempt.failures);
       } else if (attempt.state === 'completed' || !wanted.has(key)) this.#forget(key);
     }
@@ -193,7 +193,7 @@ export class StatusWrites {
     return isWriting;
   }
 
-  /** Treats replacing another controller's status again as a restore, with backoff. It may overwrite lbd's before any host sees it. */
+  /** Marks a repeated overwrite of another controller's status as a restore, so that it backs off. The two may be fighting over it. */
   #asRestore(write: StatusWrite): StatusWrite {
     return isReplacement(write) && this.#restores.isContested(write.service)
       ? { ...write, isRestored: true }
@@ -205,13 +205,13 @@ export class StatusWrites {
     if (isRestored) return [];
     const added = addresses.filter((ip) => service.ingress.every((entry) => entry.ip !== ip));
     if (added.length === 0) return added;
-    // Keep a replaced VIP in the list of new VIPs, so that its conflict still applies and the Service does not get it back.
+    // Keep a replaced VIP in the list of new VIPs. Its conflict then still applies, and the Service does not get it back.
     const replaced = this.#newVips.get(service.key)?.addresses.filter((ip) => !addresses.includes(ip)) ?? [];
     this.#newVips.set(service.key, { uid: service.uid, addresses: [...replaced, ...added], until: NEVER });
     return added;
   }
 
-  /** Retries failed writes early now that the API server is back: once per Service, and never against a `Retry-After`. */
+  /** Retries failed writes at once, because the API server is back. Each Service gets one such retry. `Retry-After` still applies. */
   serverRecovered(): void {
     const waiting = [...this.#attempts].filter(
       ([key, { state }]) => state === 'backoff' && !this.#retriedEarly.has(key),
@@ -224,7 +224,6 @@ export class StatusWrites {
     if (waiting.length > 0) this.#options.onChange();
   }
 
-  /** The status writes that failed and will be retried. */
   failures(): readonly UnwrittenStatus[] {
     return [...this.#attempts].flatMap(([service, { error }]) => {
       return error === undefined ? [] : [{ service, error }];
@@ -269,7 +268,7 @@ export class StatusWrites {
     this.#attempts.set(service.key, { state: 'writing', write, failures, timer: undefined, error });
     const outcome = await this.#options.writeStatus(write);
     const newVips = this.#newVips.get(service.key);
-    // A failed write may still have been stored, and other hosts may already serve its VIP. So a conflict must not replace that VIP.
+    // After a failed write, never replace the VIP. The API server may have stored it anyway, and other hosts may already serve it.
     const windowMs = outcome.kind === 'written' ? CONFLICT_WINDOW_MS : 0;
     if (newVips !== undefined)
       this.#newVips.set(service.key, { ...newVips, until: after(this.#options.now(), windowMs) });

@@ -17,11 +17,11 @@ import { formatRange } from '../../../lib/ip.ts';
 
 type Item = { readonly name: string; readonly locator: number; readonly value: number };
 
-/** A setting that differs between two hosts. `value` is the XOR of its two hashes, or its hash if only one host has it. */
+/** A setting that differs between two hosts. `locator` hashes its name. `value` is the XOR of both hosts' content hashes (0 if unset). */
 type Difference = { readonly locator: number; readonly value: number };
 
 const SYNDROME_COUNT = 4;
-/** The text for another host's extra pool if its name is unknown: the names were too long for gossip, or that host is too old. */
+/** Describes another host's extra pool whose name is unknown. Older versions gossip no pool names, and long names may not fit. */
 const UNKNOWN_POOL_TEXT = 'it has a pool that is missing here (run "lbctl pools" there to see it)';
 const SEVERAL_TEXT = 'several settings differ';
 
@@ -58,8 +58,8 @@ export function describeDrift(config: Config, other: SharedConfig): string | und
 }
 
 /**
- * Whether another configuration digest is more common than `own` among `liveDigests`, which includes this host's. Compares only the
- * first half of each digest, which is all that older versions send.
+ * Whether more live hosts share another configuration than this host's. `liveDigests` includes this host's digest. Only the first
+ * half of each digest is compared, because older versions send no more.
  */
 export function isOutvoted(own: string, liveDigests: Iterable<string>): boolean {
   const counts = new Map<string, number>();
@@ -82,7 +82,7 @@ function findOneDifference(sums: readonly number[]): Difference | undefined {
   return isOne ? { locator, value } : undefined;
 }
 
-/** Finds two differing settings in the XOR of two digests, if this host has one of them. Their locators solve x² + ax + b = 0. */
+/** Finds two differing settings from the XOR of two digests. This host must have one of them. Their locators solve x² + ax + b = 0. */
 function findTwoDifferences(
   sums: readonly number[],
   items: readonly Item[],
@@ -92,7 +92,7 @@ function findTwoDifferences(
   if (determinant === 0) return undefined;
   const a = divide(multiply(s1, s2) ^ multiply(s0, s3), determinant);
   const b = divide(multiply(s2, s2) ^ multiply(s1, s3), determinant);
-  // `a` is the XOR of the two locators and `b` their product. Two distinct, non-zero locators make neither of them 0.
+  // `a` is the XOR of the two locators, and `b` is their product. Valid locators are distinct and non-zero, so neither can be 0.
   if (a === 0 || b === 0) return undefined;
   const root = items.find(({ locator }) => multiply(locator, locator ^ a) === b)?.locator;
   if (root === undefined) return undefined;
@@ -202,7 +202,7 @@ function item(name: string, content: string): Item {
   return { name, locator: hash16(name), value: hash16(content) };
 }
 
-/** A digest item for a setting that older versions lack. While unset it leaves the digest unchanged, so that all versions agree. */
+/** A digest item for a setting that older versions lack. An unset one does not change the digest, so that all versions agree. */
 function optionalItem(name: string, content: string): Item {
   return content === '' ? { ...item(name, content), value: 0 } : item(name, content);
 }

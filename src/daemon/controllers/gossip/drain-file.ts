@@ -17,7 +17,7 @@ export class DrainFile {
   /** Whether the file exists; undefined after an I/O error. */
   #exists: boolean | undefined;
   #problem: string | undefined;
-  /** The last queued write or removal of the drain file. They run one at a time, so that the last one wins. */
+  /** The last queued change to the drain file. Changes run one at a time, so that the last one wins. */
   #pendingChange: Promise<void> = Promise.resolve();
 
   constructor(directory: string, logger: Logger) {
@@ -76,7 +76,7 @@ export class DrainFile {
 
   async #remove(): Promise<void> {
     await rm(this.#path, { force: true });
-    // Sync the directory, if it exists, or a power cut could bring the file back.
+    // Sync the directory. Otherwise a power cut could bring the deleted file back.
     const hasDirectory = statSync(this.#directory, { throwIfNoEntry: false }) !== undefined;
     const directory = hasDirectory ? await open(this.#directory, 'r') : undefined;
     await directory?.sync().finally(() => directory.close());

@@ -58,12 +58,10 @@ export type GossipControllerOptions = {
   readonly drain: HostDrain;
   /** Whether this host has just booted and cannot forward traffic yet. */
   readonly isBooting: () => boolean;
-  /** The Nodes of the cluster, as far as known. */
   readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
   /** IPs that this host depends on and no Service may get, most important first. Call `announce()` when they change. */
   readonly protectedIps: () => readonly Ip[];
   readonly tags: GossipOptions['tags'];
-  /** The names of the members that this host removed from gossip within the last day. */
   readonly removed: () => readonly string[];
   readonly needsDeadMember: GossipOptions['needsDeadMember'];
   readonly lacksRules: GossipOptions['lacksRules'];
@@ -92,10 +90,8 @@ export class GossipController {
   });
   #configuredSeeds: readonly Endpoint[] = [];
   #discoveredSeeds: readonly Endpoint[] = [];
-  /** The VIPs without an eligible host at the last check, as text for comparison. */
   #lastUnplaced = '';
   #unplacedTimer: NodeJS.Timeout | undefined;
-  /** The gossip seed endpoints that were last passed to the election, as text, to detect changes. */
   #lastSeeds = '';
   #keyProblem: string | undefined;
   #clusterSeed = 0;
@@ -184,7 +180,7 @@ export class GossipController {
     this.#gossip.hostChanged();
   }
 
-  /** Updates the IP families in use and, with `discover = "kubernetes"`, the seed IPs. Runs before the election gets the `VipPlan`. */
+  /** Updates the IP families in use. With `discover = "kubernetes"`, also updates the seeds. Runs before the election gets the plan. */
   apply({ addresses }: VipPlan): void {
     this.#gossip.detectIpv6(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
@@ -221,7 +217,6 @@ export class GossipController {
     this.#dispatch({ kind: 'command', command });
   }
 
-  /** Gossips this host's current metadata. */
   announce(): void {
     this.#gossip.announce();
   }
@@ -231,8 +226,8 @@ export class GossipController {
   }
 
   /**
-   * With `drain_on_stop`, hands all VIPs over to other hosts, unless lbd is only restarting. Resolves with the farewell to send to
-   * the other members: `leaving` if this host is fully drained and is not restarting.
+   * Prepares a shutdown. With `drain_on_stop`, hands all VIPs over to other hosts, except for a restart. Resolves with the status to
+   * gossip on exit: `leaving` if this host is fully drained and will not restart.
    */
   async beforeStop(isRestart: boolean): Promise<'restarting' | 'leaving'> {
     const { drainOnStop } = this.#options.config;
@@ -242,7 +237,7 @@ export class GossipController {
     return this.isDrained ? 'leaving' : 'restarting';
   }
 
-  /** Drains this host for a stop. Waits until no VIP can move any more, or for `limitMs`. Resolves with true if no VIP is left. */
+  /** Drains this host for a shutdown, and waits up to `limitMs` for its VIPs to move. Resolves with true if all have moved. */
   async #drain(limitMs: number): Promise<boolean> {
     const deadline = bootTimeMs() + limitMs;
     // Give up if no other host can take a VIP. Check that only every few polls, because it is slow with thousands of VIPs.
@@ -306,7 +301,7 @@ export class GossipController {
   > {
     const unplacedVips = this.unplacedVips().map(({ ip }) => ip);
     const { swim, ownership } = this.election;
-    // A host that has just started may not have discovered the others yet, so it is the last host only after the startup hold-down.
+    // Wait for the startup hold-down before reporting this host as the last one. It may not have discovered the others yet.
     const isLastHost = swim.otherLiveCount === 0 && ownership.inspect().holdDown.isStartupOver;
     return {
       ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
@@ -329,7 +324,7 @@ export class GossipController {
     return unplacedLayer2Vips(this.election, bootTimeMs());
   }
 
-  /** Values for the gossip metrics; cheap for any number of VIPs. `otherUnplacedCount`: VIPs outside the election that no host can serve. */
+  /** Values for the gossip metrics. `otherUnplacedCount` counts the VIPs outside the election that no host can serve. Cheap to call. */
   metricValues(otherUnplacedCount: number): GossipSources {
     const claims = this.election.ownership.claims();
     const own = claims.ownedBy(this.#options.daemonConfig.host.name as MemberName);
@@ -369,8 +364,8 @@ export class GossipController {
   }
 
   /**
-   * Triggers a reconciliation when the set of VIPs without an eligible host changes, so that the allocator updates its Events. The
-   * reconciliation that made an owner ineligible cannot do that, because the owner releases the VIP only afterwards.
+   * Triggers a reconciliation when the set of VIPs without an eligible host changes, so that the allocator updates its Events. A
+   * separate check is needed, because an ineligible owner releases its VIP only after the reconciliation has ended.
    */
   #scheduleUnplacedCheck(): void {
     this.#unplacedTimer ??= setTimeout(() => {
@@ -393,7 +388,7 @@ export class GossipController {
   }
 
   #handleReport(report: Report): void {
-    // Ignore a reported stall that is longer than this process has run: it was measured from the previous process's last heartbeat.
+    // Ignore a stall that is longer than this process's uptime. It was measured from the previous process's last heartbeat.
     if (report.kind === 'paused' && report.forMs > bootTimeMs() - this.#startedAt) return;
     const { changes } = this.#options;
     const refusal = report.kind === 'verdict' ? keyMismatchWith(report.name, this.election) : undefined;

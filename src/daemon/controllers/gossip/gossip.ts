@@ -38,7 +38,6 @@ export type GossipOptions = {
   readonly name: MemberName;
   /** What this host gossips about itself, apart from its subnets. */
   readonly meta: Pick<MemberMeta, 'node' | 'version' | 'weight'> & SharedConfig & { readonly port: number };
-  /** Whether this host is drained when lbd starts. */
   readonly drained: boolean;
   /** Whether this host has just booted and cannot forward traffic yet. Call `announce()` when that changes. */
   readonly isBooting: () => boolean;
@@ -71,7 +70,7 @@ export type GossipOptions = {
   readonly onMembers: () => void;
 };
 
-/** How long status lists a sender whose gossip packets were rejected. If the problem lasts, the sender retries within seconds. */
+/** How long status lists a sender after this host rejected its gossip packets. A misconfigured sender retries within seconds. */
 const SHOW_REJECTIONS_MS = 60_000;
 
 /** The election's network I/O: the gossip transport, and this host's subnets and IPs. The election itself runs in `FailoverDriver`. */
@@ -84,7 +83,7 @@ export class Gossip {
   #host: ReturnType<Layer2Driver['host']> | undefined;
   #nics: ReturnType<Layer2Driver['nics']> | undefined;
   /**
-   * Whether this host gossips its IPv6 subnets: Services can have IPv6 VIPs, or a NIC had no IPv4 subnet. Never reset, because a
+   * Whether this host gossips its IPv6 subnets. Set once there are IPv6 pools or VIPs, or a NIC without IPv4. Never reset, because a
    * Service keeps its VIP when its pool is removed.
    */
   #usesV6: boolean;
@@ -95,7 +94,6 @@ export class Gossip {
   #listenOn: readonly Ip[];
   /** This host's subnets that it does not gossip, and in which it therefore takes no VIPs. */
   #unusedSubnets: readonly OmittedSegment[] = [];
-  /** The subnets in `#unusedSubnets` for which a warning was already logged. */
   readonly #loggedUnused = new Set<SegmentKey>();
   #sharedConfig: SharedConfig;
 
@@ -171,7 +169,10 @@ export class Gossip {
     this.#transport.close();
   }
 
-  /** Notifies the election of ARP or NDP from a gateway or `gossip.reference` IP. It proves that the NIC receives; a reply, that it sends. */
+  /**
+   * Passes ARP or NDP packets from a gateway or `gossip.reference` IP to the election, to show that this host is not isolated.
+   * Any packet proves that the NIC receives. A reply also proves that it sends.
+   */
   #onArpOrNdp(ifIndex: IfIndex, claim: WireClaim): void {
     if (claim.kind !== 'has') return;
     // Return early: most ARP and NDP packets are not from a gateway or a `gossip.reference` IP.
@@ -184,7 +185,7 @@ export class Gossip {
     }
   }
 
-  /** Gossips changes to the host's NICs or IPs. Most calls come from VIP renewals, which change neither. */
+  /** Gossips changes to the host's NICs or IPs. Usually there are none, because every VIP renewal also calls this. */
   hostChanged(): void {
     const [host, nics] = [this.#layer2.host(), this.#layer2.nics()];
     if (host === this.#host && nics === this.#nics) return;
@@ -234,7 +235,6 @@ export class Gossip {
     return this.#transport.refusals(SHOW_REJECTIONS_MS);
   }
 
-  /** The IPs of the hosts that reject this host's gossip key. */
   keyRejecters(): ReadonlySet<Ip> {
     return this.#transport.keyRejecters;
   }
@@ -267,7 +267,7 @@ export class Gossip {
     return referencesOf(segment.subnet, this.#options.reference, this.#layer2.gateways(ifIndex));
   }
 
-  /** This host's gossip IP: the first within `gossip.bind`, else one in a gossiped subnet, else any. */
+  /** This host's gossip IP. Prefers an IP within `gossip.bind`, then one in a gossiped subnet. */
   #ownAddress(segments: readonly Segment[]): Ip {
     return this.#listenOn[0] ?? segments[0]?.ip ?? this.#routableIps()[0] ?? LOOPBACK;
   }

@@ -33,7 +33,7 @@ export class HostDrain {
     this.#isForStop = false;
   }
 
-  /** Drains the host for a shutdown, in memory only. A drain by an operator stays as it is. */
+  /** Drains the host for a shutdown, without saving that to disk. Does nothing if an operator has already drained the host. */
   setForStop(): void {
     this.#isForStop ||= !this.#isDraining;
     this.#isDraining = true;

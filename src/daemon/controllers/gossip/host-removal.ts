@@ -14,7 +14,7 @@ import { type ForgetStatus, STATUS_VERSION } from '../../types.ts';
 
 /** How long a host gossips an `lbctl forget` request, so that hosts that are rebooting receive it too. */
 export const REQUEST_TTL_MS = 3_600_000;
-/** How long metrics list a removed member: as long as the Prometheus alert for dead hosts remembers a scrape target. */
+/** How long metrics list a removed member. The Prometheus alert for dead hosts looks back this far, and must skip removed ones. */
 const REMOVED_TTL_MS = 24 * 3_600_000;
 
 export type HostRemovalOptions = {
@@ -23,7 +23,7 @@ export type HostRemovalOptions = {
   readonly members: () => ReadonlyMap<MemberName, Member> | undefined;
   readonly removeMember: (name: MemberName) => void;
   readonly addresses: Pick<HostAddressWatch, 'knownAddresses' | 'forget' | 'whyInUse'>;
-  /** Why no Service may get the IP although no host has it, such as "a seed in [gossip]"; undefined if one may. */
+  /** Why lbd keeps the IP from Services, such as "a seed in [gossip]". Undefined if the IP is not protected. */
   readonly whyProtected: (ip: Ip) => string | undefined;
   /** Whether the API server has confirmed that this Node was deleted. */
   readonly isDeleted: (node: string) => boolean;
@@ -34,8 +34,8 @@ export type HostRemovalOptions = {
 };
 
 /**
- * Removes hosts that will not return from the gossip members. A stopped member is removed when its Node is deleted, or when an
- * operator runs `lbctl forget` on any host. Only that command also frees the host's IPs: a machine without a Node may still use them.
+ * Removes hosts that will not return from the gossip member list. A stopped host is removed when its Node is deleted, or by `lbctl
+ * forget` on any host. Only `lbctl forget` also frees the host's IPs, because a machine without a Node may still use them.
  */
 export class HostRemoval {
   readonly #options: HostRemovalOptions;
@@ -105,12 +105,12 @@ export class HostRemoval {
     for (const member of members) {
       if (isLive(member.state) || member.name === host.name) continue;
       if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
-      // A deleted Node removes its member, unless this host's own Node is deleted too, as during a rebuild of the cluster.
+      // Remove a member whose Node was deleted. Skip this if our own Node is deleted too: the cluster is probably being rebuilt.
       else if (isDeleted(member.meta.node) && !isDeleted(host.node))
         this.#remove(member, 'its Node was deleted');
     }
     if (this.#forgetRequests.size + senders.length === 0) return;
-    // Do not free the IPs of a host that this host sees running. The host where `lbctl forget` ran may just be unable to reach it.
+    // Keep the IPs of a host that is still running. The host where `lbctl forget` ran may just have been unable to reach it.
     const isGone = (name: string) => isRequested(name) && !running.some((member) => member.name === name);
     if (addresses.forget(({ ip, name }) => isRequested(ip) || isGone(name))) onChange();
   }

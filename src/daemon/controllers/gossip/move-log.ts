@@ -10,13 +10,13 @@ import type { Instant } from '../../../lib/time.ts';
 const BATCH_MS = 1_000;
 /** The most VIP moves in one log entry. journald accepts 1,024 fields per entry, and each VIP and each Service takes one. */
 export const MOVES_PER_EVENT = 500;
-/** With this many batches of moves waiting, the oldest is logged at once. Enough for all VIPs in the election. */
+/** The most batches of moves that wait to be logged; enough for all layer 2 VIPs. Beyond that, the oldest is logged at once. */
 export const MAX_BATCHES = 128;
 /** The delay between logging two batches of moves, which leaves time for heartbeats and VIP renewals. */
 const BATCH_GAP_MS = 10;
-/** A log line shows at most this many VIPs. A journal search still finds it by any VIP of its batch. */
+/** The most VIPs shown in a log line's text. The journal fields list all VIPs of the batch, so a search finds each one. */
 const MAX_LISTED_VIPS = 10;
-/** How many moves to remember, to report where a returning host's former VIPs are. */
+/** How many VIP moves to remember. When a host rejoins, the log uses them to say where its VIPs went. */
 const MAX_REMEMBERED_MOVES = 10_000;
 
 export type MoveLogOptions = {
@@ -31,11 +31,9 @@ type Batch = { readonly key: string; readonly timer: NodeJS.Timeout; readonly mo
 
 export class MoveLog {
   readonly #options: MoveLogOptions;
-  /** The batches of moves that wait to be logged, oldest first. */
   readonly #batches = new Set<Batch>();
   /** The batches that have room for more moves, by their `key`. */
   readonly #openBatches = new Map<string, Batch>();
-  /** The last move of each VIP. */
   readonly #lastMoves = new Map<Ip, Move>();
 
   constructor(options: MoveLogOptions) {

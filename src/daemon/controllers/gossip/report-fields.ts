@@ -5,7 +5,7 @@ import type { Instant } from '../../../lib/time.ts';
 
 type ElectionParts = Pick<Election, 'swim' | 'ownership' | 'detector'>;
 
-/** The log fields for an election event. If a member seems dead because its gossip key differs, they name that as the cause. */
+/** The log fields for an election event. If a member seems dead because its gossip key differs, the fields name that cause. */
 export function reportFields(
   report: Exclude<Report, { kind: 'moved' }>,
   election: ElectionParts,
@@ -36,7 +36,7 @@ const WARNINGS: ReadonlySet<Report['kind']> = new Set([
   'superseded',
 ]);
 
-/** The log level of an election event. A member that is silent during an announced restart is only `info`, until it is declared dead. */
+/** The log level of an election event. Missing heartbeats from a member that announced a restart are only `info`. */
 export function reportLevel(report: Report, election: ElectionParts): 'warn' | 'info' {
   return WARNINGS.has(report.kind) && !isDueToRestart(report, election) ? 'warn' : 'info';
 }
@@ -45,7 +45,7 @@ function isDueToRestart(report: Report, { swim, detector }: ElectionParts): bool
   if (report.kind === 'verdict') return report.silence.why === 'restarting';
   if (report.kind !== 'suspected') return false;
   const { name } = report.member;
-  // A routine SWIM probe may suspect a restarting member before any failure report names the restart, so check the heartbeats too.
+  // Also ask the heartbeat monitor whether the member announced a restart. SWIM may suspect the member before it knows that.
   return (
     swim.failure(name)?.why === 'restarting' ||
     detector.peers().some((peer) => peer.name === name && peer.isExcused)

@@ -4,7 +4,7 @@ import { after, type Instant } from '../../../lib/time.ts';
 
 /** A second failure report for a member within this time is not logged: it is the same failure, seen in another subnet. */
 export const DUPLICATE_FAILURE_MS = 100;
-/** Log that a member is unreachable over UDP only if that lasts this long. After a stall, a member may respond over TCP first. */
+/** How long a member must be unreachable over UDP before lbd logs it. After a stall, a member may briefly respond only over TCP. */
 export const UDP_LOST_MS = 3_000;
 
 export type ReportFilterOptions = {

@@ -18,7 +18,7 @@ export type AggregateBypassOptions = {
   readonly config: () => Config;
   readonly host: () => HostView;
   readonly rtnetlink: Pick<Rtnetlink, 'observed' | 'trackAggregates'>;
-  /** Whether the IP belongs to a cluster host. Such a next hop leads to that node's pods and is not a router. */
+  /** Whether the IP belongs to a cluster host. A route through such an IP leads to that node's pods, not to a router. */
   readonly isHostIp: (ip: Ip) => boolean;
   /** Brings the kernel's routing rules in line with `wanted()`. Returns a promise, or undefined if they already match. */
   readonly syncRules: () => Promise<void> | undefined;
@@ -26,10 +26,10 @@ export type AggregateBypassOptions = {
   readonly rejected: () => readonly Prefix[];
 };
 
-/** An aggregate prefix is routed to `kube-lb0`. This computes the routing rules that keep other machines inside it reachable. */
+/** Routing an aggregate prefix to `kube-lb0` hides other machines in that prefix. This computes routing rules that keep them reachable. */
 export class AggregateBypass {
   readonly #options: AggregateBypassOptions;
-  /** The aggregate prefixes of the last `VipPlan`. Undefined before the first, so that the previous run's rules stay until then. */
+  /** The aggregate prefixes of the last `VipPlan`. Undefined before the first plan, which keeps the previous run's rules in place. */
   #plannedAggregates: readonly Prefix[] | undefined;
   #dummyLinkName = '';
   /** Resolves when the kernel's routes that cover the aggregates have been read; undefined if no read is in progress. */
@@ -42,8 +42,8 @@ export class AggregateBypass {
   }
 
   /**
-   * Sets the aggregate prefixes of this host's VIPs, and the dummy interface's name. Returns undefined if their routing rules are in
-   * place, or else a promise for the kernel's response. The caller must not add a new aggregate's route before it resolves.
+   * Sets the aggregate prefixes of this host's VIPs, and adds their routing rules. Returns undefined if the rules are already in
+   * place. Otherwise the caller must await the promise before it adds a route for a new aggregate.
    */
   setAggregates(aggregates: readonly Prefix[], link: string): Promise<void> | undefined {
     const { rtnetlink, syncRules } = this.#options;
@@ -60,7 +60,7 @@ export class AggregateBypass {
       });
     }
     const syncing = syncRules();
-    // With no aggregates left, the sync only removes old rules, and the caller need not wait for that.
+    // Without aggregates, the sync only removes old rules. The caller need not wait for that.
     return all.length === 0 ? undefined : syncing;
   }
 
@@ -90,7 +90,7 @@ export class AggregateBypass {
     return [...this.#excessAggregates, ...this.#options.rejected()];
   }
 
-  /** Completes the status message "cannot …" if this host has too many aggregates; otherwise undefined. */
+  /** An error text if this host has too many aggregates; otherwise undefined. Status shows it after the word "cannot". */
   get limitError(): string | undefined {
     const { length } = this.#excessAggregates;
     if (length === 0) return undefined;

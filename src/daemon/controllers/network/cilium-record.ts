@@ -6,7 +6,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 import { replaceStateFileSync } from '../../../sys/files/state-file.ts';
 
-/** Cilium counts as uninstalled if its interface is absent when lbd exits after running at least this long. */
+/** lbd forgets that this host runs Cilium if, at exit, Cilium's interface is absent and lbd has run for at least this long. */
 export const FORGET_AFTER_MS = 600_000;
 
 type Links = Iterable<Pick<Link, 'name'>>;
@@ -19,8 +19,8 @@ export type CiliumRecordOptions = {
 };
 
 /**
- * Remembers across boots that this host runs Cilium. After a boot, lbd may have to add VIPs before Cilium's interface exists, while
- * the Cilium agent is already reading the NIC's addresses.
+ * Remembers across boots that this host runs Cilium. After a boot, the Cilium agent reads the NIC's addresses before it creates its
+ * own interface. lbd may have to add VIPs during that time, when it cannot detect Cilium yet.
  */
 export class CiliumRecord {
   readonly #options: CiliumRecordOptions;

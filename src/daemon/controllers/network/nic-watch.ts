@@ -92,7 +92,7 @@ export class NicWatch implements Controller {
     return host;
   }
 
-  /** Whether the NIC has a default route. Undefined if no NIC has one, because the route may have vanished when this NIC failed. */
+  /** Whether the NIC has a default route. Undefined if the host has none at all: this NIC may have lost it by failing. */
   #hasDefaultRoute({ ifIndex }: Nic): boolean | undefined {
     const defaults = this.#options.observed().routes.filter(({ destination }) => destination.length === 0);
     return defaults.length === 0 ? undefined : defaults.some((route) => route.ifIndex === ifIndex);

@@ -23,7 +23,7 @@ import { STATUS_VERSION, type WireDocument } from '../../types.ts';
 
 /** The limit on probes from all `GET /v1/wire` callers together. Cisco's ARP inspection shuts down a port above 15 per second. */
 export const PROBES_PER_SECOND = 5;
-/** Requests beyond this many queued probes are rejected, so that the last one in the queue completes before lbctl times out. */
+/** The most queued probes; further requests are rejected. With more, the last one would not complete before lbctl times out. */
 export const MAX_QUEUED_PROBES = 16;
 /** How long to collect replies to a probe. Machines reply within a millisecond, and sleeping VMs within a few hundred. */
 const REPLY_WAIT_MS = 400;
@@ -35,7 +35,6 @@ export type ProbeOrigin = {
   readonly nic: Nic;
   readonly source: Ip;
   readonly subnet: string;
-  /** Whether this host holds the VIP. */
   readonly isHere: boolean;
 };
 
@@ -90,8 +89,8 @@ export class ProbeRequests {
   }
 
   /**
-   * Records a reply to a pending probe. Returns true if the rest of lbd must not see the reply, because it would look like a
-   * conflict. An NDP reply is hidden only for a VIP that this host holds: for any other it may answer one of lbd's regular probes.
+   * Records a reply to a pending probe. Returns true to hide the reply from the rest of lbd, which would take it for a conflict. An
+   * NDP reply for a VIP that this host does not hold stays visible, because it may answer one of lbd's regular probes.
    */
   handleReply(message: ArpMessage | NdMessage): boolean {
     if (this.#pending.size === 0) return false;
@@ -106,7 +105,6 @@ export class ProbeRequests {
     return mustHide;
   }
 
-  /** Waits until the rate limit allows the next probe. */
   async #awaitRateLimit(): Promise<void> {
     const { now, wait } = this.#options;
     while (now() < this.#nextAt) await wait(Math.max(1, this.#nextAt - now()));
@@ -127,7 +125,6 @@ function replyIn(
   return { ip: message.target, to: message.destinationIp, mac };
 }
 
-/** Wires `ProbeRequests` to the daemon. */
 export function buildProbeRequests(
   host: string,
   wire: Pick<Wire, 'send'>,

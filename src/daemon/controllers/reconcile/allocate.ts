@@ -37,7 +37,7 @@ const MAX_PREDICTIONS = 32;
 type IpamInput = Parameters<Reassignments['allocate']>[0];
 
 export type AllocateDeps = CommonDeps & {
-  /** The entry to `ipam/allocate.ts` for all Services. It only adds pending `lbctl reassign` requests to the input. */
+  /** Runs `ipam/allocate.ts` for all Services, after adding any pending `lbctl reassign` requests to its input. */
   readonly reassignments: Pick<Reassignments, 'allocate'>;
   readonly externalIpam: IpamInput['externalIpam'] &
     Pick<ExternalIpamController, 'availabilityOf' | 'renumberings'>;
@@ -59,7 +59,6 @@ type AllocationResult = AllocationRun &
 
 /** The state of one reconciliation: its inputs and its allocation, from which the later stages work. */
 export type Reconciliation = AllocationResult & {
-  /** Every Service has all the VIPs that it requests. */
   readonly hasAllRequestedVips: boolean;
   /** The controllers have applied a `VipPlan` from this allocation at least once. */
   isApplied: boolean;
@@ -68,13 +67,13 @@ export type Reconciliation = AllocationResult & {
 export class AllocateStage {
   /** The allocation that is currently valid; undefined while a new one is being computed. */
   current: Reconciliation | undefined;
-  /** The last completed allocation. Unlike `current`, it stays readable while the next one is computed. */
+  /** The last completed allocation. It stays readable while the next one is being computed. */
   last: Omit<AllocationRun, 'outlook'> & Partial<AllocationRun> = {
     allocations: [],
     leftAlone: [],
     ledger: new Ledger(compilePools([]), () => undefined),
   };
-  /** True once this host has read from the Services' conditions which removed pool ranges are still in use. */
+  /** True once lbd has checked the listed Services for VIPs from removed pool ranges, which their conditions record. */
   hasPoolHistory = false;
   readonly #deps: AllocateDeps;
   readonly #statusWrites: StatusWrites;
@@ -111,7 +110,6 @@ export class AllocateStage {
     return { ...inputs, ...allocated, plan, blockedIps };
   }
 
-  /** Makes `result` the current allocation. */
   commit(result: AllocationResult): Reconciliation {
     // This host may have lost the Lease while it computed the allocation.
     const mayAllocate = result.mayAllocate && this.#deps.cluster.mayAllocate();
@@ -123,7 +121,7 @@ export class AllocateStage {
     return this.current;
   }
 
-  /** Remembers each Service's VIPs and pool ranges, so that a Service keeps its VIPs if its status is overwritten or its pool removed. */
+  /** Remembers each Service's VIPs and their pool ranges. A Service then keeps its VIPs if its status is overwritten or its pool removed. */
   *recordHistory({ allocations, ledger, configuredPools, isListed, isApplied }: Reconciliation): Steps<void> {
     const { cluster, config, poolHistory, formerAddresses, now } = this.#deps;
     const services = cluster.services();
@@ -152,7 +150,7 @@ export class AllocateStage {
     return protectedAddresses.gateAvailability(externalIpam.availabilityOf(ip));
   }
 
-  /** Whether a machine that is not an lbd host answers ARP or NDP for the IP. An lbd host may be its owner, not yet known from gossip. */
+  /** Whether a machine outside the cluster answers ARP or NDP for the IP. lbd hosts do not count: one may already own it as a VIP. */
   isUsedByNonMember(ip: Ip): boolean {
     return this.#deps.layer2.isTakenByOther(ip, { ignoreMembers: true });
   }
@@ -174,22 +172,22 @@ export class AllocateStage {
       hostVips: hostPool,
       formerPoolOf: (ip) => poolHistory.spanOf(ip)?.pool,
       hostOf: (ip) => hostAddresses.whyHostOwned(ip),
-      // A VIP whose status write is pending is lbd's own. If it is shared and outside the pools, nothing in the Service shows that yet.
+      // A VIP that this host has just allocated is never foreign. For a shared VIP outside the pools, only the pending write shows that.
       isForeign: (service, ip) =>
         !(ip !== undefined && this.#statusWrites.isNewVip(service, ip)) &&
         this.#provenance.isForeign(service, ip),
-      // Skip a host's IP here, so that the refusal names the host (`hostOf`) even if the IP is also protected as a gossip seed.
+      // Do not report a host's IP as protected, even if it is a gossip seed. `hostOf` gives a better error, which names the host.
       protectionOf: (ip, isExempt) =>
         hostAddresses.whyHostOwned(ip) === undefined ? protectedAddresses.of(ip, isExempt) : undefined,
       ...(mayAllocate && { lateConflictOf: (service: Service, ip: Ip) => this.#conflictOf(service, ip) }),
-      // Supply the Services' remembered VIPs only after the first list of Services. Until then, lbd keeps every VIP that it holds anyway.
+      // Use the Services' remembered VIPs only after the Services are listed. Before that, lbd keeps all of its VIPs anyway.
       ...(isListed && formerAddresses.lookups),
       probeAheadCount: PROBE_AHEAD_COUNT,
       ...(!cluster.isAllocator() && { maxChoices: MAX_PREDICTIONS }),
     };
   }
 
-  /** Why the Service must release `ip`: it may no longer use that host IP, or the IP is newly allocated and another machine uses it. */
+  /** Why the Service must release `ip`; undefined if it may keep it. Only a host IP or a newly allocated VIP can be revoked this way. */
   #conflictOf(service: Service, ip: Ip): string | undefined {
     const lossReason = this.#deps.hostPool.lossReasonOf(service, ip);
     if (lossReason !== undefined) return lossReason;

@@ -78,7 +78,6 @@ export class PlacementStage {
   unservedServices: readonly UnservedService[] = [];
   readonly #deps: PlacementDeps;
   readonly #pools: () => Pools;
-  /** Every VIP that has been in `[[address]]` since lbd started. */
   readonly #everStaticIps = new Set<Ip>();
 
   constructor(deps: PlacementDeps, pools: () => Pools) {
@@ -122,13 +121,13 @@ export class PlacementStage {
     return this.#everStaticIps.has(ip) || staticAddresses(this.#deps.config().addresses).has(ip);
   }
 
-  /** Whether a VIP outside the plan may be removed before the Services are listed: it was in `[[address]]`, or there is no cluster. */
+  /** Whether an unplanned VIP may be removed before the Services are listed. True if it was in `[[address]]`, or without a cluster. */
   mayRemoveUnplanned(ip: Ip): boolean {
     const { cluster } = this.#deps;
     return this.#everStaticIps.has(ip) || (!cluster.hasKubeconfig && cluster.services().size === 0);
   }
 
-  /** Adds the layer 2 VIPs that this host holds to `desired`. The disk cache of Services may be outdated, so it must not remove a VIP. */
+  /** Adds the layer 2 VIPs that this host holds to `desired`. A VIP must not be removed just because the Service cache on disk lacks it. */
   #withHeldVips(desired: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const desiredIps = new Set(desired.map(({ ip }) => ip));
     const adopted = this.#deps.layer2
@@ -140,7 +139,7 @@ export class PlacementStage {
 
 type Snapshot = ReturnType<typeof takeSnapshot>;
 
-/** Captures the configuration and cluster state, so that all time slices of this stage see the same. */
+/** Captures the configuration and cluster state, so that they stay the same across this stage's time slices. */
 function takeSnapshot({ config, election, cluster }: CommonDeps) {
   return {
     config: config(),

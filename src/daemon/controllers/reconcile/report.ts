@@ -58,7 +58,7 @@ export class ReportStage {
     });
   }
 
-  /** Schedules the condition writes and emits the Events. `onNextEvents` receives when more Events are due, or `NEVER`. */
+  /** Schedules the condition writes and emits the Events. Calls `onNextEvents` with the time when more Events are due, or `NEVER`. */
   *report(
     { plan, leftAlone, mayAllocate }: Reconciliation,
     onNextEvents: (at: Instant) => void,
@@ -93,7 +93,7 @@ export class ReportStage {
     const { vipPlan } = placement;
     const election = this.#deps.election();
     const isReady = cluster.isAllocator() && cluster.areNodesListedOrDenied() && cluster.endpointsSynced();
-    // Conditions also record removed pool ranges that are still in use. Write none before those are read, or they would be erased.
+    // Conditions record the removed pool ranges that are still in use. Read those first, because a write would erase them.
     if (!isReady || vipPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
     if (election?.ownership.inspect().holdDown.isStartupOver === false) return undefined;
     const { host, hasExternalRouting } = config();
@@ -126,7 +126,7 @@ export class ReportStage {
     };
   }
 
-  /** Returns a test for whether a host that gossip cannot reach may still serve a VIP. Such a VIP is not reported as unserved. */
+  /** Returns a function that checks whether an unreachable host may still serve a VIP. lbd does not report such a VIP as unserved. */
   #unseenOwnerTest(): (ip: Ip) => boolean {
     const { cluster, config, layer2 } = this.#deps;
     const election = this.#deps.election();

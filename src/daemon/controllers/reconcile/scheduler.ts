@@ -2,56 +2,55 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
 import { TokenBucket } from '../../../lib/token-bucket.ts';
 import { inOwnLoopTurn } from '../../../sys/time-slices.ts';
 
-/** CPU time that reconciliations may use before backoff starts, so that a single new Service is never delayed. */
+/** CPU time that reconciliations may use without any backoff. Enough that a single new Service is never delayed. */
 const CPU_ALLOWANCE_MS = 20;
-/** During a burst, back off for this many times the CPU time that reconciliations used. */
+/** When reconciliations run back to back, the next one waits this many times their CPU time. */
 const BACKOFF_FACTOR = 7;
-/** A burst of more Service changes than this is a flood, in which reconciliations are batched. A new Service causes two changes. */
+/** A burst of more Service changes than this counts as a flood, which makes lbd batch reconciliations. A new Service makes two changes. */
 const FLOOD_CHANGES = 100;
-/** More Service changes per second than this also count as a flood, in which reconciliations are batched. */
+/** A sustained rate of Service changes above this counts as a flood, which makes lbd batch reconciliations. */
 const FLOOD_CHANGES_PER_S = 40;
 /** The minimum interval between reconciliations during a flood of Service changes. */
 const FLOOD_INTERVAL_MS = 500;
 /** A flood of Service changes is over once their rate has stayed below `FLOOD_CHANGES_PER_S` for this long. */
 const FLOOD_QUIET_MS = 1_000;
-/** How long to delay reconciling a change that is not urgent. By then a new Service usually has its VIP, so one run covers both. */
+/** How long to delay reconciling a change that is not urgent. A new Service usually gets its VIP meanwhile, which saves a second run. */
 const NON_URGENT_DELAY_MS = 50;
 /** After working this long, a reconciliation yields to the event loop, so that heartbeats and I/O are not delayed. */
 const SLICE_MS = 3;
 /** How long the allocate stage may run before it yields. Longer than `SLICE_MS`, because new Services wait for it. */
 const ALLOCATE_SLICE_MS = 10;
-/** After status writes, how long the later stages wait for the API server's responses, which usually arrive sooner. */
+/** After status writes, how long a reconciliation pauses for the API server's responses. They usually arrive sooner. */
 const RESPONSE_WAIT_MS = 20;
-/** A stage yields this after an urgent netlink request, so that the kernel's replies are handled before its next step. */
+/** A stage yields this after an urgent netlink request. The scheduler then pauses the stage until the kernel's replies are handled. */
 export const AWAIT_KERNEL = Symbol('the kernel first');
 /** The shortest delay that `setTimeout()` supports. */
 const MIN_TIMER_MS = 1;
 const MAX_TIMER_MS = 0x7fff_ffff;
 
-/** What the reconciler needs from its scheduler. */
 export type Scheduler = Omit<ReconcileScheduler, 'now' | 'backoffMs'>;
 
 /**
- * Decides when `reconcile()` runs, and slices it across event loop turns. All changes of one turn share one run at the turn's end,
- * when the previous run's requests have left for the kernel and the API server.
+ * Decides when `reconcile()` runs, and splits each run into time slices. All changes of one event loop turn share one run at the end
+ * of that turn. By then, the previous run's netlink and API requests have been sent.
  *
- * In a burst, backoff limits reconciling to an eighth of the CPU time. In a flood of Service changes, even short runs are spaced out,
- * so that gossip, ARP probes and netlink requests are batched. That saves more CPU time than the runs themselves cost.
+ * Backoff limits reconciling to an eighth of the CPU time. During a flood of Service changes, even short runs are spaced out. This
+ * batches gossip, ARP probes and netlink requests, which cost more CPU time than the runs themselves.
  */
 export class ReconcileScheduler {
   readonly #reconcile: (isForEndpoints: boolean) => void;
   readonly #clock: () => Instant;
   readonly #cpuMs: () => number;
   #isDue = false;
-  /** Only endpoints have changed since the last reconciliation began. */
+  /** The next run may reuse the last allocation, because only endpoints have changed since the last run began. */
   #isForEndpoints = false;
   #deferTimer: NodeJS.Timeout | undefined;
   #expiryTimer: NodeJS.Timeout | undefined;
   #remainingSteps: Iterator<unknown> | undefined;
   #responseTimer: NodeJS.Timeout | undefined;
-  /** The generator of the latest allocate stage. A pending time slice of an older one sees that it was replaced. */
+  /** The generator of the latest allocate stage. An older stage stops when it finds another generator here. */
   #allocateSteps: Iterator<unknown, unknown> | undefined;
-  /** A reconciliation is paused between time slices. The next one waits for it, so that the later stages cannot starve. */
+  /** A reconciliation is paused between time slices. The next one waits for it, so that every reconciliation gets to finish. */
   #isInProgress = false;
   #wasInterrupted = false;
   #sliceStartedAt: Instant;
@@ -74,7 +73,7 @@ export class ReconcileScheduler {
     this.#sliceStartedAt = this.#sliceEndedAt = clock();
   }
 
-  /** Counts a Service change, to detect when changes come too fast to handle singly. Call this before `soon()` or `later()`. */
+  /** Counts a Service change, to detect a flood of changes. Call this before `soon()` or `later()`. */
   serviceChanged(): void {
     const now = this.#clock();
     if (this.#changeBudget.take(1, now) === 0) this.#floodEndsAt = after(now, FLOOD_QUIET_MS);
@@ -91,7 +90,7 @@ export class ReconcileScheduler {
     this.soonForEndpoints();
   }
 
-  /** Like `soon()`, for a change of endpoints, which needs no new allocation. */
+  /** Reconciles at the end of this event loop turn, or after the backoff. For changed endpoints, which need no new allocation. */
   soonForEndpoints(): void {
     if (this.#isDue) return;
     this.#isDue = true;
@@ -107,7 +106,7 @@ export class ReconcileScheduler {
     else setTimeout(() => inOwnLoopTurn(reconcile), backoffMs);
   }
 
-  /** For a change that is not urgent: reconciles after `NON_URGENT_DELAY_MS`, or later during a flood of Service changes. */
+  /** Reconciles after a short delay, for a change that is not urgent. The delay is longer during a flood of Service changes. */
   later(): void {
     this.#isForEndpoints = false;
     if (this.#isDue || this.#deferTimer !== undefined) return;
@@ -122,6 +121,7 @@ export class ReconcileScheduler {
       this.#expiryTimer = setTimeout(() => this.soon(), Math.min(ms, MAX_TIMER_MS)).unref();
   }
 
+  /** Starts a full reconciliation at once, without backoff. */
   now(): void {
     this.#start(false);
   }
@@ -129,6 +129,7 @@ export class ReconcileScheduler {
   #start(isForEndpoints: boolean): void {
     this.#lastRunAt = this.#clock();
     this.#isDue = false;
+    // This is for the next run, which may reuse this run's allocation unless `soon()` or `later()` is called meanwhile.
     this.#isForEndpoints = true;
     clearTimeout(this.#deferTimer);
     this.#deferTimer = undefined;
@@ -139,7 +140,7 @@ export class ReconcileScheduler {
   runAllocateStage<Result>(work: Iterator<unknown, Result>, onDone: (result: Result) => void): void {
     this.#allocateSteps = work;
     const runSlice = (wasInterrupted: boolean): void => {
-      // Stop if `now()` has started a newer reconciliation since the last time slice.
+      // Stop if a newer reconciliation has started since the last time slice.
       if (this.#allocateSteps !== work) return;
       this.#wasInterrupted = wasInterrupted;
       let step = work.next();
@@ -163,8 +164,8 @@ export class ReconcileScheduler {
   }
 
   /**
-   * Runs the stages after the allocation in time slices. If status writes were sent, waits first, so that the host is idle when the
-   * responses arrive. The responses trigger a new reconciliation, whose stages then replace `steps`.
+   * Runs the stages after the allocation in time slices. After status writes it pauses first, so that lbd can handle the responses at
+   * once. A response triggers a new reconciliation, which discards `steps`.
    */
   runLaterStages(steps: Iterable<unknown>, hasSent: boolean): void {
     this.#remainingSteps = steps[Symbol.iterator]();
@@ -186,7 +187,7 @@ export class ReconcileScheduler {
       const isForKernel = step.value === AWAIT_KERNEL;
       if (!isForKernel && !this.#isSliceOver()) continue;
       this.#isInProgress = true;
-      // The kernel's replies are read in the next event loop turn and handled at its end, so skip one turn.
+      // Skip one event loop turn. lbd reads the kernel's replies in the next turn, and handles them at its end.
       if (isForKernel) setImmediate(() => this.#finishNextTurn());
       else this.#finishNextTurn();
       return;

@@ -8,7 +8,7 @@ const MAX_READ_MS = 5;
 
 /** Returns a function that reports whether `MAX_READ_MS` has passed since its first call. */
 export function readBudget(now: () => Instant): () => boolean {
-  // Start the clock at the first unparsed Service. On a slow host, just skipping the parsed ones could use up each time slice.
+  // Set at the first unparsed Service. With an earlier start, a slow host could spend each slice just skipping parsed Services.
   let endsAt: number | undefined;
   return () => {
     const at = now();
@@ -30,7 +30,7 @@ export function changeDetector(
   };
 }
 
-/** Runs `steps` if `canStart()` is true before the first step, and for as long as `canContinue()` is true. */
+/** Runs `steps` while `canContinue()` is true. Runs none if `canStart()` is false. */
 export function* stepsWhile(steps: Iterable<unknown>, canStart: () => boolean, canContinue: () => boolean) {
   if (!canContinue() || !canStart()) return;
   for (const step of steps) {

@@ -54,7 +54,7 @@ export class ReconcileTriggers {
     else scheduler.later();
   }
 
-  /** Reconciles after a NIC or a VIP's state changed. During a flood of Service changes it waits, unless a new VIP has a conflict. */
+  /** Reconciles after a NIC or a VIP's state changed. During a flood of Service changes, only a conflict for a new VIP is urgent. */
   addressesChanged(): void {
     const { scheduler } = this.#deps;
     if (!scheduler.isServiceFlood) return scheduler.soon();
@@ -65,7 +65,7 @@ export class ReconcileTriggers {
     }, CONFLICT_CHECK_MS);
   }
 
-  /** ARP or NDP probes found an IP unused. Reconciles only if a Service may be waiting for a VIP, or a blocked IP became usable. */
+  /** Called when probes found an IP unused. Reconciles if a Service may be waiting for a VIP, or if the IP was blocked. */
   addressFoundFree(): void {
     const { current } = this.#allocation;
     const isUnblocked = (ip: Ip) => this.#allocation.availabilityOf(ip).kind !== 'blocked';
@@ -79,7 +79,7 @@ export class ReconcileTriggers {
     this.#conditions.serverRecovered();
   }
 
-  /** Schedules a reconciliation for when time alone changes the allocation, as when `keep_released` ends. Call once per allocation. */
+  /** Schedules a reconciliation for when the allocation expires, for example when `keep_released` ends. Call once per allocation. */
   reconcileOnExpiry({ outlook }: Reconciliation): void {
     const { scheduler, hostPool } = this.#deps;
     scheduler.reconcileWithin(Math.min(outlook().validForMs, hostPool.validForMs));

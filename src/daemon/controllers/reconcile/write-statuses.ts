@@ -71,11 +71,11 @@ export class StatusStage {
     const writes = mayAllocate ? plan.writes.filter(isCurrent) : [];
     if (mayAllocate) formerAddresses.markComplete();
     const hasSent = this.writes.startWrites(writes, services, mayAllocate);
-    // Emit allocation warnings here and not in the report stage, which a write's response may cancel, and by which the warning's
-    // cause may be gone. There may be thousands, so they run in time slices of their own.
+    // Emit allocation warnings now. A write's response can cancel the report stage, and a warning's cause may be gone by the next
+    // one. There may be thousands of warnings, so they run in time slices of their own.
     const refusals = [...(mayAllocate ? plan.refusals : []), ...externalIpam.waitingEvents()];
     void runInSlices(this.#events.emitRefusals(refusals));
-    // Record the allocations before any VIP is added, so that a Service that is deleted right afterwards gets its `Released` Event.
+    // Record the allocations before any VIP is added. A Service that is deleted right afterwards then still gets its `Released` Event.
     if (mayAllocate) this.#events.emitReleases(allocations, services);
     return hasSent;
   }
