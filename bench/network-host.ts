@@ -6,7 +6,7 @@ import { RoutedDriver } from '../src/iface/io/routed-driver.ts';
 import { Wire } from '../src/iface/io/wire.ts';
 import { peerOf, toRemoval } from '../src/iface/programming/anchor.ts';
 import type { AddressRequest, DesiredAddress, IfIndex, ProbeCandidate } from '../src/iface/types.ts';
-import { wireClaimOf } from '../src/iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../src/iface/wire/wire-claims.ts';
 import { FAMILY_BITS, type Ip, ipFromNumber, ipToNumber } from '../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../src/lib/log/logger.ts';
 import { median } from './harness.ts';
@@ -58,7 +58,7 @@ const rtnetlink = new Rtnetlink({
 const wire = new Wire({
   logger: SILENT_LOGGER,
   onFrame: (ifIndex, message, at, hasWaited) =>
-    failover.frameReceived(ifIndex, wireClaimOf(message), at, hasWaited),
+    failover.frameReceived(ifIndex, arpNdpSenderOf(message), at, hasWaited),
 });
 const managedAddresses = new ManagedAddresses({ file: '/run/lab-addresses.json', logger: SILENT_LOGGER });
 const lifetimeMs = command === 'program' ? ADDED_LIFETIME_MS : LIFETIME_MS;
@@ -188,9 +188,9 @@ function takeOver(): void {
   planVirtual();
 }
 
-function plan(desired: readonly DesiredAddress[], candidates: readonly ProbeCandidate[]): void {
-  const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
-  failover.dispatch({ kind: 'planned', wanted, desired, candidates });
+function plan(plannedVips: readonly DesiredAddress[], ipsToProbe: readonly ProbeCandidate[]): void {
+  const electionInput = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
+  failover.dispatch({ kind: 'planned', electionInput, plannedVips, ipsToProbe });
 }
 
 function desiredLocal(): readonly DesiredAddress[] {

@@ -29,10 +29,10 @@ export class AdjRibOut {
     v4: new WeakMap(),
     v6: new WeakMap(),
   };
-  #desired: DesiredRoutes = { routes: new Map(), attributesOf: () => undefined };
+  #desiredRoutes: DesiredRoutes = { routes: new Map(), attributesOf: () => undefined };
   #context: SessionContext | undefined;
   #pendingEndOfRib: readonly Family[] = [];
-  #updates = this.#diff();
+  #pendingUpdates = this.#generateUpdates();
   /** The maximum number of routes per address family to advertise to the peer (`max_prefixes`). */
   maxPrefixes: number;
 
@@ -68,7 +68,7 @@ export class AdjRibOut {
     routes: ReadonlyMap<string, Desired>,
     attributesOf: (route: Desired, key: string) => RouteAttributes | undefined,
   ): void {
-    this.#desired = { routes, attributesOf };
+    this.#desiredRoutes = { routes, attributesOf };
     this.#restartDiff();
   }
 
@@ -121,10 +121,10 @@ export class AdjRibOut {
 
   /** Returns the next UPDATE, as full as possible, and counts it as sent; undefined if the peer is up to date. */
   next(): Uint8Array | undefined {
-    return this.#updates.next().value ?? undefined;
+    return this.#pendingUpdates.next().value ?? undefined;
   }
 
-  *#diff(): Generator<Uint8Array, void> {
+  *#generateUpdates(): Generator<Uint8Array, void> {
     if (this.#context === undefined) return;
     let isOverLimit = true;
     while (isOverLimit) {
@@ -148,13 +148,13 @@ export class AdjRibOut {
     const drafts = new Map<string, UpdateDraft>();
     const freeSlots = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
     // Skip the lookups if the peer has no route yet, as in a new session.
-    const isEmpty = this.#advertised.size === 0;
+    const hasNoRoutes = this.#advertised.size === 0;
     let isOverLimit = false;
-    for (const [key, route] of this.#desired.routes) {
+    for (const [key, route] of this.#desiredRoutes.routes) {
       const family = familyOf(route.prefix.network);
       const group = this.#desiredGroupOf(route, key, family);
       if (group === undefined) continue;
-      const advertised = isEmpty ? undefined : this.#advertised.get(key);
+      const advertised = hasNoRoutes ? undefined : this.#advertised.get(key);
       if (advertised === undefined && freeSlots[family] <= 0) {
         isOverLimit = true;
         continue;
@@ -168,13 +168,13 @@ export class AdjRibOut {
         drafts.set(group.fingerprint, draft);
       }
       draft.add(key, route.prefix, advertised === undefined);
-      if (draft.isFull) yield this.#finish(draft);
+      if (draft.isFull) yield this.#commitDraft(draft);
     }
-    for (const draft of drafts.values()) if (!draft.isEmpty) yield this.#finish(draft);
+    for (const draft of drafts.values()) if (!draft.isEmpty) yield this.#commitDraft(draft);
     return isOverLimit;
   }
 
-  #finish(draft: UpdateDraft): Uint8Array {
+  #commitDraft(draft: UpdateDraft): Uint8Array {
     const { group, keys, newRouteCount } = draft;
     for (const key of keys) this.#advertised.set(key, group);
     this.#counts[group.family] += newRouteCount;
@@ -185,22 +185,22 @@ export class AdjRibOut {
   *#withdraw(desiredCounts: Readonly<Record<Family, number>>): Generator<Uint8Array, boolean> {
     const staleFamilies = FAMILIES.filter((family) => this.#counts[family] > desiredCounts[family]);
     for (const family of staleFamilies) {
-      const destinations = new NlriBuffer(family, MAX_WITHDRAWAL_BYTES);
+      const nlri = new NlriBuffer(family, MAX_WITHDRAWAL_BYTES);
       const withdrawn: string[] = [];
       try {
         for (const [key, advertised] of this.#advertised) {
           if (advertised.family !== family) continue;
-          if (this.#desiredGroupOf(this.#desired.routes.get(key), key, family) !== undefined) continue;
+          if (this.#desiredGroupOf(this.#desiredRoutes.routes.get(key), key, family) !== undefined) continue;
           withdrawn.push(key);
-          if (family === 'v4') destinations.addV4(key);
-          else destinations.add(prefixOfKey(key));
-          if (destinations.isFull) yield encodeWithdrawal(family, destinations.take());
+          if (family === 'v4') nlri.addV4(key);
+          else nlri.add(prefixOfKey(key));
+          if (nlri.isFull) yield encodeWithdrawal(family, nlri.take());
         }
       } finally {
         // Forget the withdrawn routes, even if `#restartDiff()` abandons this generator halfway.
         this.#forgetRoutes(family, withdrawn);
       }
-      if (!destinations.isEmpty) yield encodeWithdrawal(family, destinations.take());
+      if (!nlri.isEmpty) yield encodeWithdrawal(family, nlri.take());
     }
     return staleFamilies.length > 0;
   }
@@ -214,8 +214,8 @@ export class AdjRibOut {
 
   /** Restarts the comparison of desired and advertised routes. `return()` runs the `finally` block in `#withdraw()`. */
   #restartDiff(): void {
-    this.#updates.return();
-    this.#updates = this.#diff();
+    this.#pendingUpdates.return();
+    this.#pendingUpdates = this.#generateUpdates();
   }
 
   #setContext(context: SessionContext | undefined): void {
@@ -230,7 +230,7 @@ export class AdjRibOut {
     key: string,
     family: Family,
   ): RouteGroup | undefined {
-    const attributes = route && this.#desired.attributesOf(route, key);
+    const attributes = route && this.#desiredRoutes.attributesOf(route, key);
     return attributes && this.#groupOf(family, attributes);
   }
 
@@ -271,7 +271,7 @@ function prefixOfKey(key: string): Prefix {
 class UpdateDraft {
   readonly group: RouteGroup;
   readonly #encoder: AnnouncementEncoder;
-  readonly #destinations: NlriBuffer;
+  readonly #nlri: NlriBuffer;
   keys: string[] = [];
   /** The number of routes in this UPDATE that are new to the peer. */
   newRouteCount = 0;
@@ -279,27 +279,27 @@ class UpdateDraft {
   constructor(group: RouteGroup, session: Session) {
     this.group = group;
     this.#encoder = new AnnouncementEncoder(group, session);
-    this.#destinations = new NlriBuffer(group.family, this.#encoder.maxNlriBytes);
+    this.#nlri = new NlriBuffer(group.family, this.#encoder.maxNlriBytes);
   }
 
   get isEmpty(): boolean {
-    return this.#destinations.isEmpty;
+    return this.#nlri.isEmpty;
   }
 
   get isFull(): boolean {
-    return this.#destinations.isFull;
+    return this.#nlri.isFull;
   }
 
   add(key: string, prefix: Prefix, isNew: boolean): void {
     this.keys.push(key);
     if (isNew) this.newRouteCount++;
-    this.#destinations.add(prefix);
+    this.#nlri.add(prefix);
   }
 
   /** Encodes the UPDATE and resets the draft. */
   finish(): Uint8Array {
     this.keys = [];
     this.newRouteCount = 0;
-    return this.#encoder.encode(this.#destinations.take());
+    return this.#encoder.encode(this.#nlri.take());
   }
 }

@@ -250,9 +250,9 @@ function connect(state: SessionState, { now }: StepContext): SessionStep {
 
 function onStopped(state: SessionState, error: BgpError | undefined, context: StepContext): SessionStep {
   if (state.status === 'idle') return { state: { ...state, retryAt: NEVER }, effects: [] };
-  const ended =
+  const endStep =
     error === undefined ? endSession(state, 'stopped', context) : notifyAndEnd(state, error, context);
-  return { state: { ...ended.state, status: 'idle', retryAt: NEVER }, effects: ended.effects };
+  return { state: { ...endStep.state, status: 'idle', retryAt: NEVER }, effects: endStep.effects };
 }
 
 function onConnected(state: SessionState, { now, settings }: StepContext): SessionStep {
@@ -380,7 +380,7 @@ function onTimerDue(state: SessionState, context: StepContext): SessionStep {
     case 'connect':
       return endSession(state, connectTimeoutText(context.settings), context);
     case 'open-sent':
-      return notifyAndEnd(state, holdExpired('the peer sent no OPEN'), context);
+      return notifyAndEnd(state, holdExpiredError('the peer sent no OPEN'), context);
     case 'open-confirm':
     case 'established':
       break;
@@ -396,7 +396,7 @@ function onTimerDue(state: SessionState, context: StepContext): SessionStep {
     const hasStalled = now > after(state.holdExpiresAt, STALL_THRESHOLD_MS);
     if (hasStalled) return keepalive({ ...state, holdExpiresAt: after(now, STALL_THRESHOLD_MS) }, context);
     const silentS = state.session.holdTimeMs / 1_000;
-    return notifyAndEnd(state, holdExpired(`no message from the peer for ${silentS} s`), context);
+    return notifyAndEnd(state, holdExpiredError(`no message from the peer for ${silentS} s`), context);
   }
   return keepalive(state, context);
 }
@@ -407,7 +407,7 @@ function connectTimeoutText({ hasPassword }: SessionSettings): string {
   return `no response within ${CONNECT_TIMEOUT_MS / 1_000} s: the router may be down, or ${hint}`;
 }
 
-function holdExpired(detail: string): BgpError {
+function holdExpiredError(detail: string): BgpError {
   return { code: HOLD_TIMER_EXPIRED, subcode: 0, data: NO_DATA, detail };
 }
 
@@ -435,14 +435,14 @@ function withSendHold(
 
 function notifyAndEnd(state: SessionState, error: BgpError, context: StepContext): SessionStep {
   const { code, detail, setting } = error;
-  const ended = endSession(state, detail, context, {
+  const endStep = endSession(state, detail, context, {
     cause: INVALID_MESSAGE_CODES.has(code) ? { text: detail, setting } : undefined,
   });
   const isConnected = state.status !== 'connect' && state.status !== 'idle';
-  if (!isConnected) return ended;
+  if (!isConnected) return endStep;
   return {
-    state: ended.state,
-    effects: [{ kind: 'send', bytes: encodeNotification(error) }, ...ended.effects],
+    state: endStep.state,
+    effects: [{ kind: 'send', bytes: encodeNotification(error) }, ...endStep.effects],
   };
 }
 
@@ -461,14 +461,15 @@ type EndDetails = {
 
 function endSession(
   state: SessionState,
-  why: string,
+  endReason: string,
   context: StepContext,
   { cause: newCause, prefixPauseMs: newPrefixBackoffMs }: EndDetails = { cause: undefined },
 ): SessionStep {
   const { now, random } = context;
   const wasUp = state.status === 'established';
   const cause = newCause ?? (wasUp ? undefined : state.lastEnd?.cause);
-  const reason = cause === undefined || cause.text === why ? why : `${cause.text}; since then: ${why}`;
+  const reason =
+    cause === undefined || cause.text === endReason ? endReason : `${cause.text}; since then: ${endReason}`;
   const retainedUntil = routesKeptUntil(state, context);
   // While the router may still retain our routes (graceful restart), retry every second. Back off only after that.
   const failures = now < retainedUntil ? 0 : state.failures + 1;

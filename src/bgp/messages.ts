@@ -39,8 +39,8 @@ const MESSAGE_TYPES: readonly MessageTypeSpec[] = [
   { type: 'keepalive', code: KEEPALIVE, minBytes: HEADER_BYTES, maxBytes: HEADER_BYTES },
   { type: 'route-refresh', code: ROUTE_REFRESH, minBytes: HEADER_BYTES, maxBytes: MAX_MESSAGE_BYTES },
 ];
-const SPEC_BY_CODE = new Map(MESSAGE_TYPES.map((rule) => [rule.code, rule]));
-const CODE_BY_TYPE = new Map(MESSAGE_TYPES.map((rule) => [rule.type, rule.code]));
+const SPEC_BY_CODE = new Map(MESSAGE_TYPES.map((spec) => [spec.code, spec]));
+const CODE_BY_TYPE = new Map(MESSAGE_TYPES.map((spec) => [spec.type, spec.code]));
 
 export function messageCode(type: MessageType): number {
   return CODE_BY_TYPE.get(type) ?? 0;
@@ -66,18 +66,18 @@ export const KEEPALIVE_MESSAGE: Uint8Array = finishMessage(startMessage('keepali
 /** Splits a byte stream into BGP messages. Buffers at most one incomplete message, so memory is bounded whatever the peer sends. */
 export class MessageStream {
   readonly #partialMessage = new Uint8Array(MAX_MESSAGE_BYTES);
-  #length = 0;
+  #partialLength = 0;
 
   /** The bytes received so far of an incomplete message. lbd saves them when it restarts, so that the next process can continue. */
   get unfinished(): Uint8Array {
-    return this.#partialMessage.slice(0, this.#length);
+    return this.#partialMessage.slice(0, this.#partialLength);
   }
 
   /** Adds received bytes and passes each complete message to `onMessage`, which returns false to stop. Returns any framing error. */
   push(bytes: Uint8Array, onMessage: (message: RawMessage) => boolean): BgpError | undefined {
     let at = 0;
     while (at < bytes.length) {
-      if (this.#length === 0) {
+      if (this.#partialLength === 0) {
         const parsed = messageAt(bytes, at);
         if (!parsed.ok) return parsed.error;
         if (parsed.value !== undefined) {
@@ -86,21 +86,21 @@ export class MessageStream {
           continue;
         }
       }
-      const neededBytes = this.#length < HEADER_BYTES ? HEADER_BYTES : this.#lengthField();
-      const copiedBytes = Math.min(neededBytes - this.#length, bytes.length - at);
-      this.#partialMessage.set(bytes.subarray(at, at + copiedBytes), this.#length);
-      this.#length += copiedBytes;
+      const neededBytes = this.#partialLength < HEADER_BYTES ? HEADER_BYTES : this.#declaredLength();
+      const copiedBytes = Math.min(neededBytes - this.#partialLength, bytes.length - at);
+      this.#partialMessage.set(bytes.subarray(at, at + copiedBytes), this.#partialLength);
+      this.#partialLength += copiedBytes;
       at += copiedBytes;
-      const message = messageAt(this.#partialMessage.subarray(0, this.#length), 0);
+      const message = messageAt(this.#partialMessage.subarray(0, this.#partialLength), 0);
       if (!message.ok) return message.error;
       if (message.value === undefined) continue;
-      this.#length = 0;
+      this.#partialLength = 0;
       if (!onMessage({ type: message.value.type, body: message.value.body.slice() })) return undefined;
     }
     return undefined;
   }
 
-  #lengthField(): number {
+  #declaredLength(): number {
     return ((this.#partialMessage[MARKER_BYTES] ?? 0) << 8) | (this.#partialMessage[MARKER_BYTES + 1] ?? 0);
   }
 }
@@ -120,14 +120,14 @@ function messageAt(bytes: Uint8Array, offset: number): Result<RawMessage | undef
   if (length < HEADER_BYTES || length > MAX_MESSAGE_BYTES) {
     return fail(headerError(BAD_MESSAGE_LENGTH, [high, low], `a message of ${length} bytes`));
   }
-  const rule = SPEC_BY_CODE.get(code);
-  if (rule === undefined) return fail(headerError(BAD_MESSAGE_TYPE, [code], `a message of type ${code}`));
-  if (length < rule.minBytes || length > rule.maxBytes) {
-    const detail = `${rule.type} of ${length} bytes`;
+  const spec = SPEC_BY_CODE.get(code);
+  if (spec === undefined) return fail(headerError(BAD_MESSAGE_TYPE, [code], `a message of type ${code}`));
+  if (length < spec.minBytes || length > spec.maxBytes) {
+    const detail = `${spec.type} of ${length} bytes`;
     return fail(headerError(BAD_MESSAGE_LENGTH, [high, low], detail));
   }
   if (bytes.length - offset < length) return ok(undefined);
-  return ok({ type: rule.type, body: bytes.subarray(offset + HEADER_BYTES, offset + length) });
+  return ok({ type: spec.type, body: bytes.subarray(offset + HEADER_BYTES, offset + length) });
 }
 
 function headerError(subcode: number, data: readonly number[], detail: string): BgpError {

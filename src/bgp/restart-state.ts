@@ -44,7 +44,7 @@ export type RestartState = {
 
 export const NO_RESTART_STATE: RestartState = { peers: [], bfd: [], routers: new Map(), formerGateways: [] };
 
-const FORMAT = 1;
+const FORMAT_VERSION = 1;
 /** Serialises the state. Equal attributes and equal route lists are stored once and referenced by index. */
 export function formatRestartState({
   peers,
@@ -66,7 +66,7 @@ export function formatRestartState({
     return { key, port, ...own, packet };
   });
   const document = {
-    format: FORMAT,
+    format: FORMAT_VERSION,
     attributes: attributes.items,
     tables: tables.items,
     peers: storedPeers,
@@ -81,11 +81,11 @@ export function formatRestartState({
 /** The inverse of `formatRestartState()`. Returns an empty state for any other text. Never throws. */
 export function parseRestartState(json: string): RestartState {
   try {
-    const { attributes, ...document } = DOCUMENT.parse(JSON.parse(json));
+    const { attributes, ...document } = FILE_SCHEMA.parse(JSON.parse(json));
     const tables = z.compile(z.array(z.array(routeSchema(attributes)))).parse(document.tables);
     return {
       peers: z
-        .array(z.extend(PEER, { told: withConversion(NON_NEGATIVE, (index) => tables[index]) }))
+        .array(z.extend(PEER_SCHEMA, { told: withConversion(NON_NEGATIVE, (index) => tables[index]) }))
         .parse(document.peers),
       bfd: document.bfd,
       routers: new Map(document.routers.map(({ nic, ip }) => [nic, ip])),
@@ -106,12 +106,12 @@ class DeduplicatedList<Item extends WeakKey> {
 
   /** Returns the index of `item` in `items`, and appends it unless an equal item exists. */
   add(item: Item): number {
-    const index = this.#indexByObject.get(item) ?? this.#indexOf(item);
+    const index = this.#indexByObject.get(item) ?? this.#findOrAppend(item);
     this.#indexByObject.set(item, index);
     return index;
   }
 
-  #indexOf(item: Item): number {
+  #findOrAppend(item: Item): number {
     const text = JSON.stringify(item);
     const existingIndex = this.#indexByJson.get(text);
     if (existingIndex !== undefined) return existingIndex;
@@ -123,9 +123,9 @@ class DeduplicatedList<Item extends WeakKey> {
 const NON_NEGATIVE = z.number().check(z.gte(0));
 const ASN = withConversion(NON_NEGATIVE, (asn) => asn as Asn);
 const BYTES = withConversion(z.string(), (text) => Uint8Array.from(Buffer.from(text, 'base64')));
-const GATEWAY = z.object({ nic: z.string(), ip: ipSchema });
+const GATEWAY_SCHEMA = z.object({ nic: z.string(), ip: ipSchema });
 
-const ATTRIBUTES = z.object({
+const ATTRIBUTES_SCHEMA = z.object({
   communities: z.array(NON_NEGATIVE),
   largeCommunities: z.array(
     withConversion(
@@ -140,7 +140,7 @@ const ATTRIBUTES = z.object({
 });
 
 /** The schema of a saved BGP session, without its routes, which are stored separately. */
-const PEER = z.object({
+const PEER_SCHEMA = z.object({
   key: z.string(),
   own: z.object({
     asn: ASN,
@@ -170,7 +170,7 @@ const BFD_PACKET = withConversion(BYTES, (bytes): BfdPacket | undefined => {
   return packet.ok ? packet.value : undefined;
 });
 
-const BFD = withConversion(
+const BFD_SCHEMA = withConversion(
   z.object({
     key: z.string(),
     port: NON_NEGATIVE,
@@ -189,14 +189,14 @@ const BFD = withConversion(
 );
 
 /** The schema of bgp.json. `tables` (route lists) and `peers` refer to other fields by index, so they are validated in a second pass. */
-const DOCUMENT = z.object({
-  format: z.literal(FORMAT),
-  attributes: z.array(ATTRIBUTES),
+const FILE_SCHEMA = z.object({
+  format: z.literal(FORMAT_VERSION),
+  attributes: z.array(ATTRIBUTES_SCHEMA),
   tables: z.unknown(),
   peers: z.unknown(),
-  bfd: z.array(BFD),
-  routers: z.array(GATEWAY),
-  formerGateways: z.optional(z.array(GATEWAY)),
+  bfd: z.array(BFD_SCHEMA),
+  routers: z.array(GATEWAY_SCHEMA),
+  formerGateways: z.optional(z.array(GATEWAY_SCHEMA)),
   isIncomplete: z.optional(z.boolean()),
 });
 

@@ -51,15 +51,15 @@ const NO_ATTRIBUTES: RouteAttributes = {
   bandwidth: undefined,
 };
 
-const ADVERTISED: ExportDecision = { kind: 'advertise', attributes: NO_ATTRIBUTES };
-const WITHHELD: ExportDecision = { kind: 'withhold', rule: undefined };
+const DEFAULT_ADVERTISE: ExportDecision = { kind: 'advertise', attributes: NO_ATTRIBUTES };
+const DEFAULT_WITHHOLD: ExportDecision = { kind: 'withhold', rule: undefined };
 const COVERED_BY_AGGREGATE: ExportDecision = { kind: 'covered' };
 export const UNKNOWN_DECISION: ExportDecision = { kind: 'unknown' };
 
 /** This host's export rules for one peer. Equal attributes are returned as the same object, because `AdjRibOut` caches by identity. */
 export class PeerRules {
   readonly #ruleConfigs: readonly BgpRuleConfig[];
-  readonly #labels: OwnLabels;
+  readonly #nodeLabels: OwnLabels;
   /** The `[[bgp.advertise]]` rules that name this peer or no peer, including rules that apply only to other hosts. */
   readonly #rules: readonly PreparedRule[];
   readonly #weightedAttributeCache = new Map<PreparedRule, Map<number, RouteAttributes>>();
@@ -67,7 +67,7 @@ export class PeerRules {
 
   constructor(rules: readonly BgpRuleConfig[], hostName: string, peerName: string, labels?: OwnLabels) {
     this.#ruleConfigs = rules;
-    this.#labels = labels;
+    this.#nodeLabels = labels;
     this.#rules = rules.flatMap((rule, index) => {
       if (!appliesTo(rule.peers, peerName)) return [];
       const isForHost = appliesTo(rule.hosts, hostName) && selectsNode(rule.nodeSelector, labels);
@@ -78,7 +78,7 @@ export class PeerRules {
 
   /** Whether the configured rules and Node labels are still the same objects, so that this instance and its caches can be reused. */
   isBuiltFrom(rules: readonly BgpRuleConfig[], labels: OwnLabels): boolean {
-    return this.#ruleConfigs === rules && this.#labels === labels;
+    return this.#ruleConfigs === rules && this.#nodeLabels === labels;
   }
 
   decide(route: RuleInput): ExportDecision {
@@ -87,7 +87,7 @@ export class PeerRules {
     if (aggregateDecision !== undefined) return aggregateDecision;
     const matched = this.#decidingRule(route);
     if (matched === 'unknown') return UNKNOWN_DECISION;
-    if (matched === undefined) return isLayer2 ? WITHHELD : ADVERTISED;
+    if (matched === undefined) return isLayer2 ? DEFAULT_WITHHOLD : DEFAULT_ADVERTISE;
     if (matched.rule.withhold) return { kind: 'withhold', rule: matched.index };
     const isWeighted = matched.rule.weight === 'endpoints' && endpoints !== undefined && endpoints > 0;
     return {
@@ -98,9 +98,9 @@ export class PeerRules {
 
   /** Whether this node withholds a route that a node with other labels may advertise. */
   leavesToOtherNodes(route: RuleInput): boolean {
-    const decide = this.decide(route);
-    if (decide.kind !== 'withhold') return false;
-    const decidingIndex = decide.rule ?? Number.POSITIVE_INFINITY;
+    const decision = this.decide(route);
+    if (decision.kind !== 'withhold') return false;
+    const decidingIndex = decision.rule ?? Number.POSITIVE_INFINITY;
     return this.#rules.some(
       ({ rule, index }) =>
         rule.nodeSelector !== undefined &&
@@ -124,7 +124,7 @@ export class PeerRules {
     for (const { rule, index } of this.#rules) {
       if (index === matched?.index) break;
       if (!isForRoute(rule, route)) continue;
-      if (selectsNode(rule.nodeSelector, this.#labels) === false)
+      if (selectsNode(rule.nodeSelector, this.#nodeLabels) === false)
         return { rule: index, text: selectorText('node_selector', rule.nodeSelector), isMatch: false };
       if (route.labels?.some((labels) => !selectsService(rule, [labels])))
         return { rule: index, text: selectorText('service_selector', rule.serviceSelector), isMatch: false };

@@ -27,11 +27,11 @@ export function selectsNode(selectors: Selectors | undefined, labels: OwnLabels)
   return labels === undefined ? undefined : labels !== 'not-a-node' && matchesAnySelector(selectors, labels);
 }
 
-const matchers = new WeakMap<Selectors, (labels: Labels) => boolean>();
+const matcherCache = new WeakMap<Selectors, (labels: Labels) => boolean>();
 
 /** Whether any selector matches the labels. Cached, because thousands of Services are matched for every peer after each change. */
 export function matchesAnySelector(selectors: Selectors, labels: Labels): boolean {
-  const matcher = matchers.get(selectors) ?? matcherOf(selectors);
+  const matcher = matcherCache.get(selectors) ?? matcherOf(selectors);
   return matcher(labels);
 }
 
@@ -43,7 +43,7 @@ function matcherOf(selectors: Selectors): (labels: Labels) => boolean {
     results.set(labels, result);
     return result;
   };
-  matchers.set(selectors, matcher);
+  matcherCache.set(selectors, matcher);
   return matcher;
 }
 

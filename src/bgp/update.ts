@@ -32,7 +32,7 @@ const ASCII_ZERO = '0'.charCodeAt(0);
 export class NlriBuffer {
   readonly #bytes: Uint8Array;
   readonly #maxPrefixBytes: number;
-  #length = 0;
+  #usedBytes = 0;
 
   constructor(family: Family, maxNlriBytes: number) {
     this.#bytes = new Uint8Array(maxNlriBytes);
@@ -41,15 +41,15 @@ export class NlriBuffer {
 
   /** Appends a prefix. Do not call this when `isFull`. */
   add({ network, length }: Prefix): void {
-    this.#bytes[this.#length] = length;
+    this.#bytes[this.#usedBytes] = length;
     // Write the whole address. The next prefix overwrites the bytes that are not significant.
-    writeIp(this.#bytes, this.#length + 1, network);
-    this.#length += 1 + ((length + 7) >> 3);
+    writeIp(this.#bytes, this.#usedBytes + 1, network);
+    this.#usedBytes += 1 + ((length + 7) >> 3);
   }
 
   /** A fast `add()` for a formatted IPv4 prefix. It allocates nothing, because there may be 100,000 routes. */
   addV4(text: string): void {
-    let at = this.#length + 1;
+    let at = this.#usedBytes + 1;
     let value = 0;
     for (let index = 0; index < text.length; index++) {
       const digit = text.charCodeAt(index) - ASCII_ZERO;
@@ -60,23 +60,23 @@ export class NlriBuffer {
         value = 0;
       }
     }
-    this.#bytes[this.#length] = value;
-    this.#length += 1 + ((value + 7) >> 3);
+    this.#bytes[this.#usedBytes] = value;
+    this.#usedBytes += 1 + ((value + 7) >> 3);
   }
 
   get isEmpty(): boolean {
-    return this.#length === 0;
+    return this.#usedBytes === 0;
   }
 
   /** Whether the buffer has no room for another prefix of the maximum length. */
   get isFull(): boolean {
-    return this.#length + this.#maxPrefixBytes > this.#bytes.length;
+    return this.#usedBytes + this.#maxPrefixBytes > this.#bytes.length;
   }
 
   /** Returns the encoded prefixes and empties the buffer. The result is valid only until the next `add()`. */
   take(): Uint8Array {
-    const encoded = this.#bytes.subarray(0, this.#length);
-    this.#length = 0;
+    const encoded = this.#bytes.subarray(0, this.#usedBytes);
+    this.#usedBytes = 0;
     return encoded;
   }
 }
@@ -117,10 +117,10 @@ export class AnnouncementEncoder {
       return finishMessage(out.u16(this.#attributes.length).bytes(this.#attributes).bytes(nlri));
     }
     const attributes = new ByteWriter(MAX_MESSAGE_BYTES);
-    const reach = new Uint8Array(this.#mpReachHeader.length + nlri.length);
-    reach.set(this.#mpReachHeader);
-    reach.set(nlri, this.#mpReachHeader.length);
-    writeAttribute(attributes, MP_REACH_NLRI, FLAG_OPTIONAL, reach);
+    const reachValue = new Uint8Array(this.#mpReachHeader.length + nlri.length);
+    reachValue.set(this.#mpReachHeader);
+    reachValue.set(nlri, this.#mpReachHeader.length);
+    writeAttribute(attributes, MP_REACH_NLRI, FLAG_OPTIONAL, reachValue);
     attributes.bytes(this.#attributes);
     return finishMessage(out.u16(attributes.length).bytes(attributes.finish()));
   }
@@ -146,9 +146,9 @@ export const MAX_WITHDRAWAL_BYTES =
 export function encodeWithdrawal(family: Family, nlri: Uint8Array): Uint8Array {
   const out = startMessage('update', MAX_MESSAGE_BYTES);
   if (family === 'v4') return finishMessage(out.u16(nlri.length).bytes(nlri).u16(0));
-  const unreach = new ByteWriter(MAX_MESSAGE_BYTES).u16(AFI_IPV6).u8(SAFI_UNICAST).bytes(nlri);
+  const unreachValue = new ByteWriter(MAX_MESSAGE_BYTES).u16(AFI_IPV6).u8(SAFI_UNICAST).bytes(nlri);
   const attribute = new ByteWriter(MAX_MESSAGE_BYTES);
-  writeAttribute(attribute, MP_UNREACH_NLRI, FLAG_OPTIONAL, unreach.finish());
+  writeAttribute(attribute, MP_UNREACH_NLRI, FLAG_OPTIONAL, unreachValue.finish());
   return finishMessage(out.u16(0).u16(attribute.length).bytes(attribute.finish()));
 }
 

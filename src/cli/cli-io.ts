@@ -23,7 +23,7 @@ export const EXIT_OK = 0;
 export const EXIT_FAILURE = 1;
 export const EXIT_USAGE = 2;
 
-const STANDARD_INPUT = 0;
+const STDIN_FD = 0;
 
 /** A command-line mistake that a command detects itself. Like a parse error in commander, it exits with `EXIT_USAGE`. */
 export class UsageError extends Error {}
@@ -40,16 +40,16 @@ export function reportFailure(program: string, thrown: unknown, io: CliIo): numb
  * other write error, such as a full disk, it exits with 1. `name` is the program name.
  */
 export function processIo(name: string): CliIo {
-  const onError = (error: NodeJS.ErrnoException): void => {
+  const exitOnClosedPipe = (error: NodeJS.ErrnoException): void => {
     if (error.code === 'EPIPE') process.exit(process.exitCode ?? EXIT_OK);
   };
   process.stdout.on('error', (error) => {
-    onError(error);
+    exitOnClosedPipe(error);
     process.stderr.write(`${name}: cannot write to standard output: ${error.message}\n`);
     process.exit(EXIT_FAILURE);
   });
   // Ignore errors on stderr, except a closed pipe: the daemon must keep running when it cannot write its log, as on a full disk.
-  process.stderr.on('error', onError);
+  process.stderr.on('error', exitOnClosedPipe);
   const onWriteDone = (error: Error | null | undefined): void => {
     if (error) process.once('exit', () => (process.exitCode ||= EXIT_FAILURE));
   };
@@ -60,7 +60,7 @@ export function processIo(name: string): CliIo {
     // Any non-empty NO_COLOR disables colour (https://no-color.org).
     colour: process.stdout.isTTY === true && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb',
     terminal: () => terminalSize(process.stdout),
-    ...(isatty(STANDARD_INPUT) ? { prompt } : {}),
+    ...(isatty(STDIN_FD) ? { prompt } : {}),
   };
 }
 

@@ -81,7 +81,7 @@ export async function journalEvents(
   };
 }
 
-function eventOf(entry: JsonObject | undefined, thisBoot: Boot): ShownEvent | undefined {
+function eventOf(entry: JsonObject | undefined, thisBoot: BootInfo): ShownEvent | undefined {
   const message = entry?.['MESSAGE'];
   if (entry === undefined || typeof message !== 'string') return undefined;
   const fields = parseJsonObject(message);
@@ -102,7 +102,7 @@ function eventOf(entry: JsonObject | undefined, thisBoot: Boot): ShownEvent | un
  * Returns an event's time. Entries of the current boot use the monotonic clock, because the wall clock may have been set since.
  * Others use the time in the log line, or else the journal's receive time (in microseconds).
  */
-function timeOf(entry: JsonObject, fields: JsonObject | undefined, { id, startedAtMs }: Boot): number {
+function timeOf(entry: JsonObject, fields: JsonObject | undefined, { id, startedAtMs }: BootInfo): number {
   const monotonicUs =
     id !== undefined && entry['_BOOT_ID'] === id ? entry['__MONOTONIC_TIMESTAMP'] : undefined;
   let atMs = startedAtMs + Number(monotonicUs) / 1_000;
@@ -134,9 +134,9 @@ function parseJsonObject(text: string): JsonObject | undefined {
 }
 
 /** The current boot: its ID in the journal's format, and its start time according to today's wall clock. */
-type Boot = { readonly id: string | undefined; readonly startedAtMs: number };
+type BootInfo = { readonly id: string | undefined; readonly startedAtMs: number };
 
-function currentBoot(): Boot {
+function currentBoot(): BootInfo {
   // The uptime by CLOCK_MONOTONIC, which journal entries use. The clock stops during suspend, so it is not used after one.
   const uptimeMs = Number(process.hrtime.bigint() / 1_000n) / 1_000;
   const wasSuspended = Math.abs(uptime() * 1_000 - uptimeMs) > 1_000;

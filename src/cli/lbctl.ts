@@ -108,7 +108,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
       'Each host receives the configuration, its secrets and a kubeconfig. Exits with 1 unless all hosts have joined.',
     )
     .example('lbctl invite --hosts 2', 'lbctl invite --print | ssh edge-2 lbctl setup --join -')
-    .option('--hosts <number>', 'how many hosts may join', integerParser(1, MAX_INVITED), 1)
+    .option('--hosts <number>', 'how many hosts may join', integerParser(1, MAX_INVITED_HOSTS), 1)
     .option('--port <number>', 'the TCP port to listen on', integerParser(1, 65_535), DEFAULT_INVITE_PORT)
     .option(
       '--print',
@@ -515,7 +515,7 @@ const WATCH_INTERVAL_S = 2;
 const MIN_WATCH_S = 0.5;
 const MAX_WATCH_S = 3600;
 
-const MAX_INVITED = 1_000;
+const MAX_INVITED_HOSTS = 1_000;
 
 function integerParser(min: number, max: number): (text: string) => number {
   return (text) => {

@@ -46,23 +46,23 @@ function unusedAggregateWarnings(pools: readonly unknown[]): readonly PoolProble
 
 function aggregateRangesOf(pool: unknown, index: number): readonly AggregateRange[] {
   const name = field(pool, 'name');
-  const entries: AggregateRange[] = [];
+  const aggregates: AggregateRange[] = [];
   for (const range of rangesOf(pool).toSorted((left, right) => compareIps(left.first, right.first))) {
     const family = familyOf(range.first);
     const length = aggregateLengthOf(pool, family);
     if (length === undefined) continue;
     const { first } = prefixRange(prefixOf(range.first, length));
     const { last } = prefixRange(prefixOf(range.last, length));
-    const previous = entries.at(-1);
+    const previous = aggregates.at(-1);
     if (previous !== undefined && rangesOverlap(previous.range, { first, last })) {
       const end = compareIps(previous.range.last, last) > 0 ? previous.range.last : last;
-      entries[entries.length - 1] = { ...previous, range: { first: previous.range.first, last: end } };
+      aggregates[aggregates.length - 1] = { ...previous, range: { first: previous.range.first, last: end } };
     } else {
       const poolName = typeof name === 'string' ? name : String(index);
-      entries.push({ pool: index, name: poolName, family, length, range: { first, last } });
+      aggregates.push({ pool: index, name: poolName, family, length, range: { first, last } });
     }
   }
-  return entries;
+  return aggregates;
 }
 
 /** Two pools' overlapping aggregate ranges, in file order. `inner` repeats whichever of the two starts inside the other. */
@@ -75,10 +75,10 @@ export type SharedAggregate = {
 /** Finds pools whose aggregates overlap, and returns each pair once. `pools` may be unvalidated. */
 export function sharedAggregates(pools: unknown): readonly SharedAggregate[] {
   if (!Array.isArray(pools)) return [];
-  const entries = pools.flatMap((pool, index) => aggregateRangesOf(pool, index));
+  const aggregates = pools.flatMap((pool, index) => aggregateRangesOf(pool, index));
   const byPoolPair = new Map<string, SharedAggregate>();
   let lastEndingRange: AggregateRange | undefined;
-  for (const entry of entries.toSorted((left, right) => compareIps(left.range.first, right.range.first))) {
+  for (const entry of aggregates.toSorted((left, right) => compareIps(left.range.first, right.range.first))) {
     if (
       lastEndingRange !== undefined &&
       lastEndingRange.pool !== entry.pool &&
@@ -101,8 +101,8 @@ export function poolsUnderAggregates(
 ): readonly (readonly string[])[] {
   const ranges = pools.map(rangesOf);
   return pools.map((pool, index) => {
-    const entries = aggregateRangesOf(pool, index);
-    const isCovered = (range: IpRange) => entries.some((entry) => rangesOverlap(entry.range, range));
+    const aggregates = aggregateRangesOf(pool, index);
+    const isCovered = (range: IpRange) => aggregates.some((entry) => rangesOverlap(entry.range, range));
     return pools.flatMap(({ name }, other) => (ranges[other]?.some(isCovered) ? name : []));
   });
 }

@@ -121,7 +121,7 @@ function toPool(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
  * These settings restrict new allocations and never revoke a VIP.
  */
 function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
-  const reserved = Object.entries(pool.reserve ?? {})
+  const reservations = Object.entries(pool.reserve ?? {})
     .toSorted(([left], [right]) => (left < right ? -1 : 1))
     .map(([service, texts]) => [service, [...new Set(texts.map(toIp))].sort(compareIps)] as const);
   const rules = omitUndefined({
@@ -154,7 +154,7 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     /** Set only for a DHCP pool: the maximum number of leases. */
     maxLeases: isDhcp ? (pool.max_leases ?? DEFAULT_MAX_LEASES) : undefined,
     /** IPs reserved for specific Services, keyed by `namespace/name`. */
-    reserve: reserved.length === 0 ? undefined : Object.fromEntries(reserved),
+    reserve: reservations.length === 0 ? undefined : Object.fromEntries(reservations),
   });
   return Object.keys(rules).length === 0 ? undefined : rules;
 }

@@ -43,10 +43,10 @@ function typeProblems(table: unknown, index: number): readonly PoolProblem[] {
     return [{ severity: 'error', path: ['ipam', index, 'token_file'], message }];
   }
   const url = field(table, 'url');
-  const exposedTo = hasToken && typeof url === 'string' ? unencryptedHostOf(url) : undefined;
+  const plaintextHost = hasToken && typeof url === 'string' ? unencryptedHostOf(url) : undefined;
   const netboxKeys = NETBOX_ONLY_KEYS.filter((key) => type === 'http' && field(table, key) !== undefined);
   return [
-    ...(exposedTo === undefined ? [] : [exposedTokenWarning(index, exposedTo)]),
+    ...(plaintextHost === undefined ? [] : [exposedTokenWarning(index, plaintextHost)]),
     ...netboxKeys.map((key): PoolProblem => {
       const message = 'expected this key only with type = "netbox", got type = "http"';
       return { severity: 'error', path: ['ipam', index, key], message };
@@ -67,7 +67,7 @@ function exposedTokenWarning(index: number, host: string): PoolProblem {
 
 /** Finds keys that are incompatible with DHCP, where the server chooses the address and each Service gets one lease. */
 function dhcpProblems(pool: unknown, index: number): readonly PoolProblem[] {
-  const error = (key: string, message: string, position: readonly number[] = []): PoolProblem => {
+  const errorAt = (key: string, message: string, position: readonly number[] = []): PoolProblem => {
     return { severity: 'error', path: ['pool', index, key, ...position], message };
   };
   const addresses = field(pool, 'addresses');
@@ -77,16 +77,16 @@ function dhcpProblems(pool: unknown, index: number): readonly PoolProblem[] {
     ...texts.flatMap((text, position) => {
       const isV6 = typeof text === 'string' && text.includes(':');
       return isV6
-        ? error('addresses', `expected IPv4 with ipam = "dhcp", got ${quote(text)}`, [position])
+        ? errorAt('addresses', `expected IPv4 with ipam = "dhcp", got ${quote(text)}`, [position])
         : [];
     }),
     ...(field(pool, 'multi') === true
-      ? [error('multi', 'expected false with ipam = "dhcp", which leases one VIP per Service, got true')]
+      ? [errorAt('multi', 'expected false with ipam = "dhcp", which leases one VIP per Service, got true')]
       : []),
     ...(keepReleased === undefined || keepReleased === 0
       ? []
       : [
-          error(
+          errorAt(
             'keep_released',
             `expected 0 with ipam = "dhcp", because the DHCP server controls released addresses, got ${formatValue(keepReleased)}`,
           ),

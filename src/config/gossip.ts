@@ -38,14 +38,14 @@ export function gossipProblems(gossip: unknown): readonly Problem[] {
 
 /** Reports gossip timers that contradict each other. A timer that is not set has the profile's value. */
 function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
-  return TIMER_ORDER.flatMap(([shorter, longer, marginMs, reason, factor = 1]) => {
-    const setKey = longer in timing ? longer : shorter;
-    if (!(setKey in timing)) return [];
+  return TIMER_CONSTRAINTS.flatMap(([shorter, longer, marginMs, reason, factor = 1]) => {
+    const blamedKey = longer in timing ? longer : shorter;
+    if (!(blamedKey in timing)) return [];
     const [shorterMs, longerMs] = [shorter, longer].map((key) => timingMs(timing, profile, key));
     if (shorterMs === undefined || longerMs === undefined || factor * shorterMs + marginMs <= longerMs)
       return [];
     const [bound, other] =
-      setKey === longer
+      blamedKey === longer
         ? [
             `at least ${formatFineDuration(factor * shorterMs + marginMs)}`,
             `${shorter} = "${formatFineDuration(shorterMs)}"`,
@@ -54,18 +54,18 @@ function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: nu
             `at most ${formatFineDuration(Math.floor((longerMs - marginMs) / factor))}`,
             `${longer} = "${formatFineDuration(longerMs)}"`,
           ];
-    const message = `expected ${bound} with ${other}, ${reason}, got "${String(timing[setKey])}"`;
-    return [{ path: ['gossip', 'timing', setKey], message }];
+    const message = `expected ${bound} with ${other}, ${reason}, got "${String(timing[blamedKey])}"`;
+    return [{ path: ['gossip', 'timing', blamedKey], message }];
   });
 }
 
 /** Rejects a `heartbeat` interval that is too long. Hosts would mistake the normal gap between heartbeats for possible isolation. */
 function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   const keys = ['heartbeat', 'inquiry', 'isolation'] as const;
-  const setKey = keys.find((key) => key in timing);
+  const blamedKey = keys.find((key) => key in timing);
   const [heartbeatMs, inquiryMs, isolationMs] = keys.map((key) => timingMs(timing, profile, key));
   if (
-    setKey === undefined ||
+    blamedKey === undefined ||
     heartbeatMs === undefined ||
     inquiryMs === undefined ||
     isolationMs === undefined
@@ -76,7 +76,7 @@ function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: nu
     return `${key} = "${formatFineDuration([heartbeatMs, inquiryMs, isolationMs][index] ?? 0)}"`;
   });
   const message = `expected heartbeat + inquiry to be at least ${MIN_HEARTBEAT_SLACK_MS}ms less than isolation, so that connected hosts do not keep probing for isolation, got ${values.join(', ')}`;
-  return [{ path: ['gossip', 'timing', setKey], message }];
+  return [{ path: ['gossip', 'timing', blamedKey], message }];
 }
 
 function timingMs(
@@ -92,7 +92,7 @@ function profileIndex(profile: unknown): number {
 }
 
 /** Pairs of gossip timers, as [shorter, longer, gap in ms, reason, factor = 1]. The rule is: factor × shorter + gap ≤ longer. */
-const TIMER_ORDER: readonly (readonly [TimingKey, TimingKey, number, string, number?])[] = [
+const TIMER_CONSTRAINTS: readonly (readonly [TimingKey, TimingKey, number, string, number?])[] = [
   [
     'isolation',
     'takeover_floor',

@@ -10,8 +10,8 @@ export function selectsNamespaces(pools: readonly PoolConfig[]): boolean {
 
 /** True if `ip` is in the pool's ranges and not excluded. */
 export function poolContains({ ranges, rules }: PoolConfig, ip: Ip): boolean {
-  const isIn = (range: IpRange) => rangeContains(range, ip);
-  return ranges.some(isIn) && rules?.exclude?.some(isIn) !== true;
+  const containsIp = (range: IpRange) => rangeContains(range, ip);
+  return ranges.some(containsIp) && rules?.exclude?.some(containsIp) !== true;
 }
 
 /** Checks `confine`, `multi`, `exclude` and `reserve` against the rest of their pool. Skips values of the wrong type. */

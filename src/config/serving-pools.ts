@@ -4,7 +4,7 @@ export type PoolsConfig = Pick<Config, 'pools' | 'formerRanges'>;
 
 type CacheEntry = { readonly formerRanges: readonly NamedRange[]; readonly serving: readonly PoolConfig[] };
 
-const cache = new WeakMap<readonly PoolConfig[], CacheEntry>();
+const servingPoolsCache = new WeakMap<readonly PoolConfig[], CacheEntry>();
 
 /**
  * Returns the pools, including removed ranges that still contain VIPs (`ipam/former-ranges.ts`). Use it to find the pool of an
@@ -12,7 +12,7 @@ const cache = new WeakMap<readonly PoolConfig[], CacheEntry>();
  */
 export function servingPools({ pools, formerRanges }: PoolsConfig): readonly PoolConfig[] {
   if (formerRanges === undefined || formerRanges.length === 0) return pools;
-  const cached = cache.get(pools);
+  const cached = servingPoolsCache.get(pools);
   if (cached?.formerRanges === formerRanges) return cached.serving;
   const byPool = Map.groupBy(formerRanges, ({ pool }) => pool);
   const serving = pools.map((pool) => {
@@ -20,6 +20,6 @@ export function servingPools({ pools, formerRanges }: PoolsConfig): readonly Poo
     if (former === undefined) return pool;
     return { ...pool, ranges: [...pool.ranges, ...former.map(({ first, last }) => ({ first, last }))] };
   });
-  cache.set(pools, { formerRanges, serving });
+  servingPoolsCache.set(pools, { formerRanges, serving });
   return serving;
 }

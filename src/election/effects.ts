@@ -25,7 +25,7 @@ export type Effect =
   /** Exchange full gossip state with a member over TCP (push/pull). The member's state arrives as a message. */
   | { readonly kind: 'exchange'; readonly with: Endpoint }
   /** Reply on the TCP connection on which a message arrived. */
-  | { readonly kind: 'reply'; readonly connection: number; readonly message: Message }
+  | { readonly kind: 'reply'; readonly connectionId: number; readonly message: Message }
   /** Keep a TCP connection to a neighbour. When it closes, the neighbour's lbd may have exited. */
   | {
       readonly kind: 'watch-open';

@@ -47,7 +47,7 @@ export type ElectionEvent =
       /** This host's subnet that contains the packet's destination IP, if there is one. */
       readonly segment: SegmentKey | undefined;
       /** The TCP connection on which the message arrived, for the reply. */
-      readonly connection: number | undefined;
+      readonly connectionId: number | undefined;
       /** When the message reached the socket; by default now. The timeout of a hand-over offer counts from this time. */
       readonly arrivedAt?: Instant;
     }

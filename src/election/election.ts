@@ -47,12 +47,12 @@ export class Election {
   readonly #ownership: Ownership;
   readonly #duplicateOwners: DuplicateOwners;
   readonly #failureReports: FailureReports;
-  readonly #savedPeers: readonly Endpoint[];
+  readonly #restoredPeers: readonly Endpoint[];
   #meta: MemberMeta;
   readonly #isolationPolicy: IsolationPolicy;
   #nonDetectorDeadline: Instant;
   /** The time of the current step, for callbacks within it. */
-  #now: Instant;
+  #stepTime: Instant;
   /** True if this host is isolated in one subnet, but members still reach it over a network that it does not gossip. */
   #hasOtherNetwork = false;
   readonly #antiEntropy = new AntiEntropy(this.#out);
@@ -60,7 +60,7 @@ export class Election {
   constructor(options: ElectionOptions) {
     const { name, meta, settings, random, restored, now } = options;
     this.#name = name;
-    this.#now = now;
+    this.#stepTime = now;
     this.#meta = meta;
     this.#lifetimeLeftMs = options.lifetimeLeftMs;
     this.#isolationPolicy = new IsolationPolicy(options.isolation, restored?.memberCount ?? 1);
@@ -81,7 +81,7 @@ export class Election {
       keyMismatchOf: options.keyMismatchOf,
       lacksRules: options.lacksNftRules,
       wasSeenDirectly: (member) => lastSeenAt(member) !== undefined,
-      broadcast: (update) => this.#swim.broadcast(update, this.#now),
+      broadcast: (update) => this.#swim.broadcast(update, this.#stepTime),
       restoredClaims: restored?.claims ?? [],
       startedAt: now,
     });
@@ -109,21 +109,21 @@ export class Election {
     if (this.#isolationPolicy.expectsMajority)
       for (const key of segmentKeysOf(meta)) this.#detector.expectPeers(key, now);
     this.#updateStaleSegments([], now);
-    this.#savedPeers = restored?.peers ?? [];
-    this.#swim.setSeeds(this.#savedPeers, now);
+    this.#restoredPeers = restored?.peers ?? [];
+    this.#swim.setSeeds(this.#restoredPeers, now);
   }
 
   step(event: ElectionEvent, now: Instant): readonly Effect[] {
-    this.#now = now;
+    this.#stepTime = now;
     if (event.kind === 'pulses') this.#detector.setPulseDue(event.dueAt);
     // Check for a stall of this process before handling the event, because our VIPs may have failed over during the stall.
     if (this.#detector.detectStall(now)) this.#onStall(now);
-    this.#handle(event, now);
+    this.#handleEvent(event, now);
     // Fast path: heartbeats and pulse packets are 1,000 times more frequent than other events, and most only update a timestamp.
     const isLiveness =
       event.kind === 'pulses' || (event.kind === 'message' && event.message.kind === 'heartbeat');
-    const isQuiet = isLiveness && this.#out.length === 0;
-    if (!this.#propagateEvents(now) && isQuiet) return NO_EFFECTS;
+    const isUneventful = isLiveness && this.#out.length === 0;
+    if (!this.#propagateEvents(now) && isUneventful) return NO_EFFECTS;
     // Do not check timeouts after a socket event: the awaited reply may still be queued in the socket.
     if (!SOCKET_EVENTS.has(event.kind)) this.#advanceTimers(now);
     if (event.kind !== 'message' && now >= this.#ownership.deadline()) this.#ownership.advance(now);
@@ -224,7 +224,7 @@ export class Election {
     return this.#ownership;
   }
 
-  #handle(event: ElectionEvent, now: Instant): void {
+  #handleEvent(event: ElectionEvent, now: Instant): void {
     switch (event.kind) {
       case 'message':
         return this.#onMessage(event, now);
@@ -240,7 +240,7 @@ export class Election {
       case 'wanted-changed':
         return this.#ownership.wantedChanged(event.wanted, now);
       case 'meta-changed':
-        return this.#onMeta(event.meta, now);
+        return this.#onMetaChanged(event.meta, now);
       case 'layer2-changed':
         for (const [ip, state] of event.changes) this.#duplicateOwners.vipStateChanged(ip, state, now);
         this.#ownership.vipStatesChanged(event.changes, now);
@@ -249,7 +249,7 @@ export class Election {
       case 'rival-heard':
         return this.#duplicateOwners.conflictSeen(event.ip, event.mac, now);
       case 'seeds':
-        return this.#swim.setSeeds([...event.endpoints, ...this.#savedPeers], now);
+        return this.#swim.setSeeds([...event.endpoints, ...this.#restoredPeers], now);
       case 'command':
         return this.#onCommand(event.command, now);
       case 'port-block':
@@ -269,7 +269,7 @@ export class Election {
   }
 
   #onMessage(event: Extract<ElectionEvent, { kind: 'message' }>, now: Instant): void {
-    const { message, from, segment, connection } = event;
+    const { message, from, segment, connectionId } = event;
     // This host may be one of its own seeds, so ignore its own packets.
     if (message.from === this.#name) return;
     if (segment === undefined && !this.#hasOtherNetwork && this.#detector.isAnyIsolated) {
@@ -301,8 +301,8 @@ export class Election {
         this.#swim.merge(message.members, now, message.from);
         this.#ownership.claimsExchanged(message.claims, now);
         this.#duplicateOwners.claimsReceived(message.claims, message.from, now);
-        if (message.wantsReply && connection !== undefined)
-          this.#out.push({ kind: 'reply', connection, message: this.state(false, now) });
+        if (message.wantsReply && connectionId !== undefined)
+          this.#out.push({ kind: 'reply', connectionId, message: this.state(false, now) });
         return;
       case 'hello':
         return this.#swim.checkIncarnation(message.from, message.incarnation, now, from);
@@ -316,7 +316,7 @@ export class Election {
   }
 
   #onHeartbeat(heartbeat: Heartbeat, event: Extract<ElectionEvent, { kind: 'message' }>, now: Instant): void {
-    this.#detector.receiveHeartbeat(heartbeat, event.from, event.segment, event.connection, now);
+    this.#detector.receiveHeartbeat(heartbeat, event.from, event.segment, event.connectionId, now);
     const member = this.#swim.member(heartbeat.from);
     const to = (member && addressOn(member, heartbeat.segment)) ?? event.from;
     if (member?.state !== 'alive' || member.incarnation !== heartbeat.incarnation)
@@ -353,7 +353,7 @@ export class Election {
     return segments.length === 0 && !this.#hasOtherNetwork ? meta : { ...meta, segments, isolatedSegments };
   }
 
-  #onMeta(meta: MemberMeta, now: Instant): void {
+  #onMetaChanged(meta: MemberMeta, now: Instant): void {
     const previousKeys = segmentKeysOf(this.#meta);
     this.#meta = { ...meta, drained: this.#meta.drained };
     this.#swim.setMeta(this.#advertisedMeta(), now);
@@ -415,11 +415,11 @@ export class Election {
       const changed = this.#swim.takeChanged();
       if (events.length === 0 && changed.length === 0) return rounds > 0;
       for (const event of events) this.#onDetectorEvent(event, now);
-      if (changed.length > 0) this.#onMembers(changed, now);
+      if (changed.length > 0) this.#onMembersChanged(changed, now);
     }
   }
 
-  #onMembers(changed: readonly MemberName[], now: Instant): void {
+  #onMembersChanged(changed: readonly MemberName[], now: Instant): void {
     const members = this.#swim.members();
     this.#detector.membersChanged(changed, members, now);
     this.#failureReports.correctReportsAbout(changed, now);

@@ -35,7 +35,7 @@ export class FailureReports {
   }
 
   send({ name, incarnation, segment, failure: detected }: DetectedFailure, now: Instant): void {
-    const failure = withLaterLifetime(detected, this.#swim.member(name)?.meta.lifetimeMs);
+    const failure = withLaterExpiry(detected, this.#swim.member(name)?.meta.lifetimeMs);
     this.#swim.applyFailureReport(name, incarnation, failure, this.#name, now);
     const from = this.#name;
     const update = toFailureUpdate(failure, now);
@@ -59,19 +59,19 @@ export class FailureReports {
     const failure = fromFailureUpdate(update, now);
     this.#swim.applyFailureReport(target, incarnation, failure, from, now);
     // Correct the report only if SWIM accepted it. One about an earlier incarnation of the member has no effect.
-    if (this.#swim.failure(target) !== undefined) this.#correct(target, failure, now);
+    if (this.#swim.failure(target) !== undefined) this.#correctReport(target, failure, now);
   }
 
   /** Corrects the failure reports about these members, if this host saw a member later than its report says. */
   correctReportsAbout(names: Iterable<MemberName>, now: Instant): void {
     for (const name of names) {
       const failure = this.#swim.failure(name);
-      if (failure !== undefined) this.#correct(name, failure, now);
+      if (failure !== undefined) this.#correctReport(name, failure, now);
     }
   }
 
   /** Sends a new failure report if this host saw the member later than `failure` says. */
-  #correct(name: MemberName, failure: MemberFailure, now: Instant): void {
+  #correctReport(name: MemberName, failure: MemberFailure, now: Instant): void {
     const member = this.#swim.member(name);
     const lastSeen = this.#detector.lastSeen(name);
     if (member === undefined || lastSeen === undefined) return;
@@ -93,7 +93,7 @@ export class FailureReports {
 }
 
 /** Moves a failure report's VIP expiry later if the member was seen after that expiry. The member may have renewed its VIPs unseen. */
-function withLaterLifetime(failure: MemberFailure, lifetimeMs: number | undefined): MemberFailure {
+function withLaterExpiry(failure: MemberFailure, lifetimeMs: number | undefined): MemberFailure {
   const { why, lastSeenAt, lifetimeEndsAt } = failure;
   if (why !== 'silent' || lifetimeMs === undefined || lifetimeEndsAt > lastSeenAt) return failure;
   return { ...failure, lifetimeEndsAt: lifetimeMs === 0 ? NEVER : after(lastSeenAt, lifetimeMs) };

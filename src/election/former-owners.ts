@@ -5,10 +5,10 @@ import { after, type Instant, NEVER } from '../lib/time.ts';
 import { MAX_MEMBERS } from './membership/member-table.ts';
 import type { MemberName } from './types.ts';
 
-const REMIND_EVERY_MS = 1_000;
+const RESEND_CLAIMS_EVERY_MS = 1_000;
 /** How many previous owners are sent our claims at a time, round-robin. */
 const MEMBERS_PER_ROUND = 8;
-const VIPS_PER_REMINDER = 32;
+const CLAIMS_PER_RESEND = 32;
 /** The most failed-over VIPs that are remembered per previous owner. That host learns about further VIPs when it returns. */
 const MAX_VIPS_PER_MEMBER = 16_384;
 
@@ -16,14 +16,14 @@ export type Reminder = { readonly to: MemberName; readonly ips: readonly Ip[] };
 
 export class FormerOwners {
   readonly #vipsByMember = new Map<MemberName, Set<Ip>>();
-  #remindAt: Instant = NEVER;
+  #resendAt: Instant = NEVER;
 
   recordFailover(ip: Ip, from: MemberName, now: Instant): void {
     const vips = this.#vipsByMember.get(from);
     if (vips === undefined) {
       if (this.#vipsByMember.size >= MAX_MEMBERS) return;
       this.#vipsByMember.set(from, new Set([ip]));
-      if (this.#remindAt === NEVER) this.#remindAt = after(now, REMIND_EVERY_MS);
+      if (this.#resendAt === NEVER) this.#resendAt = after(now, RESEND_CLAIMS_EVERY_MS);
     } else if (vips.size < MAX_VIPS_PER_MEMBER) vips.add(ip);
   }
 
@@ -31,29 +31,29 @@ export class FormerOwners {
   forget(member: MemberName): Iterable<Ip> {
     const vips = this.#vipsByMember.get(member);
     this.#vipsByMember.delete(member);
-    if (this.#vipsByMember.size === 0) this.#remindAt = NEVER;
+    if (this.#vipsByMember.size === 0) this.#resendAt = NEVER;
     return vips ?? [];
   }
 
   /** Returns the previous owners and VIPs whose claims to resend now. Forgets VIPs that this host no longer owns. */
   takeDue(now: Instant, isMine: (ip: Ip) => boolean): readonly Reminder[] {
-    if (now < this.#remindAt) return [];
+    if (now < this.#resendAt) return [];
     const reminders = firstOf(this.#vipsByMember.keys(), MEMBERS_PER_ROUND).map((to) => {
       const vips = this.#vipsByMember.get(to) ?? new Set();
       this.#vipsByMember.delete(to);
-      const ips = firstOf(vips, VIPS_PER_REMINDER);
+      const ips = firstOf(vips, CLAIMS_PER_RESEND);
       for (const ip of ips) vips.delete(ip);
       const ownVips = ips.filter(isMine);
       for (const ip of ownVips) vips.add(ip);
       if (vips.size > 0) this.#vipsByMember.set(to, vips);
       return { to, ips: ownVips };
     });
-    this.#remindAt = this.#vipsByMember.size === 0 ? NEVER : after(now, REMIND_EVERY_MS);
+    this.#resendAt = this.#vipsByMember.size === 0 ? NEVER : after(now, RESEND_CLAIMS_EVERY_MS);
     return reminders;
   }
 
   deadline(): Instant {
-    return this.#remindAt;
+    return this.#resendAt;
   }
 }
 

@@ -5,11 +5,11 @@ const MIN_HOSTS_FOR_MAJORITY = 3;
 
 /** Counts the cluster's hosts, and decides from the count whether an isolated host releases its VIPs. */
 export class IsolationPolicy {
-  readonly #isolation: 'release' | 'hold' | 'auto';
+  readonly #mode: 'release' | 'hold' | 'auto';
   #hostCount: number;
 
   constructor(isolation: 'release' | 'hold' | 'auto', hostCount: number) {
-    this.#isolation = isolation;
+    this.#mode = isolation;
     this.#hostCount = hostCount;
   }
 
@@ -18,9 +18,7 @@ export class IsolationPolicy {
   }
 
   get releasesVips(): boolean {
-    return this.#isolation === 'auto'
-      ? this.#hostCount >= MIN_HOSTS_FOR_MAJORITY
-      : this.#isolation === 'release';
+    return this.#mode === 'auto' ? this.#hostCount >= MIN_HOSTS_FOR_MAJORITY : this.#mode === 'release';
   }
 
   /** True if a host that receives no packets should assume that it is isolated: the majority keeps serving, so it can release its VIPs. */

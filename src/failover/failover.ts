@@ -21,9 +21,9 @@ import { type SilenceReport, VERIFICATION_OFF_TAG } from '../election/wire/silen
 import type {
   DriverEvent,
   Frame,
+  Effect as Layer2Effect,
+  Event as Layer2Event,
   Layer2Settings,
-  Effect as LocalEffect,
-  Event as LocalEvent,
   VipOutcome,
   VipRequest,
 } from '../iface/layer2/layer2-types.ts';
@@ -31,8 +31,8 @@ import { Layer2Vips } from '../iface/layer2/layer2-vips.ts';
 import { type Machine, Reachability } from '../iface/probing/reachability.ts';
 import { VipRequestQueue } from '../iface/programming/vip-request-queue.ts';
 import type { IfIndex, MemberDaemonState } from '../iface/types.ts';
-import { RecentWireClaims } from '../iface/wire/recent-claims.ts';
-import type { WireClaim } from '../iface/wire/wire-claims.ts';
+import { RecentArpNdpSenders } from '../iface/wire/recent-claims.ts';
+import type { ArpNdpSender } from '../iface/wire/wire-claims.ts';
 import { isSameList } from '../lib/comparison.ts';
 import { type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
@@ -41,11 +41,11 @@ import { GrantedVips } from './granted-vips.ts';
 import { memberMeta, type OwnMeta } from './own-meta.ts';
 import type { OwnSegment } from './own-segments.ts';
 import { SilenceHistory } from './silence-history.ts';
-import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, StepContext } from './types.ts';
+import type { Effect, Event, JoinOptions, MemberEvent, SenderEvent, StepContext } from './types.ts';
 import { VERIFIER_USER, VipVerifier } from './vip-verifier.ts';
 
 /** A margin that keeps the clock of `Layer2Vips` just before its next deadline. Only a `time-passed` event may fire its timers. */
-const BEFORE_DEADLINE_MS = 0.001;
+const DEADLINE_MARGIN_MS = 0.001;
 /** The minimum interval for gossiping address conflicts. Each update makes all hosts recheck our VIPs, and thousands can change at once. */
 const CONFLICT_GOSSIP_INTERVAL_MS = 1_000;
 /** How many members lbd may probe by ARP or NDP, besides the gateways, to check that this host's link to a subnet works. */
@@ -68,29 +68,29 @@ type ElectionState = {
   /** The revision of the election's list of unanswered VIPs at the last update of `silenceTags`. Undefined forces an update. */
   silenceRevision: number | undefined;
   /** The time that was last passed to the election. It never decreases. */
-  at: Instant;
+  lastStepAt: Instant;
   hasLeft: boolean;
 };
 
 export class Failover {
   readonly layer2Vips: Layer2Vips;
   readonly reachability: Reachability;
-  #isVerifying: boolean;
-  readonly #recentClaims = new RecentWireClaims();
+  #verifiesVips: boolean;
+  readonly #recentSenders = new RecentArpNdpSenders();
   /** This host's state in the election; undefined until `join()`, and on a host without gossip. */
   #electionState: ElectionState | undefined;
   readonly #grantedVips = new GrantedVips(() => this.election?.grants() ?? new Map());
   /** Events from the layer 2 VIPs that the election has yet to receive, in order. */
   #electionInbox: ElectionEvent[] = [];
   readonly #netlinkQueue = new VipRequestQueue();
-  #isBatchInFlight = false;
+  #isNetlinkBusy = false;
   /** Errors for netlink requests that became invalid while queued. `Layer2Vips` gets them with the results of the rest of the batch. */
   #staleOutcomes: VipOutcome[] = [];
   /** The subnets in which the election forbids renewing VIP lifetimes. Kept so that `Layer2Vips` is notified only of changes. */
   readonly #renewalBans = new Map<SegmentKey, OwnSegment>();
   #isStopped = false;
   /** VIPs that this host has not added, because a machine outside the cluster answers ARP or NDP for them. Oldest first. */
-  readonly #conflicts = new Set<Ip>();
+  readonly #conflictVips = new Set<Ip>();
   #advertisedConflicts: {
     readonly ips: readonly Ip[];
     readonly defended: readonly Ip[];
@@ -102,7 +102,7 @@ export class Failover {
   /** The time of the current step. */
   #now = instant(0);
   /** The time that was last passed to `Layer2Vips`. It may lag behind the current time. */
-  #layer2At = instant(0);
+  #layer2SteppedAt = instant(0);
   /** This process was paused for so long that the election's timers are overdue, and the election has not run since. */
   #hasStalled = false;
   #frames: Frame[] = [];
@@ -112,16 +112,16 @@ export class Failover {
   constructor(settings: Layer2Settings) {
     this.layer2Vips = new Layer2Vips(settings, {
       connectivityOf: (ifIndex, ip) => this.#replyEvidenceAt(ifIndex, ip),
-      recentClaims: this.#recentClaims,
+      recentSenders: this.#recentSenders,
       memberOf: (mac) => this.#daemonStateOf(mac),
     });
     this.#layer2DueAt = this.layer2Vips.deadline();
-    this.#isVerifying = settings.skipsVerification !== true;
+    this.#verifiesVips = settings.skipsVerification !== true;
     this.reachability = new Reachability({
       rateLimiter: this.layer2Vips.rateLimiter,
       host: () => this.layer2Vips.host(),
       witnesses: (ifIndex, subnet) => this.#linkTestTargets(ifIndex, subnet),
-      macOf: (ip, ifIndex) => this.#recentClaims.macUsing(ip, ifIndex, this.#now),
+      macOf: (ip, ifIndex) => this.#recentSenders.macUsing(ip, ifIndex, this.#now),
     });
   }
 
@@ -160,7 +160,7 @@ export class Failover {
       own,
       lifetimeMs,
       unready: new Set(),
-      at: now,
+      lastStepAt: now,
       hasLeft: false,
     };
     // Notify the election of the VIPs that an earlier process left in the kernel. Those that the first plan lacks are then removed.
@@ -187,21 +187,21 @@ export class Failover {
 
   /** When `step()` needs the next `time-passed` event. */
   deadline(): Instant {
-    const member = this.#electionState;
-    if (member === undefined || member.hasLeft) return this.#layer2DueAt;
+    const electionState = this.#electionState;
+    if (electionState === undefined || electionState.hasLeft) return this.#layer2DueAt;
     return earliest(
       this.#electionDeadline(),
-      member.verifier.deadline(),
+      electionState.verifier.deadline(),
       this.reachability.deadline(),
       this.#layer2DueAt,
     );
   }
 
   /** Records an ARP or NDP packet. Returns true if `step()` must see it, because it concerns one of our VIPs or an IP being probed. */
-  recordFrame(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
-    const hasChanged = this.reachability.onWireClaim(claim, ifIndex, now);
-    if (this.layer2Vips.isInterestedIn(claim.ip, ifIndex)) return true;
-    this.#recentClaims.record(claim, ifIndex, now);
+  recordFrame(sender: ArpNdpSender, ifIndex: IfIndex, now: Instant): boolean {
+    const hasChanged = this.reachability.onArpNdpSender(sender, ifIndex, now);
+    if (this.layer2Vips.isInterestedIn(sender.ip, ifIndex)) return true;
+    this.#recentSenders.record(sender, ifIndex, now);
     return hasChanged;
   }
 
@@ -219,12 +219,12 @@ export class Failover {
     // First pass the election any events that `join()` queued.
     this.#drainElectionInbox();
     const dueAt = this.#electionDeadline();
-    const { overrunMs = 0, at = now } = this.#electionState ?? {};
-    this.#hasStalled = now - dueAt > overrunMs && now - at > overrunMs;
+    const { overrunMs = 0, lastStepAt = now } = this.#electionState ?? {};
+    this.#hasStalled = now - dueAt > overrunMs && now - lastStepAt > overrunMs;
     // First pass the received heartbeats to the election. They also show whether this process stalled.
     if (pulses !== undefined)
       this.#stepElection({ kind: 'pulses', dueAt: pulses.dueAt, updates: pulses.updates }, pulses.readAt);
-    this.#handle(event, arrivedAt, dueAt);
+    this.#routeEvent(event, arrivedAt, dueAt);
     this.#advertiseConflicts();
     this.#applyReachability();
     this.#drainElectionInbox();
@@ -244,7 +244,7 @@ export class Failover {
   }
 
   /** Passes an event to the election or to `Layer2Vips`. `dueAt` is the election's deadline at the start of this step. */
-  #handle(event: Event, arrivedAt: Instant, dueAt: Instant): void {
+  #routeEvent(event: Event, arrivedAt: Instant, dueAt: Instant): void {
     switch (event.kind) {
       case 'message':
         return this.#stepElection(
@@ -267,7 +267,7 @@ export class Failover {
       case 'targets-changed':
         return this.reachability.watch(event.user, event.targets, this.#now);
       case 'settings-changed':
-        this.#isVerifying = event.settings.skipsVerification !== true;
+        this.#verifiesVips = event.settings.skipsVerification !== true;
         this.#silenceChanged();
         return this.#onLayer2Event(event);
       case 'planned':
@@ -284,7 +284,7 @@ export class Failover {
           this.#stepElection(TIME_PASSED, this.#now);
         if (event.readSince === undefined) return;
         if (this.#layer2DueAt <= event.readSince || this.layer2Vips.canScanEarly(event.readSince))
-          this.#stepLayer2(TIME_PASSED, latest(this.#layer2At, event.readSince));
+          this.#stepLayer2(TIME_PASSED, latest(this.#layer2SteppedAt, event.readSince));
         return this.#advanceProbes(event.readSince);
       case 'stopped':
         this.#isStopped = true;
@@ -295,38 +295,39 @@ export class Failover {
   }
 
   #advanceProbes(readSince: Instant): void {
-    const member = this.#electionState;
-    if (member === undefined || member.hasLeft) return;
-    if (member.verifier.deadline() <= readSince) {
-      member.verifier.advance(this.#isVerifying, this.#now);
+    const electionState = this.#electionState;
+    if (electionState === undefined || electionState.hasLeft) return;
+    if (electionState.verifier.deadline() <= readSince) {
+      electionState.verifier.advance(this.#verifiesVips, this.#now);
       this.#silenceChanged();
     }
     this.#frames.push(...this.reachability.advance(readSince, this.#now));
   }
 
-  #onLayer2Event(event: DriverEvent | ClaimEvent): void {
+  #onLayer2Event(event: DriverEvent | SenderEvent): void {
     // After a stall, run the election first. Another host may have taken VIPs meanwhile, which this host must not renew or add.
     if (this.#hasStalled) this.#stepElection(TIME_PASSED, this.#now);
     if (event.kind === 'sender-seen')
-      return this.#stepLayer2({ ...event, member: this.#daemonStateOf(event.claim.mac) });
+      return this.#stepLayer2({ ...event, member: this.#daemonStateOf(event.sender.mac) });
     if (event.kind !== 'programmed') return this.#stepLayer2(event);
-    this.#isBatchInFlight = false;
+    this.#isNetlinkBusy = false;
     this.#stepLayer2({ ...event, outcomes: [...event.outcomes, ...this.#staleOutcomes.splice(0)] });
   }
 
-  #onPlan({ wanted, desired, candidates }: Extract<Event, { kind: 'planned' }>): void {
-    const member = this.#electionState;
-    if (member === undefined) {
-      if (!this.#isStopped) this.#stepLayer2({ kind: 'desired-changed', addresses: desired, candidates });
+  #onPlan({ electionInput, plannedVips, ipsToProbe }: Extract<Event, { kind: 'planned' }>): void {
+    const electionState = this.#electionState;
+    if (electionState === undefined) {
+      if (!this.#isStopped)
+        this.#stepLayer2({ kind: 'desired-changed', addresses: plannedVips, candidates: ipsToProbe });
       return;
     }
-    const unready = new Set(wanted.unready?.keys());
-    const hasChanged = unready.symmetricDifference(member.unready).size > 0;
-    member.unready = unready;
+    const unready = new Set(electionInput.unready?.keys());
+    const hasChanged = unready.symmetricDifference(electionState.unready).size > 0;
+    electionState.unready = unready;
     // First gossip the VIPs for which this host's kube-proxy is not ready, so that the election gives this host none of them.
-    if (hasChanged) this.#advertiseMeta(member);
-    this.#grantedVips.setPlan(desired, candidates);
-    this.#stepElection({ kind: 'wanted-changed', wanted }, this.#now);
+    if (hasChanged) this.#advertiseMeta(electionState);
+    this.#grantedVips.setPlan(plannedVips, ipsToProbe);
+    this.#stepElection({ kind: 'wanted-changed', wanted: electionInput }, this.#now);
     if (!this.#isStopped)
       for (const layer2Event of this.#grantedVips.pendingEvents()) this.#stepLayer2(layer2Event);
   }
@@ -343,34 +344,34 @@ export class Failover {
     this.#advertiseMeta(this.#electionState);
   }
 
-  #advertiseMeta(member: ElectionState): void {
-    this.#stepElection(this.#metaChanged(member), this.#now);
+  #advertiseMeta(electionState: ElectionState): void {
+    this.#stepElection(this.#metaChangedEvent(electionState), this.#now);
   }
 
-  #metaChanged({ own, lifetimeMs, unready, silenceTags: tags }: ElectionState): ElectionEvent {
+  #metaChangedEvent({ own, lifetimeMs, unready, silenceTags: tags }: ElectionState): ElectionEvent {
     const { ips, defended } = this.#advertisedConflicts;
     return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended, tags) };
   }
 
   /** Passes an event to the election, and applies its decisions about layer 2 VIPs at once. Network, disk and log effects are queued. */
   #stepElection(event: ElectionEvent, at: Instant): void {
-    const member = this.#electionState;
-    if (member === undefined || member.hasLeft) return;
-    if (at > member.at) member.at = at;
+    const electionState = this.#electionState;
+    if (electionState === undefined || electionState.hasLeft) return;
+    if (at > electionState.lastStepAt) electionState.lastStepAt = at;
     this.#electionDueAt = undefined;
-    const { election } = member;
-    const effects = election.step(event, member.at);
+    const { election } = electionState;
+    const effects = election.step(event, electionState.lastStepAt);
     if (effects.length === 0) return;
     const renewals = effects.filter((effect) => effect.kind === 'renewals-changed');
     if (renewals.length > 0)
-      this.#forbidRenewals(member, new Set(renewals.flatMap(({ staleSegments }) => staleSegments)));
+      this.#forbidRenewals(electionState, new Set(renewals.flatMap(({ staleSegments }) => staleSegments)));
     if (effects.some(({ kind }) => kind === 'grants-changed')) {
       this.#needsReconcile = true;
       if (!this.#isStopped)
         for (const layer2Event of this.#grantedVips.grantsChanged()) this.#stepLayer2(layer2Event);
     }
     if (renewals.length > 0)
-      for (const [key, segment] of member.own.segments)
+      for (const [key, segment] of electionState.own.segments)
         if (election.mayRenew(key) && this.#renewalBans.delete(key)) this.#allowRenewals(true, segment);
     for (const effect of effects) {
       switch (effect.kind) {
@@ -436,11 +437,11 @@ export class Failover {
   }
 
   /** Passes an event to `Layer2Vips`, and queues its effects. Never calls the election: events for that go into `#electionInbox`. */
-  #stepLayer2(event: LocalEvent, at = this.#timeBeforeDeadline()): void {
-    this.#layer2At = at;
+  #stepLayer2(event: Layer2Event, at = this.#timeBeforeDeadline()): void {
+    this.#layer2SteppedAt = at;
     // The election's deadline may change, because heartbeats carry the remaining VIP lifetime.
     this.#electionDueAt = undefined;
-    const changes: (readonly [Ip, Extract<LocalEffect, { kind: 'state-changed' }>['state']])[] = [];
+    const changes: (readonly [Ip, Extract<Layer2Effect, { kind: 'state-changed' }>['state']])[] = [];
     for (const effect of this.layer2Vips.step(event, at)) {
       switch (effect.kind) {
         case 'program':
@@ -478,18 +479,19 @@ export class Failover {
 
   /** Gossips the VIPs' kernel lifetime, which grows with their number. Other hosts must know in advance how long VIPs outlive lbd. */
   #advertiseLifetime(): void {
-    const member = this.#electionState;
+    const electionState = this.#electionState;
     const { lifetimeMs } = this.layer2Vips.lifetimes;
-    if (member === undefined || lifetimeMs === member.lifetimeMs) return;
-    member.lifetimeMs = lifetimeMs;
-    this.#electionInbox.push(this.#metaChanged(member));
+    if (electionState === undefined || lifetimeMs === electionState.lifetimeMs) return;
+    electionState.lifetimeMs = lifetimeMs;
+    this.#electionInbox.push(this.#metaChangedEvent(electionState));
   }
 
   #recordConflicts(changes: readonly (readonly [Ip, unknown])[]): void {
     for (const [ip] of changes) {
       const entry = this.layer2Vips.entries().get(ip);
-      if (entry?.status === 'conflict' && this.memberWith(entry.mac) === undefined) this.#conflicts.add(ip);
-      else this.#conflicts.delete(ip);
+      if (entry?.status === 'conflict' && this.memberWith(entry.mac) === undefined)
+        this.#conflictVips.add(ip);
+      else this.#conflictVips.delete(ip);
     }
   }
 
@@ -498,17 +500,17 @@ export class Failover {
     const previous = this.#advertisedConflicts;
     const { conflicts } = this.layer2Vips;
     const hasAny =
-      previous.ips.length + previous.defended.length + this.#conflicts.size > 0 || conflicts.hasConflicts;
+      previous.ips.length + previous.defended.length + this.#conflictVips.size > 0 || conflicts.hasConflicts;
     if (this.#electionState === undefined || !hasAny) return;
     if (this.#now < after(previous.at, CONFLICT_GOSSIP_INTERVAL_MS)) return;
-    const ips = this.#conflicts.values().take(MAX_CONFLICTS).toArray();
+    const ips = this.#conflictVips.values().take(MAX_CONFLICTS).toArray();
     const defended = conflicts
       .conflictingIps()
       .take(MAX_CONFLICTS - ips.length)
       .toArray();
     this.#advertisedConflicts = { ips, defended, at: this.#now };
     if (!isSameList(ips, previous.ips) || !isSameList(defended, previous.defended))
-      this.#electionInbox.push(this.#metaChanged(this.#electionState));
+      this.#electionInbox.push(this.#metaChangedEvent(this.#electionState));
   }
 
   #applyReachability(): void {
@@ -525,30 +527,30 @@ export class Failover {
 
   /** Gossips which VIPs do not answer ARP or NDP: those of the hosts that this host monitors, and its own recent failures. */
   #advertiseSilence(): void {
-    const member = this.#electionState;
-    const revision = member?.election.ownership.silentVips.revision;
-    if (member === undefined || revision === member.silenceRevision) return;
-    member.silenceRevision = revision;
-    member.history.update(this.#now);
-    if (!this.#isVerifying) member.history.clear();
-    const tags = this.#isVerifying
-      ? [...member.verifier.tags(), ...member.history.tags()]
+    const electionState = this.#electionState;
+    const revision = electionState?.election.ownership.silentVips.revision;
+    if (electionState === undefined || revision === electionState.silenceRevision) return;
+    electionState.silenceRevision = revision;
+    electionState.history.update(this.#now);
+    if (!this.#verifiesVips) electionState.history.clear();
+    const tags = this.#verifiesVips
+      ? [...electionState.verifier.tags(), ...electionState.history.tags()]
       : [VERIFICATION_OFF_TAG];
-    if (isSameList(tags, member.silenceTags)) return;
-    member.silenceTags = tags;
-    this.#electionInbox.push(this.#metaChanged(member));
+    if (isSameList(tags, electionState.silenceTags)) return;
+    electionState.silenceTags = tags;
+    this.#electionInbox.push(this.#metaChangedEvent(electionState));
   }
 
   /** The time to pass to `Layer2Vips`. It stays before the next timer, so that no probe times out while its reply is still unread. */
   #timeBeforeDeadline(): Instant {
     if (this.#now < this.#layer2DueAt) return this.#now;
-    return latest(this.#layer2At, after(this.#layer2DueAt, -BEFORE_DEADLINE_MS));
+    return latest(this.#layer2SteppedAt, after(this.#layer2DueAt, -DEADLINE_MARGIN_MS));
   }
 
   #takeEffects(): readonly Effect[] {
     if (this.#needsReconcile) this.#effects.push({ kind: 'reconcile-needed' });
     this.#needsReconcile = false;
-    const program = this.#isBatchInFlight ? undefined : this.#nextBatch();
+    const program = this.#isNetlinkBusy ? undefined : this.#nextBatch();
     if (program === undefined && this.#frames.length === 0) {
       if (this.#effects.length === 0) return NO_EFFECTS;
       const effects = this.#effects;
@@ -566,7 +568,7 @@ export class Failover {
   #nextBatch(): Extract<Effect, { kind: 'program' }> | undefined {
     const batch = this.#netlinkQueue.take();
     if (batch === undefined) return undefined;
-    this.#isBatchInFlight = true;
+    this.#isNetlinkBusy = true;
     return { kind: 'program', requests: this.#validRequests(batch.requests), deadline: batch.deadline };
   }
 

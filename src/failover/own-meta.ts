@@ -40,12 +40,12 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
 export function memberMeta(
   { outage, serving = [], forget = [], isStopping = false, hasCiliumProxy = false, ...own }: OwnMeta,
   lifetimeMs: number,
-  unreadyFor: Iterable<Ip> = [],
+  unreadyVips: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
   defended: readonly Ip[] = [],
   silenceTags: readonly number[] = [],
 ): MemberMeta {
-  const meta = essentialMeta(own, lifetimeMs, unreadyFor);
+  const meta = essentialMeta(own, lifetimeMs, unreadyVips);
   const withIfFits = (advertised: MemberMeta, unready: MemberMeta['unready']): MemberMeta =>
     unready === undefined ||
     unready === advertised.unready ||
@@ -65,26 +65,26 @@ export function memberMeta(
 }
 
 /** Builds the part of the gossip metadata that decides who owns a VIP. It has priority when space is short. */
-function essentialMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>): MemberMeta {
+function essentialMeta(own: OwnMeta, lifetimeMs: number, unreadyVips: Iterable<Ip>): MemberMeta {
   const { segments, others, states, spread, egress, needed = [], ...rest } = own;
   const advertised = checkStateTags(states ?? [], spread, egress);
-  const unready = advertisedUnready(unreadyFor, advertised);
+  const unready = advertisedUnready(unreadyVips, advertised);
   const meta = { ...rest, lifetimeMs, segments: Array.from(segments.values(), ({ segment }) => segment) };
   if (unready === undefined) return withProtected(withOthers(meta, others), needed);
   let withUnready: MemberMeta = { ...meta, unready };
   // The metadata is too large: mark this host unready for all Service VIPs instead of listing them.
   if (metaBytes(withUnready) > MAX_META_BYTES)
-    withUnready = { ...meta, unready: advertisedUnready(unreadyFor, advertised, 0) };
+    withUnready = { ...meta, unready: advertisedUnready(unreadyVips, advertised, 0) };
   if (metaBytes(withUnready) > MAX_META_BYTES) return { ...meta, unready: 'all' };
   return withProtected(withOthers(withUnready, others), needed);
 }
 
 /** Adds the IPs that this host depends on to its gossip metadata, as many as fit. Only families of its own subnets can be encoded. */
-function withProtected(meta: MemberMeta, requested: readonly Ip[]): MemberMeta {
+function withProtected(meta: MemberMeta, protectedIps: readonly Ip[]): MemberMeta {
   const { segments, others = [] } = meta;
   const ownIps = new Set([...segments, ...others].map(({ ip }) => ip));
   const families = new Set(segments.map(({ ip }) => familyOf(ip)));
-  const needed = requested.filter((ip) => families.has(familyOf(ip)) && !ownIps.has(ip));
+  const needed = protectedIps.filter((ip) => families.has(familyOf(ip)) && !ownIps.has(ip));
   const room = MAX_SEGMENTS - segments.length - others.length;
   for (let count = Math.min(needed.length, room); count > 0; count--) {
     const advertised = { ...meta, needed: needed.slice(0, count) };

@@ -36,16 +36,16 @@ export function chooseSegments(
   const v4 = all.filter(([, { segment }]) => familyOf(segment.ip) === 'v4');
   const monitoredNics = new Set(v4.flatMap(([, own]) => (isBound(own) ? own.ifIndex : [])));
   const needsV6 = usesV6 || all.some(([, own]) => isBound(own) && !monitoredNics.has(own.ifIndex));
-  const candidates = needsV6 ? all : v4;
-  const bound = candidates.filter(([, own]) => isBound(own));
-  const omitted = (why: OmittedSegment['why'], entries: typeof candidates): readonly OmittedSegment[] =>
+  const neededSubnets = needsV6 ? all : v4;
+  const bound = neededSubnets.filter(([, own]) => isBound(own));
+  const omitted = (why: OmittedSegment['why'], entries: typeof neededSubnets): readonly OmittedSegment[] =>
     entries.map(([, own]) => ({ ...own, why }));
   return {
     segments: new Map(bound.slice(0, MAX_SEGMENTS)),
     omitted: [
       ...omitted(
         'bind',
-        candidates.filter(([, own]) => !isBound(own)),
+        neededSubnets.filter(([, own]) => !isBound(own)),
       ),
       ...omitted('limit', bound.slice(MAX_SEGMENTS)),
     ],

@@ -21,7 +21,7 @@ type SilentVipEntry = {
 
 /** Remembers the VIPs that moved away because this host did not answer ARP or NDP for them, so that they do not move back. */
 export class SilenceHistory {
-  readonly #self: MemberName;
+  readonly #hostName: MemberName;
   readonly #ownership: Ownership;
   readonly #graceMs: number;
   /** The VIPs for which this host did not answer ARP or NDP. Bounded by the VIPs that it owned within `HISTORY_RETENTION_MS`. */
@@ -29,7 +29,7 @@ export class SilenceHistory {
 
   /** `graceMs`: how long to remember a failed VIP that is still on this host after the reports stop. It may be about to move. */
   constructor(self: MemberName, ownership: Ownership, graceMs: number) {
-    this.#self = self;
+    this.#hostName = self;
     this.#ownership = ownership;
     this.#graceMs = graceMs;
   }
@@ -41,8 +41,8 @@ export class SilenceHistory {
   update(now: Instant): void {
     const { silentVips } = this.#ownership;
     if (this.#silentVips.size === 0 && silentVips.count() === 0) return;
-    const owned = this.#ownership.claims().ownedBy(this.#self);
-    const segmentsOf = (ip: Ip) => this.#ownership.answeringSubnets(ip, this.#self);
+    const owned = this.#ownership.claims().ownedBy(this.#hostName);
+    const segmentsOf = (ip: Ip) => this.#ownership.answeringSubnets(ip, this.#hostName);
     const { silent = [], working = [] } = Object.groupBy(owned, (ip) =>
       silentVips.get(ip) === undefined ? 'working' : 'silent',
     );
@@ -69,10 +69,10 @@ export class SilenceHistory {
   /** Past ARP failures, as hashes for gossip. Empty while an older lbd is a member, whose different standby would stall a failover. */
   tags(): readonly number[] {
     if (this.#silentVips.size === 0 || this.#ownership.silentVips.hasOlderMembers) return [];
-    const isFull = this.#silentVips.size > MAX_VIP_TAGS;
+    const hasTooManyVips = this.#silentVips.size > MAX_VIP_TAGS;
     const subjects = [...this.#silentVips].flatMap(
       ([ip, { segments, isHostsFault }]): readonly (Ip | SegmentKey)[] =>
-        isHostsFault || isFull ? segments : [ip],
+        isHostsFault || hasTooManyVips ? segments : [ip],
     );
     return [WAS_SILENT_TAG, ...new Set(subjects).values().map(wasSilentTag)];
   }

@@ -7,7 +7,7 @@ import type {
   AddressReport,
   DriverEvent,
   Frame,
-  Event as LocalEvent,
+  Event as Layer2Event,
   VipRequest,
 } from '../iface/layer2/layer2-types.ts';
 import type { Target } from '../iface/probing/reachability.ts';
@@ -33,18 +33,18 @@ export type MemberEvent = Extract<
 >;
 
 /** An ARP or NDP packet about one of this host's VIPs; see `Failover.recordFrame()`. */
-export type ClaimEvent = Omit<Extract<LocalEvent, { kind: 'sender-seen' }>, 'member'>;
+export type SenderEvent = Omit<Extract<Layer2Event, { kind: 'sender-seen' }>, 'member'>;
 
 export type Event =
   | MemberEvent
   | DriverEvent
-  | ClaimEvent
+  | SenderEvent
   /** A new `VipPlan`: the hosts that may serve each layer 2 VIP, the VIPs that this host may hold, and free IPs to probe in advance. */
   | {
       readonly kind: 'planned';
-      readonly wanted: Wanted;
-      readonly desired: readonly DesiredAddress[];
-      readonly candidates: readonly ProbeCandidate[];
+      readonly electionInput: Wanted;
+      readonly plannedVips: readonly DesiredAddress[];
+      readonly ipsToProbe: readonly ProbeCandidate[];
     }
   /** Sets the IPs to probe by ARP or NDP on behalf of the caller named `user`, replacing its earlier list. */
   | { readonly kind: 'targets-changed'; readonly user: string; readonly targets: readonly Target[] }

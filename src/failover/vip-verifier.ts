@@ -30,7 +30,7 @@ export type VipVerifierOptions = {
 };
 
 /** The progress of probing one other host's VIPs in one subnet, and which of them did not reply. */
-type OwnerProbe = SilenceReport & {
+type ProbeProgress = SilenceReport & {
   readonly own: OwnSegment;
   readonly ips: Set<Ip>;
   isAll: boolean;
@@ -47,30 +47,30 @@ type OwnerProbe = SilenceReport & {
 export class VipVerifier {
   readonly #options: VipVerifierOptions;
   /** The probing state for each host that this host checks, per subnet: its neighbours, and hosts that others have reported. */
-  #ownerProbes: readonly OwnerProbe[] = [];
-  #roundAt: Instant;
+  #ownerProgress: readonly ProbeProgress[] = [];
+  #nextRoundAt: Instant;
 
   constructor(options: VipVerifierOptions, now: Instant) {
     this.#options = options;
-    this.#roundAt = after(now, options.intervalMs);
+    this.#nextRoundAt = after(now, options.intervalMs);
   }
 
   deadline(): Instant {
-    const isIdle = this.#ownerProbes.length === 0 && this.#options.election.ownership.claims().size === 0;
-    return isIdle ? NEVER : this.#roundAt;
+    const isIdle = this.#ownerProgress.length === 0 && this.#options.election.ownership.claims().size === 0;
+    return isIdle ? NEVER : this.#nextRoundAt;
   }
 
   /** Starts the next round, in which one VIP of each monitored host is probed. Call this at `deadline()`. */
   advance(isEnabled: boolean, now: Instant): void {
-    this.#roundAt = after(now, this.#options.intervalMs);
-    this.#ownerProbes = isEnabled ? this.#ownersToProbe() : [];
+    this.#nextRoundAt = after(now, this.#options.intervalMs);
+    this.#ownerProgress = isEnabled ? this.#ownersToProbe() : [];
     this.updateReports(now);
-    for (const probe of this.#ownerProbes) {
-      if (probe.current !== undefined) continue;
-      const ip = this.#priorityVip(probe, now) ?? this.#nextVip(probe, now);
-      probe.current = ip && { ip };
-      probe.isAll &&= ip !== undefined;
-      probe.cannotVerify &&= ip !== undefined;
+    for (const progress of this.#ownerProgress) {
+      if (progress.current !== undefined) continue;
+      const ip = this.#priorityVip(progress, now) ?? this.#nextVip(progress, now);
+      progress.current = ip && { ip };
+      progress.isAll &&= ip !== undefined;
+      progress.cannotVerify &&= ip !== undefined;
     }
     this.#updateTargets(now);
   }
@@ -78,59 +78,60 @@ export class VipVerifier {
   /** Updates which VIPs this host reports as not answering ARP or NDP, from the probe results so far. */
   updateReports(now: Instant): void {
     const { reachability } = this.#options;
-    for (const probe of this.#ownerProbes) {
-      for (const ip of probe.ips)
-        if (reachability.of(ip).answer !== 'no' || !this.#shouldAnswer(probe, ip, now)) probe.ips.delete(ip);
-      this.#evaluate(probe, now);
+    for (const progress of this.#ownerProgress) {
+      for (const ip of progress.ips)
+        if (reachability.of(ip).answer !== 'no' || !this.#shouldAnswer(progress, ip, now))
+          progress.ips.delete(ip);
+      this.#evaluateProbe(progress, now);
     }
     this.#updateTargets(now);
   }
 
   reports(): readonly SilenceReport[] {
-    return this.#ownerProbes.filter(hasReport);
+    return this.#ownerProgress.filter(hasReport);
   }
 
   /** The VIPs that do not answer ARP or NDP, as hashes for this host's gossip metadata. */
   tags(): readonly number[] {
-    const reports = this.#ownerProbes.filter((each) => hasReport(each) && this.#mayReport(each));
-    const unverifiable = this.#ownerProbes.flatMap(({ cannotVerify, segment }) =>
+    const reports = this.#ownerProgress.filter((each) => hasReport(each) && this.#mayReport(each));
+    const unverifiable = this.#ownerProgress.flatMap(({ cannotVerify, segment }) =>
       cannotVerify ? cannotVerifyTag(segment) : [],
     );
     return [...silenceTags(reports), ...unverifiable];
   }
 
-  #evaluate(probe: OwnerProbe, now: Instant): void {
+  #evaluateProbe(progress: ProbeProgress, now: Instant): void {
     const { reachability, intervalMs } = this.#options;
-    const { current } = probe;
+    const { current } = progress;
     if (current === undefined) return;
     const { answer, silentMs, unansweredMs } = reachability.of(current.ip);
-    const shouldAnswer = this.#shouldAnswer(probe, current.ip, now);
+    const shouldAnswer = this.#shouldAnswer(progress, current.ip, now);
     // Wait one interval for a reply. Wait two while this host's own link is untested, because one lost frame can delay the link test.
     const isPending =
       answer === 'no' ? silentMs < intervalMs : answer !== 'yes' && unansweredMs < 2 * intervalMs;
-    if (answer === 'no' && !probe.isAll) current.others ??= this.#sampleOthers(probe, current.ip, now);
+    if (answer === 'no' && !progress.isAll) current.others ??= this.#sampleOthers(progress, current.ip, now);
     if (shouldAnswer && isPending) return;
-    probe.current = undefined;
+    progress.current = undefined;
     if (!shouldAnswer) return;
-    probe.cannotVerify = answer === 'unknown';
-    if (answer === 'yes') probe.lastAnswered = current.ip;
+    progress.cannotVerify = answer === 'unknown';
+    if (answer === 'yes') progress.lastAnswered = current.ip;
     // `others` are the owner's extra VIPs that were probed for comparison. Skip those that have since moved or lost their Service.
-    const others = current.others?.filter((ip) => this.#shouldAnswer(probe, ip, now)) ?? [];
+    const others = current.others?.filter((ip) => this.#shouldAnswer(progress, ip, now)) ?? [];
     const areOthersSilent = others.length > 0 && others.every((ip) => reachability.of(ip).answer === 'no');
-    probe.isAll = answer === 'no' && (probe.isAll || areOthersSilent);
-    if (probe.isAll) probe.ips.clear();
-    else if (answer === 'no' && probe.ips.size < MAX_REPORTED_VIPS) probe.ips.add(current.ip);
+    progress.isAll = answer === 'no' && (progress.isAll || areOthersSilent);
+    if (progress.isAll) progress.ips.clear();
+    else if (answer === 'no' && progress.ips.size < MAX_REPORTED_VIPS) progress.ips.add(current.ip);
   }
 
   /** Whether to gossip that a VIP does not answer. If no other host can confirm the failure, a gateway must reply to prove our link works. */
-  #mayReport(probe: OwnerProbe): boolean {
-    const references = this.#requiredGateways(probe);
+  #mayReport(progress: ProbeProgress): boolean {
+    const references = this.#requiredGateways(progress);
     return (
       references.length === 0 || references.some((ip) => this.#options.reachability.of(ip).answer === 'yes')
     );
   }
 
-  #requiredGateways({ owner, segment, own }: OwnerProbe): readonly Ip[] {
+  #requiredGateways({ owner, segment, own }: ProbeProgress): readonly Ip[] {
     const { election, references } = this.#options;
     const probers = election.ownership.silentVips.probers(owner, segment);
     return probers.some((name) => name !== election.swim.self.name) ? [] : references(own);
@@ -138,12 +139,12 @@ export class VipVerifier {
 
   #updateTargets(now: Instant): void {
     const { election, reachability, intervalMs } = this.#options;
-    const targets = this.#ownerProbes.flatMap((probe): readonly Target[] => {
-      const { owner, segment, own, ips, current } = probe;
+    const targets = this.#ownerProgress.flatMap((progress): readonly Target[] => {
+      const { owner, segment, own, ips, current } = progress;
       const { ifIndex } = own;
       const { mac } = segmentOf(election.swim.member(owner), segment) ?? {};
       const probed = current === undefined ? [] : [current.ip, ...(current.others ?? [])];
-      const references = hasReport(probe) || current?.others ? this.#requiredGateways(probe) : [];
+      const references = hasReport(progress) || current?.others ? this.#requiredGateways(progress) : [];
       return [
         ...probed.map((ip) => ({ ip, mac, ifIndex, everyMs: intervalMs })),
         ...[...ips].map((ip) => ({ ip, mac, ifIndex, everyMs: intervalMs * ips.size })),
@@ -153,66 +154,66 @@ export class VipVerifier {
     reachability.watch(VERIFIER_USER, targets, now);
   }
 
-  #ownersToProbe(): readonly OwnerProbe[] {
+  #ownersToProbe(): readonly ProbeProgress[] {
     const { election, segments } = this.#options;
     const { silentVips } = election.ownership;
     const self = election.swim.self.name;
     return [...segments()].flatMap(([segment, own]) => {
       if (election.detector.isIsolated(segment)) return [];
-      const isChecking = (owner: MemberName) =>
+      const shouldConfirm = (owner: MemberName) =>
         owner !== self &&
         silentVips.probers(owner, segment).filter((name) => name < self).length < CONFIRMING_HOST_COUNT;
       const owners = new Set([
         ...election.detector.neighbours(segment),
-        ...silentVips.reportedOwners.filter(isChecking),
+        ...silentVips.reportedOwners.filter(shouldConfirm),
       ]);
       return [...owners].map((owner) => {
-        const isSame = (one: OwnerProbe) =>
+        const isSame = (one: ProbeProgress) =>
           one.owner === owner && one.segment === segment && one.own.ifIndex === own.ifIndex;
-        return this.#ownerProbes.find(isSame) ?? { owner, segment, own, ips: new Set<Ip>(), isAll: false };
+        return this.#ownerProgress.find(isSame) ?? { owner, segment, own, ips: new Set<Ip>(), isAll: false };
       });
     });
   }
 
-  #shouldAnswer({ owner, segment }: OwnerProbe, ip: Ip, now: Instant): boolean {
+  #shouldAnswer({ owner, segment }: ProbeProgress, ip: Ip, now: Instant): boolean {
     return this.#options.election.ownership.shouldAnswer(ip, owner, segment, now);
   }
 
   /** A VIP to probe before all others, because another host reported that it does not answer ARP, or it has just moved for that reason. */
-  #priorityVip(probe: OwnerProbe, now: Instant): Ip | undefined {
+  #priorityVip(progress: ProbeProgress, now: Instant): Ip | undefined {
     const { reportedVipsToProbe, movedVipsToProbe } = this.#options.election.ownership.silentVips;
     for (const waiting of [reportedVipsToProbe, movedVipsToProbe])
-      for (const ip of waiting) if (this.#isUnreported(probe, ip, now) && waiting.delete(ip)) return ip;
+      for (const ip of waiting) if (this.#isUnreported(progress, ip, now) && waiting.delete(ip)) return ip;
     return undefined;
   }
 
-  #isUnreported(probe: OwnerProbe, ip: Ip, now: Instant): boolean {
-    return !probe.ips.has(ip) && this.#shouldAnswer(probe, ip, now);
+  #isUnreported(progress: ProbeProgress, ip: Ip, now: Instant): boolean {
+    return !progress.ips.has(ip) && this.#shouldAnswer(progress, ip, now);
   }
 
   /** The owner's next VIP in round-robin order that should answer ARP or NDP and is not yet reported as failing. */
-  #nextVip(probe: OwnerProbe, now: Instant): Ip | undefined {
-    const owned = this.#options.election.ownership.claims().ownedBy(probe.owner);
+  #nextVip(progress: ProbeProgress, now: Instant): Ip | undefined {
+    const owned = this.#options.election.ownership.claims().ownedBy(progress.owner);
     // Visit each VIP at most once. The extra iteration is the one in which the cursor wraps around.
     for (let remaining = owned.size + 1; remaining > 0; remaining--) {
-      probe.cursor ??= owned.values();
-      const { done, value: ip } = probe.cursor.next();
-      if (done) probe.cursor = undefined;
-      else if (this.#isUnreported(probe, ip, now)) return ip;
+      progress.cursor ??= owned.values();
+      const { done, value: ip } = progress.cursor.next();
+      if (done) progress.cursor = undefined;
+      else if (this.#isUnreported(progress, ip, now)) return ip;
     }
     return undefined;
   }
 
   /** Picks up to three more VIPs of the owner to probe: the last that replied, and two far apart. Adjacent VIPs often fail together. */
-  #sampleOthers(probe: OwnerProbe, silentVip: Ip, now: Instant): readonly Ip[] {
-    const owned = [...this.#options.election.ownership.claims().ownedBy(probe.owner)];
+  #sampleOthers(progress: ProbeProgress, silentVip: Ip, now: Instant): readonly Ip[] {
+    const owned = [...this.#options.election.ownership.claims().ownedBy(progress.owner)];
     const samples = [1, 2].flatMap((thirds) => {
       const start = (owned.indexOf(silentVip) + Math.round((owned.length * thirds) / 3)) % owned.length;
       const rotated = [...owned.slice(start), ...owned.slice(0, start)];
-      return rotated.find((ip) => ip !== silentVip && this.#isUnreported(probe, ip, now)) ?? [];
+      return rotated.find((ip) => ip !== silentVip && this.#isUnreported(progress, ip, now)) ?? [];
     });
-    return [...new Set([probe.lastAnswered ?? silentVip, ...samples])].filter(
-      (ip) => ip !== silentVip && this.#isUnreported(probe, ip, now),
+    return [...new Set([progress.lastAnswered ?? silentVip, ...samples])].filter(
+      (ip) => ip !== silentVip && this.#isUnreported(progress, ip, now),
     );
   }
 }

@@ -54,23 +54,23 @@ export function checkIntervalMs(timeoutMs: number): number {
 
 export class CheckState {
   /** The flap damping policy for the health check timeout. `firstDelay` is the configured timeout. */
-  readonly #damping = { ...CHECK_TIMEOUT_DAMPING, firstDelay: 0 };
+  readonly #damperPolicy = { ...CHECK_TIMEOUT_DAMPING, firstDelay: 0 };
   /** Lengthens the check timeout each time a timeout on any host moves the VIP. Each failed check postpones its reset. */
-  readonly #damper = new FlapDamper(this.#damping);
-  #heldCount = 0;
+  readonly #damper = new FlapDamper(this.#damperPolicy);
+  #heldVipCount = 0;
   #state: AddressCheckState;
   #passesInRow = 0;
   #lastPassAt: Instant;
   /** When the health check timeout started: at the last pass, or when this host last acquired a VIP. */
   #timeoutStartedAt: Instant;
-  #wasStallExcused = false;
+  #wasTimeoutExtended = false;
   #lastFlapAt = instant(Number.NEGATIVE_INFINITY);
   /** The text of the last failure since the health check last passed. */
   #reason: string | undefined;
 
   /** `isPassing`: start as passing, as on a host that still holds the VIP after a restart of lbd. */
   constructor(timeoutMs: number, isPassing: boolean, now: Instant) {
-    this.#damping.firstDelay = timeoutMs;
+    this.#damperPolicy.firstDelay = timeoutMs;
     this.#state = isPassing ? 'able' : 'unable';
     this.#lastPassAt = now;
     this.#timeoutStartedAt = now;
@@ -78,7 +78,7 @@ export class CheckState {
   }
 
   configure(timeoutMs: number): void {
-    this.#damping.firstDelay = timeoutMs;
+    this.#damperPolicy.firstDelay = timeoutMs;
   }
 
   /**
@@ -87,10 +87,10 @@ export class CheckState {
    * `checkDeadline()`.
    */
   setHeldCount(count: number, now: Instant): boolean {
-    const hasLost = count === 0 && this.#heldCount > 0 && this.#state === 'late';
-    if (count > this.#heldCount) this.#timeoutStartedAt = now;
-    this.#heldCount = count;
-    if (count === 0 && this.#state === 'keeps') this.#fail(now);
+    const hasLost = count === 0 && this.#heldVipCount > 0 && this.#state === 'late';
+    if (count > this.#heldVipCount) this.#timeoutStartedAt = now;
+    this.#heldVipCount = count;
+    if (count === 0 && this.#state === 'keeps') this.#markTimedOut(now);
     return hasLost;
   }
 
@@ -100,10 +100,10 @@ export class CheckState {
       this.#passesInRow += 1;
       this.#lastPassAt = now;
       this.#timeoutStartedAt = now;
-      this.#wasStallExcused = false;
+      this.#wasTimeoutExtended = false;
       if (this.#passesInRow >= REQUIRED_PASSES) this.#state = 'able';
       // One pass lets a failing owner keep its VIPs. Otherwise they would move to a host whose check recovered a moment earlier.
-      else if (!this.isPassing && this.#heldCount > 0) this.#state = 'keeps';
+      else if (!this.isPassing && this.#heldVipCount > 0) this.#state = 'keeps';
       if (this.isPassing) this.#reason = undefined;
       this.#damper.resetIfExpired(now);
       return;
@@ -118,18 +118,18 @@ export class CheckState {
   checkDeadline(now: Instant): void {
     if (now < this.deadline()) return;
     const failsAt = after(this.#timeoutStartedAt, this.failAfterMs);
-    if (now > after(failsAt, STALL_THRESHOLD_MS) && !this.#wasStallExcused) {
-      this.#wasStallExcused = true;
+    if (now > after(failsAt, STALL_THRESHOLD_MS) && !this.#wasTimeoutExtended) {
+      this.#wasTimeoutExtended = true;
       this.#timeoutStartedAt = after(now, STALL_GRACE_MS - this.failAfterMs);
       this.#lastPassAt = this.#timeoutStartedAt;
-    } else if (now >= failsAt) this.#fail(now);
+    } else if (now >= failsAt) this.#markTimedOut(now);
     else {
       this.#state = 'keeps';
       this.#passesInRow = 0;
     }
   }
 
-  #fail(now: Instant): void {
+  #markTimedOut(now: Instant): void {
     this.#state = 'late';
     this.#passesInRow = 0;
     this.#damper.stableSince = now;
@@ -165,7 +165,7 @@ export class CheckState {
 
   /** How long the health check may go without a pass before it fails. For a VIP's owner, flap damping may lengthen it. */
   get failAfterMs(): number {
-    return this.#heldCount === 0 ? this.#eligibleForMs : this.#damper.nextDelay;
+    return this.#heldVipCount === 0 ? this.#eligibleForMs : this.#damper.nextDelay;
   }
 
   /** For status output: how many passes this host still needs to be eligible, or how long flap damping lets it keep its VIPs. */
@@ -173,14 +173,14 @@ export class CheckState {
     if (this.#state === 'able') return undefined;
     const status = { kind: 'health-check', flaps: this.#damper.flaps } as const;
     const remainingPasses = REQUIRED_PASSES - this.#passesInRow;
-    if (this.#heldCount === 0 && this.#passesInRow > 0)
+    if (this.#heldVipCount === 0 && this.#passesInRow > 0)
       return { ...status, remainingMs: remainingPasses * checkIntervalMs(this.#timeoutMs), remainingPasses };
     const isDamped = this.#state === 'keeps' && this.#passesInRow === 0 && status.flaps > 0;
     return isDamped ? { ...status, remainingMs: Math.max(0, this.deadline() - now) } : undefined;
   }
 
   get #timeoutMs(): number {
-    return this.#damping.firstDelay;
+    return this.#damperPolicy.firstDelay;
   }
 
   /**

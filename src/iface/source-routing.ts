@@ -118,14 +118,14 @@ export type SourceRequest =
 
 /** The requests that turn `present` into `wanted`. Routes are added before the rules that use them, and removed after those rules. */
 export function sourceRequests(wanted: SourceRoutes, present: SourceRoutes): readonly SourceRequest[] {
-  const memberOf = <Value>(list: readonly Value[], key: (value: Value) => string) => {
+  const keyMatcher = <Value>(list: readonly Value[], key: (value: Value) => string) => {
     const keys = new Set(list.map(key));
     return (value: Value) => keys.has(key(value));
   };
-  const hasRule = memberOf(present.rules, ruleKey);
-  const wantsRule = memberOf(wanted.rules, ruleKey);
-  const hasRoute = memberOf(present.routes, routeKey);
-  const wantsDestination = memberOf(wanted.routes, destinationKey);
+  const hasRule = keyMatcher(present.rules, ruleKey);
+  const wantsRule = keyMatcher(wanted.rules, ruleKey);
+  const hasRoute = keyMatcher(present.routes, routeKey);
+  const wantsDestination = keyMatcher(wanted.routes, destinationKey);
   return [
     ...wanted.routes
       .filter((route) => !hasRoute(route))

@@ -86,13 +86,13 @@ export function planSysctls(
   const writes: SysctlWrite[] = [];
   if (interfaces.length === 0) return { findings, writes };
   for (const key of ARP_KEYS) {
-    const all = read({ interface: ALL_INTERFACES, key });
-    if (all.kind === 'value' && isHarmfulForAll(key, all.value)) {
+    const allReading = read({ interface: ALL_INTERFACES, key });
+    if (allReading.kind === 'value' && isHarmfulForAll(key, allReading.value)) {
       writes.push({ interface: ALL_INTERFACES, key, value: RULES[key].wanted });
     }
     for (const name of interfaces) {
       const nicReading = read({ interface: name, key });
-      const { finding, value } = evaluate({ interface: name, key }, all, nicReading);
+      const { finding, value } = evaluate({ interface: name, key }, allReading, nicReading);
       findings.push(finding);
       if (value !== undefined) writes.push({ interface: name, key, value });
     }
@@ -111,16 +111,16 @@ function disablesArpReplies(key: ArpKey, value: number): boolean {
 
 type Evaluation = { readonly finding: SysctlFinding; readonly value?: number };
 
-function evaluate(sysctl: SysctlId, all: SysctlReading, nicReading: SysctlReading): Evaluation {
+function evaluate(sysctl: SysctlId, allReading: SysctlReading, nicReading: SysctlReading): Evaluation {
   const rule = RULES[sysctl.key];
   const { expected } = rule;
-  if (all.kind === 'error') {
-    return { finding: { ...sysctl, expected, effective: undefined, error: all.text } };
+  if (allReading.kind === 'error') {
+    return { finding: { ...sysctl, expected, effective: undefined, error: allReading.text } };
   }
   if (nicReading.kind === 'error') {
     return { finding: { ...sysctl, expected, effective: undefined, error: nicReading.text } };
   }
-  const effective = Math.max(all.value, nicReading.value);
+  const effective = Math.max(allReading.value, nicReading.value);
   if (disablesArpReplies(sysctl.key, effective)) {
     const culprit = disablesArpReplies(sysctl.key, nicReading.value)
       ? sysctl
@@ -133,7 +133,7 @@ function evaluate(sysctl: SysctlId, all: SysctlReading, nicReading: SysctlReadin
   const finding = { ...sysctl, expected, effective, error: undefined };
   if (rule.accepts(effective)) return { finding };
   // Correcting `conf.all` may be enough, without a write to the NIC's own value.
-  const correctedAll = isHarmfulForAll(sysctl.key, all.value) ? rule.wanted : all.value;
+  const correctedAll = isHarmfulForAll(sysctl.key, allReading.value) ? rule.wanted : allReading.value;
   if (rule.accepts(Math.max(correctedAll, nicReading.value))) return { finding };
   return { finding, value: rule.wanted };
 }

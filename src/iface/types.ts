@@ -21,7 +21,7 @@ export type Link = {
   readonly type: number;
   readonly mac: Mac | undefined;
   /** Set if another program changed the MAC by which lbd recognises its dummy link. `mac` keeps the original value. */
-  readonly hasLostMark?: true;
+  readonly hasLostMac?: true;
   /** IFLA_MASTER: the bridge, bond or VRF that this link belongs to. */
   readonly master: IfIndex | undefined;
   /** IFLA_INFO_KIND: `bridge`, `bond`, `veth`, `dummy`; undefined for a physical NIC. */
@@ -42,7 +42,7 @@ export type KernelAddress = {
   /** Which program added the address (IFA_PROTO); undefined if none is set, or before Linux 5.18. */
   readonly protocol: number | undefined;
   /** Set if another program changed the address, which clears lbd's IFA_PROTO attribute. `protocol` keeps the original value. */
-  readonly hasLostTag?: true;
+  readonly hasLostProtocolTag?: true;
   /** Set if another program deleted the address's route from the local table. The host then does not answer for the address. */
   readonly hasLostRoute?: true;
   /** The remaining preferred lifetime (IFA_CACHEINFO); Infinity if permanent. */

@@ -58,7 +58,7 @@ import {
  * - Pass the same `pools`, `namespaces` and Service objects while they are unchanged, because results are cached per object.
  */
 export function allocate(input: AllocationInput): AllocationResult {
-  const { outlook: usageAndProbes, ...allocated } = runAllSteps(allocateInSteps(input));
+  const { usageAndProbes, ...allocated } = runAllSteps(allocateInSteps(input));
   return { ...allocated, ...usageAndProbes() };
 }
 
@@ -74,40 +74,40 @@ export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
   );
   const { managed, unmanaged, ignored } = yield* enterStatusVips(input, ledger);
   const allocations = unmanaged.flatMap(({ settledResult }) => settledResult ?? []);
-  const disputes = ledger.resolveConflicts(former);
+  const conflicts = ledger.resolveConflicts(former);
   const undecided: PendingService[] = [];
   for (const requester of managed) {
-    const dispute = disputes.size === 0 ? undefined : disputes.get(requester);
-    if (requester.settledResult !== undefined && dispute === undefined)
+    const conflict = conflicts.size === 0 ? undefined : conflicts.get(requester);
+    if (requester.settledResult !== undefined && conflict === undefined)
       allocations.push(requester.settledResult);
-    else undecided.push(pendingServiceOf(requester, dispute, pools));
+    else undecided.push(pendingServiceOf(requester, conflict, pools));
   }
   const pending = restoreFormerVips(undecided.sort(byPrecedence), former, ledger, pools);
   const supply = buildSupply(input, ledger, { managed, unmanaged }, pending);
   const unprobed: Ip[] = [];
   const { maxChoices = Number.POSITIVE_INFINITY } = input;
-  let choices = 0;
+  let choiceCount = 0;
   for (const [index, pendingService] of pending.entries()) {
     if (index % DECISIONS_PER_STEP === DECISIONS_PER_STEP - 1) yield;
     const allocation =
-      choices >= maxChoices && hasEmptyStatus(pendingService)
+      choiceCount >= maxChoices && hasEmptyStatus(pendingService)
         ? postpone(pendingService, 'waiting for the allocator to assign its VIPs')
         : decideAllocation(pendingService, supply, supply.formerRangeSharing);
     if (allocation === undefined) ignored.push(ignoredServiceOf(pendingService.requester));
     else allocations.push(allocation);
-    if (allocation?.kind === 'probing' || allocation?.kind === 'assign') choices += 1;
+    if (allocation?.kind === 'probing' || allocation?.kind === 'assign') choiceCount += 1;
     if (allocation?.kind === 'probing') unprobed.push(...allocation.unprobed);
   }
   const { freeAddresses, restricted } = supply;
-  let cachedOutlook: PoolUsageAndProbes | undefined;
+  let cachedUsage: PoolUsageAndProbes | undefined;
   const usageAndProbes = (): PoolUsageAndProbes =>
-    (cachedOutlook ??= {
+    (cachedUsage ??= {
       // Search for free addresses first. The search also collects the unavailable addresses that the next two fields need.
       probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
       usage: usageOf(pools, ledger, freeAddresses),
       validForMs: restricted.nextExpiryInMs,
     });
-  return { allocations, leftAlone: ignored, ledger, outlook: usageAndProbes };
+  return { allocations, leftAlone: ignored, ledger, usageAndProbes };
 }
 
 type RequestersByRole = {
@@ -163,7 +163,7 @@ function buildSupply(
 ): VipSupply & { readonly formerRangeSharing: FormerRangeSharing } {
   const { pools } = ledger;
   const { hostVips, former = NO_FORMER_VIPS, protectionOf = () => undefined } = input;
-  const exists = uidFinder(managed);
+  const exists = uidExistenceTest(managed);
   const restricted = new RestrictedAddresses((ip) => input.releaseOf?.(ip, exists), input.externalIpam, {
     pools,
     former,
@@ -214,7 +214,7 @@ function dropForeignIps(
   });
 }
 
-function uidFinder(managed: readonly VipRequester[]): (uid: string) => boolean {
+function uidExistenceTest(managed: readonly VipRequester[]): (uid: string) => boolean {
   let uids: ReadonlySet<string> | undefined;
   return (uid) => {
     uids ??= new Set(managed.map(({ service }) => service.uid));
@@ -274,7 +274,7 @@ export type AllocationInput = ServicesInput & {
   readonly probeAheadCount: number;
 };
 
-export type AllocationResult = Omit<AllocationRun, 'outlook'> & PoolUsageAndProbes;
+export type AllocationResult = Omit<AllocationRun, 'usageAndProbes'> & PoolUsageAndProbes;
 
 export type AllocationRun = {
   /** The decision for each Service. Unchanged Services come first, in input order. */
@@ -284,7 +284,7 @@ export type AllocationRun = {
   /** Which Service has which VIP after this run. */
   readonly ledger: ReadonlyLedger;
   /** Computes pool usage and the addresses to probe next. It runs on demand, so that status writes need not wait for it. */
-  readonly outlook: () => PoolUsageAndProbes;
+  readonly usageAndProbes: () => PoolUsageAndProbes;
 };
 
 export type PoolUsageAndProbes = {
@@ -313,19 +313,19 @@ function addressesToProbe(
     for (const ip of ips) if (!candidates.has(ip)) candidates.set(ip, { ip, urgency });
   };
   addCandidates('now', unprobed);
-  const later: Ip[] = [];
+  const laterIps: Ip[] = [];
   for (const pool of pools.list) {
-    if (candidates.size + later.length >= MAX_PROBE_AHEAD) break;
+    if (candidates.size + laterIps.length >= MAX_PROBE_AHEAD) break;
     const sections = pool.rules?.multi
       ? [...pool.entries.v4, ...pool.entries.v6]
       : [pool.ranges.v4, pool.ranges.v6];
     for (const section of sections) {
       const [next, ...others] = freeAddresses.nextFree(section, count);
       if (next !== undefined) addCandidates('next', [next]);
-      for (const ip of others) later.push(ip);
+      for (const ip of others) laterIps.push(ip);
     }
   }
-  addCandidates('later', later);
+  addCandidates('later', laterIps);
   for (const pool of pools.list) {
     if (candidates.size >= MAX_PROBE_AHEAD) break;
     addCandidates('later', freeAddresses.reserved(pool));

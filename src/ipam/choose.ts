@@ -81,14 +81,14 @@ export function chooseVips(
 ): VipChoice {
   const releasedVips = current.filter((each) => !demand.keep.includes(each));
   const context: ChoiceContext = { ...supply, requester, demand, releasedVips, picks: [] };
-  const exact: VipPick[] = [];
+  const exactPicks: VipPick[] = [];
   for (const wanted of demand.exact) {
-    const pick = pickExact(wanted, { ...context, picks: exact });
+    const pick = pickExact(wanted, { ...context, picks: exactPicks });
     if ('code' in pick) return { kind: 'refused', refusal: pick };
     if ('lease' in pick) return pick;
-    exact.push(pick);
+    exactPicks.push(pick);
   }
-  const picked = pickMissingFamilies({ ...context, picks: exact });
+  const picked = pickMissingFamilies({ ...context, picks: exactPicks });
   if (picked === undefined) return { kind: 'refused', refusal: exhaustedRefusal(context) };
   if ('lease' in picked) return picked;
   const { picks, fullSections } = pickFromEachSection(demand.extraSections, [], {
@@ -109,19 +109,19 @@ function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const { key } = requester.service;
   if (replacedVips.has(vip.ip))
     return { code: 'address-taken', reason: `${vip.ip} is being replaced (lbctl reassign)` };
-  const taken =
+  const inUseRefusal =
     ledger.refusalFor(vip, requester) ??
     (isHostPool(pool)
       ? hostRefusal(vip, context)
       : (ipamRefusal(vip, context) ?? protectionRefusal(vip, context) ?? excessLeaseRefusal(vip, context)));
-  if (taken !== undefined || pool.reservedFor.get(vip.ip)?.includes(key)) return taken;
+  if (inUseRefusal !== undefined || pool.reservedFor.get(vip.ip)?.includes(key)) return inUseRefusal;
   const reason =
     withheldReason(vip, key) ??
     (ledger.has(vip) ? undefined : restricted.keepReleasedReason(vip, key)) ??
     sharingRuleRefusal(pool, requester, ledger.holders(vip));
   if (reason !== undefined) return { code: 'address-withheld', reason };
-  const others = picks.map((pick) => pick.vip);
-  return quotas.refusalFor(vip, requester, releasedVips, others);
+  const pickedVips = picks.map((pick) => pick.vip);
+  return quotas.refusalFor(vip, requester, releasedVips, pickedVips);
 }
 
 function hostAvailability({ ip }: PoolVip, { requester, hostVips }: ChoiceContext): AddressAvailability {
@@ -170,22 +170,22 @@ function pickExact(
   context: ChoiceContext,
 ): VipPick | Refusal | DhcpLeaseChoice {
   const { ip } = vip;
-  const pool = `pool "${vip.range.pool.name}"`;
-  const requested =
-    source === undefined ? `${pool} reserves ${ip} for this Service` : `${source} requests ${ip}`;
+  const poolText = `pool "${vip.range.pool.name}"`;
+  const requestText =
+    source === undefined ? `${poolText} reserves ${ip} for this Service` : `${source} requests ${ip}`;
   const conflict = refusalFor(vip, context);
-  if (conflict !== undefined) return { code: conflict.code, reason: `${requested}: ${conflict.reason}` };
+  if (conflict !== undefined) return { code: conflict.code, reason: `${requestText}: ${conflict.reason}` };
   if (!needsNoDhcpLease(vip, context)) {
     const refusal = leaseRefusal(vip.range.pool, context);
-    if (refusal !== undefined) return { ...refusal, reason: `${requested}: ${refusal.reason}` };
+    if (refusal !== undefined) return { ...refusal, reason: `${requestText}: ${refusal.reason}` };
     return requestLease(vip.range.pool, { ip, isExact: true }, context);
   }
   const pick = pickUnlessBlocked(
     vip,
-    source === undefined ? `reserved for this Service by ${pool}` : `requested by ${source}`,
+    source === undefined ? `reserved for this Service by ${poolText}` : `requested by ${source}`,
     context,
   );
-  return 'vip' in pick ? pick : { code: 'address-taken', reason: `${requested}: ${pick.reason}` };
+  return 'vip' in pick ? pick : { code: 'address-taken', reason: `${requestText}: ${pick.reason}` };
 }
 
 /** Picks the address, unless a probe found that another machine or this host uses it. */
@@ -212,18 +212,18 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoi
   const noNewPicks: PickResult = { picks, fullSections: [] };
   if (demand.missingFamilies.length === 0) return noNewPicks;
   const former = formerPicks(context);
-  let best: PickResult | undefined;
+  let partialResult: PickResult | undefined;
   for (const pool of orderPools(former, context)) {
-    const offered = demand.missingFamilies.filter((family) => pool.ranges[family].length > 0);
+    const poolFamilies = demand.missingFamilies.filter((family) => pool.ranges[family].length > 0);
     const wantsEachEntry = isMulti(pool, requester);
-    const sections = offered.flatMap((family) =>
+    const sections = poolFamilies.flatMap((family) =>
       wantsEachEntry ? pool.entries[family] : [pool.ranges[family]],
     );
     const { fullSections, ...picked } = pickFromEachSection(sections, former, context);
     const pickedFamilies = new Set(picked.picks.slice(picks.length).map(({ vip }) => vip.range.family));
     const result = { ...picked, fullSections: wantsEachEntry ? fullSections : [] };
-    if (pickedFamilies.size === offered.length) return result;
-    if (pickedFamilies.size > 0) best ??= result;
+    if (pickedFamilies.size === poolFamilies.length) return result;
+    if (pickedFamilies.size > 0) partialResult ??= result;
     if (!isDhcp(pool)) continue;
     const sharedWith = context.dhcpLeaseWaiters
       .get(pool)
@@ -234,7 +234,7 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoi
     return requestLease(pool, { ip: formerVipIn(pool, context), isExact: false }, context);
   }
   if (demand.familyMode === 'all') return undefined;
-  return best ?? (demand.keep.length + picks.length > 0 ? noNewPicks : undefined);
+  return partialResult ?? (demand.keep.length + picks.length > 0 ? noNewPicks : undefined);
 }
 
 /** Whether two Services can share a pending DHCP lease. They must be in one namespace, so that tenants cannot delay each other. */
@@ -387,33 +387,33 @@ function exhaustedRefusal(context: ChoiceContext): Refusal {
 
 function describeExhausted(pool: Pool, context: ChoiceContext): Refusal {
   const { ledger, freeAddresses, demand } = context;
-  const missing: Family[] = [];
+  const fullFamilies: Family[] = [];
   for (const family of demand.missingFamilies) {
     const free = freeAddresses.lowest(pool.ranges[family]);
     const objection = free && refusalFor(free.vip, context);
     if (objection !== undefined) return objection;
-    if (free === undefined) missing.push(family);
+    if (free === undefined) fullFamilies.push(family);
   }
-  const kind =
+  const familyText =
     pool.ranges.v4.length > 0 && pool.ranges.v6.length > 0
-      ? `${missing.map((family) => FAMILY_NAMES[family]).join(' and ')} `
+      ? `${fullFamilies.map((family) => FAMILY_NAMES[family]).join(' and ')} `
       : '';
   const refusal = isDhcp(pool) ? leaseRefusal(pool, context) : undefined;
   if (refusal !== undefined) return refusal;
-  const parts = [`${ledger.allocatedCount(pool)} in use`];
+  const usageTexts = [`${ledger.allocatedCount(pool)} in use`];
   const withheld = ledger.withheld(pool);
-  if (withheld > 0n) parts.push(`${withheld} withheld by the pool's rules`);
-  const restricted = freeAddresses.keepReleasedCount(pool);
-  if (restricted > 0) parts.push(`${restricted} held for Services that had them before`);
-  const recorded = freeAddresses.externalIpamCount(pool);
-  if (recorded > 0) parts.push(`${recorded} in use in ${pool.rules?.externalIpam}`);
+  if (withheld > 0n) usageTexts.push(`${withheld} withheld by the pool's rules`);
+  const heldCount = freeAddresses.keepReleasedCount(pool);
+  if (heldCount > 0) usageTexts.push(`${heldCount} held for Services that had them before`);
+  const ipamCount = freeAddresses.externalIpamCount(pool);
+  if (ipamCount > 0) usageTexts.push(`${ipamCount} in use in ${pool.rules?.externalIpam}`);
   const example = freeAddresses.firstBlocked(pool);
   if (example !== undefined) {
-    const which = freeAddresses.hasSearchGivenUp(pool)
+    const blockedText = freeAddresses.hasSearchGivenUp(pool)
       ? `the ${MAX_BLOCKED_SKIPS} lowest others`
       : 'the others';
-    parts.push(`${which} are blocked, such as ${example.ip}: ${example.reason}`);
+    usageTexts.push(`${blockedText} are blocked, such as ${example.ip}: ${example.reason}`);
   }
-  const reason = `${describePool(pool)} has no free ${kind}address: ${parts.join(', ')}`;
+  const reason = `${describePool(pool)} has no free ${familyText}address: ${usageTexts.join(', ')}`;
   return { code: 'pool-exhausted', reason };
 }

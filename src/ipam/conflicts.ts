@@ -40,24 +40,24 @@ export function rankConflicting(
 
 /** Returns the Services that have added a port of another Service on the VIP, judging by the ports recorded in their statuses. */
 function findPortTakers(requesters: readonly VipRequester[]): ReadonlySet<VipRequester> {
-  const usersByPort = new Map<string, number>();
+  const userCountByPort = new Map<string, number>();
   for (const { ports } of requesters)
-    for (const name of ports) usersByPort.set(name, (usersByPort.get(name) ?? 0) + 1);
+    for (const name of ports) userCountByPort.set(name, (userCountByPort.get(name) ?? 0) + 1);
   const portRanks = new Map<VipRequester, ReadonlyMap<string, number>>();
-  const best = new Map<string, number>();
+  const bestRankByPort = new Map<string, number>();
   for (const requester of requesters) {
     const isRecordedPort = recordedPorts(sharingRecordOf(requester.service));
     const ranksByPort = new Map<string, number>();
     for (const [index, port] of requester.service.ports.entries()) {
       const name = requester.ports[index] ?? '';
-      if (usersByPort.get(name) === 1) continue;
+      if (userCountByPort.get(name) === 1) continue;
       const rank = PORT_RIGHT_RANKS.indexOf(isRecordedPort(port));
       ranksByPort.set(name, rank);
-      best.set(name, Math.max(rank, best.get(name) ?? 0));
+      bestRankByPort.set(name, Math.max(rank, bestRankByPort.get(name) ?? 0));
     }
     portRanks.set(requester, ranksByPort);
   }
-  const isOutranked = ([name, rank]: readonly [string, number]) => rank < (best.get(name) ?? 0);
+  const isOutranked = ([name, rank]: readonly [string, number]) => rank < (bestRankByPort.get(name) ?? 0);
   return new Set(requesters.filter((requester) => portRanks.get(requester)?.entries().some(isOutranked)));
 }
 

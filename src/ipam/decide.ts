@@ -108,8 +108,8 @@ export function decideAllocation(
   const { requester, current, demand } = pending;
   if (requester.service.deleting) {
     // Resolve conflicts even for a Service that is being deleted: a finalizer can keep it forever, and kube-proxy still serves its IPs.
-    const taken = pending.lost.values().find(({ code }) => code === 'address-taken');
-    if (taken !== undefined) return refuse(pending, taken);
+    const lostToOther = pending.lost.values().find(({ code }) => code === 'address-taken');
+    if (lostToOther !== undefined) return refuse(pending, lostToOther);
     const unmet = warningFor(pending, current);
     return current.length === 0 ? undefined : settledAllocation(requester, current, unmet);
   }
@@ -182,8 +182,8 @@ function refuse(pending: PendingService, refusal: Refusal): Allocation {
   const { requester, current } = pending;
   if (current.length > 0) return keepVips(pending, current, refusal);
   // Leave a node IP in the status until lbd has a VIP to replace it. Another load balancer may be serving the Service on that IP.
-  const lost = requester.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
-  const stale = [...lost.map((each) => each.ip), ...requester.invalidEntries];
+  const removedVips = requester.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
+  const stale = [...removedVips.map((each) => each.ip), ...requester.invalidEntries];
   return { kind: 'refused', service: requester.service.key, ...refusal, stale, ...hostIpReasonsOf(pending) };
 }
 
@@ -243,7 +243,7 @@ function assignVips(
   const families = new Set<Family>([...requester.families.families, 'v4', 'v6']);
   const addresses = [...families].flatMap((family) => ofFamily(chosen, family));
   const unprobed = picks.filter((pick) => pick.isUnprobed).map((pick) => pick.vip.ip);
-  const common = {
+  const commonFields = {
     service: requester.service.key,
     addresses,
     current: pending.current.map((each) => each.ip),
@@ -251,10 +251,10 @@ function assignVips(
     ...hostIpReasonsOf(pending),
     explain: explainAssignment(pending, kept, picks),
   };
-  if (unprobed.length > 0) return { kind: 'probing', ...common, unprobed };
+  if (unprobed.length > 0) return { kind: 'probing', ...commonFields, unprobed };
   return {
     kind: 'assign',
-    ...common,
+    ...commonFields,
     ...sharingRecordFor(
       requester,
       chosen,

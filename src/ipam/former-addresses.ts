@@ -39,26 +39,26 @@ export type VipRelease = { readonly services: readonly ServiceKey[]; readonly ag
 
 export type FormerLookup = Pick<FormerAddresses, 'of'> & Partial<Pick<FormerAddresses, 'addressesIn'>>;
 
-type Entry = FormerVips & {
+type HistoryEntry = FormerVips & {
   /** The allocator's last decision for the Service. If the next run returns the same object, nothing has changed. */
   readonly allocation: Allocation | undefined;
 };
 
 export class FormerAddresses {
   /** The last VIPs of each Service, ordered by when they changed, oldest first. */
-  readonly #entries = new Map<ServiceKey, Entry>();
+  readonly #lastVips = new Map<ServiceKey, HistoryEntry>();
   /** The Services whose VIPs are remembered, by namespace, oldest first. */
   readonly #byNamespace = new Map<string, Set<ServiceKey>>();
-  readonly #holders = new Map<Ip, readonly ServiceKey[]>();
+  readonly #servicesByVip = new Map<Ip, readonly ServiceKey[]>();
   #lastAllocations: readonly Allocation[] = [];
   #generation = 0;
   #now = instant(0);
   /** True until the first `learn()`, which looks for Services that were deleted while lbd was stopped. */
-  #isFirstUpdate = true;
+  #isFirstLearn = true;
 
   /** `saved` has the Services' last VIPs from before a restart, as `all()` returned them. */
   constructor(saved: readonly FormerVips[] = []) {
-    for (const former of saved.slice(-MAX_FORMER_ENTRIES)) this.#put({ ...former, allocation: undefined });
+    for (const former of saved.slice(-MAX_FORMER_ENTRIES)) this.#store({ ...former, allocation: undefined });
     this.#generation = 0;
   }
 
@@ -68,18 +68,18 @@ export class FormerAddresses {
   }
 
   of(service: ServiceKey): FormerVips | undefined {
-    return this.#entries.get(service);
+    return this.#lastVips.get(service);
   }
 
   /** Returns the current or last VIPs of all Services in the namespace. */
   addressesIn(namespace: string): readonly Ip[] {
     const keys = [...(this.#byNamespace.get(namespace) ?? [])];
-    return keys.flatMap((key) => this.#entries.get(key)?.addresses ?? []);
+    return keys.flatMap((key) => this.#lastVips.get(key)?.addresses ?? []);
   }
 
   /** Whether the Service owns the VIP, even if its status lacks it now. */
   isOwn({ key, uid }: Service, ip: Ip): boolean {
-    const entry = this.#entries.get(key);
+    const entry = this.#lastVips.get(key);
     return entry?.uid === uid && entry.addresses.includes(ip);
   }
 
@@ -90,7 +90,7 @@ export class FormerAddresses {
 
   /** Whether the Service requests other pools than when it got its VIPs. False if unknown. */
   wantsOtherPool(service: Service): boolean {
-    const entry = this.#entries.get(service.key);
+    const entry = this.#lastVips.get(service.key);
     return (
       entry?.uid === service.uid && entry.pools !== undefined && entry.pools !== requestedPoolsText(service)
     );
@@ -98,17 +98,17 @@ export class FormerAddresses {
 
   /** Returns which Services released the VIP, and how long ago. A Service whose deletion is not recorded yet counts as releasing it now. */
   releaseOf(ip: Ip, now: Instant, exists: (uid: string) => boolean): VipRelease | undefined {
-    const entries = (this.#holders.get(ip) ?? []).flatMap((key) => this.#entries.get(key) ?? []);
-    const times = entries.flatMap(({ uid, releasedAt }) => {
+    const entries = (this.#servicesByVip.get(ip) ?? []).flatMap((key) => this.#lastVips.get(key) ?? []);
+    const releaseTimes = entries.flatMap(({ uid, releasedAt }) => {
       return uid !== undefined && !exists(uid) ? now : (releasedAt ?? []);
     });
-    if (times.length === 0) return undefined;
-    return { services: entries.map(({ service }) => service), agoMs: now - Math.max(...times) };
+    if (releaseTimes.length === 0) return undefined;
+    return { services: entries.map(({ service }) => service), agoMs: now - Math.max(...releaseTimes) };
   }
 
   /** Returns the last VIPs of all Services, least recently changed first. */
   all(): Iterable<FormerVips> {
-    return this.#entries.values();
+    return this.#lastVips.values();
   }
 
   /**
@@ -130,8 +130,8 @@ export class FormerAddresses {
     now: Instant = instant(0),
   ): Steps<void> {
     this.#now = now;
-    if (this.#isFirstUpdate) this.#releaseDeleted(services);
-    this.#isFirstUpdate = false;
+    if (this.#isFirstLearn) this.#releaseDeletedServices(services);
+    this.#isFirstLearn = false;
     const previous = this.#lastAllocations;
     const skipped: Allocation[] = [];
     const changed = new Set<Allocation>();
@@ -150,36 +150,36 @@ export class FormerAddresses {
       }
     }
     this.#lastAllocations = allocations;
-    for (const old of [...skipped, ...previous.slice(next)]) if (!changed.has(old)) this.#endAllocation(old);
+    for (const old of [...skipped, ...previous.slice(next)]) if (!changed.has(old)) this.#releaseIfLast(old);
   }
 
-  #releaseDeleted(services: ReadonlyMap<ServiceKey, Service>): void {
-    for (const { service, uid } of this.#entries.values()) {
+  #releaseDeletedServices(services: ReadonlyMap<ServiceKey, Service>): void {
+    for (const { service, uid } of this.#lastVips.values()) {
       const current = services.get(service);
       const isDeleted = current?.uid !== uid || (current !== undefined && isReleased(current));
-      if (uid !== undefined && isDeleted) this.#release(service);
+      if (uid !== undefined && isDeleted) this.#markReleased(service);
     }
   }
 
   #learnAllocation(allocation: Allocation, services: ReadonlyMap<ServiceKey, Service>): void {
-    const last = this.#entries.get(allocation.service);
+    const last = this.#lastVips.get(allocation.service);
     // Return early for refused Services that never had a VIP, of which there may be thousands.
     if (last?.allocation === allocation || (last === undefined && allocation.kind === 'refused')) return;
-    if (allocation.kind === 'release') return this.#endAllocation(last?.allocation);
+    if (allocation.kind === 'release') return this.#releaseIfLast(last?.allocation);
     const service = services.get(allocation.service);
     if (service === undefined) return;
-    if (last?.uid !== undefined && last.uid !== service.uid) this.#release(last.service);
+    if (last?.uid !== undefined && last.uid !== service.uid) this.#markReleased(last.service);
     if (allocation.kind === 'refused') this.#forgetVips(service.key, allocation.stale);
-    const entry = this.#entries.get(allocation.service);
+    const entry = this.#lastVips.get(allocation.service);
     const addresses = ownedVipsOf(allocation).filter((ip) => hasInStatus(service, ip));
     const { uid, key } = service;
     const isSettled = allocation.kind === 'settled' && allocation.isInOtherPool !== true;
     const pools = isSettled ? requestedPoolsText(service) : (entry?.pools ?? requestedPoolsText(service));
     const sharingRecord = allocation.kind === 'settled' ? allocation.sharingRecord : entry?.sharingRecord;
-    if (addresses.length === 0 || (entry?.uid === uid && isSame(entry.addresses, addresses))) {
+    if (addresses.length === 0 || (entry?.uid === uid && areSameIps(entry.addresses, addresses))) {
       if (entry === undefined) return;
       if (entry.uid === uid && entry.pools !== pools) this.#generation += 1;
-      this.#entries.set(key, {
+      this.#lastVips.set(key, {
         ...entry,
         allocation,
         ...(entry.uid === uid ? { pools, sharingRecord } : {}),
@@ -187,61 +187,61 @@ export class FormerAddresses {
       return;
     }
     for (const ip of addresses) {
-      for (const other of this.#holders.get(ip) ?? []) {
+      for (const other of this.#servicesByVip.get(ip) ?? []) {
         const sharer = services.get(other);
         if (other !== key && (sharer === undefined || !hasInStatus(sharer, ip))) this.#removeVip(other, ip);
       }
     }
-    this.#put({ service: key, uid, addresses, allocation, pools, sharingRecord });
+    this.#store({ service: key, uid, addresses, allocation, pools, sharingRecord });
   }
 
   /** Marks a Service's VIPs as released, because the allocator no longer returns `old`. Does nothing if a newer decision replaced `old`. */
-  #endAllocation(old: Allocation | undefined): void {
-    const entry = old === undefined ? undefined : this.#entries.get(old.service);
+  #releaseIfLast(old: Allocation | undefined): void {
+    const entry = old === undefined ? undefined : this.#lastVips.get(old.service);
     if (entry === undefined || entry.allocation !== old) return;
-    if (entry.uid === undefined) this.#entries.set(entry.service, { ...entry, allocation: undefined });
-    else this.#release(entry.service);
+    if (entry.uid === undefined) this.#lastVips.set(entry.service, { ...entry, allocation: undefined });
+    else this.#markReleased(entry.service);
   }
 
-  #release(service: ServiceKey): void {
-    const entry = this.#entries.get(service);
+  #markReleased(service: ServiceKey): void {
+    const entry = this.#lastVips.get(service);
     if (entry === undefined) return;
-    this.#entries.set(service, { ...entry, uid: undefined, allocation: undefined, releasedAt: this.#now });
+    this.#lastVips.set(service, { ...entry, uid: undefined, allocation: undefined, releasedAt: this.#now });
     this.#generation += 1;
   }
 
   /** Forgets VIPs that the Service lost to other Services or controllers. */
   #forgetVips(service: ServiceKey, addresses: readonly string[]): void {
-    const lost = this.#entries.get(service)?.addresses.filter((ip) => addresses.includes(ip)) ?? [];
+    const lost = this.#lastVips.get(service)?.addresses.filter((ip) => addresses.includes(ip)) ?? [];
     for (const ip of lost) this.#removeVip(service, ip);
     this.#generation += lost.length;
   }
 
-  #put(entry: Entry): void {
+  #store(entry: HistoryEntry): void {
     this.#removeEntry(entry.service);
-    this.#entries.set(entry.service, entry);
+    this.#lastVips.set(entry.service, entry);
     const namespace = namespaceOf(entry.service);
     this.#byNamespace.set(namespace, (this.#byNamespace.get(namespace) ?? new Set()).add(entry.service));
     for (const ip of entry.addresses)
-      this.#holders.set(ip, [...(this.#holders.get(ip) ?? []), entry.service]);
+      this.#servicesByVip.set(ip, [...(this.#servicesByVip.get(ip) ?? []), entry.service]);
     this.#generation += 1;
-    if (this.#entries.size <= MAX_FORMER_ENTRIES) return;
+    if (this.#lastVips.size <= MAX_FORMER_ENTRIES) return;
     const [oldest] = this.#byNamespace.values().reduce((most, keys) => (keys.size > most.size ? keys : most));
     if (oldest !== undefined) this.#removeEntry(oldest);
   }
 
   #removeVip(service: ServiceKey, ip: Ip): void {
-    const entry = this.#entries.get(service);
+    const entry = this.#lastVips.get(service);
     if (entry === undefined) return;
     this.#removeHolder(service, ip);
     const addresses = entry.addresses.filter((each) => each !== ip);
     if (addresses.length === 0) this.#removeEntry(service);
-    else this.#entries.set(service, { ...entry, addresses });
+    else this.#lastVips.set(service, { ...entry, addresses });
   }
 
   #removeEntry(service: ServiceKey): void {
-    for (const ip of this.#entries.get(service)?.addresses ?? []) this.#removeHolder(service, ip);
-    this.#entries.delete(service);
+    for (const ip of this.#lastVips.get(service)?.addresses ?? []) this.#removeHolder(service, ip);
+    this.#lastVips.delete(service);
     const namespace = namespaceOf(service);
     const keys = this.#byNamespace.get(namespace);
     keys?.delete(service);
@@ -249,9 +249,9 @@ export class FormerAddresses {
   }
 
   #removeHolder(service: ServiceKey, ip: Ip): void {
-    const others = this.#holders.get(ip)?.filter((each) => each !== service) ?? [];
-    if (others.length === 0) this.#holders.delete(ip);
-    else this.#holders.set(ip, others);
+    const others = this.#servicesByVip.get(ip)?.filter((each) => each !== service) ?? [];
+    if (others.length === 0) this.#servicesByVip.delete(ip);
+    else this.#servicesByVip.set(ip, others);
   }
 }
 
@@ -369,6 +369,6 @@ function hasInStatus({ ingress }: Service, ip: Ip): boolean {
   return ingress.some((entry) => entry.ip === ip || (entry.ip !== undefined && parseIp(entry.ip) === ip));
 }
 
-function isSame(left: readonly Ip[], right: readonly Ip[]): boolean {
+function areSameIps(left: readonly Ip[], right: readonly Ip[]): boolean {
   return left.length === right.length && left.every((ip, index) => ip === right[index]);
 }

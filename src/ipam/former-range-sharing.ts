@@ -14,7 +14,7 @@ export class FormerRangeSharing {
   readonly #managed: readonly VipRequester[];
   readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
   /** The Services with VIPs outside all pools, oldest first, by sharing key or requested VIP. Built on first use. */
-  #groups: Map<string, VipRequester[]> | undefined;
+  #holdersByKey: Map<string, VipRequester[]> | undefined;
 
   constructor(managed: readonly VipRequester[], formerPoolOf: (ip: Ip) => Pool | undefined) {
     this.#managed = managed;
@@ -25,7 +25,7 @@ export class FormerRangeSharing {
   shareableVipsFor(joining: VipRequester, supply: VipSupply): readonly LocatedVip[] | undefined {
     const { addressRequest, pools, service } = joining;
     if (addressRequest.kind === 'invalid') return undefined;
-    const groups = groupsOf(joining);
+    const groups = sharingLookupKeys(joining);
     if (groups.length === 0) return undefined;
     // As in normal allocation, a reserved or former VIP takes precedence over sharing.
     const formerVips = supply.former.of(service.key)?.addresses ?? [];
@@ -33,7 +33,7 @@ export class FormerRangeSharing {
       pools.reserved.has(service.key) ||
       (formerVips.length > 0 && formerVips.every((ip) => isInPool(locate(pools, ip))));
     if (addressRequest.kind === 'none' && hasOwnVip) return undefined;
-    for (const holder of groups.flatMap((group) => this.#holders(group))) {
+    for (const holder of groups.flatMap((group) => this.#holdersFor(group))) {
       const vips = this.#vipsToShare(joining, holder);
       if (vips?.every((vip) => this.#mayShare(joining, holder, vip, supply)) && !vips.every(isInPool))
         return vips;
@@ -41,16 +41,16 @@ export class FormerRangeSharing {
     return undefined;
   }
 
-  #holders(group: string): readonly VipRequester[] {
-    if (this.#groups === undefined) {
-      this.#groups = new Map();
+  #holdersFor(group: string): readonly VipRequester[] {
+    if (this.#holdersByKey === undefined) {
+      this.#holdersByKey = new Map();
       for (const requester of this.#managed.filter(({ isOutsidePools }) => isOutsidePools).sort(byAge))
-        for (const name of groupsOf(requester)) {
-          const members = this.#groups.get(name) ?? [];
-          if (members.length < MAX_SHAREABLE_VIPS) this.#groups.set(name, [...members, requester]);
+        for (const name of sharingLookupKeys(requester)) {
+          const members = this.#holdersByKey.get(name) ?? [];
+          if (members.length < MAX_SHAREABLE_VIPS) this.#holdersByKey.set(name, [...members, requester]);
         }
     }
-    return this.#groups.get(group) ?? [];
+    return this.#holdersByKey.get(group) ?? [];
   }
 
   #poolOf({ ip, range }: LocatedVip): Pool | undefined {
@@ -98,7 +98,7 @@ export class FormerRangeSharing {
 }
 
 /** Returns the keys for finding Services to share a VIP with. The key for its own namespace comes first, ahead of other tenants. */
-function groupsOf({ sharingKey, sharedWithoutKey, service }: VipRequester): readonly string[] {
+function sharingLookupKeys({ sharingKey, sharedWithoutKey, service }: VipRequester): readonly string[] {
   const keyed = sharingKey === undefined ? [] : [`${service.namespace}/${sharingKey}`, `/${sharingKey}`];
   return [...keyed, ...sharedWithoutKey];
 }

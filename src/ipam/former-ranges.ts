@@ -34,11 +34,11 @@ export type FormerRangeInputs = {
 
 export class FormerRanges {
   #pools: readonly PoolConfig[] = [];
-  #current = PoolSpans.of([]);
-  #former = PoolSpans.of([]);
+  #currentRanges = PoolSpans.of([]);
+  #formerRanges = PoolSpans.of([]);
   /** When this host first saw each Service whose status names an unknown pool range. The range is trusted after a delay. */
   #untrustedSince: ReadonlyMap<Service, Instant> = new Map();
-  #wasListed = false;
+  #hasServiceList = false;
   #renamedPools: ReadonlyMap<string, string> = new Map();
 
   /** `saved` has the current and the removed pool ranges from before a restart, as `saved()` returned them. */
@@ -46,23 +46,23 @@ export class FormerRanges {
     pools: readonly PoolConfig[],
     saved: { readonly current: readonly NamedRange[]; readonly former: readonly NamedRange[] } | undefined,
   ) {
-    this.#current = spansOf(saved?.current ?? []);
-    this.#former = PoolSpans.of(saved?.former ?? []);
+    this.#currentRanges = spansOf(saved?.current ?? []);
+    this.#formerRanges = PoolSpans.of(saved?.former ?? []);
     this.setPools(pools);
   }
 
   /** The ranges that were removed from a pool but still contain VIPs. The same array is returned while they are unchanged. */
   get list(): readonly NamedRange[] {
-    return this.#former.list;
+    return this.#formerRanges.list;
   }
 
   saved() {
-    return { current: this.#current.list, former: this.#former.list };
+    return { current: this.#currentRanges.list, former: this.#formerRanges.list };
   }
 
   /** Returns the current or former range that contains the address. */
   spanOf(ip: Ip): NamedRange | undefined {
-    return this.#current.at(ip) ?? this.#former.at(ip);
+    return this.#currentRanges.at(ip) ?? this.#formerRanges.at(ip);
   }
 
   /** Whether the last configuration change renamed pool `from` to `to`. */
@@ -73,42 +73,42 @@ export class FormerRanges {
   /** Applies a new configuration. Every range that it removes is remembered until `observe()` finds no VIP in it. */
   setPools(pools: readonly PoolConfig[]): void {
     const current = PoolSpans.ofPools(pools);
-    const renamedPools = findRenamedPools(this.#current.list, pools);
-    const renamed = this.#current
-      .overlay(this.#former)
+    const renamedPools = findRenamedPools(this.#currentRanges.list, pools);
+    const renamed = this.#currentRanges
+      .overlay(this.#formerRanges)
       .list.map((span) => ({ ...span, pool: renamedPools.get(span.pool) ?? span.pool }));
     this.#renamedPools = renamedPools;
     this.#pools = pools;
-    this.#current = current;
-    this.#setFormer(PoolSpans.of(renamed));
+    this.#currentRanges = current;
+    this.#setFormerRanges(PoolSpans.of(renamed));
   }
 
   observe({ outOfPool, isListed, canSeeAllocator, now }: FormerRangeInputs): void {
-    const isFirstList = isListed && !this.#wasListed;
-    const names = new Set(this.#pools.map(({ name }) => name));
+    const isFirstList = isListed && !this.#hasServiceList;
+    const poolNames = new Set(this.#pools.map(({ name }) => name));
     const untrustedSince = new Map<Service, Instant>();
     const newer: NamedRange[] = [];
     const missing: NamedRange[] = [];
     for (const { ip, service } of outOfPool) {
-      const formerSpan = this.#former.at(ip);
+      const formerSpan = this.#formerRanges.at(ip);
       if (formerSpan !== undefined && !isFirstList) continue;
       const recorded = recordedSpanOf(service, ip);
       if (recorded === undefined || recorded.pool === formerSpan?.pool) continue;
       const since = this.#untrustedSince.get(service) ?? now;
       // At startup, trust the pool range in the Service's status over the one on disk. The pools may have changed while lbd was down.
-      if (isFirstList && names.has(recorded.pool)) newer.push(recorded);
-      else if (!this.#wasListed || (canSeeAllocator && now >= after(since, TRUST_AFTER_MS)))
+      if (isFirstList && poolNames.has(recorded.pool)) newer.push(recorded);
+      else if (!this.#hasServiceList || (canSeeAllocator && now >= after(since, TRUST_AFTER_MS)))
         missing.push(recorded);
       else if (canSeeAllocator) untrustedSince.set(service, since);
     }
     this.#untrustedSince = untrustedSince;
-    this.#wasListed ||= isListed;
+    this.#hasServiceList ||= isListed;
     const all =
       newer.length + missing.length === 0
-        ? this.#former
-        : spansOf(newer).overlay(this.#former).overlay(spansOf(missing)).without(this.#current);
+        ? this.#formerRanges
+        : spansOf(newer).overlay(this.#formerRanges).overlay(spansOf(missing)).without(this.#currentRanges);
     const used = new Set(outOfPool.map(({ ip }) => all.at(ip)));
-    this.#setFormer(isListed ? PoolSpans.of(all.list.filter((span) => used.has(span))) : all);
+    this.#setFormerRanges(isListed ? PoolSpans.of(all.list.filter((span) => used.has(span))) : all);
   }
 
   /** Returns when `observe()` must run again: the next time that a pool range in a Service's status becomes old enough to trust. */
@@ -118,9 +118,9 @@ export class FormerRanges {
       .reduce((at, since) => earliest(at, after(since, TRUST_AFTER_MS)), NEVER);
   }
 
-  #setFormer(spans: PoolSpans): void {
-    const former = PoolSpans.of(spans.without(this.#current).list.slice(0, MAX_FORMER_RANGES));
-    if (JSON.stringify(former.list) !== JSON.stringify(this.list)) this.#former = former;
+  #setFormerRanges(spans: PoolSpans): void {
+    const former = PoolSpans.of(spans.without(this.#currentRanges).list.slice(0, MAX_FORMER_RANGES));
+    if (JSON.stringify(former.list) !== JSON.stringify(this.list)) this.#formerRanges = former;
   }
 }
 

@@ -31,8 +31,8 @@ type Blocked = { readonly ip: Ip; readonly reason: string };
 export class FreeAddresses {
   readonly #ledger: Ledger;
   readonly #availabilityOf: (ip: Ip) => AddressAvailability;
-  readonly #searches = new Map<PoolSection, Search>();
-  readonly #blocked = new Map<Pool, Map<Ip, string>>();
+  readonly #searches = new Map<PoolSection, FreeSearch>();
+  readonly #blockedByPool = new Map<Pool, Map<Ip, string>>();
   readonly #restricted: RestrictedAddresses;
   readonly #skippedAsReleased = new Map<Pool, Set<Ip>>();
   readonly #skippedAsRecorded = new Map<Pool, Set<Ip>>();
@@ -56,7 +56,7 @@ export class FreeAddresses {
     if (first === undefined || isDhcp(first.pool)) return undefined;
     // In a pool with `addresses = ["host"]`, all Services share the host's own IP, so that IP is always available.
     if (isHostPool(first.pool)) return { vip: addressAt(first, 0), isUnprobed: false };
-    const search = this.#searchFor(isBalanced(section) ? this.#leastUsed(section) : section);
+    const search = this.#searchFor(isBalanced(section) ? this.#leastUsedEntry(section) : section);
     return search.next(search.cursor);
   }
 
@@ -64,17 +64,17 @@ export class FreeAddresses {
   nextFree(section: PoolSection, count: number): Ip[] {
     const [first] = section;
     if (first === undefined || isDhcp(first.pool) || isHostPool(first.pool)) return [];
-    if (!isBalanced(section)) return this.#nextOf(section, count);
+    if (!isBalanced(section)) return this.#peekFree(section, count);
     const entries = entriesOf(section).map((entry) => ({
       entry,
       utilization: this.#ledger.utilization(entry),
     }));
     const sorted = entries.toSorted((left, right) => left.utilization - right.utilization);
     const countPerEntry = Math.ceil(count / sorted.length);
-    return sorted.slice(0, count).flatMap(({ entry }) => this.#nextOf(entry, countPerEntry));
+    return sorted.slice(0, count).flatMap(({ entry }) => this.#peekFree(entry, countPerEntry));
   }
 
-  #nextOf(section: PoolSection, count: number): Ip[] {
+  #peekFree(section: PoolSection, count: number): Ip[] {
     const search = this.#searchFor(section);
     const cursor = { ...search.cursor };
     const found: Ip[] = [];
@@ -88,7 +88,7 @@ export class FreeAddresses {
   }
 
   /** Returns the least used entry of the pool's `addresses` that still has a free address. */
-  #leastUsed(section: PoolSection): PoolSection {
+  #leastUsedEntry(section: PoolSection): PoolSection {
     let least: { readonly entry: PoolSection; readonly utilization: number } | undefined;
     for (const entry of entriesOf(section)) {
       const utilization = this.#ledger.utilization(entry);
@@ -130,7 +130,7 @@ export class FreeAddresses {
   protectedUpTo({ ip, range }: PoolVip): number | undefined {
     const protection = this.#protectionOf(ip);
     if (protection === undefined) return undefined;
-    this.#listBlocked(range.pool, ip, describeProtected(ip, protection));
+    this.#recordBlocked(range.pool, ip, describeProtected(ip, protection));
     return lastOffsetIn(range, protection.prefix);
   }
 
@@ -138,17 +138,17 @@ export class FreeAddresses {
   check({ ip, range, unusable }: PoolAddress): AddressAvailability {
     const availability: AddressAvailability =
       unusable === undefined ? this.#availabilityOf(ip) : { kind: 'blocked', reason: unusable };
-    if (availability.kind === 'blocked') this.#listBlocked(range.pool, ip, availability.reason);
+    if (availability.kind === 'blocked') this.#recordBlocked(range.pool, ip, availability.reason);
     return availability;
   }
 
   /** Returns the pool's addresses that were skipped as in use on the network, invalid or protected, in the order found. */
   blocked(pool: Pool): readonly Blocked[] {
-    return [...(this.#blocked.get(pool) ?? [])].map(([ip, reason]) => ({ ip, reason }));
+    return [...(this.#blockedByPool.get(pool) ?? [])].map(([ip, reason]) => ({ ip, reason }));
   }
 
   firstBlocked(pool: Pool): Blocked | undefined {
-    const first = this.#blocked.get(pool)?.entries().next();
+    const first = this.#blockedByPool.get(pool)?.entries().next();
     return first === undefined || first.done ? undefined : { ip: first.value[0], reason: first.value[1] };
   }
 
@@ -159,16 +159,16 @@ export class FreeAddresses {
       .some(([section, { cursor }]) => section[0]?.pool === pool && cursor.blocked >= MAX_BLOCKED_SKIPS);
   }
 
-  #listBlocked(pool: Pool, ip: Ip, reason: string): void {
-    const existing = this.#blocked.get(pool);
-    if (existing === undefined) this.#blocked.set(pool, new Map([[ip, reason]]));
+  #recordBlocked(pool: Pool, ip: Ip, reason: string): void {
+    const existing = this.#blockedByPool.get(pool);
+    if (existing === undefined) this.#blockedByPool.set(pool, new Map([[ip, reason]]));
     else if (existing.size < MAX_LISTED_BLOCKED) existing.set(ip, reason);
   }
 
-  #searchFor(section: PoolSection): Search {
+  #searchFor(section: PoolSection): FreeSearch {
     const existing = this.#searches.get(section);
     if (existing !== undefined) return existing;
-    const created = new Search(section, this.#ledger, this);
+    const created = new FreeSearch(section, this.#ledger, this);
     this.#searches.set(section, created);
     return created;
   }
@@ -194,7 +194,7 @@ type AddressChecks = Pick<FreeAddresses, 'check' | 'isRestricted' | 'protectedUp
 
 type SearchCursor = { range: number; offset: number; blocked: number };
 
-class Search {
+class FreeSearch {
   readonly cursor: SearchCursor = { range: 0, offset: 0, blocked: 0 };
   readonly #ranges: PoolSection;
   readonly #ledger: Ledger;

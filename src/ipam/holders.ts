@@ -9,17 +9,17 @@ import type { VipRequester } from './vip-requester.ts';
 export class Holders {
   /** The Services that have a VIP. The per-address arrays store an index into this list plus 1, with 0 for a free address. */
   readonly #requesters: VipRequester[] = [];
-  readonly #slots: Int32Array[];
-  readonly #used: number[];
+  readonly #holderIndexes: Int32Array[];
+  readonly #usedByRange: number[];
   readonly #sparseHolders = new Map<Ip, VipRequester>();
 
   constructor(pools: Pools) {
-    this.#slots = pools.ranges.map(() => NO_SLOTS);
-    this.#used = pools.ranges.map(() => 0);
+    this.#holderIndexes = pools.ranges.map(() => NO_SLOTS);
+    this.#usedByRange = pools.ranges.map(() => 0);
   }
 
   get(vip: LocatedVip): VipRequester | undefined {
-    const slot = vip.range === undefined ? undefined : this.#slots[vip.range.index]?.[vip.offset];
+    const slot = vip.range === undefined ? undefined : this.#holderIndexes[vip.range.index]?.[vip.offset];
     if (slot !== undefined && slot > 0) return this.#requesters[slot - 1];
     return this.#sparseHolders.size === 0 ? undefined : this.#sparseHolders.get(vip.ip);
   }
@@ -31,33 +31,33 @@ export class Holders {
 
   /** Records that the Service has the address, replacing any previous holder. */
   set(vip: LocatedVip, requester: VipRequester): void {
-    const slots = isInPool(vip) ? this.#slotsCovering(vip) : undefined;
+    const slots = isInPool(vip) ? this.#growSlotsFor(vip) : undefined;
     if (!isInPool(vip) || slots === undefined) {
       this.#sparseHolders.set(vip.ip, requester);
       return;
     }
     slots[vip.offset] = this.#requesters.push(requester);
-    this.#used[vip.range.index] = (this.#used[vip.range.index] ?? 0) + 1;
+    this.#usedByRange[vip.range.index] = (this.#usedByRange[vip.range.index] ?? 0) + 1;
     if (this.#sparseHolders.size > 0) this.#sparseHolders.delete(vip.ip);
   }
 
   /** Returns the first offset at or after `from` that may be free. It checks only the array of low addresses, so confirm with `get()`. */
   nextFree(range: Range, from: number): number {
-    const slots = this.#slots[range.index] ?? NO_SLOTS;
+    const slots = this.#holderIndexes[range.index] ?? NO_SLOTS;
     let offset = from;
     while (offset < slots.length && slots[offset] !== 0) offset += 1;
     return offset;
   }
 
-  #slotsCovering(vip: PoolVip): Int32Array | undefined {
+  #growSlotsFor(vip: PoolVip): Int32Array | undefined {
     const index = vip.range.index;
-    const slots = this.#slots[index] ?? NO_SLOTS;
+    const slots = this.#holderIndexes[index] ?? NO_SLOTS;
     if (vip.offset < slots.length) return slots;
-    if (vip.offset >= INITIAL_SLOTS + SLOTS_PER_VIP * (this.#used[index] ?? 0)) return undefined;
+    if (vip.offset >= INITIAL_SLOTS + SLOTS_PER_VIP * (this.#usedByRange[index] ?? 0)) return undefined;
     const length = Math.max(INITIAL_SLOTS, 2 ** Math.ceil(Math.log2(vip.offset + 1)));
     const grown = new Int32Array(Math.min(length, vip.range.count));
     grown.set(slots);
-    this.#slots[index] = grown;
+    this.#holderIndexes[index] = grown;
     return grown;
   }
 }

@@ -30,23 +30,23 @@ export class Ledger {
   readonly #holders: Holders;
   /** For each VIP that several Services have: all of them. After `resolveConflicts()`, only those that may share it. */
   readonly #requestersByVip = new Map<Ip, VipRequester[]>();
-  readonly #unmanaged = new Map<Ip, VipRequester>();
+  readonly #unmanagedByIp = new Map<Ip, VipRequester>();
   /** The ports on a host's own IP that Services not managed by lbd use, keyed by `portKey()`. The IP's other ports stay free. */
   readonly #unmanagedPorts = new Map<string, VipRequester>();
   /** By VIP: the Services whose ports or sharing key differ from those recorded in their status. */
   readonly #editedHolders = new Map<Ip, VipRequester[]>();
-  readonly #shared = new Map<Ip, SharedAddress>();
+  readonly #sharingByVip = new Map<Ip, SharedAddress>();
   /** The VIPs that can be shared, by sharing key. A VIP's ports are indexed only when a Service wants to share under that key. */
   readonly #bySharingKey = new Map<
     string,
     { readonly unindexed: PoolVip[]; shareable?: ShareableAddresses }
   >();
   /** Addresses that were chosen in this run and have not been probed yet. */
-  readonly #unprobed = new Set<Ip>();
+  readonly #unprobedIps = new Set<Ip>();
   /** Maps a reserved IPv6 address to the Services that will move to it, after the network's prefix has changed. */
   readonly #setAsideFor = new Map<Ip, Set<VipRequester>>();
   /** For each pool and IP family: the number of VIPs in use. `withheld` counts those that the pool excludes or reserves. */
-  readonly #used: Readonly<Record<Family, { all: number; withheld: number }>>[];
+  readonly #usedByPool: Readonly<Record<Family, { all: number; withheld: number }>>[];
   readonly #usedByRange: number[];
   readonly #conflicts: VipConflicts = new Map();
   readonly #hostOf: (ip: Ip) => string | undefined;
@@ -64,16 +64,16 @@ export class Ledger {
     this.#lateConflictOf = lateConflictOf;
     this.#isHostVip = isHostVip;
     this.#holders = new Holders(pools);
-    this.#used = pools.list.map(() => ({ v4: { all: 0, withheld: 0 }, v6: { all: 0, withheld: 0 } }));
+    this.#usedByPool = pools.list.map(() => ({ v4: { all: 0, withheld: 0 }, v6: { all: 0, withheld: 0 } }));
     this.#usedByRange = pools.ranges.map(() => 0);
   }
 
   enterManaged(requester: VipRequester): void {
     if (requester.hasUnrecordedEdit) this.#noteEditedHolder(requester);
     for (const vip of requester.current) {
-      const other = this.#otherMachineRefusal(vip.ip, requester);
+      const refusal = this.#otherMachineRefusal(vip.ip, requester);
       const first = this.#holders.get(vip);
-      if (other !== undefined) conflictOf(this.#conflicts, requester).lostVips.set(vip.ip, other);
+      if (refusal !== undefined) conflictOf(this.#conflicts, requester).lostVips.set(vip.ip, refusal);
       else if (first === undefined) this.#addFirstHolder(vip, requester);
       else this.#addHolder(vip.ip, first, requester);
     }
@@ -110,8 +110,8 @@ export class Ledger {
         for (const port of requester.ports) this.#unmanagedPorts.set(portKey(ip, port), requester);
         continue;
       }
-      const existing = this.#unmanaged.get(ip);
-      if (existing === undefined || byAge(requester, existing) < 0) this.#unmanaged.set(ip, requester);
+      const existing = this.#unmanagedByIp.get(ip);
+      if (existing === undefined || byAge(requester, existing) < 0) this.#unmanagedByIp.set(ip, requester);
     }
   }
 
@@ -122,7 +122,7 @@ export class Ledger {
       let winners = this.#compatibleHolders(ip, requesters.sort(byAge));
       if (winners.size < requesters.length)
         winners = this.#compatibleHolders(ip, rankConflicting(ip, requesters, former));
-      const first = assertedFirst([...winners]);
+      const first = firstOrThrow([...winners]);
       const vip = statusVipOf(first, ip);
       if (sharingGroupOf(vip, this.#holders.get(vip)) !== sharingGroupOf(vip, first))
         this.#addShareable(vip, first);
@@ -140,12 +140,12 @@ export class Ledger {
         const unmanaged = this.#unmanagedOnPort(ip, requester);
         if (unmanaged !== undefined) conflictOf(conflicts, requester).unmanaged.set(ip, unmanaged);
       }
-    for (const [ip, unmanaged] of this.#unmanaged) {
+    for (const [ip, unmanaged] of this.#unmanagedByIp) {
       const vip = statusVipOf(unmanaged, ip);
       const holder = this.#holders.get(vip);
       if (holder === undefined) {
         this.#holders.set(vip, unmanaged);
-        this.#count(vip);
+        this.#addToPoolUsage(vip);
         continue;
       }
       for (const each of this.#requestersByVip.get(ip) ?? [holder]) {
@@ -157,11 +157,11 @@ export class Ledger {
 
   /** Sets an address aside for a Service that will get it later. Returns false if another Service has it. Call after `resolveConflicts()`. */
   setAside(vip: PoolVip, requester: VipRequester): boolean {
-    const promised = this.#setAsideFor.get(vip.ip);
-    if (promised === undefined && this.has(vip)) return false;
+    const futureHolders = this.#setAsideFor.get(vip.ip);
+    if (futureHolders === undefined && this.has(vip)) return false;
     if (this.refusalFor(vip, requester) !== undefined) return false;
     this.assign(vip, requester, false);
-    this.#setAsideFor.set(vip.ip, (promised ?? new Set<VipRequester>()).add(requester));
+    this.#setAsideFor.set(vip.ip, (futureHolders ?? new Set<VipRequester>()).add(requester));
     return true;
   }
 
@@ -187,9 +187,9 @@ export class Ledger {
   /** Returns why the Service cannot have the address: it belongs to a host, or to another Service that it cannot share with. */
   refusalFor(vip: LocatedVip, requester: VipRequester): Refusal | undefined {
     const { ip } = vip;
-    const other = this.#otherMachineRefusal(ip, requester);
-    if (other !== undefined) return other;
-    const unmanaged = this.#unmanaged.get(ip) ?? this.#unmanagedOnPort(ip, requester);
+    const refusal = this.#otherMachineRefusal(ip, requester);
+    if (refusal !== undefined) return refusal;
+    const unmanaged = this.#unmanagedByIp.get(ip) ?? this.#unmanagedOnPort(ip, requester);
     if (unmanaged !== undefined) return { code: 'address-taken', reason: describeUnmanaged(ip, unmanaged) };
     const holder = this.#holders.get(vip);
     if (holder === undefined || this.#setAsideFor.get(ip)?.has(requester)) return undefined;
@@ -207,7 +207,7 @@ export class Ledger {
   }
 
   #sharingRefusal(ip: Ip, holder: VipRequester, requester: VipRequester): Refusal | undefined {
-    const shared = this.#sharedOf(ip, holder);
+    const shared = this.#sharingOf(ip, holder);
     if (!shared.mayJoin(requester)) {
       const reason = `${ip} is in use by ${holder.service.key}${keyHint(holder, requester)}`;
       return { code: 'address-taken', reason };
@@ -227,24 +227,24 @@ export class Ledger {
     if (first === undefined) {
       this.#addFirstHolder(vip, requester);
     } else if (!this.#setAsideFor.get(ip)?.has(requester)) {
-      const shared = this.#sharedOf(ip, first);
+      const shared = this.#sharingOf(ip, first);
       this.#addHolder(ip, first, requester);
       shared.add(requester);
       const group = sharingGroupOf(vip, requester);
       if (group !== undefined) this.#bySharingKey.get(group)?.shareable?.recordJoin(ip, requester);
     }
-    if (isUnprobed) this.#unprobed.add(ip);
+    if (isUnprobed) this.#unprobedIps.add(ip);
   }
 
   isUnprobed(ip: Ip): boolean {
-    return this.#unprobed.has(ip);
+    return this.#unprobedIps.has(ip);
   }
 
   /** Returns the VIPs that the Service could share, lowest first: they have its sharing key, and all its ports are free on them. */
   shareable(requester: VipRequester): readonly PoolVip[] {
     const { sharingKey, service } = requester;
     if (sharingKey === undefined) return [];
-    const groups = [groupName('', sharingKey), groupName(service.namespace, sharingKey)];
+    const groups = [sharingGroupKey('', sharingKey), sharingGroupKey(service.namespace, sharingKey)];
     return groups.flatMap((group) => this.#shareableIn(group, requester)).sort(compareVips);
   }
 
@@ -252,7 +252,7 @@ export class Ledger {
     const existing = this.#bySharingKey.get(group);
     if (existing === undefined) return [];
     existing.shareable ??= new ShareableAddresses();
-    for (const vip of existing.unindexed) existing.shareable.add(vip, this.#sharedAt);
+    for (const vip of existing.unindexed) existing.shareable.add(vip, this.#sharingAt);
     existing.unindexed.length = 0;
     return existing.shareable.freeFor(requester);
   }
@@ -263,7 +263,7 @@ export class Ledger {
   }
 
   count(pool: Pool, family: Family): AddressCount {
-    const { all: used = 0, withheld = 0 } = this.#used[pool.index]?.[family] ?? {};
+    const { all: used = 0, withheld = 0 } = this.#usedByPool[pool.index]?.[family] ?? {};
     return { used, withheld: pool.withheld[family] - BigInt(withheld) };
   }
 
@@ -284,7 +284,7 @@ export class Ledger {
 
   #addFirstHolder(vip: LocatedVip, requester: VipRequester): void {
     this.#holders.set(vip, requester);
-    this.#count(vip);
+    this.#addToPoolUsage(vip);
     if (requester.sharingKey !== undefined) this.#addShareable(vip, requester);
   }
 
@@ -296,11 +296,11 @@ export class Ledger {
     else existing.unindexed.push(vip);
   }
 
-  #count(vip: LocatedVip): void {
+  #addToPoolUsage(vip: LocatedVip): void {
     if (!isInPool(vip)) return;
     const { index, pool, family } = vip.range;
     this.#usedByRange[index] = (this.#usedByRange[index] ?? 0) + 1;
-    const used = this.#used[pool.index]?.[family];
+    const used = this.#usedByPool[pool.index]?.[family];
     if (used === undefined) return;
     used.all += 1;
     if (vip.isWithheld) used.withheld += 1;
@@ -314,7 +314,7 @@ export class Ledger {
 
   /** Returns the Services that keep a contested VIP. The first Service always does. Each later one must be able to share with the rest. */
   #compatibleHolders(ip: Ip, requesters: readonly VipRequester[]): ReadonlySet<VipRequester> {
-    const first = assertedFirst(requesters);
+    const first = firstOrThrow(requesters);
     const winners = new Set([first]);
     const shared = new SharedAddress(ip, first, this.#isHostVip(first.service, ip));
     for (const requester of requesters) {
@@ -322,21 +322,21 @@ export class Ledger {
       winners.add(requester);
       shared.add(requester);
     }
-    this.#shared.set(ip, shared);
+    this.#sharingByVip.set(ip, shared);
     return winners;
   }
 
-  readonly #sharedAt = (vip: PoolVip): SharedAddress => {
+  readonly #sharingAt = (vip: PoolVip): SharedAddress => {
     const holder = this.#holders.get(vip);
     assert(holder !== undefined, `a Service has ${vip.ip}`);
-    return this.#sharedOf(vip.ip, holder);
+    return this.#sharingOf(vip.ip, holder);
   };
 
-  #sharedOf(ip: Ip, holder: VipRequester): SharedAddress {
-    const existing = this.#shared.get(ip);
+  #sharingOf(ip: Ip, holder: VipRequester): SharedAddress {
+    const existing = this.#sharingByVip.get(ip);
     if (existing !== undefined) return existing;
     const shared = new SharedAddress(ip, holder, this.#isHostVip(holder.service, ip));
-    this.#shared.set(ip, shared);
+    this.#sharingByVip.set(ip, shared);
     return shared;
   }
 }
@@ -368,10 +368,10 @@ function portKey(ip: Ip, port: string): string {
 function sharingGroupOf({ range }: LocatedVip, holder: VipRequester | undefined): string | undefined {
   const share = range?.pool.rules?.share;
   if (holder?.sharingKey === undefined) return undefined;
-  return groupName(share === undefined ? '' : holder.service.namespace, holder.sharingKey);
+  return sharingGroupKey(share === undefined ? '' : holder.service.namespace, holder.sharingKey);
 }
 
-function groupName(namespace: string, sharingKey: string): string {
+function sharingGroupKey(namespace: string, sharingKey: string): string {
   return `${namespace}/${sharingKey}`;
 }
 
@@ -386,12 +386,12 @@ function keyHint(holder: VipRequester, { sharingKey, service }: VipRequester): s
 function conflictOf(conflicts: VipConflicts, requester: VipRequester): VipConflict {
   const existing = conflicts.get(requester);
   if (existing !== undefined) return existing;
-  const dispute: VipConflict = { lostVips: new Map(), unmanaged: new Map() };
-  conflicts.set(requester, dispute);
-  return dispute;
+  const conflict: VipConflict = { lostVips: new Map(), unmanaged: new Map() };
+  conflicts.set(requester, conflict);
+  return conflict;
 }
 
-function assertedFirst(requesters: readonly VipRequester[]): VipRequester {
+function firstOrThrow(requesters: readonly VipRequester[]): VipRequester {
   const first = requesters[0];
   assert(first !== undefined, 'a contested address has claimants');
   return first;
@@ -406,12 +406,12 @@ function statusVipOf(requester: VipRequester, ip: Ip): LocatedVip {
 /** Explains that an IP is in the status of an unmanaged Service, and why lbd does not manage it. */
 export function describeUnmanaged(ip: Ip, unmanaged: VipRequester): string {
   const { key, type, loadBalancerClass } = unmanaged.service;
-  const ignoring = ignoringAnnotation(unmanaged.service, unmanaged.servedClasses);
+  const optOutName = ignoringAnnotation(unmanaged.service, unmanaged.servedClasses);
   const explanation =
     type !== 'LoadBalancer'
       ? 'which is no longer of type LoadBalancer and has not released it yet'
-      : ignoring !== undefined
-        ? `which ${ignoring} leaves to another load balancer`
+      : optOutName !== undefined
+        ? `which ${optOutName} leaves to another load balancer`
         : loadBalancerClass === undefined
           ? 'which has no load balancer class and belongs to another controller'
           : `which belongs to the load balancer class ${JSON.stringify(loadBalancerClass)}`;

@@ -41,7 +41,7 @@ export function poolRestrictionOf(rules: PoolRules | undefined): PoolRestriction
 type RestrictedPool = {
   readonly name: string;
   readonly rules: PoolRules | undefined;
-  readonly audience: PoolRestriction | undefined;
+  readonly restriction: PoolRestriction | undefined;
 };
 
 export type LabelledService = {
@@ -57,7 +57,7 @@ export function poolAccessRefusal(
   pools: { readonly confiningPools: readonly RestrictedPool[] },
 ): Refusal | undefined {
   const { namespace, labels = NO_LABELS } = applicant.service;
-  const { serviceSelectors } = pool.audience ?? {};
+  const { serviceSelectors } = pool.restriction ?? {};
   const namespaceMatch = matchNamespace(pool, applicant);
   if (namespaceMatch === 'no')
     return notPermitted(`pool "${pool.name}" is only for ${describeNamespaces(pool.rules)}`);
@@ -82,10 +82,10 @@ const NO_LABELS: Labels = {};
 
 /** Whether the Service's namespace may use the pool. `all`: every namespace may. `unknown`: its labels are not known yet. */
 function matchNamespace(
-  { audience }: RestrictedPool,
+  { restriction }: RestrictedPool,
   { service, namespaceLabels }: LabelledService,
 ): 'all' | 'yes' | 'no' | 'unknown' {
-  const namespaces = audience?.namespaces;
+  const namespaces = restriction?.namespaces;
   if (namespaces === undefined) return 'all';
   if (namespaces.isNamed(service.namespace)) return 'yes';
   if (namespaces.selectors.length === 0) return 'no';

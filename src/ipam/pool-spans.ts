@@ -11,12 +11,12 @@ type NumericSpan = NumberRange & { readonly pool: string };
 /** An immutable set of IP ranges, each labelled with a pool name. Adjacent ranges of one pool are merged. */
 export class PoolSpans {
   /** The ranges as numbers, ascending and disjoint. */
-  readonly #numeric: readonly (NumericSpan & { readonly span: NamedRange })[];
+  readonly #numericRanges: readonly (NumericSpan & { readonly span: NamedRange })[];
   readonly list: readonly NamedRange[];
 
   private constructor(numeric: readonly NumericSpan[]) {
-    this.#numeric = numeric.map((each) => ({ ...each, span: toSpan(each) }));
-    this.list = this.#numeric.map(({ span }) => span);
+    this.#numericRanges = numeric.map((each) => ({ ...each, span: toSpan(each) }));
+    this.list = this.#numericRanges.map(({ span }) => span);
   }
 
   /** Builds a set of ranges. An overlap goes to the range that starts lower. */
@@ -47,14 +47,14 @@ export class PoolSpans {
   /** Returns the range that contains the address, with its pool name. */
   at(ip: Ip): NamedRange | undefined {
     if (this.list.length === 0) return undefined;
-    return findRange(this.#numeric, numberOf(ip))?.span;
+    return findRange(this.#numericRanges, numberOf(ip))?.span;
   }
 
   without(other: PoolSpans): PoolSpans {
-    const holes = other.#numeric;
+    const holes = other.#numericRanges;
     const remaining: NumericSpan[] = [];
     let holeIndex = 0;
-    for (const span of this.#numeric) {
+    for (const span of this.#numericRanges) {
       let { first } = span;
       // Go back one hole, because the last hole in the previous range may extend into this range.
       for (holeIndex = Math.max(0, holeIndex - 1); holeIndex < holes.length; holeIndex++) {

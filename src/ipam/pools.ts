@@ -53,7 +53,7 @@ export type Pool = {
   /** The network's IPv6 prefix, for pool ranges that are written without one (`::1:0/112`). Undefined if unused or not known yet. */
   readonly network: Prefix | undefined;
   /** Which Services may use the pool. Undefined: all. */
-  readonly audience: PoolRestriction | undefined;
+  readonly restriction: PoolRestriction | undefined;
 };
 
 /** The address ranges that supply one VIP. They cover a whole pool in one IP family, or one entry of the pool's `addresses`. */
@@ -123,14 +123,14 @@ export function compilePools(config: readonly PoolConfig[]): Pools {
     v4: sorted.filter((range) => range.family === 'v4'),
     v6: sorted.filter((range) => range.family === 'v6'),
   };
-  const isForAll = (pool: Pool) => pool.audience === undefined;
-  const auto = list.filter((pool) => pool.autoAssign);
+  const isForAll = (pool: Pool) => pool.restriction === undefined;
+  const autoPools = list.filter((pool) => pool.autoAssign);
   const pools: Pools = {
     list,
     byName: new Map(list.map((pool) => [pool.name, pool])),
-    autoAssigned: [...auto.filter((pool) => !isForAll(pool)), ...auto.filter(isForAll)],
+    autoAssigned: [...autoPools.filter((pool) => !isForAll(pool)), ...autoPools.filter(isForAll)],
     confiningPools: list.filter((pool) => pool.rules?.confine === true),
-    reserved: reserve(list, byFamily),
+    reserved: addReservations(list, byFamily),
     ranges: sorted,
     byFamily,
   };
@@ -139,7 +139,7 @@ export function compilePools(config: readonly PoolConfig[]): Pools {
 }
 
 /** Adds the addresses in `reserve` to their pools, and returns them by Service. */
-function reserve(list: readonly MutablePool[], byFamily: Pools['byFamily']): Pools['reserved'] {
+function addReservations(list: readonly MutablePool[], byFamily: Pools['byFamily']): Pools['reserved'] {
   const reserved = new Map<string, PoolVip[]>();
   for (const pool of list) {
     for (const [service, addresses] of Object.entries(pool.rules?.reserve ?? {})) {
@@ -181,7 +181,7 @@ function poolWithoutRanges(config: PoolConfig, index: number): MutablePool {
     withheld: { v4: 0n, v6: 0n },
     rules: config.rules,
     network: config.network,
-    audience: poolRestrictionOf(config.rules),
+    restriction: poolRestrictionOf(config.rules),
   };
 }
 

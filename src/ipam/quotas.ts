@@ -10,10 +10,10 @@ export class Quotas {
   readonly #vipsInUse: () => Iterable<ServiceVips>;
   readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
   /** For each pool, family and namespace: the number of Services on each VIP. */
-  #counts: Map<string, Map<Ip, number>> | undefined;
+  #userCounts: Map<string, Map<Ip, number>> | undefined;
 
   /** For each pool and namespace: the number of Services that wait for a DHCP lease. */
-  readonly #pendingLeases = new Map<string, number>();
+  readonly #pendingLeaseCounts = new Map<string, number>();
 
   /** `vipsInUse` lists all Services with their VIPs, before any new VIP is chosen. */
   constructor(vipsInUse: () => Iterable<ServiceVips>, formerPoolOf: (ip: Ip) => Pool | undefined) {
@@ -42,8 +42,8 @@ export class Quotas {
   }
 
   awaitLease(pool: Pool, { service }: VipRequester): void {
-    const key = keyOf(pool, 'v4', service.namespace);
-    this.#pendingLeases.set(key, (this.#pendingLeases.get(key) ?? 0) + 1);
+    const key = quotaKey(pool, 'v4', service.namespace);
+    this.#pendingLeaseCounts.set(key, (this.#pendingLeaseCounts.get(key) ?? 0) + 1);
   }
 
   #checkLimit(
@@ -60,7 +60,7 @@ export class Quotas {
     const added = picks.filter(({ ip, range }) => {
       return range.pool === pool && range.family === family && !usersByVip.has(ip);
     });
-    const pendingLeases = this.#pendingLeases.get(keyOf(pool, family, service.namespace)) ?? 0;
+    const pendingLeases = this.#pendingLeaseCounts.get(quotaKey(pool, family, service.namespace)) ?? 0;
     const count = usersByVip.size + pendingLeases + added.length - freed.length;
     if (count < limit) return undefined;
     const verb = pendingLeases === 0 ? 'has' : 'has or is waiting for';
@@ -83,21 +83,21 @@ export class Quotas {
   }
 
   #usersByVip(pool: Pool, family: Family, namespace: string): Map<Ip, number> {
-    const counts = this.#counts ?? this.#countAll();
-    const key = keyOf(pool, family, namespace);
+    const counts = this.#userCounts ?? this.#buildCounts();
+    const key = quotaKey(pool, family, namespace);
     const usersByVip = counts.get(key) ?? new Map<Ip, number>();
     counts.set(key, usersByVip);
     return usersByVip;
   }
 
-  #countAll(): Map<string, Map<Ip, number>> {
-    this.#counts = new Map();
+  #buildCounts(): Map<string, Map<Ip, number>> {
+    this.#userCounts = new Map();
     for (const { requester, current } of this.#vipsInUse())
       for (const vip of current) this.#adjustCount(vip, requester, 1);
-    return this.#counts;
+    return this.#userCounts;
   }
 }
 
-function keyOf({ index }: Pool, family: Family, namespace: string): string {
+function quotaKey({ index }: Pool, family: Family, namespace: string): string {
   return `${index} ${family} ${namespace}`;
 }

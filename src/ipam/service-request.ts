@@ -203,8 +203,8 @@ function withCandidatePools(
 ): Demand {
   const { keep, exact, missingFamilies, familyMode } = draft;
   if (missingFamilies.length === 0) return { kind: 'possible', ...draft, candidatePools: [] };
-  const homePool = currentPoolOf(keep, exact, namedPools);
-  const allowedPools = homePool === undefined ? namedPools : [homePool];
+  const currentPool = currentPoolOf(keep, exact, namedPools);
+  const allowedPools = currentPool === undefined ? namedPools : [currentPool];
   const hasVip = keep.length + exact.length > 0;
   if (hasVip && familyMode === 'any') {
     // The Service already has a VIP. Add the other family only if the same pool has it.
@@ -213,24 +213,24 @@ function withCandidatePools(
         missingFamilies.some((family) => pool.ranges[family].length > 0) &&
         !poolAccessRefusal(pool, requester, pools),
     );
-    const offered = missingFamilies.filter((family) =>
+    const poolFamilies = missingFamilies.filter((family) =>
       candidatePools.some((pool) => pool.ranges[family].length > 0),
     );
-    return { kind: 'possible', ...draft, missingFamilies: offered, candidatePools };
+    return { kind: 'possible', ...draft, missingFamilies: poolFamilies, candidatePools };
   }
   const candidates = allowedPools ?? pools.autoAssigned;
   if (candidates.length === 0) return impossible('no-pool', noPoolReason(pools));
-  const fitting = candidates.filter((pool) =>
+  const familyPools = candidates.filter((pool) =>
     familyMode === 'all'
       ? missingFamilies.every((family) => pool.ranges[family].length > 0)
       : missingFamilies.some((family) => pool.ranges[family].length > 0),
   );
-  if (fitting.length === 0)
+  if (familyPools.length === 0)
     return impossible('family-unavailable', noFamilyReason(missingFamilies, familyMode, candidates));
-  const refusals = fitting.map((pool) => poolAccessRefusal(pool, requester, pools));
+  const refusals = familyPools.map((pool) => poolAccessRefusal(pool, requester, pools));
   const unknown = refusals.find((each) => each?.code === 'namespace-unknown');
   if (unknown !== undefined) return { kind: 'impossible', refusal: unknown };
-  const candidatePools = fitting.filter((_, index) => refusals[index] === undefined);
+  const candidatePools = familyPools.filter((_, index) => refusals[index] === undefined);
   if (candidatePools.length === 0) return impossible('pool-not-permitted', joinReasons(refusals));
   return { kind: 'possible', ...draft, candidatePools };
 }

@@ -22,7 +22,7 @@ export function sharingRuleRefusal(
  */
 export class SharedAddress {
   readonly #ip: Ip;
-  readonly #holders = new Map<string, VipRequester>();
+  readonly #holderByPort = new Map<string, VipRequester>();
   /** The holders' common sharing key. Undefined once a Service with another key, or none, has joined. */
   #sharingKey: string | undefined;
   #isRequestedByAll: boolean;
@@ -44,11 +44,11 @@ export class SharedAddress {
   add(requester: VipRequester): void {
     if (requester.sharingKey !== this.#sharingKey) this.#sharingKey = undefined;
     this.#isRequestedByAll &&= requester.sharedWithoutKey.includes(this.#ip);
-    for (const port of requester.ports) this.#holders.set(port, requester);
+    for (const port of requester.ports) this.#holderByPort.set(port, requester);
   }
 
   get ports(): Iterable<string> {
-    return this.#holders.keys();
+    return this.#holderByPort.keys();
   }
 
   /** Returns the first port of the Service that another Service already uses on this VIP. */
@@ -56,7 +56,7 @@ export class SharedAddress {
     requester: VipRequester,
   ): { readonly port: string; readonly holder: VipRequester } | undefined {
     for (const port of requester.ports) {
-      const holder = this.#holders.get(port);
+      const holder = this.#holderByPort.get(port);
       if (holder !== undefined && holder !== requester) return { port, holder };
     }
     return undefined;
@@ -71,38 +71,38 @@ type Shareable = { readonly vip: PoolVip; readonly shared: SharedAddress; readon
 /** Finds the shareable VIPs on which a Service's ports are free. For each port, a bit mask shows which VIPs already use it. */
 export class ShareableAddresses {
   /** The indexed VIPs, sorted by address. */
-  readonly #list: Shareable[] = [];
+  readonly #sortedVips: Shareable[] = [];
   readonly #maskByPort = new Map<string, bigint>();
   /** A mask with the bit of every indexed VIP set. */
-  #allMask = 0n;
+  #allVipsMask = 0n;
 
   /** Adds a VIP to the index, which holds only the `MAX_SHAREABLE_VIPS` lowest. `sharedAt` supplies the ports in use on the VIP. */
   add(vip: PoolVip, sharedAt: (vip: PoolVip) => SharedAddress): void {
-    const previousIndex = this.#list.findLastIndex((each) => compareVips(each.vip, vip) < 0);
+    const previousIndex = this.#sortedVips.findLastIndex((each) => compareVips(each.vip, vip) < 0);
     if (previousIndex === MAX_SHAREABLE_VIPS - 1) return;
-    const highest = this.#list.length === MAX_SHAREABLE_VIPS ? this.#list.pop() : undefined;
+    const highest = this.#sortedVips.length === MAX_SHAREABLE_VIPS ? this.#sortedVips.pop() : undefined;
     if (highest !== undefined)
       for (const port of highest.shared.ports)
         this.#maskByPort.set(port, (this.#maskByPort.get(port) ?? 0n) & ~highest.bit);
-    const bit = highest?.bit ?? 1n << BigInt(this.#list.length);
+    const bit = highest?.bit ?? 1n << BigInt(this.#sortedVips.length);
     const shared = sharedAt(vip);
-    this.#allMask |= bit;
-    this.#list.splice(previousIndex + 1, 0, { vip, shared, bit });
+    this.#allVipsMask |= bit;
+    this.#sortedVips.splice(previousIndex + 1, 0, { vip, shared, bit });
     this.#markPortsUsed(shared.ports, bit);
   }
 
   /** Records the ports of a Service that joined the VIP. */
   recordJoin(ip: Ip, requester: VipRequester): void {
-    const found = this.#list.find(({ vip }) => vip.ip === ip);
+    const found = this.#sortedVips.find(({ vip }) => vip.ip === ip);
     if (found !== undefined) this.#markPortsUsed(requester.ports, found.bit);
   }
 
   /** Returns the VIPs on which all ports of the Service are free. */
   freeFor({ ports }: VipRequester): readonly PoolVip[] {
-    let free = this.#allMask;
+    let free = this.#allVipsMask;
     for (const port of ports) free &= ~(this.#maskByPort.get(port) ?? 0n);
     if (free === 0n) return [];
-    return this.#list.flatMap(({ vip, bit }) => ((free & bit) === 0n ? [] : [vip]));
+    return this.#sortedVips.flatMap(({ vip, bit }) => ((free & bit) === 0n ? [] : [vip]));
   }
 
   #markPortsUsed(ports: Iterable<string>, bit: bigint): void {

@@ -118,7 +118,7 @@ function parseRequestersUntil(
   const { requesters: list } = last;
   const { servedClasses, namespaces } = config;
   const isSameConfig =
-    isSameServed(last.config.servedClasses, servedClasses) && last.config.namespaces === namespaces;
+    areSameClasses(last.config.servedClasses, servedClasses) && last.config.namespaces === namespaces;
   let length = 0;
   let isComplete = true;
   for (const service of services) {
@@ -137,7 +137,7 @@ function parseRequestersUntil(
   return { requesters: list, isComplete };
 }
 
-function isSameServed(left: ServedClasses, right: ServedClasses): boolean {
+function areSameClasses(left: ServedClasses, right: ServedClasses): boolean {
   return left.loadBalancerClass === right.loadBalancerClass && left.compat === right.compat;
 }
 
@@ -148,7 +148,7 @@ function cachedRequesterOf(service: Service, config: RequesterConfig): VipReques
   const cached = requesters.get(service);
   const isCacheValid =
     cached?.pools === pools &&
-    isSameServed(cached.servedClasses, servedClasses) &&
+    areSameClasses(cached.servedClasses, servedClasses) &&
     cached.namespaceLabels === namespaceLabels;
   if (isCacheValid) return cached;
   const requester = parseRequester(service, { pools, servedClasses, namespaceLabels });
@@ -265,8 +265,8 @@ export function keepingCurrentPools(requester: VipRequester): VipRequester {
   }
   const { settledResult: _, ...draft } = requester;
   const demand = demandOf({ ...requester, keepsAnyPool: true }, requester.current, requester.pools);
-  const keeper = { ...draft, demand, keepsAnyPool: true } as const;
-  const result = { ...keeper, settledResult: allocationIfUnchanged(keeper) };
+  const keepingDraft = { ...draft, demand, keepsAnyPool: true } as const;
+  const result = { ...keepingDraft, settledResult: allocationIfUnchanged(keepingDraft) };
   poolKeepingCache.set(requester, result);
   return result;
 }

@@ -24,7 +24,7 @@ const MAX_ADDRESS_LENGTH = 64;
  */
 export class ClusterIps {
   /** The clusterIP ranges inferred from Services. Each is the smallest prefix that covers the clusterIPs seen in one /12 or /64. */
-  readonly #inferred = new Map<string, Prefix>();
+  readonly #inferredRanges = new Map<string, Prefix>();
   #serviceCidrs: readonly Prefix[] = [];
   #ranges: readonly Prefix[] = [];
 
@@ -39,7 +39,7 @@ export class ClusterIps {
     for (const text of texts.slice(0, 2)) {
       // Skip values that are not IPs: a headless Service has the clusterIP "None".
       const ip = parseIp(shortTextOf(text, MAX_ADDRESS_LENGTH) ?? '');
-      if (ip !== undefined && !this.#ranges.some((range) => prefixContains(range, ip))) this.#add(ip);
+      if (ip !== undefined && !this.#ranges.some((range) => prefixContains(range, ip))) this.#inferFrom(ip);
     }
   }
 
@@ -55,26 +55,26 @@ export class ClusterIps {
     if (ranges.map(formatPrefix).join() === this.#serviceCidrs.map(formatPrefix).join()) return;
     this.#serviceCidrs = ranges;
     // Drop inferred prefixes that overlap a real range, because they may span two ranges and the gap between them.
-    for (const [block, inferred] of this.#inferred)
-      if (ranges.some((range) => prefixesOverlap(range, inferred))) this.#inferred.delete(block);
-    this.#update();
+    for (const [block, inferred] of this.#inferredRanges)
+      if (ranges.some((range) => prefixesOverlap(range, inferred))) this.#inferredRanges.delete(block);
+    this.#rebuildRanges();
   }
 
-  #add(ip: Ip): void {
+  #inferFrom(ip: Ip): void {
     const block = formatPrefix(prefixOf(ip, MIN_PREFIX_LENGTH[familyOf(ip)]));
-    const existing = this.#inferred.get(block);
-    if (existing === undefined && this.#inferred.size === MAX_RANGES) return;
-    this.#inferred.set(block, widened(existing ?? prefixOf(ip, FAMILY_BITS[familyOf(ip)]), ip));
-    this.#update();
+    const existing = this.#inferredRanges.get(block);
+    if (existing === undefined && this.#inferredRanges.size === MAX_RANGES) return;
+    this.#inferredRanges.set(block, widenToCover(existing ?? prefixOf(ip, FAMILY_BITS[familyOf(ip)]), ip));
+    this.#rebuildRanges();
   }
 
-  #update(): void {
+  #rebuildRanges(): void {
     // Keep the inferred prefixes too: a range may have been added since the ServiceCIDRs were listed.
-    this.#ranges = [...this.#serviceCidrs, ...this.#inferred.values()];
+    this.#ranges = [...this.#serviceCidrs, ...this.#inferredRanges.values()];
   }
 }
 
-function widened(prefix: Prefix, ip: Ip): Prefix {
+function widenToCover(prefix: Prefix, ip: Ip): Prefix {
   let wider = prefix;
   while (!prefixContains(wider, ip)) wider = prefixOf(prefix.network, wider.length - 1);
   return wider;

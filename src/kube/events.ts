@@ -15,7 +15,7 @@ export const MAX_QUEUED_EVENTS = 256;
 export const MAX_RECENT_EVENTS = 1_024;
 const DEDUPLICATE_MS = 5 * 60_000;
 const SERIES_UPDATE_MS = 60_000;
-const REWRITE_MS = 10_000;
+const REWRITE_AFTER_MS = 10_000;
 const MAX_BURST = 25;
 const EVENTS_PER_S = 5;
 /** Rate-limited Events are written in batches of this size. The rate stays the same, but the process wakes less often. */
@@ -99,14 +99,14 @@ export function offerEvent(queue: EventQueue, offered: AnyEventNote, now: Instan
   const subject = subjectOf(note);
   const { uid, name } = subject;
   const digest = JSON.stringify([uid, eventNamespace(subject), name, note.reason, note.note]);
-  forgetOld(queue, now);
+  pruneRecent(queue, now);
   const recent = queue.recent.get(digest);
   const previous = queue.latest.get(uid);
   const isFlapping = recent !== undefined && previous !== undefined && previous.digest !== digest;
-  const dueAt = isFlapping ? after(recent.firstAt, REWRITE_MS) : NEVER;
+  const dueAt = isFlapping ? after(recent.firstAt, REWRITE_AFTER_MS) : NEVER;
   const isRepeated = previous?.digest === digest;
-  if (!isRepeated) remember(queue, uid, { digest, note, dueAt: now < dueAt ? dueAt : NEVER });
-  if (recent === undefined || now >= dueAt) return create(queue, digest, note, now);
+  if (!isRepeated) rememberLatest(queue, uid, { digest, note, dueAt: now < dueAt ? dueAt : NEVER });
+  if (recent === undefined || now >= dueAt) return queueNewEvent(queue, digest, note, now);
   recent.count++;
   if (recent.eventName === undefined || now < after(recent.countedAt, SERIES_UPDATE_MS)) return;
   recent.countedAt = now;
@@ -119,7 +119,7 @@ export function offerEvent(queue: EventQueue, offered: AnyEventNote, now: Instan
   });
 }
 
-function create(queue: EventQueue, digest: string, note: AnyEventNote, now: Instant): void {
+function queueNewEvent(queue: EventQueue, digest: string, note: AnyEventNote, now: Instant): void {
   const namespace = eventNamespace(subjectOf(note));
   // Delete the entry before setting it, so that it moves to the end of the map, which is ordered by age.
   queue.recent.delete(digest);
@@ -127,7 +127,7 @@ function create(queue: EventQueue, digest: string, note: AnyEventNote, now: Inst
   enqueue(queue, { kind: 'create', digest, note });
 }
 
-function remember(queue: EventQueue, uid: string, latest: LatestEvent): void {
+function rememberLatest(queue: EventQueue, uid: string, latest: LatestEvent): void {
   queue.latest.delete(uid);
   queue.latest.set(uid, latest);
   queue.dueAt = earliest(queue.dueAt, latest.dueAt);
@@ -136,7 +136,7 @@ function remember(queue: EventQueue, uid: string, latest: LatestEvent): void {
 }
 
 /** Queues the suppressed Events that are now due. Otherwise an object's newest Event would show an outdated state. */
-function writeDue(queue: EventQueue, now: Instant): void {
+function requeueSuppressed(queue: EventQueue, now: Instant): void {
   if (now < queue.dueAt) return;
   queue.dueAt = NEVER;
   for (const [uid, { digest, note, dueAt }] of queue.latest) {
@@ -145,14 +145,14 @@ function writeDue(queue: EventQueue, now: Instant): void {
       continue;
     }
     queue.latest.set(uid, { digest, note, dueAt: NEVER });
-    create(queue, digest, note, now);
+    queueNewEvent(queue, digest, note, now);
   }
 }
 
 /** Returns the next write, or undefined if the queue is empty or the rate limit is reached. */
 export function takeEvent(queue: EventQueue, now: Instant): EventWrite | undefined {
-  refill(queue, now);
-  writeDue(queue, now);
+  refillTokens(queue, now);
+  requeueSuppressed(queue, now);
   if (queue.waiting.length === 0 || queue.tokens < 1) return undefined;
   queue.tokens -= 1;
   return queue.waiting.shift();
@@ -160,7 +160,7 @@ export function takeEvent(queue: EventQueue, now: Instant): EventWrite | undefin
 
 /** Returns when to call `takeEvent()` next, or NEVER. */
 export function eventsDeadline(queue: EventQueue, now: Instant): Instant {
-  refill(queue, now);
+  refillTokens(queue, now);
   if (queue.waiting.length === 0) return queue.dueAt;
   if (queue.tokens >= 1) return now;
   const missingTokens = Math.min(BATCH_SIZE, queue.waiting.length) - queue.tokens;
@@ -184,14 +184,14 @@ function enqueue(queue: EventQueue, write: EventWrite): void {
   if (evicted?.kind === 'create') queue.recent.delete(evicted.digest);
 }
 
-function forgetOld(queue: EventQueue, now: Instant): void {
+function pruneRecent(queue: EventQueue, now: Instant): void {
   for (const [digest, recent] of queue.recent) {
     if (now < after(recent.firstAt, DEDUPLICATE_MS) && queue.recent.size < MAX_RECENT_EVENTS) return;
     queue.recent.delete(digest);
   }
 }
 
-function refill(queue: EventQueue, now: Instant): void {
+function refillTokens(queue: EventQueue, now: Instant): void {
   const newTokens = ((now - queue.refilledAt) * EVENTS_PER_S) / 1_000;
   queue.tokens = Math.min(MAX_BURST, queue.tokens + Math.max(0, newTokens));
   queue.refilledAt = now;

@@ -66,7 +66,7 @@ type Check = {
 
 export class HealthChecks {
   readonly #checks = new Map<ServiceKey, Check>();
-  #inFlight = 0;
+  #inFlightCount = 0;
   /** The earliest time for the next check that CHECKS_PER_SECOND allows. */
   #nextSendAt: Instant;
 
@@ -81,7 +81,7 @@ export class HealthChecks {
       wanted.add(service);
       const existing = this.#checks.get(service);
       if (existing?.port === port) continue;
-      if (existing !== undefined) this.#forget(service, existing);
+      if (existing !== undefined) this.#removeCheck(service, existing);
       this.#checks.set(service, {
         port,
         state: isServed ? 'ready' : 'unknown',
@@ -92,12 +92,12 @@ export class HealthChecks {
         reason: `port ${port} has not been checked yet`,
       });
     }
-    for (const [service, check] of this.#checks) if (!wanted.has(service)) this.#forget(service, check);
+    for (const [service, check] of this.#checks) if (!wanted.has(service)) this.#removeCheck(service, check);
   }
 
   /** Returns the checks to send now. Call `recordResult()` for each. */
   takeDue(now: Instant): readonly { readonly service: ServiceKey; readonly port: number }[] {
-    if (now < this.#nextSendAt || this.#inFlight >= MAX_CHECKS_IN_FLIGHT) return [];
+    if (now < this.#nextSendAt || this.#inFlightCount >= MAX_CHECKS_IN_FLIGHT) return [];
     const due = [...this.#checks].filter(([, { checkAt, isInFlight }]) => !isInFlight && checkAt <= now);
     // Check first the Services whose state may be about to change. With many Services, lbd then notices a stopped kube-proxy sooner.
     due.sort(
@@ -106,10 +106,10 @@ export class HealthChecks {
     );
     const batch = fairOrder(due, ([service]) => namespaceOf(service)).slice(
       0,
-      MAX_CHECKS_IN_FLIGHT - this.#inFlight,
+      MAX_CHECKS_IN_FLIGHT - this.#inFlightCount,
     );
     for (const [, check] of batch) check.isInFlight = true;
-    this.#inFlight += batch.length;
+    this.#inFlightCount += batch.length;
     this.#nextSendAt = after(now, (batch.length * 1_000) / CHECKS_PER_SECOND);
     return batch.map(([service, { port }]) => ({ service, port }));
   }
@@ -119,13 +119,13 @@ export class HealthChecks {
     const check = this.#checks.get(service);
     if (check?.port !== port || !check.isInFlight) return false;
     check.isInFlight = false;
-    this.#inFlight -= 1;
+    this.#inFlightCount -= 1;
     if (reason !== undefined) check.reason = reason;
-    const isGood = reason === undefined;
-    const isContrary = check.state === 'unknown' || isGood !== (check.state === 'ready');
+    const hasPassed = reason === undefined;
+    const isContrary = check.state === 'unknown' || hasPassed !== (check.state === 'ready');
     check.oppositeResultCount = isContrary ? check.oppositeResultCount + 1 : 0;
     const hasChanged = isContrary && check.oppositeResultCount >= thresholdOf(check);
-    if (hasChanged) changeState(check, isGood, now);
+    if (hasChanged) changeState(check, hasPassed, now);
     check.damper.resetIfExpired(now);
     const isSteady = check.state === 'ready' && isStable(check);
     check.checkAt = after(now, isSteady ? this.#intervalMs() : RECHECK_MS);
@@ -172,7 +172,7 @@ export class HealthChecks {
 
   /** When to call `takeDue()` next. It may become earlier after each result. */
   deadline(): Instant {
-    if (this.#inFlight >= MAX_CHECKS_IN_FLIGHT) return NEVER;
+    if (this.#inFlightCount >= MAX_CHECKS_IN_FLIGHT) return NEVER;
     let earliestAt: Instant = NEVER;
     for (const { checkAt, isInFlight } of this.#checks.values())
       if (!isInFlight) earliestAt = earliest(earliestAt, checkAt);
@@ -183,8 +183,8 @@ export class HealthChecks {
     return Math.max(CHECK_EVERY_MS, (this.#checks.size * 1_000) / CHECKS_PER_SECOND);
   }
 
-  #forget(service: ServiceKey, check: Check): void {
-    if (check.isInFlight) this.#inFlight -= 1;
+  #removeCheck(service: ServiceKey, check: Check): void {
+    if (check.isInFlight) this.#inFlightCount -= 1;
     this.#checks.delete(service);
   }
 }
@@ -200,9 +200,9 @@ function thresholdOf({ state, damper }: Check): number {
   return Math.max(1, damper.delay);
 }
 
-function changeState(check: Check, isGood: boolean, now: Instant): void {
+function changeState(check: Check, hasPassed: boolean, now: Instant): void {
   if (check.state === 'ready') check.damper.recordFlap();
-  check.state = isGood ? 'ready' : 'unready';
+  check.state = hasPassed ? 'ready' : 'unready';
   check.oppositeResultCount = 0;
-  check.damper.stableSince = isGood ? now : NEVER;
+  check.damper.stableSince = hasPassed ? now : NEVER;
 }

@@ -38,7 +38,7 @@ const RENEW_DEADLINE_MS = 10_000;
 /** How often the holder renews the Lease. Longer than client-go's 2 s, to reduce the load on an idle host and on etcd. */
 const RENEW_INTERVAL_MS = 4_000;
 /** The retry delay after a failed Lease request, for hosts that do not hold the Lease. */
-const RETRY_MS = 2_000;
+const CANDIDATE_RETRY_MS = 2_000;
 const HOLDER_RETRY_MS = 1_000;
 /** The minimum interval at which non-holders read the Lease. They read it more often while gossip cannot reach the holder. */
 const CANDIDATE_POLL_MS = 4_000;
@@ -57,9 +57,9 @@ export const OUTVOTED_KEEP_MS = 600_000;
 /** The retry delay after many denied Lease requests. The first retries are faster, because a starting API server denies everyone. */
 const DENIED_RETRY_MS = 15_000;
 const MAX_FAST_DENIALS = 10;
-const MAX_CONFLICTS = 3;
+const MAX_CONFLICT_RETRIES = 3;
 /** The longest `leaseDurationSeconds` that lbd honours in a Lease. */
-const MAX_DURATION_S = 300;
+const MAX_LEASE_DURATION_S = 300;
 
 /** The fields of a Lease that lbd reads. */
 export type LeaseRecord = {
@@ -100,9 +100,9 @@ export type LeaseState = {
   /** A write to the Lease got no response, so it may or may not have been applied. */
   readonly isWriteUncertain: boolean;
   /** Consecutive 409 responses. */
-  readonly conflicts: number;
+  readonly conflictCount: number;
   /** Consecutive 401, 403 or 404 responses. */
-  readonly denials: number;
+  readonly denialCount: number;
   /** The holder is unreachable by gossip, so the Lease may be free soon. */
   readonly isHolderLost: boolean;
   /** Another lbd renews the Lease under this host's name, so acquire it only after it has expired. */
@@ -168,8 +168,8 @@ export function initialLease(identity: string): LeaseState {
     holdsUntil: undefined,
     heldSince: undefined,
     isWriteUncertain: false,
-    conflicts: 0,
-    denials: 0,
+    conflictCount: 0,
+    denialCount: 0,
     isHolderLost: false,
     hasNameConflict: false,
     keepsUntil: undefined,
@@ -187,7 +187,7 @@ export function leaseRecord(raw: unknown): LeaseRecord | undefined {
   return {
     resourceVersion,
     holder: textOf(spec['holderIdentity'], 253) ?? '',
-    durationMs: Math.min(durationS, MAX_DURATION_S) * 1_000,
+    durationMs: Math.min(durationS, MAX_LEASE_DURATION_S) * 1_000,
     acquireTime: shortTextOf(spec['acquireTime'], 40),
     renewTime: shortTextOf(spec['renewTime'], 40),
     transitions: integerOf(spec['leaseTransitions'], 0, 2 ** 31 - 2) ?? 0,
@@ -317,8 +317,8 @@ function onWritten(state: LeaseState, record: LeaseRecord, now: Instant): LeaseS
     heldSince: state.heldSince ?? now,
     phase: { kind: 'waiting', until: after(sentAt, RENEW_INTERVAL_MS) },
     isWriteUncertain: false,
-    conflicts: 0,
-    denials: 0,
+    conflictCount: 0,
+    denialCount: 0,
     hasNameConflict: false,
     error: undefined,
   };
@@ -338,17 +338,17 @@ function onFailed(
 ): LeaseStep {
   const { failure, verb } = event;
   // Another host wrote first. Read again at once, up to MAX_CONFLICTS times in a row.
-  if (failure.status === 409 && state.conflicts < MAX_CONFLICTS) {
-    return read({ ...state, conflicts: state.conflicts + 1 });
+  if (failure.status === 409 && state.conflictCount < MAX_CONFLICT_RETRIES) {
+    return read({ ...state, conflictCount: state.conflictCount + 1 });
   }
   const isWriteUncertain = state.isWriteUncertain || (verb !== 'get' && failure.status === undefined);
   // The Lease was deleted. Read it again, and create it if it is still absent.
   if (failure.status === 404 && verb === 'patch') return read({ ...state, observedLease: undefined });
   const isDenied = failure.status === 401 || failure.status === 403 || failure.status === 404;
-  const denials = isDenied ? state.denials + 1 : 0;
+  const denialCount = isDenied ? state.denialCount + 1 : 0;
   const error = leaseErrorText(failure, verb);
   const isHolder = state.holdsUntil !== undefined;
-  const baseDelayMs = denials > MAX_FAST_DENIALS ? DENIED_RETRY_MS : RETRY_MS;
+  const baseDelayMs = denialCount > MAX_FAST_DENIALS ? DENIED_RETRY_MS : CANDIDATE_RETRY_MS;
   const retryMs = isHolder ? HOLDER_RETRY_MS : baseDelayMs * (1 + JITTER_FACTOR * random());
   const delayMs = Math.max(retryMs, failure.retryAfterMs ?? 0);
   const isNewError = error !== state.error;
@@ -356,8 +356,8 @@ function onFailed(
     state: {
       ...state,
       attempt: state.attempt + 1,
-      conflicts: 0,
-      denials,
+      conflictCount: 0,
+      denialCount,
       isWriteUncertain,
       error,
       phase: { kind: 'waiting', until: after(now, delayMs) },
@@ -410,7 +410,7 @@ function release(attempt: number, record: LeaseRecord): LeaseEffect {
 function onReleased(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
   const phase = { kind: 'waiting', until: after(now, DEFER_POLL_MS) } as const;
   return {
-    state: { ...observe(state, record, now), isWriteUncertain: false, conflicts: 0, phase },
+    state: { ...observe(state, record, now), isWriteUncertain: false, conflictCount: 0, phase },
     effects: [],
   };
 }
@@ -426,7 +426,7 @@ function loseLease(state: LeaseState, why: string): LeaseStep {
 function wait(state: LeaseState, now: Instant, random: Random): LeaseStep {
   const pollAt = after(
     now,
-    (state.isHolderLost ? RETRY_MS : CANDIDATE_POLL_MS) * (1 + JITTER_FACTOR * random()),
+    (state.isHolderLost ? CANDIDATE_RETRY_MS : CANDIDATE_POLL_MS) * (1 + JITTER_FACTOR * random()),
   );
   const { record, since } = state.observedLease ?? { record: undefined, since: now };
   const expiresAt = after(since, (record?.durationMs ?? LEASE_DURATION_MS) + EXPIRY_JITTER_MS * random());
@@ -454,11 +454,11 @@ function onHostLost(state: LeaseState, name: string | undefined, now: Instant, r
   const { phase, observedLease, holdsUntil, error } = state;
   const isHolder = name === undefined || name === observedLease?.record.holder;
   if (holdsUntil !== undefined || !isHolder) return { state, effects: [] };
-  const missed = { ...state, isHolderLost: true };
+  const lostState = { ...state, isHolderLost: true };
   // Read the Lease early only if lbd is idle, not while it backs off after a failure: the API server may be overloaded.
-  if (phase.kind !== 'waiting' || error !== undefined) return { state: missed, effects: [] };
+  if (phase.kind !== 'waiting' || error !== undefined) return { state: lostState, effects: [] };
   const until = earliest(phase.until, after(now, RECHECK_JITTER_MS * random()));
-  return { state: { ...missed, phase: { kind: 'waiting', until } }, effects: [] };
+  return { state: { ...lostState, phase: { kind: 'waiting', until } }, effects: [] };
 }
 
 /** Cuts the backoff short, because the API server has recovered. */
@@ -466,7 +466,7 @@ function onRecovered(state: LeaseState, now: Instant, random: Random): LeaseStep
   const { phase, error } = state;
   if (phase.kind !== 'waiting' || error === undefined) return { state, effects: [] };
   const until = earliest(phase.until, after(now, RECHECK_JITTER_MS * random()));
-  return { state: { ...state, denials: 0, phase: { kind: 'waiting', until } }, effects: [] };
+  return { state: { ...state, denialCount: 0, phase: { kind: 'waiting', until } }, effects: [] };
 }
 
 function onStopped(state: LeaseState, now: Instant): LeaseStep {

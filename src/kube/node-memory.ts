@@ -27,13 +27,13 @@ export type SavedNodes = {
 
 export const NO_NODES: SavedNodes = { labels: undefined, networkUnavailable: [], deleted: [] };
 
-type Recreated = { readonly missingLabels: Labels; readonly until: Instant };
+type RecreatedNode = { readonly missingLabels: Labels; readonly until: Instant };
 
 export class NodeMemory {
   #labels: LabelsByName | undefined;
   #networkUnavailable: ReadonlySet<string>;
   #deleted: ReadonlySet<string>;
-  #recreated: ReadonlyMap<string, Recreated> = new Map();
+  #recreated: ReadonlyMap<string, RecreatedNode> = new Map();
   #isListed = false;
 
   constructor({ labels, networkUnavailable, deleted }: SavedNodes) {
@@ -49,7 +49,7 @@ export class NodeMemory {
 
   /** Stores the current list of Nodes. `isCurrent` is false if the list may be stale; recreated Nodes then keep their former labels. */
   update(nodes: ReadonlyMap<string, Node>, isCurrent: boolean, now: Instant): void {
-    const recreated = new Map<string, Recreated>();
+    const recreated = new Map<string, RecreatedNode>();
     const listed = Array.from(nodes.values(), ({ name, labels = {} }) => {
       const previous = this.#deleted.has(name)
         ? { missingLabels: this.#labels?.get(name) ?? {}, until: after(now, RELABEL_MS) }

@@ -322,7 +322,7 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
       endpoints: endpointsOf(object['endpoints']),
       ...(isApiServerSlice ? { addresses: addressesOfEndpoints(object['endpoints']) } : {}),
       ...(pods.length === 0 ? {} : { pods }),
-      ...(isPlaceholder ? { isCiliumPlaceholder: true } : targetsOf(object)),
+      ...(isPlaceholder ? { isCiliumPlaceholder: true } : proxiedEndpointsOf(object)),
     },
   };
 }
@@ -336,7 +336,7 @@ function isCiliumPlaceholder(slice: RawRecord): boolean {
 }
 
 /** Returns the endpoints that kube-proxy uses. Skips FQDN slices, because the API server allows loopback and link-local IPs in them. */
-function targetsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
+function proxiedEndpointsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
   const labels = recordOf(recordOf(slice['metadata'])['labels']);
   if (enumOf(slice['addressType'], IP_FAMILIES) === undefined || isIgnoredByKubeProxy(labels)) return {};
   const ports = portsOf(listOf(slice['ports'], MAX_SLICE_PORTS));

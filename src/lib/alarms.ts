@@ -36,8 +36,8 @@ export class Alarms<Key> {
     const alarm = { key, at, order: this.#nextOrder };
     this.#nextOrder += 1;
     this.#alarmsByKey.set(key, alarm);
-    if (this.#heap.length > 2 * this.#alarmsByKey.size + MIN_STALE_ALARMS) this.#rebuild();
-    else this.#push(alarm);
+    if (this.#heap.length > 2 * this.#alarmsByKey.size + MIN_STALE_ALARMS) this.#rebuildHeap();
+    else this.#heapPush(alarm);
   }
 
   cancel(key: Key): void {
@@ -45,39 +45,39 @@ export class Alarms<Key> {
   }
 
   first(): Instant {
-    return this.#top()?.at ?? NEVER;
+    return this.#firstLiveAlarm()?.at ?? NEVER;
   }
 
   /** Returns the first key that is due at `now`, without removing its alarm. */
   peekDue(now: Instant): Key | undefined {
-    const top = this.#top();
+    const top = this.#firstLiveAlarm();
     return top !== undefined && top.at <= now ? top.key : undefined;
   }
 
   /** Removes and returns all keys that are due at `now`, earliest first. */
   takeDue(now: Instant): readonly Key[] {
     const due: Key[] = [];
-    for (let top = this.#top(); top !== undefined && top.at <= now; top = this.#top()) {
+    for (let top = this.#firstLiveAlarm(); top !== undefined && top.at <= now; top = this.#firstLiveAlarm()) {
       due.push(top.key);
       this.#alarmsByKey.delete(top.key);
     }
     return due;
   }
 
-  #top(): Alarm<Key> | undefined {
+  #firstLiveAlarm(): Alarm<Key> | undefined {
     for (let top = this.#heap[0]; top !== undefined; top = this.#heap[0]) {
       if (this.#alarmsByKey.get(top.key) === top) return top;
-      this.#pop();
+      this.#heapPop();
     }
     return undefined;
   }
 
-  #rebuild(): void {
+  #rebuildHeap(): void {
     this.#heap = [];
-    for (const alarm of this.#alarmsByKey.values()) this.#push(alarm);
+    for (const alarm of this.#alarmsByKey.values()) this.#heapPush(alarm);
   }
 
-  #push(alarm: Alarm<Key>): void {
+  #heapPush(alarm: Alarm<Key>): void {
     const heap = this.#heap;
     let at = heap.length;
     while (at > 0) {
@@ -90,7 +90,7 @@ export class Alarms<Key> {
     heap[at] = alarm;
   }
 
-  #pop(): void {
+  #heapPop(): void {
     const heap = this.#heap;
     const last = heap.pop();
     if (last === undefined || heap.length === 0) return;

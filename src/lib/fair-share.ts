@@ -54,21 +54,21 @@ export function itemsOverKeyLimit<Item>(
   tenantOfItem: (item: Item) => string,
   keyOf: (item: Item) => string,
 ): ReadonlySet<Item> {
-  const keyed = items.map((item) => ({ item, key: keyOf(item) }));
-  const byTenant = Map.groupBy(keyed, ({ item }) => tenantOfItem(item));
+  const keyedItems = items.map((item) => ({ item, key: keyOf(item) }));
+  const byTenant = Map.groupBy(keyedItems, ({ item }) => tenantOfItem(item));
   const requestedKeys = [...byTenant].flatMap(([tenant, tenantItems]) =>
     [...new Set(tenantItems.map(({ key }) => key))].map((key) => ({ tenant, key })),
   );
-  const admitted = new Set<string>();
+  const admittedKeys = new Set<string>();
   for (const { key } of fairOrder(requestedKeys, ({ tenant }) => tenant))
-    if (admitted.size < limit) admitted.add(key);
-  return new Set(keyed.flatMap(({ item, key }) => (admitted.has(key) ? [] : [item])));
+    if (admittedKeys.size < limit) admittedKeys.add(key);
+  return new Set(keyedItems.flatMap(({ item, key }) => (admittedKeys.has(key) ? [] : [item])));
 }
 
 /** A queue that serves tenants round-robin, and each tenant's items in FIFO order. */
 export class FairQueue<Item> {
   /** Each tenant's queued items, with the next tenant to serve first. No list is empty. */
-  readonly #queues = new Map<string, Item[]>();
+  readonly #queuesByTenant = new Map<string, Item[]>();
   #length = 0;
 
   get length(): number {
@@ -76,36 +76,36 @@ export class FairQueue<Item> {
   }
 
   push(tenant: string, item: Item): void {
-    const list = this.#queues.get(tenant);
-    if (list === undefined) this.#queues.set(tenant, [item]);
+    const list = this.#queuesByTenant.get(tenant);
+    if (list === undefined) this.#queuesByTenant.set(tenant, [item]);
     else list.push(item);
     this.#length += 1;
   }
 
   shift(): Item | undefined {
-    const [next] = this.#queues;
+    const [next] = this.#queuesByTenant;
     if (next === undefined) return undefined;
     const [tenant, list] = next;
-    this.#queues.delete(tenant);
-    this.#queues.set(tenant, list);
+    this.#queuesByTenant.delete(tenant);
+    this.#queuesByTenant.set(tenant, list);
     return this.#dequeue(tenant, list);
   }
 
   /** Removes the oldest item of the tenant with the longest queue. */
   evict(): Item | undefined {
     if (this.#length === 0) return undefined;
-    const longest = this.#queues
+    const longest = this.#queuesByTenant
       .entries()
       .reduce((longestSoFar, each) => (each[1].length > longestSoFar[1].length ? each : longestSoFar));
     return this.#dequeue(...longest);
   }
 
   *[Symbol.iterator](): Iterator<Item> {
-    for (const list of this.#queues.values()) yield* list;
+    for (const list of this.#queuesByTenant.values()) yield* list;
   }
 
   #dequeue(tenant: string, list: Item[]): Item | undefined {
-    if (list.length === 1) this.#queues.delete(tenant);
+    if (list.length === 1) this.#queuesByTenant.delete(tenant);
     this.#length -= 1;
     return list.shift();
   }

@@ -24,7 +24,7 @@ export type DamperStatus = {
 export class FlapDamper {
   readonly #policy: DamperPolicy;
   flaps = 0;
-  #isSaturated = false;
+  #isAtMaxDelay = false;
   /** When the last fault ended; `NEVER` while it lasts. The caller sets this. */
   stableSince: Instant = NEVER;
 
@@ -44,7 +44,7 @@ export class FlapDamper {
   /** Counts a flap, which lengthens the delay. With `isSevere`, the delay jumps to the maximum. */
   recordFlap(isSevere = false): void {
     this.flaps += 1;
-    this.#isSaturated ||= isSevere;
+    this.#isAtMaxDelay ||= isSevere;
   }
 
   hasExpired(now: Instant): boolean {
@@ -53,11 +53,11 @@ export class FlapDamper {
   }
 
   resetIfExpired(now: Instant): void {
-    if (this.hasExpired(now)) [this.flaps, this.#isSaturated] = [0, false];
+    if (this.hasExpired(now)) [this.flaps, this.#isAtMaxDelay] = [0, false];
   }
 
   #delayAfter(flaps: number): number {
     const { firstDelay, factor, maxDelay } = this.#policy;
-    return this.#isSaturated ? maxDelay : Math.min(maxDelay, firstDelay * factor ** (flaps - 1));
+    return this.#isAtMaxDelay ? maxDelay : Math.min(maxDelay, firstDelay * factor ** (flaps - 1));
   }
 }

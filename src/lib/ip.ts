@@ -250,7 +250,7 @@ function ruleContains(prefix: UnusableRule['prefix'], value: bigint): boolean {
   return value >> prefix.shift === prefix.value >> prefix.shift;
 }
 
-function reserved(text: string, reason: string): UnusableRule {
+function unusableRule(text: string, reason: string): UnusableRule {
   const parsed = parsePrefix(text);
   assert(parsed.ok, text);
   const bits = FAMILY_BITS[familyOf(parsed.value.network)];
@@ -263,17 +263,20 @@ function reserved(text: string, reason: string): UnusableRule {
 /** Special-purpose ranges (RFC 6890), such as loopback and multicast, whose addresses can never be VIPs. */
 const UNUSABLE_RANGES: Readonly<Record<Family, readonly UnusableRule[]>> = {
   v4: [
-    reserved('0.0.0.0/8', 'it means "this network" (RFC 1122 3.2.1.3)'),
-    reserved('127.0.0.0/8', 'it is a loopback address (RFC 1122 3.2.1.3)'),
-    reserved('224.0.0.0/4', 'it is a multicast address (RFC 5771)'),
-    reserved('240.0.0.0/4', 'it is reserved or broadcast (RFC 1112 4)'),
+    unusableRule('0.0.0.0/8', 'it means "this network" (RFC 1122 3.2.1.3)'),
+    unusableRule('127.0.0.0/8', 'it is a loopback address (RFC 1122 3.2.1.3)'),
+    unusableRule('224.0.0.0/4', 'it is a multicast address (RFC 5771)'),
+    unusableRule('240.0.0.0/4', 'it is reserved or broadcast (RFC 1112 4)'),
   ],
   v6: [
-    reserved('::/128', 'it is the unspecified address (RFC 4291 2.5.2)'),
-    reserved('::1/128', 'it is the loopback address (RFC 4291 2.5.3)'),
-    reserved('::ffff:0:0/96', 'it is an IPv4-mapped address (RFC 4291 2.5.5.2)'),
-    reserved('fe80::/10', 'it is a link-local address (RFC 4291 2.5.6), which means nothing beyond one link'),
-    reserved('ff00::/8', 'it is a multicast address (RFC 4291 2.7)'),
+    unusableRule('::/128', 'it is the unspecified address (RFC 4291 2.5.2)'),
+    unusableRule('::1/128', 'it is the loopback address (RFC 4291 2.5.3)'),
+    unusableRule('::ffff:0:0/96', 'it is an IPv4-mapped address (RFC 4291 2.5.5.2)'),
+    unusableRule(
+      'fe80::/10',
+      'it is a link-local address (RFC 4291 2.5.6), which means nothing beyond one link',
+    ),
+    unusableRule('ff00::/8', 'it is a multicast address (RFC 4291 2.7)'),
   ],
 };
 

@@ -1,11 +1,11 @@
 /** Remembers at least the last `size` values that were added, and at most twice as many. */
 export class RecentSet<Value> {
-  readonly #size: number;
+  readonly #generationSize: number;
   #newGeneration = new Set<Value>();
   #oldGeneration = new Set<Value>();
 
   constructor(size: number) {
-    this.#size = size;
+    this.#generationSize = size;
   }
 
   has(value: Value): boolean {
@@ -13,7 +13,7 @@ export class RecentSet<Value> {
   }
 
   add(value: Value): void {
-    if (this.#newGeneration.size >= this.#size) {
+    if (this.#newGeneration.size >= this.#generationSize) {
       this.#oldGeneration = this.#newGeneration;
       this.#newGeneration = new Set();
     }

@@ -8,7 +8,7 @@ export class TokenBucket {
   readonly #perSecond: number;
   readonly #burst: number;
   #tokens: number;
-  #filledAt: Instant | undefined;
+  #lastRefillAt: Instant | undefined;
 
   constructor(perSecond: number, burst: number) {
     this.#perSecond = perSecond;
@@ -18,11 +18,11 @@ export class TokenBucket {
 
   /** Refills the bucket and returns the number of whole tokens. */
   available(now: Instant): number {
-    if (this.#filledAt !== undefined && now > this.#filledAt) {
-      const newTokens = ((now - this.#filledAt) * this.#perSecond) / 1000;
+    if (this.#lastRefillAt !== undefined && now > this.#lastRefillAt) {
+      const newTokens = ((now - this.#lastRefillAt) * this.#perSecond) / 1000;
       this.#tokens = Math.min(this.#burst, this.#tokens + newTokens);
     }
-    this.#filledAt = now;
+    this.#lastRefillAt = now;
     return Math.floor(this.#tokens + ROUNDING_TOLERANCE);
   }
 
@@ -40,8 +40,8 @@ export class TokenBucket {
 
   /** When `count` tokens (at most the burst) will be available; 0 for an unused bucket, which is full. */
   readyAt(count: number): Instant {
-    if (this.#filledAt === undefined) return instant(0);
+    if (this.#lastRefillAt === undefined) return instant(0);
     const missing = Math.min(count, this.#burst) - this.#tokens;
-    return missing <= 0 ? this.#filledAt : after(this.#filledAt, (missing * 1000) / this.#perSecond);
+    return missing <= 0 ? this.#lastRefillAt : after(this.#lastRefillAt, (missing * 1000) / this.#perSecond);
   }
 }

@@ -13,9 +13,9 @@ const TIMER_ROUNDING_MS = 1;
  */
 export class DeadlineTimer {
   readonly #onDue: (firedAt: Instant) => void;
-  #at: Instant = NEVER;
+  #deadline: Instant = NEVER;
   #timer: NodeJS.Timeout | undefined;
-  #immediate: NodeJS.Immediate | undefined;
+  #pendingCall: NodeJS.Immediate | undefined;
   #isClosed = false;
 
   /** `onDue` receives the time at which the timer fired. The sockets are read between that time and the call. */
@@ -24,13 +24,13 @@ export class DeadlineTimer {
   }
 
   get at(): Instant {
-    return this.#at;
+    return this.#deadline;
   }
 
   /** Replaces the deadline; `NEVER` stops the timer. If the old deadline fired in this event loop turn, `onDue` is still called. */
   set(at: Instant): void {
-    if (this.#isClosed || (at === this.#at && this.#timer !== undefined)) return;
-    this.#at = at;
+    if (this.#isClosed || (at === this.#deadline && this.#timer !== undefined)) return;
+    this.#deadline = at;
     clearTimeout(this.#timer);
     this.#timer = undefined;
     if (at === NEVER) return;
@@ -42,17 +42,17 @@ export class DeadlineTimer {
   close(): void {
     this.#isClosed = true;
     clearTimeout(this.#timer);
-    clearImmediate(this.#immediate);
+    clearImmediate(this.#pendingCall);
     this.#timer = undefined;
-    this.#immediate = undefined;
-    this.#at = NEVER;
+    this.#pendingCall = undefined;
+    this.#deadline = NEVER;
   }
 
   #onTimeout(): void {
     this.#timer = undefined;
     const firedAt = bootTimeMs();
-    this.#immediate ??= setImmediate(() => {
-      this.#immediate = undefined;
+    this.#pendingCall ??= setImmediate(() => {
+      this.#pendingCall = undefined;
       this.#onDue(firedAt);
       pollWhileAwake();
     });

@@ -22,15 +22,15 @@ export function boundedRequest(url: string | URL, request: HttpRequest): Promise
   const { promise, resolve, reject } = Promise.withResolvers<HttpResponse>();
   const abort = (error: Error): void => {
     reject(error);
-    outgoing.destroy();
+    clientRequest.destroy();
   };
   const send = String(url).startsWith('https:') ? requestHttps : requestHttp;
-  const outgoing = send(url, { agent: false, ...options }, (response) => {
+  const clientRequest = send(url, { agent: false, ...options }, (response) => {
     const status = response.statusCode ?? 0;
     response.on('error', abort);
     if (shouldReadBody?.(status) === false) {
       resolve({ status, text: '' });
-      return void outgoing.destroy();
+      return void clientRequest.destroy();
     }
     const chunks: Buffer[] = [];
     let bytes = 0;
@@ -46,6 +46,6 @@ export function boundedRequest(url: string | URL, request: HttpRequest): Promise
     () => abort(new HttpTimeoutError(`no response within ${timeoutMs} ms`)),
     timeoutMs,
   );
-  outgoing.on('error', abort).end(body);
+  clientRequest.on('error', abort).end(body);
   return promise.finally(() => clearTimeout(timer));
 }

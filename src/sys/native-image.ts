@@ -84,7 +84,7 @@ function loadIn<Addon>(parent: string, options: AddonImage<Addon>): Addon {
     const file = join(directory, 'lbd_sys.node');
     writeFileSync(file, options.image, { mode: 0o500, flag: 'wx' });
     descriptor = openSync(file, constants.O_RDONLY | constants.O_NOFOLLOW);
-    verify(descriptor, options.sha256);
+    verifyAddonFile(descriptor, options.sha256);
     // Load through the descriptor, which refers to the verified file even if the path has been replaced since.
     return options.load(`/proc/self/fd/${descriptor}`);
   } finally {
@@ -105,7 +105,7 @@ function requireTrusted(directory: string): void {
 }
 
 /** Throws unless the open file belongs to this user, is not writable by others, and has the expected hash. */
-function verify(descriptor: number, expected: string): void {
+function verifyAddonFile(descriptor: number, expected: string): void {
   const status = fstatSync(descriptor);
   const user = process.geteuid?.();
   if (status.uid !== user)

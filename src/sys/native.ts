@@ -149,11 +149,11 @@ let loadedAddon: NativeAddon | undefined;
  * LbdError `native.not-built`, `native.not-loadable`, `native.old-host` or `native.corrupt`.
  */
 export function loadNative(path?: string): NativeAddon {
-  loadedAddon ??= load(path);
+  loadedAddon ??= loadAddon(path);
   return loadedAddon;
 }
 
-function load(path: string | undefined): NativeAddon {
+function loadAddon(path: string | undefined): NativeAddon {
   assert(
     os.endianness() === 'LE',
     'lbd runs on little-endian machines only: netlink is parsed in host order',

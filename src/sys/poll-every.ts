@@ -4,13 +4,13 @@ const PERIOD_MS = 1_000;
 /** Periodic callbacks may run this much early if the process is awake anyway, which saves a wake-up. */
 const MAX_EARLY_MS = 100;
 /** Added to the 1 s polling period. Any other 1 s timer then fires first, and the polls share its wake-up. */
-const SLACK_MS = 10;
+const PERIOD_SLACK_MS = 10;
 /** Added to the 1 s polling period after a shared wake-up. It lets the polls keep following gossip's 1,055 ms probe timer. */
 const SHARED_WAKE_SLACK_MS = 70;
 
 /** All callbacks registered with `pollEvery()`. Global to the process, so that they share one timer. */
 const polls = new Set<Poll>();
-let timer: NodeJS.Timeout | undefined;
+let pollTimer: NodeJS.Timeout | undefined;
 let tickCount = 0;
 let polledAtMs = 0;
 
@@ -21,28 +21,28 @@ let polledAtMs = 0;
 export function pollEvery(intervalS: number, callback: () => void): () => void {
   const entry = { intervalS, callback };
   polls.add(entry);
-  if (timer === undefined) schedulePoll(SLACK_MS);
+  if (pollTimer === undefined) schedulePoll(PERIOD_SLACK_MS);
   return () => {
     polls.delete(entry);
     if (polls.size > 0) return;
-    clearTimeout(timer);
-    timer = undefined;
+    clearTimeout(pollTimer);
+    pollTimer = undefined;
   };
 }
 
 /** Runs the `pollEvery()` callbacks now if they are almost due, which saves a wake-up. Call it when JavaScript is running anyway. */
 export function pollWhileAwake(): void {
-  if (timer !== undefined && performance.now() - polledAtMs >= PERIOD_MS - MAX_EARLY_MS)
-    poll(SHARED_WAKE_SLACK_MS);
+  if (pollTimer !== undefined && performance.now() - polledAtMs >= PERIOD_MS - MAX_EARLY_MS)
+    runDuePolls(SHARED_WAKE_SLACK_MS);
 }
 
 function schedulePoll(slackMs: number): void {
-  clearTimeout(timer);
+  clearTimeout(pollTimer);
   polledAtMs = performance.now();
-  timer = setTimeout(() => poll(SLACK_MS), PERIOD_MS + slackMs).unref();
+  pollTimer = setTimeout(() => runDuePolls(PERIOD_SLACK_MS), PERIOD_MS + slackMs).unref();
 }
 
-function poll(slackMs: number): void {
+function runDuePolls(slackMs: number): void {
   schedulePoll(slackMs);
   tickCount += 1;
   for (const entry of [...polls]) if (polls.has(entry) && tickCount % entry.intervalS === 0) entry.callback();

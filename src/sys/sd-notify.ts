@@ -13,7 +13,7 @@ const MAX_PENDING_MESSAGES = 32;
 export class ServiceNotifier {
   readonly #socket: RawSocket | undefined;
   readonly #onError: (error: unknown) => void;
-  #pending: Uint8Array[] = [];
+  #sendQueue: Uint8Array[] = [];
 
   /** Throws LbdError `notify.unreachable` if $NOTIFY_SOCKET is set but connecting to it fails. */
   constructor(environment: Environment, onError: (error: unknown) => void) {
@@ -49,7 +49,7 @@ export class ServiceNotifier {
 
   /** Stores a copy of `fd` in systemd for the next lbd process. Returns false on failure. `name` may have letters, digits and `-`. */
   keepDescriptor(name: string, fd: number): boolean {
-    if (this.#socket === undefined || this.#pending.length > 0) return false;
+    if (this.#socket === undefined || this.#sendQueue.length > 0) return false;
     // FDPOLL=0 makes systemd keep the socket even if its peer closes the connection, so that the next lbd process sees the close.
     const message = new TextEncoder().encode(`FDSTORE=1\nFDNAME=${name}\nFDPOLL=0`);
     const outcome = this.#socket.sendDescriptor(message, fd);
@@ -68,22 +68,22 @@ export class ServiceNotifier {
 
   #notify(message: string): void {
     if (this.#socket === undefined) return;
-    this.#pending.push(new TextEncoder().encode(message));
-    if (this.#pending.length > MAX_PENDING_MESSAGES) this.#pending.shift();
-    if (this.#pending.length === 1) this.#flush(this.#socket);
+    this.#sendQueue.push(new TextEncoder().encode(message));
+    if (this.#sendQueue.length > MAX_PENDING_MESSAGES) this.#sendQueue.shift();
+    if (this.#sendQueue.length === 1) this.#flush(this.#socket);
   }
 
   #flush(socket: RawSocket): void {
     try {
-      for (let next = this.#pending[0]; next !== undefined; next = this.#pending[0]) {
+      for (let next = this.#sendQueue[0]; next !== undefined; next = this.#sendQueue[0]) {
         const outcome = socket.send(next);
         if (outcome === 'blocked') return this.#flushWhenWritable(socket);
         if (outcome !== 'sent') throw outcome;
-        this.#pending.shift();
+        this.#sendQueue.shift();
       }
       socket.stopPolling();
     } catch (error) {
-      this.#pending = [];
+      this.#sendQueue = [];
       this.#onError(error);
     }
   }

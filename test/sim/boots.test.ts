@@ -101,7 +101,7 @@ describe('a host that boots', () => {
         const first = world.host(0);
         const plan = world.plan();
         const unready = new Map(ips.map((ip) => [ip, 'kube-proxy is not ready']));
-        first.planned({ ...plan, wanted: { ...plan.wanted, unready } });
+        first.planned({ ...plan, electionInput: { ...plan.electionInput, unready } });
         const incarnation = first.process?.election.swim.incarnation;
         world.run(30_000);
         const text = `${addresses} addresses, weight ${weight}`;

@@ -110,7 +110,8 @@ function endpointsOn({ world, ips }: Cluster, ...hosts: number[]): void {
 function yieldOn({ world }: Cluster, ...hosts: number[]): void {
   const plan = world.plan();
   const unhealthyNodes = new Map(hosts.map((index) => [`h${index}`, 'is not ready']));
-  for (const host of world.hosts) host.planned({ ...plan, wanted: { ...plan.wanted, unhealthyNodes } });
+  for (const host of world.hosts)
+    host.planned({ ...plan, electionInput: { ...plan.electionInput, unhealthyNodes } });
 }
 
 /** The reasons of the moves that hosts report from now on. */
@@ -442,7 +443,7 @@ describe('without the API server', () => {
       world.host(0).process?.command('undrain');
       const view = stale.view();
       const unready = new Map(ips.map((ip) => [ip, 'no answer']));
-      stale.process?.planned({ ...view, wanted: { ...view.wanted, unready } });
+      stale.process?.planned({ ...view, electionInput: { ...view.electionInput, unready } });
       assertOn(cluster, [0], MOVE_MS);
     },
   );

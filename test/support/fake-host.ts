@@ -25,7 +25,7 @@ import {
   type MemberDaemonState,
   type ProbeCandidate,
 } from '../../src/iface/types.ts';
-import type { WireClaim } from '../../src/iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../src/iface/wire/wire-claims.ts';
 import { familyOf, type Ip } from '../../src/lib/ip.ts';
 import type { Mac } from '../../src/lib/mac.ts';
 import { after, type Instant, instant, NEVER } from '../../src/lib/time.ts';
@@ -186,8 +186,8 @@ export class FakeHost {
   }
 
   /** Delivers an ARP frame from a neighbour. */
-  hear(ip: string, mac: Mac, kind: WireClaim['kind'] = 'has', ifIndex = ETH0): this {
-    this.deliver({ kind: 'sender-seen', ifIndex, claim: { ip: ip as Ip, mac, kind } });
+  hear(ip: string, mac: Mac, kind: ArpNdpSender['kind'] = 'has', ifIndex = ETH0): this {
+    this.deliver({ kind: 'sender-seen', ifIndex, sender: { ip: ip as Ip, mac, kind } });
     return this;
   }
 
@@ -268,8 +268,8 @@ export class FakeHost {
     this.frames.push({ at: this.now, frame, ip, to, ...marks });
     const mac = this.neighbours.get(ip);
     if (frame !== 'probe' || mac === undefined || (to !== undefined && to !== mac)) return [];
-    const claim = { ip, mac, kind: 'has', isReply: true } as const;
-    return [{ kind: 'sender-seen', ifIndex, claim, member: this.members.get(mac) }];
+    const sender = { ip, mac, kind: 'has', isReply: true } as const;
+    return [{ kind: 'sender-seen', ifIndex, sender, member: this.members.get(mac) }];
   }
 
   #expire(): void {

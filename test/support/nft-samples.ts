@@ -76,18 +76,24 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       activeBlocks: [40_960, 50_176],
       inside: [...ranges, prefix(family === 'v4' ? '224.0.0.0/3' : 'ff00::/8')],
       addresses: [{ ip, ifIndex }],
-      hosts: [{ block: 1_024, ifIndex, host }],
+      replyHops: [{ block: 1_024, ifIndex, host }],
       detours: [
         { pod, block: 40_960, toBlock: 50_176 },
         { pod, block: 50_176, toBlock: 40_960 },
       ],
-      excluded: [{ ip, block: 39_936 }],
+      excludedBlocks: [{ ip, block: 39_936 }],
     };
     yield* replaceEgressTable(family, egress, [{ pod, address: ip, ifIndex }], TIMEOUT_MS);
   }
   yield* replaceApiPathTable(6_443);
   yield* replaceServedTables(
-    all.map(({ vip: ip }) => ({ ip, protocol: IPPROTO_TCP, port: 80, by: 'connection', shares: 0 })),
+    all.map(({ vip: ip }) => ({
+      ip,
+      protocol: IPPROTO_TCP,
+      port: 80,
+      hashBy: 'connection',
+      mappingIndex: 0,
+    })),
   );
   yield* replaceFreeAddressTables({
     aggregates: all.flatMap(({ ranges }) => ranges),
@@ -105,7 +111,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
           protocol: IPPROTO_UDP,
           port: 53,
           sources: [...ranges, everybody],
-          allowsVip: true as const,
+          allowsVipSource: true as const,
         },
       ];
     }),
@@ -121,11 +127,11 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       first: everyOther(other),
       next: everyOther(other),
     })),
-    addresses: all.map(({ vip: ip, other: lone }, order) => ({
+    addresses: all.map(({ vip: ip, other: lone }, orderIndex) => ({
       ip,
       ifIndex,
-      by: 'connection',
-      order,
+      hashBy: 'connection',
+      orderIndex,
       loneHost: lone,
     })),
   });
@@ -138,13 +144,13 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
         { name: 'br0', ifIndex: 1 as IfIndex, bridge: { mac: '02:00:00:00:00:01' as Mac, ports: [nic] } },
       ],
       macs: ['02:00:00:00:00:02' as Mac],
-      shares: all.flatMap(({ family, other }) => [
+      bucketMappings: all.flatMap(({ family, other }) => [
         { family, ifIndex, buckets: everyOther(other) },
         { family, ifIndex, buckets: Array.from({ length: BUCKETS }, () => other) },
       ]),
       ports: all.flatMap(({ vip: ip }, at) => [
-        { ip, protocol: IPPROTO_TCP, port: 80, by: 'connection', shares: 2 * at },
-        { ip, protocol: IPPROTO_UDP, port: 53, by: 'client', shares: 2 * at + 1 },
+        { ip, protocol: IPPROTO_TCP, port: 80, hashBy: 'connection', mappingIndex: 2 * at },
+        { ip, protocol: IPPROTO_UDP, port: 53, hashBy: 'client', mappingIndex: 2 * at + 1 },
       ]),
       testPorts: all.map(({ vip: ip, other: host }) => ({ ip, ifIndex, port: 61_000, host })),
     },

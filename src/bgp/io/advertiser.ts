@@ -15,10 +15,10 @@ const MIN_WEIGHT_INTERVAL_MS = 10_000;
 
 /** Decides which routes each peer gets, and with which attributes: export rules, `max_prefixes`, weights and graceful shutdown. */
 export class Advertiser {
-  readonly #table: PeerTable;
+  readonly #peerTable: PeerTable;
   readonly #vipsInKernel: () => ReadonlySet<Ip>;
-  readonly #weights = new Map<string, { readonly endpoints: number; readonly at: Instant }>();
-  readonly #weightTimer = new DeadlineTimer(() => this.refresh());
+  readonly #ecmpWeights = new Map<string, { readonly endpoints: number; readonly at: Instant }>();
+  readonly #weightChangeTimer = new DeadlineTimer(() => this.refresh());
   readonly #withdrawalTimer = new DeadlineTimer(() => this.refresh());
   readonly #shutdownAttributeCache = new WeakMap<RouteAttributes, RouteAttributes>();
   #routes: ReadonlyMap<string, AdvertisableRoute> | undefined;
@@ -26,7 +26,7 @@ export class Advertiser {
   #keepsInheritedRoutes = false;
 
   constructor(table: PeerTable, vipsInKernel: () => ReadonlySet<Ip>) {
-    this.#table = table;
+    this.#peerTable = table;
     this.#vipsInKernel = vipsInKernel;
   }
 
@@ -43,7 +43,7 @@ export class Advertiser {
   }
 
   close(): void {
-    this.#weightTimer.close();
+    this.#weightChangeTimer.close();
     this.#withdrawalTimer.close();
   }
 
@@ -52,14 +52,14 @@ export class Advertiser {
     const routes = this.#routes;
     if (routes === undefined) {
       // lbd has just started and has no routes yet. Keep advertising the previous process's routes whose VIPs are still in the kernel.
-      for (const peer of this.#table.peers.values())
+      for (const peer of this.#peerTable.peers.values())
         if (peer.inheritedRoutes.length > 0) this.#keepInheritedRoutes(peer);
       return;
     }
     this.#dampWeights(routes);
     const now = bootTimeMs();
     let nextWithdrawalAt: Instant = NEVER;
-    for (const peer of this.#table.peers.values()) {
+    for (const peer of this.#peerTable.peers.values()) {
       if (this.#keepsInheritedRoutes && peer.inheritedRoutes.length > 0) {
         this.#keepInheritedRoutes(peer);
         continue;
@@ -99,14 +99,14 @@ export class Advertiser {
 
   /** Applies the export rules to a route for one peer. Returns `unknown` if the peer's `node_selector` does not match this node. */
   decisionOf({ target, rules }: Peer, route: AdvertisableRoute, key: string): ExportDecision {
-    return this.#table.matchesNodeSelector(target) === true
+    return this.#peerTable.matchesNodeSelector(target) === true
       ? rules.decide(this.ruleInputOf(route, key))
       : UNKNOWN_DECISION;
   }
 
   awaitsLabels({ target, rules }: Peer): boolean {
     return (
-      this.#table.host?.labels === undefined &&
+      this.#peerTable.host?.labels === undefined &&
       (rules.hasNodeSelector || target.config.nodeSelector !== undefined)
     );
   }
@@ -117,11 +117,11 @@ export class Advertiser {
     routes: ReadonlyMap<string, AdvertisableRoute>,
   ): Peer['withdrawalTimes'] {
     if (!rules.hasNodeSelector) return new Map();
-    const until = after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
+    const graceEndsAt = after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
     const withdrawAt = new Map<string, Instant>();
     for (const [key, route] of routes)
       if (session.adjRibOut.has(key) && rules.leavesToOtherNodes(route))
-        withdrawAt.set(key, withdrawalTimes.get(key) ?? until);
+        withdrawAt.set(key, withdrawalTimes.get(key) ?? graceEndsAt);
     return withdrawAt;
   }
 
@@ -138,8 +138,8 @@ export class Advertiser {
       prefix.length === FAMILY_BITS[familyOf(prefix.network)]
         ? vips.has(prefix.network)
         : vips.values().some((ip) => prefixContains(prefix, ip));
-    const present = routes.filter(hasVip);
-    return new Map(present.map((route) => [formatPrefix(route.prefix), route]));
+    const routesWithVip = routes.filter(hasVip);
+    return new Map(routesWithVip.map((route) => [formatPrefix(route.prefix), route]));
   }
 
   /** Adds the GRACEFUL_SHUTDOWN community and LOCAL_PREF 0 (RFC 8326). Results are reused, because `AdjRibOut` caches by identity. */
@@ -176,25 +176,25 @@ export class Advertiser {
   }
 
   ruleInputOf(route: AdvertisableRoute, key: string): RuleInput {
-    const weight = this.#weights.get(key);
+    const weight = this.#ecmpWeights.get(key);
     return weight === undefined ? route : { ...route, endpoints: weight.endpoints };
   }
 
   #dampWeights(routes: ReadonlyMap<string, AdvertisableRoute>): void {
-    const isWeighted = this.#table.config?.rules.some(({ weight }) => weight !== undefined) ?? false;
+    const isWeighted = this.#peerTable.config?.rules.some(({ weight }) => weight !== undefined) ?? false;
     const now = bootTimeMs();
     let nextChangeAt: Instant = NEVER;
     const weightedKeys = new Set<string>();
     for (const [key, { endpoints, withholdReason }] of isWeighted ? routes : []) {
       if (endpoints === undefined || withholdReason !== undefined) continue;
       weightedKeys.add(key);
-      const previous = this.#weights.get(key);
+      const previous = this.#ecmpWeights.get(key);
       if (previous?.endpoints === endpoints) continue;
       const dueAt = previous === undefined ? now : after(previous.at, MIN_WEIGHT_INTERVAL_MS);
-      if (now >= dueAt) this.#weights.set(key, { endpoints, at: now });
+      if (now >= dueAt) this.#ecmpWeights.set(key, { endpoints, at: now });
       else nextChangeAt = earliest(nextChangeAt, dueAt);
     }
-    for (const key of this.#weights.keys()) if (!weightedKeys.has(key)) this.#weights.delete(key);
-    this.#weightTimer.set(nextChangeAt);
+    for (const key of this.#ecmpWeights.keys()) if (!weightedKeys.has(key)) this.#ecmpWeights.delete(key);
+    this.#weightChangeTimer.set(nextChangeAt);
   }
 }

@@ -59,7 +59,7 @@ export type BfdSessionsOptions = {
   readonly onThrow: (thrown: unknown) => void;
 };
 
-type SessionEntry = {
+type RunningSession = {
   readonly target: BfdTarget;
   readonly socket: RawSocket;
   readonly port: number;
@@ -70,13 +70,13 @@ type SessionEntry = {
 
 export class BfdSessions {
   readonly #options: BfdSessionsOptions;
-  readonly #sessionsByKey = new Map<string, SessionEntry>();
+  readonly #sessionsByKey = new Map<string, RunningSession>();
   readonly #receiveSockets = new Map<string, RawSocket>();
-  readonly #problems = new Map<string, string>();
-  #handle: BfdHandle | undefined;
+  readonly #problemsByKey = new Map<string, string>();
+  #threadHandle: BfdHandle | undefined;
   #targets: readonly BfdTarget[] = [];
   /** The session keys in the order in which they were passed to the native thread, which reports events by position. */
-  #threadKeys: readonly string[] = [];
+  #threadSessionKeys: readonly string[] = [];
   /** Why the last attempt to pass the sessions to the native thread failed. */
   #threadProblem: string | undefined;
   #threadEventWaiters: (() => void)[] = [];
@@ -99,13 +99,13 @@ export class BfdSessions {
     for (const target of targets) {
       const existing = this.#sessionsByKey.get(target.key);
       if (existing === undefined)
-        this.#add(
+        this.#startSession(
           target,
           restartState.find(({ key }) => key === target.key),
         );
       else if (existing.target.intervalMs !== target.intervalMs) {
         this.#sessionsByKey.set(target.key, { ...existing, target });
-        this.#step(target.key, { kind: 'interval', intervalMs: target.intervalMs });
+        this.#applyEvent(target.key, { kind: 'interval', intervalMs: target.intervalMs });
       }
     }
     this.#bindReceivers(targets);
@@ -118,7 +118,7 @@ export class BfdSessions {
 
   /** Why the BFD session with this key cannot run; undefined if it can. */
   problem(key: string): string | undefined {
-    return this.#problems.get(key) ?? this.#threadProblem ?? this.#sessionsByKey.get(key)?.replyError;
+    return this.#problemsByKey.get(key) ?? this.#threadProblem ?? this.#sessionsByKey.get(key)?.replyError;
   }
 
   restartState(): readonly BfdSessionRestartState[] {
@@ -131,7 +131,7 @@ export class BfdSessions {
 
   /** Negotiates a new interval with every peer. A slow interval gives lbd time to restart. */
   setInterval(intervalMs: number): void {
-    for (const key of this.#sessionsByKey.keys()) this.#step(key, { kind: 'interval', intervalMs });
+    for (const key of this.#sessionsByKey.keys()) this.#applyEvent(key, { kind: 'interval', intervalMs });
     this.#syncThread();
   }
 
@@ -154,47 +154,47 @@ export class BfdSessions {
   /** Stops sending without notifying the peers. They time out unless the next lbd process resumes the sessions. */
   close(): void {
     clearTimeout(this.#retryTimer);
-    if (this.#handle !== undefined) loadNative().stopBfd(this.#handle);
-    this.#handle = undefined;
+    if (this.#threadHandle !== undefined) loadNative().stopBfd(this.#threadHandle);
+    this.#threadHandle = undefined;
     for (const { socket } of this.#sessionsByKey.values()) socket.close();
     for (const socket of this.#receiveSockets.values()) socket.close();
     this.#sessionsByKey.clear();
     this.#receiveSockets.clear();
   }
 
-  #add(target: BfdTarget, restartState: BfdSessionRestartState | undefined): void {
+  #startSession(target: BfdTarget, restartState: BfdSessionRestartState | undefined): void {
     const { random } = this.#options;
-    this.#problems.delete(target.key);
+    this.#problemsByKey.delete(target.key);
     try {
       const { socket, port } = openSender(target, restartState?.port, random);
       const discriminator = 1 + Math.floor(random() * 0xffff_fffe);
       const state = restartState?.state ?? initialBfd(discriminator, target.intervalMs);
       this.#sessionsByKey.set(target.key, { target, socket, port, state, replyError: undefined });
       if (state.intervalMs !== target.intervalMs)
-        this.#step(target.key, { kind: 'interval', intervalMs: target.intervalMs });
+        this.#applyEvent(target.key, { kind: 'interval', intervalMs: target.intervalMs });
     } catch (error) {
-      this.#problems.set(target.key, errorText(error));
+      this.#problemsByKey.set(target.key, errorText(error));
       this.#retryLater();
     }
   }
 
   /** Binds the BFD ports only while a session needs them, because a routing daemon on this host may want them. */
   #bindReceivers(targets: readonly BfdTarget[]): void {
-    const required = new Map(targets.map((target) => [receiverKey(target), target]));
+    const targetsByReceiver = new Map(targets.map((target) => [receiverKey(target), target]));
     for (const [key, socket] of this.#receiveSockets) {
-      if (required.has(key)) continue;
+      if (targetsByReceiver.has(key)) continue;
       socket.close();
       this.#receiveSockets.delete(key);
     }
-    for (const [key, target] of required) {
+    for (const [key, target] of targetsByReceiver) {
       if (this.#receiveSockets.has(key)) continue;
       try {
         this.#receiveSockets.set(key, openReceiver(familyOf(target.ip), portOf(target)));
-        for (const other of targets) if (receiverKey(other) === key) this.#problems.delete(other.key);
+        for (const other of targets) if (receiverKey(other) === key) this.#problemsByKey.delete(other.key);
       } catch (error) {
         const isInUse = isSystemError(error, 'EADDRINUSE');
         const why = isInUse ? udpPortHolder(portOf(target)) : errorText(error);
-        for (const other of targets) if (receiverKey(other) === key) this.#problems.set(other.key, why);
+        for (const other of targets) if (receiverKey(other) === key) this.#problemsByKey.set(other.key, why);
         this.#retryLater();
       }
     }
@@ -222,8 +222,8 @@ export class BfdSessions {
 
   #passSessionsToThread(): void {
     const native = loadNative();
-    if (this.#sessionsByKey.size === 0 && this.#handle === undefined) return;
-    this.#handle ??= native.startBfd(() => this.#handleThreadEvents(), this.#options.onThrow);
+    if (this.#sessionsByKey.size === 0 && this.#threadHandle === undefined) return;
+    this.#threadHandle ??= native.startBfd(() => this.#handleThreadEvents(), this.#options.onThrow);
     const sessions = [...this.#sessionsByKey.values()].map(({ target, socket, state }) => {
       const { bytes, everyMs, detectMs } = bfdSchedule(state);
       return {
@@ -237,28 +237,28 @@ export class BfdSessions {
       };
     });
     const receivers = [...this.#receiveSockets.values()].map(({ handle }) => handle);
-    native.setBfdSessions(this.#handle, receivers, sessions);
-    this.#threadKeys = [...this.#sessionsByKey.keys()];
+    native.setBfdSessions(this.#threadHandle, receivers, sessions);
+    this.#threadSessionKeys = [...this.#sessionsByKey.keys()];
   }
 
   #handleThreadEvents(): void {
-    if (this.#handle === undefined) return;
-    const events = loadNative().takeBfdEvents(this.#handle);
+    if (this.#threadHandle === undefined) return;
+    const events = loadNative().takeBfdEvents(this.#threadHandle);
     let at = 0;
-    for (const key of this.#threadKeys) {
+    for (const key of this.#threadSessionKeys) {
       const kind = events[at];
       const packet = events.subarray(at + 1, at + 1 + BFD_PACKET_BYTES);
       at += 1 + BFD_PACKET_BYTES;
-      if (kind === TIMED_OUT) this.#step(key, { kind: 'silence' });
+      if (kind === TIMED_OUT) this.#applyEvent(key, { kind: 'silence' });
       if (kind !== PACKET_RECEIVED) continue;
       const decoded = decodeBfd(packet);
-      if (decoded.ok) this.#step(key, { kind: 'received', packet: decoded.value });
+      if (decoded.ok) this.#applyEvent(key, { kind: 'received', packet: decoded.value });
     }
     this.#syncThread();
     for (const resolve of this.#threadEventWaiters.splice(0)) resolve();
   }
 
-  #step(key: string, event: BfdEvent): void {
+  #applyEvent(key: string, event: BfdEvent): void {
     const entry = this.#sessionsByKey.get(key);
     if (entry === undefined) return;
     const { state, effects } = stepBfd(entry.state, event);
@@ -271,7 +271,7 @@ export class BfdSessions {
 }
 
 /** Sends the reply to a poll, and returns an error text on failure. The peer repeats its poll until it gets a reply. */
-function sendPollReply({ target, socket }: SessionEntry, bytes: Uint8Array): string | undefined {
+function sendPollReply({ target, socket }: RunningSession, bytes: Uint8Array): string | undefined {
   const outcome = socket.send(bytes, sockaddrOf(target.ip, portOf(target), target.scopeId));
   return typeof outcome === 'string' ? undefined : `cannot reply to the router: ${errorText(outcome)}`;
 }
@@ -305,10 +305,10 @@ function openSender(
       family === 'v4' ? [IPPROTO_IP, IP_TTL, IP_TOS] : [IPPROTO_IPV6, IPV6_UNICAST_HOPS, IPV6_TCLASS];
     socket.setOption(level, ttlOption, MAX_TTL);
     socket.setOption(level, tosOption, DSCP_CS6);
-    const count = LAST_SOURCE_PORT - FIRST_SOURCE_PORT + 1;
-    const first = port ?? FIRST_SOURCE_PORT + Math.floor(random() * count);
+    const portCount = LAST_SOURCE_PORT - FIRST_SOURCE_PORT + 1;
+    const firstPort = port ?? FIRST_SOURCE_PORT + Math.floor(random() * portCount);
     for (let attempt = 0; ; attempt++) {
-      const candidate = FIRST_SOURCE_PORT + ((first - FIRST_SOURCE_PORT + attempt) % count);
+      const candidate = FIRST_SOURCE_PORT + ((firstPort - FIRST_SOURCE_PORT + attempt) % portCount);
       try {
         socket.bind(sockaddrOf(source, candidate, scopeId));
         return { socket, port: candidate };

@@ -25,19 +25,19 @@ type GatewayPeersOptions = {
 
 /** Tracks the default gateways for peers without an `address`, and keeps sessions with former gateways after the default route changes. */
 export class GatewayPeers {
-  readonly #table: PeerTable;
+  readonly #peerTable: PeerTable;
   readonly #options: GatewayPeersOptions;
   /** The host's default gateways, or the last known gateways while it has no default route. */
-  #gateways: readonly Gateway[] = [];
+  #selectedGateways: readonly Gateway[] = [];
   /** Fires when the IPv4 default route has been missing for the hold time. lbd then peers with the IPv6 gateway instead. */
   readonly #ipv4WaitTimer = new DeadlineTimer(() => {
-    this.#gateways = [];
+    this.#selectedGateways = [];
     this.#options.onTimeout();
   });
   readonly #formerGatewayTimer = new DeadlineTimer(() => this.#options.onTimeout());
 
   constructor(table: PeerTable, options: GatewayPeersOptions) {
-    this.#table = table;
+    this.#peerTable = table;
     this.#options = options;
   }
 
@@ -46,12 +46,12 @@ export class GatewayPeers {
    * IPv6 one. So lbd waits one hold time before it switches to an IPv6 gateway. By then, the IPv4 session has expired anyway.
    */
   select({ peers }: BgpConfig, current: readonly Gateway[]): readonly Gateway[] {
-    this.#gateways = stickyGateways(this.#gateways, current);
-    const awaitsIpv4Route = this.#gateways !== current && current.length > 0;
+    this.#selectedGateways = stickyGateways(this.#selectedGateways, current);
+    const awaitsIpv4Route = this.#selectedGateways !== current && current.length > 0;
     if (!awaitsIpv4Route) this.#ipv4WaitTimer.set(NEVER);
     else if (this.#ipv4WaitTimer.at === NEVER)
       this.#ipv4WaitTimer.set(after(bootTimeMs(), Math.max(0, ...peers.map(({ holdTimeMs }) => holdTimeMs))));
-    return this.#gateways;
+    return this.#selectedGateways;
   }
 
   /**
@@ -60,13 +60,13 @@ export class GatewayPeers {
    */
   formerGateways(wanted: ReadonlyMap<string, PeerTarget>): ReadonlyMap<string, PeerTarget> {
     const now = bootTimeMs();
-    const former = new Map(this.#inheritedGateways(wanted));
-    for (const { target: existing, session, lastUpAt, isFormerGateway } of this.#table.peers.values()) {
-      const hasSameConfig = this.#table.hasPeerConfig(existing.config);
+    const formerTargets = new Map(this.#inheritedGateways(wanted));
+    for (const { target: existing, session, lastUpAt, isFormerGateway } of this.#peerTable.peers.values()) {
+      const hasSameConfig = this.#peerTable.hasPeerConfig(existing.config);
       if (
         !followsDefaultGateway(existing.config) ||
         !(hasSameConfig || isFormerGateway) ||
-        this.#table.matchesNodeSelector(existing) === false
+        this.#peerTable.matchesNodeSelector(existing) === false
       )
         continue;
       const target = hasSameConfig ? existing : this.#withCurrentSettings(existing);
@@ -78,14 +78,14 @@ export class GatewayPeers {
       if (isCurrentPeer || lastUpTime === undefined) continue;
       const hasSuccessor = [...wanted].some(
         ([other, each]) =>
-          isDeepStrictEqual(each.config, config) && isEstablished(this.#table.peers.get(other)),
+          isDeepStrictEqual(each.config, config) && isEstablished(this.#peerTable.peers.get(other)),
       );
       if (!hasSuccessor || now <= after(lastUpTime, config.holdTimeMs))
-        former.set(this.#options.sessionKeyOf(target), withFormerGatewayName(target));
+        formerTargets.set(this.#options.sessionKeyOf(target), withFormerGatewayName(target));
     }
-    const holdTimes = [...former.values()].map(({ config }) => config.holdTimeMs);
-    this.#formerGatewayTimer.set(former.size === 0 ? NEVER : after(now, Math.max(...holdTimes)));
-    return former;
+    const holdTimes = [...formerTargets.values()].map(({ config }) => config.holdTimeMs);
+    this.#formerGatewayTimer.set(formerTargets.size === 0 ? NEVER : after(now, Math.max(...holdTimes)));
+    return formerTargets;
   }
 
   close(): void {
@@ -101,10 +101,10 @@ export class GatewayPeers {
   }
 
   #gatewayTargets(gateways: readonly Gateway[]): readonly PeerTarget[] {
-    if (this.#table.config === undefined || this.#table.host === undefined) return [];
-    const host = { ...this.#table.host, gateways, ipv6Gateways: gateways };
-    const maybeSelected = host.labels === undefined ? unselectedSessions(this.#table.config, host) : [];
-    return [...peersOf(this.#table.config, host).targets, ...maybeSelected].filter(({ config }) =>
+    if (this.#peerTable.config === undefined || this.#peerTable.host === undefined) return [];
+    const host = { ...this.#peerTable.host, gateways, ipv6Gateways: gateways };
+    const maybeSelected = host.labels === undefined ? unselectedSessions(this.#peerTable.config, host) : [];
+    return [...peersOf(this.#peerTable.config, host).targets, ...maybeSelected].filter(({ config }) =>
       followsDefaultGateway(config),
     );
   }

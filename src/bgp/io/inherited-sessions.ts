@@ -3,22 +3,22 @@ import { closeSync } from 'node:fs';
 import type { PeerRestartState } from '../restart-state.ts';
 
 /** Inherited connections are closed if not resumed within this time. At startup, lbd may not know the router or its own IP yet. */
-const UNCLAIMED_TIMEOUT_MS = 3_000;
+const RESUME_TIMEOUT_MS = 3_000;
 
 /** Holds the BGP sessions and TCP connections from before a restart until the speaker resumes them. */
 export class InheritedSessions {
-  readonly #states: Map<string, PeerRestartState>;
-  readonly #descriptors: Map<string, number>;
-  readonly #timer = setTimeout(() => this.close(), UNCLAIMED_TIMEOUT_MS);
+  readonly #savedSessions: Map<string, PeerRestartState>;
+  readonly #fdsByName: Map<string, number>;
+  readonly #expiryTimer = setTimeout(() => this.close(), RESUME_TIMEOUT_MS);
 
   constructor(states: readonly PeerRestartState[], descriptors: ReadonlyMap<string, number>) {
-    this.#states = new Map(states.map((state) => [state.key, state]));
-    this.#descriptors = new Map(descriptors);
+    this.#savedSessions = new Map(states.map((state) => [state.key, state]));
+    this.#fdsByName = new Map(descriptors);
   }
 
   /** The previous lbd process's sessions that have not been resumed yet, by session key. */
   get unclaimed(): ReadonlyMap<string, PeerRestartState> {
-    return this.#states;
+    return this.#savedSessions;
   }
 
   /** Removes and returns a session's saved state and its connection. Either may be missing. */
@@ -26,10 +26,10 @@ export class InheritedSessions {
     readonly restartState: PeerRestartState | undefined;
     readonly fd: number | undefined;
   } {
-    const restartState = this.#states.get(key);
-    const fd = this.#descriptors.get(connectionName(key));
-    this.#states.delete(key);
-    this.#descriptors.delete(connectionName(key));
+    const restartState = this.#savedSessions.get(key);
+    const fd = this.#fdsByName.get(connectionName(key));
+    this.#savedSessions.delete(key);
+    this.#fdsByName.delete(connectionName(key));
     // A connection cannot be resumed without its session's state.
     if (fd !== undefined && restartState === undefined) closeSync(fd);
     return { restartState, fd };
@@ -37,10 +37,10 @@ export class InheritedSessions {
 
   /** Closes the connections that were not resumed. To their routers it looks as if lbd had crashed. */
   close(): void {
-    clearTimeout(this.#timer);
-    for (const fd of this.#descriptors.values()) closeSync(fd);
-    this.#descriptors.clear();
-    this.#states.clear();
+    clearTimeout(this.#expiryTimer);
+    for (const fd of this.#fdsByName.values()) closeSync(fd);
+    this.#fdsByName.clear();
+    this.#savedSessions.clear();
   }
 }
 

@@ -25,12 +25,12 @@ export class OtherSpeakers {
   conflictsFor(failures: ReadonlyMap<SessionEnd, SessionEndpoints>): ReadonlyMap<SessionEnd, string> {
     const isNew = ([failure]: readonly [SessionEnd, SessionEndpoints]) => !this.#adviceCache.has(failure);
     const unchecked = [...failures].filter(isNew);
-    const rows = (['v4', 'v6'] as const).flatMap((family) => {
+    const sockets = (['v4', 'v6'] as const).flatMap((family) => {
       const remote = unchecked.map(([, { router }]) => router).filter((ip) => familyOf(ip) === family);
       return remote.length === 0 ? [] : socketsOf({ protocol: 'tcp', remote, family });
     });
     for (const [failure, endpoints] of unchecked)
-      this.#adviceCache.set(failure, conflictAdviceOf(endpoints, rows));
+      this.#adviceCache.set(failure, conflictAdviceOf(endpoints, sockets));
     const texts = failures.keys().map((failure) => [failure, this.#adviceCache.get(failure)] as const);
     return new Map(texts.flatMap(([failure, text]) => (text === undefined ? [] : [[failure, text]])));
   }
@@ -39,9 +39,9 @@ export class OtherSpeakers {
 /** Returns advice if another program has a BGP session between the same two IPs. A router accepts only one per pair. */
 function conflictAdviceOf(
   { source, router, scopeId, ownInode }: SessionEndpoints,
-  rows: readonly SocketRow[],
+  sockets: readonly SocketRow[],
 ): string | undefined {
-  const socketRow = rows.find(
+  const socketRow = sockets.find(
     ({ local, remote, ifIndex, inode }) =>
       inode !== ownInode &&
       (scopeId === 0 || ifIndex === scopeId) &&

@@ -23,13 +23,13 @@ export class PeerBfd {
   /** BFD sessions from before the restart that have not been resumed yet. */
   #inheritedSessions: readonly BfdSessionRestartState[];
   /** The keys of BFD sessions that were inherited from the previous lbd process and have not gone up or down since. */
-  readonly #resumedKeys: Set<string>;
+  readonly #inheritedKeys: Set<string>;
 
   constructor(table: PeerTable, inherited: readonly BfdSessionRestartState[], options: PeerBfdOptions) {
     this.#table = table;
     this.#options = options;
     this.#inheritedSessions = inherited;
-    this.#resumedKeys = new Set(inherited.map(({ key }) => key));
+    this.#inheritedKeys = new Set(inherited.map(({ key }) => key));
     this.sessions = new BfdSessions({
       random: options.random,
       onChange: (key, change) => this.#handleChange(key, change),
@@ -40,7 +40,7 @@ export class PeerBfd {
   }
 
   update(): void {
-    this.sessions.set(this.#targets(), this.#inheritedSessions);
+    this.sessions.set(this.#computeTargets(), this.#inheritedSessions);
     this.#inheritedSessions = this.#inheritedSessions.filter(
       ({ key }) => this.sessions.state(key) === undefined,
     );
@@ -50,7 +50,7 @@ export class PeerBfd {
   startIfMissing(key: string): void {
     const peer = this.#table.peers.get(key);
     if (peer?.target.config.bfdMs !== undefined && peer.bfd === undefined && isEstablished(peer))
-      this.sessions.set(this.#targets(), this.#inheritedSessions);
+      this.sessions.set(this.#computeTargets(), this.#inheritedSessions);
   }
 
   /** Before lbd restarts, slows BFD so that routers wait 3 s for a packet (RFC 5880 6.8.3). Returns the sessions' state to save. */
@@ -62,7 +62,7 @@ export class PeerBfd {
     return this.sessions.restartState();
   }
 
-  #targets(): readonly BfdTarget[] {
+  #computeTargets(): readonly BfdTarget[] {
     return this.#table.list().flatMap((peer) => {
       const { target, session } = peer;
       const { key, address: ip, nic, config } = target;
@@ -89,7 +89,7 @@ export class PeerBfd {
   #handleChange(key: string, change: BfdChange): void {
     const peer = this.#table.peers.values().find(({ target }) => target.key === key);
     // An inherited BFD session may have timed out while lbd was down. That must not close a BGP session that was established since.
-    const predatesBgpSession = this.#resumedKeys.delete(key) && (peer?.session.establishedCount ?? 0) > 0;
+    const predatesBgpSession = this.#inheritedKeys.delete(key) && (peer?.session.establishedCount ?? 0) > 0;
     const fields = { peer: peer?.target.name, ...(change.kind === 'down' ? { reason: change.reason } : {}) };
     this.#options.logger[change.kind === 'up' ? 'info' : 'warn'](fields, `bfd.session.${change.kind}`);
     // Close the BGP session when BFD fails, but not if the peer merely disabled BFD: the path may still work (RFC 5882 3.2).

@@ -24,7 +24,7 @@ import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
 
 /** How long to generate UPDATEs before yielding to the event loop. */
-const SLICE_MS = 10;
+const SEND_SLICE_MS = 10;
 
 export type PeerSessionOptions = {
   /** The peer's name in the log. */
@@ -54,15 +54,15 @@ const FLUSH_TIMEOUT_MS = 100;
 export class PeerSession {
   readonly #options: PeerSessionOptions;
   readonly #adjRibOut: AdjRibOut;
-  readonly #timer = new DeadlineTimer(() => this.#step({ kind: 'time-passed' }));
+  readonly #fsmTimer = new DeadlineTimer(() => this.#applyEvent({ kind: 'time-passed' }));
   /** Fires when a next hop IP has been missing from this host for `NEXT_HOP_GRACE_MS`. Its routes are then withdrawn. */
   readonly #nextHopGraceTimer = new DeadlineTimer(() => this.#dropLostNextHops());
   #settings: SessionSettings;
   #state: SessionState = initialSession(bootTimeMs());
-  #stream = new MessageStream();
+  #messageStream = new MessageStream();
   #connection: Connection | undefined;
-  #target: ConnectionTarget;
-  #name: string;
+  #connectionTarget: ConnectionTarget;
+  #peerName: string;
   #scheduledSend: NodeJS.Immediate | undefined;
   readonly #pendingRefreshes = new Set<Family>();
   /** Whether the desired routes have been set. Until then, nothing is announced or withdrawn. */
@@ -74,8 +74,8 @@ export class PeerSession {
   constructor(options: PeerSessionOptions) {
     this.#options = options;
     this.#settings = options.settings;
-    this.#target = options.target;
-    this.#name = options.name;
+    this.#connectionTarget = options.target;
+    this.#peerName = options.name;
     this.#adjRibOut = new AdjRibOut(options.maxPrefixes);
     if (options.inherited !== undefined) this.#resumeInherited(options.inherited);
   }
@@ -90,9 +90,9 @@ export class PeerSession {
     const { session } = state;
     this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.localIp) }, told);
     // Set the TCP MD5 password on the inherited connection, because it may have changed while lbd restarted.
-    this.#connection.setPassword(this.#target);
+    this.#connection.setPassword(this.#connectionTarget);
     this.#receive(unfinished);
-    this.#timer.set(sessionDeadline(this.#state));
+    this.#fsmTimer.set(sessionDeadline(this.#state));
   }
 
   get establishedCount(): number {
@@ -142,13 +142,13 @@ export class PeerSession {
   }
 
   start(): void {
-    this.#step({ kind: 'started' });
+    this.#applyEvent({ kind: 'started' });
   }
 
   /** Sends `error` as a NOTIFICATION and closes. Without `error`, drops the connection as if lbd had crashed. */
   stop(error: BgpError | undefined): void {
-    this.#step({ kind: 'stopped', error });
-    this.#timer.close();
+    this.#applyEvent({ kind: 'stopped', error });
+    this.#fsmTimer.close();
     this.#nextHopGraceTimer.close();
     clearImmediate(this.#scheduledSend);
   }
@@ -162,7 +162,7 @@ export class PeerSession {
       own: this.#settings.own,
       peer: state.peer,
       upMs: Math.max(0, bootTimeMs() - state.since),
-      unfinished: this.#stream.unfinished,
+      unfinished: this.#messageStream.unfinished,
       told: [...this.#adjRibOut.routes()],
     };
   }
@@ -179,7 +179,7 @@ export class PeerSession {
     const restartState = this.restartState(key);
     if (fd !== undefined && restartState !== undefined) keep(fd, restartState);
     this.#connection?.closeSilently();
-    this.#timer.close();
+    this.#fsmTimer.close();
     this.#nextHopGraceTimer.close();
   }
 
@@ -195,9 +195,9 @@ export class PeerSession {
 
   /** Applies reloaded settings that need no new session. If `maxPrefixes` changed, an idle session reconnects at once. */
   reconfigure(name: string, target: ConnectionTarget, maxPrefixes = Number.POSITIVE_INFINITY): void {
-    this.#name = name;
-    const isSamePassword = Buffer.compare(target.password, this.#target.password) === 0;
-    this.#target = target;
+    this.#peerName = name;
+    const isSamePassword = Buffer.compare(target.password, this.#connectionTarget.password) === 0;
+    this.#connectionTarget = target;
     if (!isSamePassword) this.#connection?.setPassword(target);
     if (maxPrefixes === this.#adjRibOut.maxPrefixes) return;
     this.#adjRibOut.maxPrefixes = maxPrefixes;
@@ -210,12 +210,12 @@ export class PeerSession {
       return;
     const current = this.#options.nextHops(this.#state.session, localIp);
     const previous = this.#adjRibOut.nextHops ?? current;
-    const merged = { v4: current.v4 ?? previous.v4, v6: current.v6 ?? previous.v6 };
-    const hasLostNextHop = merged.v4 !== current.v4 || merged.v6 !== current.v6;
+    const effectiveNextHops = { v4: current.v4 ?? previous.v4, v6: current.v6 ?? previous.v6 };
+    const hasLostNextHop = effectiveNextHops.v4 !== current.v4 || effectiveNextHops.v6 !== current.v6;
     if (!hasLostNextHop) this.#nextHopGraceTimer.set(NEVER);
     else if (this.#nextHopGraceTimer.at === NEVER)
       this.#nextHopGraceTimer.set(after(bootTimeMs(), NEXT_HOP_GRACE_MS));
-    this.#adjRibOut.setNextHops(merged);
+    this.#adjRibOut.setNextHops(effectiveNextHops);
     this.#sendUpdates();
   }
 
@@ -229,30 +229,30 @@ export class PeerSession {
   }
 
   linkUp(): void {
-    this.#step({ kind: 'link-up' });
+    this.#applyEvent({ kind: 'link-up' });
   }
 
   bfdDown(): void {
-    this.#step({ kind: 'bfd-down' });
+    this.#applyEvent({ kind: 'bfd-down' });
   }
 
-  #step(event: SessionEvent): void {
-    const settings = { ...this.#settings, hasPassword: this.#target.password.length > 0 };
+  #applyEvent(event: SessionEvent): void {
+    const settings = { ...this.#settings, hasPassword: this.#connectionTarget.password.length > 0 };
     const context = { now: bootTimeMs(), random: this.#options.random, settings };
     const { state, effects } = stepSession(this.#state, event, context);
     this.#state = state;
     for (const effect of effects) this.#applyEffect(effect);
-    this.#timer.set(sessionDeadline(this.#state));
+    this.#fsmTimer.set(sessionDeadline(this.#state));
   }
 
   #applyEffect(effect: SessionEffect): void {
     switch (effect.kind) {
       case 'connect':
-        this.#stream = new MessageStream();
-        this.#connection = Connection.open(this.#target, this.#newListener());
+        this.#messageStream = new MessageStream();
+        this.#connection = Connection.open(this.#connectionTarget, this.#newListener());
         return;
       case 'send':
-        if (this.#connection?.send(effect.bytes) === false) this.#step({ kind: 'blocked' });
+        if (this.#connection?.send(effect.bytes) === false) this.#applyEvent({ kind: 'blocked' });
         return;
       case 'close':
         this.#connection?.close();
@@ -286,39 +286,39 @@ export class PeerSession {
 
   /** Creates the callbacks for a connection. They ignore its events once a newer connection has replaced it. */
   #newListener(): ConnectionListener {
-    const stream = this.#stream;
+    const stream = this.#messageStream;
     const ifCurrent = (action: () => void) => {
-      if (this.#stream === stream) action();
+      if (this.#messageStream === stream) action();
     };
     return {
-      onConnected: () => ifCurrent(() => this.#step({ kind: 'connected' })),
+      onConnected: () => ifCurrent(() => this.#applyEvent({ kind: 'connected' })),
       onData: (bytes) => ifCurrent(() => this.#receive(bytes)),
       onDrained: () =>
         ifCurrent(() => {
-          this.#step({ kind: 'unblocked' });
+          this.#applyEvent({ kind: 'unblocked' });
           this.#sendUpdates();
         }),
-      onClosed: (reason) => ifCurrent(() => this.#step({ kind: 'disconnected', reason })),
+      onClosed: (reason) => ifCurrent(() => this.#applyEvent({ kind: 'disconnected', reason })),
     };
   }
 
   #receive(bytes: Uint8Array): void {
-    const stream = this.#stream;
+    const stream = this.#messageStream;
     const error = stream.push(bytes, (message) => {
-      this.#step({ kind: 'received', message });
-      return this.#stream === stream && this.#state.status !== 'idle';
+      this.#applyEvent({ kind: 'received', message });
+      return this.#messageStream === stream && this.#state.status !== 'idle';
     });
-    if (error !== undefined) this.#step({ kind: 'malformed', error });
+    if (error !== undefined) this.#applyEvent({ kind: 'malformed', error });
   }
 
   /** Sends UPDATEs until the peer is up to date, the send buffer is full, or the time slice ends. */
   #sendUpdates(): void {
     if (this.#state.status !== 'established' || this.#state.sendHoldExpiresAt !== NEVER) return;
     if (this.#scheduledSend !== undefined || !this.#hasDesiredRoutes) return;
-    const until = bootTimeMs() + SLICE_MS;
+    const until = bootTimeMs() + SEND_SLICE_MS;
     for (let update = this.#nextUpdate(); update !== undefined; update = this.#nextUpdate()) {
       this.#hasSentUpdates = true;
-      if (this.#connection?.send(update) === false) return this.#step({ kind: 'blocked' });
+      if (this.#connection?.send(update) === false) return this.#applyEvent({ kind: 'blocked' });
       if (bootTimeMs() < until) continue;
       return this.#sendUpdatesSoon();
     }
@@ -344,6 +344,6 @@ export class PeerSession {
   }
 
   #log(level: 'info' | 'warn', event: EventName, fields: Readonly<Record<string, unknown>>): void {
-    this.#options.logger[level]({ peer: this.#name, ...fields }, event);
+    this.#options.logger[level]({ peer: this.#peerName, ...fields }, event);
   }
 }

@@ -59,13 +59,13 @@ type BfdStates = Pick<BfdSessions, 'state' | 'problem'>;
 export class SpeakerStatus {
   readonly #table: PeerTable;
   readonly #advertiser: ExportState;
-  readonly #bfd: BfdStates;
+  readonly #bfdSessions: BfdStates;
   readonly #otherSpeakers = new OtherSpeakers();
 
   constructor(table: PeerTable, advertiser: ExportState, bfd: BfdStates) {
     this.#table = table;
     this.#advertiser = advertiser;
-    this.#bfd = bfd;
+    this.#bfdSessions = bfd;
   }
 
   /** Whether any router may still have a route to this prefix through this host. */
@@ -83,11 +83,11 @@ export class SpeakerStatus {
    * Reports whether all, some or none of the configured peers would get this route, and whether any of them can receive it now. While
    * the Node's labels are unknown, a peer that already has routes counts as able to receive it.
    */
-  reachOf(subject: RuleInput): PeerReach {
-    const family = familyOf(subject.prefix.network);
+  reachOf(route: RuleInput): PeerReach {
+    const family = familyOf(route.prefix.network);
     const allowedPeers = this.#table.list().flatMap(({ target, rules, session, closesAt }) => {
       const { kind } =
-        this.#table.matchesNodeSelector(target) === true ? rules.decide(subject) : UNKNOWN_DECISION;
+        this.#table.matchesNodeSelector(target) === true ? rules.decide(route) : UNKNOWN_DECISION;
       if (closesAt !== undefined || kind === 'withhold') return [];
       const lacksFamily = isEstablished({ session }) && !session.carriesFamily(family);
       const isUp =
@@ -133,7 +133,7 @@ export class SpeakerStatus {
       return {
         holdTimeMs: state.session.holdTimeMs,
         restartTimeMs: state.peer.restartTimeMs === undefined ? undefined : config.holdTimeMs,
-        bfdMs: this.#bfd.state(key)?.status === 'up' ? config.bfdMs : undefined,
+        bfdMs: this.#bfdSessions.state(key)?.status === 'up' ? config.bfdMs : undefined,
       };
     });
     return retentionOf(sessions);
@@ -147,7 +147,7 @@ export class SpeakerStatus {
       isEstablished({ session }),
       session.carriesFamily('v4'),
       session.carriesFamily('v6'),
-      this.#bfd.state(target.key)?.status === 'up',
+      this.#bfdSessions.state(target.key)?.status === 'up',
     ]);
     return JSON.stringify([peers, this.#table.problems.length, this.#table.host?.labels]);
   }
@@ -160,7 +160,7 @@ export class SpeakerStatus {
   lastReceivedAt(): Instant {
     const times = this.#table.list().flatMap(({ target, session: { state } }) => {
       if (state.status !== 'established') return [];
-      const isBfdUp = this.#bfd.state(target.key)?.status === 'up';
+      const isBfdUp = this.#bfdSessions.state(target.key)?.status === 'up';
       return isBfdUp ? bootTimeMs() : state.holdExpiresAt - state.session.holdTimeMs;
     });
     return instant(Math.max(0, ...times));
@@ -172,7 +172,7 @@ export class SpeakerStatus {
       const { target, session } = peer;
       const { config, name, address } = target;
       const { bfdMs: intervalMs, asn } = config;
-      const bfd = this.#bfd.state(target.key);
+      const bfd = this.#bfdSessions.state(target.key);
       const configIndex = this.#table.config?.peers.indexOf(config) ?? -1;
       const bfdState = bfd?.peer?.status === 'admin-down' ? 'off' : (bfd?.status ?? 'down');
       return {
@@ -188,7 +188,7 @@ export class SpeakerStatus {
         bfd:
           intervalMs === undefined
             ? undefined
-            : { state: bfdState, intervalMs, problem: this.#bfd.problem(target.key) },
+            : { state: bfdState, intervalMs, problem: this.#bfdSessions.problem(target.key) },
       };
     });
   }
@@ -228,7 +228,7 @@ export class SpeakerStatus {
   }
 
   /** Whether any session with the router carries the address family. There may be one session per family. */
-  #routerCarries({ routerId, asn }: PeerOpen, family: Family): boolean {
+  #routerHasFamily({ routerId, asn }: PeerOpen, family: Family): boolean {
     return this.#table.peers.values().some(({ session }) => {
       const { state } = session;
       if (state.status !== 'established') return false;
@@ -254,7 +254,7 @@ export class SpeakerStatus {
         `it accepts at most ${target.config.maxPrefixes} routes per address family (max_prefixes): ${overLimitRoutes.size} of the newest Services ${overLimitRoutes.size === 1 ? 'is' : 'are'} not advertised`,
       );
     for (const family of ['v4', 'v6'] as const) {
-      if (this.#routerCarries(state.peer, family)) continue;
+      if (this.#routerHasFamily(state.peer, family)) continue;
       const shouldAdvertise = ([key, route]: readonly [string, AdvertisableRoute]) =>
         familyOf(route.prefix.network) === family &&
         route.withholdReason === undefined &&

@@ -65,50 +65,50 @@ export class Speaker {
   readonly #options: SpeakerOptions;
   readonly #table: PeerTable;
   readonly #inheritedSessions: InheritedSessions;
-  readonly #gateways: GatewayPeers;
+  readonly #gatewayPeers: GatewayPeers;
   readonly #advertiser: Advertiser;
-  readonly #bfd: PeerBfd;
+  readonly #peerBfd: PeerBfd;
   /** Closes the sessions with peers whose `node_selector` no longer matches this node. */
   readonly #sessionCloseTimer = new DeadlineTimer(() => this.#updateAgain());
   /** Passwords by file name, cached until the next reload. `update()` retries a failed read. */
-  readonly #passwords = new Map<string, Uint8Array>();
+  readonly #passwordsByFile = new Map<string, Uint8Array>();
   #excludedPeers: readonly ExcludedPeer[] = [];
-  #routerId: Ip | undefined;
+  #cachedRouterId: Ip | undefined;
 
   constructor(options: SpeakerOptions) {
     const { restartState } = options;
     this.#options = options;
     this.#table = new PeerTable(options.ifIndexOf);
     this.#inheritedSessions = new InheritedSessions(restartState.peers, options.descriptors);
-    this.#gateways = new GatewayPeers(this.#table, {
+    this.#gatewayPeers = new GatewayPeers(this.#table, {
       inherited: this.#inheritedSessions,
       savedFormerGateways: restartState.formerGateways,
       sessionKeyOf: (target) => this.#sessionKey(target),
       onTimeout: () => this.#updateAgain(),
     });
     this.#advertiser = new Advertiser(this.#table, options.vipsInKernel);
-    this.#bfd = new PeerBfd(this.#table, restartState.bfd, options);
-    this.status = new SpeakerStatus(this.#table, this.#advertiser, this.#bfd.sessions);
+    this.#peerBfd = new PeerBfd(this.#table, restartState.bfd, options);
+    this.status = new SpeakerStatus(this.#table, this.#advertiser, this.#peerBfd.sessions);
   }
 
   /** Reconciles the sessions. Call it whenever the configuration or the host's state changes. */
   update(config: BgpConfig, host: BgpHostView): void {
-    const hostView = { ...host, gateways: this.#gateways.select(config, host.gateways) };
+    const hostView = { ...host, gateways: this.#gatewayPeers.select(config, host.gateways) };
     const { targets, problems, shadowed } = peersOf(config, hostView, (target) =>
       this.#table.sourceOf(target),
     );
-    if (config !== this.#table.config) this.#passwords.clear();
+    if (config !== this.#table.config) this.#passwordsByFile.clear();
     this.#table.config = config;
     this.#table.host = host;
     const wanted = new Map(targets.map((target) => [this.#sessionKey(target), target]));
     this.#keepUnselectedSessions(unselectedSessions(config, hostView), wanted);
     for (const [key, { target }] of this.#table.peers)
       if (!wanted.has(key) && this.#isTemporarilyMissing(target, targets)) wanted.set(key, target);
-    const former = this.#gateways.formerGateways(wanted);
-    for (const [key, target] of former) wanted.set(key, target);
+    const formerTargets = this.#gatewayPeers.formerGateways(wanted);
+    for (const [key, target] of formerTargets) wanted.set(key, target);
     this.#stopUnwantedSessions(wanted);
     const failures = [...wanted].flatMap(
-      ([key, target]) => this.#updatePeer(key, target, former.has(key), config) ?? [],
+      ([key, target]) => this.#updatePeer(key, target, formerTargets.has(key), config) ?? [],
     );
     const peers = this.#table.list();
     this.#sessionCloseTimer.set(
@@ -128,7 +128,7 @@ export class Speaker {
       ...failures,
       ...awaitingLabels.entries().map(([name, problem]) => ({ name, problem })),
     ];
-    this.#bfd.update();
+    this.#peerBfd.update();
     this.#advertiser.refresh();
   }
 
@@ -297,14 +297,14 @@ export class Speaker {
   restartState(): RestartState {
     const routerState = this.#routerState();
     const peers = [...this.#table.peers].flatMap(([key, { session }]) => session.restartState(key) ?? []);
-    return { peers, bfd: this.#bfd.sessions.restartState(), ...routerState };
+    return { peers, bfd: this.#peerBfd.sessions.restartState(), ...routerState };
   }
 
   /** Detaches from all sessions so that the next lbd process can resume them. Passes each socket to `keep`; returns the state to save. */
   async handOver(keep: (name: string, fd: number) => void): Promise<RestartState> {
     this.#closeTimers();
     const routerState = this.#routerState();
-    const bfd = await this.#bfd.slowDownForRestart();
+    const bfd = await this.#peerBfd.slowDownForRestart();
     const peers: PeerRestartState[] = [];
     await Promise.all(
       [...this.#table.peers].map(([key, { session }]) =>
@@ -316,7 +316,7 @@ export class Speaker {
     );
     this.#table.peers.clear();
     this.#inheritedSessions.close();
-    this.#bfd.sessions.close();
+    this.#peerBfd.sessions.close();
     return { peers, bfd, ...routerState };
   }
 
@@ -326,12 +326,12 @@ export class Speaker {
     for (const { session } of this.#table.peers.values()) session.stop(error);
     this.#table.peers.clear();
     this.#inheritedSessions.close();
-    this.#bfd.sessions.close();
+    this.#peerBfd.sessions.close();
   }
 
   #closeTimers(): void {
     this.#advertiser.close();
-    this.#gateways.close();
+    this.#gatewayPeers.close();
     this.#sessionCloseTimer.close();
   }
 
@@ -343,7 +343,7 @@ export class Speaker {
       name: target.name,
       settings: {
         own: {
-          ...this.#openOf(target),
+          ...this.#openFieldsOf(target),
           // The Restart State flag: lbd restarted and lost the connection. The router then does not wait for End-of-RIB (RFC 4724 4.1).
           hasRestarted: inherited !== undefined && fd === undefined,
           keptForwarding: fd !== undefined || this.#options.vipsInKernel().size > 0,
@@ -357,7 +357,7 @@ export class Speaker {
       logger,
       random,
       onChange: () => {
-        this.#bfd.startIfMissing(key);
+        this.#peerBfd.startIfMissing(key);
         onChange();
       },
       onAdvertised,
@@ -369,13 +369,13 @@ export class Speaker {
 
   /** Builds a session's key from every value whose change requires a new session, such as the fields of the OPEN message. */
   #sessionKey(target: PeerTarget): string {
-    const { asn, routerId, holdTimeMs } = this.#openOf(target);
+    const { asn, routerId, holdTimeMs } = this.#openFieldsOf(target);
     return [target.key, asn, routerId, holdTimeMs, target.config.asn ?? '', target.config.ttlSecurity].join(
       ' ',
     );
   }
 
-  #openOf({ config }: PeerTarget): Omit<OwnOpen, 'hasRestarted' | 'keptForwarding'> {
+  #openFieldsOf({ config }: PeerTarget): Omit<OwnOpen, 'hasRestarted' | 'keptForwarding'> {
     return {
       asn: config.localAsn as Asn,
       routerId: this.routerId,
@@ -388,9 +388,9 @@ export class Speaker {
   /** The default router ID. It stays the same across restarts, because a change would reset every session. */
   #defaultRouterId(): Ip {
     const savedRouterId = this.#options.restartState.peers[0]?.own.routerId;
-    this.#routerId ??=
+    this.#cachedRouterId ??=
       savedRouterId ?? this.#table.host?.primaryIp ?? routerIdFromName(this.#options.hostName);
-    return this.#routerId;
+    return this.#cachedRouterId;
   }
 
   /** Returns the address, options and password for a peer's TCP connection, or an error text if the password file is unreadable. */
@@ -399,8 +399,8 @@ export class Speaker {
     const target = { ip: address, port, scopeId: this.#table.scopeIdOf(nic), source, ttlSecurity };
     if (passwordFile === undefined) return ok({ ...target, password: new Uint8Array(0) });
     try {
-      const password = this.#passwords.get(passwordFile) ?? this.#options.readPassword(passwordFile);
-      this.#passwords.set(passwordFile, password);
+      const password = this.#passwordsByFile.get(passwordFile) ?? this.#options.readPassword(passwordFile);
+      this.#passwordsByFile.set(passwordFile, password);
       return ok({ ...target, password });
     } catch (error) {
       if (error instanceof LbdError) return fail(error.message);
@@ -415,13 +415,13 @@ export class Speaker {
   #nextHops(target: PeerTarget, session: Session, localIp: Ip | undefined): NextHops {
     const addresses = this.#table.host?.addresses ?? [];
     const nic = target.nic ?? addresses.find(({ ip }) => ip === localIp)?.nic;
-    const onNic = (family: Family) =>
+    const ipOnNic = (family: Family) =>
       addresses.find(
         (address) => address.nic === nic && familyOf(address.ip) === family && !isLinkLocal(address.ip),
       )?.ip;
     const sessionFamily = localIp && familyOf(localIp);
-    const v4 = sessionFamily === 'v4' ? localIp : onNic('v4');
-    const v6 = sessionFamily === 'v6' ? localIp : onNic('v6');
+    const v4 = sessionFamily === 'v4' ? localIp : ipOnNic('v4');
+    const v6 = sessionFamily === 'v6' ? localIp : ipOnNic('v6');
     if (!session.hasExtendedNextHop) return { v4, v6 };
     return { v4: localIp !== undefined && isLinkLocal(localIp) ? localIp : (v4 ?? v6), v6 };
   }

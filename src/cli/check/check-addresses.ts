@@ -67,7 +67,7 @@ async function runHealthCheck(
   const { name, check, ips } = address;
   if (isOffline) return [unseen(`${name}: the health check ${check.text}.`)];
   const { result, certificate } = await checkOnce(check, getApiConnection);
-  const outcome =
+  const resultRemark =
     result.reason === undefined
       ? note(`${name}: the health check ${check.text} passes.`)
       : warning(
@@ -76,7 +76,7 @@ async function runHealthCheck(
   // Warn about VIPs on which the server does not listen. Skip this after a failed health check, which may have the same cause.
   const unboundIps = result.outcome === 'bad' ? [] : ips.filter((ip) => !isListeningOn(ip, check.port));
   return [
-    outcome,
+    resultRemark,
     ...(result.weakness === undefined
       ? []
       : [warning(`${name}: the health check cannot detect an unhealthy server: ${result.weakness}.`)]),

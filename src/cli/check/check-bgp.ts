@@ -22,13 +22,13 @@ export function checkBgp(
   const { bgp, host } = loaded.config;
   if (bgp === undefined) return { title, remarks: [] };
   const labels = ownLabels(nodes && new Map(nodes.map((node) => [node.name, node.labels ?? {}])), host.node);
-  const passwords = passwordFiles(bgp, host.name, labels).map((file) =>
+  const passwordRemarks = passwordFiles(bgp, host.name, labels).map((file) =>
     checkSecret(file, groupId(SERVICE_GROUP), () =>
       describeSecret(file, 'a password', Buffer.from(readPassword(file)).toString()),
     ),
   );
   if (typeof observed === 'string')
-    return { title, remarks: [unseen(`the peers of this host: ${observed}.`), ...passwords] };
+    return { title, remarks: [unseen(`the peers of this host: ${observed}.`), ...passwordRemarks] };
   const { links, neighbours, bgpView } = observed;
   const ifIndexOf = ({ nic }: PeerTarget) => links.find(({ name }) => name === nic)?.index;
   const remarks = describeBgp(bgp, {
@@ -42,25 +42,25 @@ export function checkBgp(
       const isPeerNic = (ifIndex: number) => target.nic === undefined || ifIndex === ifIndexOf(target);
       return entries.find(({ ip, ifIndex, mac }) => ip === target.address && isPeerNic(ifIndex) && mac)?.mac;
     },
-    locationOf: (peer) => locationOf(loaded, peer),
+    locationOf: (peerIndex) => locationOf(loaded, peerIndex),
   });
   const skipped = neighbours.ok ? [] : [unseen(`whether routers share a gateway: ${neighbours.error}.`)];
-  return { title, remarks: [...remarks, ...skipped, ...passwords] };
+  return { title, remarks: [...remarks, ...skipped, ...passwordRemarks] };
 }
 
 function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels): readonly string[] {
-  const applied = peers.filter(
+  const ownPeers = peers.filter(
     ({ hosts, nodeSelector }) => appliesTo(hosts, hostName) && selectsNode(nodeSelector, labels),
   );
   return [
-    ...new Set(applied.flatMap(({ passwordFile }) => (passwordFile === undefined ? [] : [passwordFile]))),
+    ...new Set(ownPeers.flatMap(({ passwordFile }) => (passwordFile === undefined ? [] : [passwordFile]))),
   ];
 }
 
 /** Returns where a `[[bgp.peer]]` is written, as `file:line`. Uses its first key, because the parser records no line for a table. */
-function locationOf(loaded: LoadedFiles, peer: number): string {
+function locationOf(loaded: LoadedFiles, peerIndex: number): string {
   const value = loaded.values().find(({ path: [table, list, index], origin }) => {
-    return table === 'bgp' && list === 'peer' && index === peer && origin !== undefined;
+    return table === 'bgp' && list === 'peer' && index === peerIndex && origin !== undefined;
   });
-  return value?.origin === undefined ? `bgp.peer[${peer}]` : `${value.origin.file}:${value.origin.line}`;
+  return value?.origin === undefined ? `bgp.peer[${peerIndex}]` : `${value.origin.file}:${value.origin.line}`;
 }

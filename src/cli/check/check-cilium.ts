@@ -109,18 +109,18 @@ function checkNodePorts(
 function vipRanges(
   config: Config,
   { host, links, addresses }: ObservedNetwork,
-  withRouted: boolean,
+  includesRouted: boolean,
 ): readonly IpRange[] {
   const configured = configuredRanges(config)
     .flatMap((range) => placeRange(range, host))
-    .filter(({ kind }) => kind === 'local' || (kind === 'virtual' && withRouted));
-  const devices = [
+    .filter(({ kind }) => kind === 'local' || (kind === 'virtual' && includesRouted));
+  const ifIndexes = [
     ...host.nics.map(({ ifIndex }) => ifIndex),
-    ...(withRouted ? links.filter(isRoutedLink) : []).map(({ index }) => index),
+    ...(includesRouted ? links.filter(isRoutedLink) : []).map(({ index }) => index),
   ];
   const currentVips = addresses.filter(
     (address) =>
-      devices.includes(address.ifIndex) && !host.ownAddresses.has(address.ip) && !isAnchor(address),
+      ifIndexes.includes(address.ifIndex) && !host.ownAddresses.has(address.ip) && !isAnchor(address),
   );
   return [...configured.map(({ range }) => range), ...currentVips.map(({ ip }) => ({ first: ip, last: ip }))];
 }

@@ -34,16 +34,16 @@ export function checkExposedPorts(
 /** Lists the ports that listen on the wildcard address, as in `22/tcp`. A socket on `::` counts for both IP families. */
 function openPorts(sockets: typeof socketsOf, hasV4: boolean): readonly string[] {
   return (['tcp', 'udp'] as const).flatMap((protocol) => {
-    const rows = (hasV4 ? (['v4', 'v6'] as const) : (['v6'] as const)).flatMap((family) =>
+    const allSockets = (hasV4 ? (['v4', 'v6'] as const) : (['v6'] as const)).flatMap((family) =>
       sockets({ protocol, family, port: 'any' }),
     );
     // Keep only wildcard listeners. A UDP socket with a remote port is a client, not a listener.
-    const listeners = rows.filter(
+    const listeners = allSockets.filter(
       ({ local, remote }) => ['0.0.0.0', '::'].includes(local.ip) && remote.port === 0,
     );
-    const numbers = [...new Set(listeners.map(({ local }) => local.port))].sort(
+    const portNumbers = [...new Set(listeners.map(({ local }) => local.port))].sort(
       (left, right) => left - right,
     );
-    return numbers.map((port) => `${port}/${protocol}`);
+    return portNumbers.map((port) => `${port}/${protocol}`);
   });
 }

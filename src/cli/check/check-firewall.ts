@@ -31,12 +31,12 @@ type RequiredPort = {
 
 /** The default gossip port. The firewalld service that lbd's package installs opens only this port. */
 const DEFAULT_GOSSIP_PORT = 7946;
-const COMMAND_TIMEOUT_MS = 3_000;
+const PROGRAM_TIMEOUT_MS = 3_000;
 const UNKNOWN_NIC: Nic = { name: '', subnets: [] };
 
 const DEFAULT_SOURCES: FirewallSources = {
   run: (program, args) => {
-    const { status, stdout } = spawnSync(program, args, { encoding: 'utf8', timeout: COMMAND_TIMEOUT_MS });
+    const { status, stdout } = spawnSync(program, args, { encoding: 'utf8', timeout: PROGRAM_TIMEOUT_MS });
     return status === 0 ? stdout : undefined;
   },
   readFile: (path) => {
@@ -108,9 +108,9 @@ function firewalld(port: RequiredPort, nics: readonly string[], { run }: Firewal
   if (zone === undefined) return query('--state') === 'running' ? [uncheckedRemark('firewalld', port)] : [];
   const zones = new Set([zone, ...others.flatMap((nic) => zoneOf(nic) ?? [])]);
   return [...zones].flatMap((name) => {
-    const settings = query(`--zone=${name}`, '--list-all');
-    if (settings === undefined) return [uncheckedRemark('firewalld', port)];
-    return zoneOpensPort(settings, port)
+    const zoneListing = query(`--zone=${name}`, '--list-all');
+    if (zoneListing === undefined) return [uncheckedRemark('firewalld', port)];
+    return zoneOpensPort(zoneListing, port)
       ? []
       : [blockedWarning('firewalld', port, port.firewalldCommand(name))];
   });
@@ -127,7 +127,7 @@ function zoneOpensPort(zoneListing: string, { number, protocols, firewalldServic
     protocols.every((protocol) =>
       ranges.some((range) => {
         const [ports = '', rangeProtocol] = range.split('/');
-        return rangeProtocol === protocol && isWithin(number, ports.split('-'));
+        return rangeProtocol === protocol && isPortInRange(number, ports.split('-'));
       }),
     )
   );
@@ -139,9 +139,9 @@ function ufw(port: RequiredPort, nics: readonly Nic[], { readFile }: FirewallSou
   for (const nic of nics) {
     const hasOnlyV6 =
       nic.subnets.length > 0 && nic.subnets.every(({ network }) => familyOf(network) === 'v6');
-    const file = readFile(hasOnlyV6 ? '/etc/ufw/user6.rules' : '/etc/ufw/user.rules');
-    if (file === undefined) return [uncheckedRemark('ufw', port)];
-    const rules = incomingRules(file).filter((rule) => ruleOpensPort(rule, port, nic));
+    const rulesText = readFile(hasOnlyV6 ? '/etc/ufw/user6.rules' : '/etc/ufw/user.rules');
+    if (rulesText === undefined) return [uncheckedRemark('ufw', port)];
+    const rules = incomingRules(rulesText).filter((rule) => ruleOpensPort(rule, port, nic));
     const isAllowed = port.protocols.every((wanted) =>
       rules.some(({ protocol }) => protocol === 'any' || protocol === wanted),
     );
@@ -158,11 +158,11 @@ function ruleOpensPort(rule: UfwRule, { number, peerIps }: RequiredPort, { name,
     (rule.nic.endsWith('+') ? name.startsWith(rule.nic.slice(0, -1)) : name === rule.nic) &&
     (overlapsNic(rule.source) || peerIps.some((peer) => prefixContains(rule.source, peer))) &&
     overlapsNic(rule.destination) &&
-    rule.ports.some((each) => each === 'any' || isWithin(number, each.split(':')))
+    rule.ports.some((each) => each === 'any' || isPortInRange(number, each.split(':')))
   );
 }
 
-function isWithin(port: number, [first = '', last = first]: readonly string[]): boolean {
+function isPortInRange(port: number, [first = '', last = first]: readonly string[]): boolean {
   return Number(first) <= port && port <= Number(last);
 }
 

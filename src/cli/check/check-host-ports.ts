@@ -73,16 +73,16 @@ export async function checkHostPorts(
   { run, services }: HostPortSources,
 ): Promise<Section> {
   const section = (...remarks: readonly Remark[]) => ({ title: TITLE, remarks });
-  const unchecked = (reason: string) =>
+  const uncheckedSection = (reason: string) =>
     section(unseen(`whether a hostPort captures a port of a VIP: ${reason}`));
   // Skip the pool with `addresses = ["host"]`: hostPorts on the host's own IP are checked elsewhere.
   const vipPools = pools.filter(({ rules }) => rules?.isOfHost !== true);
   if (vipPools.length === 0) return section();
   const portmaps = competingPortmaps(proxyMode, run);
-  if (!portmaps.ok) return unchecked(portmaps.error);
+  if (!portmaps.ok) return uncheckedSection(portmaps.error);
   if (portmaps.value.length === 0) return section();
   const list = await services();
-  if (!list.ok) return unchecked(list.error);
+  if (!list.ok) return uncheckedSection(list.error);
 
   const ranges = vipPools.flatMap((pool) => pool.ranges);
   const ports = list.value.flatMap((service) => portsOf(service, ranges, vipPools.length === pools.length));
@@ -102,29 +102,29 @@ function competingPortmaps(
   proxyMode: string | undefined,
   run: RunSystemProgram,
 ): Result<readonly Portmap[], string> {
-  const listing = run('nft', ['list', 'tables']);
-  const tables = new Set(listing?.ok ? listing.value.split('\n') : []);
+  const tableListing = run('nft', ['list', 'tables']);
+  const tables = new Set(tableListing?.ok ? tableListing.value.split('\n') : []);
   const mode =
     proxyMode ??
     (tables.has('table ip kube-proxy') || tables.has('table ip6 kube-proxy') ? 'nftables' : undefined);
   if (mode === undefined) return ok([]);
-  if (mode === 'nftables' && listing?.ok === false)
-    return fail(`only root can read the rules (${listing.error})`);
+  if (mode === 'nftables' && tableListing?.ok === false)
+    return fail(`only root can read the rules (${tableListing.error})`);
   const portmaps: Portmap[] = [];
   for (const family of ['v4', 'v6'] as const) {
     const { iptables, nft } = NAMES_BY_FAMILY[family];
-    const dumps = {
+    const ruleDumps = {
       // Omit "-t nat", which would make iptables-legacy create the table.
       iptables: mode === 'nftables' ? run(`${iptables}-save`, []) : undefined,
       nftables: tables.has(`table ${nft} cni_hostport`)
         ? run('nft', ['list', 'table', nft, 'cni_hostport'])
         : undefined,
     };
-    const mayHaveRules = listing === undefined ? family === 'v4' : tables.has(`table ${nft} nat`);
-    if (mode === 'nftables' && dumps.iptables === undefined && mayHaveRules)
+    const mayHaveRules = tableListing === undefined ? family === 'v4' : tables.has(`table ${nft} nat`);
+    if (mode === 'nftables' && ruleDumps.iptables === undefined && mayHaveRules)
       return fail(`${iptables}-save is not installed`);
     for (const backend of ['iptables', 'nftables'] as const) {
-      const text = dumps[backend] ?? ok('');
+      const text = ruleDumps[backend] ?? ok('');
       if (!text.ok) return text;
       const rules = parsePortmapRules(backend, text.value);
       if (rules !== undefined) portmaps.push({ backend, family, rules });
@@ -133,17 +133,17 @@ function competingPortmaps(
   return ok(portmaps);
 }
 
-/** Lists a Service's VIP and port pairs within `ranges`. With `hasOnlyVips`, also lists lbd's VIPs that are in no pool. */
+/** Lists a Service's VIP and port pairs within `ranges`. With `includesPoolless`, also lists lbd's VIPs that are in no pool. */
 function portsOf(
   service: Service,
   ranges: readonly IpRange[],
-  hasOnlyVips: boolean,
+  includesPoolless: boolean,
 ): readonly Omit<CapturedPort, 'pod'>[] {
   if (isIgnoredByKubeProxy(service.labels)) return [];
   return service.ingress.flatMap(({ ip: text = '', ipMode }) => {
     const ip = parseIp(text);
     if (ip === undefined || ipMode === 'Proxy') return [];
-    const singleIpRange = hasOnlyVips && service.isIngressOwn ? { first: ip, last: ip } : undefined;
+    const singleIpRange = includesPoolless && service.isIngressOwn ? { first: ip, last: ip } : undefined;
     const range = ranges.find((each) => rangeContains(each, ip)) ?? singleIpRange;
     if (range === undefined) return [];
     return service.ports.map(({ protocol, port }) => ({

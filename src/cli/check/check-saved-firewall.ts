@@ -29,7 +29,7 @@ export const MAX_FILE_BYTES = 64 * 1024 * 1024;
 /** Matches one of lbd's tables in nft's output format, possibly indented. */
 const LBD_TABLE =
   /^(?<indent>[ \t]*)table (?<name>(?:ip6?|netdev|inet(?= lbd-api )) lbd[\w-]*) +\{ *(?:#.*)?\r?\n[\s\S]*?^\k<indent>\}/gm;
-const INCLUDE = /^[^#"\n]*\binclude[ \t]+"(?<pattern>[^"\n]+)"/gm;
+const INCLUDE_STATEMENT = /^[^#"\n]*\binclude[ \t]+"(?<pattern>[^"\n]+)"/gm;
 /** Matches text found only in tables of older lbd versions, to distinguish them from an administrator's table of the same name. */
 const OLD_VERSION_MARKER =
   /^\s*flags owner\b|^\s*(?:set|map|chain) (?:last-host|lone-hosts|addresses-v4|left-out|own-address|to-aggregate|choose-1) \{/m;
@@ -44,8 +44,8 @@ export function checkSavedFirewall(
   includeDirectory = INCLUDE_DIRECTORY,
   run = runSystemProgram,
 ): Section {
-  const output = run('nft', ['--version']);
-  const version = output?.ok ? /^nftables v(\d+(?:\.\d+)+)/.exec(output.value)?.[1] : undefined;
+  const versionOutput = run('nft', ['--version']);
+  const version = versionOutput?.ok ? /^nftables v(\d+(?:\.\d+)+)/.exec(versionOutput.value)?.[1] : undefined;
   const remarks: Remark[] = [];
   if (compareNftVersion(version) < 0)
     remarks.push(
@@ -57,9 +57,9 @@ export function checkSavedFirewall(
     );
   // Maps each nftables file to the directories of its includes. The loop below appends included files and scans each once.
   const files = new Map(mainFiles.map((file) => [file, [dirname(file), includeDirectory]]));
-  let count = 0;
+  let scannedCount = 0;
   for (const [file, directories] of files) {
-    if (++count > MAX_FILES) {
+    if (++scannedCount > MAX_FILES) {
       remarks.push(notChecked(file, `lbd reads at most ${MAX_FILES} files`));
       break;
     }
@@ -98,7 +98,7 @@ function notChecked(file: string, reason: string): Remark {
 }
 
 function includesOf(text: string, directories: readonly string[]): readonly string[] {
-  return [...text.matchAll(INCLUDE)].flatMap(({ groups: { pattern = '' } = {} }) =>
+  return [...text.matchAll(INCLUDE_STATEMENT)].flatMap(({ groups: { pattern = '' } = {} }) =>
     // nft resolves "./" in its working directory, which is / for a service.
     (pattern.startsWith('./') ? ['/'] : directories).flatMap((directory) => {
       const path = resolve(directory, pattern);
@@ -123,9 +123,9 @@ function warningsForTables(
   copies: readonly SavedTable[],
   version: string | undefined,
 ): readonly Remark[] {
-  const outdated = copies.filter(({ text }) => !text.includes(MANAGED_BY_LBD));
-  if (outdated.length > 0) {
-    const effect = outdated.every(({ text }) => /^\s*flags owner\b/m.test(text))
+  const oldTables = copies.filter(({ text }) => !text.includes(MANAGED_BY_LBD));
+  if (oldTables.length > 0) {
+    const effect = oldTables.every(({ text }) => /^\s*flags owner\b/m.test(text))
       ? 'nft may refuse the whole file, and the host then boots without its firewall.'
       : 'nft either refuses the whole file, or loads outdated rules that misdirect traffic to VIPs.';
     return [

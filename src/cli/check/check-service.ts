@@ -51,11 +51,11 @@ function checkWritablePaths({ state, control }: LoadedFiles['config']): readonly
     ['[state] directory', state.directory],
     ['[control] socket', control.socket],
   ] as const;
-  const writable = 'lbd.service can write only to /var/lib/lbd and /run/lbd';
+  const writableText = 'lbd.service can write only to /var/lib/lbd and /run/lbd';
   return writtenPaths.flatMap(([key, path]) => {
     if (/^\/(?:var\/lib|run|var\/run)\/lbd(?:\/|$)/.test(path)) return [];
     const exception = 'unless you add ReadWritePaths= with "systemctl edit lbd"';
-    return [warning(`${key} is ${path}: ${writable}, ${exception}.`)];
+    return [warning(`${key} is ${path}: ${writableText}, ${exception}.`)];
   });
 }
 

@@ -174,7 +174,7 @@ async function checkServices(
   const { lookups } = new FormerAddressFile(config.state.directory, SILENT_LOGGER);
   const host = typeof observed === 'string' ? undefined : observed.host;
   const links = typeof observed === 'string' ? [] : observed.links;
-  const view = {
+  const clusterView = {
     ...api.cluster.value,
     nodes: api.nodes ?? [],
     host,
@@ -182,5 +182,5 @@ async function checkServices(
     formerVipLookups: lookups,
     protectedIps,
   };
-  return describeServices(config, view);
+  return describeServices(config, clusterView);
 }

@@ -25,7 +25,7 @@ type ProblemCollector = {
 };
 
 const CONFIG_MAP_FIELDS = ['apiVersion', 'kind', 'metadata', 'data', 'binaryData', 'immutable'];
-const MAX_LISTED = 10;
+const MAX_NAMES_SHOWN = 10;
 const BLOCK_HINT = `write "${CONFIG_KEY}: |"`;
 /** Matches an `lbd.toml:` entry that lacks `|`, so that YAML tries to parse the TOML below it. */
 const ENTRY_WITHOUT_PIPE = /^ *["']?lbd\.toml["']? *: *\n\s*[[#]/m;
@@ -104,7 +104,7 @@ function chooseObject(
   const [chosen, second] = candidates;
   if (chosen === undefined) reportKinds(objects, report);
   else if (second !== undefined) {
-    const names = candidates.slice(0, MAX_LISTED).map((object) => nameOf(object, wantedName));
+    const names = candidates.slice(0, MAX_NAMES_SHOWN).map((object) => nameOf(object, wantedName));
     report.add('error', second, '', `expected one ConfigMap ${wantedName}, got ${names.join(', ')}`);
   } else {
     for (const other of withEntry.filter((object) => object !== chosen))
@@ -118,7 +118,7 @@ function reportKinds(objects: readonly YamlNode[], report: ProblemCollector): vo
   const kinds = objects.map((object) => childOf(object, 'kind'));
   const names = [...new Set(kinds.flatMap((kind) => textOf(kind) ?? []))];
   const misspelt = kinds.find((kind) => closestMatch(textOf(kind) ?? '', ['ConfigMap']) !== undefined);
-  const actual = names.slice(0, MAX_LISTED).map(quote).join(', ') || 'none';
+  const actual = names.slice(0, MAX_NAMES_SHOWN).map(quote).join(', ') || 'none';
   const hint = names.includes('Kustomization') ? '; check the output of "kubectl kustomize" instead' : '';
   report.add('error', misspelt ?? kinds[0], 'kind', `expected "ConfigMap", got ${actual}${hint}`);
 }
@@ -144,22 +144,22 @@ function checkName(object: YamlNode, wantedName: string | undefined, report: Pro
   const metadata = childOf(object, 'metadata');
   const expected = wantedName ?? DEFAULT_CONFIG_MAP;
   const [namespace = '', name = ''] = expected.split('/');
-  for (const [key, part] of Object.entries({ namespace, name })) {
+  for (const [key, expectedPart] of Object.entries({ namespace, name })) {
     const node = childOf(metadata, key);
     const actual = textOf(node);
-    const mismatch = `expected ${quote(part)}, got ${quoteOrNone(actual)}`;
+    const mismatch = `expected ${quote(expectedPart)}, got ${quoteOrNone(actual)}`;
     if (key === 'namespace' && actual === undefined) {
       const effect = '"kubectl apply" then uses the namespace of the current context, usually "default"';
       report.add('warning', node, 'metadata.namespace', `${mismatch}: ${effect}`);
     } else if (actual === undefined) report.add('error', node, `metadata.${key}`, mismatch);
-    else if (wantedName !== undefined && actual !== part)
+    else if (wantedName !== undefined && actual !== expectedPart)
       report.add(
         'error',
         node,
         `metadata.${key}`,
         `${mismatch}: this host reads ${wantedName} (kubernetes.config_map)`,
       );
-    else if (actual !== part)
+    else if (actual !== expectedPart)
       report.add(
         'warning',
         node,
@@ -178,7 +178,7 @@ function checkEntries(
   const extras = [
     ...keysOf(data).flatMap((key) => (key === CONFIG_KEY ? [] : [{ key, node: childOf(data, key) }])),
     ...keysOf(binary).map((key) => ({ key: `binaryData.${key}`, node: childOf(binary, key) })),
-  ].slice(0, MAX_LISTED);
+  ].slice(0, MAX_NAMES_SHOWN);
   if (!keysOf(data).includes(CONFIG_KEY)) {
     report.add('error', extras[0]?.node ?? data, '', missingEntryText(extras.map(({ key }) => key)));
     return undefined;
@@ -197,9 +197,9 @@ function checkEntries(
   }
   if (location.isFolded === undefined) return { text, location };
   // YAML has joined the TOML into one line. If that still parses, warn anyway: a `#` comment would hide everything after it.
-  const isBroken = !parseToml(text).ok;
+  const isInvalidToml = !parseToml(text).ok;
   const cause = 'YAML joins the lines of this entry, because it uses ">", quotes or no block indicator';
   const message = `${cause}; ${BLOCK_HINT} to keep the line breaks`;
-  report.add(isBroken ? 'error' : 'warning', entry, CONFIG_KEY, message);
-  return isBroken ? undefined : { text, location };
+  report.add(isInvalidToml ? 'error' : 'warning', entry, CONFIG_KEY, message);
+  return isInvalidToml ? undefined : { text, location };
 }

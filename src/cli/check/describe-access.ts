@@ -151,16 +151,16 @@ export function describeNodes(config: Config, { api }: AccessReport): Section {
   }
   const labels = new Map(api.nodes.map(({ name, labels = {} }) => [name, labels]));
   const unmatched = unmatchedSelectors(config, labels).map((text) => warning(capitalised(`${text}.`)));
-  const matched = matchedSelectors(config, labels).map((text) => note(`${text}.`));
-  return { title, remarks: [...remarks, ...matched, ...unmatched] };
+  const matchedNotes = matchedSelectors(config, labels).map((text) => note(`${text}.`));
+  return { title, remarks: [...remarks, ...matchedNotes, ...unmatched] };
 }
 
 function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly Remark[] {
   if (report.kind === 'failed') return [error(`Cannot use the API server: ${report.problem}.`)];
   const { version, tookMs, checkedCount, missing } = report;
   const server = version === undefined ? 'The API server' : `The API server (Kubernetes ${version})`;
-  const responded = note(`${server} responded in ${Math.max(1, Math.round(tookMs))} ms.`);
-  if (missing.length === 0) return [responded, note(`lbd has all ${checkedCount} required permissions.`)];
+  const responseNote = note(`${server} responded in ${Math.max(1, Math.round(tookMs))} ms.`);
+  if (missing.length === 0) return [responseNote, note(`lbd has all ${checkedCount} required permissions.`)];
   const { basic = [], egress = [] } = Object.groupBy(missing, (permission) =>
     EGRESS_PERMISSIONS.includes(permission) ? 'egress' : 'basic',
   );
@@ -169,7 +169,7 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
       ? []
       : [...permissions.map((permission) => describeMissing(permission, kubernetes)), note(remedy)];
   return [
-    responded,
+    responseNote,
     ...describe(basic, 'To grant them, run "lbctl kubeconfig" or apply /usr/share/lbd/kubernetes/rbac.yaml.'),
     ...describe(egress, `To grant the egress IP permissions: ${GRANT_EGRESS_COMMAND}`),
   ];

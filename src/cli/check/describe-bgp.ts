@@ -88,11 +88,11 @@ function describeOtherHostsPeers({ peers }: BgpConfig, hostName: string): readon
     return [
       note(`${plural(others.length, 'more peer')} ${others.length === 1 ? 'is' : 'are'} for other hosts.`),
     ];
-  const lower = hostName.toLowerCase();
+  const lowerCaseName = hostName.toLowerCase();
   const differsInCase = others.some(({ hosts }) =>
     matchesAny(
       hosts.map((host) => host.toLowerCase()),
-      lower,
+      lowerCaseName,
     ),
   );
   const hint = differsInCase ? '; host names are case-sensitive' : '';

@@ -57,14 +57,14 @@ export function describeNetwork(
       rules: interfaces ?? [],
     })),
   ];
-  const unmatched = nicLists.flatMap(({ setting, rules }) =>
+  const unmatchedRules = nicLists.flatMap(({ setting, rules }) =>
     rules.filter((rule) => !matchesAny(rule, host.nics)).map((rule) => `"${rule}" in ${setting}`),
   );
   return {
     title: 'Network',
     remarks: [
       ...describeSelectedNics(config, host, defaultRoutes, routes),
-      ...unmatched.map((rule) =>
+      ...unmatchedRules.map((rule) =>
         warning(`${rule} matches no usable NIC; available: ${joinWithAnd(nicNames) || 'none'}.`),
       ),
       ...sourceRouteNotes(config, host, routes),
@@ -184,9 +184,9 @@ export function describeProtectedIps(
   const poolUsages = new PoolOverlaps().withProtectedAddresses(usage, protectedIps, ledger);
   const remarks = poolUsages.flatMap(({ name, blocked }: Pick<PoolUsage, 'name' | 'blocked'>) => {
     const shown = blocked.slice(0, MAX_PROTECTED_SHOWN).map(({ reason }) => warning(`${name}: ${reason}.`));
-    const excess = blocked.length - shown.length;
-    if (excess === 0) return shown;
-    return [...shown, warning(`${name}: ${moreAddresses(excess)} used by the infrastructure.`)];
+    const omittedCount = blocked.length - shown.length;
+    if (omittedCount === 0) return shown;
+    return [...shown, warning(`${name}: ${moreAddresses(omittedCount)} used by the infrastructure.`)];
   });
   const effect = note('lbd does not allocate these addresses. To remove them from the pool, use `exclude`.');
   return { title: 'Infrastructure addresses', remarks: remarks.length === 0 ? [] : [...remarks, effect] };
@@ -216,24 +216,24 @@ function describePool(pool: PoolConfig, host: HostView, routing: Routing): reado
           ),
     ];
   }
-  const lacksNetwork = pool.ranges.length < pool.addresses.length;
+  const lacksV6Prefix = pool.ranges.length < pool.addresses.length;
   const lines = pool.ranges.map((range, index) =>
     describeRange(pool.addresses[index] ?? '', placeRange(range, host), routing),
   );
   const shown = blocked
     .slice(0, MAX_BLOCKED_SHOWN)
     .map(({ reason }) => note(`${pool.name}: skipped, because ${reason}.`));
-  const excess = blocked.length - shown.length;
+  const omittedCount = blocked.length - shown.length;
   return [
     ...lines.map(({ severity, text }) => ({
       severity,
       text: `${pool.name}: ${text}${requestNote}${audienceNote}`,
     })),
-    ...(lacksNetwork
+    ...(lacksV6Prefix
       ? [warning(`${pool.name}: this host currently has no IPv6 prefix, so the pool has no IPv6 addresses.`)]
       : []),
     ...shown,
-    ...(excess > 0 ? [note(`${pool.name}: ${moreAddresses(excess)} skipped.`)] : []),
+    ...(omittedCount > 0 ? [note(`${pool.name}: ${moreAddresses(omittedCount)} skipped.`)] : []),
   ];
 }
 
@@ -242,16 +242,16 @@ function moreAddresses(count: number): string {
 }
 
 function describeRange(text: string, parts: readonly RangePart[], routing: Routing): Remark {
-  const [single] = parts;
-  if (single !== undefined && parts.length === 1) {
+  const [onlyPart] = parts;
+  if (onlyPart !== undefined && parts.length === 1) {
     const remark =
-      single.kind === 'local' || (single.kind === 'virtual' && routing !== 'none') ? note : warning;
-    return remark(`${text} (${sizeText(single)}) is ${modeText(single, routing)}.`);
+      onlyPart.kind === 'local' || (onlyPart.kind === 'virtual' && routing !== 'none') ? note : warning;
+    return remark(`${text} (${sizeText(onlyPart)}) is ${modeText(onlyPart, routing)}.`);
   }
-  const pieces = parts.map(
+  const partTexts = parts.map(
     (part) => `${formatRange(part.range)} (${sizeText(part)}) is ${modeText(part, routing)}`,
   );
-  return warning(`${text} is split: ${pieces.join('; ')}.`);
+  return warning(`${text} is split: ${partTexts.join('; ')}.`);
 }
 
 function modeText(part: RangePart, routing: Routing): string {
@@ -289,15 +289,15 @@ export function describeSysctls(
   );
   if (!config.arp.enforceSysctls) return { title, remarks: [...problems, ...describeUnenforced(plan)] };
   const writeRemarks = [...writes].map(([name, { value }]) => {
-    const lockReason = readOnlySysctls.get(name);
-    if (lockReason !== undefined) return error(`lbd cannot set ${name} to ${value}: ${lockReason}.`);
+    const readOnlyError = readOnlySysctls.get(name);
+    if (readOnlyError !== undefined) return error(`lbd cannot set ${name} to ${value}: ${readOnlyError}.`);
     const current = plan.findings.find((finding) => sysctlName(finding) === name)?.effective;
     return note(`lbd will set ${name} to ${value}${current === undefined ? '' : ` (currently ${current})`}.`);
   });
-  const correct = plan.findings.filter(
+  const correctSysctls = plan.findings.filter(
     (finding) => isAsExpected(finding) && !writes.has(sysctlName(finding)),
   );
-  const okNotes = correct.map((finding) =>
+  const okNotes = correctSysctls.map((finding) =>
     note(`${sysctlName(finding)} is ${finding.effective}, as required.`),
   );
   return { title, remarks: [...problems, ...writeRemarks, ...okNotes] };

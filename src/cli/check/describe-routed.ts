@@ -56,8 +56,8 @@ export function describeRouted(
   if (link !== undefined && !isRoutedLink(link))
     return { title, remarks: [error(`${foreignLinkReason(link)}.`)] };
   const remark = link === undefined ? describeNewLink(name, type, moduleStateOf) : describeLink(link, type);
-  const risk = hasCalico ? calicoWarning(name, isNameConfigured, false) : undefined;
-  return { title, remarks: risk === undefined ? [remark] : [remark, warning(`${risk}.`)] };
+  const calicoText = hasCalico ? calicoWarning(name, isNameConfigured, false) : undefined;
+  return { title, remarks: calicoText === undefined ? [remark] : [remark, warning(`${calicoText}.`)] };
 }
 
 function describeLink({ name, kind }: Link, type: Config['virtual']['type']): Remark {
@@ -105,13 +105,13 @@ export function describeAggregates(
   const splitByIpInUse = new Set<string>();
   const splitByPoolGap = new Set<string>();
   const withExclusions = new Set<string>();
-  const notableIps = [
+  const usedIps = [
     ...host.ownAddresses.keys(),
     ...host.gateways,
     ...protectedIps.map(({ prefix }) => prefix.network),
   ];
   for (const pool of config.pools) {
-    for (const ip of sampleIpsOf(pool, notableIps)) {
+    for (const ip of sampleIpsOf(pool, usedIps)) {
       const placement = classifier.routeOf(ip);
       if (placement === undefined) continue;
       const { route, aggregateError, aggregate } = placement;
@@ -143,18 +143,18 @@ function excludedText(aggregates: readonly string[]): string {
   );
 }
 
-/** Picks sample IPs from a pool, to check their BGP aggregates: both ends of each range, and an IP near each of `notableIps`. */
-function sampleIpsOf({ ranges, aggregate }: PoolConfig, notableIps: readonly Ip[]): readonly Ip[] {
+/** Picks sample IPs from a pool, to check their BGP aggregates: both ends of each range, and an IP near each of `usedIps`. */
+function sampleIpsOf({ ranges, aggregate }: PoolConfig, usedIps: readonly Ip[]): readonly Ip[] {
   return ranges.flatMap((range) => {
     const length = aggregate[familyOf(range.first)];
     if (length === undefined) return [];
-    const nearNotable = notableIps.flatMap((ip) => {
+    const nearUsedIps = usedIps.flatMap((ip) => {
       if (familyOf(ip) !== familyOf(range.first)) return [];
       const { first, last } = prefixRange(prefixOf(ip, length));
       if (!rangesOverlap({ first, last }, range)) return [];
       return [compareIps(first, range.first) > 0 ? first : range.first];
     });
-    return [...new Set([range.first, range.last, ...nearNotable])];
+    return [...new Set([range.first, range.last, ...nearUsedIps])];
   });
 }
 

@@ -71,9 +71,9 @@ export function describeServices(config: Config, view: ClusterView): Section {
     ...view.formerVipLookups,
     probeAheadCount: 0,
   });
-  const byKey = new Map(services.map((service) => [service.key, service]));
+  const servicesByKey = new Map(services.map((service) => [service.key, service]));
   const outcomes = allocations.flatMap((allocation) => {
-    const service = byKey.get(allocation.service);
+    const service = servicesByKey.get(allocation.service);
     if (service === undefined) return undefined;
     const isUnchanged = allocation.kind === 'settled' && allocation.unmet === undefined;
     const poolRemark =
@@ -151,8 +151,8 @@ function describeAllocation(
     }
     case 'settled': {
       const { unmet, foreign, addresses } = allocation;
-      const keeps = `${key} keeps ${addresses.join(', ')}`;
-      if (unmet !== undefined) return warning(`${keeps}, but: ${unmet.reason}`);
+      const keepsText = `${key} keeps ${addresses.join(', ')}`;
+      if (unmet !== undefined) return warning(`${keepsText}, but: ${unmet.reason}`);
       const outsidePools = addresses.filter((ip) => foreign.includes(ip));
       if (outsidePools.length === 0) return 'kept';
       const text = `${key} keeps ${outsidePools.join(', ')}, which is no longer in a pool`;
@@ -181,19 +181,19 @@ function describePoolChange(
   const poolNamed = (name: string | undefined) => pools.find((pool) => pool.name === name);
   const remarks = addresses.flatMap((ip) => {
     const [oldPool, newPool] = [recordedSpanOf(service, ip)?.pool, poolNamed(ranges.spanOf(ip)?.pool)];
-    const keeps = `${service.key} keeps ${ip}`;
+    const keepsText = `${service.key} keeps ${ip}`;
     if (oldPool === undefined) return [];
     if (newPool === undefined)
       return warning(
-        `${keeps}, but would lose the settings of pool "${oldPool}", which is removed, and may become unreachable: keep the pool until "lbctl reassign" has renumbered its Services`,
+        `${keepsText}, but would lose the settings of pool "${oldPool}", which is removed, and may become unreachable: keep the pool until "lbctl reassign" has renumbered its Services`,
       );
     if (newPool.name !== oldPool && !ranges.isRenamed(oldPool, newPool.name))
       return warning(
-        `${keeps}, but would lose the settings of pool "${oldPool}": it is in pool "${newPool.name}" now`,
+        `${keepsText}, but would lose the settings of pool "${oldPool}": it is in pool "${newPool.name}" now`,
       );
     if (newPool.ranges.some((range) => rangeContains(range, ip))) return [];
     return note(
-      `${keeps}, which is no longer in pool "${newPool.name}", and is served with that pool's settings`,
+      `${keepsText}, which is no longer in pool "${newPool.name}", and is served with that pool's settings`,
     );
   });
   return remarks.find(({ severity }) => severity === 'warning') ?? remarks[0];

@@ -42,8 +42,8 @@ export async function observeHost(config: Config): Promise<ObservedHost | string
     const isVip = (address: KernelAddress) => managedAddresses.isOurs(address);
     const { links, addresses, routes } = await rtnetlink.start();
     const kernelState = { links: [...links.values()], addresses: [...addresses.values()], routes };
-    const record = new SubnetRecord({ directory: config.state.directory, logger: SILENT_LOGGER });
-    const { chosen = {} } = record.load(bootTimeMs());
+    const subnetRecord = new SubnetRecord({ directory: config.state.directory, logger: SILENT_LOGGER });
+    const { chosen = {} } = subnetRecord.load(bootTimeMs());
     const hadCilium = isCiliumRecorded(config.state.directory);
     const host = buildHostView(kernelState, { ...nicRules(config), chosen, hadCilium }, isVip);
     const hasDefault = (family: Family) =>

@@ -24,7 +24,7 @@ export type PortmapRules = {
 };
 
 /** How `iptables-save` and `nft list` print the parts of a rule. */
-const SYNTAX = {
+const RULE_SYNTAX = {
   iptables: {
     entryChain: 'CNI-HOSTPORT-DNAT',
     ignored: /--comment (?:"(?:[^"\\]|\\.)*"|\S+)|(?<!\S)-m \S+/g,
@@ -60,11 +60,11 @@ export function parsePortmapRules(backend: Backend, listing: string): PortmapRul
     rules.push(parseRule(backend, text));
   }
   const hasPod = chains.values().some((rules) => rules.some(({ pod }) => pod !== undefined));
-  return hasPod ? { entryChain: SYNTAX[backend].entryChain, chains } : undefined;
+  return hasPod ? { entryChain: RULE_SYNTAX[backend].entryChain, chains } : undefined;
 }
 
 function parseRule(backend: Backend, text: string): Rule {
-  const syntax = SYNTAX[backend];
+  const syntax = RULE_SYNTAX[backend];
   let unparsed = text.replaceAll(syntax.ignored, '');
   const { jump, stop, pod } = syntax.action.exec(unparsed)?.groups ?? {};
   unparsed = unparsed.replace(syntax.action, '');
@@ -101,19 +101,19 @@ const CONDITION_PARSERS: Readonly<Record<keyof Destination, (text: string) => Co
 
 /** Returns the pod IP and port to which portmap redirects packets for this destination, for at least some clients. */
 export function podFor({ entryChain, chains }: PortmapRules, destination: Destination): string | undefined {
-  const visited = new Set<string>();
-  const walk = (chain: string): { readonly pod?: string } | undefined => {
-    if (visited.has(chain)) return undefined;
-    visited.add(chain);
+  const visitedChains = new Set<string>();
+  const traceChain = (chain: string): { readonly pod?: string } | undefined => {
+    if (visitedChains.has(chain)) return undefined;
+    visitedChains.add(chain);
     for (const { conditions, hasOtherConditions, jump, stop, pod } of chains.get(chain) ?? []) {
       if (!conditions.every((matches) => matches(destination))) continue;
       if (pod !== undefined) return { pod };
       // A RETURN or ACCEPT ends the trace only if it applies to all clients. Otherwise some clients still reach the later rules.
       if (stop !== undefined && !hasOtherConditions) return stop.toLowerCase() === 'accept' ? {} : undefined;
-      const result = jump === undefined ? undefined : walk(jump);
+      const result = jump === undefined ? undefined : traceChain(jump);
       if (result !== undefined) return result;
     }
     return undefined;
   };
-  return walk(entryChain)?.pod;
+  return traceChain(entryChain)?.pod;
 }

@@ -41,7 +41,7 @@ export async function loadProposedConfigMap(
   const { entry, problems } = readManifest(text, file, wantedName);
   if (entry === undefined) return fail(sortProblems(problems));
   const { name, location } = entry;
-  const source = sourceOf(file, location);
+  const source = errorSourceOf(file, location);
   const indent = location.block?.indent ?? 0;
   const withFileColumn = (problem: ConfigProblem): ConfigProblem =>
     problem.file === file && problem.column !== undefined
@@ -56,7 +56,7 @@ export async function loadProposedConfigMap(
 }
 
 /** Returns the file name and line offset for errors in a ConfigMap's TOML. Only the lines of a `|` block map to lines of the file. */
-function sourceOf(file: string, { line, block }: YamlLocation) {
+function errorSourceOf(file: string, { line, block }: YamlLocation) {
   return block === undefined
     ? { file: `${file}:${line}: ${CONFIG_KEY}`, linesBefore: 0 }
     : { file, linesBefore: block.linesBefore };

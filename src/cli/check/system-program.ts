@@ -4,7 +4,7 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 
 /** On Debian, a non-root user's PATH lacks these directories. */
 const SBIN_PATH = '/usr/local/sbin:/usr/sbin:/sbin';
-const TIMEOUT_MS = 5_000;
+const PROGRAM_TIMEOUT_MS = 5_000;
 const MAX_OUTPUT_BYTES = 64 * 1024 * 1024;
 
 /** Runs a program and returns its output or an error text. Returns undefined if the program is not installed. */
@@ -14,7 +14,7 @@ export const runSystemProgram: RunSystemProgram = (name, args) => {
   const { PATH } = process.env;
   const { status, signal, stdout, stderr, error } = spawnSync(name, args, {
     encoding: 'utf8',
-    timeout: TIMEOUT_MS,
+    timeout: PROGRAM_TIMEOUT_MS,
     maxBuffer: MAX_OUTPUT_BYTES,
     env: { ...process.env, PATH: PATH ? `${PATH}:${SBIN_PATH}` : SBIN_PATH, LC_ALL: 'C' },
   });

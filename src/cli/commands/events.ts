@@ -138,11 +138,11 @@ async function readHistory(
     const maxEntries = sinceMs === undefined ? DEFAULT_JOURNAL_LINES : MAX_JOURNAL_LINES;
     const range = { fromMs, untilMs: startMs, maxEntries };
     const { events: journal, completeSinceMs, truncation } = await journalEvents(range, io);
-    const matching =
+    const matchingEvents =
       subject === undefined
         ? journal
         : eventsAbout(await aliasesOf(journal, subject), journal, (event) => event);
-    const events = [...mergeSimilar(withoutDuplicates(matching, inMemory, startMs)), ...inMemory];
+    const events = [...mergeSimilar(withoutDuplicates(matchingEvents, inMemory, startMs)), ...inMemory];
     const olderHint = completeSinceMs === undefined ? undefined : olderText(completeSinceMs, sinceMs);
     const older =
       truncation === undefined
@@ -189,24 +189,24 @@ function withoutDuplicates(
 ): readonly ShownEvent[] {
   const keysOf = ({ event, text, addresses }: ShownEvent): readonly string[] =>
     addresses?.map((ip) => `${event} ${ip}`) ?? [text];
-  const earlyKeys = new Set(
+  const inMemoryKeys = new Set(
     inMemory.filter(({ atMs }) => atMs < startMs + DUPLICATE_WINDOW_MS).flatMap(keysOf),
   );
   return older.filter(
     (event) =>
-      event.atMs < startMs - DUPLICATE_WINDOW_MS || !keysOf(event).every((key) => earlyKeys.has(key)),
+      event.atMs < startMs - DUPLICATE_WINDOW_MS || !keysOf(event).every((key) => inMemoryKeys.has(key)),
   );
 }
 
 /** Merges journal lines that differ only in their VIP into one event, as the daemon does in memory. */
 function mergeSimilar(events: readonly ShownEvent[]): readonly ShownEvent[] {
-  const latestGroups = new Map<string, EventGroup>();
+  const lastGroupByEvent = new Map<string, EventGroup>();
   const groups: EventGroup<ShownEvent['severity']>[] = [];
   for (const each of events) {
     const group = newGroup(each.event, each.severity, each.atMs, each.text, each);
-    const openGroup = latestGroups.get(each.event);
+    const openGroup = lastGroupByEvent.get(each.event);
     if (openGroup !== undefined && tryMerge(openGroup, group)) continue;
-    latestGroups.set(each.event, group);
+    lastGroupByEvent.set(each.event, group);
     groups.push(group);
   }
   const shownEvents = groups.map((group) => {
@@ -221,14 +221,14 @@ function mergeSimilar(events: readonly ShownEvent[]): readonly ShownEvent[] {
 async function followEvents(
   socket: string,
   scope: EventFilter,
-  initial: EventsDocument | undefined,
+  firstResponse: EventsDocument | undefined,
   print: (events: readonly ShownEvent[]) => void,
   io: CliIo,
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const { subject } = scope;
-  let { next, start } = initial ?? { next: 0, start: '' };
-  let isUnreachable = initial === undefined;
+  let { next, start } = firstResponse ?? { next: 0, start: '' };
+  let isUnreachable = firstResponse === undefined;
   while (signal?.aborted !== true) {
     await sleep(FOLLOW_POLL_MS, undefined, signal && { signal }).catch(() => {});
     try {

@@ -49,14 +49,14 @@ export function listKeys(file: string, json: boolean, io: CliIo): void {
 
 /** Appends the keys from the file `from` (`-` is standard input), or a new key. They only decrypt until `lbctl keys use`. */
 export async function addKeys(file: string, from: string | undefined, io: CliIo): Promise<void> {
-  const existing = loadKeyFile(file);
+  const existingKeys = loadKeyFile(file);
   const newKeys = from === undefined ? [newKey()] : await keysFrom(from);
-  const added = newKeys.filter(({ id }) => !existing.some((key) => key.id === id));
+  const added = newKeys.filter(({ id }) => !existingKeys.some((key) => key.id === id));
   if (added.length === 0)
     throw new LbdError('cli.key-known', `${file}: key ${idsOf(newKeys)} is already in the file`);
   const text = readKeyFile(file);
   const newline = text === '' || text.endsWith('\n') ? '' : '\n';
-  await rewrite(file, `${text}${newline}${added.map((key) => `${keyText(key)}\n`).join('')}`);
+  await rewriteKeyFile(file, `${text}${newline}${added.map((key) => `${keyText(key)}\n`).join('')}`);
   const [first] = added;
   printResult(file, `key ${idsOf(added)} added for decryption`, `then "lbctl keys use ${first?.id}"`, io);
 }
@@ -68,7 +68,7 @@ export async function useKey(file: string, id: string, io: CliIo): Promise<void>
   const otherLines = lines.toSpliced(index, 1);
   const firstKey = otherLines.findIndex((one) => keyIdOf(one) !== undefined);
   const [previous] = loadKeys(file);
-  await rewrite(file, otherLines.toSpliced(firstKey < 0 ? index : firstKey, 0, line).join('\n'));
+  await rewriteKeyFile(file, otherLines.toSpliced(firstKey < 0 ? index : firstKey, 0, line).join('\n'));
   const nextStep =
     previous === undefined || previous.id === id ? undefined : `then "lbctl keys remove ${previous.id}"`;
   printResult(file, `key ${id} now encrypts`, nextStep, io);
@@ -81,7 +81,7 @@ export async function removeKey(file: string, id: string, io: CliIo): Promise<vo
     const message = `${file}: cannot remove key ${id}, which is used for encryption; run "lbctl keys use" with another key first`;
     throw new LbdError('cli.key-in-use', message);
   }
-  await rewrite(file, lines.toSpliced(index, 1).join('\n'));
+  await rewriteKeyFile(file, lines.toSpliced(index, 1).join('\n'));
   printResult(file, `key ${id} removed`, undefined, io);
 }
 
@@ -141,7 +141,7 @@ function printResult(file: string, result: string, nextStep: string | undefined,
 }
 
 /** Validates the new text, then replaces the key file, keeping its mode and owner. */
-async function rewrite(file: string, text: string): Promise<void> {
+async function rewriteKeyFile(file: string, text: string): Promise<void> {
   const parsed = parseKeys(text);
   if (!parsed.ok) throw new LbdError('gossip.bad-keys', `${file}: ${parsed.error}; nothing was changed`);
   const { mode, uid, gid } = statSync(file);

@@ -28,7 +28,7 @@ const VERIFY_TIMEOUT_MS = 5_000;
 /** How many times to test the new kubeconfig. The API server takes a moment to honour new ServiceAccounts and roles. */
 const VERIFY_ATTEMPTS = 4;
 const VERIFY_RETRY_MS = 300;
-const STDOUT = '-';
+const STDOUT_PATH = '-';
 
 export type KubeconfigOptions = {
   readonly server?: string;
@@ -51,7 +51,7 @@ export type KubeconfigOptions = {
 export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Promise<void> {
   const lifetimeMs = lifetimeOf(options.tokenLifetime);
   // With `-o -`, print progress to stderr, so that stdout contains only the kubeconfig.
-  const print = (text: string) => (options.output === STDOUT ? io.err : io.out)(`${printable(text)}\n`);
+  const print = (text: string) => (options.output === STDOUT_PATH ? io.err : io.out)(`${printable(text)}\n`);
   const provisioned = await provision({
     adminKubeconfig: options.adminKubeconfig ?? adminKubeconfig(io, options.adminContext),
     adminContext: options.adminContext,
@@ -69,7 +69,7 @@ export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Pro
   if (options.verify) await verify(provisioned, options.leaseNamespace);
   const grantedMs = provisioned.token.expiresAtMs - provisioned.token.issuedAtMs;
   const cappedNote = grantedMs < lifetimeMs ? `, the most that the API server allows` : '';
-  if (options.output === STDOUT) io.out(provisioned.kubeconfig);
+  if (options.output === STDOUT_PATH) io.out(provisioned.kubeconfig);
   else print(`wrote ${options.output} (${await writeSecret(options.output, provisioned.kubeconfig)})`);
   print(
     `the token is valid for ${formatAge(grantedMs)}${cappedNote}; lbd renews it halfway through, see "lbctl status"`,
@@ -80,7 +80,7 @@ export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Pro
       `warning: ${hostname} is a loopback address: other hosts need a kubeconfig made with --server https://ADDRESS:PORT\n`,
     );
   }
-  if (options.output !== STDOUT) print('next: "lbctl check", then "systemctl enable --now lbd"');
+  if (options.output !== STDOUT_PATH) print('next: "lbctl check", then "systemctl enable --now lbd"');
 }
 
 function configMapOf({ configMap = DEFAULT_CONFIG_MAP }: KubeconfigOptions): string {
@@ -110,9 +110,9 @@ export function adminKubeconfig(io: CliIo, context: string | undefined): string 
 /** Looks for an admin kubeconfig in $KUBECONFIG, then ~/.kube/config, then the paths of distributions such as kubeadm and k3s. */
 export function findAdminKubeconfig(io: CliIo, context?: string): string | undefined {
   const envPaths = (io.env['KUBECONFIG'] ?? '').split(':').filter((path) => path !== '');
-  const existing = envPaths.filter((path) => existsSync(path));
-  const chosen = existing.find((path) => hasContext(path, context)) ?? existing[0] ?? envPaths[0];
-  return chosen ?? [homeKubeconfig(io), ...ADMIN_KUBECONFIGS].find((path) => existsSync(path));
+  const existingPaths = envPaths.filter((path) => existsSync(path));
+  const envPath = existingPaths.find((path) => hasContext(path, context)) ?? existingPaths[0] ?? envPaths[0];
+  return envPath ?? [homeKubeconfig(io), ...ADMIN_KUBECONFIGS].find((path) => existsSync(path));
 }
 
 function homeKubeconfig(io: CliIo): string {

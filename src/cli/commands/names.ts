@@ -26,8 +26,8 @@ const NAME_FETCHERS: Readonly<Record<NameKind, (socket: string) => Promise<reado
 
 /** Adds the short name `web` for `default/web`, unless another namespace also has a Service of that name. */
 function withBareNames(keys: readonly string[]): readonly string[] {
-  const byName = Map.groupBy(keys, (key) => key.slice(key.indexOf('/') + 1));
-  return [...keys, ...[...byName].flatMap(([name, sameName]) => (sameName.length === 1 ? [name] : []))];
+  const keysByName = Map.groupBy(keys, (key) => key.slice(key.indexOf('/') + 1));
+  return [...keys, ...[...keysByName].flatMap(([name, sameName]) => (sameName.length === 1 ? [name] : []))];
 }
 
 /** Extracts the distinct namespaces from `namespace/name` keys. Skips keys without one, which name `[[address]]` VIPs. */

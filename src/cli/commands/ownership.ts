@@ -49,9 +49,9 @@ export async function drain(
 ): Promise<number> {
   if (connections && wait === undefined)
     throw new LbdError('cli.no-wait', '--connections: expected --wait as well, such as --wait=1h');
-  const limitMs = wait === undefined ? 0 : waitMs(wait);
+  const timeoutMs = wait === undefined ? 0 : parseWaitMs(wait);
   let status = await startCommand(socket, 'drain');
-  const deadline = performance.now() + limitMs;
+  const deadline = performance.now() + timeoutMs;
   let hasWarned = false;
   for (;;) {
     if (status.isLastHost && !hasWarned) io.err(`lbctl: ${lastHostText(status)}\n`);
@@ -73,7 +73,7 @@ export async function drain(
   if (json) io.out(jsonText({ ...status, udpFlows }));
   else if (isDone) io.out(`${drainText(status)}\n`);
   if (!json && !isDone && !isDrainStuck(status, wait))
-    io.err(`lbctl: ${drainText(status)}, after ${limitMs / 1000} s\n`);
+    io.err(`lbctl: ${drainText(status)}, after ${timeoutMs / 1000} s\n`);
   if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
   if (status.homelessCount > 0) io.err(`lbctl: ${unplacedText(status)}\n`);
   if (status.staying !== undefined && !status.isLastHost) io.err(`lbctl: ${stayingText(status.staying)}\n`);
@@ -113,7 +113,7 @@ function lastHostText({ goneHosts = 0 }: DrainStatus): string {
   return `${situation}, so VIPs stay on this host and go down when lbd stops`;
 }
 
-function waitMs(wait: string | true): number {
+function parseWaitMs(wait: string | true): number {
   const text = wait === true ? DEFAULT_WAIT : wait;
   const duration = parseDuration(text);
   if (duration.ok) return duration.value;

@@ -43,11 +43,11 @@ export async function reassignServices(
   return isDone ? EXIT_OK : EXIT_FAILURE;
 }
 
-const HEADER = ['SERVICE', 'BEFORE', 'AFTER', 'REASON'];
+const TABLE_HEADER = ['SERVICE', 'BEFORE', 'AFTER', 'REASON'];
 
 function renderReassigned({ services, isDryRun }: ReassignDocument, paint: Paint): string {
   if (services.length === 0) return 'No Service has a matching VIP.\n';
-  const lines = renderTable(HEADER, services.map(cellsOf), paint);
+  const lines = renderTable(TABLE_HEADER, services.map(cellsOf), paint);
   const footer = isDryRun
     ? ['', 'Nothing was changed. To apply this, run the command without --dry-run.']
     : [];
@@ -55,7 +55,7 @@ function renderReassigned({ services, isDryRun }: ReassignDocument, paint: Paint
 }
 
 function cellsOf({ name, before, after, state, reason = '' }: ReassignedService): readonly Cell[] {
-  const isBad = state === 'waiting' || state === 'refused';
-  const reasonCell: Cell = isBad ? { text: reason, style: 'yellow' } : reason;
+  const hasNoNewVip = state === 'waiting' || state === 'refused';
+  const reasonCell: Cell = hasNoNewVip ? { text: reason, style: 'yellow' } : reason;
   return [name, before.join(', ') || '-', after.join(', ') || '-', reasonCell];
 }

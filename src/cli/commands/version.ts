@@ -13,7 +13,7 @@ export type VersionInfo = {
 };
 
 /** The timeout for querying the daemon's version. It is short because the version is not worth waiting for a busy daemon. */
-const TIMEOUT_MS = 1_000;
+const VERSION_TIMEOUT_MS = 1_000;
 
 export function ownVersion(): VersionInfo {
   return { version: VERSION, commit: COMMIT, node: process.version, addon: ADDON_HASH };
@@ -27,7 +27,7 @@ export function formatVersion(info: VersionInfo): string {
 /** Prints the versions of lbctl and of the daemon, which differ after an upgrade until the daemon restarts. */
 export async function showVersion(socket: string, json: boolean, io: CliIo): Promise<void> {
   const lbctlVersion = ownVersion();
-  const daemon = await fetchStatus(socket, TIMEOUT_MS).catch((thrown: unknown) => errorText(thrown));
+  const daemon = await fetchStatus(socket, VERSION_TIMEOUT_MS).catch((thrown: unknown) => errorText(thrown));
   if (json) {
     const lbd = typeof daemon === 'string' ? { error: daemon } : daemon.lbd;
     io.out(jsonText({ lbctl: lbctlVersion, lbd }));

@@ -18,7 +18,7 @@ type Poll =
   | { readonly kind: 'error'; readonly atMs: number; readonly sinceMs: number; readonly error: LbdError };
 
 /** Wait at least this multiple of the last response time between polls: building a large status blocks the daemon. */
-const BACKOFF_FACTOR = 4;
+const POLL_BACKOFF_FACTOR = 4;
 
 /** Implements `lbctl status --watch`: redraws a terminal, or else prints changes. Polls until aborted, even while lbd is down. */
 export async function watchStatus(
@@ -28,7 +28,7 @@ export async function watchStatus(
   signal?: AbortSignal,
 ): Promise<void> {
   const { json, intervalMs, namespace, verbose = false } = options;
-  const show = json
+  const showPoll = json
     ? jsonView(io)
     : io.terminal?.() === undefined
       ? logView(io, verbose)
@@ -45,8 +45,8 @@ export async function watchStatus(
       lastResponseMs = poll.atMs;
       hasResponded = true;
     }
-    show(poll);
-    await sleep(Math.max(intervalMs, BACKOFF_FACTOR * tookMs), undefined, signal && { signal }).catch(
+    showPoll(poll);
+    await sleep(Math.max(intervalMs, POLL_BACKOFF_FACTOR * tookMs), undefined, signal && { signal }).catch(
       () => {},
     );
   }
@@ -63,11 +63,11 @@ async function pollStatus(socket: string, namespace: string | undefined, sinceMs
 }
 
 function jsonView(io: CliIo): (poll: Poll) => void {
-  let lastKey: string | undefined;
+  let lastChangeKey: string | undefined;
   return (poll) => {
     const text = poll.kind === 'error' ? poll.error.code : changeKeyOf(poll.status);
-    if (text === lastKey) return;
-    lastKey = text;
+    if (text === lastChangeKey) return;
+    lastChangeKey = text;
     if (poll.kind === 'error') io.err(`lbctl: ${noResponseText(poll)}\n`);
     else io.out(jsonText(poll.status, 0));
   };
@@ -84,22 +84,22 @@ function changeKeyOf(status: AnyVersionStatus): string {
 }
 
 function logView(io: CliIo, verbose: boolean): (poll: Poll) => void {
-  let lastKey: string | undefined;
+  let lastChangeKey: string | undefined;
   return (poll) => {
     const text =
       poll.kind === 'error'
         ? poll.error.code
         : renderStatus(asStatusDocument(poll.status), plainPaint, { verbose });
     const key = maskDurations(text);
-    if (key === lastKey) return;
-    const separator = lastKey === undefined ? '' : '\n';
-    lastKey = key;
+    if (key === lastChangeKey) return;
+    const separator = lastChangeKey === undefined ? '' : '\n';
+    lastChangeKey = key;
     const body = poll.kind === 'error' ? `${noResponseText(poll)}\n` : text;
     io.out(`${separator}${formatDay(poll.atMs)} ${formatClock(poll.atMs)}\n${body}`);
   };
 }
 
-type View = ScreenSize & { readonly verbose: boolean };
+type Viewport = ScreenSize & { readonly verbose: boolean };
 
 const CHANGE_MARK = '* ';
 const NO_MARK = '  ';
@@ -115,7 +115,7 @@ function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions):
     // Reserve two lines for the footer and the cursor.
     const height = size.rows - 2;
     const columns = size.columns - NO_MARK.length;
-    const viewport = (usedRows: number): View => ({
+    const viewport = (usedRows: number): Viewport => ({
       columns,
       verbose,
       ...(!all && { rows: height - usedRows }),
@@ -138,14 +138,14 @@ function liveFrame(
   changes: LineChanges,
   nowMs: number,
   paint: Paint,
-  viewport: View,
+  viewport: Viewport,
 ): readonly string[] {
   // Compare the full status, not only the visible rows. Otherwise a row that comes back on screen would be marked as changed.
-  const { rows: _, ...unlimited } = viewport;
-  changes.update(linesOf(renderStatus(document, plainPaint, unlimited)), nowMs);
-  const plain = linesOf(renderStatus(document, plainPaint, viewport));
+  const { rows: _, ...fullViewport } = viewport;
+  changes.update(linesOf(renderStatus(document, plainPaint, fullViewport)), nowMs);
+  const plainLines = linesOf(renderStatus(document, plainPaint, viewport));
   return linesOf(renderStatus(document, paint, viewport)).map((line, index) =>
-    changes.isMarked(plain[index] ?? '', nowMs)
+    changes.isRecentlyChanged(plainLines[index] ?? '', nowMs)
       ? `${paint('yellow', CHANGE_MARK)}${line}`
       : `${NO_MARK}${line}`,
   );
@@ -156,7 +156,7 @@ function errorFrame(
   poll: Extract<Poll, { kind: 'error' }>,
   lastStatus: StatusDocument | undefined,
   paint: Paint,
-  viewport: (usedRows: number) => View,
+  viewport: (usedRows: number) => Viewport,
 ): readonly string[] {
   const errorLines = wrap(noResponseText(poll), viewport(0).columns).map(
     (line) => `${NO_MARK}${paint('red', line)}`,
@@ -180,28 +180,28 @@ function linesOf(text: string): readonly string[] {
 export const CHANGE_MARK_MS = 10_000;
 
 /** Matches durations such as `3d4h`, `12.5 s`, `150ms` and `10 min`, but not part of an IP such as `::1d`. */
-const DURATION = /(?<![\w:.])(?:\d+(?:\.\d+)? ?(?:ms|min|[dhms]))+(?![\w:])/g;
+const DURATION_PATTERN = /(?<![\w:.])(?:\d+(?:\.\d+)? ?(?:ms|min|[dhms]))+(?![\w:])/g;
 
 /** Masks durations and column padding, which change even when the status does not. */
 export function maskDurations(text: string): string {
-  return text.replaceAll(DURATION, '~').replaceAll(/ {2,}/g, '  ');
+  return text.replaceAll(DURATION_PATTERN, '~').replaceAll(/ {2,}/g, '  ');
 }
 
 /** Tracks when each line of the status first appeared, in order to mark recent changes. */
 export class LineChanges {
-  #firstSeenMs: ReadonlyMap<string, number> | undefined;
+  #firstSeenMsByLine: ReadonlyMap<string, number> | undefined;
 
   update(lines: readonly string[], nowMs: number): void {
     const keys = lines.map(maskDurations);
-    const previous = this.#firstSeenMs;
+    const previous = this.#firstSeenMsByLine;
     // In the first update, no line counts as changed.
     const newSinceMs = previous === undefined ? Number.NEGATIVE_INFINITY : nowMs;
     const firstSeen = new Map(keys.map((key) => [key, previous?.get(key) ?? newSinceMs]));
-    this.#firstSeenMs = firstSeen;
+    this.#firstSeenMsByLine = firstSeen;
   }
 
-  isMarked(line: string, nowMs: number): boolean {
-    const firstSeen = this.#firstSeenMs?.get(maskDurations(line));
+  isRecentlyChanged(line: string, nowMs: number): boolean {
+    const firstSeen = this.#firstSeenMsByLine?.get(maskDurations(line));
     return line !== '' && firstSeen !== undefined && nowMs - firstSeen < CHANGE_MARK_MS;
   }
 }

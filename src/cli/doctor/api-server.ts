@@ -24,8 +24,8 @@ export function diagnoseApiServer(
   if (api?.kind === 'failed' && isolationCause !== undefined) return { title, cause: isolationCause };
   const isTokenExpired = kubeconfig.kind === 'usable' && (kubeconfig.token?.expiresInMs ?? 1) <= 0;
   // If the token has expired, report only that, and not the failed request that follows from it.
-  const reported = isTokenExpired && api?.kind === 'failed' ? { kubeconfig, api: undefined } : access;
-  const sections = [describeAccess(config, reported, ownIps), describeNodes(config, reported)];
+  const shownAccess = isTokenExpired && api?.kind === 'failed' ? { kubeconfig, api: undefined } : access;
+  const sections = [describeAccess(config, shownAccess, ownIps), describeNodes(config, shownAccess)];
   const findings = findingsOf(sections);
   if (api?.kind !== 'answers') return { title, summary: 'not contacted', findings };
   const { checkedCount, version, tookMs, responseInfo } = api;

@@ -8,7 +8,7 @@ import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, statusFindings } from './findings.ts';
 
 /** `lbctl doctor` prints at most this many configuration errors, and the number of the others. `lbd check` prints all. */
-const MAX_PROBLEMS_SHOWN = 3;
+const MAX_ERRORS_SHOWN = 3;
 
 /** Builds doctor's Configuration section: compares the file on disk with the running configuration, and adds the daemon's problems. */
 export function diagnoseConfiguration(
@@ -18,9 +18,9 @@ export function diagnoseConfiguration(
   problems: readonly Problem[],
   liveHostCount: number,
 ): Diagnosis {
-  const isFileLoaded =
+  const isFileUnchanged =
     loaded.ok && runningConfig !== undefined && filesDigestOf(loaded.value) === filesDigestOf(runningConfig);
-  const findings = isFileLoaded
+  const findings = isFileUnchanged
     ? []
     : loaded.ok
       ? changeFindings(loaded.value, runningConfig)
@@ -29,7 +29,7 @@ export function diagnoseConfiguration(
         : errorFindings(file, loaded.error, runningConfig);
   // Add the daemon's configuration problems. After an edit of the file they are outdated, so keep only differences between hosts.
   const statusProblems = statusFindings(
-    isFileLoaded ? problems : problems.filter(({ code }) => code === 'config-differs'),
+    isFileUnchanged ? problems : problems.filter(({ code }) => code === 'config-differs'),
     'Configuration',
   );
   const summary = liveHostCount > 1 ? `valid, identical on ${plural(liveHostCount, 'host')}` : 'valid';
@@ -66,7 +66,7 @@ function errorFindings(
   runningConfig: ConfigListing | undefined,
 ): readonly Finding[] {
   const errors = problems.filter(({ severity }) => severity === 'error');
-  const shown = errors.slice(0, MAX_PROBLEMS_SHOWN).map((problem, index, { length }) => {
+  const shown = errors.slice(0, MAX_ERRORS_SHOWN).map((problem, index, { length }) => {
     const remedy = index === length - 1 ? 'lbctl check' : undefined;
     return finding('error', formatProblem({ ...problem, severity: 'error' }), remedy);
   });

@@ -49,7 +49,7 @@ import { diagnoseWire, probeVips, vipsToProbe } from './wire.ts';
 const API_TIMEOUT_MS = 2_500;
 
 /** The reason that doctor gives for skipping a check that needs the daemon, for each state of the daemon. */
-const DAEMON_UNAVAILABLE = {
+const SKIP_REASONS = {
   dead: NOT_RUNNING,
   hung: 'lbd is not responding',
   hidden: 'lbd cannot be queried',
@@ -82,15 +82,15 @@ export async function doctor(
   io: CliIo,
   sources: DoctorSources = DEFAULT_SOURCES,
 ): Promise<number> {
-  return report(await diagnose(socket, file, sources), json, io);
+  return printDiagnoses(await diagnose(socket, file, sources), json, io);
 }
 
 /** `lbctl doctor SUBJECT`: traces one VIP from its Service to its pods. Resolves with the exit status. */
 export async function traceVip(socket: string, subject: string, json: boolean, io: CliIo): Promise<number> {
-  return report(await tracePath(socket, subject), json, io);
+  return printDiagnoses(await tracePath(socket, subject), json, io);
 }
 
-function report(diagnoses: readonly Diagnosis[], json: boolean, io: CliIo): number {
+function printDiagnoses(diagnoses: readonly Diagnosis[], json: boolean, io: CliIo): number {
   const paint = io.colour ? colourPaint : plainPaint;
   io.out(json ? jsonText(diagnosesDocument(diagnoses)) : renderDiagnoses(diagnoses, paint));
   return hasErrors(diagnoses) ? EXIT_FAILURE : EXIT_OK;
@@ -180,7 +180,7 @@ async function diagnoseWithConfig(
   const fromDaemon = (title: string, build: (daemonStatus: StatusDocument) => Diagnosis): Diagnosis => {
     if (isolationCause !== undefined) return { title, cause: isolationCause };
     if (daemon.kind === 'runs') return build(daemon.status);
-    return { title, cause: DAEMON_UNAVAILABLE[daemon.kind] };
+    return { title, cause: SKIP_REASONS[daemon.kind] };
   };
   const bgpFindings = statusFindings(problems, 'Routers');
   const routers = diagnoseRouters(status?.bgp?.peers.length, bgpFindings, ipamSection);
@@ -206,8 +206,8 @@ export function otherProblems(problems: readonly Problem[], isAfterError = false
   const shown = others.slice(0, MAX_STATUS_PROBLEMS);
 
   const rest = others.slice(shown.length);
-  const worst = rest.some(({ severity }) => severity === 'error') ? 'error' : 'warning';
-  const more = rest.length > 0 ? [finding(worst, `and ${rest.length} more`, 'lbctl status')] : [];
+  const worstSeverity = rest.some(({ severity }) => severity === 'error') ? 'error' : 'warning';
+  const more = rest.length > 0 ? [finding(worstSeverity, `and ${rest.length} more`, 'lbctl status')] : [];
   return [{ title: 'Status', summary: '', findings: [...shown.map(toFinding), ...more] }];
 }
 

@@ -8,7 +8,7 @@ import type { Paint, Style } from '../render/table.ts';
 import { printable } from '../render/text.ts';
 
 /** The version of the JSON output. Increases when a field changes its meaning or is removed, not when one is added. */
-const DOCTOR_VERSION = 1;
+const JSON_FORMAT_VERSION = 1;
 
 /** A problem that `lbctl doctor` found: its severity, its text without a full stop, and optionally a command to run as the `remedy`. */
 export type Finding = Remark & { readonly remedy?: string };
@@ -85,23 +85,23 @@ function headingOf({ title }: Diagnosis): string {
   return HEADINGS[title] ?? title;
 }
 
-const GAP = '  ';
+const COLUMN_GAP = '  ';
 
 /** Renders doctor's output: a line for each healthy section, each problem (with its remedy below), and each reason for skipping. */
 export function renderDiagnoses(diagnoses: readonly Diagnosis[], paint: Paint): string {
-  const titles = diagnoses.flatMap((each) => ('findings' in each ? [headingOf(each).length] : []));
-  const width = Math.max(0, ...titles);
+  const headingLengths = diagnoses.flatMap((each) => ('findings' in each ? [headingOf(each).length] : []));
+  const width = Math.max(0, ...headingLengths);
   const line = (label: string, style: Style, title: string, text: string): string =>
-    `${paint(style, label)}${' '.repeat(SKIPPED.length - label.length)}${GAP}${title.padEnd(width)}${GAP}${printable(text)}`;
-  const indent = ' '.repeat(SKIPPED.length + width + 2 * GAP.length);
-  const causes = new Set<string>();
+    `${paint(style, label)}${' '.repeat(SKIPPED.length - label.length)}${COLUMN_GAP}${title.padEnd(width)}${COLUMN_GAP}${printable(text)}`;
+  const indent = ' '.repeat(SKIPPED.length + width + 2 * COLUMN_GAP.length);
+  const printedCauses = new Set<string>();
   const lines = diagnoses.flatMap((each): readonly string[] => {
     if ('cause' in each) {
-      if (causes.has(each.cause)) return [];
-      causes.add(each.cause);
-      const all = diagnoses.filter((other) => 'cause' in other && other.cause === each.cause);
-      const names = all.map(headingOf).join(', ');
-      return [`${paint('dim', SKIPPED)}${GAP}${printable(`${names}: ${each.cause}`)}`];
+      if (printedCauses.has(each.cause)) return [];
+      printedCauses.add(each.cause);
+      const skippedSections = diagnoses.filter((other) => 'cause' in other && other.cause === each.cause);
+      const names = skippedSections.map(headingOf).join(', ');
+      return [`${paint('dim', SKIPPED)}${COLUMN_GAP}${printable(`${names}: ${each.cause}`)}`];
     }
     const shown = each.findings.length > 0 ? each.findings : [finding('note', each.summary)];
     return shown.flatMap(({ severity, text, remedy }) => {
@@ -123,7 +123,7 @@ const JSON_STATES: Readonly<Record<Remark['severity'], string>> = {
 /** Builds the output of `lbctl doctor --json`. A section's `state` is the severity of its most urgent finding. */
 export function diagnosesDocument(diagnoses: readonly Diagnosis[]) {
   return {
-    version: DOCTOR_VERSION,
+    version: JSON_FORMAT_VERSION,
     sections: diagnoses.map((each) => {
       if ('cause' in each) return { title: each.title, state: 'not-asked', cause: each.cause };
       const { title, summary, findings } = each;

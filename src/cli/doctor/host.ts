@@ -46,34 +46,34 @@ export function diagnoseHost(
   // Selects problems from the daemon's status, because only the daemon remembers which address or route the host has lost.
   const problemsWithCode = (...codes: readonly ProblemCode[]) =>
     (status?.problems ?? []).filter(({ code }) => codes.includes(code as ProblemCode));
-  const withoutAddress = problemsWithCode('nic-without-address');
+  const addressProblems = problemsWithCode('nic-without-address');
   const lostRoutes = problemsWithCode('default-route-lost').map(toFinding);
   const hasRoute = defaultRoutes.v4 || defaultRoutes.v6 || lostRoutes.length > 0;
-  const reportedDown = problemsWithCode('nic-down', 'nic-without-carrier');
+  const downProblems = problemsWithCode('nic-down', 'nic-without-carrier');
   // An older lbd reports a down NIC without its name. Doctor must then guess which NICs are needed, as it does without a daemon.
-  const problemsWithoutNic = reportedDown.filter(({ subjects }) => subjects === undefined);
+  const problemsWithoutNic = downProblems.filter(({ subjects }) => subjects === undefined);
   const isRequired = (nic: Nic) =>
     status === undefined || problemsWithoutNic.length > 0
       ? isNicNeeded(nic, config, links, hasRoute)
-      : reportedDown.some(({ subjects }) => subjects?.nic === nic.name);
-  const down = host.nics.filter((nic) => !nic.up && isRequired(nic));
-  const downFindings = down.map((nic) => downNicFinding(nic, links, status));
+      : downProblems.some(({ subjects }) => subjects?.nic === nic.name);
+  const downNics = host.nics.filter((nic) => !nic.up && isRequired(nic));
+  const downFindings = downNics.map((nic) => downNicFinding(nic, links, status));
   const otherDown = problemsWithoutNic.filter(
     ({ remedy }) => !downFindings.some((each) => each.remedy === remedy),
   );
-  const nicFindings = [...downFindings, ...[...otherDown, ...withoutAddress].map(toFinding)];
+  const nicFindings = [...downFindings, ...[...otherDown, ...addressProblems].map(toFinding)];
   const noIpv4 = nicFindings.length === 0 ? noIpv4Finding(config, host.nics) : undefined;
   const faults = noIpv4 === undefined ? nicFindings : [noIpv4];
   if (faults.length > 0) {
-    const cause = shortCause(down[0], withoutAddress[0]) ?? faults[0]?.text;
+    const cause = shortCause(downNics[0], addressProblems[0]) ?? faults[0]?.text;
     const hasUsablePath = hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
     // Omit the findings of `lbd check`, which mostly follow from a NIC that is down or has no address.
     return build([...faults, ...lostRoutes, ...diskFindings], '', hasUsablePath ? undefined : cause);
   }
-  const names = interfacesInUse(host).map(
+  const nicTexts = interfacesInUse(host).map(
     ({ name, subnets }) => `${name} has ${subnets.map(formatPrefix).join(' and ')}`,
   );
-  return build([...lostRoutes, ...diskFindings, ...findingsOf(sections)], names.join('; '));
+  return build([...lostRoutes, ...diskFindings, ...findingsOf(sections)], nicTexts.join('; '));
 }
 
 /** Returns a short text such as "eth0 is down" for the first unusable NIC, which doctor gives as its reason for skipping checks. */

@@ -78,10 +78,10 @@ function subnetFindings(
   members: readonly MemberStatus[],
   others: readonly MemberStatus[],
 ): readonly Finding[] {
-  const ownSegments = members.find(({ isSelf }) => isSelf)?.segments ?? [];
-  const alive = others.filter(({ state, segments }) => state === 'alive' && segments.length > 0);
-  if (alive.length === 0 || ownSegments.length === 0) return [];
-  if (alive.some(({ segments }) => segments.some((segment) => ownSegments.includes(segment)))) return [];
-  const text = `no other host has a NIC in ${ownSegments.join(', ')}: VIPs there cannot fail over`;
+  const ownSubnets = members.find(({ isSelf }) => isSelf)?.segments ?? [];
+  const liveMembers = others.filter(({ state, segments }) => state === 'alive' && segments.length > 0);
+  if (liveMembers.length === 0 || ownSubnets.length === 0) return [];
+  if (liveMembers.some(({ segments }) => segments.some((segment) => ownSubnets.includes(segment)))) return [];
+  const text = `no other host has a NIC in ${ownSubnets.join(', ')}: VIPs there cannot fail over`;
   return [finding('warning', text)];
 }

@@ -42,11 +42,11 @@ export function hasRoutingDaemon(programs: readonly Program[]): boolean {
 
 /** Lists the other load balancers and the Service proxy. `kubeProxy` is kube-proxy's mode, if it reports one. */
 export function diagnoseOthers(programs: readonly Program[], links: Links, kubeProxy?: string): Diagnosis {
-  const running = KNOWN_PROGRAMS.flatMap((kind) => {
+  const runningKnown = KNOWN_PROGRAMS.flatMap((kind) => {
     const program = programs.find(kind.matches);
     return program === undefined ? [] : [{ ...kind, pid: program.pid }];
   });
-  const findings = running
+  const findings = runningKnown
     .filter(({ servesServices }) => servesServices)
     .map(({ title, pid }) =>
       finding(
@@ -54,7 +54,7 @@ export function diagnoseOthers(programs: readonly Program[], links: Links, kubeP
         `${title} is also running on this host (pid ${pid}): both may serve the same Services; see docs/migrating.md`,
       ),
     );
-  const otherVipManagers = running
+  const otherVipManagers = runningKnown
     .filter(({ servesServices }) => !servesServices)
     .map(({ title }) => `${title} is also running`);
   const summary = ['no other load balancer', ...otherVipManagers, proxyText(programs, links, kubeProxy)];

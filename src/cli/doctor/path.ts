@@ -60,24 +60,24 @@ export function addressToTrace({ addresses, services }: Explanation): AddressExp
 
 async function traceStatic(
   socket: string,
-  entry: ExplainedService,
+  staticVip: ExplainedService,
   address: AddressExplanation,
   explanation: Explanation,
 ): Promise<readonly Diagnosis[]> {
   const { ip } = address;
-  const summary = `${ip} is the [[address]] "${entry.name}"`;
-  const configured = { title: 'Configuration', summary, findings: [] };
+  const summary = `${ip} is the [[address]] "${staticVip.name}"`;
+  const configSection = { title: 'Configuration', summary, findings: [] };
   const owner = diagnoseOwner(address, explanation);
-  const check = diagnoseCheck(entry, explanation.host);
+  const check = diagnoseCheck(staticVip, explanation.host);
   if (owner.findings.some(isError))
-    return withRemainingSkipped([configured, owner, check], `${ip} has no owner`, STATIC_TITLES);
-  const firstSections = [configured, owner, await probe(socket, address), check];
+    return withRemainingSkipped([configSection, owner, check], `${ip} has no owner`, STATIC_TITLES);
+  const firstSections = [configSection, owner, await probe(socket, address), check];
   if (check.findings.some(isError))
     return withRemainingSkipped(firstSections, 'no server would answer', STATIC_TITLES);
   const title = 'Traffic';
-  if (entry.check === undefined)
+  if (staticVip.check === undefined)
     return [...firstSections, { title, cause: 'without a health check, no port is known' }];
-  const { port } = entry.check;
+  const { port } = staticVip.check;
   const problem = await connectOnce(ip, port);
   const text = `${ip} port ${port}: ${problem}: check that the server listens on the VIP, and check firewalls`;
   const findings = problem === undefined ? [] : [finding('error', text, `ss -ltn sport = :${port}`)];
@@ -119,8 +119,8 @@ function withRemainingSkipped(
   cause: string,
   titles: readonly string[] = SERVICE_TITLES,
 ): readonly Diagnosis[] {
-  const rest = titles.filter((title) => !diagnoses.some((done) => done.title === title));
-  return [...diagnoses, ...rest.map((title) => ({ title, cause }))];
+  const skippedTitles = titles.filter((title) => !diagnoses.some((done) => done.title === title));
+  return [...diagnoses, ...skippedTitles.map((title) => ({ title, cause }))];
 }
 
 /** Checks that a Service has the VIP in its status. */

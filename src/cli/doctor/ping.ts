@@ -19,8 +19,8 @@ import type { MemberProbe } from './members.ts';
 
 /** How many times to send a small and a large ping. A healthy network rarely loses three in a row. */
 const PING_ROUNDS = 3;
-const PING_EVERY_MS = 300;
-const SMALL_BYTES = 56;
+const PING_INTERVAL_MS = 300;
+const SMALL_PING_BYTES = 56;
 
 // Kernel constants from linux/icmp.h, linux/icmpv6.h, linux/in.h and linux/in6.h.
 const IPPROTO_ICMP = 1;
@@ -28,7 +28,7 @@ const IP_MTU_DISCOVER = 10;
 const IPV6_MTU_DISCOVER = 23;
 /** Never fragment, and ignore the kernel's cached path MTU. */
 const IP_PMTUDISC_PROBE = 3;
-const ECHO = {
+const ECHO_BY_FAMILY = {
   v4: { domain: AF_INET, protocol: IPPROTO_ICMP, request: 8, reply: 0 },
   v6: { domain: AF_INET6, protocol: IPPROTO_ICMPV6, request: 128, reply: 129 },
 } as const;
@@ -58,11 +58,11 @@ export function pingLarge(ip: Ip): Promise<MemberProbe['largePing']> {
       if (hasEnded) return;
       if (round === PING_ROUNDS) return finish(gotSmallReply ? 'lost' : 'unknown');
       round += 1;
-      for (const bytes of [SMALL_BYTES, MAX_PACKET_BYTES]) {
+      for (const bytes of [SMALL_PING_BYTES, MAX_PACKET_BYTES]) {
         const outcome = socket.send(echoRequest(family, identifier, round, bytes));
         if (typeof outcome !== 'string') return finish(outcome.code === 'EMSGSIZE' ? 'local' : 'unknown');
       }
-      timer = setTimeout(sendRound, PING_EVERY_MS);
+      timer = setTimeout(sendRound, PING_INTERVAL_MS);
     };
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const replies = datagrams.filter(({ bytes }) => isReply(family, bytes, isRaw ? identifier : undefined));
@@ -85,7 +85,7 @@ export function pingLarge(ip: Ip): Promise<MemberProbe['largePing']> {
  * systemd; root may open a raw socket. Undefined if this user may open neither.
  */
 function openPinger(ip: Ip, family: Family): Pinger | undefined {
-  const { domain, protocol } = ECHO[family];
+  const { domain, protocol } = ECHO_BY_FAMILY[family];
   for (const type of [SOCK_DGRAM, SOCK_RAW]) {
     let socket: RawSocket | undefined;
     try {
@@ -111,7 +111,7 @@ export function echoRequest(
 ): Uint8Array {
   const build = (checksum: number): Uint8Array =>
     new ByteWriter(8 + payloadBytes)
-      .u8(ECHO[family].request)
+      .u8(ECHO_BY_FAMILY[family].request)
       .u8(0)
       .u16(checksum)
       .u16(identifier)
@@ -138,5 +138,5 @@ export function isReply(family: Family, bytes: Uint8Array, identifier: number | 
   const type = reader.u8();
   reader.skip(3);
   const replyId = reader.u16();
-  return !reader.overrun && type === ECHO[family].reply && (identifier ?? replyId) === replyId;
+  return !reader.overrun && type === ECHO_BY_FAMILY[family].reply && (identifier ?? replyId) === replyId;
 }

@@ -30,9 +30,9 @@ const TCP_LISTEN = '0A';
 
 /** This host's listening sockets. Any user may list them, but not see which process owns them. */
 export function listeners(root = '/proc'): readonly Listener[] {
-  return (['udp', 'udp6', 'tcp', 'tcp6'] as const).flatMap((table) => {
-    const protocol = table.startsWith('udp') ? 'UDP' : 'TCP';
-    const [, ...lines] = readText(join(root, 'self/net', table)).split('\n');
+  return (['udp', 'udp6', 'tcp', 'tcp6'] as const).flatMap((procFile) => {
+    const protocol = procFile.startsWith('udp') ? 'UDP' : 'TCP';
+    const [, ...lines] = readText(join(root, 'self/net', procFile)).split('\n');
     return lines.flatMap((line): readonly Listener[] => {
       const [, local = '', , state, , , , , , inode = ''] = line.trim().split(/\s+/);
       const port = Number.parseInt(local.split(':')[1] ?? '', 16);

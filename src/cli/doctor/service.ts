@@ -32,13 +32,13 @@ export function diagnoseService(
   if (daemon.kind !== 'runs')
     return { title, summary: '', findings: [unavailableFinding(daemon, unit, startupError)] };
   const { host, lbd } = daemon.status;
-  const age = `active for ${formatAge(host.uptimeMs)}`;
+  const uptimeText = `active for ${formatAge(host.uptimeMs)}`;
   const hasNoCrashes = unit.ok && unit.value.exitMessages?.length === 0;
   // Less than a day of uptime without a crash means that lbd was started by hand or at boot. "No restart" would then be wrong.
   const stabilityText = host.uptimeMs >= DAY_MS ? 'no restart in the last day' : 'no crash in the last day';
   return {
     title,
-    summary: hasNoCrashes ? `${age}, ${stabilityText}` : age,
+    summary: hasNoCrashes ? `${uptimeText}, ${stabilityText}` : uptimeText,
     findings: [...restarts(unit), ...versionFindings(lbd, installed)],
   };
 }
@@ -66,12 +66,12 @@ function restarts(unit: Result<UnitState, string>): readonly Finding[] {
   const remedy = 'journalctl -u lbd --since=-24h';
   if (exitMessages === undefined)
     return count === 0 ? [] : [finding('warning', `systemd restarted lbd ${timesText(count)}`, remedy)];
-  const last = exitMessages.at(-1);
-  if (last === undefined) return [];
+  const lastExit = exitMessages.at(-1);
+  if (lastExit === undefined) return [];
   return [
     finding(
       'warning',
-      `lbd exited unexpectedly ${timesText(exitMessages.length)} in the last day: ${last}`,
+      `lbd exited unexpectedly ${timesText(exitMessages.length)} in the last day: ${lastExit}`,
       remedy,
     ),
   ];

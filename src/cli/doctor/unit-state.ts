@@ -35,17 +35,17 @@ export const runProgram: RunProgram = (name, args) =>
 
 /** Queries systemctl and journalctl. Returns an error if systemd or the unit is missing. */
 export async function unitState(run: RunProgram): Promise<Result<UnitState, string>> {
-  const matches = ['_PID=1', `UNIT=${UNIT}`, `MESSAGE_ID=${PROCESS_EXIT_MESSAGE_ID}`];
+  const journalFilters = ['_PID=1', `UNIT=${UNIT}`, `MESSAGE_ID=${PROCESS_EXIT_MESSAGE_ID}`];
   const properties = '--property=LoadState,ActiveState,Result,NRestarts';
   const [systemctl, journal] = await Promise.all([
     run('systemctl', ['show', UNIT, properties]),
-    run('journalctl', ['--since=-24h', '--output=cat', '--no-pager', ...matches]),
+    run('journalctl', ['--since=-24h', '--output=cat', '--no-pager', ...journalFilters]),
   ]);
   if (!systemctl.ok) return systemctl;
   const values = new Map(
     systemctl.value.stdout.split('\n').map((line) => {
-      const at = line.indexOf('=');
-      return [line.slice(0, at), line.slice(at + 1)] as const;
+      const equalsIndex = line.indexOf('=');
+      return [line.slice(0, equalsIndex), line.slice(equalsIndex + 1)] as const;
     }),
   );
   if (values.get('LoadState') !== 'loaded') return fail(`systemd has no unit ${UNIT}`);

@@ -51,9 +51,9 @@ export function diagnoseWire(probes: readonly VipProbe[]): Diagnosis {
 
 /** Reports machines that answer for the VIP but should not, or an owner that does not answer. */
 export function replyFindings({ ip, isHere, owner, host, answers }: WireDocument): readonly Finding[] {
-  const expected = isHere ? host : owner;
-  const unexpected = answers.filter((answer) => answer.host === undefined || answer.host !== expected);
-  const ownerText = expected === undefined ? 'which has no owner' : `a VIP of ${expected}`;
+  const expectedHost = isHere ? host : owner;
+  const unexpected = answers.filter((answer) => answer.host === undefined || answer.host !== expectedHost);
+  const ownerText = expectedHost === undefined ? 'which has no owner' : `a VIP of ${expectedHost}`;
   const findings = unexpected.map(({ mac, host: member }) => {
     const responder = member === undefined ? `${mac}, which is not an lbd host,` : `${member} (${mac})`;
     return finding('error', `${responder} answers for ${ip}, ${ownerText}`, `ip neighbour | grep ${mac}`);

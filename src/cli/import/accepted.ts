@@ -15,22 +15,22 @@ const WIDEST_PROJECT_TITLE = 'kube-vip';
 export function validateTables(tables: Tables, warnings: ImportWarnings): Tables {
   for (const { origin } of tables.pool.slice(MAX_POOLS))
     warnings.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
-  let current: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
+  let validTables: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
   // Drop rejected tables and parse again until none is rejected, because the parser reports only a limited number of errors at a time.
   for (;;) {
-    const text = renderTables(WIDEST_PROJECT_TITLE, current);
+    const text = renderTables(WIDEST_PROJECT_TITLE, validTables);
     if (Buffer.byteLength(text) > MAX_CONFIG_BYTES) {
-      current = shrinkTables(current, warnings);
+      validTables = shrinkTables(validTables, warnings);
       continue;
     }
     const parsed = parseConfig(text, 'import', { hostName: 'host' });
     const errors = parsed.ok ? [] : parsed.error.filter(({ severity }) => severity === 'error');
-    const next = withoutRejected(current, errors, warnings);
-    if (next === undefined) {
-      if (parsed.ok) passOnWarnings(current, parsed.value.warnings, warnings);
-      return current;
+    const reducedTables = withoutRejected(validTables, errors, warnings);
+    if (reducedTables === undefined) {
+      if (parsed.ok) passOnWarnings(validTables, parsed.value.warnings, warnings);
+      return validTables;
     }
-    current = next;
+    validTables = reducedTables;
   }
 }
 
@@ -64,8 +64,8 @@ function shrinkTables(tables: Tables, warnings: ImportWarnings): Tables {
     return { ...tables, bgp: { ...bgp, advertise: [WITHHOLD_ALL_RULE] } };
   }
   const keptCount = pool.length >> 1;
-  const dropped = pool.length > 0 ? pool.slice(keptCount) : (bgp?.peer ?? []);
-  for (const { origin } of dropped) warnings.add(origin, '', `left out, ${reason}`);
+  const droppedTables = pool.length > 0 ? pool.slice(keptCount) : (bgp?.peer ?? []);
+  for (const { origin } of droppedTables) warnings.add(origin, '', `left out, ${reason}`);
   return pool.length > 0 ? { ...tables, pool: pool.slice(0, keptCount) } : { pool };
 }
 

@@ -52,8 +52,8 @@ function hostBitsNote(text: string): string | undefined {
 
 /** Makes a pool's address ranges disjoint, by removing from each the addresses that an earlier one already has. */
 export function disjointRanges(entries: readonly string[]): readonly string[] {
-  const seen = new AddressSet();
-  return entries.flatMap((entry) => seen.add(entry));
+  const seenAddresses = new AddressSet();
+  return entries.flatMap((entry) => seenAddresses.add(entry));
 }
 
 /** Returns the valid CIDRs, ranges and IPs among `texts`. Each invalid one produces a warning about the source field `key`. */
@@ -107,23 +107,23 @@ export function removePoolOverlaps(
 ): readonly PoolTable[] {
   const usedAddresses = new AddressSet();
   const names = new Set<string>();
-  const separated = new Map<PoolTable, PoolTable>();
+  const trimmedPools = new Map<PoolTable, PoolTable>();
   for (const pool of pools.toSorted((left, right) => precedenceOf(left) - precedenceOf(right))) {
     if (names.has(pool.name)) {
       warnings.add(pool.origin, '', `left out, because another pool is also named "${pool.name}"`);
       continue;
     }
-    const distinct = disjointRanges(pool.addresses);
-    const addresses = distinct.flatMap((entry) => usedAddresses.add(entry));
-    if (addresses.join() !== distinct.join()) {
+    const ownRanges = disjointRanges(pool.addresses);
+    const addresses = ownRanges.flatMap((entry) => usedAddresses.add(entry));
+    if (addresses.join() !== ownRanges.join()) {
       const outcome = addresses.length === 0 ? 'and none remain' : 'which keeps them';
       warnings.add(pool.origin, '', `some of its addresses are in another pool, ${outcome}`);
     }
     if (addresses.length === 0) continue;
     names.add(pool.name);
-    separated.set(pool, { ...pool, addresses });
+    trimmedPools.set(pool, { ...pool, addresses });
   }
-  return pools.flatMap((pool) => separated.get(pool) ?? []);
+  return pools.flatMap((pool) => trimmedPools.get(pool) ?? []);
 }
 
 function precedenceOf(pool: PoolTable): number {
@@ -133,7 +133,7 @@ function precedenceOf(pool: PoolTable): number {
 
 class AddressSet {
   /** Sorted, disjoint ranges for each IP family. */
-  readonly #ranges: Readonly<Record<Family, NumberRange[]>> = { v4: [], v6: [] };
+  readonly #rangesByFamily: Readonly<Record<Family, NumberRange[]>> = { v4: [], v6: [] };
 
   /** Adds a CIDR, range or IP to the set. Returns the address ranges that were not in the set before. */
   add(entry: string): readonly string[] {
@@ -141,7 +141,7 @@ class AddressSet {
     if (!parsed.ok) return [];
     const family = familyOf(parsed.value.first);
     const [first, last] = [ipToNumber(parsed.value.first), ipToNumber(parsed.value.last)];
-    const ranges = this.#ranges[family];
+    const ranges = this.#rangesByFamily[family];
     const from = firstIndex(ranges, (range) => range.last >= first);
     const to = firstIndex(ranges, (range) => range.first > last);
     const overlapping = ranges.slice(from, to);

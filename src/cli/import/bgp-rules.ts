@@ -46,19 +46,19 @@ export const WITHHOLD_ALL_RULE: AdvertiseTable = { origin: 'Nothing else was adv
 
 export function advertiseTables(
   rules: readonly Rule[],
-  inventory: ImportedNames,
+  imported: ImportedNames,
   warnings: ImportWarnings,
 ): readonly AdvertiseTable[] {
-  const base: Rule = { ...inventory, nodes: EVERYTHING, services: EVERYTHING, origins: [], communities: [] };
+  const base: Rule = { ...imported, nodes: EVERYTHING, services: EVERYTHING, origins: [], communities: [] };
   const withheld = rules.filter(({ isWithheld }) => isWithheld);
   const sizeOf = (list: readonly Rule[]): number =>
-    list.reduce((sum, { pools }) => sum + poolLists(pools, inventory).length, 0);
+    list.reduce((sum, { pools }) => sum + poolLists(pools, imported).length, 0);
   let list: readonly Rule[] = [base];
   let oversizedCount = 0;
   for (const rule of rules.filter(({ isWithheld }) => !isWithheld)) {
-    const next = oversizedCount < MAX_OVERSIZED_ADVERTS ? addAdvertisement(list, rule) : undefined;
-    if (next !== undefined && sizeOf(next) <= MAX_RULES - RESERVED_WITHHOLD_RULES) {
-      list = next;
+    const newRules = oversizedCount < MAX_OVERSIZED_ADVERTS ? addAdvertisement(list, rule) : undefined;
+    if (newRules !== undefined && sizeOf(newRules) <= MAX_RULES - RESERVED_WITHHOLD_RULES) {
+      list = newRules;
       continue;
     }
     oversizedCount++;
@@ -69,10 +69,10 @@ export function advertiseTables(
   list = withoutRedundant(list).map((rule) => limitCommunities(rule, warnings));
   const withholdRules =
     sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [mergeWithholding(withheld, base, warnings)];
-  const tables = [...withholdRules, ...list].flatMap((rule) => tablesOf(rule, inventory));
+  const tables = [...withholdRules, ...list].flatMap((rule) => tablesOf(rule, imported));
   // The last rule matches all routes. Drop it if it sets nothing, since lbd advertises unmatched routes anyway.
-  const { origin: _, ...last } = tables.at(-1) ?? WITHHOLD_ALL_RULE;
-  return Object.values(last).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
+  const { origin: _, ...lastTable } = tables.at(-1) ?? WITHHOLD_ALL_RULE;
+  return Object.values(lastTable).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
 }
 
 /**
@@ -114,16 +114,16 @@ function contains(outer: RouteScope, inner: RouteScope): boolean {
 
 /** Adds an advertisement to a list of BGP rules. Where it overlaps a rule, a rule with the attributes of both is inserted first. */
 function addAdvertisement(list: readonly Rule[], advertisement: Rule): readonly Rule[] | undefined {
-  const next: Rule[] = [];
+  const newRules: Rule[] = [];
   for (const rule of list) {
     const overlap = overlapOf(rule, advertisement);
     if (overlap === undefined) return undefined;
     const merged = overlap === 'none' ? rule : { ...overlap, ...mergedAttributes(rule, advertisement) };
     const isChanged = !hasSameEffect(merged, rule);
-    if (isChanged && !next.some((earlier) => contains(earlier, merged))) next.push(merged);
-    if (!isChanged || !contains(advertisement, rule)) next.push(rule);
+    if (isChanged && !newRules.some((earlier) => contains(earlier, merged))) newRules.push(merged);
+    if (!isChanged || !contains(advertisement, rule)) newRules.push(rule);
   }
-  return next;
+  return newRules;
 }
 
 /** Combines two rules' attributes: the union of their communities, and the higher LOCAL_PREF. */
@@ -183,28 +183,28 @@ function mergeWithholding(rules: readonly Rule[], base: Rule, warnings: ImportWa
 /** Splits pool names into lists short enough for the `pools` key of one BGP rule. An undefined list stands for all pools. */
 function poolLists(
   pools: ReadonlySet<string>,
-  inventory: ImportedNames,
+  imported: ImportedNames,
 ): readonly (readonly string[] | undefined)[] {
-  if (pools.isSupersetOf(inventory.pools)) return [undefined];
+  if (pools.isSupersetOf(imported.pools)) return [undefined];
   const names = [...pools];
   const length = Math.ceil(names.length / MAX_NAMES);
   return Array.from({ length }, (_, index) => names.slice(index * MAX_NAMES, (index + 1) * MAX_NAMES));
 }
 
-function tablesOf(rule: Rule, inventory: ImportedNames): readonly AdvertiseTable[] {
+function tablesOf(rule: Rule, imported: ImportedNames): readonly AdvertiseTable[] {
   if (isCatchAll(rule)) return [WITHHOLD_ALL_RULE];
   const { origins, peers, communities, localPref } = rule;
   const moreSuffix = origins.length > MAX_ORIGINS_SHOWN ? [`${origins.length - MAX_ORIGINS_SHOWN} more`] : [];
   const attributes = {
     communities: communities.length === 0 ? undefined : communities,
-    local_pref: peers.isDisjointFrom(inventory.internalPeers) ? undefined : localPref,
+    local_pref: peers.isDisjointFrom(imported.internalPeers) ? undefined : localPref,
   };
-  return poolLists(rule.pools, inventory).map((pools) => ({
+  return poolLists(rule.pools, imported).map((pools) => ({
     origin: [...origins.slice(0, MAX_ORIGINS_SHOWN), ...moreSuffix].join(' + '),
     pools,
-    peers: peers.isSupersetOf(inventory.peers) ? undefined : [...peers],
+    peers: peers.isSupersetOf(imported.peers) ? undefined : [...peers],
     family: rule.family,
-    ...nodeKeys(rule.nodes, inventory.nodes),
+    ...nodeKeys(rule.nodes, imported.nodes),
     service_selector: selectionText(rule.services),
     ...(rule.isWithheld ? { withhold: true as const } : attributes),
   }));

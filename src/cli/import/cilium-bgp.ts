@@ -157,11 +157,11 @@ function clusterRouters(
     if (instance.has('localPort')) instance.warn('localPort', NO_LISTEN_WARNING);
     const ownAsn = instance.number('localASN', 1, MAX_ASN);
     return instance.tables('peers').flatMap((peer): readonly PeerWithAdverts[] => {
-      const reference = peer.table('peerConfigRef');
-      reference.ignore('group', 'kind');
-      const config = peerConfigs.get(reference.text('name') ?? '');
-      if (config === undefined && reference.has('name'))
-        reference.warn('name', 'the CiliumBGPPeerConfig is not imported, so this peer gets no routes');
+      const configRef = peer.table('peerConfigRef');
+      configRef.ignore('group', 'kind');
+      const config = peerConfigs.get(configRef.text('name') ?? '');
+      if (config === undefined && configRef.has('name'))
+        configRef.warn('name', 'the CiliumBGPPeerConfig is not imported, so this peer gets no routes');
       const name = toPeerName(peer.text('name') ?? '', peerNames);
       const address = routerAddress(peer, 'peerAddress');
       const discovery = peer.table('autoDiscovery');
@@ -287,10 +287,10 @@ function policyRouters(
       };
       const familyTables = fields.tables('families');
       const families = familyTables.length === 0 ? BOTH_FAMILIES : familyTables.flatMap(familyIn);
-      const attributes = fields
+      const attributeAdverts = fields
         .tables('advertisedPathAttributes')
         .flatMap((entry) => withAttributes(entry, baseAdvert, pools));
-      const offers = [baseAdvert, ...attributes].flatMap((advert) =>
+      const offers = [baseAdvert, ...attributeAdverts].flatMap((advert) =>
         families.map((family) => ({ advert, family })),
       );
       return [{ neighbour, offers }];

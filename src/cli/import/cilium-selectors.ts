@@ -33,14 +33,14 @@ const ALWAYS_TRUE: Selector = [NAMESPACE_KEY, NAME_KEY].map((key) => ({
 
 /** Simplifies Service selectors for one pool. Drops the namespace and name conditions that all Services of the pool already meet. */
 export function simplifyFor(poolServices: Selection, selection: Selection): Selection {
-  const implied = poolServices.map((selector) => [
+  const poolConditions = poolServices.map((selector) => [
     ...selector.filter((each) => !isLabel(each)),
     ...ALWAYS_TRUE,
   ]);
-  const satisfiable = selection.filter((selector) => intersection(implied, [selector])?.length !== 0);
+  const satisfiable = selection.filter((selector) => intersection(poolConditions, [selector])?.length !== 0);
   return union(
     satisfiable.map((selector) =>
-      selector.filter((each) => isLabel(each) || !implied.every((one) => implies(one, each))),
+      selector.filter((each) => isLabel(each) || !poolConditions.every((one) => implies(one, each))),
     ),
   );
 }
@@ -62,22 +62,22 @@ export function poolSelectorKeys(selection: Selection): {
 } {
   const namespacesOf = (selector: Selector): Selector => selector.filter(({ key }) => key === NAMESPACE_KEY);
   const namespaceRules = namespacesOf(selection[0] ?? []);
-  const usable = selection.filter((selector) => covers([namespacesOf(selector)], [namespaceRules]));
+  const usableSelectors = selection.filter((selector) => covers([namespacesOf(selector)], [namespaceRules]));
   const listedNamespaces = namespaceRules.find(({ operator }) => operator === 'In')?.values;
   const namespaces = listedNamespaces?.filter((name) =>
     covers([namespaceRules], [[{ key: NAMESPACE_KEY, operator: 'In', values: [name] }]]),
   );
-  const byLabel = selectionText([namespaceRules.map((rule) => ({ ...rule, key: NAMESPACE_LABEL }))]);
+  const labelSelector = selectionText([namespaceRules.map((rule) => ({ ...rule, key: NAMESPACE_LABEL }))]);
   const keys = {
     namespaces,
-    namespace_selector: namespaces === undefined ? byLabel : undefined,
-    service_selector: selectionText(labelsOnly(usable)),
+    namespace_selector: namespaces === undefined ? labelSelector : undefined,
+    service_selector: selectionText(labelsOnly(usableSelectors)),
   };
   return {
     keys,
     isComplete:
       selection.every((selector) => covers([namespaceRules], [namespacesOf(selector)])) &&
-      usable.length === selection.length,
+      usableSelectors.length === selection.length,
   };
 }
 

@@ -46,10 +46,10 @@ export async function importFiles(
   }
   if (resources.length > MAX_OBJECTS)
     throw importError(`expected at most ${MAX_OBJECTS} objects, got ${resources.length}`);
-  const latest = new Set(lastOfEach(resources));
-  for (const resource of resources.filter((each) => !latest.has(each)))
+  const uniqueResources = new Set(lastOfEach(resources));
+  for (const resource of resources.filter((each) => !uniqueResources.has(each)))
     warnings.add(titleOf(resource), '', 'appears more than once in the input; only the last one is imported');
-  const tables = convert(project, [...latest], warnings);
+  const tables = convert(project, [...uniqueResources], warnings);
   io.err(renderWarnings(warnings.all()));
   if (tables.pool.length === 0 && tables.bgp === undefined) {
     const kinds = project.types.map((type) => type.replace(/^.*\//, '')).join(', ');
@@ -76,8 +76,8 @@ export function renderWarnings(warnings: readonly ImportWarning[]): string {
   const lines = warnings.slice(0, MAX_WARNINGS).map(({ resource, field, text }) => {
     return printable([resource, ...(field === '' ? [] : [field]), text].join(': '));
   });
-  const excess = warnings.length - lines.length;
-  return [...lines, ...(excess > 0 ? [`${excess} more are not shown`] : [])]
+  const omittedCount = warnings.length - lines.length;
+  return [...lines, ...(omittedCount > 0 ? [`${omittedCount} more are not shown`] : [])]
     .map((line) => `${line}\n`)
     .join('');
 }

@@ -45,12 +45,12 @@ function sequenceToGlobs(sequence: Sequence, allowsApproximation: boolean): Patt
   const canBeExact = atoms.every(({ characters, repeats }) => !repeats || characters === 'any');
   const isExact =
     canBeExact && (!atoms.some(isWideClass) || (!allowsApproximation && countGlobs(exact) <= MAX_INTERFACES));
-  const best = isExact
+  const fullChoices = isExact
     ? exact
     : atoms.map((atom, index) => approximateAtom(atom, suffix === '' && index === atoms.length - 1));
   // If there are too many globs, limit the number at the end of the interface name to two digits instead of three.
-  const isShortened = countGlobs(best) > MAX_INTERFACES && best.at(-1)?.includes('0?') === true;
-  const choices = isShortened ? best.with(-1, ['', '?']) : best;
+  const isShortened = countGlobs(fullChoices) > MAX_INTERFACES && fullChoices.at(-1)?.includes('0?') === true;
+  const choices = isShortened ? fullChoices.with(-1, ['', '?']) : fullChoices;
   if (countGlobs(choices) > MAX_INTERFACES) return undefined;
   const patterns = choices.reduce(
     (heads, tails) => heads.flatMap((head) => tails.map((tail) => head + tail)),

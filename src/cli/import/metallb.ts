@@ -69,43 +69,43 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
         const { name, labels } = resource;
         return { origin: titleOf(resource), name, labels, fields: warnings.specOf(resource) };
       });
-  const oldConfigs = resources.flatMap((resource) => oldConfigOf(resource, warnings));
-  const oldPools = [
+  const legacyConfigs = resources.flatMap((resource) => legacyConfigOf(resource, warnings));
+  const legacyPools = [
     ...objectsOf('AddressPool'),
-    ...oldConfigs.flatMap((config) => oldObjects(config, 'addressPools')),
+    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'addressPools')),
   ];
-  const objects = [...objectsOf('IPAddressPool'), ...oldPools];
-  const layer2 = [
+  const objects = [...objectsOf('IPAddressPool'), ...legacyPools];
+  const l2Adverts = [
     ...objectsOf('L2Advertisement').map((item) =>
       announcementOf(item, poolsOf(item.fields, objects, NOTHING)),
     ),
-    ...oldPools.flatMap(oldAnnouncement),
+    ...legacyPools.flatMap(legacyAnnouncement),
   ];
   const pools = objects
     .map((pool) => ({ pool, priority: priorityOf(pool) }))
     .toSorted((left, right) => left.priority - right.priority)
-    .flatMap(({ pool }) => sourcePool(pool, layer2));
+    .flatMap(({ pool }) => sourcePool(pool, l2Adverts));
   const profiles = bfdProfiles([
     ...objectsOf('BFDProfile'),
-    ...oldConfigs.flatMap((config) => oldObjects(config, 'bfdProfiles')),
+    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'bfdProfiles')),
   ]);
   const peerNames = new Set<string>();
   const peers = [
     ...objectsOf('BGPPeer'),
-    ...oldConfigs.flatMap((config) => oldObjects(config, 'peers')),
+    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'peers')),
   ].flatMap((item) => peerOf(item, profiles, peerNames));
   const aliases = new Map([
     ...objectsOf('Community').flatMap(({ fields }) =>
       fields.tables('communities').map((one) => [one.text('name') ?? '', one.text('value') ?? ''] as const),
     ),
-    ...oldConfigs.flatMap((config) => Object.entries(config.labels('bgpCommunities'))),
+    ...legacyConfigs.flatMap((config) => Object.entries(config.labels('bgpCommunities'))),
   ]);
   const adverts = [
     ...objectsOf('BGPAdvertisement').map((item) => ({
       ...item,
       pools: poolsOf(item.fields, objects, EVERYTHING),
     })),
-    ...oldPools.flatMap(oldAdverts),
+    ...legacyPools.flatMap(legacyAdverts),
   ].map((item) => advertisementOf(item, aliases, peers));
   const tables = pools.map(({ table }) => table);
   const routing = routingOf(
@@ -139,7 +139,7 @@ function inOwnNamespace(resources: readonly Resource[], warnings: ImportWarnings
 
 function sourcePool(
   { fields, name, origin }: SourceObject,
-  layer2: readonly L2Advert[],
+  l2Adverts: readonly L2Advert[],
 ): readonly SourcePool[] {
   const addresses = validRangesOf(fields, 'addresses', fields.texts('addresses'));
   if (!fields.has('addresses')) fields.warn('addresses', 'expected addresses, got none');
@@ -168,7 +168,7 @@ function sourcePool(
     namespace_selector: namespaceSelector,
     service_selector: selectionText(allowedServices),
   };
-  const announcements = layer2.filter(({ pools }) => pools.includes(name));
+  const announcements = l2Adverts.filter(({ pools }) => pools.includes(name));
   const isAnnounced = ({ labels, annotations }: Resource, services: Selection): boolean =>
     matches(services, labels) &&
     !(
@@ -238,7 +238,7 @@ function announcementOf({ origin, fields }: SourceObject, pools: readonly string
   };
 }
 
-function oldAnnouncement({ origin, name, fields }: SourceObject): readonly L2Advert[] {
+function legacyAnnouncement({ origin, name, fields }: SourceObject): readonly L2Advert[] {
   if (fields.text('protocol') !== 'layer2') return [];
   const everywhere = { nodes: EVERYTHING, services: EVERYTHING, interfaces: undefined };
   return [{ origin, pools: [name], hasServiceSelectors: false, ...everywhere }];
@@ -247,11 +247,11 @@ function oldAnnouncement({ origin, name, fields }: SourceObject): readonly L2Adv
 type AdvertObject = Pick<SourceObject, 'origin' | 'fields'> & { readonly pools: readonly string[] };
 
 /** Returns the BGP advertisements inside a legacy MetalLB pool. A BGP pool without any gets one with default values. */
-function oldAdverts({ origin, name, fields }: SourceObject): readonly AdvertObject[] {
+function legacyAdverts({ origin, name, fields }: SourceObject): readonly AdvertObject[] {
   if (fields.text('protocol') !== 'bgp') return [];
-  const listed = fields.tables('bgpAdvertisements');
+  const listedAdverts = fields.tables('bgpAdvertisements');
   // If the pool lists no advertisement, use an empty one. Reading the nonexistent field `defaultAdvertisement` creates it.
-  const adverts = listed.length === 0 ? [fields.table('defaultAdvertisement')] : listed;
+  const adverts = listedAdverts.length === 0 ? [fields.table('defaultAdvertisement')] : listedAdverts;
   return adverts.map((advert) => ({ origin, fields: advert, pools: [name] }));
 }
 
@@ -393,7 +393,7 @@ function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, stri
 }
 
 /** Parses MetalLB's legacy ConfigMap, which has the same fields as its custom resources, but in kebab-case. */
-function oldConfigOf(resource: Resource, warnings: ImportWarnings): readonly FieldReader[] {
+function legacyConfigOf(resource: Resource, warnings: ImportWarnings): readonly FieldReader[] {
   const { type, name, body } = resource;
   const data = type === 'ConfigMap' && isMapping(body) ? body['data'] : undefined;
   const text = isMapping(data) ? data['config'] : undefined;
@@ -406,7 +406,7 @@ function oldConfigOf(resource: Resource, warnings: ImportWarnings): readonly Fie
   return [];
 }
 
-function oldObjects(config: FieldReader, key: string): readonly SourceObject[] {
+function legacyObjects(config: FieldReader, key: string): readonly SourceObject[] {
   return config.tables(key).map((fields, index) => {
     const rawName = fields.text('name') ?? `peer${index + 1}`;
     const name = rawName.toLowerCase().replaceAll(/[^a-z0-9.-]+/g, '-');

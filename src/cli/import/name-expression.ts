@@ -32,21 +32,21 @@ export function sequencesOf(expression: string): readonly Sequence[] | undefined
 }
 
 class Reader {
-  readonly #text: string;
+  readonly #expression: string;
   #offset = 0;
 
   constructor(text: string) {
-    this.#text = text;
+    this.#expression = text;
   }
 
   get isAtEnd(): boolean {
-    return this.#offset === this.#text.length;
+    return this.#offset === this.#expression.length;
   }
 
   /** Consumes the regex `token` if it matches at the current position. `token` must have the sticky flag (`y`). */
   consume(token: RegExp): RegExpExecArray | undefined {
     token.lastIndex = this.#offset;
-    const match = token.exec(this.#text) ?? undefined;
+    const match = token.exec(this.#expression) ?? undefined;
     this.#offset += match?.[0].length ?? 0;
     return match;
   }

@@ -28,11 +28,11 @@ export function rankingOf(preferences: readonly Preference[], allowedNodes: Sele
   const relevantPreferences = preferences.filter(
     ({ nodes }) => !covers(nodes, allowedNodes) && intersection(nodes, allowedNodes)?.length !== 0,
   );
-  const combined = combinationsOf(relevantPreferences);
-  if (combined !== undefined && combined.length <= MAX_PREFER_SELECTORS) {
-    const hasTie = new Set(combined.map(({ score }) => score)).size < combined.length;
+  const combinations = combinationsOf(relevantPreferences);
+  if (combinations !== undefined && combinations.length <= MAX_PREFER_SELECTORS) {
+    const hasTie = new Set(combinations.map(({ score }) => score)).size < combinations.length;
     const difference = hasTie ? 'where nodes have the same score, lbd prefers the earlier entry' : undefined;
-    return { selectors: combined.map(({ selector }) => selectorText(selector)), difference };
+    return { selectors: combinations.map(({ selector }) => selectorText(selector)), difference };
   }
   const byWeight = sortByScore(
     relevantPreferences.flatMap(({ weight, nodes }) =>
@@ -47,20 +47,20 @@ export function rankingOf(preferences: readonly Preference[], allowedNodes: Sele
 
 /** Lists every combination of preferences with its total weight. Returns undefined if there are too many. */
 function combinationsOf(preferences: readonly Preference[]): readonly ScoredSelector[] | undefined {
-  let entries: readonly ScoredSelector[] = [{ score: 0, selector: [] }];
+  let scoredSelectors: readonly ScoredSelector[] = [{ score: 0, selector: [] }];
   for (const { weight, nodes } of preferences) {
-    if (entries.length * (nodes.length + 1) > MAX_SELECTORS) return undefined;
-    const extended = entries.flatMap(({ score, selector }) =>
+    if (scoredSelectors.length * (nodes.length + 1) > MAX_SELECTORS) return undefined;
+    const extended = scoredSelectors.flatMap(({ score, selector }) =>
       (intersection([selector], nodes) ?? []).map((both) => ({ score: score + weight, selector: both })),
     );
-    entries = sortByScore([...entries, ...extended]);
+    scoredSelectors = sortByScore([...scoredSelectors, ...extended]);
   }
-  return entries.filter(({ selector }) => selector.length > 0);
+  return scoredSelectors.filter(({ selector }) => selector.length > 0);
 }
 
 /** Sorts node selectors by descending score, and drops each that matches only nodes which an earlier one matches. */
-function sortByScore(entries: readonly ScoredSelector[]): readonly ScoredSelector[] {
-  const sorted = entries.toSorted((left, right) => right.score - left.score);
+function sortByScore(scoredSelectors: readonly ScoredSelector[]): readonly ScoredSelector[] {
+  const sorted = scoredSelectors.toSorted((left, right) => right.score - left.score);
   return sorted.filter(
     ({ selector }, index) =>
       !sorted.slice(0, index).some((earlier) => covers([earlier.selector], [selector])),

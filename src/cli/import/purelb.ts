@@ -83,8 +83,8 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   const pool = pools.map(({ group: { spec }, table }) => {
     const nodes = spec.has('remote') ? agents.remoteNodes : agents.localNodes;
     if (nodes.length === 0) return disablePool(table, 'no imported LBNodeAgent announces it', warnings);
-    const served = { ...table, node_selector: selectionText(nodes) };
-    return spec.isSafeToImport() ? served : disablePool(served, UNSUPPORTED_FIELD_REASON, warnings);
+    const servedTable = { ...table, node_selector: selectionText(nodes) };
+    return spec.isSafeToImport() ? servedTable : disablePool(servedTable, UNSUPPORTED_FIELD_REASON, warnings);
   });
   const { interfaces, dummy } = agents;
   return {
@@ -153,9 +153,9 @@ function poolTable(group: ServiceGroup, groups: readonly ServiceGroup[]): readon
 
 /** Returns a namespace's default ServiceGroup; undefined if that is the group named `default`. */
 function groupFor(namespace: string, groups: readonly ServiceGroup[]): ServiceGroup | undefined {
-  const serving = groups.filter(({ namespaces }) => namespaces.includes(namespace));
-  const defaults = serving.filter(({ isNamespaceDefault }) => isNamespaceDefault);
-  return serving.length === 1 ? serving[0] : defaults.length === 1 ? defaults[0] : undefined;
+  const listingGroups = groups.filter(({ namespaces }) => namespaces.includes(namespace));
+  const defaults = listingGroups.filter(({ isNamespaceDefault }) => isNamespaceDefault);
+  return listingGroups.length === 1 ? listingGroups[0] : defaults.length === 1 ? defaults[0] : undefined;
 }
 
 /** Returns a PureLB ServiceGroup's address ranges. The oldest format has a single range, whose fields are at the top level. */
@@ -217,15 +217,15 @@ function agentsOf(resources: readonly Resource[], warnings: ImportWarnings): Age
     .toSorted((left, right) => (keyOf(left) < keyOf(right) ? -1 : 1))
     .flatMap((resource) => agentOf(warnings.specOf(resource)))
     .toSorted((left, right) => Number(isGeneral(left)) - Number(isGeneral(right)));
-  const understood = agents.filter(({ spec }) => spec.isSafeToImport());
+  const safeAgents = agents.filter(({ spec }) => spec.isSafeToImport());
   const { interfaces, dummy = DEFAULT_DUMMY } =
-    understood.find(isGeneral) ?? understood[0] ?? agents.at(-1) ?? {};
-  for (const { spec } of agents.filter((agent) => !understood.includes(agent)))
+    safeAgents.find(isGeneral) ?? safeAgents[0] ?? agents.at(-1) ?? {};
+  for (const { spec } of agents.filter((agent) => !safeAgents.includes(agent)))
     warnings.add(spec.resource, '', `its nodes serve no pool, because ${UNSUPPORTED_FIELD_REASON}`);
   const nodesWith = (key: 'interfaces' | 'dummy', value: unknown, kind: string): Selection =>
     agents.reduceRight((nodes, agent) => {
       const isSame = JSON.stringify(agent[key]) === JSON.stringify(value);
-      if (!understood.includes(agent)) return difference(nodes, agent.nodes);
+      if (!safeAgents.includes(agent)) return difference(nodes, agent.nodes);
       if (!isSame) {
         const text = `its nodes serve no ${kind} group, because they need other interfaces: set these in the files of these hosts, and widen "node_selector"`;
         agent.spec.warn('local', text);
@@ -282,10 +282,10 @@ function peersOf(spec: FieldReader, dummy: string, peerNames: Set<string>): read
   if (global.has('routerID')) global.warn('routerID', ROUTER_ID_WARNING);
   if (global.has('listenPort')) global.warn('listenPort', NO_LISTEN_WARNING);
   const asn = global.number('asn', 1, MAX_ASN);
-  const routes = spec.table('netlinkImport');
-  routes.rejectIfSet('vrf');
-  const isListed = nameMatcher(routes.texts('interfaceList'))(dummy);
-  const hasRoutes = routes.flag('enabled') && isListed;
+  const netlinkImport = spec.table('netlinkImport');
+  netlinkImport.rejectIfSet('vrf');
+  const isListed = nameMatcher(netlinkImport.texts('interfaceList'))(dummy);
+  const hasRoutes = netlinkImport.flag('enabled') && isListed;
   if (!hasRoutes)
     spec.warn('netlinkImport', `does not import ${dummy}, so lbd advertises nothing to these routers`);
   return spec.tables('neighbors').flatMap((fields): readonly Peer[] => {
@@ -316,7 +316,7 @@ function peersOf(spec: FieldReader, dummy: string, peerNames: Set<string>): read
         passwordFile(config, 'authPassword', name) ?? passwordFile(config, 'authPasswordSecretRef', name),
       hold_time: holdTime(timers, 'holdTime'),
       nodes: selectorIn(fields, 'nodeSelector'),
-      sources: [fields, global, routes],
+      sources: [fields, global, netlinkImport],
     };
     const afiSafis = fields.tables('afiSafis');
     // Without `afiSafis`, GoBGP uses the family of the peer's address.

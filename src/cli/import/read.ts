@@ -14,12 +14,12 @@ const MAX_ALIASES = 1_000;
 const MAX_DEPTH = 100;
 export const MAX_OBJECTS = 10_000;
 
-const SCHEMA = CORE_SCHEMA.withTags(mergeTag);
+const YAML_SCHEMA = CORE_SCHEMA.withTags(mergeTag);
 
 /** Parses all non-empty YAML documents. An error gives the problem and its line, but quotes no input, which may be secret. */
 export function parseDocuments(text: string): Result<readonly unknown[], string> {
   let documents: readonly unknown[];
-  const options = { schema: SCHEMA, maxDepth: MAX_DEPTH, maxAliases: MAX_ALIASES };
+  const options = { schema: YAML_SCHEMA, maxDepth: MAX_DEPTH, maxAliases: MAX_ALIASES };
   try {
     documents = loadAll(separateJsonDocuments(text), options).filter((document) => document !== null);
   } catch (error) {
@@ -80,8 +80,8 @@ function objectsIn(value: unknown, inherited: InheritedFields): readonly unknown
   const { kind, apiVersion, items } = value;
   if (typeof kind !== 'string' || !kind.endsWith('List') || !Array.isArray(items))
     return [{ ...inherited, ...value }];
-  const element = kind === 'List' ? {} : { apiVersion, kind: kind.slice(0, -'List'.length) };
-  return items.flatMap((item) => objectsIn(item, element));
+  const itemFields = kind === 'List' ? {} : { apiVersion, kind: kind.slice(0, -'List'.length) };
+  return items.flatMap((item) => objectsIn(item, itemFields));
 }
 
 function toResource(object: unknown): Resource | undefined {
@@ -102,9 +102,9 @@ function toResource(object: unknown): Resource | undefined {
 
 /** Deduplicates objects. The last one wins, as with `kubectl apply`. */
 export function lastOfEach(resources: readonly Resource[]): readonly Resource[] {
-  const byName = resources.map((resource) => {
+  const keyedResources = resources.map((resource) => {
     const { type, namespace, name } = resource;
     return [`${type} ${namespace}/${name}`, resource] as const;
   });
-  return [...new Map(byName).values()];
+  return [...new Map(keyedResources).values()];
 }

@@ -81,13 +81,13 @@ export function routingOf(
     (peer) => peer.asn === undefined || peer.asn === (peer.local_asn ?? peer.ownAsn),
   );
   const namesOf = (tables: readonly { readonly name: string }[]) => new Set(tables.map(({ name }) => name));
-  const inventory = {
+  const importedNames = {
     pools: namesOf(pools),
     peers: namesOf(neighbours),
     internalPeers: namesOf(ibgpPeers),
     nodes,
   };
-  const advertise = advertiseTables(mergeByPool([...rules.values()].flat()), inventory, warnings);
+  const advertise = advertiseTables(mergeByPool([...rules.values()].flat()), importedNames, warnings);
   const peer = neighbours.map((neighbour) => peerTable(neighbour, asn, nodes, warnings));
   return { bgp: { asn, peer, advertise }, aggregateByPool };
 }
@@ -123,15 +123,15 @@ function withoutPeers(
 }
 
 function usablePeers(neighbours: readonly ImportedPeer[], warnings: ImportWarnings): readonly ImportedPeer[] {
-  const accepted: ImportedPeer[] = [];
+  const acceptedPeers: ImportedPeer[] = [];
   for (const neighbour of neighbours) {
     const { origin, ownAsn } = neighbour;
     if (ownAsn === undefined) warnings.add(origin, '', 'left out, because it has no local ASN');
-    else if (accepted.length === MAX_PEERS)
+    else if (acceptedPeers.length === MAX_PEERS)
       warnings.add(origin, '', `left out, because lbd accepts at most ${MAX_PEERS} peers`);
-    else accepted.push(neighbour);
+    else acceptedPeers.push(neighbour);
   }
-  return accepted;
+  return acceptedPeers;
 }
 
 function peerTable(
@@ -141,10 +141,10 @@ function peerTable(
   warnings: ImportWarnings,
 ): PeerTable {
   const { ownAsn, name, local_asn: localAsn = ownAsn, nodes, sources, ...rest } = neighbour;
-  const isUnderstood = sources.every((fields) => fields.isSafeToImport());
+  const isSafeToImport = sources.every((fields) => fields.isSafeToImport());
   if (nodes.length === 0)
     warnings.add(rest.origin, '', 'no node uses this peer, because its selectors match none');
-  else if (!isUnderstood) {
+  else if (!isSafeToImport) {
     const text = `no node uses this peer, because ${UNSUPPORTED_FIELD_REASON}. To use it, ${remedyFor(selectionText(nodes))}`;
     warnings.add(rest.origin, '', text);
   }
@@ -152,7 +152,7 @@ function peerTable(
     // Omit the name if it equals the peer's address, which is lbd's default name.
     name: name === rest.address ? undefined : name,
     ...rest,
-    ...nodeKeys(isUnderstood ? nodes : NOTHING, allNodes),
+    ...nodeKeys(isSafeToImport ? nodes : NOTHING, allNodes),
     local_asn: localAsn === asn ? undefined : localAsn,
   };
 }
@@ -162,10 +162,10 @@ const NO_EXPORT_COMMUNITIES = ['no-advertise', 'no-export', 'no-export-subconfed
 
 /** Picks a pool's BGP aggregate, since lbd allows only one. Prefers the first advertisement without a community such as no-export. */
 function chooseAggregate(pool: PoolTable, advertisements: readonly Advertisement[]): Aggregate | undefined {
-  const exported = advertisements.find(
+  const exportedAdvert = advertisements.find(
     ({ communities }) => !communities.some((one) => NO_EXPORT_COMMUNITIES.includes(one)),
   );
-  const aggregateLengths = (exported ?? advertisements[0])?.aggregateLengths;
+  const aggregateLengths = (exportedAdvert ?? advertisements[0])?.aggregateLengths;
   return aggregateLengths === undefined ? pool.aggregate : aggregateOf(pool.addresses, aggregateLengths);
 }
 

@@ -37,12 +37,12 @@ function allows({ operator, values }: Requirement, value: string | undefined): b
   return (value !== undefined) === (operator === 'Exists');
 }
 
-const setCache = new WeakMap<readonly string[], ReadonlySet<string>>();
+const valueSetCache = new WeakMap<readonly string[], ReadonlySet<string>>();
 
 /** Returns a requirement's values as a cached Set, because there may be thousands and each is looked up. */
 function setOf(values: readonly string[]): ReadonlySet<string> {
-  const set = setCache.get(values) ?? new Set(values);
-  setCache.set(values, set);
+  const set = valueSetCache.get(values) ?? new Set(values);
+  valueSetCache.set(values, set);
   return set;
 }
 

@@ -98,7 +98,7 @@ export function completePool(
     warnings.add(origin, '', text);
   }
   const isNarrowed = !covers(scope.services, pool.allowedServices ?? EVERYTHING);
-  const served = {
+  const servedTable = {
     ...table,
     ...(isNarrowed &&
       (pool.restrictTo?.(scope.services) ?? { service_selector: selectionText(scope.services) })),
@@ -111,9 +111,9 @@ export function completePool(
       'lbd announces every layer 2 VIP, so only Services that were announced get VIPs from this pool';
     warnings.add(origin, '', text);
   }
-  if (!pool.source.isSafeToImport()) return disable(served, UNSUPPORTED_FIELD_REASON);
-  const risk = isNarrowed ? exposureRiskOf(pool, scope, resources, warnings) : undefined;
-  return risk === undefined ? served : disable(served, risk);
+  if (!pool.source.isSafeToImport()) return disable(servedTable, UNSUPPORTED_FIELD_REASON);
+  const exposureRisk = isNarrowed ? exposureRiskOf(pool, scope, resources, warnings) : undefined;
+  return exposureRisk === undefined ? servedTable : disable(servedTable, exposureRisk);
 }
 
 /** Sets a pool's `node_selector` to match no node, with a warning that says why and how to enable the pool. */
@@ -151,14 +151,14 @@ function mergeAnnouncements(
   allowedServices: Selection,
 ): Layer2Scope | undefined {
   const coversAll = ({ services }: Layer2Scope): number => Number(covers(services, allowedServices));
-  const seeds = announcements
+  const startingScopes = announcements
     .toSorted((left, right) => coversAll(right) - coversAll(left))
     .slice(0, MAX_MERGE_STARTS);
   const scopes: { readonly scope: Layer2Scope; readonly size: number }[] = [];
-  for (const seed of seeds) {
-    if (scopes.some(({ scope }) => contains(scope, seed))) continue;
+  for (const startingScope of startingScopes) {
+    if (scopes.some(({ scope }) => contains(scope, startingScope))) continue;
     // Go through the announcements twice. The first pass may widen the scope enough for the second pass to merge more.
-    const scope = [...announcements, ...announcements].reduce<Layer2Scope>(widenScope, seed);
+    const scope = [...announcements, ...announcements].reduce<Layer2Scope>(widenScope, startingScope);
     scopes.push({ scope, size: announcements.filter((each) => contains(scope, each)).length });
   }
   return scopes.sort(

@@ -7,13 +7,13 @@ import { isMapping } from './warnings.ts';
 
 /** Renders imported tables as TOML. Input strings are quoted, or kept on one line in comments, so they cannot inject keys. */
 export function renderTables(title: string, { local, virtual, pool, bgp }: Tables): string {
-  const { peer = [], advertise = [], ...session } = bgp ?? {};
+  const { peer = [], advertise = [], ...bgpKeys } = bgp ?? {};
   const blocks = [
     [`# From ${title}. Run "lbctl check" to see its effect on this host.`],
     ...renderTable('[local]', local),
     ...renderTable('[virtual]', virtual),
     ...pool.flatMap((table) => renderTable('[[pool]]', table)),
-    ...renderTable('[bgp]', bgp && session),
+    ...renderTable('[bgp]', bgp && bgpKeys),
     ...peer.flatMap((table) => renderTable('[[bgp.peer]]', table)),
     ...advertise.flatMap((table) => renderTable('[[bgp.advertise]]', table)),
   ];

@@ -18,7 +18,7 @@ export const UNSUPPORTED_FIELD_REASON = 'a field that is not imported may restri
 /** Collects the warnings of `lbctl import`. Also warns about every input field that the conversion never reads, as unknown. */
 export class ImportWarnings {
   readonly #warnings = new Map<string, ImportWarning>();
-  readonly #fields: FieldReader[] = [];
+  readonly #fieldReaders: FieldReader[] = [];
   readonly #readResources = new Set<Resource>();
 
   /** Records a warning. Duplicates are reported once. */
@@ -46,20 +46,20 @@ export class ImportWarnings {
     value: unknown,
     resource: string,
     path: string,
-    spelling = asWritten,
+    spelling = unchangedSpelling,
     parent?: FieldReader,
   ): FieldReader {
     const fields = new FieldReader(value, { resource, path, warnings: this, spelling, parent });
-    this.#fields.push(fields);
+    this.#fieldReaders.push(fields);
     return fields;
   }
 
   /** Returns all warnings, grouped by resource. Call this once, after the conversion. */
   all(): readonly ImportWarning[] {
-    for (const fields of this.#fields)
+    for (const fields of this.#fieldReaders)
       for (const field of fields.unreadPaths()) this.add(fields.resource, field, UNKNOWN_FIELD);
     const byResource = Map.groupBy(this.#warnings.values(), ({ resource }) => resource);
-    const resources = new Set([...this.#fields.map(({ resource }) => resource), ...byResource.keys()]);
+    const resources = new Set([...this.#fieldReaders.map(({ resource }) => resource), ...byResource.keys()]);
     return [...resources].flatMap((resource) => byResource.get(resource) ?? []);
   }
 }
@@ -72,7 +72,7 @@ export function titleOf({ type, name }: Resource): string {
 /** Maps a field name to its spelling in an older format, such as `peerPort` to `peer-port`. */
 export type Spelling = (key: string) => string;
 
-const asWritten: Spelling = (key) => key;
+const unchangedSpelling: Spelling = (key) => key;
 
 type FieldLocation = {
   readonly resource: string;
@@ -87,16 +87,16 @@ type FieldLocation = {
  * treated as absent, and makes `isSafeToImport()` false. Warnings quote no values but IPs and numbers, since others may be secrets.
  */
 export class FieldReader {
-  readonly #values: Readonly<Record<string, unknown>>;
+  readonly #mapping: Readonly<Record<string, unknown>>;
   readonly #location: FieldLocation;
   readonly #readKeys = new Set<string>();
   /** The readers of nested mappings. They are cached, because each reader remembers which of its fields were read. */
-  readonly #children = new Map<string, FieldReader>();
+  readonly #childReaders = new Map<string, FieldReader>();
   #hasRejectedField = false;
   #isSkipped = false;
 
   constructor(value: unknown, location: FieldLocation) {
-    this.#values = isMapping(value) ? value : {};
+    this.#mapping = isMapping(value) ? value : {};
     this.#location = location;
     if (isMapping(value) || value === undefined) return;
     this.#hasRejectedField = true;
@@ -108,18 +108,18 @@ export class FieldReader {
   }
 
   has(key: string): boolean {
-    return !isEmpty(this.#get(key));
+    return !isEmpty(this.#readField(key));
   }
 
   /** True if the field is present, even if empty. An empty selector matches everything, while a missing one may match nothing. */
   isSet(key: string): boolean {
-    const value = this.#get(key);
+    const value = this.#readField(key);
     return value !== undefined && value !== null;
   }
 
   /** Reads a string. Accepts numbers and booleans too, because YAML parses unquoted strings as those. */
   text(key: string): string | undefined {
-    const value = this.#get(key);
+    const value = this.#readField(key);
     if (isEmpty(value)) return undefined;
     if (typeof value !== 'object') return String(value).trim();
     return this.#rejectType(key, 'a string');
@@ -158,7 +158,7 @@ export class FieldReader {
   }
 
   labels(key: string): Labels {
-    const value = this.#get(key);
+    const value = this.#readField(key);
     const labels = labelsOf(value);
     const isComplete = isMapping(value) && Object.keys(value).length === Object.keys(labels).length;
     if (this.isSet(key) && !isComplete) this.#rejectType(key, 'a mapping of names to strings');
@@ -166,16 +166,16 @@ export class FieldReader {
   }
 
   table(key: string): FieldReader {
-    return this.#fieldsAt(this.#spell(key), this.#get(key) ?? undefined);
+    return this.#fieldsAt(this.#spelledKey(key), this.#readField(key) ?? undefined);
   }
 
   tables(key: string): readonly FieldReader[] {
-    return this.#list(key).map((value, index) => this.#fieldsAt(`${this.#spell(key)}[${index}]`, value));
+    return this.#list(key).map((value, index) => this.#fieldsAt(`${this.#spelledKey(key)}[${index}]`, value));
   }
 
   /** Marks fields as read without a warning, because lbd needs no setting for them. */
   ignore(...keys: readonly string[]): void {
-    for (const key of keys) this.#get(key);
+    for (const key of keys) this.#readField(key);
   }
 
   /** Warns that lbd has no equivalent, for each of these fields that is set. Use it for fields that are safe to ignore. */
@@ -198,7 +198,7 @@ export class FieldReader {
   isFullyParsed(): boolean {
     return (
       this.#isSkipped ||
-      (this.#hasOnlyKnownFields() && [...this.#children.values()].every((child) => child.isFullyParsed()))
+      (this.#hasOnlyKnownFields() && [...this.#childReaders.values()].every((child) => child.isFullyParsed()))
     );
   }
 
@@ -211,8 +211,8 @@ export class FieldReader {
 
   /** Warns that a field is not imported, or that it behaves differently in lbd. */
   warn(key: string, text: string): void {
-    this.#get(key);
-    this.#location.warnings.add(this.resource, this.#pathOf(this.#spell(key)), text);
+    this.#readField(key);
+    this.#location.warnings.add(this.resource, this.#pathOf(this.#spelledKey(key)), text);
   }
 
   /** Warns that the whole mapping is skipped, and suppresses warnings about its unread fields. */
@@ -224,8 +224,8 @@ export class FieldReader {
   /** Returns the paths of the fields that were never read. Includes those set to `false` or `{}`, whose meaning is unknown too. */
   unreadPaths(): readonly string[] {
     if (this.#isSkipped) return [];
-    const unreadKeys = Object.keys(this.#values).filter(
-      (key) => !this.#readKeys.has(key) && this.#values[key] !== null,
+    const unreadKeys = Object.keys(this.#mapping).filter(
+      (key) => !this.#readKeys.has(key) && this.#mapping[key] !== null,
     );
     return unreadKeys.map((key) => this.#pathOf(key));
   }
@@ -235,25 +235,25 @@ export class FieldReader {
   }
 
   #readBoolean(key: string): boolean | undefined {
-    const value = this.#get(key) ?? '';
+    const value = this.#readField(key) ?? '';
     const text = typeof value === 'object' ? undefined : String(value).trim();
     if (text === '') return undefined;
     if (/^(?:true|yes|on)$/i.test(text ?? '')) return true;
     return /^(?:false|no|off)$/i.test(text ?? '') ? false : this.#rejectType(key, 'true or false');
   }
 
-  #get(key: string): unknown {
-    const name = this.#spell(key);
+  #readField(key: string): unknown {
+    const name = this.#spelledKey(key);
     this.#readKeys.add(name);
-    return Object.hasOwn(this.#values, name) ? this.#values[name] : undefined;
+    return Object.hasOwn(this.#mapping, name) ? this.#mapping[name] : undefined;
   }
 
-  #spell(key: string): string {
+  #spelledKey(key: string): string {
     return this.#location.spelling(key);
   }
 
   #list(key: string): readonly unknown[] {
-    const value = this.#get(key);
+    const value = this.#readField(key);
     if (!this.isSet(key)) return [];
     return Array.isArray(value) ? value : (this.#rejectType(key, 'a list') ?? []);
   }
@@ -265,9 +265,9 @@ export class FieldReader {
 
   #fieldsAt(name: string, value: unknown): FieldReader {
     const { warnings, spelling } = this.#location;
-    const cached = this.#children.get(name);
+    const cached = this.#childReaders.get(name);
     const fields = cached ?? warnings.fieldsOf(value, this.resource, this.#pathOf(name), spelling, this);
-    this.#children.set(name, fields);
+    this.#childReaders.set(name, fields);
     return fields;
   }
 

@@ -23,9 +23,9 @@ const NAME_TAKEN = '{"refused":"name"}';
 const MAX_GUEST_LINE_BYTES = 4 << 10;
 const MAX_NAME_LENGTH = 253;
 /** The timeout for one joining host's connection. It allows for several API server requests of up to 5 s, to create its kubeconfig. */
-const EXCHANGE_TIMEOUT_MS = 30_000;
+const TRANSFER_TIMEOUT_MS = 30_000;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
-const MAX_EXCHANGES = 16;
+const MAX_OPEN_TRANSFERS = 16;
 
 export type Guest = { readonly name: string; readonly address: string };
 
@@ -52,25 +52,25 @@ export class Invitation {
   readonly #options: InvitationOptions;
   readonly #server: Server;
   readonly #handshakes: PendingHandshakes;
-  readonly #finished = Promise.withResolvers<void>();
+  readonly #allServed = Promise.withResolvers<void>();
   /** The names of this host and of the guests that have joined or are joining. */
-  readonly #usedNames: Set<string>;
+  readonly #usedHostNames: Set<string>;
   /** The number of joining hosts accepted so far, including those whose transfer is still running. */
-  #admittedCount = 0;
+  #acceptedCount = 0;
   #servedCount = 0;
   #joinedCount = 0;
-  #isExpired = false;
+  #isCodeExpired = false;
 
   private constructor(options: InvitationOptions) {
     this.#options = options;
-    this.#usedNames = new Set([options.ownName]);
+    this.#usedHostNames = new Set([options.ownName]);
     this.#handshakes = new PendingHandshakes(options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS);
     const psk = Buffer.from(options.code);
     this.#server = createServer(
       { minVersion: 'TLSv1.3', pskCallback: (_socket, identity) => (identity === PSK_IDENTITY ? psk : null) },
-      (socket) => void this.#serve(socket),
+      (socket) => void this.#serveGuest(socket),
     );
-    this.#server.maxConnections = MAX_HANDSHAKES + MAX_EXCHANGES;
+    this.#server.maxConnections = MAX_HANDSHAKES + MAX_OPEN_TRANSFERS;
     this.#server.on('connection', (socket: Socket) => this.#handshakes.begin(socket));
     this.#server.on('tlsClientError', (error, socket) => {
       if (isWrongCode(error)) options.onFailure(socket.remoteAddress ?? 'unknown address', 'wrong code');
@@ -98,10 +98,10 @@ export class Invitation {
   /** Resolves once all invited hosts have the configuration or the code has expired. Waits for transfers in progress. */
   async finish(): Promise<Outcome> {
     const timer = setTimeout(() => {
-      this.#isExpired = true;
+      this.#isCodeExpired = true;
       this.#finishIfDone();
     }, this.#options.validMs);
-    await this.#finished.promise;
+    await this.#allServed.promise;
     clearTimeout(timer);
     this.#server.close();
     this.#handshakes.close();
@@ -109,23 +109,23 @@ export class Invitation {
   }
 
   #finishIfDone(): void {
-    const expected = this.#isExpired ? this.#admittedCount : this.#options.maxGuests;
-    if (this.#servedCount === expected) this.#finished.resolve();
+    const expectedCount = this.#isCodeExpired ? this.#acceptedCount : this.#options.maxGuests;
+    if (this.#servedCount === expectedCount) this.#allServed.resolve();
   }
 
-  async #serve(socket: TLSSocket): Promise<void> {
-    const { timeoutMs = EXCHANGE_TIMEOUT_MS, onGuest, onFailure } = this.#options;
+  async #serveGuest(socket: TLSSocket): Promise<void> {
+    const { timeoutMs = TRANSFER_TIMEOUT_MS, onGuest, onFailure } = this.#options;
     const address = socket.remoteAddress ?? '';
     this.#handshakes.complete(socket);
     try {
       await withTimeout(socket, timeoutMs, async () => {
         const lines = linesOf(socket, MAX_GUEST_LINE_BYTES);
         const guest = { name: parseGuestName(await nextLine(lines)), address };
-        if (this.#usedNames.has(guest.name)) {
+        if (this.#usedHostNames.has(guest.name)) {
           socket.end(`${NAME_TAKEN}\n`);
           throw new Error(`another host is already named ${guest.name}`);
         }
-        socket.write(`${await this.#admit(guest)}\n`);
+        socket.write(`${await this.#acceptGuest(guest)}\n`);
         // Wait for the joining host to confirm. A host that does not confirm may still have the secrets, so it counts against the limit.
         const hasJoined = await nextLine(lines).then(
           () => true,
@@ -135,7 +135,7 @@ export class Invitation {
         if (hasJoined) {
           this.#joinedCount += 1;
           socket.end();
-        } else this.#usedNames.delete(guest.name);
+        } else this.#usedHostNames.delete(guest.name);
         onGuest(guest, hasJoined);
       });
     } catch (error) {
@@ -145,17 +145,17 @@ export class Invitation {
   }
 
   /** Counts a joining host against `maxGuests` and resolves with the data to send it. Undoes the count if building the data fails. */
-  async #admit(guest: Guest): Promise<string> {
+  async #acceptGuest(guest: Guest): Promise<string> {
     const { maxGuests, payloadFor } = this.#options;
-    if (this.#isExpired) throw new Error(`${guest.name} connected after the code expired`);
-    if (this.#admittedCount === maxGuests) throw new Error(`${guest.name} was rejected: the code is used up`);
-    this.#admittedCount += 1;
-    this.#usedNames.add(guest.name);
+    if (this.#isCodeExpired) throw new Error(`${guest.name} connected after the code expired`);
+    if (this.#acceptedCount === maxGuests) throw new Error(`${guest.name} was rejected: the code is used up`);
+    this.#acceptedCount += 1;
+    this.#usedHostNames.add(guest.name);
     try {
       return await payloadFor(guest);
     } catch (error) {
-      this.#admittedCount -= 1;
-      this.#usedNames.delete(guest.name);
+      this.#acceptedCount -= 1;
+      this.#usedHostNames.delete(guest.name);
       throw error;
     }
   }
@@ -188,7 +188,7 @@ export async function acceptInvitation<Value>(
     ...(parseIp(host) === undefined ? { servername: host } : {}),
   });
   try {
-    return await withTimeout(socket, EXCHANGE_TIMEOUT_MS, async () => {
+    return await withTimeout(socket, TRANSFER_TIMEOUT_MS, async () => {
       await once(socket, 'secureConnect');
       socket.write(`${JSON.stringify({ host: ownName })}\n`);
       const payload = await nextLine(linesOf(socket, MAX_PAYLOAD_BYTES));

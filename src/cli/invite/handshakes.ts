@@ -6,40 +6,40 @@ export const MAX_HANDSHAKES = 16;
 /** Tracks connections to `lbctl invite` that have not authenticated yet. Anyone can open one, so they must not lock out joining hosts. */
 export class PendingHandshakes {
   /** The unauthenticated connections, oldest first. The key is the remote IP and port, which is the same for the TCP and the TLS socket. */
-  readonly #pending = new Map<string, Socket>();
-  readonly #timeoutMs: number;
+  readonly #socketsByPeer = new Map<string, Socket>();
+  readonly #handshakeTimeoutMs: number;
 
   constructor(timeoutMs: number) {
-    this.#timeoutMs = timeoutMs;
+    this.#handshakeTimeoutMs = timeoutMs;
   }
 
   begin(socket: Socket): void {
     const peer = peerOf(socket);
-    const isOpen = () => this.#pending.get(peer) === socket;
+    const isPending = () => this.#socketsByPeer.get(peer) === socket;
     // Use our own timer, because Node.js only reports its handshake timeout and leaves the connection open.
-    const timer = setTimeout(() => isOpen() && socket.destroy(), this.#timeoutMs);
+    const timer = setTimeout(() => isPending() && socket.destroy(), this.#handshakeTimeoutMs);
     socket.once('close', () => {
       clearTimeout(timer);
-      if (isOpen()) this.#pending.delete(peer);
+      if (isPending()) this.#socketsByPeer.delete(peer);
     });
-    this.#pending.set(peer, socket);
-    if (this.#pending.size > MAX_HANDSHAKES) this.#evict();
+    this.#socketsByPeer.set(peer, socket);
+    if (this.#socketsByPeer.size > MAX_HANDSHAKES) this.#dropOneOfBusiestIp();
   }
 
   /** Stops tracking a connection once its peer has authenticated. */
   complete(socket: Socket): void {
-    this.#pending.delete(peerOf(socket));
+    this.#socketsByPeer.delete(peerOf(socket));
   }
 
   close(): void {
-    for (const socket of this.#pending.values()) socket.destroy();
+    for (const socket of this.#socketsByPeer.values()) socket.destroy();
   }
 
-  #evict(): void {
-    const byAddress = Map.groupBy(this.#pending, ([, socket]) => socket.remoteAddress);
+  #dropOneOfBusiestIp(): void {
+    const byAddress = Map.groupBy(this.#socketsByPeer, ([, socket]) => socket.remoteAddress);
     const [busiest = []] = [...byAddress.values()].sort((left, right) => right.length - left.length);
     for (const [peer, socket] of busiest.slice(0, 1)) {
-      this.#pending.delete(peer);
+      this.#socketsByPeer.delete(peer);
       socket.destroy();
     }
   }

@@ -6,18 +6,18 @@ import { withShippedPool } from '../../config/toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from '../../config/toml/syntax.ts';
 import { toToml } from '../render/render-config.ts';
 
-const HEADER = /^\s*\[/;
+const TABLE_HEADER = /^\s*\[/;
 const HOST_HEADER = /^\s*\[\s*host\s*\]/;
 const HOST_KEY = /^\s*host\s*[.=]/;
 const BLANK_OR_COMMENT = /^\s*(?:#.*)?$/;
 
 /** Removes the keys of `[host]` from TOML text. Returns undefined if they cannot be removed line by line. */
 export function withoutHost(text: string): string | undefined {
-  let table: 'root' | 'host' | 'other' = 'root';
+  let currentTable: 'root' | 'host' | 'other' = 'root';
   const keptLines = text.split('\n').filter((line) => {
-    if (HEADER.test(line)) table = HOST_HEADER.test(line) ? 'host' : 'other';
-    else if (table === 'host') return BLANK_OR_COMMENT.test(line);
-    else if (table === 'root') return !HOST_KEY.test(line);
+    if (TABLE_HEADER.test(line)) currentTable = HOST_HEADER.test(line) ? 'host' : 'other';
+    else if (currentTable === 'host') return BLANK_OR_COMMENT.test(line);
+    else if (currentTable === 'root') return !HOST_KEY.test(line);
     return true;
   });
   const stripped = keptLines.join('\n');

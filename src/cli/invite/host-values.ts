@@ -45,7 +45,7 @@ export function withOwnValues(
 ): { readonly text: string; readonly changes: readonly ValueChange[] } {
   const values = stringValues(text);
   const changes: ValueChange[] = [];
-  let adapted = '';
+  let adaptedText = '';
   let copiedUpTo = 0;
   for (const [index, entry] of values.entries()) {
     const replacement = replacementOf(entry, values, hosts);
@@ -53,12 +53,12 @@ export function withOwnValues(
     const { value, reason, isGuess } = replacement;
     // Record the new IP, so that a later entry of the `gossip.bind` list is not replaced with the same one.
     if (keyOf(entry.path) === 'gossip.bind') values[index] = { ...entry, value };
-    adapted += `${text.slice(copiedUpTo, entry.start)}"${value}"`;
+    adaptedText += `${text.slice(copiedUpTo, entry.start)}"${value}"`;
     copiedUpTo = entry.end;
     const message = `${formatKey(entry.path)} is "${value}" here instead of ${hosts.inviterName}'s "${entry.value}"`;
     changes.push({ text: `${message}: ${reason}`, isGuess });
   }
-  return { text: adapted + text.slice(copiedUpTo), changes };
+  return { text: adaptedText + text.slice(copiedUpTo), changes };
 }
 
 type Replacement = { readonly value: string; readonly reason: string; readonly isGuess: boolean };

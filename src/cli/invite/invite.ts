@@ -15,7 +15,7 @@ import { formatCode, newCode } from './code.ts';
 import { Invitation } from './exchange.ts';
 import { collectJoinBundle, type JoinBundle, serializeBundle } from './join-bundle.ts';
 
-const VALID_MINUTES = 10;
+const CODE_VALID_MINUTES = 10;
 /** The most failed connections that `lbctl invite` prints, so that an attacker who guesses codes cannot flood the terminal. */
 const MAX_FAILURES_SHOWN = 10;
 
@@ -45,7 +45,7 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
     code,
     ownName: loaded.config.host.name,
     maxGuests: hosts,
-    validMs: VALID_MINUTES * 60_000,
+    validMs: CODE_VALID_MINUTES * 60_000,
     payloadFor: async () => {
       // Collect the files again for each further host, so that each gets a kubeconfig with its own token.
       const bundle = firstBundle ?? collectJoinBundle(loaded);
@@ -60,20 +60,20 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
   });
   const name = host.ownAddresses.get(ip) ?? '';
   const nic = [...host.nics, ...(host.unusable ?? [])].find((link) => link.name === name);
-  const firewall = checkInvitePort(invitation.port, nic ?? { name, subnets: [] }, VALID_MINUTES);
+  const firewall = checkInvitePort(invitation.port, nic ?? { name, subnets: [] }, CODE_VALID_MINUTES);
   for (const { severity, text } of firewall) if (severity === 'warning') io.err(`${printable(text)}\n`);
   io.out(instructions(ip, invitation.port, code, hosts));
   const { servedCount, joinedCount } = await invitation.finish();
   if (servedCount > 0) {
-    const manual = '/usr/share/doc/lbd/maintenance.md';
+    const manualPath = '/usr/share/doc/lbd/maintenance.md';
     io.out(
-      `If you do not recognize one of these hosts, rotate the gossip key and the tokens: see ${manual}\n`,
+      `If you do not recognize one of these hosts, rotate the gossip key and the tokens: see ${manualPath}\n`,
     );
   }
   if (joinedCount === hosts) return EXIT_OK;
   const summary = `${joinedCount} of ${plural(hosts, 'host')} joined`;
   if (servedCount === hosts) io.err(`the code is used up: ${summary}; run "lbctl invite" for a new one\n`);
-  else io.err(`the code expired after ${VALID_MINUTES} minutes: ${summary}\n`);
+  else io.err(`the code expired after ${CODE_VALID_MINUTES} minutes: ${summary}\n`);
   return EXIT_FAILURE;
 }
 
@@ -108,7 +108,7 @@ function instructions(ip: Ip, port: number, code: string, hosts: number): string
 
   lbctl setup --join ${target}
 
-${subject} prompts for this code, which is valid for ${VALID_MINUTES} minutes:
+${subject} prompts for this code, which is valid for ${CODE_VALID_MINUTES} minutes:
 
   ${formatCode(code)}
 
@@ -116,10 +116,10 @@ ${subject} prompts for this code, which is valid for ${VALID_MINUTES} minutes:
 }
 
 function failureReporter(io: CliIo): (address: string, problem: string) => void {
-  let count = 0;
+  let failureCount = 0;
   return (address, problem) => {
-    count += 1;
-    if (count <= MAX_FAILURES_SHOWN) io.err(`${printable(`${address}: ${problem}`)}\n`);
-    if (count === MAX_FAILURES_SHOWN) io.err('further failures are not shown\n');
+    failureCount += 1;
+    if (failureCount <= MAX_FAILURES_SHOWN) io.err(`${printable(`${address}: ${problem}`)}\n`);
+    if (failureCount === MAX_FAILURES_SHOWN) io.err('further failures are not shown\n');
   };
 }

@@ -46,23 +46,23 @@ async function joinOverNetwork(
   apply: (text: string) => Promise<boolean>,
   io: CliIo,
 ): Promise<boolean> {
-  const seed = parseSeed(target.trim(), DEFAULT_INVITE_PORT);
-  if (seed === undefined) {
+  const inviter = parseSeed(target.trim(), DEFAULT_INVITE_PORT);
+  if (inviter === undefined) {
     const message = `--join: expected the host where "lbctl invite" runs, such as 10.0.0.11, got ${JSON.stringify(target)}`;
     throw new LbdError('cli.bad-option', message);
   }
   for (let attempt = 1; ; attempt++) {
-    const typed =
+    const typedCode =
       io.prompt === undefined ? await readFirstLine(MAX_CODE_LINE_BYTES) : await io.prompt('Code: ');
-    if (typed === undefined)
+    if (typedCode === undefined)
       throw new LbdError('invite.no-code', 'expected a code, got none; nothing was changed');
-    const isLast = io.prompt === undefined || attempt === MAX_CODE_ATTEMPTS;
-    const code = parseCode(typed);
+    const isLastAttempt = io.prompt === undefined || attempt === MAX_CODE_ATTEMPTS;
+    const code = parseCode(typedCode);
     try {
-      if (code !== undefined) return await acceptInvitation({ ...seed, code, ownName }, apply);
+      if (code !== undefined) return await acceptInvitation({ ...inviter, code, ownName }, apply);
       throw new LbdError('invite.wrong-code', 'expected the 16 letters and digits that "lbctl invite" shows');
     } catch (thrown) {
-      if (isLast || !(thrown instanceof LbdError) || thrown.code !== 'invite.wrong-code') throw thrown;
+      if (isLastAttempt || !(thrown instanceof LbdError) || thrown.code !== 'invite.wrong-code') throw thrown;
       io.out(`  ${printable(thrown.message)}\n`);
     }
   }

@@ -24,10 +24,10 @@ export async function installBundle(bundle: JoinBundle, config: Config, io: CliI
   const files = bundle.files.map((file) => adaptAndCompare(file, hosts));
   refuseConflicts(files, bundle);
   // Write the configuration last: after a failure, a configuration without its secrets would look complete.
-  const changed = files
+  const changedFiles = files
     .filter(({ state }) => state !== 'same')
     .sort((left, right) => Number(isConfigPath(left.path)) - Number(isConfigPath(right.path)));
-  for (const { path, text, changes } of changed) {
+  for (const { path, text, changes } of changedFiles) {
     if (isConfigPath(path)) await writeConfig(path, text);
     else await writeSecret(path, text);
     io.out(`wrote ${printable(path)}\n`);
@@ -39,7 +39,7 @@ export async function installBundle(bundle: JoinBundle, config: Config, io: CliI
   for (const path of bundle.left) io.err(`${printable(path)} is missing: copy it from ${from}\n`);
   if (bundle.version !== VERSION)
     io.err(`${from} has lbd ${printable(bundle.version)}, this host has ${VERSION}\n`);
-  return changed.length > 0;
+  return changedFiles.length > 0;
 }
 
 type ComparedFile = BundledFile & {

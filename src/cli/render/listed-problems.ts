@@ -19,13 +19,13 @@ export class ListedProblems {
    */
   shorten(reason: string, rowSubjects: readonly string[]): string {
     if (reason === '') return reason;
-    const related = this.#problems.filter(({ subjects = {} }) =>
+    const rowProblems = this.#problems.filter(({ subjects = {} }) =>
       Object.values(subjects).some((name) => rowSubjects.includes(name)),
     );
     const parts = reason.split(REASON_SEPARATOR).map((part) => {
-      const problem = related.find(({ text }) => text.includes(part));
+      const problem = rowProblems.find(({ text }) => text.includes(part));
       return problem === undefined ? part : `see ${problem.severity} above`;
     });
-    return related.length === 0 ? reason : [...new Set(parts)].join(REASON_SEPARATOR);
+    return rowProblems.length === 0 ? reason : [...new Set(parts)].join(REASON_SEPARATOR);
   }
 }

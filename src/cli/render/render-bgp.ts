@@ -98,10 +98,10 @@ function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
   const selectors = new Set(peers.flatMap(({ selector }) => selector ?? []));
   const reasons = [...Map.groupBy(excluded, ({ reason }) => reason)].map(([reason, group]) => {
     const names = group.map(({ name }) => name).join(', ');
-    const rule = group[0]?.withheldBy;
-    return rule === undefined ? `not to ${names}: ${reason}` : `withheld from ${names}: ${rule}`;
+    const ruleText = group[0]?.withheldBy;
+    return ruleText === undefined ? `not to ${names}: ${reason}` : `withheld from ${names}: ${ruleText}`;
   });
-  const more = reasons.length - MAX_REASONS_NAMED;
-  const moreText = more > 0 ? [plural(more, 'more reason')] : [];
+  const omittedCount = reasons.length - MAX_REASONS_NAMED;
+  const moreText = omittedCount > 0 ? [plural(omittedCount, 'more reason')] : [];
   return [...reasons.slice(0, MAX_REASONS_NAMED), ...moreText, ...selectors];
 }

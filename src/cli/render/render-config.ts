@@ -44,8 +44,8 @@ function renderTable(
   const header = paint('bold', isList ? `[[${names}]]` : `[${names}]`);
   const note = '# changed: restart lbd to apply it';
   const lines = values.map(assignmentLine);
-  const aligned = lines.map((line) => line.length).filter((length) => length <= MAX_ALIGNED_WIDTH);
-  const width = Math.max(0, ...aligned);
+  const alignedLengths = lines.map((line) => line.length).filter((length) => length <= MAX_ALIGNED_WIDTH);
+  const width = Math.max(0, ...alignedLengths);
   return [
     header,
     ...(tablesAwaitingRestart.includes(name) ? [paint('yellow', note)] : []),

@@ -16,13 +16,13 @@ const LABEL_WIDTH = 7;
 /** Renders events as lines in local time, with a date line whenever the day changes. Consecutive equal events share one line. */
 export class EventLines {
   readonly #paint: Paint;
-  #day: string;
+  #lastPrintedDay: string;
   /** The formatted date and time of the last event's second. Cached because most events come in bursts. */
-  #cachedSecond = { at: Number.NaN, day: '', clock: '' };
+  #lastSecond = { at: Number.NaN, day: '', clock: '' };
 
   constructor(paint: Paint, nowMs: number) {
     this.#paint = paint;
-    this.#day = formatDay(nowMs);
+    this.#lastPrintedDay = formatDay(nowMs);
   }
 
   render(events: readonly ShownEvent[]): string {
@@ -35,17 +35,17 @@ export class EventLines {
       } else runs.push({ first: event, last: event, repeats: 0 });
     }
     const lines = runs.map(({ first, last, repeats }) => {
-      if (repeats === 0) return this.#line(first);
+      if (repeats === 0) return this.#renderLine(first);
       const repeatText = `${plural(repeats, 'more time')} in ${formatAge(last.atMs - first.atMs)}`;
-      return this.#line({ ...first, text: `${first.text} (${repeatText})` });
+      return this.#renderLine({ ...first, text: `${first.text} (${repeatText})` });
     });
     return lines.join('');
   }
 
-  #line({ atMs, severity, text }: ShownEvent): string {
-    const { day, clock } = this.#secondOf(atMs);
-    const date = day === this.#day ? '' : `${this.#paint('bold', day)}\n`;
-    this.#day = day;
+  #renderLine({ atMs, severity, text }: ShownEvent): string {
+    const { day, clock } = this.#formatSecond(atMs);
+    const date = day === this.#lastPrintedDay ? '' : `${this.#paint('bold', day)}\n`;
+    this.#lastPrintedDay = day;
     const [label, style] = SEVERITY_LABELS[severity];
     const columns = [label.padEnd(LABEL_WIDTH), printable(text)].map((part) =>
       style === undefined ? part : this.#paint(style, part),
@@ -54,10 +54,10 @@ export class EventLines {
     return `${date}${clock}.${hundredths}  ${columns.join('  ')}\n`;
   }
 
-  #secondOf(ms: number): { readonly day: string; readonly clock: string } {
+  #formatSecond(ms: number): { readonly day: string; readonly clock: string } {
     const at = Math.floor(ms / 1_000);
-    if (this.#cachedSecond.at !== at) this.#cachedSecond = { at, day: formatDay(ms), clock: formatClock(ms) };
-    return this.#cachedSecond;
+    if (this.#lastSecond.at !== at) this.#lastSecond = { at, day: formatDay(ms), clock: formatClock(ms) };
+    return this.#lastSecond;
   }
 }
 

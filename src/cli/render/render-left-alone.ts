@@ -3,7 +3,7 @@ import { type Paint, wrap } from './table.ts';
 import { plural, printable } from './text.ts';
 
 /** The most unmanaged Services that `lbctl status` lists when its output must fit the screen. */
-const MAX_ON_SCREEN = 2;
+const MAX_UNMANAGED_ON_SCREEN = 2;
 const MAX_UNMANAGED_SHOWN = 20;
 
 type Layout = {
@@ -19,7 +19,7 @@ export function renderUnmanaged(
   { width, mustFitScreen, isVerbose }: Layout,
 ): readonly string[] {
   if (leftAlone === undefined) return [];
-  const shown = leftAlone.services.slice(0, mustFitScreen ? MAX_ON_SCREEN : MAX_UNMANAGED_SHOWN);
+  const shown = leftAlone.services.slice(0, mustFitScreen ? MAX_UNMANAGED_ON_SCREEN : MAX_UNMANAGED_SHOWN);
   const more = leftAlone.count - shown.length;
   const title = paint('bold', `LEFT ALONE: ${plural(leftAlone.count, 'Service')}`);
   return [

@@ -27,10 +27,10 @@ export function renderMembers(election: ElectionOverview, paint: Paint, width?: 
   const revisionCell = ({ configMap = '-' }: MemberStatus): Cell =>
     configMap === (ownRevision ?? '-') ? configMap : { text: configMap, style: 'yellow' };
   const rows = members.map((member) => memberRow(member, hasConfigMap ? [revisionCell(member)] : []));
-  const segmentHeader = ['SEGMENT', 'OWN ADDRESS', 'STATE', 'NEIGHBOURS'];
+  const subnetHeader = ['SEGMENT', 'OWN ADDRESS', 'STATE', 'NEIGHBOURS'];
   const blocks = [
     renderTable(memberHeader(hasConfigMap), rows, paint, width),
-    renderTable(segmentHeader, election.segments.map(segmentRow), paint, width),
+    renderTable(subnetHeader, election.segments.map(subnetRow), paint, width),
   ];
   return blocks.map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
@@ -95,11 +95,11 @@ function rttText(rttMs: number | undefined): string {
   return `${rttMs < 10 ? rttMs.toFixed(1) : Math.round(rttMs)}ms`;
 }
 
-function segmentRow(segment: SegmentStatus): readonly Cell[] {
-  return [segment.subnet, segment.ip, segmentCell(segment), segment.neighbours.join(', ') || '-'];
+function subnetRow(segment: SegmentStatus): readonly Cell[] {
+  return [segment.subnet, segment.ip, subnetCell(segment), segment.neighbours.join(', ') || '-'];
 }
 
-function segmentCell({ isolated, neverHeard, confirmed, mayRenew }: SegmentStatus): Cell {
+function subnetCell({ isolated, neverHeard, confirmed, mayRenew }: SegmentStatus): Cell {
   if (isolated) {
     const text = mayRenew ? 'isolated, keeps its VIPs' : 'isolated, released its VIPs';
     return { text, style: 'red' };

@@ -51,18 +51,18 @@ export function renderStatus(document: StatusDocument, paint: Paint, options: Re
     poolsTable(document.pools, context),
     ...(isVerbose ? [sysctlsTable(document.sysctls)] : []),
   ];
-  const top = [
+  const topBlocks = [
     [summaryLine(document, paint), ...renderColumns(headerRows(document, context), paint, width)],
     renderProblems(document.problems, paint, width),
   ];
   const mustFitScreen = height !== undefined;
   const leftAlone = renderUnmanaged(document, paint, { width, isVerbose, mustFitScreen });
   const textOf = (shown: readonly StatusTable[]): string =>
-    joinBlocks([...top, ...shown.map((table) => renderStatusTable(table, paint, width)), leftAlone]);
+    joinBlocks([...topBlocks, ...shown.map((table) => renderStatusTable(table, paint, width)), leftAlone]);
   if (height === undefined) return textOf(tables);
   const shown = fitHeight(tables, (some) => textOf(some).split('\n').length - 1, height);
-  const count = omittedText(tables, shown);
-  return count === undefined ? textOf(shown) : `${textOf(shown)}\n${paint('dim', count)}\n`;
+  const footer = omittedText(tables, shown);
+  return footer === undefined ? textOf(shown) : `${textOf(shown)}\n${paint('dim', footer)}\n`;
 }
 
 function joinBlocks(blocks: readonly (readonly string[])[]): string {
@@ -156,7 +156,7 @@ function summaryLine(document: StatusDocument, paint: Paint): string {
 function countServices(services: readonly ServiceStatus[]): string {
   // Count the static VIPs (`[[address]]`), which are listed among the Services but have no namespace.
   const staticCount = services.filter(({ name }) => !name.includes('/')).length;
-  const counted = [
+  const countTexts = [
     ...(staticCount === 0 ? [] : [`${staticCount} [[address]]`]),
     ...(staticCount === services.length ? [] : [plural(services.length - staticCount, 'Service')]),
   ];
@@ -164,7 +164,7 @@ function countServices(services: readonly ServiceStatus[]): string {
   const byState = Map.groupBy(services, (one): string => (isPending(one) ? 'pending' : one.state));
   const states = ['pending', ...STATE_ORDER].filter((state) => byState.has(state));
   const parts = states.map((state) => `${byState.get(state)?.length} ${state}`);
-  return `${counted.join(', ')}: ${parts.join(', ')}`;
+  return `${countTexts.join(', ')}: ${parts.join(', ')}`;
 }
 
 /** False while lbd has no kubeconfig. It then serves only the static VIPs of `[[address]]`. */
@@ -263,8 +263,8 @@ const STATE_STYLES: Readonly<Record<ServiceStatus['state'], Style | undefined>> 
 };
 
 function servicesTable(document: StatusDocument, { isVerbose, listedProblems }: RenderContext): StatusTable {
-  const byIp = new Map<string, AddressStatus>();
-  for (const address of document.addresses) byIp.set(address.ip, address);
+  const vipsByIp = new Map<string, AddressStatus>();
+  for (const address of document.addresses) vipsByIp.set(address.ip, address);
   const owners = new Map(document.election?.owners.map((owner) => [owner.ip, owner]));
   const columns = document.election && (isVerbose ? OWNER_COLUMNS : BRIEF_OWNER_COLUMNS);
   const sorted = document.services.toSorted(
@@ -272,21 +272,21 @@ function servicesTable(document: StatusDocument, { isVerbose, listedProblems }: 
       STATE_ORDER.indexOf(left.state) - STATE_ORDER.indexOf(right.state) ||
       compareText(left.name, right.name),
   );
-  const all = sorted.map((service) => ({
+  const serviceTables = sorted.map((service) => ({
     service,
-    rows: serviceRows(service, { byIp, owners, columns, listed: listedProblems }),
+    rows: serviceRows(service, { byIp: vipsByIp, owners, columns, listed: listedProblems }),
   }));
-  const repeated = new RepeatedReasons(isVerbose ? [] : all.flatMap(({ rows }) => rows));
-  const groups = all.map(({ service, rows }) => ({
-    rows: rows.map((row) => [...row.cells, repeated.markOf(row) ?? row.reason]),
+  const footnotes = new RepeatedReasons(isVerbose ? [] : serviceTables.flatMap(({ rows }) => rows));
+  const groups = serviceTables.map(({ service, rows }) => ({
+    rows: rows.map((row) => [...row.cells, footnotes.markOf(row) ?? row.reason]),
     // Healthy Services may be omitted to fit the screen. A reason in a footnote stays visible, so its rows may be omitted too.
     isHealthy:
       service.state === 'announced' &&
-      rows.every((row) => row.reason === '' || repeated.markOf(row) !== undefined),
+      rows.every((row) => row.reason === '' || footnotes.markOf(row) !== undefined),
   }));
   const header = ['NAMESPACE/NAME', 'VIP', 'STATE', dispensable('INTERFACE'), ...(columns?.header ?? [])];
-  const hasReasons = all.some(({ rows }) => rows.some(({ reason }) => reason !== ''));
-  const notes = repeated.notes().map(printable);
+  const hasReasons = serviceTables.some(({ rows }) => rows.some(({ reason }) => reason !== ''));
+  const notes = footnotes.notes().map(printable);
   return { header: hasReasons ? [...header, 'REASON'] : header, groups, notes, groupNoun: 'Service' };
 }
 
@@ -303,11 +303,11 @@ type RowSources = {
 /** One row for each VIP of the Service. Only the first row has the Service's name. */
 function serviceRows(
   service: ServiceStatus,
-  { byIp, owners, columns, listed: listedProblems }: RowSources,
+  { byIp: vipsByIp, owners, columns, listed: listedProblems }: RowSources,
 ): readonly ServiceRow[] {
   const { name } = service;
   const rows = service.addresses.map((ip, index): ServiceRow => {
-    const address = byIp.get(ip);
+    const address = vipsByIp.get(ip);
     const owner = owners.get(ip);
     const vipReason = address?.reason ?? owner?.reason;
     const showsServiceReason = index === 0 || service.reasons !== undefined;

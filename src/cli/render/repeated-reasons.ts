@@ -9,12 +9,12 @@ export class RepeatedReasons {
   readonly #marks = new Map<string, string>();
 
   constructor(rows: Iterable<RowReason>) {
-    const seen = new Set<string>();
+    const seenReasons = new Set<string>();
     for (const row of rows) {
       if (row.reason.length <= MAX_REPEATED_LENGTH) continue;
       const text = withVipMasked(row);
-      if (seen.has(text) && !this.#marks.has(text)) this.#marks.set(text, `[${this.#marks.size + 1}]`);
-      seen.add(text);
+      if (seenReasons.has(text) && !this.#marks.has(text)) this.#marks.set(text, `[${this.#marks.size + 1}]`);
+      seenReasons.add(text);
     }
   }
 

@@ -9,18 +9,18 @@ const CLEAR_BELOW = '\u001b[J';
 
 /** Redraws the output of `lbctl status --watch` in place, below the terminal's earlier output. On exit, nothing needs restoring. */
 export class Screen {
-  #height = 0;
-  #size: TerminalSize | undefined;
+  #lastHeight = 0;
+  #lastSize: TerminalSize | undefined;
 
   /** Returns the output that draws `lines`. Lines beyond the terminal's height are dropped. */
   draw(lines: readonly string[], size: TerminalSize): string {
-    const isSameSize = this.#size?.columns === size.columns && this.#size.rows === size.rows;
+    const isSameSize = this.#lastSize?.columns === size.columns && this.#lastSize.rows === size.rows;
     // After a resize, the position of the previous frame is unknown, so clear the screen.
-    const start = this.#size === undefined ? '' : isSameSize ? cursorUp(this.#height) : CLEAR_ALL;
+    const start = this.#lastSize === undefined ? '' : isSameSize ? cursorUp(this.#lastHeight) : CLEAR_ALL;
     // Leave one line below the frame for the cursor.
     const shown = lines.slice(0, Math.max(1, size.rows - 1));
-    this.#height = shown.length;
-    this.#size = size;
+    this.#lastHeight = shown.length;
+    this.#lastSize = size;
     const text = shown.map((line) => `${CLEAR_LINE_END}${line}\n`).join('');
     return `${start}${DISABLE_WRAP}${text}${ENABLE_WRAP}${CLEAR_BELOW}`;
   }

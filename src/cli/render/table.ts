@@ -47,8 +47,8 @@ export function renderTable(
   });
   const cells = [titles, ...rows].map((row) => row.map(normalize));
   const shown = width === undefined ? undefined : fittingColumns(header, widthsOf(cells), width);
-  const kept = shown === undefined ? cells : cells.map((row) => row.filter((_, at) => shown.has(at)));
-  return layOut(kept, paint, width);
+  const shownCells = shown === undefined ? cells : cells.map((row) => row.filter((_, at) => shown.has(at)));
+  return layOut(shownCells, paint, width);
 }
 
 /** Renders aligned columns without a header, for lists of names and values. */
@@ -115,14 +115,14 @@ function layOut(cells: Rows<NormalizedCell>, paint: Paint, width?: number): read
 function lineOf(row: readonly NormalizedCell[], widths: readonly number[], paint: Paint): string {
   let line = '';
   // The screen column at which the line's text ends so far.
-  let end = 0;
-  let start = 0;
+  let textEnd = 0;
+  let cellStart = 0;
   row.forEach((cell, column) => {
     if (cell.width > 0) {
-      line += `${' '.repeat(start - end)}${painted(cell, paint)}`;
-      end = start + cell.width;
+      line += `${' '.repeat(cellStart - textEnd)}${painted(cell, paint)}`;
+      textEnd = cellStart + cell.width;
     }
-    start += (widths[column] ?? 0) + GAP.length;
+    cellStart += (widths[column] ?? 0) + GAP.length;
   });
   return line;
 }

@@ -38,22 +38,22 @@ export async function findFreeRange(
   isReserved: (ip: Ip) => boolean,
   probe: (ips: readonly Ip[]) => Promise<readonly Ip[]>,
 ): Promise<IpRange | undefined> {
-  const free: Ip[] = [];
+  const freeIps: Ip[] = [];
   let batch: Ip[] = [];
   let probedCount = 0;
   for (const ip of highestFirst(subnet)) {
     if (selectNic(ip, host).kind !== 'nic' || isReserved(ip)) continue;
     batch.push(ip);
     if (batch.length < MAX_PROPOSED_IPS) continue;
-    free.push(...(await probe(batch)));
+    freeIps.push(...(await probe(batch)));
     probedCount += batch.length;
     batch = [];
-    const range = longestRange(free);
+    const range = longestRange(freeIps);
     if (probedCount >= MAX_PROBED_IPS || (range !== undefined && sizeOf(range) === MAX_PROPOSED_IPS))
       return range;
   }
-  if (batch.length > 0) free.push(...(await probe(batch)));
-  return longestRange(free);
+  if (batch.length > 0) freeIps.push(...(await probe(batch)));
+  return longestRange(freeIps);
 }
 
 function* highestFirst(subnet: Prefix): Generator<Ip> {
@@ -66,15 +66,15 @@ function* highestFirst(subnet: Prefix): Generator<Ip> {
 
 /** Returns the longest run of consecutive IPs, up to `MAX_PROPOSED_IPS`, preferring the highest. `ips` must be in descending order. */
 function longestRange(ips: readonly Ip[]): IpRange | undefined {
-  let best: IpRange | undefined;
+  let longestRun: IpRange | undefined;
   let run: IpRange | undefined;
   for (const ip of ips) {
     const extendsRun =
       run !== undefined && ipToNumber(run.first) - 1n === ipToNumber(ip) && sizeOf(run) < MAX_PROPOSED_IPS;
     run = { first: ip, last: extendsRun && run !== undefined ? run.last : ip };
-    if (best === undefined || sizeOf(run) > sizeOf(best)) best = run;
+    if (longestRun === undefined || sizeOf(run) > sizeOf(longestRun)) longestRun = run;
   }
-  return best;
+  return longestRun;
 }
 
 function sizeOf({ first, last }: IpRange): number {

@@ -2,7 +2,7 @@ import type { Nic } from '../../iface/host/nic-selection.ts';
 import { Wire } from '../../iface/io/wire.ts';
 import { type ProbeTiming, Probing } from '../../iface/probing/probing.ts';
 import { probeFrame } from '../../iface/wire/frames.ts';
-import { wireClaimOf } from '../../iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../../iface/wire/wire-claims.ts';
 import { assert } from '../../lib/assert.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -24,9 +24,9 @@ export async function probeForFreeIps(nic: Nic, ips: readonly Ip[]): Promise<rea
   const wire = new Wire({
     logger: SILENT_LOGGER,
     onFrame: (frameIfIndex, message, at) => {
-      const claim = wireClaimOf(message);
+      const sender = arpNdpSenderOf(message);
       // Mark the IP in this ARP or NDP frame as used. Another machine's probe counts too, because that machine is about to use the IP.
-      if (frameIfIndex === ifIndex) probing.onWireClaim(claim.ip, claim.mac, at);
+      if (frameIfIndex === ifIndex) probing.onArpNdpSender(sender.ip, sender.mac, at);
     },
   });
   const timer = new DeadlineTimer((now) => advance(now));

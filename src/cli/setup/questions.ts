@@ -76,12 +76,12 @@ export class Questions {
     let { defaultAnswer } = question;
     for (let attempt = 0; attempt < MAX_INVALID_ANSWERS; attempt++) {
       const label = defaultAnswer === undefined ? question.text : `${question.text} [${defaultAnswer}]`;
-      const typed = await ask(`${printable(label)}: `);
-      if (typed === undefined) {
+      const typedLine = await ask(`${printable(label)}: `);
+      if (typedLine === undefined) {
         this.#io.out('\n');
         break;
       }
-      const answer = typed.trim() || defaultAnswer;
+      const answer = typedLine.trim() || defaultAnswer;
       if (answer === undefined) continue;
       const parsed = question.parse(answer);
       if (parsed.ok) return parsed.value;

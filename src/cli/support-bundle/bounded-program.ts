@@ -23,7 +23,7 @@ export function runBounded(
   const { promise, resolve, reject } = Promise.withResolvers<Output>();
   const child = spawn(program, args, { env: environmentOf(env), stdio: ['ignore', 'pipe', 'pipe'] });
   const chunks: Buffer[] = [];
-  let size = 0;
+  let stdoutBytes = 0;
   let errorOutput = '';
   const finish = (status: number | null, truncation?: string): void => {
     clearTimeout(timer);
@@ -44,9 +44,9 @@ export function runBounded(
   };
   const timer = setTimeout(() => kill(`after ${timeoutMs / 1_000} s`), timeoutMs);
   child.stdout.on('data', (chunk: Buffer) => {
-    chunks.push(chunk.subarray(0, maxBytes - size));
-    size += chunk.length;
-    if (size > maxBytes) kill(`at ${maxBytes} bytes`);
+    chunks.push(chunk.subarray(0, maxBytes - stdoutBytes));
+    stdoutBytes += chunk.length;
+    if (stdoutBytes > maxBytes) kill(`at ${maxBytes} bytes`);
   });
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     errorOutput = (errorOutput + text).slice(0, MAX_STDERR_LENGTH);

@@ -4,7 +4,7 @@ import { boundedRequest, HttpTimeoutError } from '../../sys/http-request.ts';
 import type { Limits, Output } from './bounded-program.ts';
 
 /** Maps each wildcard listen address to the loopback address to connect to. */
-const WILDCARDS: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '[::]': '[::1]' };
+const LOOPBACK_BY_WILDCARD: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '[::]': '[::1]' };
 
 /** Fetches the running daemon's metrics from its configured `metrics.listen` address. */
 export function readMetrics(running: ConfigListing, { timeoutMs, maxBytes }: Limits): Promise<Output> {
@@ -14,7 +14,7 @@ export function readMetrics(running: ConfigListing, { timeoutMs, maxBytes }: Lim
     return Promise.reject(new LbdError('bundle.no-metrics', message));
   }
   const url = new URL(`http://${listen}/metrics`);
-  url.hostname = WILDCARDS[url.hostname] ?? url.hostname;
+  url.hostname = LOOPBACK_BY_WILDCARD[url.hostname] ?? url.hostname;
   return boundedRequest(url, { timeoutMs, maxBytes }).then(
     ({ text }) => ({ text }),
     (error: Error) => {

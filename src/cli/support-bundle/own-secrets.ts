@@ -24,7 +24,7 @@ const DEFAULT_KEYS_PATH = 'lbd/gossip.keys';
 const DEFAULT_KUBECONFIG_PATH = 'lbd/kubeconfig';
 
 /** Keys in lbd's configuration or a kubeconfig whose value is the path of a secret file. */
-const FILE_KEY = /^(?:key_file|password_file|token_file|client-key|tokenFile|token-file)$/;
+const SECRET_FILE_KEY = /^(?:key_file|password_file|token_file|client-key|tokenFile|token-file)$/;
 /** Finds settings that name a secret file or the state directory, such as `key_file = "…"`, even in text that is not valid TOML. */
 const PATH_ASSIGNMENT =
   /\b(key_file|password_file|token_file|kubeconfig|directory)\b["']?\s*=\s*["']([^"'\n]+)["']/g;
@@ -40,46 +40,46 @@ export function findOwnSecrets(
   configFiles: readonly string[],
   listings: readonly ConfigListing[],
 ): OwnSecrets {
-  const search = new SecretSearch();
+  const collector = new SecretCollector();
   const parsedPaths = listings.flatMap(({ values }) =>
     values.flatMap(({ path, value }) =>
       typeof value === 'string' ? [{ key: String(path.at(-1)), file: value }] : [],
     ),
   );
   const rawPaths = configFiles
-    .flatMap((file) => [...search.text(file, 'quiet').matchAll(PATH_ASSIGNMENT)])
+    .flatMap((file) => [...collector.text(file, 'quiet').matchAll(PATH_ASSIGNMENT)])
     .map(([, key = '', file = '']) => ({ key, file }));
   for (const { key, file } of [...parsedPaths, ...rawPaths]) {
-    if (FILE_KEY.test(key)) search.addSecretFile(file);
-    else if (key === 'kubeconfig') search.addKubeconfig(file);
+    if (SECRET_FILE_KEY.test(key)) collector.addSecretFile(file);
+    else if (key === 'kubeconfig') collector.addKubeconfig(file);
     // The state directory may contain a token that lbd has renewed.
-    else if (key === 'directory') search.addSecretFile(join(file, 'token'), 'quiet');
+    else if (key === 'directory') collector.addSecretFile(join(file, 'token'), 'quiet');
   }
   const directory = dirname(configFiles[0] ?? '');
-  search.addSecretFile(join(directory, DEFAULT_KEYS_PATH), 'quiet');
-  search.addKubeconfig(join(directory, DEFAULT_KUBECONFIG_PATH), 'quiet');
-  return search.result();
+  collector.addSecretFile(join(directory, DEFAULT_KEYS_PATH), 'quiet');
+  collector.addKubeconfig(join(directory, DEFAULT_KUBECONFIG_PATH), 'quiet');
+  return collector.result();
 }
 
 /** Whether to report a missing file. A file that exists but is unreadable is always reported. */
 type OnMissing = 'report' | 'quiet';
 
-class SecretSearch {
+class SecretCollector {
   readonly #secrets = new Map<string, Uint8Array>();
-  readonly #unreadable = new Set<string>();
-  readonly #texts = new Map<string, string>();
+  readonly #unreadableFiles = new Set<string>();
+  readonly #textByFile = new Map<string, string>();
 
   result(): OwnSecrets {
-    return { secrets: [...this.#secrets.values()], unreadable: [...this.#unreadable] };
+    return { secrets: [...this.#secrets.values()], unreadable: [...this.#unreadableFiles] };
   }
 
   /** Treats every line of a file as a secret. */
   addSecretFile(file: string, onMissing: OnMissing = 'report'): void {
-    if (!ABSOLUTE_PATH.test(file) && !existsSync(file)) return this.#add(file, 'the configuration');
+    if (!ABSOLUTE_PATH.test(file) && !existsSync(file)) return this.#addSecret(file, 'the configuration');
     for (const line of linesOf(this.text(file, onMissing))) {
-      this.#add(line, file);
+      this.#addSecret(line, file);
       const [, gossipKey] = /^\s*([A-Za-z0-9+/]{43}=)\s*#/.exec(line) ?? [];
-      if (gossipKey !== undefined) this.#add(gossipKey, file);
+      if (gossipKey !== undefined) this.#addSecret(gossipKey, file);
     }
   }
 
@@ -87,20 +87,20 @@ class SecretSearch {
     const text = this.text(file, onMissing);
     if (text === '') return;
     const parsed = parseSecretYaml(text);
-    if (parsed.ok) this.#addEntries(parsed.value, dirname(resolve(file)), file);
-    else for (const word of text.match(/[^\s"']{16,}/g) ?? []) this.#add(word, file);
+    if (parsed.ok) this.#addYamlSecrets(parsed.value, dirname(resolve(file)), file);
+    else for (const word of text.match(/[^\s"']{16,}/g) ?? []) this.#addSecret(word, file);
   }
 
   /** Returns a file's text, cached; empty if it is unreadable. */
   text(file: string, onMissing: OnMissing): string {
-    const cached = this.#texts.get(file);
+    const cached = this.#textByFile.get(file);
     if (cached !== undefined) return cached;
-    const text = this.#texts.size < MAX_FILES ? this.#read(file, onMissing) : '';
-    this.#texts.set(file, text);
+    const text = this.#textByFile.size < MAX_FILES ? this.#readFile(file, onMissing) : '';
+    this.#textByFile.set(file, text);
     return text;
   }
 
-  #read(file: string, onMissing: OnMissing): string {
+  #readFile(file: string, onMissing: OnMissing): string {
     let descriptor: number | undefined;
     try {
       // Without O_NONBLOCK, opening a named pipe would wait for a writer.
@@ -112,22 +112,22 @@ class SecretSearch {
     } catch (error) {
       const { code, message } = error as NodeJS.ErrnoException;
       const isAbsent = code === 'ENOENT' || code === 'ENOTDIR';
-      if (!isAbsent || onMissing === 'report') this.#unreadable.add(`${file} (${code ?? message})`);
+      if (!isAbsent || onMissing === 'report') this.#unreadableFiles.add(`${file} (${code ?? message})`);
       return '';
     } finally {
       if (descriptor !== undefined) closeSync(descriptor);
     }
   }
 
-  #addEntries(value: unknown, directory: string, file: string): void {
+  #addYamlSecrets(value: unknown, directory: string, file: string): void {
     if (typeof value !== 'object' || value === null) return;
     const entries: readonly (readonly [string, unknown])[] = Object.entries(value);
-    const variable = 'name' in value && 'value' in value ? String(value.name) : '';
+    const envVarName = 'name' in value && 'value' in value ? String(value.name) : '';
     for (const [key, child] of entries) {
-      if (typeof child !== 'string') this.#addEntries(child, directory, file);
-      else if (SECRET_KEY.test(key) || (key === 'value' && SECRET_VARIABLE.test(variable)))
-        this.#add(child.trim(), file);
-      else if (FILE_KEY.test(key)) {
+      if (typeof child !== 'string') this.#addYamlSecrets(child, directory, file);
+      else if (SECRET_KEY.test(key) || (key === 'value' && SECRET_VARIABLE.test(envVarName)))
+        this.#addSecret(child.trim(), file);
+      else if (SECRET_FILE_KEY.test(key)) {
         const path = resolve(directory, child);
         this.addSecretFile(existsSync(path) ? path : child);
       }
@@ -135,13 +135,13 @@ class SecretSearch {
   }
 
   /** Records a secret, and its base64-decoded form if it has one: a binary key, or the lines of a PEM file. */
-  #add(text: string, file: string): void {
+  #addSecret(text: string, file: string): void {
     // PEM boundary lines are not secret.
     if (text === '' || text.startsWith('-----')) return;
     const bytes = Buffer.from(text, 'utf8');
     if (bytes.length < MIN_SECRET_BYTES) {
       if (!text.startsWith('#'))
-        this.#unreadable.add(`${file} (a secret of fewer than ${MIN_SECRET_BYTES} characters)`);
+        this.#unreadableFiles.add(`${file} (a secret of fewer than ${MIN_SECRET_BYTES} characters)`);
       return;
     }
     this.#secrets.set(text, bytes);
@@ -149,7 +149,7 @@ class SecretSearch {
     if (decoded.length < 16 || decoded.toString('base64') !== text) return;
     const decodedText = decoded.toString('latin1');
     if (!decodedText.startsWith('-----BEGIN ')) this.#secrets.set(decodedText, decoded);
-    else for (const line of linesOf(decodedText)) this.#add(line, file);
+    else for (const line of linesOf(decodedText)) this.#addSecret(line, file);
   }
 }
 

@@ -59,7 +59,7 @@ export const DAEMON_SOURCES: readonly BundleSource[] = [
     file: 'metrics.txt',
     origin: 'GET /metrics',
     limits: LIMITS,
-    read: async (context, limits) => readMetrics(await listingOf(context), limits),
+    read: async (context, limits) => readMetrics(await runningConfigOf(context), limits),
   },
 ];
 
@@ -127,13 +127,13 @@ function fromDaemon(file: string, args: readonly string[], limits = LIMITS): Bun
     ...source,
     read: async (context, limits) => {
       // Fail early if the daemon is unresponsive, instead of waiting for each command's timeout.
-      await listingOf(context);
+      await runningConfigOf(context);
       return source.read(context, limits);
     },
   };
 }
 
-async function listingOf(context: SourceContext): Promise<ConfigListing> {
+async function runningConfigOf(context: SourceContext): Promise<ConfigListing> {
   const runningConfig = await context.runningConfig;
   if (runningConfig instanceof LbdError) throw runningConfig;
   return runningConfig;

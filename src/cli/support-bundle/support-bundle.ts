@@ -34,12 +34,12 @@ type CollectedFile = {
 };
 
 /** The timeout of the first request to the daemon. If it expires, all bundle files that need the daemon are skipped. */
-const FIRST_RESPONSE_MS = 3_000;
+const FIRST_REQUEST_TIMEOUT_MS = 3_000;
 /** Stop sending requests to a slow daemon after this long. The remaining bundle files are listed as missing. */
 const QUERY_DEADLINE_MS = 5_000;
 const EXIT_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 /** Added to the timeout for a bundle file, so that its program hits its own timeout first and its partial output is kept. */
-const GRACE_MS = 500;
+const TIMEOUT_GRACE_MS = 500;
 
 /**
  * Implements `lbctl support-bundle`: writes diagnostics to one archive with mode 0600. What cannot be collected is listed in its
@@ -55,8 +55,8 @@ export async function makeSupportBundle(
   const since = parseDuration(options.since);
   if (!since.ok) throw new LbdError('cli.bad-duration', `--since: ${since.error}, got "${options.since}"`);
   const now = Date.now();
-  const stamp = new Date(now).toISOString().replaceAll(/[-:]|\.\d+/g, '');
-  const name = `lbd-support-${hostname().replaceAll(/[^\w.-]/g, '_')}-${stamp}`;
+  const timestamp = new Date(now).toISOString().replaceAll(/[-:]|\.\d+/g, '');
+  const name = `lbd-support-${hostname().replaceAll(/[^\w.-]/g, '_')}-${timestamp}`;
   const output = options.output ?? `${name}.tar.gz`;
   if (output === '-') throw new LbdError('bundle.write-failed', '-o: expected the name of a file, got "-"');
   // Test the output path before collecting, but create the file only afterwards, so that an interrupted run leaves nothing.
@@ -64,7 +64,7 @@ export async function makeSupportBundle(
     writeNewFile(output, Buffer.alloc(0));
     rmSync(output);
   });
-  const runningConfig = fetchConfig(socket, FIRST_RESPONSE_MS * timeoutFactor).catch(asLbdError);
+  const runningConfig = fetchConfig(socket, FIRST_REQUEST_TIMEOUT_MS * timeoutFactor).catch(asLbdError);
   const fallbackConfig = options.config ?? DEFAULT_CONFIG_FILE;
   const configFile = runningConfig.then((listing) =>
     options.config === undefined && 'files' in listing
@@ -83,11 +83,11 @@ export async function makeSupportBundle(
   const hostResults = Promise.all(HOST_SOURCES.map((source) => readSource(source, context, timeoutFactor)));
   const daemonResults = queryDaemon(context, timeoutFactor);
   const { secrets, unreadable } = findSecretsOf(await configFile, await runningConfig);
-  const filter = new SecretFilter(secrets);
+  const secretFilter = new SecretFilter(secrets);
   const results = [...(await daemonResults), ...(await hostResults)];
-  const files = results.flatMap((file) => ('text' in file ? [redactFile(file, filter)] : []));
+  const files = results.flatMap((file) => ('text' in file ? [redactFile(file, secretFilter)] : []));
   const missing = results.flatMap((file) => ('reason' in file ? [file] : []));
-  const { text: manifest } = filter.apply(
+  const { text: manifest } = secretFilter.apply(
     renderManifest({
       title: `Support bundle of ${hostname()}, created at ${new Date(now).toISOString()} by lbctl ${formatVersion(ownVersion())}. The log covers the last ${options.since}.`,
       entries: files.map(({ entry }) => entry),
@@ -104,7 +104,7 @@ export async function makeSupportBundle(
   ignoringSignals(() => writeNewFile(output, compressed));
   io.out(`${output}: ${plural(archived.length, 'file')}, ${compressed.length} bytes\n`);
   for (const line of missingFileLines(missing))
-    io.out(`not included: ${printable(filter.apply(line).text)}\n`);
+    io.out(`not included: ${printable(secretFilter.apply(line).text)}\n`);
   for (const secret of unreadable)
     io.err(`warning: secrets from this file may be in the bundle: ${printable(secret)}\n`);
   io.out('The bundle contains host names, Service names and IP addresses. Review it before you share it.\n');
@@ -156,9 +156,9 @@ async function queryDaemon(
   const results: (CollectedFile | MissingFile)[] = [];
   const deadline = performance.now() + QUERY_DEADLINE_MS * timeoutFactor;
   for (const source of DAEMON_SOURCES) {
-    const isLate = performance.now() > deadline;
+    const isPastDeadline = performance.now() > deadline;
     results.push(
-      isLate
+      isPastDeadline
         ? { file: source.file, reason: 'lbd responds too slowly' }
         : await readSource(source, context, timeoutFactor),
     );
@@ -175,7 +175,7 @@ async function readSource(
   const limits = { ...source.limits, timeoutMs: source.limits.timeoutMs * timeoutFactor };
   const timeout = Promise.withResolvers<never>();
   const timeoutError = new LbdError('bundle.late', `no response within ${limits.timeoutMs / 1_000} s`);
-  const timer = setTimeout(() => timeout.reject(timeoutError), limits.timeoutMs + GRACE_MS);
+  const timer = setTimeout(() => timeout.reject(timeoutError), limits.timeoutMs + TIMEOUT_GRACE_MS);
   try {
     const { text, truncation } = await Promise.race([source.read(context, limits), timeout.promise]);
     if (text.length <= limits.maxBytes) return { file, origin, text, truncation };
@@ -194,9 +194,9 @@ async function readSource(
 
 function redactFile(
   { file, origin, text: original, truncation }: CollectedFile,
-  filter: SecretFilter,
+  secretFilter: SecretFilter,
 ): { readonly name: string; readonly text: string; readonly entry: ManifestEntry } {
-  const { text, removed } = filter.apply(original);
+  const { text, removed } = secretFilter.apply(original);
   return {
     name: file,
     text,

@@ -74,8 +74,11 @@ export function withConfigMap(
   { digest, files, texts }: Pick<ParsedFiles, 'digest' | 'files' | 'texts'>,
   configMap: ConfigMapText,
 ): Result<ParsedFiles, readonly ConfigProblem[]> {
-  const sum = createHash('sha256').update(`${digest}\0${configMap.text}`).digest('hex').slice(0, 12);
-  return parseLoaded({ digest: sum, filesDigest: digest, files, texts, configMap });
+  const combinedDigest = createHash('sha256')
+    .update(`${digest}\0${configMap.text}`)
+    .digest('hex')
+    .slice(0, 12);
+  return parseLoaded({ digest: combinedDigest, filesDigest: digest, files, texts, configMap });
 }
 
 export function filesDigestOf({ digest, filesDigest }: Pick<LoadedFiles, 'digest' | 'filesDigest'>): string {
@@ -106,15 +109,18 @@ function ignoredDropIns(file: string): readonly ConfigProblem[] {
     if (isDropIn(name)) return [];
     if (isDirectory(join(directory, name)))
       return [
-        warning(join(directory, name), 'expected a file named *.toml, got a directory, which is not read'),
+        fileWarning(
+          join(directory, name),
+          'expected a file named *.toml, got a directory, which is not read',
+        ),
       ];
     const suggestion = `${name.replace(/(.)(?:\.toml)?\.[a-z]*$/i, '$1')}.toml`;
     const message = `expected a file named *.toml, got ${quote(name)}, which is not read; did you mean ${quote(suggestion)}?`;
-    return [warning(join(directory, name), message)];
+    return [fileWarning(join(directory, name), message)];
   });
   const misplaced = [`${file}.d`, `${file.replace(/\.toml$/, '')}.conf.d`].flatMap((other) => {
     if (other === directory || namesIn(other).length === 0) return [];
-    return [warning(other, `expected drop-ins in ${directory}, got files here, which are not read`)];
+    return [fileWarning(other, `expected drop-ins in ${directory}, got files here, which are not read`)];
   });
   return [...misnamed.slice(0, MAX_IGNORED_FILE_WARNINGS), ...misplaced];
 }
@@ -187,7 +193,7 @@ function fileProblem(file: string, message: string): ConfigProblem {
   return { severity: 'error', file, line: undefined, key: '', message };
 }
 
-function warning(file: string, message: string): ConfigProblem {
+function fileWarning(file: string, message: string): ConfigProblem {
   return { ...fileProblem(file, message), severity: 'warning' };
 }
 

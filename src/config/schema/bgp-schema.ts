@@ -37,7 +37,7 @@ const BFD_EXPECTED = 'expected a duration from "50ms" to "10s", such as "300ms"'
 /** Peer names have no wildcards, and no commas, which separate peers in lbctl's output. */
 const PEER_NAME = /^[-_.:A-Za-z0-9]{1,63}$/;
 /** Interface names that the kernel accepts (dev_valid_name), minus the separators in the output of `ip`. */
-const INTERFACE = /^[^\s/:,;@]{1,15}$/;
+const INTERFACE_NAME = /^[^\s/:,;@]{1,15}$/;
 
 function bgpKeys() {
   return {
@@ -181,20 +181,20 @@ function ipProblem(value: string): string | undefined {
 }
 
 /** Matches a link-local IPv6 address, with or without a zone as in `fe80::1%eth0`. */
-const LINK_LOCAL = /^fe[89ab][0-9a-f]:/i;
+const LINK_LOCAL_IP = /^fe[89ab][0-9a-f]:/i;
 /** Matches an IP with a port: `192.0.2.1:179` or `[2001:db8::1]:179`. */
-const WITH_PORT = /^(?:[\d.]+|\[[^\]]+\]):(\d{1,5})$/;
+const IP_WITH_PORT = /^(?:[\d.]+|\[[^\]]+\]):(\d{1,5})$/;
 
 function routerProblem(value: string): string | undefined {
-  const port = WITH_PORT.exec(value)?.[1];
+  const port = IP_WITH_PORT.exec(value)?.[1];
   if (port !== undefined)
     return `expected an address without a port, ${Number(port) === BGP_PORT ? `which is ${BGP_PORT} by default` : `and the separate key port = ${port}`}`;
-  if (!LINK_LOCAL.test(value)) return ipProblem(value);
+  if (!LINK_LOCAL_IP.test(value)) return ipProblem(value);
   return 'expected an address that is not link-local; for this router, set interface = "eth0" instead of address';
 }
 
 function interfaceProblem(value: string): string | undefined {
-  if (INTERFACE.test(value) && parseIp(value) === undefined) return undefined;
+  if (INTERFACE_NAME.test(value) && parseIp(value) === undefined) return undefined;
   return 'expected the name of a network interface or a pattern such as "eth*"';
 }
 

@@ -16,9 +16,9 @@ export const MAX_IPAMS = 10;
 const MAX_TAGS = 20;
 const MAX_ID = 2_147_483_647;
 /** Valid values of `owner`. At most 40 characters, so that it fits NetBox's 200-character description with the longest Service name. */
-const OWNER = /^[A-Za-z0-9](?:[-_.A-Za-z0-9]{0,38}[A-Za-z0-9])?$/;
+const OWNER_PATTERN = /^[A-Za-z0-9](?:[-_.A-Za-z0-9]{0,38}[A-Za-z0-9])?$/;
 /** Valid NetBox slugs, which identify tenants and tags. */
-const SLUG = /^[-a-zA-Z0-9_]{1,100}$/;
+const SLUG_PATTERN = /^[-a-zA-Z0-9_]{1,100}$/;
 
 export function ipamKeys() {
   return {
@@ -42,7 +42,7 @@ export function ipamKeys() {
       absolutePath(),
       'The file with the API token, which NetBox requires. Give it owner root, group lbd and mode 0640; lbd refuses a world-readable file.',
     ),
-    owner: text(OWNER, 'expected 1 to 40 letters, digits, "-", "_" and "."').check(
+    owner: text(OWNER_PATTERN, 'expected 1 to 40 letters, digits, "-", "_" and "."').check(
       z.describe('Identifies the records of this cluster. Use a different owner for each cluster.'),
     ),
     ca_file: optional(
@@ -54,11 +54,11 @@ export function ipamKeys() {
       'The ID of the NetBox VRF that contains the addresses. Default: the global table.',
     ),
     tenant: optional(
-      text(SLUG, 'expected the slug of a tenant'),
+      text(SLUG_PATTERN, 'expected the slug of a tenant'),
       'The slug of the NetBox tenant for new records.',
     ),
     tags: withDefault(
-      listOf(text(SLUG, 'expected the slug of a tag'), MAX_TAGS, 'tags'),
+      listOf(text(SLUG_PATTERN, 'expected the slug of a tag'), MAX_TAGS, 'tags'),
       [],
       'The slugs of the NetBox tags for new records.',
     ),

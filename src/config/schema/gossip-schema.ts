@@ -22,7 +22,7 @@ const MAX_SEEDS = 100;
 const MAX_ADDRESSES = 100;
 /** `gossip.bind` rejects these wildcard IPs. To listen on all IPs, users leave the list empty. */
 const WILDCARD_IPS: readonly string[] = ['0.0.0.0', '::'];
-const LABEL = /^[\x21-\x7e]{1,63}$/;
+const LABEL_PATTERN = /^[\x21-\x7e]{1,63}$/;
 
 export function gossipKeys() {
   return {
@@ -47,7 +47,7 @@ export function gossipKeys() {
       'The addresses of this host to listen on, as IP addresses or CIDR prefixes. If empty, all. The host owns no VIPs in a subnet where it does not listen.',
     ),
     label: withDefault(
-      text(LABEL, 'expected 1 to 63 ASCII characters, without spaces'),
+      text(LABEL_PATTERN, 'expected 1 to 63 ASCII characters, without spaces'),
       'default',
       'The name of the cluster. Hosts with different labels ignore each other.',
     ),
@@ -136,154 +136,154 @@ const MINUTE = 60 * SECOND;
 
 /** The keys of `[gossip.timing]`, each with its internal name, minimum, maximum, profile defaults and description. */
 export const TIMING_KEYS = {
-  heartbeat: ms(
+  heartbeat: msKey(
     'heartbeatMs',
     10,
     5 * SECOND,
     [50, 25, 200],
     'The interval between heartbeats to a neighbour',
   ),
-  missed_heartbeats: count(
+  missed_heartbeats: countKey(
     'missedHeartbeats',
     1,
     20,
     [3, 3, 5],
     'The number of consecutive missed heartbeats before lbd probes a neighbour, directly and through other hosts',
   ),
-  heartbeat_slack: ms(
+  heartbeat_slack: msKey(
     'heartbeatSlackMs',
     0,
     SECOND,
     [0, 0, 0],
     'Extra time allowed for late heartbeats, to absorb jitter on busy hosts',
   ),
-  inquiry: ms(
+  inquiry: msKey(
     'inquiryMs',
     10,
     10 * SECOND,
     [50, 30, 500],
     'How long lbd probes an unresponsive neighbour before declaring it dead',
   ),
-  inquiry_every: ms(
+  inquiry_every: msKey(
     'inquiryEveryMs',
     5,
     SECOND,
     [10, 10, 50],
     'The interval between the probes of an unresponsive neighbour',
   ),
-  indirect: count(
+  indirect: countKey(
     'indirect',
     0,
     10,
     [3, 3, 3],
     'The number of other members that probe an unresponsive member',
   ),
-  takeover_floor: ms(
+  takeover_floor: msKey(
     'takeoverFloorMs',
     50,
     MINUTE,
     [220, 120, 1800],
     'The minimum time from the last packet of an owner to the failover of its VIPs',
   ),
-  isolation: ms(
+  isolation: msKey(
     'isolationMs',
     30,
     MINUTE,
     [150, 75, 1200],
     'A host that receives no packet for this long considers itself isolated',
   ),
-  overrun: ms(
+  overrun: msKey(
     'overrunMs',
     10,
     10 * SECOND,
     [50, 30, 200],
     'If a timer fires later than this, lbd assumes that the host was paused',
   ),
-  probe_interval: ms(
+  probe_interval: msKey(
     'probeIntervalMs',
     50,
     MINUTE,
     [1000, 500, 1000],
     'The interval between routine probes of members',
   ),
-  probe_timeout: ms(
+  probe_timeout: msKey(
     'probeTimeoutMs',
     10,
     MINUTE,
     [150, 150, 300],
     'How long lbd waits for the reply to a probe before it probes through other members',
   ),
-  suspicion_min: ms(
+  suspicion_min: msKey(
     'suspicionMinMs',
     100,
     5 * MINUTE,
     [1200, 800, 4000],
     'The time until a suspected member is declared dead if many members confirm the suspicion',
   ),
-  suspicion_max: ms(
+  suspicion_max: msKey(
     'suspicionMaxMs',
     100,
     10 * MINUTE,
     [6000, 6000, 20000],
     'The time until a suspected member is declared dead if no member confirms the suspicion',
   ),
-  gossip_interval: ms(
+  gossip_interval: msKey(
     'gossipIntervalMs',
     20,
     10 * SECOND,
     [100, 100, 200],
     'The interval between gossip rounds while updates are pending',
   ),
-  gossip_fanout: count(
+  gossip_fanout: countKey(
     'gossipFanout',
     1,
     16,
     [4, 4, 4],
     'The number of members that receive updates in each round',
   ),
-  retransmit_mult: count(
+  retransmit_mult: countKey(
     'retransmitMult',
     1,
     16,
     [4, 4, 4],
     'A member retransmits each update this many times the logarithm of the number of members',
   ),
-  push_pull: ms(
+  push_pull: msKey(
     'pushPullMs',
     SECOND,
     60 * MINUTE,
     [30000, 30000, 30000],
     'The interval between full state exchanges with a random member',
   ),
-  dead_retry: ms(
+  dead_retry: msKey(
     'deadRetryMs',
     100,
     MINUTE,
     [1000, 1000, 1000],
     'The interval between attempts to reach a dead member',
   ),
-  settle: ms(
+  settle: msKey(
     'settleMs',
     0,
     MINUTE,
     [2000, 2000, 2000],
     'How long lbd waits after startup before it claims VIPs',
   ),
-  return_settle: ms(
+  return_settle: msKey(
     'returnSettleMs',
     0,
     MINUTE,
     [3000, 3000, 3000],
     'How long lbd waits after being isolated before it takes over VIPs of other hosts',
   ),
-  hand_over_timeout: ms(
+  hand_over_timeout: msKey(
     'handOverTimeoutMs',
     50,
     MINUTE,
     [500, 500, 500],
     'How long a planned hand-over may take before lbd tries another host',
   ),
-  hand_over_overlap: ms(
+  hand_over_overlap: msKey(
     'handOverOverlapMs',
     0,
     50,
@@ -292,7 +292,7 @@ export const TIMING_KEYS = {
   ),
 } as const satisfies Readonly<Record<string, TimingKey>>;
 
-function ms<Name extends string>(
+function msKey<Name extends string>(
   name: Name,
   min: number,
   max: number,
@@ -302,7 +302,7 @@ function ms<Name extends string>(
   return { name, unit: 'ms', min, max, values, description } as const;
 }
 
-function count<Name extends string>(
+function countKey<Name extends string>(
   name: Name,
   min: number,
   max: number,

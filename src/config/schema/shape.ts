@@ -30,25 +30,25 @@ export function shapeProblems(
 ): readonly ShapeProblem[] {
   const isTable = (path: KeyPath) => holdsTables(valueAt(document, path));
   const keyContext = { ...context, isTable };
-  const reported = new Set<string>();
+  const reportedKeys = new Set<string>();
   return issues.flatMap((issue, index) => {
     // Report only the first of zod's issues for each value: -1.5 would be both "not an integer" and "too small".
     if (issue.code !== 'unrecognized_keys') {
       const key = issue.path.join('\0');
-      if (reported.has(key)) return [];
-      reported.add(key);
+      if (reportedKeys.has(key)) return [];
+      reportedKeys.add(key);
     }
     const path = issue.path.filter((part) => typeof part !== 'symbol');
     if (issue.code === 'unrecognized_keys') return unknownKeys(path, issue.keys, keyContext);
     if (issue.code === 'invalid_key')
       return { path, message: `${issue.issues[0]?.message}, got ${quote(String(path.at(-1)))}` };
     const value = valueAt(document, path);
-    const shown = shownValue(issue, path, value);
-    const baseMessage = `${expectation(issue, path, value)}, got ${shown}`;
+    const valueText = shownValue(issue, path, value);
+    const baseMessage = `${expectedMessage(issue, path, value)}, got ${valueText}`;
     const message = withTableHint(path, value, baseMessage, context.knownTables);
     // The "did you mean" search is slow. Skip it if the problem is already explained, involves a secret, or will not be shown.
     const skipsCorrection =
-      message !== baseMessage || shown === REDACTED_VALUE || isSecretKey(path) || index >= MAX_PROBLEMS;
+      message !== baseMessage || valueText === REDACTED_VALUE || isSecretKey(path) || index >= MAX_PROBLEMS;
     const hint =
       hintFor(path, value, keyContext) ||
       (skipsCorrection ? '' : correctionHint(issue, path, value, baseMessage));
@@ -114,7 +114,7 @@ function holdsTables(value: unknown): boolean {
   return typeof first === 'object' && first !== null && !Array.isArray(first);
 }
 
-function expectation(issue: core.$ZodIssue, path: KeyPath, value: unknown): string {
+function expectedMessage(issue: core.$ZodIssue, path: KeyPath, value: unknown): string {
   if (issue.code === 'invalid_type' && issue.message.startsWith('expected')) return issue.message;
   if (issue.code === 'invalid_type' && issue.expected === 'string')
     return expectedText(path, value) ?? 'expected text in quotes';

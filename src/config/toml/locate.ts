@@ -91,10 +91,10 @@ function buildTree(nodes: readonly TomlNode[]): KeyPosition {
   const root = newPosition(undefined);
   let table = root;
   for (const node of nodes) {
-    if (node.type === 'ObjectPath') table = descend(root, node.value, node.offset);
+    if (node.type === 'ObjectPath') table = findOrCreateTable(root, node.value, node.offset);
     if (node.type === 'ArrayPath') {
       const array = childOf(
-        descend(root, node.value.slice(0, -1), node.offset),
+        findOrCreateTable(root, node.value.slice(0, -1), node.offset),
         node.value.at(-1) ?? '',
         node.offset,
       );
@@ -108,7 +108,7 @@ function buildTree(nodes: readonly TomlNode[]): KeyPosition {
 
 function assign(table: KeyPosition, key: string | readonly string[], value: TomlValue, offset: number): void {
   const path = typeof key === 'string' ? [key] : key;
-  const parent = descend(table, path.slice(0, -1), offset);
+  const parent = findOrCreateTable(table, path.slice(0, -1), offset);
   const target = newPosition(offset);
   parent.keys.set(path.at(-1) ?? '', target);
   addValuePositions(target, value);
@@ -131,7 +131,7 @@ function addValuePositions(target: KeyPosition, value: TomlValue): void {
 }
 
 /** Returns the node at a dotted key path, creating missing tables. As in TOML, the name of an array of tables means its last element. */
-function descend(from: KeyPosition, path: readonly string[], offset: number): KeyPosition {
+function findOrCreateTable(from: KeyPosition, path: readonly string[], offset: number): KeyPosition {
   let table = from;
   for (const key of path) {
     const next = childOf(table, key, offset);

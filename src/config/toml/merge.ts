@@ -94,12 +94,12 @@ function mergeValue(
   if (existing !== undefined && options.depth > 0) {
     if (isTable(existing.value) && isTable(incoming)) return mergeTable(existing, incoming, target, options);
     if (isArrayOfTables(existing.value) && isArrayOfTables(incoming))
-      return append(existing, existing.value, incoming, target, options);
+      return appendTables(existing, existing.value, incoming, target, options);
   }
   return { value: incoming, source: { kind: 'whole', ...target } };
 }
 
-function append(
+function appendTables(
   { source }: MergedValue,
   existing: readonly TomlTable[],
   incoming: readonly TomlTable[],

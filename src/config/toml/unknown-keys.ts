@@ -68,10 +68,10 @@ function adviceFor(
   { knownTables, isTable }: KeyContext,
 ): string | undefined {
   if (path.length === 0 && !isTable([key])) return undefined;
-  const shareOneTable =
+  const isHeaderMissing =
     allKeys.length > 1 &&
     knownTables.values().some(({ keys }) => allKeys.every((each) => keys.includes(each)));
-  return shareOneTable ? undefined : adviceForKey(tableName(path), key);
+  return isHeaderMissing ? undefined : adviceForKey(tableName(path), key);
 }
 
 /** Returns the headers of the tables that accept the key, if it looks misplaced rather than misspelt. */

@@ -20,10 +20,10 @@ export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
 
 type Rule = BgpDocument['advertise'][number];
 
-const ATTRIBUTES = ['communities', 'med', 'local_pref', 'prepend', 'weight'] as const;
-const FILTERS = ['service_selector', 'node_selector', 'pools', 'peers', 'hosts', 'family'] as const;
+const ATTRIBUTE_KEYS = ['communities', 'med', 'local_pref', 'prepend', 'weight'] as const;
+const FILTER_KEYS = ['service_selector', 'node_selector', 'pools', 'peers', 'hosts', 'family'] as const;
 
-function isSet(rule: Rule, key: (typeof ATTRIBUTES | typeof FILTERS)[number]): boolean {
+function isSet(rule: Rule, key: (typeof ATTRIBUTE_KEYS | typeof FILTER_KEYS)[number]): boolean {
   const value = rule[key];
   if (key === 'prepend') return value !== 0;
   return Array.isArray(value) ? value.length > 0 : value !== undefined;
@@ -35,7 +35,7 @@ function rulePath(index: number, ...key: readonly string[]): KeyPath {
 
 function attributesOfWithheld({ bgp }: ConfigDocument): readonly Warning[] {
   return (bgp?.advertise ?? []).flatMap((rule, index) =>
-    ATTRIBUTES.flatMap((key) =>
+    ATTRIBUTE_KEYS.flatMap((key) =>
       warnIf(rule.withhold && isSet(rule, key), rulePath(index, key), 'has no effect with withhold = true'),
     ),
   );
@@ -48,22 +48,22 @@ function attributesOfWithheld({ bgp }: ConfigDocument): readonly Warning[] {
 function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
   const last = rules.at(-1);
-  const hasCatchAll = last !== undefined && !FILTERS.some((key) => isSet(last, key));
+  const hasCatchAll = last !== undefined && !FILTER_KEYS.some((key) => isSet(last, key));
   const coverageTests = rules.map((rule) => ({ withhold: rule.withhold, covers: coverageTestOf(rule) }));
   return rules.flatMap((rule, index) => {
     const allowsOverride = hasCatchAll || rule.withhold;
-    const first = coverageTests
+    const shadowingIndex = coverageTests
       .slice(0, index)
       .findIndex(({ withhold, covers }) => !(withhold && allowsOverride) && covers(rule));
-    if (first < 0) return [];
-    const message = `has no effect, because the rule on ${locationOf(rulePath(first))} matches all its routes first; merge the two, or put the more specific rule first`;
+    if (shadowingIndex < 0) return [];
+    const message = `has no effect, because the rule on ${locationOf(rulePath(shadowingIndex))} matches all its routes first; merge the two, or put the more specific rule first`;
     return [{ path: rulePath(index), message }];
   });
 }
 
 /** Returns a test for whether `earlier` certainly matches every route that a later rule matches. */
 function coverageTestOf(earlier: Rule): (later: Rule) => boolean {
-  const lists = (['pools', 'peers', 'hosts'] as const).map((key) => {
+  const nameTests = (['pools', 'peers', 'hosts'] as const).map((key) => {
     const earlierValues = earlier[key];
     const matches = nameMatcher(earlierValues);
     const covers = (name: string) => (isPattern(name) ? earlierValues.includes(name) : matches(name));
@@ -72,7 +72,7 @@ function coverageTestOf(earlier: Rule): (later: Rule) => boolean {
       earlierValues.includes('*') ||
       (later[key].length > 0 && later[key].every(covers));
   });
-  const selectors = (['node_selector', 'service_selector'] as const).map((key) => {
+  const selectorTests = (['node_selector', 'service_selector'] as const).map((key) => {
     const earlierValues = new Set([earlier[key]].flat());
     return (later: Rule) =>
       earlier[key] === undefined || [later[key]].flat().every((text) => earlierValues.has(text));
@@ -80,16 +80,16 @@ function coverageTestOf(earlier: Rule): (later: Rule) => boolean {
   return (later) =>
     (earlier.local || !later.local) &&
     (earlier.family === undefined || earlier.family === later.family) &&
-    [...lists, ...selectors].every((covers) => covers(later));
+    [...nameTests, ...selectorTests].every((covers) => covers(later));
 }
 
 /** Warns if the last rule sets no attributes. MetalLB users mean it as an allowlist, but lbd advertises unmatched routed VIPs too. */
 function lastRuleWithoutEffect({ bgp }: ConfigDocument): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
   const rule = rules.at(-1);
-  if (rule === undefined || rule.withhold || rule.local || ATTRIBUTES.some((key) => isSet(rule, key)))
+  if (rule === undefined || rule.withhold || rule.local || ATTRIBUTE_KEYS.some((key) => isSet(rule, key)))
     return [];
-  const filter = FILTERS.find((key) => isSet(rule, key));
+  const filter = FILTER_KEYS.find((key) => isSet(rule, key));
   if (filter === undefined)
     return [
       {
@@ -127,9 +127,9 @@ function prependOverIbgp({ bgp }: ConfigDocument, { lacksConfigMap }: WarningCon
       // Assume that the rule applies to a peer whose name is known only at run time: a default gateway or an `interface` pattern.
       return names.length === 0 || name === undefined || isPattern(name) || matches(name);
     });
-    const isInternal = peers.every(({ asn, local_asn = bgp.asn }) => asn === local_asn);
+    const areAllIbgp = peers.every(({ asn, local_asn = bgp.asn }) => asn === local_asn);
     const message = 'has no effect, because all peers of this rule use iBGP: use local_pref';
-    return warnIf(peers.length > 0 && isInternal, rulePath(index, 'prepend'), message);
+    return warnIf(peers.length > 0 && areAllIbgp, rulePath(index, 'prepend'), message);
   });
 }
 

@@ -63,16 +63,19 @@ function hostNames({ host, address, bgp }: ConfigDocument, { hostName }: Warning
   return lists.flatMap(({ hosts, table }) => {
     const isListed = appliesTo(hosts, hostName);
     return entriesOf([...table, 'hosts'], hosts).flatMap(([path, name]) => {
-      const got = `expected a value of host.name, got ${quote(name)}`;
+      const baseMessage = `expected a value of host.name, got ${quote(name)}`;
       if (!isNamedByAddress && looksLikeAddress(name))
         return [
-          { path, message: `${got}, which looks like an IP address; this host's name is ${quote(hostName)}` },
+          {
+            path,
+            message: `${baseMessage}, which looks like an IP address; this host's name is ${quote(hostName)}`,
+          },
         ];
       const isLikelyTypo = !isListed && (name === host.node || isOtherSpelling(name, hostName));
       return warnIf(
         isLikelyTypo,
         path,
-        `${got}, which does not match this host; did you mean ${quote(hostName)}?`,
+        `${baseMessage}, which does not match this host; did you mean ${quote(hostName)}?`,
       );
     });
   });

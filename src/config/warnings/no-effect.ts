@@ -112,7 +112,7 @@ function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly 
     // Skip a pool with `addresses = ["host"]`. Most of the keys checked here are already errors there.
     if (pool.addresses === undefined || pool.addresses.includes(HOST_KEYWORD)) return [];
     const { v4 = [], v6 = [] } = Object.groupBy(pool.addresses, (text) => (text.includes(':') ? 'v6' : 'v4'));
-    const hasChoice = v4.length > 1 || v6.length > 1;
+    const hasSeveralRanges = v4.length > 1 || v6.length > 1;
     const isDhcp = usesDhcp(pool.ipam, ipams);
     const isBalanced = pool.order === 'balanced';
     const prerequisite = 'several entries of the same address family in "addresses"';
@@ -124,8 +124,8 @@ function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly 
         pathOf('avoid_buggy_ips'),
         'IPv4 addresses in the pool',
       ),
-      ...warnIfMissing(pool.multi && !hasChoice, pathOf('multi'), prerequisite),
-      ...warnIfMissing(isBalanced && !hasChoice && !isDhcp, pathOf('order'), prerequisite),
+      ...warnIfMissing(pool.multi && !hasSeveralRanges, pathOf('multi'), prerequisite),
+      ...warnIfMissing(isBalanced && !hasSeveralRanges && !isDhcp, pathOf('order'), prerequisite),
       ...warnIf(
         isBalanced && isDhcp,
         pathOf('order'),
@@ -231,11 +231,11 @@ function emptyFilters(
   ];
   return lists.flatMap(([list, tables = []]) =>
     tables.flatMap((table, index) => {
-      const has = (key: string) => isWritten(rawDocument, [...list, index, key]);
-      if (Object.keys(table).every(has)) return [];
+      const isKeyWritten = (key: string) => isWritten(rawDocument, [...list, index, key]);
+      if (Object.keys(table).every(isKeyWritten)) return [];
       return ['namespaces', 'hosts', 'pools', 'peers'].flatMap((key) =>
         warnIf(
-          has(key) && Reflect.get(table, key).length === 0,
+          isKeyWritten(key) && Reflect.get(table, key).length === 0,
           [...list, index, key],
           `has no effect: an empty list matches all ${key}; remove the key if that is intended`,
         ),

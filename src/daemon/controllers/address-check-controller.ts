@@ -20,7 +20,7 @@ export type AddressCheckOptions = {
   readonly isHeld: (ip: Ip) => boolean;
   /** Whether the VIP is routed, so that every host whose check passes holds it. */
   readonly isRouted: (ip: Ip) => boolean;
-  readonly identify: GetCredentials;
+  readonly getCredentials: GetCredentials;
   /** Called when a health check's state may have changed, so that the new `advertised()` reaches the other hosts. */
   readonly onChange: () => void;
   readonly logger: Logger;
@@ -31,7 +31,7 @@ type RunningCheck = {
   readonly state: CheckState;
   readonly prober: Prober;
   /** Detects the health check's timeout. It fires at `timerAt`, which may be earlier than the timeout. */
-  timer: NodeJS.Timeout | undefined;
+  timeoutTimer: NodeJS.Timeout | undefined;
   timerAt: Instant;
   certificate: ServerCertificate | undefined;
   /** Why the last successful response does not prove that the server is healthy; undefined if it does. */
@@ -48,7 +48,7 @@ export class AddressCheckController implements Controller {
   readonly #options: AddressCheckOptions;
   #config: AddressCheckOptions['config'];
   readonly #checks = new Map<string, RunningCheck>();
-  #advertised: ReadonlyMap<string, AddressCheckState> = new Map();
+  #gossipedStates: ReadonlyMap<string, AddressCheckState> = new Map();
 
   constructor(options: AddressCheckOptions) {
     this.#options = options;
@@ -63,27 +63,29 @@ export class AddressCheckController implements Controller {
   reconfigure(config: AddressCheckOptions['config']): void {
     this.#config = config;
     const { addresses = [], host } = config;
-    const wanted = new Map<string, RunningCheck['address']>();
+    const checkedAddresses = new Map<string, RunningCheck['address']>();
     for (const address of addresses) {
       const { name, check, hosts } = address;
-      if (check !== undefined && appliesTo(hosts, host.name)) wanted.set(name, { ...address, check });
+      if (check !== undefined && appliesTo(hosts, host.name))
+        checkedAddresses.set(name, { ...address, check });
     }
-    for (const [name, running] of this.#checks) if (!wanted.has(name)) this.#stopCheck(name, running);
+    for (const [name, running] of this.#checks)
+      if (!checkedAddresses.has(name)) this.#stopCheck(name, running);
     let startedCount = 0;
-    for (const [name, address] of wanted) {
+    for (const [name, address] of checkedAddresses) {
       const existing = this.#checks.get(name);
       if (existing?.address.check.text === address.check.text) {
         existing.state.configure(address.timeoutMs);
         existing.address = address;
-        this.#update(existing);
-      } else this.#startCheck(address, existing, startedCount++ / wanted.size);
+        this.#applyResult(existing);
+      } else this.#startCheck(address, existing, startedCount++ / checkedAddresses.size);
     }
-    this.#advertise();
+    this.#gossipStates();
   }
 
   /** The health check state to gossip for each `[[address]]` that this host may serve, by name. */
   advertised(): ReadonlyMap<string, AddressCheckState> {
-    return this.#advertised;
+    return this.#gossipedStates;
   }
 
   /** Why the check of an `[[address]]` fails here. Undefined if it passes, or if this host does not run it. */
@@ -114,10 +116,10 @@ export class AddressCheckController implements Controller {
     return [...this.#checks.values()].flatMap(({ address: { name, ips, check }, certificate }) => {
       if (certificate === undefined) return [];
       const subject = `${name}: the certificate at ${check.text} on this host`;
-      const end = expiryText(certificate, Date.now());
+      const expiry = expiryText(certificate, Date.now());
       const missing = missingIps(certificate, ips);
       return [
-        ...(end === undefined ? [] : [`${subject} ${end}`]),
+        ...(expiry === undefined ? [] : [`${subject} ${expiry}`]),
         ...(missing.length === 0 ? [] : [`${subject} is not valid for ${missing.join(' and ')}`]),
       ];
     });
@@ -170,13 +172,13 @@ export class AddressCheckController implements Controller {
       check,
       everyMs: () => checkIntervalMs(running.address.timeoutMs),
       delayMs: stagger * checkIntervalMs(timeoutMs),
-      getCredentials: this.#options.identify,
+      getCredentials: this.#options.getCredentials,
       onResult: (response) => {
         const now = bootTimeMs();
         this.#updateHeldCount(running, now);
         state.recordResult(response, now);
         if (response.outcome === 'good') this.#noteWeakness(running, response.weakness);
-        this.#update(running);
+        this.#applyResult(running);
       },
       onCertificate: (certificate) => {
         running.certificate = certificate;
@@ -186,7 +188,7 @@ export class AddressCheckController implements Controller {
       address,
       state,
       prober,
-      timer: undefined,
+      timeoutTimer: undefined,
       timerAt: NEVER,
       certificate: undefined,
       weakCheckReason: undefined,
@@ -195,25 +197,28 @@ export class AddressCheckController implements Controller {
       gossipedState: isPassing ? 'able' : 'unable',
     };
     this.#checks.set(name, running);
-    this.#update(running);
+    this.#applyResult(running);
   }
 
-  #stopCheck(name: string, { prober, timer }: RunningCheck): void {
+  #stopCheck(name: string, { prober, timeoutTimer }: RunningCheck): void {
     prober.close();
-    clearTimeout(timer);
+    clearTimeout(timeoutTimer);
     this.#checks.delete(name);
   }
 
   /** Logs and gossips the health check's result if it has changed. Also makes sure that the timer fires by the check's next timeout. */
-  #update(running: RunningCheck): void {
+  #applyResult(running: RunningCheck): void {
     const { state, gossipedState: previous, address } = running;
     const { isPassing, advertised } = state;
     running.hasPassed ||= isPassing;
     const deadline = state.deadline();
     if (deadline < running.timerAt) {
-      clearTimeout(running.timer);
+      clearTimeout(running.timeoutTimer);
       running.timerAt = deadline;
-      running.timer = setTimeout(() => this.#onDeadline(running), Math.max(0, deadline - bootTimeMs()));
+      running.timeoutTimer = setTimeout(
+        () => this.#onDeadline(running),
+        Math.max(0, deadline - bootTimeMs()),
+      );
     }
     if (advertised === previous) return;
     running.gossipedState = advertised;
@@ -224,7 +229,7 @@ export class AddressCheckController implements Controller {
       if (isPassing) this.#options.logger.info(fields, 'check.passes');
       else this.#options.logger.warn({ ...fields, reason: state.reason }, 'check.fails');
     }
-    this.#advertise();
+    this.#gossipStates();
   }
 
   #noteWeakness(running: RunningCheck, reason: string | undefined): void {
@@ -251,19 +256,19 @@ export class AddressCheckController implements Controller {
     const now = bootTimeMs();
     this.#updateHeldCount(running, now);
     running.state.checkDeadline(now);
-    this.#update(running);
+    this.#applyResult(running);
   }
 
-  #advertise(): void {
+  #gossipStates(): void {
     const { addresses = [], host } = this.#config;
     const states = new Map<string, AddressCheckState>();
     for (const { name, hosts } of addresses)
       if (appliesTo(hosts, host.name)) states.set(name, this.#checks.get(name)?.gossipedState ?? 'able');
     const isSame =
-      states.size === this.#advertised.size &&
-      states.entries().every(([name, state]) => this.#advertised.get(name) === state);
+      states.size === this.#gossipedStates.size &&
+      states.entries().every(([name, state]) => this.#gossipedStates.get(name) === state);
     if (isSame) return;
-    this.#advertised = states;
+    this.#gossipedStates = states;
     this.#options.onChange();
   }
 }

@@ -78,11 +78,11 @@ export type BgpControllerOptions = {
   /** The labels of this host's Node. Returns the same object while they are unchanged. */
   readonly labels: () => OwnLabels;
   readonly links: () => Iterable<Link>;
-  readonly nicsUp: () => readonly string[];
+  readonly nicsWithCarrier: () => readonly string[];
   readonly ifIndexOf: (nic: string) => number;
   /** The VIPs that are configured on this host. */
   readonly heldVips: () => ReadonlySet<Ip>;
-  readonly isOurs: (address: KernelAddress) => boolean;
+  readonly isOwnVip: (address: KernelAddress) => boolean;
   /** The routed VIPs that are configured on this host. */
   readonly heldRoutedVips: () => ReadonlySet<Ip>;
   readonly poolOf: (ip: Ip) => string | undefined;
@@ -111,28 +111,28 @@ export class BgpController implements Controller {
   readonly #options: BgpControllerOptions;
   /** The BGP sessions and routes that the previous lbd process saved. Cleared once the `Speaker` has adopted them. */
   #restartState: RestartState;
-  #descriptors: ReadonlyMap<string, number>;
+  #inheritedSockets: ReadonlyMap<string, number>;
   /** True while routers still have the previous process's routes, and this process has not replaced them. */
   #isResuming = false;
-  readonly #file: StateFileWriter | undefined;
+  readonly #stateFile: StateFileWriter | undefined;
   readonly #withdrawalTimer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
   readonly #resumeTimer = new DeadlineTimer(() => this.#updateRoutes());
   /** Finds the routers of unnumbered BGP peers, which are configured by NIC. Undefined until there is such a peer. */
-  #discovery: RouterDiscovery | undefined;
-  #lastUpdate = { tookMs: 0, at: bootTimeMs() };
-  #updateTimer: NodeJS.Timeout | undefined;
+  #routerDiscovery: RouterDiscovery | undefined;
+  #lastRouteUpdate = { tookMs: 0, at: bootTimeMs() };
+  #routeUpdateTimer: NodeJS.Timeout | undefined;
   /** An update of the BGP speaker is already scheduled, so that all host changes of one event loop turn share it. */
-  #isScheduled = false;
+  #isUpdateScheduled = false;
   /** The host's NICs, IPs and routers at the last update of the BGP speaker, as JSON, to detect changes. */
-  #hostText = '';
-  #peersText: string | undefined;
+  #lastHostJson = '';
+  #peersFingerprint: string | undefined;
   /** lbd is stopping. From now on only `handOver()` and `end()` touch the BGP sessions. */
   #isStopping = false;
   #config: BgpConfig | undefined;
   #policy: RoutingPolicy;
   /** The labels of this host's Node, as last passed to the BGP speaker. */
-  #labels: OwnLabels;
+  #nodeLabels: OwnLabels;
   #speaker: Speaker | undefined;
   #plan: VipPlan | undefined;
   readonly #routeInputs = new RouteInputCache();
@@ -141,7 +141,7 @@ export class BgpController implements Controller {
   /** The BGP input of each VIP, from which the current routes were computed. */
   #routeAddresses: readonly RoutedAddress[] = [];
   /** The BGP input of each VIP, by IP. Built on first use. */
-  #byIp: ReadonlyMap<Ip, RoutedAddress> | undefined;
+  #addressesByIp: ReadonlyMap<Ip, RoutedAddress> | undefined;
   #routes: ReadonlyMap<string, AdvertisableRoute> = new Map();
   /** The arguments of the last `speaker.advertise()`, so that an identical call can be skipped. */
   #lastAdvertisement:
@@ -170,13 +170,13 @@ export class BgpController implements Controller {
     const { config, environment, store, logger } = options;
     this.#config = config.bgp;
     this.#policy = policyOf(config);
-    this.#descriptors = store.descriptors;
+    this.#inheritedSockets = store.descriptors;
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;
     this.#isHoldingBack = restartState === undefined || restartState.isIncomplete === true;
     this.hadNoSession = restartState !== NO_RESTART_STATE && restartState?.peers.length === 0;
-    this.#file =
+    this.#stateFile =
       path === undefined
         ? undefined
         : new StateFileWriter({
@@ -199,20 +199,20 @@ export class BgpController implements Controller {
     // Remove the BGP sockets from systemd's descriptor store. Otherwise their sessions would stay open if this process crashed.
     for (const name of descriptors.keys()) drop(name);
     // Close the inherited sockets that the BGP speaker did not adopt, for example because `[bgp]` was removed.
-    for (const fd of this.#descriptors.values()) closeSync(fd);
-    this.#descriptors = new Map();
+    for (const fd of this.#inheritedSockets.values()) closeSync(fd);
+    this.#inheritedSockets = new Map();
   }
 
   reconfigure(config: Config): void {
     this.#config = config.bgp;
     this.#policy = policyOf(config);
-    this.#hostText = '';
+    this.#lastHostJson = '';
     this.#entriesByPlan = new WeakMap();
     this.#updateSpeaker();
     // Recompute the routes in time slices. A reload can change the pool of thousands of VIPs.
     const plan = this.#plan;
-    if (plan === undefined) this.#schedule();
-    else void runInSlices(this.prepare(plan)).then(() => this.#schedule());
+    if (plan === undefined) this.#scheduleUpdate();
+    else void runInSlices(this.prepare(plan)).then(() => this.#scheduleUpdate());
   }
 
   *prepare(plan: VipPlan): Steps<void> {
@@ -220,7 +220,7 @@ export class BgpController implements Controller {
     // Capture the cache now. A reload may replace it while this runs, and the outdated result must not go into the new cache.
     const cache = this.#entriesByPlan;
     const entries = yield* this.#routeInputs.read(
-      this.#inputsOf(plan, this.#isLeavingWith(plan), this.#options.heldVips()),
+      this.#routingInputsOf(plan, this.#isLeavingNow(plan), this.#options.heldVips()),
     );
     yield* eachInSteps(entries, ({ routed }) => routeKeys(routed));
     cache.set(plan, entries);
@@ -228,37 +228,37 @@ export class BgpController implements Controller {
 
   kernelChanged({ links, addresses, routesChanged }: KernelChanges): void {
     if (this.#speaker === undefined) return;
-    const { isOurs } = this.#options;
+    const { isOwnVip } = this.#options;
     const hasHostChanged =
       routesChanged ||
       links.present.length + links.gone.length > 0 ||
-      [addresses.present, addresses.gone].some((changed) => changed.some((address) => !isOurs(address)));
-    if (hasHostChanged || addresses.gone.length > 0) this.#schedule();
+      [addresses.present, addresses.gone].some((changed) => changed.some((address) => !isOwnVip(address)));
+    if (hasHostChanged || addresses.gone.length > 0) this.#scheduleUpdate();
     // Advertise newly added VIPs. Ignore lifetime renewals, which are most of the kernel's notifications.
     else if (addresses.present.some(({ ip }) => !this.#heldVips.has(ip))) this.#updateWithBackoff();
   }
 
   /** Updates the routes, after a backoff if updates are slow. Adding thousands of VIPs causes many batches of kernel notifications. */
   #updateWithBackoff(): void {
-    const { tookMs, at } = this.#lastUpdate;
+    const { tookMs, at } = this.#lastRouteUpdate;
     const isShort = tookMs < FAST_ROUTE_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_VIPS;
     if (isShort) return this.#updateRoutes();
     const delayMs = Math.max(0, tookMs * UPDATE_BACKOFF_FACTOR - (bootTimeMs() - at));
     const update = async () => {
       const plan = this.#plan;
-      if (plan !== undefined && this.#isLeavingWith(plan) !== this.#isLeaving)
+      if (plan !== undefined && this.#isLeavingNow(plan) !== this.#isLeaving)
         await runInSlices(this.prepare(plan));
       await ownLoopTurn();
       if (!this.#isStopping) this.#updateRoutes();
     };
-    this.#updateTimer ??= setTimeout(() => void update(), delayMs);
+    this.#routeUpdateTimer ??= setTimeout(() => void update(), delayMs);
   }
 
-  #schedule(): void {
-    if (this.#isScheduled) return;
-    this.#isScheduled = true;
+  #scheduleUpdate(): void {
+    if (this.#isUpdateScheduled) return;
+    this.#isUpdateScheduled = true;
     inOwnLoopTurn(() => {
-      this.#isScheduled = false;
+      this.#isUpdateScheduled = false;
       if (this.#isStopping) return;
       this.#updateSpeaker();
       this.#updateRoutes();
@@ -269,7 +269,7 @@ export class BgpController implements Controller {
     this.#plan = plan;
     this.#updateRoutes();
     // Apply new Node labels only after the routes. Otherwise BGP rules could match new Node labels with outdated Service labels.
-    if (this.#speaker !== undefined && this.#options.labels() !== this.#labels) this.#updateSpeaker();
+    if (this.#speaker !== undefined && this.#options.labels() !== this.#nodeLabels) this.#updateSpeaker();
   }
 
   /** Whether the VIP may be removed, because no router should be sending its traffic here any more. */
@@ -318,8 +318,8 @@ export class BgpController implements Controller {
 
   /** Why no BGP peer gets the route of a VIP that this host serves, although the sessions are up. */
   whyUnsent(ip: Ip): UnsentReason | undefined {
-    this.#byIp ??= new Map(this.#routeAddresses.map((address) => [address.ip, address]));
-    const address = this.#byIp.get(ip);
+    this.#addressesByIp ??= new Map(this.#routeAddresses.map((address) => [address.ip, address]));
+    const address = this.#addressesByIp.get(ip);
     return address && this.#speaker?.status.whyUnsent(routeKeys(address));
   }
 
@@ -366,8 +366,8 @@ export class BgpController implements Controller {
     if (this.#speaker === undefined) return;
     this.#handOverState = await this.#speaker.handOver((name, fd) => this.#options.store.keep(name, fd));
     this.#speaker = undefined;
-    this.#file?.changed();
-    await this.#file?.close();
+    this.#stateFile?.changed();
+    await this.#stateFile?.close();
   }
 
   /** Closes all sessions, so that routers drop this host's routes. Call this before any VIP is removed. */
@@ -378,18 +378,18 @@ export class BgpController implements Controller {
 
   #stopUpdates(): void {
     this.#isStopping = true;
-    clearTimeout(this.#updateTimer);
+    clearTimeout(this.#routeUpdateTimer);
     this.#withdrawalTimer.close();
     this.#resumeTimer.close();
-    this.#discovery?.close();
-    this.#discovery = undefined;
+    this.#routerDiscovery?.close();
+    this.#routerDiscovery = undefined;
   }
 
   #endSessions(why: string): void {
     this.#speaker?.stop(cease(ADMINISTRATIVE_SHUTDOWN, why));
     this.#speaker = undefined;
-    this.#discovery?.close();
-    this.#discovery = undefined;
+    this.#routerDiscovery?.close();
+    this.#routerDiscovery = undefined;
     this.#isResuming = false;
     this.#isHoldingBack = false;
     this.#routeAddresses = [];
@@ -399,72 +399,72 @@ export class BgpController implements Controller {
   }
 
   problems(): readonly string[] {
-    return this.#discovery?.problems.map(({ problem }) => `BGP: ${problem}`) ?? [];
+    return this.#routerDiscovery?.problems.map(({ problem }) => `BGP: ${problem}`) ?? [];
   }
 
   async close(): Promise<void> {
     this.#stopUpdates();
-    await this.#file?.close();
+    await this.#stateFile?.close();
   }
 
   #updateSpeaker(): void {
     if (this.#isStopping) return;
     if (this.#config === undefined) return this.#endSessions('[bgp] was removed from the configuration');
-    const { host, links, nicsUp } = this.#options;
-    this.#labels = this.#options.labels();
-    const baseView = { ...host(), labels: this.#labels };
-    this.#discover(this.#config, baseView);
+    const { host, links, nicsWithCarrier } = this.#options;
+    this.#nodeLabels = this.#options.labels();
+    const baseView = { ...host(), labels: this.#nodeLabels };
+    this.#discoverRouters(this.#config, baseView);
     this.#speaker ??= this.#newSpeaker();
-    const hostView = { ...baseView, routers: this.#discovery?.routers ?? baseView.routers };
+    const hostView = { ...baseView, routers: this.#routerDiscovery?.routers ?? baseView.routers };
     const indexes = [...links()].map(({ name, index }) => [name, index]);
     const text = JSON.stringify([hostView, [...hostView.routers], indexes]);
     // Skip the update if the host is unchanged, because every pod start or stop causes a link event. Always retry after a problem.
-    if (text !== this.#hostText || this.#speaker.problems().length > 0)
+    if (text !== this.#lastHostJson || this.#speaker.problems().length > 0)
       this.#speaker.update(this.#config, hostView);
-    if (text !== this.#hostText) this.#peersChanged();
-    this.#hostText = text;
-    const up = new Set(nicsUp());
+    if (text !== this.#lastHostJson) this.#peersChanged();
+    this.#lastHostJson = text;
+    const up = new Set(nicsWithCarrier());
     if (up.difference(this.#nicsUp).size > 0) this.#speaker.linkUp();
     this.#nicsUp = up;
   }
 
   /** Starts or updates router discovery on the NICs that have unnumbered BGP peers. */
-  #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: BgpHostView): void {
+  #discoverRouters(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: BgpHostView): void {
     const { formerGateways, routers } = this.#restartState;
     const hasSelector = config.peers.some(({ nodeSelector }) => nodeSelector !== undefined);
     const inherited = [...formerGateways.map(({ nic }) => nic), ...(hasSelector ? routers.keys() : [])];
     const former = this.#speaker?.lingeringSessionNics() ?? inherited;
     const names = unnumberedNics(config, name, nics, gateways, ipv6Gateways, labels).union(new Set(former));
-    if (this.#discovery === undefined && names.size === 0) return;
-    this.#discovery ??= new RouterDiscovery({
+    if (this.#routerDiscovery === undefined && names.size === 0) return;
+    this.#routerDiscovery ??= new RouterDiscovery({
       logger: this.#options.logger,
       random: Math.random,
       savedRouters: this.#restartState.routers,
       hasSession: (nic, router) => this.#speaker?.status.hasSession(nic, router) === true,
       onChange: () => this.#updateSpeaker(),
     });
-    this.#discovery.update([...this.#options.links()].filter((link) => names.has(link.name)));
+    this.#routerDiscovery.update([...this.#options.links()].filter((link) => names.has(link.name)));
   }
 
   /** Handles a BGP session's state change. Also updates router discovery, which keeps a router longer while its session is up. */
   #sessionChanged(): void {
-    this.#file?.changed();
+    this.#stateFile?.changed();
     this.#peersChanged();
-    if (this.#discovery !== undefined && !this.#isStopping) this.#schedule();
+    if (this.#routerDiscovery !== undefined && !this.#isStopping) this.#scheduleUpdate();
   }
 
   /** Triggers a reconciliation if the BGP peers have changed. Usually they have not: this also runs whenever a pod starts. */
   #peersChanged(): void {
     const peers = this.#speaker?.status.fingerprint();
-    if (peers !== this.#peersText) this.#options.onPeersChange?.();
-    this.#peersText = peers;
+    if (peers !== this.#peersFingerprint) this.#options.onPeersChange?.();
+    this.#peersFingerprint = peers;
   }
 
   #newSpeaker(): Speaker {
     const { config, logger, ifIndexOf, readPassword } = this.#options;
-    const [restartState, descriptors] = [this.#restartState, this.#descriptors];
+    const [restartState, descriptors] = [this.#restartState, this.#inheritedSockets];
     this.#restartState = NO_RESTART_STATE;
-    this.#descriptors = new Map();
+    this.#inheritedSockets = new Map();
     this.#isResuming = restartState.peers.length > 0;
     return new Speaker({
       hostName: config.host.name,
@@ -474,7 +474,7 @@ export class BgpController implements Controller {
       random: Math.random,
       onChange: () => this.#sessionChanged(),
       onAdvertised: () => {
-        this.#file?.changed();
+        this.#stateFile?.changed();
         this.#allowRemovals();
         this.#peersChanged();
       },
@@ -485,22 +485,22 @@ export class BgpController implements Controller {
   }
 
   #updateRoutes(): void {
-    clearTimeout(this.#updateTimer);
-    this.#updateTimer = undefined;
+    clearTimeout(this.#routeUpdateTimer);
+    this.#routeUpdateTimer = undefined;
     const [speaker, plan] = [this.#speaker, this.#plan];
     if (speaker === undefined || plan === undefined) return;
     const wasHoldingBack = this.#isHoldingBack;
     this.#isHoldingBack &&= this.#mustHoldBack(plan);
     if (this.#isHoldingBack) return;
-    if (wasHoldingBack) this.#file?.changed();
+    if (wasHoldingBack) this.#stateFile?.changed();
     const startedMs = threadCpuMs();
     if (!plan.isDrained) this.#withdrawsAt = undefined;
     else this.#withdrawsAt ??= after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
-    const isLeaving = this.#isLeavingWith(plan);
+    const isLeaving = this.#isLeavingNow(plan);
     this.#isLeaving = isLeaving;
     const wasResuming = this.#isResuming;
     this.#heldVips = this.#options.heldVips();
-    const inputs = this.#inputsOf(plan, isLeaving, this.#heldVips);
+    const inputs = this.#routingInputsOf(plan, isLeaving, this.#heldVips);
     this.#isResuming = this.#keepsOldRoutes(plan, inputs.endpointsOf !== undefined);
     // The routes of the previous process are being replaced now. Drop the cached inputs, which may predate the list of endpoints.
     if (wasResuming && !this.#isResuming) this.#entriesByPlan = new WeakMap();
@@ -509,14 +509,14 @@ export class BgpController implements Controller {
     const addresses = this.#routeInputs.refresh(entries, inputs);
     if (addresses !== this.#routeAddresses) {
       this.#routeAddresses = addresses;
-      this.#byIp = undefined;
+      this.#addressesByIp = undefined;
       this.#routes = advertisableRoutes(addresses);
       this.#trackWithdrawals(addresses);
     }
     this.#advertise(speaker, plan);
     this.#allowRemovals();
     if (wasHoldingBack || (wasResuming && !this.#isResuming)) this.#options.onRemovable();
-    this.#lastUpdate = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
+    this.#lastRouteUpdate = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
   }
 
   /** Whether to advertise nothing yet after a restart. An incomplete table and its End-of-RIB would make routers drop valid routes. */
@@ -527,7 +527,7 @@ export class BgpController implements Controller {
     return bootTimeMs() < this.#holdBackUntil;
   }
 
-  #inputsOf({ addresses }: VipPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingInputs {
+  #routingInputsOf({ addresses }: VipPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingInputs {
     const { services, heldRoutedVips, endpointsOf, poolOf } = this.#options;
     const routedIps = heldRoutedVips();
     return {
@@ -566,7 +566,7 @@ export class BgpController implements Controller {
   }
 
   /** Whether this host is drained but still serves while routers move to other paths. */
-  #isLeavingWith({ isDrained }: VipPlan): boolean {
+  #isLeavingNow({ isDrained }: VipPlan): boolean {
     return isDrained && bootTimeMs() < (this.#withdrawsAt ?? NEVER);
   }
 
@@ -574,9 +574,9 @@ export class BgpController implements Controller {
     const routesByVip = new Map<Ip, readonly string[]>();
     for (const address of addresses)
       if (isAdvertisable(address)) routesByVip.set(address.ip, routeKeys(address));
-    const until = after(bootTimeMs(), MAX_WITHDRAWAL_WAIT_MS);
+    const removableAt = after(bootTimeMs(), MAX_WITHDRAWAL_WAIT_MS);
     for (const [ip, routes] of this.#routesByVip)
-      if (!routesByVip.has(ip)) this.#pendingRemovals.set(ip, { routes, until, isWithdrawn: false });
+      if (!routesByVip.has(ip)) this.#pendingRemovals.set(ip, { routes, removableAt, isWithdrawn: false });
     for (const ip of routesByVip.keys()) this.#pendingRemovals.delete(ip);
     this.#routesByVip = routesByVip;
   }
@@ -596,10 +596,10 @@ export class BgpController implements Controller {
         !withdrawnRoutes.some((key) => this.#speaker?.status.mayBeAdvertised(key))
       ) {
         removal.isWithdrawn = true;
-        removal.until = earliest(removal.until, after(now, FIB_UPDATE_MS));
+        removal.removableAt = earliest(removal.removableAt, after(now, FIB_UPDATE_MS));
       }
-      if (withdrawnRoutes.length === 0 || now >= removal.until) this.#pendingRemovals.delete(ip);
-      else next = earliest(next, removal.until);
+      if (withdrawnRoutes.length === 0 || now >= removal.removableAt) this.#pendingRemovals.delete(ip);
+      else next = earliest(next, removal.removableAt);
     }
     this.#withdrawalTimer.set(next);
     if (this.#pendingRemovals.size < pendingCount) this.#options.onRemovable();
@@ -610,7 +610,7 @@ export class BgpController implements Controller {
 type PendingRemoval = {
   readonly routes: readonly string[];
   /** When the VIP may be removed, whatever the routers do. */
-  until: Instant;
+  removableAt: Instant;
   /** As far as lbd knows, no router has the VIP's route any more. */
   isWithdrawn: boolean;
 };

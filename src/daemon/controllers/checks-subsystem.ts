@@ -23,7 +23,7 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
     config,
     isHeld: (ip) => network.isHeld(ip) || routed.routedVips.hasHostPrefix(ip),
     isRouted: (ip) => routed.vipModes.isRouted(ip),
-    identify: () => cluster.client.localServerConnection(),
+    getCredentials: () => cluster.client.localServerConnection(),
     onChange: () => {
       context.onOwnMetaChange();
       changes.emit('checks');

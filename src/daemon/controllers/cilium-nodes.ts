@@ -5,15 +5,15 @@ import type { Context } from './context.ts';
  * Returns a function that lists the nodes where Cilium replaces kube-proxy. It learns about other nodes from gossip. All hosts must
  * agree on this list, even while a cluster migrates to Cilium node by node.
  */
-export function trackCiliumNodes(context: Context, isHere: () => boolean): () => ReadonlySet<string> {
+export function trackCiliumNodes(context: Context, runsHere: () => boolean): () => ReadonlySet<string> {
   const { config, changes, election } = context;
   const ownNode = config.host.node;
   const findNodes = (): ReadonlySet<string> => {
     const members = election()?.swim.members().values() ?? [];
-    const tagged = Iterator.from(members).filter(
+    const ciliumMembers = Iterator.from(members).filter(
       ({ meta }) => meta.node !== ownNode && tagsOf(meta).hasCiliumProxy,
     );
-    return new Set([...(isHere() ? [ownNode] : []), ...tagged.map(({ meta }) => meta.node)]);
+    return new Set([...(runsHere() ? [ownNode] : []), ...ciliumMembers.map(({ meta }) => meta.node)]);
   };
   let ciliumNodes: ReadonlySet<string> = new Set();
   const update = (): void => {
@@ -24,7 +24,7 @@ export function trackCiliumNodes(context: Context, isHere: () => boolean): () =>
   };
   changes.onAny(['members', 'kube-proxy'], update);
   changes.on('kernel', ({ links }) => {
-    if (links.present.length + links.gone.length > 0 && isHere() !== ciliumNodes.has(ownNode)) update();
+    if (links.present.length + links.gone.length > 0 && runsHere() !== ciliumNodes.has(ownNode)) update();
   });
   return findNodes;
 }

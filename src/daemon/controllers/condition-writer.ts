@@ -30,8 +30,8 @@ const MAX_CONCURRENT_WRITES = 8;
 const MIN_COMPARE_GAP_MS = 200;
 /** How often to compare the conditions without a trigger. Writes wait until all VIP owners are known, and no event signals that. */
 const RESYNC_MS = 10_000;
-const MOVE_INTERVAL_MS = 1_000;
-const MESSAGE_INTERVAL_MS = 300_000;
+const MOVE_WRITE_GAP_MS = 1_000;
+const MESSAGE_WRITE_GAP_MS = 300_000;
 const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 600_000;
 /** Retry delay after a write found the Service changed or deleted. The watch normally delivers that change much sooner. */
@@ -58,7 +58,7 @@ type Backoff = {
   readonly failures: number;
   readonly until: Instant;
   /** This backoff must not end early when the API server recovers. Set by `Retry-After`, and after one early retry. */
-  readonly mustRunInFull: boolean;
+  readonly forbidsEarlyRetry: boolean;
 };
 type RateLimit = 'now' | 'move' | 'message';
 
@@ -66,19 +66,19 @@ export class ConditionWriter {
   readonly #options: ConditionWriterOptions;
   /** The condition writes that wait to be sent, in reverse order: the next one is last. */
   #dueWrites: DueWrite[] = [];
-  readonly #writing = new Set<ServiceKey>();
+  readonly #writesInFlight = new Set<ServiceKey>();
   /** When each Service's Allocated condition was last written. Bounded by the number of Services. */
-  readonly #writtenAt = new Map<ServiceKey, Instant>();
+  readonly #lastWriteAt = new Map<ServiceKey, Instant>();
   readonly #backoffs = new Map<ServiceKey, Backoff>();
   /** When this host became the allocator. Rate limits count from here, because the previous allocator may have just written. */
   #allocatorSince: Instant | undefined;
   #comparedAt = instant(0);
   #moveWrittenAt = instant(0);
-  #timer: NodeJS.Timeout | undefined;
-  #timerAt: Instant = NEVER;
+  #compareTimer: NodeJS.Timeout | undefined;
+  #nextCompareAt: Instant = NEVER;
   #isComparing = false;
   /** For each Service object that is up to date, the desired conditions that it matched. Saves comparing them again. */
-  readonly #upToDate = new WeakMap<Service, ConditionChanges>();
+  readonly #matchedConditions = new WeakMap<Service, ConditionChanges>();
   #isClosed = false;
 
   constructor(options: ConditionWriterOptions) {
@@ -94,23 +94,23 @@ export class ConditionWriter {
   serverRecovered(): void {
     const until = this.#options.now();
     for (const [key, backoff] of this.#backoffs)
-      if (!backoff.mustRunInFull) this.#backoffs.set(key, { ...backoff, until, mustRunInFull: true });
+      if (!backoff.forbidsEarlyRetry) this.#backoffs.set(key, { ...backoff, until, forbidsEarlyRetry: true });
     this.schedule();
   }
 
   close(): void {
     this.#isClosed = true;
     this.#dueWrites = [];
-    clearTimeout(this.#timer);
+    clearTimeout(this.#compareTimer);
   }
 
   #scheduleAt(at: Instant): void {
-    if (this.#isClosed || at >= this.#timerAt) return;
-    clearTimeout(this.#timer);
-    this.#timerAt = at;
-    this.#timer = setTimeout(
+    if (this.#isClosed || at >= this.#nextCompareAt) return;
+    clearTimeout(this.#compareTimer);
+    this.#nextCompareAt = at;
+    this.#compareTimer = setTimeout(
       () => {
-        this.#timerAt = NEVER;
+        this.#nextCompareAt = NEVER;
         if (this.#isComparing) this.#scheduleAt(after(this.#options.now(), MIN_COMPARE_GAP_MS));
         else void this.#compareNow();
       },
@@ -121,36 +121,36 @@ export class ConditionWriter {
   async #compareNow(): Promise<void> {
     this.#isComparing = true;
     try {
-      await runInSlices(this.#compare());
+      await runInSlices(this.#findDueWrites());
     } finally {
       this.#isComparing = false;
     }
   }
 
-  *#compare(): Generator<void> {
+  *#findDueWrites(): Generator<void> {
     const now = this.#options.now();
     this.#comparedAt = now;
     this.#dueWrites = [];
     const source = this.#options.source();
     if (source === undefined) {
       this.#allocatorSince = undefined;
-      this.#writtenAt.clear();
+      this.#lastWriteAt.clear();
       this.#backoffs.clear();
       this.#scheduleAt(after(now, RESYNC_MS));
       return;
     }
     this.#allocatorSince ??= now;
-    for (const map of [this.#writtenAt, this.#backoffs])
+    for (const map of [this.#lastWriteAt, this.#backoffs])
       for (const key of map.keys()) if (!source.services.has(key)) map.delete(key);
     let next = after(now, RESYNC_MS);
     const due: DueWrite[] = [];
     for (const service of source.services.values()) {
       yield;
-      const wanted = this.#writing.has(service.key) ? undefined : source.conditionsOf(service);
-      if (wanted === undefined || this.#upToDate.get(service) === wanted) continue;
+      const wanted = this.#writesInFlight.has(service.key) ? undefined : source.conditionsOf(service);
+      if (wanted === undefined || this.#matchedConditions.get(service) === wanted) continue;
       const limits = differencesOf(service, wanted);
       if (limits.length === 0) {
-        this.#upToDate.set(service, wanted);
+        this.#matchedConditions.set(service, wanted);
         continue;
       }
       const dueAt = this.#dueAt(service, limits, now);
@@ -174,17 +174,20 @@ export class ConditionWriter {
       return backoff.until;
     const times = limits.map(([, limit]) => {
       if (limit === 'now') return now;
-      return limit === 'move' ? after(this.#moveWrittenAt, MOVE_INTERVAL_MS) : this.#messageDueAt(service);
+      return limit === 'move' ? after(this.#moveWrittenAt, MOVE_WRITE_GAP_MS) : this.#messageDueAt(service);
     });
     return times.reduce((first, time) => earliest(first, time), NEVER);
   }
 
   #messageDueAt({ key }: Service): Instant {
-    return after(this.#writtenAt.get(key) ?? this.#allocatorSince ?? this.#comparedAt, MESSAGE_INTERVAL_MS);
+    return after(
+      this.#lastWriteAt.get(key) ?? this.#allocatorSince ?? this.#comparedAt,
+      MESSAGE_WRITE_GAP_MS,
+    );
   }
 
   #writeNext(): void {
-    while (this.#writing.size < MAX_CONCURRENT_WRITES) {
+    while (this.#writesInFlight.size < MAX_CONCURRENT_WRITES) {
       const next = this.#dueWrites.pop();
       if (next === undefined) return;
       void this.#write(next);
@@ -193,22 +196,22 @@ export class ConditionWriter {
 
   async #write({ service, changes }: DueWrite): Promise<void> {
     const { key } = service;
-    this.#writing.add(key);
+    this.#writesInFlight.add(key);
     const outcome = await this.#options.write(service, changes);
-    this.#writing.delete(key);
+    this.#writesInFlight.delete(key);
     if (this.#isClosed) return;
     const now = this.#options.now();
     if (outcome.kind === 'written') {
       this.#backoffs.delete(key);
-      if (ALLOCATED in changes) this.#writtenAt.set(key, now);
+      if (ALLOCATED in changes) this.#lastWriteAt.set(key, now);
     } else if (outcome.kind === 'failed') {
       const before = this.#backoffs.get(key);
       const { retryAfterMs } = outcome;
       const failures = (before?.failures ?? 0) + 1;
       const backoffMs = exponentialBackoffMs(failures, MIN_RETRY_MS, MAX_RETRY_MS);
       const delayMs = Math.max(backoffMs, Math.min(retryAfterMs ?? 0, MAX_RETRY_MS));
-      const mustRunInFull = before?.mustRunInFull === true || retryAfterMs !== undefined;
-      this.#backoffs.set(key, { service, failures, until: after(now, delayMs), mustRunInFull });
+      const forbidsEarlyRetry = before?.forbidsEarlyRetry === true || retryAfterMs !== undefined;
+      this.#backoffs.set(key, { service, failures, until: after(now, delayMs), forbidsEarlyRetry });
       if (failures === 1)
         this.#options.logger.warn({ service: key, error: outcome.message }, 'conditions.write-failed');
     } else
@@ -216,7 +219,7 @@ export class ConditionWriter {
         service,
         failures: 0,
         until: after(now, STALE_WRITE_RETRY_MS),
-        mustRunInFull: false,
+        forbidsEarlyRetry: false,
       });
     this.#writeNext();
     if (this.#dueWrites.length === 0) this.schedule();

@@ -18,25 +18,25 @@ export type Descriptors = {
 
 /** Divides systemd's descriptor store between the named sockets that own nftables tables, and the BGP sessions. */
 export function divideDescriptorStore(store: DescriptorStore): Descriptors {
-  const unreserved = new Map(store.descriptors);
+  const bgpDescriptors = new Map(store.descriptors);
   return {
     socket: (name) => {
       // The suffix hides the socket from older versions, which use other nftables table names (ADR 21). After a downgrade, the older
       // version closes the unknown socket, and the kernel removes its tables.
       const storedName = `${name}-2`;
-      const legacy = store.descriptors.get(name);
-      for (const each of [name, storedName]) unreserved.delete(each);
-      if (legacy !== undefined) {
+      const legacyFd = store.descriptors.get(name);
+      for (const each of [name, storedName]) bgpDescriptors.delete(each);
+      if (legacyFd !== undefined) {
         // Rename an older version's socket. Drop it first, because systemd ignores a descriptor that it already has.
         store.drop(name);
-        store.keep(storedName, legacy);
+        store.keep(storedName, legacyFd);
       }
       return {
-        descriptor: legacy ?? store.descriptors.get(storedName),
+        descriptor: legacyFd ?? store.descriptors.get(storedName),
         keep: (fd) => store.keep(storedName, fd),
         drop: () => store.drop(storedName),
       };
     },
-    bgpStore: { ...store, descriptors: unreserved },
+    bgpStore: { ...store, descriptors: bgpDescriptors },
   };
 }

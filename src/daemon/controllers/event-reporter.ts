@@ -27,19 +27,19 @@ export const UNADVERTISED_AFTER_MS = 2_000;
 
 /** Emits Kubernetes Events on Services about their VIPs. An Event is not repeated while its cause lasts. */
 export class EventReporter {
-  readonly #write: (note: EventNote) => void;
-  readonly #host: string;
-  readonly #refusals = new EventDeduplicator();
-  readonly #unserved = new EventDeduplicator();
-  readonly #unmanaged = new EventDeduplicator();
-  readonly #unadvertised = new EventDeduplicator();
+  readonly #emit: (note: EventNote) => void;
+  readonly #hostName: string;
+  readonly #refusalEvents = new EventDeduplicator();
+  readonly #unservedEvents = new EventDeduplicator();
+  readonly #unmanagedEvents = new EventDeduplicator();
+  readonly #unadvertisedEvents = new EventDeduplicator();
   #unadvertisedDue: ReadonlyMap<Ip, Instant> = new Map();
   /** When the next batch of Events about unmanaged Services may be sent; undefined if none is pending. */
   #nextBatchAt: Instant | undefined;
   /** Caches the Event of each unmanaged Service, so that thousands are not formatted again in every reconciliation. */
   readonly #unmanagedEventCache = new WeakMap<Service, CachedNote>();
   /** Callbacks that emit a VIP's Event once the election reports why the VIP moved. That takes only seconds, which bounds the map. */
-  readonly #awaitingReason = new Map<Ip, (move: Move) => void>();
+  readonly #awaitingMoveReason = new Map<Ip, (move: Move) => void>();
   /** Each Service's last known VIPs, so that the `Released` Event of a deleted Service can name them. */
   #vipsByService = new Map<
     ServiceKey,
@@ -47,18 +47,18 @@ export class EventReporter {
   >();
 
   constructor(write: (note: EventNote) => void, host: string) {
-    this.#write = write;
-    this.#host = host;
+    this.#emit = write;
+    this.#hostName = host;
   }
 
   get droppedEventCount(): number {
-    return this.#refusals.droppedEventCount + this.#unserved.droppedEventCount;
+    return this.#refusalEvents.droppedEventCount + this.#unservedEvents.droppedEventCount;
   }
 
   /** Given all current allocation warnings, emits an Event for each new one. */
   emitRefusals(notes: readonly EventNote[]): Steps<void> {
     const keyed = notes.values().map((note) => [`${note.service.uid} ${note.reason}`, note] as const);
-    return this.#refusals.write(keyed, this.#write);
+    return this.#refusalEvents.write(keyed, this.#emit);
   }
 
   /** Emits a batch of Events for the LoadBalancer Services that lbd ignores. Returns when the next batch is due, if there is one. */
@@ -69,7 +69,7 @@ export class EventReporter {
   ): Steps<Instant | undefined> {
     if (this.#nextBatchAt !== undefined && now < this.#nextBatchAt) return this.#nextBatchAt;
     const notes = yield* mapInSteps(all, (ignored) => this.#unmanagedNote(ignored, served));
-    const isDone = yield* this.#unmanaged.writeSome(notes, this.#write, MAX_UNMANAGED_EVENTS);
+    const isDone = yield* this.#unmanagedEvents.writeSome(notes, this.#emit, MAX_UNMANAGED_EVENTS);
     this.#nextBatchAt = isDone ? undefined : after(now, UNMANAGED_BATCH_MS);
     return this.#nextBatchAt;
   }
@@ -100,7 +100,7 @@ export class EventReporter {
 
   /** Emits a `NoEligibleHost` Event for each VIP that has newly stopped serving its Services. Pass all unserved VIPs. */
   emitUnserved(addresses: readonly UnservedVip[]): Steps<void> {
-    return this.#unserved.write(addressNotes(addresses, 'NoEligibleHost'), this.#write);
+    return this.#unservedEvents.write(addressNotes(addresses, 'NoEligibleHost'), this.#emit);
   }
 
   /** Emits the due `NotAdvertised` Events for routed VIPs that no host advertises. Returns when the next Event is due. */
@@ -111,7 +111,7 @@ export class EventReporter {
   ): Steps<Instant> {
     const dueAt = (ip: Ip) => this.#unadvertisedDue.get(ip) ?? after(now, UNADVERTISED_AFTER_MS);
     this.#unadvertisedDue = new Map(addresses.map(({ ip }) => [ip, dueAt(ip)]));
-    const lasting = yield* mapInSteps(
+    const overdueVips = yield* mapInSteps(
       addresses.filter(({ ip }) => dueAt(ip) <= now),
       ({ ip, services: keys }) => ({
         ip,
@@ -119,7 +119,7 @@ export class EventReporter {
         services: keys.flatMap((key) => services.get(key as ServiceKey) ?? []),
       }),
     );
-    yield* this.#unadvertised.write(addressNotes(lasting, 'NotAdvertised'), this.#write);
+    yield* this.#unadvertisedEvents.write(addressNotes(overdueVips, 'NotAdvertised'), this.#emit);
     return this.#unadvertisedDue.values().reduce((next, at) => (at > now ? earliest(next, at) : next), NEVER);
   }
 
@@ -129,7 +129,7 @@ export class EventReporter {
       const service = services.get(key);
       if (service?.uid === reference.uid && !isReleased(service)) continue;
       const note = `Released ${addresses.join(', ')}: the Service was deleted or is no longer of type LoadBalancer`;
-      this.#write({ service: reference, type: 'Normal', reason: 'Released', action: 'Release', note });
+      this.#emit({ service: reference, type: 'Normal', reason: 'Released', action: 'Release', note });
     }
     this.#vipsByService = new Map();
     for (const allocation of allocations) {
@@ -143,9 +143,9 @@ export class EventReporter {
   /** Forgets which Events were emitted. Called while another host is the allocator, because that host emits them. */
   resetAllocatorState(): void {
     this.#vipsByService.clear();
-    this.#unserved.forget();
-    this.#unmanaged.forget();
-    this.#unadvertised.forget();
+    this.#unservedEvents.forget();
+    this.#unmanagedEvents.forget();
+    this.#unadvertisedEvents.forget();
     this.#unadvertisedDue = new Map();
   }
 
@@ -160,21 +160,21 @@ export class EventReporter {
     move?: Move | 'pending',
   ): void {
     if (move === 'pending') {
-      this.#awaitingReason.set(vipReport.report.ip, (knownMove) =>
+      this.#awaitingMoveReason.set(vipReport.report.ip, (knownMove) =>
         this.emitVipReport(vipReport, services, entry, knownMove),
       );
       return;
     }
-    const content = eventFor(vipReport, this.#host, entry && { entry, move });
+    const content = eventFor(vipReport, this.#hostName, entry && { entry, move });
     if (content === undefined) return;
     for (const { namespace, name, uid } of services)
-      this.#write({ service: { namespace, name, uid }, ...content });
+      this.#emit({ service: { namespace, name, uid }, ...content });
   }
 
   moved(moves: readonly Move[]): void {
     for (const move of moves) {
-      this.#awaitingReason.get(move.ip)?.(move);
-      this.#awaitingReason.delete(move.ip);
+      this.#awaitingMoveReason.get(move.ip)?.(move);
+      this.#awaitingMoveReason.delete(move.ip);
     }
   }
 }

@@ -88,34 +88,34 @@ export type Features = {
 };
 
 /** Merges the features into one object, whose hooks call those of the features in list order. */
-export function combineFeatures(list: readonly Feature[]): Features {
-  const merged = <Result extends object>(hook: (feature: Feature) => Result | undefined): Result =>
-    Object.assign({}, ...list.map(hook));
-  const first = <Result>(hook: (feature: Feature) => Result | undefined): Result | undefined =>
-    list
+export function combineFeatures(features: readonly Feature[]): Features {
+  const mergeResults = <Result extends object>(hook: (feature: Feature) => Result | undefined): Result =>
+    Object.assign({}, ...features.map(hook));
+  const firstResult = <Result>(hook: (feature: Feature) => Result | undefined): Result | undefined =>
+    features
       .values()
       .map(hook)
       .find((result) => result !== undefined);
   return {
-    controllers: list.flatMap(({ controllers }) => controllers),
+    controllers: features.flatMap(({ controllers }) => controllers),
     async start() {
-      for (const feature of list) await feature.start?.();
+      for (const feature of features) await feature.start?.();
     },
     async leave() {
-      for (const feature of list) await feature.leave?.();
+      for (const feature of features) await feature.leave?.();
     },
-    meta: () => merged((feature) => feature.meta?.()),
-    isSpread: (ip, users) => list.some((feature) => feature.isSpread?.(ip, users)),
-    isForEgress: (service) => list.some((feature) => feature.isForEgress?.(service)),
-    needsDeadMember: (member) => list.some((feature) => feature.needsDeadMember?.(member)),
-    lacksRules: (ip) => list.some((feature) => feature.lacksRules?.(ip)),
-    owners: (owners) => list.reduce((known, feature) => feature.owners?.(known) ?? known, owners),
-    problems: (ownerOf) => list.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
-    metrics: () => list.flatMap((feature) => feature.metrics?.() ?? []),
-    explainService: (service) => merged((feature) => feature.explainService?.(service)),
-    explainAddress: (...args) => merged((feature) => feature.explainAddress?.(...args)),
-    egressConditions: () => first((feature) => feature.egressConditions?.()) ?? (() => null),
-    countConnections: async () => first((feature) => feature.countConnections?.()),
-    connectionLoss: () => first((feature) => feature.connectionLoss?.()),
+    meta: () => mergeResults((feature) => feature.meta?.()),
+    isSpread: (ip, users) => features.some((feature) => feature.isSpread?.(ip, users)),
+    isForEgress: (service) => features.some((feature) => feature.isForEgress?.(service)),
+    needsDeadMember: (member) => features.some((feature) => feature.needsDeadMember?.(member)),
+    lacksRules: (ip) => features.some((feature) => feature.lacksRules?.(ip)),
+    owners: (owners) => features.reduce((known, feature) => feature.owners?.(known) ?? known, owners),
+    problems: (ownerOf) => features.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
+    metrics: () => features.flatMap((feature) => feature.metrics?.() ?? []),
+    explainService: (service) => mergeResults((feature) => feature.explainService?.(service)),
+    explainAddress: (...args) => mergeResults((feature) => feature.explainAddress?.(...args)),
+    egressConditions: () => firstResult((feature) => feature.egressConditions?.()) ?? (() => null),
+    countConnections: async () => firstResult((feature) => feature.countConnections?.()),
+    connectionLoss: () => firstResult((feature) => feature.connectionLoss?.()),
   };
 }

@@ -60,7 +60,7 @@ export function buildHosts(
     config,
     view: network.host,
     addresses: () => network.observed().addresses.values(),
-    others: () => {
+    otherPrefixes: () => {
       const current = election();
       return current === undefined ? [] : networksOfOthers(current, config.host.name);
     },

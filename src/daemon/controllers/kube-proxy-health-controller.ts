@@ -35,9 +35,9 @@ export class KubeProxyHealthController {
   #polledServices: ReadonlySet<ServiceKey> = new Set();
   #unreadyVips: readonly { readonly ip: Ip; readonly service: ServiceKey }[] = [];
   #kubeProxyIp: Ip = LOOPBACK;
-  #timer: NodeJS.Timeout | undefined;
-  #reportedAt = bootTimeMs();
-  #reportTimer: NodeJS.Timeout | undefined;
+  #pollTimer: NodeJS.Timeout | undefined;
+  #lastOnChangeAt = bootTimeMs();
+  #onChangeTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
   constructor(options: KubeProxyHealthOptions) {
@@ -71,7 +71,7 @@ export class KubeProxyHealthController {
 
   /** Polls kube-proxy for the Services that `withReadiness()` selected. */
   apply(): void {
-    this.#poll();
+    this.#pollDueServices();
   }
 
   /** A problem for each Service for which this host's kube-proxy is not ready, quoting kube-proxy's response. */
@@ -95,18 +95,18 @@ export class KubeProxyHealthController {
 
   close(): void {
     this.#isClosed = true;
-    clearTimeout(this.#timer);
-    clearTimeout(this.#reportTimer);
+    clearTimeout(this.#pollTimer);
+    clearTimeout(this.#onChangeTimer);
   }
 
-  #poll(): void {
+  #pollDueServices(): void {
     if (this.#isClosed) return;
     for (const { service, port } of this.#checks.takeDue(bootTimeMs())) void this.#pollService(service, port);
-    clearTimeout(this.#timer);
+    clearTimeout(this.#pollTimer);
     const deadline = this.#checks.deadline();
     if (deadline === NEVER) return;
     const delayMs = Math.min(MAX_TIMER_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
-    this.#timer = setTimeout(() => this.#poll(), delayMs);
+    this.#pollTimer = setTimeout(() => this.#pollDueServices(), delayMs);
   }
 
   async #pollService(service: ServiceKey, port: number): Promise<void> {
@@ -120,16 +120,16 @@ export class KubeProxyHealthController {
       );
       this.#scheduleOnChange();
     }
-    this.#poll();
+    this.#pollDueServices();
   }
 
   /** Triggers a reconciliation after a readiness change: at once for the first, and batched for those that follow. */
   #scheduleOnChange(): void {
-    if (this.#isClosed || this.#reportTimer !== undefined) return;
-    const delayMs = Math.max(0, this.#reportedAt + MIN_CHANGE_INTERVAL_MS - bootTimeMs());
-    this.#reportTimer = setTimeout(() => {
-      this.#reportTimer = undefined;
-      this.#reportedAt = bootTimeMs();
+    if (this.#isClosed || this.#onChangeTimer !== undefined) return;
+    const delayMs = Math.max(0, this.#lastOnChangeAt + MIN_CHANGE_INTERVAL_MS - bootTimeMs());
+    this.#onChangeTimer = setTimeout(() => {
+      this.#onChangeTimer = undefined;
+      this.#lastOnChangeAt = bootTimeMs();
       this.#options.onChange();
     }, delayMs);
   }

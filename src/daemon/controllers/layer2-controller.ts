@@ -36,7 +36,7 @@ export type Layer2ControllerOptions = {
 export class Layer2Controller implements Controller {
   readonly #options: Layer2ControllerOptions;
   /** The layer 2 VIPs that the last `VipPlan` gave to no host, kept for status. */
-  #unserved: readonly AddressStatus[] = [];
+  #unservedVips: readonly AddressStatus[] = [];
 
   constructor(options: Layer2ControllerOptions) {
     this.#options = options;
@@ -51,14 +51,14 @@ export class Layer2Controller implements Controller {
   }
 
   apply(plan: VipPlan): void {
-    this.#unserved = plan.unserved;
+    this.#unservedVips = plan.unserved;
     const { failover, election, markExpiredLeases } = this.#options;
     const event = layer2PlanEventOf(plan, election());
-    failover.dispatch({ ...event, desired: markExpiredLeases(event.desired) });
+    failover.dispatch({ ...event, plannedVips: markExpiredLeases(event.plannedVips) });
   }
 
   addresses(): readonly AddressStatus[] {
-    return [...this.#options.failover.layer2Driver.statuses(), ...this.#unserved];
+    return [...this.#options.failover.layer2Driver.statuses(), ...this.#unservedVips];
   }
 
   codedProblems(): readonly Problem[] {

@@ -44,7 +44,7 @@ export function makeBgpController(sources: BgpSources): BgpController {
     },
     labels: () => ownLabels(cluster.nodeLabels(), config.host.node),
     links: () => rtnetlink.observed().links.values(),
-    nicsUp: () => layer2.host().nics.flatMap(({ name, up }) => (up ? [name] : [])),
+    nicsWithCarrier: () => layer2.host().nics.flatMap(({ name, up }) => (up ? [name] : [])),
     ifIndexOf: (nic) => {
       const { links } = rtnetlink.observed();
       return links.values().find(({ name }) => name === nic)?.index ?? 0;
@@ -53,7 +53,7 @@ export function makeBgpController(sources: BgpSources): BgpController {
       const ours = rtnetlink.observed().addresses.values().filter(isVip);
       return new Set(ours.map(({ ip }) => ip));
     },
-    isOurs: isVip,
+    isOwnVip: isVip,
     heldRoutedVips: () => routed.presentVips(),
     poolOf: (ip) => vipModes.poolOf(ip),
     services: () => cluster.services(),

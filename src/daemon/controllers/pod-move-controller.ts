@@ -19,7 +19,7 @@ export type PodMoveOptions = {
 export class PodMoveController implements Controller {
   readonly moves: PodMoves;
   readonly #options: PodMoveOptions;
-  readonly #timer = new DeadlineTimer(() => this.#advance());
+  readonly #probeTimer = new DeadlineTimer(() => this.#sendDueProbes());
   #isClosed = false;
 
   constructor(options: PodMoveOptions) {
@@ -29,27 +29,27 @@ export class PodMoveController implements Controller {
 
   apply(): void {
     this.moves.forgetUnusedVips();
-    this.#timer.set(this.moves.deadline());
+    this.#probeTimer.set(this.moves.deadline());
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#timer.close();
+    this.#probeTimer.close();
   }
 
-  #advance(): void {
+  #sendDueProbes(): void {
     if (this.#isClosed) return;
     const { probes, hasChanged } = this.moves.advance(bootTimeMs());
     for (const probe of probes)
-      void this.#send(probe).then((result) => {
+      void this.#probeKubeProxy(probe).then((result) => {
         this.moves.recordResult(probe, result, bootTimeMs());
-        this.#advance();
+        this.#sendDueProbes();
       });
-    this.#timer.set(this.moves.deadline());
+    this.#probeTimer.set(this.moves.deadline());
     if (hasChanged) this.#options.onChange();
   }
 
-  async #send({ node, port, vip }: Probe): Promise<ProbeResult> {
+  async #probeKubeProxy({ node, port, vip }: Probe): Promise<ProbeResult> {
     // Probe a node IP of the VIP's family, because kube-proxy writes the rules of each IP family separately.
     const ips = this.#options.nodes().get(node as NodeName)?.internalIps ?? [];
     const fallbackIp = node === this.#options.node ? LOOPBACK : undefined;

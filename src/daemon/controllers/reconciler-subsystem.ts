@@ -115,11 +115,11 @@ export function buildReconciler(
   changes.on('vips-leaving', (ips) => resetConnections(ips.filter((ip) => reconciler.wasStatic(ip))));
   return {
     reconciler,
-    reconcileNow: () => scheduler.now(),
+    reconcileNow: () => scheduler.runNow(),
     /** Runs the first reconciliation. Until then, changes are ignored. */
     start(): void {
       reconciler.start();
-      scheduler.now();
+      scheduler.runNow();
     },
     /** Stops reconciling at shutdown. The VIP log stays open until `close()`, so that the removal of VIPs is still logged. */
     quiesce: () => reconciler.close(),

@@ -12,15 +12,15 @@ import { bootTimeMs } from '../../sys/clock.ts';
 
 const LINES_BURST = 10_000;
 const LINES_PER_S = 1_000;
-const SUMMARY_MS = 1_000;
+const SUMMARY_DELAY_MS = 1_000;
 /** The kinds of VIP reports that are normal operation and logged as `info`: a VIP was added or removed. */
 const INFO_REPORTS: ReadonlySet<string> = new Set(['held', 'dropped']);
 
 export class ReportLog {
   readonly #logger: Logger;
-  readonly #budget = new TokenBucket(LINES_PER_S, LINES_BURST);
+  readonly #lineBudget = new TokenBucket(LINES_PER_S, LINES_BURST);
   #suppressedCounts = new Map<EventName, number>();
-  #timer: NodeJS.Timeout | undefined;
+  #summaryTimer: NodeJS.Timeout | undefined;
 
   constructor(logger: Logger) {
     this.#logger = logger;
@@ -41,18 +41,18 @@ export class ReportLog {
 
   /** Logs how many lines the rate limit has suppressed since the last summary, if any. */
   close(): void {
-    clearTimeout(this.#timer);
+    clearTimeout(this.#summaryTimer);
     if (this.#suppressedCounts.size > 0) this.#summarise();
   }
 
   #logLine(level: 'info' | 'warn', fields: Readonly<Record<string, unknown>>, event: EventName): void {
-    if (this.#budget.take(1, bootTimeMs()) === 1) return this.#logger[level](fields, event);
+    if (this.#lineBudget.take(1, bootTimeMs()) === 1) return this.#logger[level](fields, event);
     this.#suppressedCounts.set(event, (this.#suppressedCounts.get(event) ?? 0) + 1);
-    this.#timer ??= setTimeout(() => this.#summarise(), SUMMARY_MS).unref();
+    this.#summaryTimer ??= setTimeout(() => this.#summarise(), SUMMARY_DELAY_MS).unref();
   }
 
   #summarise(): void {
-    this.#timer = undefined;
+    this.#summaryTimer = undefined;
     this.#logger.warn({ counts: Object.fromEntries(this.#suppressedCounts) }, 'address.more');
     this.#suppressedCounts = new Map();
   }

@@ -74,7 +74,7 @@ export class RoutedController implements Controller {
 
   apply(plan: VipPlan): void {
     const { vipModes } = this.#options;
-    const name = this.#chooseName();
+    const name = this.#chooseLinkName();
     this.#driver.interface = name;
     vipModes.trimCaches(new Set(plan.addresses.map(({ ip }) => ip)));
     const routedVips = routedVipsOf(plan);
@@ -82,11 +82,11 @@ export class RoutedController implements Controller {
     this.#driverInput = [routedVips, plan.areServicesListed, isUnwanted];
     const aggregates = routedVips.filter(mayStay).flatMap(({ ip }) => vipModes.aggregateOf(ip) ?? []);
     const bypassReady = this.#options.bypass?.setAggregates(aggregates, name);
-    if (bypassReady === undefined) this.#program();
-    else void bypassReady.then(() => this.#program());
+    if (bypassReady === undefined) this.#passPlanToDriver();
+    else void bypassReady.then(() => this.#passPlanToDriver());
   }
 
-  #program(): void {
+  #passPlanToDriver(): void {
     // The plan is outdated if routing rules for an aggregate have failed or succeeded since it was made. Request a new plan then.
     const { bypass, vipModes, onChange } = this.#options;
     if (textOf(bypass?.withoutRules) !== textOf(vipModes.rulelessAggregates)) return onChange();
@@ -149,7 +149,7 @@ export class RoutedController implements Controller {
     );
   }
 
-  #chooseName(): string {
+  #chooseLinkName(): string {
     const { config, rtnetlink, vipModes } = this.#options;
     return chooseRoutedLinkName({
       configuredName: config.virtual.interface,

@@ -34,7 +34,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     rtnetlink,
     isHostIp: (ip) => hostWatches.addresses.availabilityOf(ip) !== undefined,
     syncRules: () => sourceRouting.syncNow(),
-    rejected: () => sourceRouting.refused,
+    rejectedAggregates: () => sourceRouting.refused,
   });
   const socket = descriptors.socket('free-addresses');
   const sourceRouting: SourceRouting = sourceRoutingOf(

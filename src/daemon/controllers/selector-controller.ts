@@ -20,17 +20,17 @@ export type SelectorOptions = {
 export class SelectorController implements Controller {
   readonly delayedWithdrawals = new DelayedWithdrawals();
   readonly #options: SelectorOptions;
-  readonly #timer: DeadlineTimer;
+  readonly #withdrawalTimer: DeadlineTimer;
   #plan: VipPlan | undefined;
 
   constructor(options: SelectorOptions) {
     this.#options = options;
-    this.#timer = new DeadlineTimer(options.onChange);
+    this.#withdrawalTimer = new DeadlineTimer(options.onChange);
   }
 
   apply(plan: VipPlan): void {
     this.#plan = plan;
-    this.#timer.set(this.delayedWithdrawals.finish());
+    this.#withdrawalTimer.set(this.delayedWithdrawals.finish());
   }
 
   codedProblems(): readonly Problem[] {
@@ -48,6 +48,6 @@ export class SelectorController implements Controller {
   }
 
   close(): void {
-    this.#timer.close();
+    this.#withdrawalTimer.close();
   }
 }

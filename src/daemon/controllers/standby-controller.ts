@@ -51,30 +51,30 @@ export type StandbyOptions = {
 export class StandbyController implements Controller {
   readonly #options: StandbyOptions;
   readonly #absentHosts = new AbsentHosts();
-  readonly #timer: DeadlineTimer;
+  readonly #reconcileTimer: DeadlineTimer;
   #startingUntil: Instant | undefined;
   #plan: VipPlan | undefined;
   #hasRoutedVips = false;
-  #tags: readonly number[] | undefined;
+  #gossipTags: readonly number[] | undefined;
   #isStopping = false;
 
   constructor(options: StandbyOptions) {
     this.#options = options;
-    this.#timer = new DeadlineTimer(options.onChange);
+    this.#reconcileTimer = new DeadlineTimer(options.onChange);
     this.#startingUntil = after(options.now(), MAX_STARTING_MS);
   }
 
   get tags(): readonly number[] {
-    if (this.#tags !== undefined || !this.#options.mayHaveRoutedVips()) return this.#tags ?? [];
+    if (this.#gossipTags !== undefined || !this.#options.mayHaveRoutedVips()) return this.#gossipTags ?? [];
     return [STARTING_TAG, ...ALL_ROUTES_DOWN];
   }
 
   /** Returns the other hosts' states. An unreachable host counts as serving while routers keep its routes. Call once per `VipPlan`. */
   others(members: readonly HostState[]): readonly HostState[] {
     const { election, reachability, bgp, now } = this.#options;
-    const current = election();
-    if (current === undefined) return members;
-    const { swim, detector } = current;
+    const activeElection = election();
+    if (activeElection === undefined) return members;
+    const { swim, detector } = activeElection;
     const isHealthy = swim.healthScore === 0 && !detector.isAnyIsolated && swim.sampleAlive(1).length > 0;
     const evidence = {
       failureOf: (name: string) => swim.failure(name as MemberName),
@@ -110,8 +110,8 @@ export class StandbyController implements Controller {
       probed.flatMap((name) => this.#probeTargetOf(name) ?? []),
     );
     const deadline = this.#hasRoutedVips ? this.#absentHosts.deadline() : NEVER;
-    this.#timer.set(earliest(deadline, this.#startingUntil ?? NEVER));
-    this.#updateTags();
+    this.#reconcileTimer.set(earliest(deadline, this.#startingUntil ?? NEVER));
+    this.#updateGossipTags();
   }
 
   /**
@@ -121,7 +121,7 @@ export class StandbyController implements Controller {
   async beforeStop(drain: (() => void) | undefined): Promise<void> {
     const { now } = this.#options;
     this.#isStopping = true;
-    this.#updateTags();
+    this.#updateGossipTags();
     const routed = () => (this.#plan === undefined ? [] : routedVipsOf(this.#plan));
     const hasOtherHosts = this.#plan?.hosts.snapshot.others?.some(({ isUsable }) => isUsable) === true;
     if (
@@ -139,18 +139,18 @@ export class StandbyController implements Controller {
   }
 
   close(): void {
-    this.#timer.close();
+    this.#reconcileTimer.close();
   }
 
-  #updateTags(): void {
+  #updateGossipTags(): void {
     const { bgp, onTags } = this.#options;
     const { serving = [], routeTags, areServicesListed } = this.#plan ?? {};
     // Until the Services are listed, gossip that all routes are down. Routed VIPs may exist that this host does not know yet.
-    const withoutRouted = areServicesListed ? [] : ALL_ROUTES_DOWN;
+    const tagsWithoutRoutes = areServicesListed ? [] : ALL_ROUTES_DOWN;
     const before = this.tags;
-    this.#tags =
+    this.#gossipTags =
       routeTags === undefined
-        ? withoutRouted
+        ? tagsWithoutRoutes
         : [
             ...serving,
             ...routeTags,
@@ -159,7 +159,7 @@ export class StandbyController implements Controller {
             ...(bgp.routers().length > 0 ? [HAS_BGP_PEERS_TAG] : []),
             ...(this.#startingUntil === undefined || this.#isStopping ? [] : [STARTING_TAG]),
           ];
-    if (!isSameList(before, this.#tags)) onTags();
+    if (!isSameList(before, this.#gossipTags)) onTags();
   }
 
   #standbyWaits(): ExitWaits {

@@ -24,9 +24,9 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly #queryUsage: (() => Promise<StoreUsage | undefined>) | undefined;
   /** The descriptors that systemd should have, by name. The value is undefined for one inherited from systemd, which needs no resending. */
   readonly #expectedDescriptors: Map<string, number | undefined>;
-  #timer: NodeJS.Timeout | undefined;
+  #verifyTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
-  #lossText: string | undefined;
+  #problemText: string | undefined;
 
   /** `queryUsage` asks systemd how many descriptors it stores. It is undefined if lbd does not run under systemd. */
   constructor(
@@ -44,58 +44,58 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly keep = (name: string, fd: number): void => {
     this.#store.keep(name, fd);
     this.#expectedDescriptors.set(name, fd);
-    this.#verifyIn(VERIFY_DELAY_MS);
+    this.#scheduleVerify(VERIFY_DELAY_MS);
   };
 
   readonly drop = (name: string): void => {
     this.#store.drop(name);
     this.#expectedDescriptors.delete(name);
-    if (this.#timer !== undefined) this.#verifyIn(VERIFY_DELAY_MS);
+    if (this.#verifyTimer !== undefined) this.#scheduleVerify(VERIFY_DELAY_MS);
   };
 
   /** True if systemd lacks some sockets, so that their nftables tables will vanish when this process exits. */
   get hasMissingSockets(): boolean {
-    return this.#lossText !== undefined;
+    return this.#problemText !== undefined;
   }
 
   codedProblems(): readonly Problem[] {
-    return this.#lossText === undefined ? [] : [problem('sockets-not-stored', this.#lossText)];
+    return this.#problemText === undefined ? [] : [problem('sockets-not-stored', this.#problemText)];
   }
 
   /** Stops checking and resending. Call this before the stored sockets are closed, because their descriptor numbers may be reused. */
   quiesce(): void {
     this.#isClosed = true;
-    clearTimeout(this.#timer);
-    this.#timer = undefined;
+    clearTimeout(this.#verifyTimer);
+    this.#verifyTimer = undefined;
   }
 
-  #verifyIn(delayMs: number, shouldResend = false): void {
+  #scheduleVerify(delayMs: number, shouldResend = false): void {
     if (this.#queryUsage === undefined || this.#isClosed) return;
-    clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => void this.#verify(shouldResend), delayMs).unref();
+    clearTimeout(this.#verifyTimer);
+    this.#verifyTimer = setTimeout(() => void this.#verify(shouldResend), delayMs).unref();
   }
 
   async #verify(shouldResend: boolean): Promise<void> {
-    const timer = this.#timer;
+    const timer = this.#verifyTimer;
     if (shouldResend)
       for (const [name, fd] of this.#expectedDescriptors) if (fd !== undefined) this.#store.keep(name, fd);
     const usage = await this.#queryUsage?.();
     // A descriptor was stored or dropped during the query, so the result is outdated. A new check is already scheduled.
-    if (this.#timer !== timer) return;
-    this.#timer = undefined;
-    if (usage === undefined) return this.#verifyIn(RETRY_MS, this.hasMissingSockets);
+    if (this.#verifyTimer !== timer) return;
+    this.#verifyTimer = undefined;
+    if (usage === undefined) return this.#scheduleVerify(RETRY_MS, this.hasMissingSockets);
     if (usage.count >= this.#expectedDescriptors.size) {
-      this.#lossText = undefined;
+      this.#problemText = undefined;
       return;
     }
     // Sockets are missing. Resend them once before warning: the first message may have found systemd's queue full.
-    if (!shouldResend) return this.#verifyIn(0, true);
+    if (!shouldResend) return this.#scheduleVerify(0, true);
     const [count, expected, cause] = [usage.count, this.#expectedDescriptors.size, causeOf(usage)];
     const lossText = `systemd stored only ${count} of ${expected} sockets, so a restart of lbd interrupts its nftables rules: ${cause}`;
-    if (lossText !== this.#lossText)
+    if (lossText !== this.#problemText)
       this.#logger.warn({ count, expected, cause }, 'systemd.sockets-not-stored');
-    this.#lossText = lossText;
-    this.#verifyIn(RETRY_MS, true);
+    this.#problemText = lossText;
+    this.#scheduleVerify(RETRY_MS, true);
   }
 }
 

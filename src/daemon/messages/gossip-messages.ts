@@ -9,8 +9,8 @@ export const REFUSED = 'refused' satisfies KeyMismatch;
 const TEXT_BY_CODE: Readonly<Record<string, string>> = FAILURE_TEXTS;
 
 /** Converts the code for why a member is down to a message; undefined if the reason is unknown. */
-export function downReasonText(silence: string | undefined): string | undefined {
-  return silence === undefined ? undefined : (TEXT_BY_CODE[silence] ?? silence);
+export function downReasonText(reasonCode: string | undefined): string | undefined {
+  return reasonCode === undefined ? undefined : (TEXT_BY_CODE[reasonCode] ?? reasonCode);
 }
 
 export const COMPARE_KEYS = 'compare "lbctl keys list" on both hosts';

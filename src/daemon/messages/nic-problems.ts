@@ -7,8 +7,8 @@ import type { Problem } from '../types.ts';
 import { problem } from './problem.ts';
 
 /** The problem for a NIC that should carry VIPs but is down, has no carrier or has no IP address. */
-export function nicProblem(trouble: NicFault, link: Pick<Link, 'flags'> | undefined): Problem {
-  const { kind, name: nic, subnets, lostAddress } = trouble;
+export function nicProblem(fault: NicFault, link: Pick<Link, 'flags'> | undefined): Problem {
+  const { kind, name: nic, subnets, lostAddress } = fault;
   const where = subnets.length === 0 ? 'on it' : `in ${subnets.map(formatPrefix).join(' and ')}`;
   const consequence = `this host cannot serve VIPs ${where}`;
   if (kind === 'no-address') {

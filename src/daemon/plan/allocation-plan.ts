@@ -23,10 +23,10 @@ export type AllocationPlan = {
 type VipSource = 'list' | 'cache' | 'none';
 
 type ClusterKnowledge = {
-  readonly hasServices: boolean;
+  readonly areServicesListed: boolean;
   readonly hasCachedServices: boolean;
   /** lbd need not wait for the Node list. This run or an earlier one got it or was denied it, or an older version wrote the Service cache. */
-  readonly hasNodes: boolean;
+  readonly areNodesKnown: boolean;
 };
 
 /**
@@ -34,9 +34,13 @@ type ClusterKnowledge = {
  * Node (k3s ServiceLB writes those). The Nodes saved by an earlier run suffice, so Services work after a reboot without the API
  * server. Older versions saved no Nodes, so lbd does not wait after an upgrade from one.
  */
-export function vipSourceOf({ hasServices, hasCachedServices, hasNodes }: ClusterKnowledge): VipSource {
-  if (!hasNodes) return 'none';
-  if (hasServices) return 'list';
+export function vipSourceOf({
+  areServicesListed,
+  hasCachedServices,
+  areNodesKnown,
+}: ClusterKnowledge): VipSource {
+  if (!areNodesKnown) return 'none';
+  if (areServicesListed) return 'list';
   return hasCachedServices ? 'cache' : 'none';
 }
 

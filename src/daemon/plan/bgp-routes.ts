@@ -59,26 +59,26 @@ const ROUTED_COMPARISON: Comparison<RoutedAddress> = {
  * existing ones. So an old Service cannot displace other routes when its spec or labels change (safety rule 14).
  */
 export class RouteInputCache {
-  readonly #entries = new Map<Ip, CacheEntry>();
+  readonly #entriesByIp = new Map<Ip, CacheEntry>();
   #lastResult: readonly RoutedAddress[] = [];
   /** The priority of the next new route, for peers with `max_prefixes`. It ranks behind all existing routes. */
   #nextRank = 0;
   /** The aggregate routes found by the current `read()`, keyed by prefix text. */
-  #aggregates = new Map<string, Aggregate>();
+  #aggregateCache = new Map<string, Aggregate>();
   #policy: RoutingPolicy | undefined;
 
   /** Returns the BGP input of each VIP that may be advertised, from the cache if the VIP is unchanged. */
   *read(inputs: RoutingInputs): Steps<CacheEntries> {
     const entries: CacheEntry[] = [];
-    this.#aggregates = new Map();
+    this.#aggregateCache = new Map();
     yield* eachInSteps(inputs.addresses, (address) => {
       if (isAdvertised(address, inputs)) entries.push(this.#entryOf(address, inputs));
     });
     for (const { routed } of entries)
       if (routed.createdAt < UNRANKED) this.#nextRank = Math.max(this.#nextRank, routed.createdAt + 1);
-    if (entries.length < this.#entries.size) {
+    if (entries.length < this.#entriesByIp.size) {
       const present = new Set(entries.map(({ address }) => address.ip));
-      for (const ip of this.#entries.keys()) if (!present.has(ip)) this.#entries.delete(ip);
+      for (const ip of this.#entriesByIp.keys()) if (!present.has(ip)) this.#entriesByIp.delete(ip);
     }
     return entries;
   }
@@ -98,18 +98,18 @@ export class RouteInputCache {
 
   #entryOf(address: PlannedVip, inputs: RoutingInputs): CacheEntry {
     const { ip, services } = address;
-    const [only, ...others] = services as readonly ServiceKey[];
+    const [onlyService, ...others] = services as readonly ServiceKey[];
     const cacheKey: CacheEntry['cacheKey'] = [
       address,
-      only && inputs.services.get(only),
-      only && inputs.endpointsOf?.(only, familyOf(ip)),
+      onlyService && inputs.services.get(onlyService),
+      onlyService && inputs.endpointsOf?.(onlyService, familyOf(ip)),
       inputs.endpointsOf !== undefined,
       inputs.isHeld(address),
       inputs.poolOf(ip),
       inputs.isLeaving,
       inputs.policy,
     ];
-    const previous = this.#entries.get(ip);
+    const previous = this.#entriesByIp.get(ip);
     if (previous !== undefined && others.length === 0 && isSameList(previous.cacheKey, cacheKey))
       return previous;
     const labels = serviceLabels(address, inputs.services);
@@ -132,20 +132,20 @@ export class RouteInputCache {
       cacheKey,
       routed,
     };
-    this.#entries.set(ip, entry);
+    this.#entriesByIp.set(ip, entry);
     return entry;
   }
 
   #aggregateOf(route: Prefix, { policy }: RoutingInputs): Aggregate | undefined {
     if (policy === undefined || route.length === FAMILY_BITS[familyOf(route.network)]) return undefined;
-    if (policy !== this.#policy) this.#aggregates = new Map();
+    if (policy !== this.#policy) this.#aggregateCache = new Map();
     this.#policy = policy;
     const key = formatPrefix(route);
-    const cached = this.#aggregates.get(key);
+    const cached = this.#aggregateCache.get(key);
     if (cached !== undefined) return cached;
     const pools = poolsInAggregate(route, policy.pools);
     const aggregate = { pools, needsHostRoutes: policy.rules.some((rule) => splitsAggregate(rule, pools)) };
-    this.#aggregates.set(key, aggregate);
+    this.#aggregateCache.set(key, aggregate);
     return aggregate;
   }
 }

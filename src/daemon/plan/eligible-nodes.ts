@@ -32,7 +32,7 @@ export type EligibilityInput = {
   readonly usableNodes?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => UsableNodes) | undefined;
   /** Nodes where Cilium replaces kube-proxy. Cilium treats an endpoint without `nodeName` as local; kube-proxy never does. */
   readonly ciliumNodes?: ReadonlySet<string> | undefined;
-  readonly fresh: boolean;
+  readonly isFresh: boolean;
   readonly isForEgress?: (service: Service) => boolean;
   /** Whether to exclude Nodes labelled `exclude-from-external-load-balancers`. `last`: use them only as a last resort. */
   readonly excludeLabelled: boolean | 'last';
@@ -63,9 +63,9 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
   const endpointNodes = new Map<ServiceKey, NodesByFamily>();
   /** Services whose pods use the VIP as their egress IP. */
   const egressServices = new Set<ServiceKey>();
-  const localKeys = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
-  if (localKeys.size > 0) {
-    yield* eachInSteps(slicesOf(input.endpointSlices, localKeys), ([service, slices]) => {
+  const localPolicyKeys = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
+  if (localPolicyKeys.size > 0) {
+    yield* eachInSteps(slicesOf(input.endpointSlices, localPolicyKeys), ([service, slices]) => {
       endpointNodes.set(service, {
         v4: nodesOf(slices, 'IPv4', input.ciliumNodes),
         v6: nodesOf(slices, 'IPv6', input.ciliumNodes),
@@ -82,7 +82,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
   const unserved: UnservedService[] = [];
   const { labels, poolOf } = input;
   const endpointsOf = (key: ServiceKey, ip: Ip): UsableNodes | undefined => {
-    if (!localKeys.has(key)) return undefined;
+    if (!localPolicyKeys.has(key)) return undefined;
     const endpoints = endpointNodes.get(key)?.[familyOf(ip)] ?? NO_NODES;
     return input.usableNodes?.(key, ip, endpoints) ?? currentUsableNodes(endpoints);
   };
@@ -93,9 +93,9 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
       return;
     }
     const keys = sortByAge(services as readonly ServiceKey[], input.services);
-    const users = keys.flatMap((key) => input.services.get(key) ?? []);
-    const choice = nodeChoice(poolOf?.(ip), users);
-    const isSpread = () => input.isSpread?.(ip, users) === true;
+    const vipServices = keys.flatMap((key) => input.services.get(key) ?? []);
+    const choice = nodeChoice(poolOf?.(ip), vipServices);
+    const isSpread = () => input.isSpread?.(ip, vipServices) === true;
     const add = (placement: Placement | undefined): void => {
       const nodes = placement?.nodes;
       const hasNodes = (nodes ?? choice) !== undefined && allowsAnyNode(choice, labels, nodes);
@@ -131,7 +131,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     unhealthyForRouted: unhealthy,
     ...(labels && { labels }),
     ...(poolOf && { poolChoiceOf: (ip: Ip) => nodeChoice(poolOf(ip)) }),
-    isFresh: input.fresh,
+    isFresh: input.isFresh,
     unserved,
   };
 }
@@ -151,7 +151,7 @@ function unhealthyNodes(input: EligibilityInput): ReadonlyMap<string, string> {
   const labelled =
     input.excludeLabelled === 'last' ? knownNodes(input).filter((node) => node.isExcluded) : [];
   const staleUnavailable = input.excludeNetworkUnavailable
-    ? input.rememberedNodes?.filter(hadNoNetwork)
+    ? input.rememberedNodes?.filter(wasNetworkDown)
     : undefined;
   return new Map([
     ...labelled.map(({ name }) => [name, LABELLED_REASON] as const),
@@ -170,7 +170,7 @@ function knownNodes({ nodes, rememberedNodes = [] }: EligibilityInput): readonly
  * Whether the Node was `NetworkUnavailable` in an earlier run, and its current state is unknown. Calico sets that condition at
  * shutdown. After a boot without the API server, the stale condition must not exclude all hosts (safety rule 7).
  */
-function hadNoNetwork({ state, networkUnavailable }: KnownNode): boolean {
+function wasNetworkDown({ state, networkUnavailable }: KnownNode): boolean {
   return networkUnavailable && state === 'unlisted';
 }
 
@@ -274,7 +274,7 @@ function excludedNodes(input: EligibilityInput): ReadonlySet<string> {
   const excluded = new Set<string>();
   for (const node of knownNodes(input)) {
     const isLabelled = input.excludeLabelled === true && node.isExcluded;
-    const lacksNetwork = input.excludeNetworkUnavailable && node.networkUnavailable && !hadNoNetwork(node);
+    const lacksNetwork = input.excludeNetworkUnavailable && node.networkUnavailable && !wasNetworkDown(node);
     if (isLabelled || lacksNetwork) excluded.add(node.name);
   }
   return excluded;

@@ -33,36 +33,36 @@ export function followPrefix(
   networks: KnownPrefixes,
   pools: Pools,
 ): readonly Ingress[] {
-  const entries = new Map<string, Ingress>();
+  const ingressByKey = new Map<string, Ingress>();
   const oldIps: string[] = [];
   const add = (entry: Ingress, key = entry.ip ?? entry.hostname ?? '') => {
-    if (!entries.has(key)) entries.set(key, entry);
+    if (!ingressByKey.has(key)) ingressByKey.set(key, entry);
   };
   for (const entry of ingress) {
     const ip = entry.ip === undefined ? undefined : parseIp(entry.ip);
-    const successor = ip && successorOf(ip, networks, pools);
-    if (ip === undefined || successor === undefined) {
+    const rewrittenIp = ip && rewrittenIpOf(ip, networks, pools);
+    if (ip === undefined || rewrittenIp === undefined) {
       add(entry);
       continue;
     }
     const network = formatPrefix(networkOf(ip));
     // Keep the order if the status has VIPs in two valid prefixes. Hosts may disagree on which is newer, and would swap them.
-    const keepsOrder = networks.preferred.has(network) && ingress.some((each) => each.ip === successor);
-    if (!keepsOrder) add({ ...entry, ip: successor });
+    const keepsOrder = networks.preferred.has(network) && ingress.some((each) => each.ip === rewrittenIp);
+    if (!keepsOrder) add({ ...entry, ip: rewrittenIp });
     if (!networks.existing.has(network)) continue;
     add(entry, ip);
     oldIps.push(ip);
   }
   // Drop VIPs in old prefixes, oldest first, if the status is full. Old prefixes can last weeks, and must not push out the IPv4 VIP.
-  for (const ip of oldIps.toReversed()) if (entries.size > MAX_SERVICE_VIPS) entries.delete(ip);
-  return [...entries.values()];
+  for (const ip of oldIps.toReversed()) if (ingressByKey.size > MAX_SERVICE_VIPS) ingressByKey.delete(ip);
+  return [...ingressByKey.values()];
 }
 
 /** Returns `ip` with the current IPv6 prefix. Undefined if it already has that prefix or must not change. */
-function successorOf(ip: Ip, { currentPrefix, foreign }: KnownPrefixes, pools: Pools): Ip | undefined {
+function rewrittenIpOf(ip: Ip, { currentPrefix, foreign }: KnownPrefixes, pools: Pools): Ip | undefined {
   if (familyOf(ip) === 'v4' || isInPool(locate(pools, ip)) || foreign.has(formatPrefix(networkOf(ip))))
     return undefined;
-  const successor = withPrefix(ip, currentPrefix);
-  const isInPrefixPool = locate(pools, successor).range?.pool.network !== undefined;
-  return isInPrefixPool && (isUniqueLocal(ip) || !isUniqueLocal(successor)) ? successor : undefined;
+  const rewrittenIp = withPrefix(ip, currentPrefix);
+  const isInPrefixPool = locate(pools, rewrittenIp).range?.pool.network !== undefined;
+  return isInPrefixPool && (isUniqueLocal(ip) || !isUniqueLocal(rewrittenIp)) ? rewrittenIp : undefined;
 }

@@ -21,16 +21,16 @@ export function nodeChoice(
   services: readonly Service[] = [],
 ): NodeChoice | undefined {
   if (!services.some(hasNodeSelectors)) return pool && poolChoice(pool);
-  const deciding = decidingServices(services);
+  const selectingServices = decidingServices(services);
   const selectorsIn = (annotation: Annotation<readonly string[]>): readonly (readonly string[])[] =>
-    deciding.flatMap((service) => {
+    selectingServices.flatMap((service) => {
       const texts = annotationValue(service, annotation) ?? [];
       return texts.length > 0 ? [texts] : [];
     });
   const withSource = (source: string, texts: Iterable<string>) =>
     Array.from(texts, (text): SelectorText => [source, [text]]);
   const [preferred = []] = selectorsIn(ANNOTATIONS.preferNodes);
-  return combine(
+  return mergeSelectors(
     pool,
     withSource(ANNOTATIONS.nodeSelector.name, new Set(selectorsIn(ANNOTATIONS.nodeSelector).flat())),
     withSource(ANNOTATIONS.preferNodes.name, preferred),
@@ -48,12 +48,12 @@ export function poolSelectsNodes({ rules }: SelectorPool): boolean {
 const choicesByPool = new WeakMap<SelectorPool, NodeChoice | undefined>();
 
 function poolChoice(pool: SelectorPool): NodeChoice | undefined {
-  if (!choicesByPool.has(pool)) choicesByPool.set(pool, combine(pool, [], []));
+  if (!choicesByPool.has(pool)) choicesByPool.set(pool, mergeSelectors(pool, [], []));
   return choicesByPool.get(pool);
 }
 
 /** Merges a pool's node selectors with those of Services. The Services' preferred nodes rank before the pool's. */
-function combine(
+function mergeSelectors(
   pool: SelectorPool | undefined,
   required: readonly SelectorText[],
   preferred: readonly SelectorText[],
@@ -67,10 +67,10 @@ function combine(
     [...(nodeSelector === undefined ? [] : [poolSelector('node_selector', nodeSelector)]), ...required],
     [...preferred, ...preferNodes.map((text) => poolSelector('prefer_nodes', [text]))],
   ];
-  return lists.flat().length === 0 ? undefined : compile(JSON.stringify(lists));
+  return lists.flat().length === 0 ? undefined : compileSelectors(JSON.stringify(lists));
 }
 
-const compile = memoize(MAX_CACHED_CHOICES, (key): NodeChoice => {
+const compileSelectors = memoize(MAX_CACHED_CHOICES, (key): NodeChoice => {
   const [required, preferred] = JSON.parse(key) as [SelectorText[], SelectorText[]];
   return {
     key,

@@ -46,7 +46,7 @@ export function* ownRouteTags(
   { wanted, fault, isHeld }: OwnRouteInputs,
 ): Steps<OwnRouteTags> {
   if (routed.length === 0) return {};
-  const choices = new Map<NodeChoice, Set<'served' | 'left' | 'lacking'>>();
+  const bySelector = new Map<NodeChoice, Set<'served' | 'left' | 'lacking'>>();
   /** Which BGP peers get this host's routes. One entry per group of VIPs with the same BGP rules, and one per VIP that is not added. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
   const blockedClasses = new Set<RouteClass>();
@@ -60,7 +60,7 @@ export function* ownRouteTags(
     const isUp = routeClass?.isUp ?? fault !== 'down';
     const isWanted = placement === 'here' || isKept;
     const state = isWanted && isUp ? 'served' : isWanted || declinedReach ? 'lacking' : 'left';
-    if (choice !== undefined) choices.set(choice, (choices.get(choice) ?? new Set()).add(state));
+    if (choice !== undefined) bySelector.set(choice, (bySelector.get(choice) ?? new Set()).add(state));
     if (routeClass === undefined) return;
     if (routeClass.isBlocked && blockedClasses.size < MAX_BLOCKED_TAGS) blockedClasses.add(routeClass);
     const reach = routeClass.isUp ? routeClass.peers : 'down';
@@ -70,7 +70,7 @@ export function* ownRouteTags(
   });
   const labels = rules.labels?.get(self.node);
   // Gossip a node selector as served only if this host serves all of its VIPs. Older versions cannot read exceptions for single VIPs.
-  const served = [...choices].flatMap(([choice, all]) => {
+  const served = [...bySelector].flatMap(([choice, all]) => {
     const isSelected = rules.labels === undefined || excludingSelector(choice, labels) === undefined;
     const isServed = all.has('served') && !all.has('lacking') && isSelected;
     return isServed
@@ -78,10 +78,11 @@ export function* ownRouteTags(
       : [];
   });
   // Without Node labels, this host does not know its `prefer_nodes` rank. Gossip no list then, so that other hosts compute the rank.
-  const isListed = choices.size > 0 && (rules.labels !== undefined || served.length < choices.size);
+  const includesServing =
+    bySelector.size > 0 && (rules.labels !== undefined || served.length < bySelector.size);
   const all = [...reaches.values()];
   return {
-    ...(isListed && { serving: servingTags(served) }),
+    ...(includesServing && { serving: servingTags(served) }),
     routeTags: [
       ...reachTags(all),
       ...blockedClasses.values().map(({ scopes }) => blockedTag(scopes)),

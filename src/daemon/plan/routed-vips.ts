@@ -78,9 +78,9 @@ export function placeRoutedVip(
     return { ...common, placement: 'unknown', reason: 'it is not known yet which hosts have endpoints' };
   if (ineligibility === 'not-selected' && inputs.hosts.snapshot.rules.labels === undefined)
     return { ...common, placement: 'unknown', reason: whyNotHere(ineligibility, target, inputs) };
-  const until = delayTextOf(target, ineligibility, effectiveInputs);
-  if (until !== undefined && ineligibility !== undefined) {
-    const reason = `${whyNotHere(ineligibility, target, inputs)}; it stays ${until}`;
+  const untilText = delayTextOf(target, ineligibility, effectiveInputs);
+  if (untilText !== undefined && ineligibility !== undefined) {
+    const reason = `${whyNotHere(ineligibility, target, inputs)}; it stays ${untilText}`;
     return { ...common, placement: 'here', reason, others: otherHostsServe(target, inputs), isLeaving: true };
   }
   const modeUnknownReason = inputs.whyModeUnknown[familyOf(ip)];
@@ -205,18 +205,18 @@ export function membersOfRoutedVip(
   if (plan === undefined) return [];
   const target = constraintsOf(ip, plan.wanted.addresses);
   const { self, rules } = plan.hosts.snapshot;
-  const here = plan.addresses.find((address) => address.ip === ip);
+  const plannedVip = plan.addresses.find((address) => address.ip === ip);
   // This host keeps the VIP if it has it, but would not add it. Other hosts do not know the reason.
-  const isDeclined = here?.placement === 'unknown' || here?.placement === 'kept';
+  const isDeclined = plannedVip?.placement === 'unknown' || plannedVip?.placement === 'kept';
   const isKept = isDeclined && isHeld;
-  const declineReason = isDeclined && !isKept ? here.reason : failure;
+  const declineReason = isDeclined && !isKept ? plannedVip.reason : failure;
   const views = plan.hosts.ineligibilities(target).map(([host, ineligibility]): MemberView => {
-    if (host === self && ineligibility !== undefined && here?.placement === 'here')
+    if (host === self && ineligibility !== undefined && plannedVip?.placement === 'here')
       return {
         name: host.name as MemberName,
         role: 'owner',
         rank: 0,
-        reason: `it serves the VIP for now (${here.reason})`,
+        reason: `it serves the VIP for now (${plannedVip.reason})`,
       };
     const name = host.name as MemberName;
     const why =
@@ -228,7 +228,7 @@ export function membersOfRoutedVip(
     if (idleReason !== undefined) return { name, role: 'candidate', rank: 0, reason: idleReason, ...failing };
     const priorityNote =
       isKept && host === self && !failing
-        ? `it keeps the VIP, but would not add it now (${here.reason})`
+        ? `it keeps the VIP, but would not add it now (${plannedVip.reason})`
         : lastResortText(host, target, rules);
     // A host whose health check fails serves the VIP only if it already held it. For another host, lbd does not know whether it did.
     const serves =
@@ -287,15 +287,15 @@ function cachedText(
   { nodes, rule, choice }: VipConstraints,
   hosts: EligibleHosts,
   topic: string,
-  make: () => string,
+  buildText: () => string,
 ): string {
-  if (nodes !== undefined && choice !== undefined) return make();
+  if (nodes !== undefined && choice !== undefined) return buildText();
   const group = rule ?? nodes ?? choice;
   const byGroup = textCache.get(hosts) ?? new Map<typeof group, Record<string, string>>();
   textCache.set(hosts, byGroup);
   const byTopic = byGroup.get(group) ?? {};
   byGroup.set(group, byTopic);
-  byTopic[topic] ??= make();
+  byTopic[topic] ??= buildText();
   return byTopic[topic];
 }
 

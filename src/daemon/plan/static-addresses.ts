@@ -11,14 +11,14 @@ export type StaticAddress = { readonly name: string; readonly rule: HostRule };
 
 export type StaticAddresses = ReadonlyMap<Ip, StaticAddress>;
 
-const NONE: StaticAddresses = new Map();
-const cache = new WeakMap<readonly StaticAddressConfig[], StaticAddresses>();
+const NO_STATIC_VIPS: StaticAddresses = new Map();
+const vipsByConfig = new WeakMap<readonly StaticAddressConfig[], StaticAddresses>();
 
 /** The VIPs of all `[[address]]` entries, by IP. Returns the same map for the same configuration. */
 export function staticAddresses(configured: readonly StaticAddressConfig[] | undefined): StaticAddresses {
-  if (configured === undefined) return NONE;
-  const byIp = cache.get(configured) ?? new Map(configured.flatMap(entriesOf));
-  cache.set(configured, byIp);
+  if (configured === undefined) return NO_STATIC_VIPS;
+  const byIp = vipsByConfig.get(configured) ?? new Map(configured.flatMap(entriesOf));
+  vipsByConfig.set(configured, byIp);
   return byIp;
 }
 

@@ -67,7 +67,7 @@ export type VipPlan = {
   /** Whether the endpoints are listed. Until they are, any host may serve any VIP. */
   readonly endpointsSynced: boolean;
   /** The free IPs that the next Services would get, to probe in advance. Computed lazily, so that BGP updates do not wait for it. */
-  readonly candidates: () => readonly ProbeCandidate[];
+  readonly ipsToProbe: () => readonly ProbeCandidate[];
   /** This host holds the allocator's Lease. */
   readonly isAllocator: boolean;
   /** An operator has drained this host. */
@@ -105,7 +105,7 @@ export type VipPlanInput = Pick<
   | 'isHeld'
   | 'delaysWithdrawal'
 > &
-  Pick<VipPlan, 'wanted' | 'areServicesListed' | 'candidates' | 'isAllocator' | 'isDrained'> & {
+  Pick<VipPlan, 'wanted' | 'areServicesListed' | 'ipsToProbe' | 'isAllocator' | 'isDrained'> & {
     /** Whether the host drains only because lbd is stopping. */
     readonly isStopping?: boolean;
     /** Every VIP, with the Services that use it. */
@@ -138,13 +138,13 @@ export type VipPlanInput = Pick<
   };
 
 export function* planVips(input: VipPlanInput): Steps<VipPlan> {
-  const { wanted, services, hasGossip, areServicesListed, endpointsSynced, candidates, isAllocator } = input;
-  const local: DesiredAddress[] = [];
+  const { wanted, services, hasGossip, areServicesListed, endpointsSynced, ipsToProbe, isAllocator } = input;
+  const layer2Vips: DesiredAddress[] = [];
   const routed: (readonly [DesiredAddress, VipRoute])[] = [];
   const classes = new Map<Ip, RouteClass>();
   yield* eachInSteps(input.desired, (address) => {
     const routeInfo = input.routeOf(address.ip);
-    if (routeInfo === undefined) return void local.push(address);
+    if (routeInfo === undefined) return void layer2Vips.push(address);
     routed.push([address, routeInfo]);
     // Group the VIPs by which BGP peers get their routes. The groups are used to compare hosts, which needs gossip.
     if (hasGossip && input.classOf !== undefined) classes.set(address.ip, input.classOf(address));
@@ -155,16 +155,16 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
   const hosts = hostsOf(input, classes, isRetired);
   const inputs = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
   const routedVips = yield* mapInSteps(routed, ([address, routeInfo]): PlannedVip => {
-    const decided = placeRoutedVip(address, routeInfo, inputs);
+    const placedVip = placeRoutedVip(address, routeInfo, inputs);
     return {
-      ...decided,
+      ...placedVip,
       kind: 'virtual',
-      ...(isUnadvertised(decided, hosts, input) && { isUnadvertised: true }),
+      ...(isUnadvertised(placedVip, hosts, input) && { isUnadvertised: true }),
     };
   });
   const layer2 = hasGossip
-    ? limitLayer2Vips(local, wanted, services)
-    : { ...splitWithoutGossip(local, inputs), wanted };
+    ? limitLayer2Vips(layer2Vips, wanted, services)
+    : { ...splitWithoutGossip(layer2Vips, inputs), wanted };
   const electionInput = yield* withoutRouted(layer2.wanted, routedVips);
   const addresses = [
     ...routedVips,
@@ -181,7 +181,7 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     electionInput: yield* reuseWanted(electionInput, input.previous?.electionInput),
     areServicesListed,
     endpointsSynced,
-    candidates,
+    ipsToProbe,
     isAllocator,
     isDrained: input.isDrained,
     unserved: [...input.withheld, ...layer2.unserved],
@@ -267,7 +267,7 @@ function toLayer2Vip({ ip, services }: DesiredAddress): PlannedVip {
 }
 
 /** The layer 2 VIPs that this host may serve. With gossip, it holds only those that it then wins in the election. */
-export function layer2VipsHere({ addresses }: VipPlan): readonly DesiredAddress[] {
+export function layer2VipsEligibleHere({ addresses }: VipPlan): readonly DesiredAddress[] {
   return addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here');
 }
 
@@ -277,14 +277,14 @@ export function layer2VipsHere({ addresses }: VipPlan): readonly DesiredAddress[
  */
 export function layer2PlanEventOf(plan: VipPlan, election: Election | undefined) {
   const { electionInput, isAllocator } = plan;
-  const candidates = plan.candidates();
+  const ipsToProbe = plan.ipsToProbe();
   const ownership = election?.ownership.inspect();
   const wouldOwn = ({ ip }: ProbeCandidate) => election?.ownership.firstOwnerOf(ip) === ownership?.name;
   return {
     kind: 'planned',
-    wanted: electionInput,
-    desired: layer2VipsHere(plan),
-    candidates: isAllocator || ownership === undefined ? candidates : candidates.filter(wouldOwn),
+    electionInput,
+    plannedVips: layer2VipsEligibleHere(plan),
+    ipsToProbe: isAllocator || ownership === undefined ? ipsToProbe : ipsToProbe.filter(wouldOwn),
   } as const;
 }
 

@@ -17,7 +17,7 @@ export function splitWithoutGossip(
   inputs: Pick<RoutedInputs, 'hosts' | 'wanted' | 'unready' | 'isHeld' | 'delaysWithdrawal'>,
 ): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
   const { self, rules } = inputs.hosts.snapshot;
-  const here = { ...rankedHostOf(self, rules), isExcluded: false };
+  const thisHost = { ...rankedHostOf(self, rules), isExcluded: false };
   const isKept = (target: VipConstraints, ineligibility: Ineligibility | undefined): boolean =>
     target.choice !== undefined &&
     inputs.delaysWithdrawal?.(target.ip, {
@@ -30,7 +30,7 @@ export function splitWithoutGossip(
   const unserved: AddressStatus[] = [];
   for (const address of desired) {
     const target = constraintsOf(address.ip, inputs.wanted);
-    const ineligibility = ownIneligibilityOf(target, here);
+    const ineligibility = ownIneligibilityOf(target, thisHost);
     if (isKept(target, ineligibility) || ineligibility === undefined) local.push(address);
     else unserved.push(unservedStatus(address, whyNotHere(ineligibility, target, inputs)));
   }

@@ -21,9 +21,9 @@ export function configInfoOf(loaded: LoadedFiles): ConfigInfo {
 
 /** Tracks where the configuration in use came from, its warnings, and the errors of the last reload. */
 export class ConfigOrigin {
-  readonly #file: string;
+  readonly #configPath: string;
   readonly #configMap: () => ConfigMapController | undefined;
-  #info: ConfigInfo;
+  #configInfo: ConfigInfo;
   #loadedAt = bootTimeMs();
   #warnings: readonly Problem[];
   #reloadProblems: readonly string[] = [];
@@ -33,17 +33,17 @@ export class ConfigOrigin {
     info: ConfigInfo,
     configMap: () => ConfigMapController | undefined = () => undefined,
   ) {
-    this.#file = file;
+    this.#configPath = file;
     this.#configMap = configMap;
-    this.#info = info;
+    this.#configInfo = info;
     this.#warnings = warningsOf(info);
   }
 
   /** Records a successful reload. `waiting` names the changed TOML tables that keep their old values until a restart. */
   recordReload(info: ConfigInfo, waiting: readonly string[]): void {
-    const { listing: running } = this.#info;
+    const { listing: running } = this.#configInfo;
     const shown = waiting.length > 0 ? withRunningValues(running(), info.listing(), waiting) : undefined;
-    this.#info = shown === undefined ? info : { ...info, listing: () => shown };
+    this.#configInfo = shown === undefined ? info : { ...info, listing: () => shown };
     this.#loadedAt = bootTimeMs();
     this.#reloadProblems = [];
     this.#warnings = [
@@ -71,15 +71,15 @@ export class ConfigOrigin {
   }
 
   listing(): ConfigListing {
-    return this.#info.listing();
+    return this.#configInfo.listing();
   }
 
   /** The `config` section of the status. `warnings` must include those of the daemon's controllers. */
   status(warnings: readonly Problem[]): StatusDocument['config'] {
     const configMap = this.#configMap()?.status();
     return {
-      file: this.#file,
-      digest: this.#info.digest,
+      file: this.#configPath,
+      digest: this.#configInfo.digest,
       loadedMsAgo: Math.round(bootTimeMs() - this.#loadedAt),
       reloadProblems: this.#reloadProblems,
       warnings: warnings.map(({ text }) => text),

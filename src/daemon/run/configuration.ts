@@ -24,7 +24,7 @@ export class Configuration {
   readonly history: PoolHistory;
   readonly controllers: readonly ConfigMapController[];
   readonly #options: ConfigurationOptions;
-  #current: Config;
+  #currentConfig: Config;
 
   constructor(options: ConfigurationOptions) {
     const { configFile, source, logger, changes, cluster, vips } = options;
@@ -33,10 +33,10 @@ export class Configuration {
     this.history = new PoolHistory({
       config,
       logger,
-      onChange: () => this.#publish(this.#current),
+      onChange: () => this.#publish(this.#currentConfig),
       onDue: changes.emitter('plan-input'),
     });
-    this.#current = { ...config, formerRanges: this.history.formerRanges };
+    this.#currentConfig = { ...config, formerRanges: this.history.formerRanges };
     const configMap =
       source.configMap === undefined
         ? undefined
@@ -63,7 +63,7 @@ export class Configuration {
   }
 
   get current(): Config {
-    return this.#current;
+    return this.#currentConfig;
   }
 
   /** The ConfigMap revision in use. */
@@ -74,7 +74,7 @@ export class Configuration {
   /** Applies a reloaded configuration. Tables that require a restart keep their old values. */
   apply(config: Config, info: ConfigInfo): void {
     const { logger } = this.#options;
-    const { config: effective, waiting } = mergeReloaded(this.#current, config);
+    const { config: effective, waiting } = mergeReloaded(this.#currentConfig, config);
     this.history.setPools(effective.pools);
     this.origin.recordReload(info, waiting);
     logger.configure(config.log);
@@ -83,8 +83,8 @@ export class Configuration {
   }
 
   #publish(config: Config): void {
-    this.#current = { ...config, formerRanges: this.history.formerRanges };
-    this.#options.changes.emit('config', this.#current);
+    this.#currentConfig = { ...config, formerRanges: this.history.formerRanges };
+    this.#options.changes.emit('config', this.#currentConfig);
   }
 
   /** Keeps the running configuration, and logs why the one on disk was rejected. */

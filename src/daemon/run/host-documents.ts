@@ -171,19 +171,19 @@ export class StatusReporter {
   /** One line for `systemctl status`. */
   summary(): string {
     const { routedVips, reconciler } = this.#daemon;
-    const local = this.#daemon.layer2Driver.counts();
+    const layer2Counts = this.#daemon.layer2Driver.counts();
     const unserved = reconciler.vipPlan?.unserved.length ?? 0;
     const routed = reconciler.vipPlan ? routedVipsOf(reconciler.vipPlan) : [];
     const present = routedVips.presentVips();
-    const held = local.held + routed.filter(({ ip }) => present.has(ip)).length;
+    const heldCount = layer2Counts.held + routed.filter(({ ip }) => present.has(ip)).length;
     const { reachable, hasKubeconfig } = this.#daemon.cluster;
-    const api = reachable
+    const apiText = reachable
       ? 'API server reachable'
       : hasKubeconfig
         ? 'API server NOT reachable'
         : 'no cluster yet';
-    const all = local.all + unserved + routed.length;
-    return `${held} of ${all} ${all === 1 ? 'VIP' : 'VIPs'} on this host; ${api}`;
+    const total = layer2Counts.all + unserved + routed.length;
+    return `${heldCount} of ${total} ${total === 1 ? 'VIP' : 'VIPs'} on this host; ${apiText}`;
   }
 
   addresses(): readonly AddressStatus[] {
@@ -200,21 +200,21 @@ export class StatusReporter {
     const { host, bgp: routing } = this.#daemon.config();
     const now = bootTimeMs();
     const uptimeMs = now - this.#startedAt;
-    const others = [...origin.warnings, ...this.#daemon.controllers().flatMap(problemsOf)];
-    const config = origin.status(others);
+    const extraProblems = [...origin.warnings, ...this.#daemon.controllers().flatMap(problemsOf)];
+    const config = origin.status(extraProblems);
     const kubernetes = cluster.status();
     const gossipStatus = this.#daemon.gossip()?.status();
     const election = gossipStatus && { ...gossipStatus, owners: features.owners(gossipStatus.owners) };
     const owners = election && new Map(election.owners.map((owner) => [owner.ip, owner]));
     const locationSources = this.#locationInputs(byIp(addresses), owners);
-    const statics = staticStatuses(this.#daemon.config().addresses, locationSources, (name) =>
+    const staticEntries = staticStatuses(this.#daemon.config().addresses, locationSources, (name) =>
       this.#daemon.addressChecks.reason(name),
     );
     const services = new Map(cluster.services());
     const link = routedVips.linkStatus();
     const sysctls = this.#daemon.sysctls.states();
     const bgp = routing && { peers: this.#daemon.bgp.peers(this.#locateSetting) };
-    const roundMs = this.#daemon.layer2Driver.scanPeriodMs();
+    const conflictScanMs = this.#daemon.layer2Driver.scanPeriodMs();
     const poolStatuses = withFamilyCounts(pools, countsByPool(this.#poolSources()));
     const sources = {
       nicProblems: this.#daemon.nicWatch.faultProblems(),
@@ -245,13 +245,13 @@ export class StatusReporter {
           (name) => this.#daemon.addressChecks.reason(name),
           this.#daemon.gossip()?.election,
         ),
-        ...others,
+        ...extraProblems,
         ...features.problems((ip) => owners?.get(ip)?.owner),
         ...prefixProblems(this.#daemon.prefixPool?.foreign ?? []),
       ],
     };
     yield;
-    const statuses = [...statics];
+    const statuses = [...staticEntries];
     for (let offset = 0; offset < allocations.length; offset += BATCH_SIZE) {
       const batch = allocations.slice(offset, offset + BATCH_SIZE);
       statuses.push(...serviceStatuses(services, batch, locationSources, kubernetes.allocator));
@@ -259,9 +259,9 @@ export class StatusReporter {
     }
     const { addresses: planned = [], unserved = [] } = vipPlan ?? {};
     const ips = [...new Set([...planned, ...unserved].map(({ ip }) => ip))];
-    const silent: UnservedVip[] = [];
+    const vipsNotServed: UnservedVip[] = [];
     for (let offset = 0; offset < ips.length; offset += BATCH_SIZE) {
-      silent.push(...unservedVips(ips.slice(offset, offset + BATCH_SIZE), locationSources));
+      vipsNotServed.push(...unservedVips(ips.slice(offset, offset + BATCH_SIZE), locationSources));
       yield;
     }
     return {
@@ -280,11 +280,11 @@ export class StatusReporter {
       ...unmanagedStatus(leftAlone, this.#daemon.config().kubernetes),
       addresses,
       virtual: link,
-      ...(roundMs >= SLOW_SCAN_MS ? { conflictCheckMs: Math.round(roundMs) } : {}),
+      ...(conflictScanMs >= SLOW_SCAN_MS ? { conflictCheckMs: Math.round(conflictScanMs) } : {}),
       sysctls,
       ...(bgp === undefined ? {} : { bgp }),
       ...(election === undefined ? {} : { election }),
-      problems: findProblems({ ...sources, unservedVips: silent, services: statuses }),
+      problems: findProblems({ ...sources, unservedVips: vipsNotServed, services: statuses }),
     };
   }
 
@@ -372,14 +372,14 @@ export class StatusReporter {
     const locationSources = this.#locationInputs(statusByIp, election && { get: ownerOf });
     const rolesOf = (ip: Ip) => {
       // Without gossip, lbd does not know which Nodes run lbd. It can then list their roles only for a VIP that no Node may serve.
-      const isCertain = election !== undefined || locationSources.planned?.get(ip)?.placement === 'nowhere';
+      const knowsRoles = election !== undefined || locationSources.planned?.get(ip)?.placement === 'nowhere';
       const ownStatus = statusByIp.get(ip);
       if (ownStatus?.kind === 'virtual') {
         const planned = locationSources.planned?.get(ip);
         const idle = planned && whyIdle(planned, locationSources);
         const failure =
           ownStatus.state === 'no-interface' || ownStatus.state === 'failed' ? ownStatus.reason : undefined;
-        return isCertain
+        return knowsRoles
           ? membersOfRoutedVip(ip, reconciler.vipPlan, idle, { failure, isHeld: ownStatus.state === 'held' })
           : [];
       }

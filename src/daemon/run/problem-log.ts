@@ -31,10 +31,10 @@ export type ProblemLogOptions = {
 export class ProblemLog {
   readonly #options: ProblemLogOptions;
   #openProblems: OpenProblem[] = [];
-  #isChecking = false;
-  #unchangedChecks = 0;
-  #timer: NodeJS.Timeout | undefined;
-  #timerAt = NEVER;
+  #isOwnCheck = false;
+  #quietCheckCount = 0;
+  #checkTimer: NodeJS.Timeout | undefined;
+  #nextCheckAt = NEVER;
   #isClosed = false;
 
   constructor(options: ProblemLogOptions) {
@@ -43,8 +43,8 @@ export class ProblemLog {
 
   /** Schedules a check for new problems. Call it when lbd logs a warning or an error. */
   onWarning(): void {
-    this.#unchangedChecks = 0;
-    this.#schedule();
+    this.#quietCheckCount = 0;
+    this.#scheduleCheck();
   }
 
   /** Takes the problems of a newly built status, and logs those that have ended since the previous one. */
@@ -62,10 +62,10 @@ export class ProblemLog {
       if (previous === undefined) newSubjects.add(subjectOf(problem));
       const { since = now, shouldLogEnd = false } = previous ?? {};
       const hasPersisted = now - since >= MIN_CHECK_GAP_MS;
-      return { problem, key, since, shouldLogEnd: shouldLogEnd || this.#isChecking || hasPersisted };
+      return { problem, key, since, shouldLogEnd: shouldLogEnd || this.#isOwnCheck || hasPersisted };
     });
-    this.#isChecking = false;
-    if (newSubjects.size > 0) this.#unchangedChecks = 0;
+    this.#isOwnCheck = false;
+    if (newSubjects.size > 0) this.#quietCheckCount = 0;
     // The problem codes whose lists the status has truncated. A missing problem with such a code may still exist.
     const truncatedCodes = new Set(problems.flatMap(({ code, omitted }) => (omitted ? [code] : [])));
     for (const open of unmatched) {
@@ -77,24 +77,24 @@ export class ProblemLog {
         this.#options.logger.info({ code, text, forMs: Math.round(now - since) }, 'problem.ended');
       else if (this.#openProblems.length < MAX_OPEN_PROBLEMS) this.#openProblems.push(open);
     }
-    if (this.#openProblems.length > 0) this.#schedule();
+    if (this.#openProblems.length > 0) this.#scheduleCheck();
   }
 
   close(): void {
     this.#isClosed = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#checkTimer);
   }
 
-  #schedule(): void {
-    const delayMs = exponentialBackoffMs(this.#unchangedChecks + 1, MIN_CHECK_GAP_MS, MAX_CHECK_GAP_MS);
+  #scheduleCheck(): void {
+    const delayMs = exponentialBackoffMs(this.#quietCheckCount + 1, MIN_CHECK_GAP_MS, MAX_CHECK_GAP_MS);
     const at = after(this.#options.now(), delayMs);
-    if (this.#isClosed || at >= this.#timerAt) return;
-    clearTimeout(this.#timer);
-    this.#timerAt = at;
-    this.#timer = setTimeout(() => {
-      this.#timerAt = NEVER;
-      this.#unchangedChecks += 1;
-      this.#isChecking = true;
+    if (this.#isClosed || at >= this.#nextCheckAt) return;
+    clearTimeout(this.#checkTimer);
+    this.#nextCheckAt = at;
+    this.#checkTimer = setTimeout(() => {
+      this.#nextCheckAt = NEVER;
+      this.#quietCheckCount += 1;
+      this.#isOwnCheck = true;
       this.#options.requestStatus();
     }, delayMs).unref();
   }

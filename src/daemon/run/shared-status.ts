@@ -17,20 +17,20 @@ type CachedStatus = DatedStatus & { readonly freshUntilMs: number };
 
 /** Builds and caches one status document for all readers, so that the cost does not grow with their number. */
 export class StatusCache {
-  readonly #build: () => Steps<StatusDocument>;
+  readonly #buildStatus: () => Steps<StatusDocument>;
   readonly #nowMs: () => number;
   readonly #cpuMs: () => number;
   #lastBuilt: CachedStatus | undefined;
   #lastServed: CachedStatus | undefined;
   /** The document being built, which callers of `recent()` wait for. */
-  #pending: Promise<CachedStatus> | undefined;
+  #runningBuild: Promise<CachedStatus> | undefined;
 
   constructor(
     build: () => Steps<StatusDocument>,
     nowMs: () => number = () => performance.now(),
     cpuMs: () => number = threadCpuMs,
   ) {
-    this.#build = build;
+    this.#buildStatus = build;
     this.#nowMs = nowMs;
     this.#cpuMs = cpuMs;
   }
@@ -46,11 +46,11 @@ export class StatusCache {
     const fresh = [this.#lastServed, this.#lastBuilt].find(
       (cached) => cached !== undefined && nowMs < cached.freshUntilMs,
     );
-    this.#lastServed = fresh ?? (await this.#next());
+    this.#lastServed = fresh ?? (await this.#sharedBuild());
     return this.#lastServed;
   }
 
-  #next(): Promise<CachedStatus> {
+  #sharedBuild(): Promise<CachedStatus> {
     const build = async () => {
       try {
         const cached = await runInSlices(this.#buildAndCache());
@@ -58,25 +58,25 @@ export class StatusCache {
         await ownLoopTurn();
         return cached;
       } finally {
-        this.#pending = undefined;
+        this.#runningBuild = undefined;
       }
     };
-    this.#pending ??= build();
-    return this.#pending;
+    this.#runningBuild ??= build();
+    return this.#runningBuild;
   }
 
   *#buildAndCache(): Steps<CachedStatus> {
     const atMs = this.#nowMs();
-    const steps = this.#build();
+    const steps = this.#buildStatus();
     let tookMs = 0;
-    const next = () => {
+    const timedStep = () => {
       const startedMs = this.#cpuMs();
       const step = steps.next();
       tookMs += this.#cpuMs() - startedMs;
       return step;
     };
-    let step = next();
-    for (; step.done !== true; step = next()) yield;
+    let step = timedStep();
+    for (; step.done !== true; step = timedStep()) yield;
     const document = step.value;
     const freshMs = Math.min(MAX_CACHE_MS, Math.max(MIN_CACHE_MS, tookMs / MAX_CPU_SHARE));
     const cached = { document, atMs, freshUntilMs: atMs + freshMs };

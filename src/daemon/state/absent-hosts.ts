@@ -47,7 +47,7 @@ type TrackedHost = { readonly lastTags: MemberTags; readonly absence?: Absence }
 
 export class AbsentHosts {
   /** The other hosts, by name. Bounded by the number of gossip members. */
-  #hosts: ReadonlyMap<string, TrackedHost> = new Map();
+  #hostByName: ReadonlyMap<string, TrackedHost> = new Map();
   #deadline: Instant = NEVER;
 
   /** Returns the other hosts' states. A host whose lbd has just disappeared still counts as usable until its grace period ends. */
@@ -55,18 +55,18 @@ export class AbsentHosts {
     const trackedHosts = new Map<string, TrackedHost>();
     this.#deadline = NEVER;
     const hosts = others.map((host): HostState => {
-      const tracked = this.#track(host, evidence, now);
+      const tracked = this.#trackHost(host, evidence, now);
       if (tracked !== undefined) trackedHosts.set(host.name, tracked);
       if (tracked?.absence === undefined || tracked.absence.isExpired) return host;
       return { ...host, isUsable: true, isAbsent: true, tags: tracked.lastTags };
     });
-    this.#hosts = trackedHosts;
+    this.#hostByName = trackedHosts;
     return hosts;
   }
 
   /** Names of the hosts whose lbd is missing, but whose routed VIPs do not fail over yet. */
   awaitedHosts(): readonly string[] {
-    return [...this.#hosts].flatMap(([name, { absence }]) => (absence?.isExpired === false ? name : []));
+    return [...this.#hostByName].flatMap(([name, { absence }]) => (absence?.isExpired === false ? name : []));
   }
 
   /** When to call `update()` again. */
@@ -74,24 +74,24 @@ export class AbsentHosts {
     return this.#deadline;
   }
 
-  #track(host: HostState, evidence: LivenessEvidence, now: Instant): TrackedHost | undefined {
+  #trackHost(host: HostState, evidence: LivenessEvidence, now: Instant): TrackedHost | undefined {
     const { name, isUsable } = host;
     if (isUsable && !host.tags.isStarting) return { lastTags: host.tags };
-    const silence = isUsable ? undefined : evidence.failureOf(name);
+    const failure = isUsable ? undefined : evidence.failureOf(name);
     // If this host has just started and never saw the other host, rely on the failure report from gossip.
-    const previous = this.#hosts.get(name) ?? (silence && { lastTags: host.tags, absence: undefined });
+    const previous = this.#hostByName.get(name) ?? (failure && { lastTags: host.tags, absence: undefined });
     if (previous === undefined) return undefined;
-    const since = silence?.lastSeenAt ?? now;
+    const since = failure?.lastSeenAt ?? now;
     const absence = previous.absence ?? { end: 'silence', since, noticedAt: now, isExpired: false };
-    if (silence?.why === 'process-gone') absence.end = 'crash';
-    else if (silence?.why === 'restarting' || (isUsable && previous.absence === undefined))
+    if (failure?.why === 'process-gone') absence.end = 'crash';
+    else if (failure?.why === 'restarting' || (isUsable && previous.absence === undefined))
       absence.end = 'restart';
-    absence.isExpired ||= silence?.why === 'isolated';
+    absence.isExpired ||= failure?.why === 'isolated';
     if (!absence.isExpired) {
       const probeResult = isUsable ? 'yes' : evidence.probeResultOf(name);
       // Nothing has arrived from the network since the other host vanished, so this host may be the isolated one.
       const isIsolated =
-        silence === undefined && probeResult === 'unknown' && !evidence.hasReceivedSince(absence.noticedAt);
+        failure === undefined && probeResult === 'unknown' && !evidence.hasReceivedSince(absence.noticedAt);
       if (isIsolated) absence.since = now;
       const waitMs =
         exitWaitMsOf(previous.lastTags, absence.end) ??
@@ -112,8 +112,8 @@ function waitDeadlineOf(
   probeResult: ProbeResult,
   now: Instant,
 ): Instant {
-  const limit = after(since, waitMs);
+  const waitEnd = after(since, waitMs);
   if (end === 'silence' && probeResult !== 'yes')
-    return earliest(limit, latest(after(since, FAILOVER_DELAY_MS), after(noticedAt, MIN_PROBE_WAIT_MS)));
-  return probeResult === 'no' ? now : limit;
+    return earliest(waitEnd, latest(after(since, FAILOVER_DELAY_MS), after(noticedAt, MIN_PROBE_WAIT_MS)));
+  return probeResult === 'no' ? now : waitEnd;
 }

@@ -52,18 +52,18 @@ const MAX_UNUSED_CACHE_ENTRIES = 10_000;
 
 export class AddressClassifier {
   readonly #knownSubnets = new KnownSubnets();
-  #ranges: Readonly<Record<'v4' | 'v6', readonly PoolRange[]>> = { v4: [], v6: [] };
+  #poolRanges: Readonly<Record<'v4' | 'v6', readonly PoolRange[]>> = { v4: [], v6: [] };
   #host: HostView | undefined;
   #routeCache = new Map<Ip, VipRoute | 'local'>();
-  readonly #poolNames = new Map<Ip, string | undefined>();
-  #generation = -1;
+  readonly #poolNameCache = new Map<Ip, string | undefined>();
+  #subnetsVersion = -1;
   #pools: readonly PoolConfig[] = [];
   /** Addresses that the cluster depends on, which no aggregate may cover. */
   #protectedAddresses: readonly ProtectedAddress[] = [];
   #aggregateParts = new AggregateParts();
   /** Layer 2 VIPs that had an owner when lbd last exited. */
-  #claimedVips: ReadonlySet<Ip> = new Set();
-  #claimedUntil: Instant = NEVER;
+  #restoredVips: ReadonlySet<Ip> = new Set();
+  #restoredUntil: Instant = NEVER;
 
   setPools(pools: readonly PoolConfig[]): void {
     const poolRanges = pools.flatMap(({ name, ranges, aggregate }) =>
@@ -75,10 +75,10 @@ export class AddressClassifier {
     );
     poolRanges.sort((left, right) => (left.first < right.first ? -1 : 1));
     const { v4 = [], v6 = [] } = Object.groupBy(poolRanges, ({ family }) => family);
-    this.#ranges = { v4, v6 };
+    this.#poolRanges = { v4, v6 };
     this.#pools = pools;
-    this.#poolNames.clear();
-    this.#resetParts();
+    this.#poolNameCache.clear();
+    this.#resetSubPrefixes();
   }
 
   /** Restores the previous run's subnets, so that VIPs in them stay layer 2 while NICs have no address yet. Call before `update()`. */
@@ -88,8 +88,8 @@ export class AddressClassifier {
 
   /** Restores the layer 2 VIPs that had an owner when lbd last exited. They stay layer 2 for `SUBNET_RETENTION_MS`. */
   restoreClaimed(ips: Iterable<Ip>, now: Instant): void {
-    this.#claimedVips = new Set(ips);
-    this.#claimedUntil = this.#claimedVips.size === 0 ? NEVER : after(now, SUBNET_RETENTION_MS);
+    this.#restoredVips = new Set(ips);
+    this.#restoredUntil = this.#restoredVips.size === 0 ? NEVER : after(now, SUBNET_RETENTION_MS);
     this.#routeCache.clear();
   }
 
@@ -108,15 +108,15 @@ export class AddressClassifier {
   ): void {
     if (fingerprintOf(protectedAddresses) !== fingerprintOf(this.#protectedAddresses)) {
       this.#protectedAddresses = protectedAddresses;
-      this.#resetParts();
+      this.#resetSubPrefixes();
     }
     if (this.#aggregateParts.update(usedVips)) this.#routeCache.clear();
     this.#knownSubnets.update([...layer2Subnets(host), ...memberSubnets], now);
-    if (now >= this.#claimedUntil) this.restoreClaimed([], now);
-    if (host.signature === this.#host?.signature && this.#generation === this.#knownSubnets.generation)
+    if (now >= this.#restoredUntil) this.restoreClaimed([], now);
+    if (host.signature === this.#host?.signature && this.#subnetsVersion === this.#knownSubnets.generation)
       return;
     this.#host = host;
-    this.#generation = this.#knownSubnets.generation;
+    this.#subnetsVersion = this.#knownSubnets.generation;
     this.#routeCache.clear();
   }
 
@@ -127,7 +127,7 @@ export class AddressClassifier {
 
   /** When to call `update()` again even if nothing has changed. */
   deadline(): Instant {
-    return earliest(this.#knownSubnets.deadline(), this.#claimedUntil);
+    return earliest(this.#knownSubnets.deadline(), this.#restoredUntil);
   }
 
   /** The route of a routed VIP; undefined for a layer 2 VIP and for this host's own addresses. */
@@ -140,19 +140,19 @@ export class AddressClassifier {
   }
 
   poolOf(ip: Ip): string | undefined {
-    if (!this.#poolNames.has(ip)) this.#poolNames.set(ip, this.#rangeOf(ip)?.pool);
-    return this.#poolNames.get(ip);
+    if (!this.#poolNameCache.has(ip)) this.#poolNameCache.set(ip, this.#rangeOf(ip)?.pool);
+    return this.#poolNameCache.get(ip);
   }
 
   /** Shrinks each oversized cache to the addresses in `ips`. Small caches are kept, because the same free addresses recur. */
   trimCaches(ips: ReadonlySet<Ip>): void {
-    for (const cached of [this.#routeCache, this.#poolNames]) {
+    for (const cached of [this.#routeCache, this.#poolNameCache]) {
       if (cached.size <= ips.size + MAX_UNUSED_CACHE_ENTRIES) continue;
       for (const ip of cached.keys()) if (!ips.has(ip)) cached.delete(ip);
     }
   }
 
-  #resetParts(): void {
+  #resetSubPrefixes(): void {
     this.#aggregateParts = new AggregateParts(this.#pools, this.#protectedAddresses);
     this.#routeCache.clear();
   }
@@ -161,11 +161,11 @@ export class AddressClassifier {
     const host = this.#host;
     // Until the host's subnets are known, treat every VIP as layer 2.
     if (host === undefined || host.ownAddresses.has(ip) || host.gateways.has(ip)) return undefined;
-    if (this.#knownSubnets.isLayer2(ip) || this.#claimedVips.has(ip)) return undefined;
+    if (this.#knownSubnets.isLayer2(ip) || this.#restoredVips.has(ip)) return undefined;
     const hostRoute: Prefix = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
     const range = this.#rangeOf(ip);
     // Fill the cache of `poolOf()` too, which avoids a second search for each of thousands of VIPs after a reload.
-    this.#poolNames.set(ip, range?.pool);
+    this.#poolNameCache.set(ip, range?.pool);
     const common = { isInPool: range !== undefined };
     if (range?.aggregate === undefined)
       return { ...common, route: hostRoute, reason: undefined, reservedReason: undefined };
@@ -189,7 +189,7 @@ export class AddressClassifier {
   }
 
   #rangeOf(ip: Ip): PoolRange | undefined {
-    return findRange(this.#ranges[familyOf(ip)], ipToNumber(ip));
+    return findRange(this.#poolRanges[familyOf(ip)], ipToNumber(ip));
   }
 }
 

@@ -33,9 +33,9 @@ export class AggregateParts {
   readonly #protectedAddresses: readonly ProtectedAddress[];
   /** The pool ranges minus the addresses that the cluster depends on, sorted and merged. No other machine uses these addresses. */
   readonly #safeRanges: Readonly<Record<Family, readonly NumberRange[]>>;
-  readonly #faults = new Map<string, string>();
+  readonly #unsafeReasonCache = new Map<string, string>();
   /** Whether the first or last address of each examined sub-prefix was in use as a VIP. A change invalidates cached routes. */
-  readonly #boundaryUsage = new Map<Ip, boolean>();
+  readonly #wasBoundaryInUse = new Map<Ip, boolean>();
   #usedVips: ReadonlySet<Ip> = new Set();
 
   constructor(pools: readonly PoolConfig[] = [], protectedAddresses: readonly ProtectedAddress[] = []) {
@@ -51,8 +51,8 @@ export class AggregateParts {
   /** Sets the VIPs that Services use. Returns whether the results of `safePrefixOf()` may have changed. */
   update(usedVips: ReadonlySet<Ip>): boolean {
     this.#usedVips = usedVips;
-    const isChanged = this.#boundaryUsage.entries().some(([ip, wasUsed]) => usedVips.has(ip) !== wasUsed);
-    if (isChanged) this.#boundaryUsage.clear();
+    const isChanged = this.#wasBoundaryInUse.entries().some(([ip, wasUsed]) => usedVips.has(ip) !== wasUsed);
+    if (isChanged) this.#wasBoundaryInUse.clear();
     return isChanged;
   }
 
@@ -75,7 +75,7 @@ export class AggregateParts {
       const end = start + (1n << BigInt(bits)) - 1n;
       if (start < first || end > last) continue;
       const part = { network: ipFromNumber(family, start), length: FAMILY_BITS[family] - bits };
-      if (!this.#reservesVip(part, part.network) && !this.#reservesVip(part, ipFromNumber(family, end)))
+      if (!this.#breaksVip(part, part.network) && !this.#breaksVip(part, ipFromNumber(family, end)))
         return part;
     }
     return undefined;
@@ -84,14 +84,14 @@ export class AggregateParts {
   /** Why an aggregate must not be advertised whole. Call only if `safePrefixOf()` did not return the aggregate. */
   whyUnsafe(aggregate: Prefix): string {
     const key = formatPrefix(aggregate);
-    const cached = this.#faults.get(key);
+    const cached = this.#unsafeReasonCache.get(key);
     if (cached !== undefined) return cached;
     const protectedAddress = this.#protectedAddresses.find(({ prefix }) =>
       prefixesOverlap(prefix, aggregate),
     );
-    const fault = protectedAddress === undefined ? IN_NO_POOL : overlapText(protectedAddress);
-    this.#faults.set(key, fault);
-    return fault;
+    const reason = protectedAddress === undefined ? IN_NO_POOL : overlapText(protectedAddress);
+    this.#unsafeReasonCache.set(key, reason);
+    return reason;
   }
 
   /** Whether the aggregate may extend to `end`. It may if `end` is in the pool, or is a network or broadcast address next to it. */
@@ -106,10 +106,10 @@ export class AggregateParts {
   }
 
   /** Whether advertising the sub-prefix would break a VIP in use, by making it the network or broadcast address. */
-  #reservesVip(part: Prefix, end: Ip): boolean {
+  #breaksVip(part: Prefix, end: Ip): boolean {
     if (specialRoleIn(part, end) === undefined) return false;
     const isUsed = this.#usedVips.has(end);
-    this.#boundaryUsage.set(end, isUsed);
+    this.#wasBoundaryInUse.set(end, isUsed);
     return isUsed;
   }
 }

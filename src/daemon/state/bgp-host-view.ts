@@ -142,14 +142,14 @@ function subnetsOf(
   for (const address of ownAddresses) subnets.addOwn(address);
   for (const route of routes) subnets.addRoute(route);
   const hostLinks = [...links.values()].filter((link) => isHostLink(link, links));
-  const all = [
+  const allSubnets = [
     ...hostLinks.flatMap(({ index }) => subnets.of(index)),
     // On a point-to-point link only the other end is one hop away.
     ...ownAddresses.flatMap(({ peer, prefixLength }) =>
       peer === undefined ? [] : [prefixOf(peer, prefixLength)],
     ),
   ];
-  const byText = new Map(all.map((subnet) => [formatPrefix(subnet), subnet]));
+  const byText = new Map(allSubnets.map((subnet) => [formatPrefix(subnet), subnet]));
   return [...byText].sort(([left], [right]) => (left < right ? -1 : 1)).map(([, subnet]) => subnet);
 }
 

@@ -42,10 +42,10 @@ export class ClassifierReadiness {
   /** For each IP family, why it is too early to classify VIPs as routed; undefined for a family that is ready. */
   reasons(inputs: ReadinessInputs, now: Instant): Readonly<Record<Family, string | undefined>> {
     this.#hadLiveMember ||= inputs.hasLiveMember;
-    return { v4: this.#reason('v4', inputs, now), v6: this.#reason('v6', inputs, now) };
+    return { v4: this.#updateFamily('v4', inputs, now), v6: this.#updateFamily('v6', inputs, now) };
   }
 
-  #reason(family: Family, inputs: ReadinessInputs, now: Instant): string | undefined {
+  #updateFamily(family: Family, inputs: ReadinessInputs, now: Instant): string | undefined {
     if (this.#readyFamilies.has(family)) return undefined;
     const reason = this.#whyNotReady(family, inputs, now);
     if (reason === undefined) this.#readyFamilies.add(family);

@@ -22,7 +22,7 @@ export class DelayedWithdrawals {
   readonly #failback = new Failback();
   /** For each VIP of the current reconciliation, whether this host has released it to a preferred host. */
   #isReleasedByVip = new Map<Ip, boolean>();
-  #previouslyReleased: ReadonlyMap<Ip, boolean> = new Map();
+  #wasReleasedByVip: ReadonlyMap<Ip, boolean> = new Map();
   #deadline: Instant = NEVER;
 
   /** Whether this host keeps serving a VIP that it should release. Call for each VIP with node selectors, then call `finish()`. */
@@ -31,7 +31,7 @@ export class DelayedWithdrawals {
     { ineligibility, isHeld, awaitsSuccessor, hasPreferredHost }: WithdrawalInputs,
     now: Instant,
   ): boolean {
-    const wasReleased = this.#isReleasedByVip.get(ip) ?? this.#previouslyReleased.get(ip) ?? false;
+    const wasReleased = this.#isReleasedByVip.get(ip) ?? this.#wasReleasedByVip.get(ip) ?? false;
     this.#isReleasedByVip.set(ip, ineligibility === 'not-preferred' && !isHeld);
     if (wasReleased && ineligibility === undefined && hasPreferredHost) this.#failback.recordFailure(ip, now);
     if (ineligibility === undefined || ineligibility === 'reluctant' || !isHeld || awaitsSuccessor) {
@@ -49,10 +49,10 @@ export class DelayedWithdrawals {
 
   /** Forgets the VIPs that were not passed to `keepsServing()` in this reconciliation. Returns when to reconcile again. */
   finish(): Instant {
-    for (const ip of this.#previouslyReleased.keys())
+    for (const ip of this.#wasReleasedByVip.keys())
       if (!this.#isReleasedByVip.has(ip)) this.#failback.forget(ip);
     const deadline = this.#deadline;
-    [this.#previouslyReleased, this.#isReleasedByVip, this.#deadline] = [
+    [this.#wasReleasedByVip, this.#isReleasedByVip, this.#deadline] = [
       this.#isReleasedByVip,
       new Map(),
       NEVER,

@@ -52,7 +52,7 @@ export class EligibleHosts {
   /** Cached results, by node selectors and then by query name. Thousands of VIPs share the same result. */
   readonly #resultCache = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
-  #tags: MemberTags | undefined;
+  #mergedTagsCache: MemberTags | undefined;
   #withoutAbsent: EligibleHosts | undefined;
 
   constructor(snapshot: HostsSnapshot) {
@@ -185,7 +185,7 @@ export class EligibleHosts {
     if (routeClass === undefined || this.reachOf(host, address) !== 'none') return false;
     return this.#memoize({ ...address, nodes: undefined }, 'has speaker', () => {
       const isBlocked = routeClass.isBlocked === true || isBlockedIn(this.#tagsOfOthers(), routeClass.scopes);
-      return this.#hasSpeaker(routeClass) || (isBlocked && !this.#hasExternalRouting());
+      return this.#hasBgpSpeaker(routeClass) || (isBlocked && !this.#hasExternalRouting());
     });
   }
 
@@ -202,14 +202,14 @@ export class EligibleHosts {
       { ...address, nodes: undefined, rule: undefined },
       'unadvertised',
       () =>
-        !this.#hasSpeaker(routeClass) &&
+        !this.#hasBgpSpeaker(routeClass) &&
         !this.#hasExternalRouting() &&
         this.snapshot.others?.every(advertisesNothing) === true,
     );
   }
 
   /** Whether some host, even a dead or stopped one, has a BGP peer that would get the routes of this group of VIPs. */
-  #hasSpeaker({ peers, scopes }: RouteClass): boolean {
+  #hasBgpSpeaker({ peers, scopes }: RouteClass): boolean {
     const { others = [], stoppedHostTags = [] } = this.snapshot;
     const wouldAdvertise = (tags: MemberTags) => tags.hasPeers && reachOf(tags, scopes) !== 'none';
     return (
@@ -220,8 +220,8 @@ export class EligibleHosts {
   }
 
   #hasExternalRouting(): boolean {
-    const lists = [...this.#hosts.map(({ tags }) => tags), ...(this.snapshot.stoppedHostTags ?? [])];
-    return lists.some(({ hasExternalRouting }) => hasExternalRouting);
+    const allTags = [...this.#hosts.map(({ tags }) => tags), ...(this.snapshot.stoppedHostTags ?? [])];
+    return allTags.some(({ hasExternalRouting }) => hasExternalRouting);
   }
 
   /** Each host with why it may not serve the VIP, for `lbctl explain`. `onlyEndpointHosts` omits hosts without a `Local` endpoint. */
@@ -275,8 +275,8 @@ export class EligibleHosts {
   }
 
   #tagsOfOthers(): MemberTags {
-    this.#tags ??= mergeTags(this.snapshot.others?.map(({ tags }) => tags) ?? []);
-    return this.#tags;
+    this.#mergedTagsCache ??= mergeTags(this.snapshot.others?.map(({ tags }) => tags) ?? []);
+    return this.#mergedTagsCache;
   }
 
   #eligibleHosts(address: VipConstraints): readonly HostState[] {
@@ -309,11 +309,11 @@ export class EligibleHosts {
   }
 
   /** Caches a result for all VIPs with the same node selectors and BGP peers. A VIP with constraints of its own is not cached. */
-  #memoize<Result>(address: VipConstraints, topic: string, compute: () => Result): Result {
+  #memoize<Result>(address: VipConstraints, queryName: string, compute: () => Result): Result {
     if (address.nodes !== undefined || address.rule !== undefined) return compute();
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass !== undefined && hasReachTag(this.#tagsOfOthers(), vipScope(address.ip))) return compute();
-    const cacheKey = `${topic} ${routeClass?.key ?? familyOf(address.ip)}`;
+    const cacheKey = `${queryName} ${routeClass?.key ?? familyOf(address.ip)}`;
     const results = this.#resultCache.get(address.choice) ?? new Map<string, unknown>();
     this.#resultCache.set(address.choice, results);
     if (!results.has(cacheKey)) results.set(cacheKey, compute());
@@ -340,9 +340,9 @@ export class EligibleHosts {
   }
 
   #rankedHostOf(host: HostState): RankedHost {
-    const contender = this.#rankedHosts.get(host) ?? rankedHostOf(host, this.snapshot.rules);
-    this.#rankedHosts.set(host, contender);
-    return contender;
+    const rankedHost = this.#rankedHosts.get(host) ?? rankedHostOf(host, this.snapshot.rules);
+    this.#rankedHosts.set(host, rankedHost);
+    return rankedHost;
   }
 
   #candidates({ nodes }: VipConstraints): readonly HostState[] {

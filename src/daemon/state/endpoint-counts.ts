@@ -50,16 +50,16 @@ const AWAITS_EGRESS_REPLIES: EndpointCount = { ...NO_ENDPOINTS, awaitsEgressRepl
 const FAMILY_OF: Readonly<Record<string, Family>> = { IPv4: 'v4', IPv6: 'v6' };
 
 export class EndpointCounts {
-  readonly #node: string;
+  readonly #ownNodeName: string;
   readonly #isForEgress: (service: ServiceKey) => boolean;
   /** Cached counts. No invalidation is needed, because a changed slice is a new object. */
-  readonly #bySlice = new WeakMap<EndpointSlice, SliceCount>();
-  #slices: readonly EndpointSlice[] = [];
-  #countOf: EndpointsOf = () => undefined;
+  readonly #sliceCountCache = new WeakMap<EndpointSlice, SliceCount>();
+  #lastSlices: readonly EndpointSlice[] = [];
+  #lookUpCount: EndpointsOf = () => undefined;
 
   /** `node` is this host's Node name. `isForEgress` returns whether a Service's pods use its VIP as their egress IP. */
   constructor(node: string, isForEgress: (service: ServiceKey) => boolean = () => false) {
-    this.#node = node;
+    this.#ownNodeName = node;
     this.#isForEgress = isForEgress;
   }
 
@@ -67,9 +67,9 @@ export class EndpointCounts {
   count(slices: Iterable<EndpointSlice>): EndpointsOf {
     const currentSlices = [...slices];
 
-    if (!isSameList(currentSlices, this.#slices)) this.#countOf = this.#countAll(currentSlices);
-    this.#slices = currentSlices;
-    return this.#countOf;
+    if (!isSameList(currentSlices, this.#lastSlices)) this.#lookUpCount = this.#countAll(currentSlices);
+    this.#lastSlices = currentSlices;
+    return this.#lookUpCount;
   }
 
   #countAll(slices: readonly EndpointSlice[]): EndpointsOf {
@@ -96,19 +96,19 @@ export class EndpointCounts {
   }
 
   #countSlice(slice: EndpointSlice): SliceCount {
-    const previous = this.#bySlice.get(slice);
+    const previous = this.#sliceCountCache.get(slice);
     if (previous !== undefined) return previous;
     const readyEndpoints = slice.endpoints.filter(({ ready, terminating }) => ready && !terminating);
     const terminatingEndpoints = slice.endpoints.filter(
       ({ ready, serving, terminating }) => terminating && (ready || serving),
     );
     const [ready, terminating] = [readyEndpoints, terminatingEndpoints].map((endpoints) => ({
-      here: total(endpoints.filter(({ node }) => node === this.#node)),
+      here: total(endpoints.filter(({ node }) => node === this.#ownNodeName)),
       anywhere: total(endpoints),
     }));
     const hasPods = slice.endpoints.length > 0;
     const count = { ready: ready ?? NO_ENDPOINTS, terminating: terminating ?? NO_ENDPOINTS, hasPods };
-    this.#bySlice.set(slice, count);
+    this.#sliceCountCache.set(slice, count);
     return count;
   }
 }

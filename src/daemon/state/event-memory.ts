@@ -19,9 +19,9 @@ export const EVENTS_PER_TURN = 64;
 export const MAX_QUEUED_EVENTS = 20_000;
 
 /** Memory overhead of an event, of each of its lists, and of each string. Measured with Node 26. */
-const EVENT_BYTES = 250;
-const LIST_BYTES = 32;
-const TEXT_BYTES = 24;
+const EVENT_OVERHEAD_BYTES = 250;
+const LIST_OVERHEAD_BYTES = 32;
+const TEXT_OVERHEAD_BYTES = 24;
 
 type Severity = EventsDocument['events'][number]['severity'];
 type StoredEvent = EventGroup & { readonly id: number; readonly severity: Severity; bytes: number };
@@ -42,13 +42,13 @@ export class EventMemory {
   readonly #now: () => Instant;
   readonly #runId: string;
   readonly #startedAt: Instant;
-  #queue: QueuedEvent[] = [];
-  #immediate: NodeJS.Immediate | undefined;
+  #unformatted: QueuedEvent[] = [];
+  #batchHandle: NodeJS.Immediate | undefined;
   #events: StoredEvent[] = [];
   /** The newest stored event for each event name. Later events that differ only in their VIP are merged into it. */
-  readonly #mergeTargets = new Map<string, StoredEvent>();
+  readonly #newestByName = new Map<string, StoredEvent>();
   #lastId = 0;
-  #bytes = 0;
+  #storedBytes = 0;
   #debugCount = 0;
 
   /** `runId` is unique to this run of lbd. */
@@ -62,40 +62,40 @@ export class EventMemory {
     const { agoMs } = fields;
     const atMs = this.#now() - (typeof agoMs === 'number' ? agoMs : 0);
     const severity = level === 'warn' ? 'warning' : level;
-    if (this.#queue.length >= MAX_QUEUED_EVENTS) this.#processQueue(EVENTS_PER_TURN);
-    this.#queue.push({ severity, event, fields, subjects, atMs });
-    this.#immediate ??= setImmediate(() => this.#processBatch());
+    if (this.#unformatted.length >= MAX_QUEUED_EVENTS) this.#processQueue(EVENTS_PER_TURN);
+    this.#unformatted.push({ severity, event, fields, subjects, atMs });
+    this.#batchHandle ??= setImmediate(() => this.#processBatch());
   }
 
   #processBatch(): void {
     this.#processQueue(EVENTS_PER_TURN);
-    this.#immediate = this.#queue.length > 0 ? setImmediate(() => this.#processBatch()) : undefined;
+    this.#batchHandle = this.#unformatted.length > 0 ? setImmediate(() => this.#processBatch()) : undefined;
   }
 
   #processQueue(count: number): void {
-    for (const queued of this.#queue.splice(0, count)) this.#store(queued);
+    for (const queued of this.#unformatted.splice(0, count)) this.#store(queued);
   }
 
   #store({ severity, event, fields, subjects, atMs }: QueuedEvent): void {
     const text = sentenceOf(event, fields).slice(0, MAX_TEXT_LENGTH);
     const group = newGroup(event, severity, atMs, text, subjects);
-    const mergeTarget = this.#mergeTargets.get(event);
+    const mergeTarget = this.#newestByName.get(event);
     if (mergeTarget !== undefined && tryMerge(mergeTarget, group)) {
       const addedBytes = bytesOf(subjects);
       mergeTarget.bytes += addedBytes;
-      this.#bytes += addedBytes;
+      this.#storedBytes += addedBytes;
     } else {
-      const bytes = EVENT_BYTES + text.length + bytesOf(subjects);
+      const bytes = EVENT_OVERHEAD_BYTES + text.length + bytesOf(subjects);
       this.#append({ ...group, severity, id: this.#lastId + 1, bytes });
     }
-    while (this.#events.length > MAX_EVENTS || this.#bytes > MAX_BYTES) this.#evict(0);
+    while (this.#events.length > MAX_EVENTS || this.#storedBytes > MAX_BYTES) this.#evict(0);
   }
 
   #append(event: StoredEvent): void {
     this.#lastId = event.id;
     this.#events.push(event);
-    this.#mergeTargets.set(event.event, event);
-    this.#bytes += event.bytes;
+    this.#newestByName.set(event.event, event);
+    this.#storedBytes += event.bytes;
     if (event.severity === 'debug' && ++this.#debugCount > MAX_DEBUG_EVENTS) {
       this.#evict(this.#events.findIndex((each) => each.severity === 'debug'));
     }
@@ -103,10 +103,10 @@ export class EventMemory {
 
   /** The events after `afterId`, oldest first. A non-empty `searchTerms` selects events by address, Service or host. */
   document(host: string, afterId: number, searchTerms: readonly string[] = []): EventsDocument {
-    this.#processQueue(this.#queue.length);
+    this.#processQueue(this.#unformatted.length);
     const now = this.#now();
     // Never merge later events into those returned here. Clients poll only for higher IDs, so they would miss the additions.
-    this.#mergeTargets.clear();
+    this.#newestByName.clear();
     const matching =
       searchTerms.length === 0
         ? this.#events
@@ -127,7 +127,7 @@ export class EventMemory {
 
   /** The last `maxCount` events whose name is in `names`, newest first. */
   latest(names: ReadonlySet<string>, maxCount: number): readonly LatestEvent[] {
-    this.#processQueue(this.#queue.length);
+    this.#processQueue(this.#unformatted.length);
     const now = this.#now();
     return this.#events
       .filter(({ event }) => names.has(event))
@@ -142,8 +142,8 @@ export class EventMemory {
   #evict(index: number): void {
     const [event] = index === 0 ? [this.#events.shift()] : this.#events.splice(index, 1);
     if (event === undefined) return;
-    if (this.#mergeTargets.get(event.event) === event) this.#mergeTargets.delete(event.event);
-    this.#bytes -= event.bytes;
+    if (this.#newestByName.get(event.event) === event) this.#newestByName.delete(event.event);
+    this.#storedBytes -= event.bytes;
     if (event.severity === 'debug') this.#debugCount -= 1;
   }
 }
@@ -151,8 +151,8 @@ export class EventMemory {
 function bytesOf({ addresses = [], services = [], members = [] }: LogSubjects): number {
   let bytes = 0;
   for (const list of [addresses, services, members]) {
-    if (list.length > 0) bytes += LIST_BYTES;
-    for (const text of list) bytes += TEXT_BYTES + text.length;
+    if (list.length > 0) bytes += LIST_OVERHEAD_BYTES;
+    for (const text of list) bytes += TEXT_OVERHEAD_BYTES + text.length;
   }
   return bytes;
 }

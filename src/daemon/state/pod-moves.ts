@@ -72,8 +72,8 @@ type TrackedVip = {
 export class PodMoves {
   readonly #self: string;
   /** The state of each `Local` VIP, keyed by VIP and Service. Bounded by the VIPs of the last reconciliation. */
-  readonly #tracked = new Map<string, TrackedVip>();
-  readonly #seenKeys = new Set<string>();
+  readonly #trackedVips = new Map<string, TrackedVip>();
+  readonly #usedVipKeys = new Set<string>();
   readonly #pendingNodes = new Map<Probe, PendingNode>();
   #overlapEndsAt: Instant = NEVER;
 
@@ -84,8 +84,8 @@ export class PodMoves {
   /** The nodes that may have the VIP. Call for each VIP of each `Local` Service in a reconciliation, then call `forgetUnusedVips()`. */
   usableNodes(vip: LocalPolicyVip, { ready, terminating }: EndpointNodes, now: Instant): UsableNodes {
     const key = `${vip.ip} ${vip.service}`;
-    const previous = this.#tracked.get(key);
-    this.#seenKeys.add(key);
+    const previous = this.#trackedVips.get(key);
+    this.#usedVipKeys.add(key);
     const arriving = this.#arrivingNodes(vip, { ready, terminating }, previous, now);
     const overlapEnds = new Map<string, Instant>();
     for (const node of ready) {
@@ -104,26 +104,26 @@ export class PodMoves {
       for (const at of overlapEnds.values()) this.#overlapEndsAt = earliest(this.#overlapEndsAt, at);
     // The nodes whose kube-proxy is not ready yet. For a layer 2 VIP, this host never excludes itself: the current owner waits.
     const waiting = new Set(arriving.keys().filter((node) => vip.isRouted || node !== this.#self));
-    const admitted = waiting.size === 0 ? ready : ready.difference(waiting);
-    const nodes = keepsOldNodes ? admitted.union(terminating) : admitted;
+    const readyNodes = waiting.size === 0 ? ready : ready.difference(waiting);
+    const nodes = keepsOldNodes ? readyNodes.union(terminating) : readyNodes;
     const isMoving = ready.size > 0 && terminating.size > 0;
-    this.#tracked.set(key, { nodes, isMoving, arriving, overlapEnds });
+    this.#trackedVips.set(key, { nodes, isMoving, arriving, overlapEnds });
     return { nodes, isLastResort: keepsOldNodes && !ready.has(this.#self) };
   }
 
   /** Whether the pods of any Service are moving: it has both ready and terminating endpoints. */
   get isMoving(): boolean {
-    return this.#tracked.values().some(({ isMoving }) => isMoving);
+    return this.#trackedVips.values().some(({ isMoving }) => isMoving);
   }
 
   /** Forgets the VIPs that the last reconciliation did not use, and stops probing kube-proxy for them. */
   forgetUnusedVips(): void {
     const awaited = new Set<Probe>();
-    for (const [key, { arriving }] of this.#tracked)
-      if (this.#seenKeys.has(key)) for (const probe of arriving.values()) awaited.add(probe);
-      else this.#tracked.delete(key);
+    for (const [key, { arriving }] of this.#trackedVips)
+      if (this.#usedVipKeys.has(key)) for (const probe of arriving.values()) awaited.add(probe);
+      else this.#trackedVips.delete(key);
     for (const probe of this.#pendingNodes.keys()) if (!awaited.has(probe)) this.#pendingNodes.delete(probe);
-    this.#seenKeys.clear();
+    this.#usedVipKeys.clear();
   }
 
   /** Returns the kube-proxy probes to send now, and whether any VIP's usable nodes changed. Call `recordResult()` for each probe. */
@@ -131,12 +131,12 @@ export class PodMoves {
     const probes: Probe[] = [];
     let hasChanged = now >= this.#overlapEndsAt;
     if (hasChanged) this.#overlapEndsAt = NEVER;
-    for (const [probe, arrival] of this.#pendingNodes) {
-      if (now >= arrival.endsAt) {
+    for (const [probe, pendingNode] of this.#pendingNodes) {
+      if (now >= pendingNode.endsAt) {
         this.#pendingNodes.delete(probe);
         hasChanged = true;
-      } else if (now >= arrival.probeAt) {
-        arrival.probeAt = NEVER;
+      } else if (now >= pendingNode.probeAt) {
+        pendingNode.probeAt = NEVER;
         probes.push(probe);
       }
     }
@@ -145,11 +145,11 @@ export class PodMoves {
 
   /** Records the result of a probe. Call `advance()` afterwards. */
   recordResult(probe: Probe, result: ProbeResult, now: Instant): void {
-    const arrival = this.#pendingNodes.get(probe);
-    if (arrival === undefined) return;
-    arrival.probeAt = after(now, PROBE_EVERY_MS);
-    if (result === 'not-ready') arrival.endsAt = after(arrival.since, MAX_NOT_READY_MS);
-    else if (result !== 'unanswered') arrival.endsAt = now;
+    const pendingNode = this.#pendingNodes.get(probe);
+    if (pendingNode === undefined) return;
+    pendingNode.probeAt = after(now, PROBE_EVERY_MS);
+    if (result === 'not-ready') pendingNode.endsAt = after(pendingNode.since, MAX_NOT_READY_MS);
+    else if (result !== 'unanswered') pendingNode.endsAt = now;
   }
 
   deadline(): Instant {
@@ -175,13 +175,13 @@ export class PodMoves {
     if (added.length === ready.size && terminating.size === 0) return arriving;
     for (const node of added) {
       if (node !== this.#self && ready.size > MAX_PROBED_NODES) continue;
-      const probe = previous.arriving.get(node) ?? this.#startArrival(vip, node, now);
+      const probe = previous.arriving.get(node) ?? this.#startProbing(vip, node, now);
       if (probe !== undefined) arriving.set(node, probe);
     }
     return arriving;
   }
 
-  #startArrival({ ip, service, port }: LocalPolicyVip, node: string, now: Instant): Probe | undefined {
+  #startProbing({ ip, service, port }: LocalPolicyVip, node: string, now: Instant): Probe | undefined {
     if (port === undefined || this.#pendingNodes.size >= MAX_PENDING_NODES) return undefined;
     const namespace = service.slice(0, service.indexOf('/'));
     const inNamespace = [...this.#pendingNodes.values()].filter((other) => other.namespace === namespace);

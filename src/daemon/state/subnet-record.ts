@@ -42,19 +42,19 @@ export type SubnetRecordOptions = {
 };
 
 export class SubnetRecord {
-  readonly #record: StateRecord<StateDocument>;
+  readonly #stateFile: StateRecord<StateDocument>;
   readonly #times: StoredTimes;
   #savedJson = '';
-  #text = '';
+  #fileText = '';
 
   constructor({ directory, logger, times = new StoredTimes() }: SubnetRecordOptions) {
     this.#times = times;
-    this.#record = new StateRecord({
+    this.#stateFile = new StateRecord({
       directory,
       name: 'subnets',
       maxBytes: MAX_FILE_BYTES,
       read: (document) => document,
-      text: () => this.#text,
+      text: () => this.#fileText,
       isWrittenAtOnce: true,
       logger,
     });
@@ -62,7 +62,7 @@ export class SubnetRecord {
 
   /** The state that the previous run saved; empty if there is no usable file. */
   load(now: Instant): SavedNetwork {
-    const document = this.#record.load();
+    const document = this.#stateFile.load();
     return document === undefined ? EMPTY_STATE : parse(document, this.#times.reader(document['clock'], now));
   }
 
@@ -71,8 +71,8 @@ export class SubnetRecord {
     const key = JSON.stringify(state);
     if (key === this.#savedJson && !this.#times.hasClockJumped(now)) return;
     this.#savedJson = key;
-    this.#text = serialize(state, this.#times.writer(now));
-    this.#record.changed();
+    this.#fileText = serialize(state, this.#times.writer(now));
+    this.#stateFile.changed();
   }
 }
 

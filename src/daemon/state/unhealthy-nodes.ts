@@ -36,29 +36,29 @@ export const DELETED = 'was deleted';
 
 export class UnhealthyNodes {
   /** Each host's Node that lbd has seen, with its fault, or undefined if it is healthy. */
-  readonly #faults = new Map<string, NodeFault | undefined>();
+  readonly #faultByNode = new Map<string, NodeFault | undefined>();
   #revision = 0;
 
   constructor(restored: readonly SavedNode[], now: Instant) {
     for (const { name, isDeleted } of restored.slice(0, MAX_REMEMBERED_NODES))
-      this.#faults.set(name, isDeleted ? { reason: DELETED, since: now, isConfirmed: true } : undefined);
+      this.#faultByNode.set(name, isDeleted ? { reason: DELETED, since: now, isConfirmed: true } : undefined);
   }
 
   update(view: NodeView, now: Instant): void {
     const { nodes, hostNodeNames, syncedSince } = view;
     if (syncedSince === undefined) {
       // The API server is unreachable, so restart each pending 30 s timer. The timer also rechecks in case no event signals recovery.
-      for (const [name, fault] of this.#faults)
-        if (fault?.isConfirmed === false) this.#faults.set(name, { ...fault, since: now });
+      for (const [name, fault] of this.#faultByNode)
+        if (fault?.isConfirmed === false) this.#faultByNode.set(name, { ...fault, since: now });
       return;
     }
-    for (const name of hostNodeNames) if (nodes.has(name as NodeName)) this.#remember(name, hostNodeNames);
-    const mayBeUnready = view.excludeNotReady && !isMostUnready(nodes);
+    for (const name of hostNodeNames) if (nodes.has(name as NodeName)) this.#trackNode(name, hostNodeNames);
+    const mayBeUnready = view.excludeNotReady && !areMostUnready(nodes);
     const isGone = (name: string) => !nodes.has(name as NodeName);
-    const hasNewDeletion = [...this.#faults].some(
+    const hasNewDeletion = [...this.#faultByNode].some(
       ([name, fault]) => isGone(name) && fault?.reason !== DELETED,
     );
-    for (const [name, oldFault] of this.#faults) {
+    for (const [name, oldFault] of this.#faultByNode) {
       if (isDeleted(oldFault) && view.nodesAwaitingLabels?.has(name) === true) continue;
       const node = nodes.get(name as NodeName);
       const restartsTimer = hasNewDeletion && isGone(name) && oldFault?.isConfirmed !== true;
@@ -66,23 +66,23 @@ export class UnhealthyNodes {
       const reason = node === undefined ? DELETED : mayBeUnready ? whyUnready(node) : undefined;
       const fault = reason === undefined ? undefined : nextFault(reason, previous, syncedSince, now);
       if (isDeleted(fault) !== isDeleted(oldFault)) this.#revision += 1;
-      this.#faults.set(name, fault);
+      this.#faultByNode.set(name, fault);
     }
   }
 
   /** The Nodes that have been deleted or not ready for `UNHEALTHY_AFTER_MS`, each with its reason. */
   confirmed(): ReadonlyMap<string, string> {
     const reasons = new Map<string, string>();
-    for (const [name, fault] of this.#faults) if (fault?.isConfirmed) reasons.set(name, fault.reason);
+    for (const [name, fault] of this.#faultByNode) if (fault?.isConfirmed) reasons.set(name, fault.reason);
     return reasons;
   }
 
   hasSeen(name: string): boolean {
-    return this.#faults.has(name);
+    return this.#faultByNode.has(name);
   }
 
   remembered(): readonly SavedNode[] {
-    return [...this.#faults].map(([name, fault]) => ({ name, isDeleted: isDeleted(fault) }));
+    return [...this.#faultByNode].map(([name, fault]) => ({ name, isDeleted: isDeleted(fault) }));
   }
 
   /** A version number that increases whenever the list of Nodes to save changes. */
@@ -93,21 +93,21 @@ export class UnhealthyNodes {
   /** When to call `update()` next, if nothing else happens. */
   deadline(): Instant {
     let deadline: Instant = NEVER;
-    for (const fault of this.#faults.values())
+    for (const fault of this.#faultByNode.values())
       if (fault?.isConfirmed === false) deadline = earliest(deadline, after(fault.since, UNHEALTHY_AFTER_MS));
     return deadline;
   }
 
-  #remember(name: string, hostNodeNames: ReadonlySet<string>): void {
-    if (this.#faults.has(name)) return;
-    if (this.#faults.size >= MAX_REMEMBERED_NODES) {
-      const evictable = [...this.#faults].find(
+  #trackNode(name: string, hostNodeNames: ReadonlySet<string>): void {
+    if (this.#faultByNode.has(name)) return;
+    if (this.#faultByNode.size >= MAX_REMEMBERED_NODES) {
+      const evictable = [...this.#faultByNode].find(
         ([other, fault]) => !hostNodeNames.has(other) && fault?.reason === DELETED,
       );
       if (evictable === undefined) return;
-      this.#faults.delete(evictable[0]);
+      this.#faultByNode.delete(evictable[0]);
     }
-    this.#faults.set(name, undefined);
+    this.#faultByNode.set(name, undefined);
     this.#revision += 1;
   }
 }
@@ -134,7 +134,7 @@ function whyUnready({ isOutOfService, ready }: Node): string | undefined {
 }
 
 /** Whether most Nodes are not ready, which points to the control plane and not to the nodes. */
-function isMostUnready(nodes: ReadonlyMap<NodeName, Node>): boolean {
+function areMostUnready(nodes: ReadonlyMap<NodeName, Node>): boolean {
   const unready = nodes.values().reduce((count, { ready }) => count + (ready ? 0 : 1), 0);
   return unready * 2 > nodes.size;
 }

@@ -30,8 +30,8 @@ import { SubnetRecord } from './subnet-record.ts';
 /** How often lbd checks whether the members' subnets have changed. VIPs in a changed subnet are unserved until the next check. */
 const POLL_EVERY_S = 1;
 
-const NODES_UNKNOWN = 'it is not known yet whether Calico is in the cluster';
-const PROTECTED_UNKNOWN = 'it is not known yet whether an address in its aggregate is in use elsewhere';
+const CALICO_UNKNOWN_TEXT = 'it is not known yet whether Calico is in the cluster';
+const AGGREGATE_UNKNOWN_TEXT = 'it is not known yet whether an address in its aggregate is in use elsewhere';
 
 export type VipModesOptions = {
   readonly config: Config;
@@ -80,11 +80,11 @@ export type ClusterKnowledge = {
 export class VipModes {
   readonly #options: VipModesOptions;
   readonly #classifier = new AddressClassifier();
-  readonly #record: SubnetRecord;
+  readonly #subnetFile: SubnetRecord;
   readonly #readiness: ClassifierReadiness;
   /** Names of the NICs that have no IPv4 subnet now, but needed strict ARP (`arp_ignore`) earlier. */
   #nicsWithoutSubnet: ReadonlySet<string>;
-  #nicsInUse: readonly string[] = [];
+  #strictArpNics: readonly string[] = [];
   /** Names of the NICs that carried layer 2 VIPs in an earlier run, or shared a subnet with such a NIC. */
   readonly previousNics: ReadonlySet<string>;
   /** The number of gossip members when lbd last exited; undefined until the election has started. */
@@ -97,7 +97,7 @@ export class VipModes {
   rulelessAggregates: readonly Prefix[] = [];
   /** Whether a Node shows that Calico runs in the cluster. */
   isCalicoNode = false;
-  #linkName: string | undefined;
+  #savedLinkName: string | undefined;
   /** Whether the API server has been unreachable at any time in this run. */
   #wasApiUnreachable = false;
   /** Cache of the other members' serialized state, for change detection. Valid for one version of the member list. */
@@ -110,11 +110,11 @@ export class VipModes {
     this.#classifier.setPools(this.#pools);
     const now = bootTimeMs();
     this.#readiness = new ClassifierReadiness(now);
-    this.#record = new SubnetRecord({ directory: config.state.directory, logger });
-    const { subnets, nics, chosen = {}, forwarding, link } = this.#record.load(now);
+    this.#subnetFile = new SubnetRecord({ directory: config.state.directory, logger });
+    const { subnets, nics, chosen = {}, forwarding, link } = this.#subnetFile.load(now);
     options.chosenNics.restore(chosen);
     if (forwarding !== undefined) options.forwarding.restore(forwarding);
-    this.#linkName = link;
+    this.#savedLinkName = link;
     this.#classifier.restore(subnets, now);
     this.previousNics = new Set(nics);
     this.#nicsWithoutSubnet = this.previousNics;
@@ -151,9 +151,9 @@ export class VipModes {
       protectedAddresses === undefined &&
       this.#pools.some(({ aggregate: { v4, v6 } }) => (v4 ?? v6) !== undefined);
     const blocker = isLinkNameUndecided
-      ? NODES_UNKNOWN
+      ? CALICO_UNKNOWN_TEXT
       : areAggregatesUndecided
-        ? PROTECTED_UNKNOWN
+        ? AGGREGATE_UNKNOWN_TEXT
         : undefined;
     const whyModeUnknown = { v4: readiness.v4 ?? blocker, v6: readiness.v6 ?? blocker };
     this.rulelessAggregates = this.#options.rulelessAggregates();
@@ -186,7 +186,7 @@ export class VipModes {
 
   /** The name of lbd's dummy link for routed VIPs (kube-lb0), now or before the last boot. */
   get linkName(): string | undefined {
-    return this.#options.rtnetlink.observed().links.values().find(isRoutedLink)?.name ?? this.#linkName;
+    return this.#options.rtnetlink.observed().links.values().find(isRoutedLink)?.name ?? this.#savedLinkName;
   }
 
   poolOf(ip: Ip): string | undefined {
@@ -226,12 +226,12 @@ export class VipModes {
       host.nics.filter((nic) => v4Subnets(nic).length === 0).map(({ name }) => name),
     );
     const present = new Set(host.nics.map(({ name }) => name));
-    this.#nicsInUse = strictArpNics(host).map(({ name }) => name);
-    const remembered = new Set([...this.#nicsWithoutSubnet, ...this.#nicsInUse]);
+    this.#strictArpNics = strictArpNics(host).map(({ name }) => name);
+    const remembered = new Set([...this.#nicsWithoutSubnet, ...this.#strictArpNics]);
     this.#nicsWithoutSubnet = new Set(
       [...remembered].filter((name) => !present.has(name) || withoutSubnet.has(name)),
     );
-    return [...this.#nicsInUse, ...[...this.#nicsWithoutSubnet].filter((name) => present.has(name))];
+    return [...this.#strictArpNics, ...[...this.#nicsWithoutSubnet].filter((name) => present.has(name))];
   }
 
   #routeOf(ip: Ip): VipRoute | undefined {
@@ -300,12 +300,12 @@ export class VipModes {
   }
 
   #save(now: Instant): void {
-    const nics = [...new Set([...this.#nicsInUse, ...this.#nicsWithoutSubnet])].sort();
-    this.#linkName = this.linkName;
+    const nics = [...new Set([...this.#strictArpNics, ...this.#nicsWithoutSubnet])].sort();
+    this.#savedLinkName = this.linkName;
     const chosen = this.#options.chosenNics.choiceAt(now);
     const forwarding = this.#options.forwarding.savedState();
     const subnets = this.#classifier.savedSubnets();
-    this.#record.save({ subnets, nics, chosen, forwarding, link: this.#linkName }, now);
+    this.#subnetFile.save({ subnets, nics, chosen, forwarding, link: this.#savedLinkName }, now);
   }
 }
 

@@ -72,17 +72,17 @@ export function wantedConditions(
 type VipLocations = readonly { readonly ip: Ip; readonly where: VipLocation }[];
 
 function announcedCondition(locations: VipLocations, current: Condition | undefined): ConditionChanges {
-  const unplaced = locations.filter(({ where }) => where.location === undefined);
-  if (unplaced.length === 0) {
+  const unlocated = locations.filter(({ where }) => where.location === undefined);
+  if (unlocated.length === 0) {
     const message = locations.map(({ ip, where }) => `${ip} ${where.location}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', message) };
   }
   // Endpoints without a nodeName never recover by themselves. So report Announced=False at once, even for a new Service.
-  const { ip, where } = unplaced.find((each) => 'lacksNodeName' in each.where) ?? {};
+  const { ip, where } = unlocated.find((each) => 'lacksNodeName' in each.where) ?? {};
   if (where !== undefined && where.location === undefined)
     return { [ANNOUNCED]: condition('False', 'NoNodeName', `${ip} is not served: ${where.reason}`) };
-  const unserved = unplaced.filter(({ where }) => !('isUnknown' in where));
-  const unadvertised = unplaced.filter(({ where }) => 'isUnsent' in where);
+  const unserved = unlocated.filter(({ where }) => !('isUnknown' in where));
+  const unadvertised = unlocated.filter(({ where }) => 'isUnsent' in where);
   // This host does not know whether other hosts serve these VIPs, so leave the Announced condition unchanged.
   if (unserved.length + unadvertised.length === 0) return {};
   // A new Service gets no Announced condition until it is True. Writing False first would be a needless API request.

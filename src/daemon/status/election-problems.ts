@@ -50,15 +50,15 @@ function withPauseAsCause(
   problems: readonly Problem[],
   { name, pausedMs, segments }: ElectionStatus,
 ): readonly Problem[] {
-  const others = problems.filter(({ code }) => !MISSING_REPLY_CODES.has(code));
-  if (pausedMs === undefined || others.length === problems.length) return problems;
+  const otherProblems = problems.filter(({ code }) => !MISSING_REPLY_CODES.has(code));
+  if (pausedMs === undefined || otherProblems.length === problems.length) return problems;
   const releasedSubnets = segments
     .filter(({ isolated, mayRenew }) => isolated && !mayRenew)
     .map(({ subnet }) => subnet);
   const consequence =
     releasedSubnets.length === 0 ? '' : `; it releases its VIPs on ${releasedSubnets.join(', ')}`;
   const text = `this host was paused for ${pausedMs} ms recently, and is missing replies from other hosts${consequence}`;
-  return [problem('host-paused', text, { host: name }), ...others];
+  return [problem('host-paused', text, { host: name }), ...otherProblems];
 }
 
 function gossipProblems(sources: ElectionProblemSources, election: ElectionStatus): readonly Problem[] {
@@ -174,12 +174,12 @@ function memberProblem(member: MemberStatus): readonly Problem[] {
   if (isSelf || state === 'left') return [];
   // The member only seems down because one side rejects the other's gossip. That is reported as a separate problem.
   if (member.silence === REFUSED || member.silence === REFUSES_KEY) return [];
-  const silence = downReasonText(member.silence);
-  const reason = silence === undefined ? '' : `: ${silence}`;
+  const downReason = downReasonText(member.silence);
+  const reason = downReason === undefined ? '' : `: ${downReason}`;
   if (state === 'dead') return [problem('member-dead', `${name} is dead${reason}`, { host: name })];
   if (state === 'suspect')
     return [problem('member-suspected', `${name} is suspected${reason}`, { host: name })];
-  if (silence !== undefined)
+  if (downReason !== undefined)
     return [problem('member-silent', `${name} is not serving its VIPs${reason}`, { host: name })];
   if (!udpLost) return [];
   const text = `${name} is reachable over TCP only: UDP port ${endpoint.port} is blocked between it and this host`;

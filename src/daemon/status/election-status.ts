@@ -119,11 +119,11 @@ export function ownerStatuses(
   standbyBudget = MAX_STANDBY_EVALUATIONS,
 ): readonly OwnerStatus[] {
   const state = election.ownership.inspect();
-  const maxDetailed = Math.floor(standbyBudget / Math.max(1, state.members().size));
+  const maxWithStandby = Math.floor(standbyBudget / Math.max(1, state.members().size));
   const whyUnplaced = unplacedReasons(state);
   return [...state.vipStates].flatMap(([ip, { vip: placement }], index): readonly OwnerStatus[] => {
     if (placement.groups.length === 0) return [];
-    if (index >= maxDetailed) return [withoutStandby(state, placement, now)];
+    if (index >= maxWithStandby) return [withoutStandby(state, placement, now)];
     const view = viewAddress(state, ip);
     return view === undefined ? [] : [toOwnerStatus(state, view, now, whyUnplaced)];
   });
@@ -139,7 +139,7 @@ export function ownerLookup(election: Election, now: Instant) {
   return { get };
 }
 
-const NOT_EXPLAINED = 'too many VIPs to explain each one here: run "lbctl explain" for this one';
+const TOO_MANY_VIPS_TEXT = 'too many VIPs to explain each one here: run "lbctl explain" for this one';
 
 function withoutStandby(state: OwnershipState, placement: VipPlacement, now: Instant): OwnerStatus {
   const { ip } = placement;
@@ -153,17 +153,17 @@ function withoutStandby(state: OwnershipState, placement: VipPlacement, now: Ins
     sinceMs: since === undefined ? undefined : Math.round(now - since),
     heir: undefined,
   };
-  if (owner === undefined) return { ...common, state: 'free', reason: NOT_EXPLAINED };
+  if (owner === undefined) return { ...common, state: 'free', reason: TOO_MANY_VIPS_TEXT };
   if (owner === state.name) {
     const isHeld = state.ownClaims.stateOnHost(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
-    const reason = isHeld ? undefined : NOT_EXPLAINED;
+    const reason = isHeld ? undefined : TOO_MANY_VIPS_TEXT;
     return withObservedFaults(state, { ...common, state: 'mine', reason });
   }
   const { member, isGone } = state.ownerHealth.of(owner);
   const serves = member !== undefined && !isGone && state.eligibility.isInSubnet(owner, placement);
   return serves
     ? withObservedFaults(state, { ...common, state: 'theirs', reason: undefined })
-    : { ...common, state: 'orphaned', reason: NOT_EXPLAINED };
+    : { ...common, state: 'orphaned', reason: TOO_MANY_VIPS_TEXT };
 }
 
 const UNOWNED = { state: 'nobody', owner: undefined, epoch: 0, sinceMs: undefined, heir: undefined } as const;
@@ -281,7 +281,7 @@ function memberStatus(
   const hasSameConfig = meta.configDigest === election.swim.member(inputs.name)?.meta.configDigest;
   const agesMs = peers.map((peer) => inputs.now - peer.lastSeenAt);
   const rtts = peers.flatMap(({ rttMs }) => rttMs ?? []);
-  const claimed = election.ownership.claims().ownedBy(name);
+  const ownedVips = election.ownership.claims().ownedBy(name);
   return {
     name,
     state: isSelf && state !== 'left' ? 'alive' : state,
@@ -304,7 +304,7 @@ function memberStatus(
     configDigest: meta.configDigest,
     drift: hasSameConfig ? undefined : inputs.drift(meta),
     ...(meta.configMap === undefined ? {} : { configMap: meta.configMap }),
-    addresses: claimed.size - countBlocks(claimed),
+    addresses: ownedVips.size - countBlocks(ownedVips),
   };
 }
 

@@ -92,8 +92,8 @@ export function singleOwnerClientStatus(
 /** Explains `subject`: an address, `namespace/name`, or a name that is unique across namespaces. Throws `ControlRefusal`. */
 export function explain(subject: string, sources: ExplainSources): Explanation {
   const ip = parseIp(subject);
-  const explainStaticVips = sources.explainStaticVips?.() ?? [];
-  const matches = explainStaticVips.filter(({ name, addresses }) =>
+  const staticVips = sources.explainStaticVips?.() ?? [];
+  const matches = staticVips.filter(({ name, addresses }) =>
     ip === undefined ? name === subject : addresses.includes(ip),
   );
   const isStaticName = ip === undefined && matches.length > 0;
@@ -238,7 +238,7 @@ function availabilityOf(
   if (sources.awaitsServiceList === true)
     return { obstacle: 'lbd has not listed the Services yet, so one of them may use it' };
   const audience = describeRestriction(pool.rules);
-  const limits = [
+  const restrictions = [
     ...(audience === undefined ? [] : [`is only for ${audience}`]),
     ...(pool.autoAssign === false
       ? ['has auto_assign = false, so a Service must request the pool or the address']
@@ -246,7 +246,7 @@ function availabilityOf(
   ];
   return {
     obstacle,
-    ...(limits.length > 0 && { restriction: `pool "${pool.name}" ${limits.join(', and ')}` }),
+    ...(restrictions.length > 0 && { restriction: `pool "${pool.name}" ${restrictions.join(', and ')}` }),
   };
 }
 

@@ -114,7 +114,7 @@ export class PageContent {
   readonly #status: StatusDocument;
   readonly #localStatuses: ReadonlyMap<Ip, AddressStatus>;
   readonly #owners: ReadonlyMap<Ip, OwnerStatus>;
-  readonly #entries: readonly VipEntry[];
+  readonly #vips: readonly VipEntry[];
   readonly #history: readonly LatestEvent[];
 
   constructor(status: StatusDocument, events: Pick<EventMemory, 'latest'>) {
@@ -122,8 +122,8 @@ export class PageContent {
     this.#history = events.latest(HISTORY_EVENTS, MAX_HISTORY_ROWS);
     this.#localStatuses = new Map(status.addresses.map((address) => [address.ip, address]));
     this.#owners = new Map(status.election?.owners.map((owner) => [owner.ip, owner]));
-    const entries = entriesOf(status.services);
-    this.#entries = entries.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
+    const entries = vipEntriesOf(status.services);
+    this.#vips = entries.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
   }
 
   /** Builds the status page's data. A VIP is listed if its row contains all of the lower-case search `terms`. */
@@ -140,19 +140,19 @@ export class PageContent {
         unannounced: services.length - healthy.length,
         remarked: healthy.filter(({ reason }) => reason !== undefined).length,
       },
-      hosts: truncateList(this.#hosts(), MAX_HOST_ROWS, (each) => each),
+      hosts: truncateList(this.#hostRows(), MAX_HOST_ROWS, (each) => each),
       ...(terms.length > 0 && { filter: terms.join(' ') }),
-      addresses: this.#addresses(terms),
+      addresses: this.#addressRows(terms),
       ...(bgp && { peers: bgp.peers.map(toPeer) }),
       history: this.#history.map((event) => ({ ...event, text: truncate(event.text) })),
     };
   }
 
-  #addresses(terms: readonly string[]): PageDocument['addresses'] {
-    if (terms.length === 0) return truncateList(this.#entries, MAX_ADDRESS_ROWS, (entry) => this.#row(entry));
+  #addressRows(terms: readonly string[]): PageDocument['addresses'] {
+    if (terms.length === 0) return truncateList(this.#vips, MAX_ADDRESS_ROWS, (entry) => this.#row(entry));
     const rows: PageAddress[] = [];
     let more = 0;
-    for (const entry of this.#entries) {
+    for (const entry of this.#vips) {
       const row = this.#row(entry);
       const text = searchText(row, entry);
       if (!terms.every((word) => text.includes(word))) continue;
@@ -208,7 +208,7 @@ export class PageContent {
   }
 
   /** The rows for the hosts, with dead and suspect hosts first. */
-  #hosts(): readonly PageHost[] {
+  #hostRows(): readonly PageHost[] {
     const { host, lbd, kubernetes, election, addresses } = this.#status;
     const { holder, self } = kubernetes.allocator;
     if (election === undefined) {
@@ -219,9 +219,9 @@ export class PageContent {
     }
     const hosts = election.members.map((member): PageHost => {
       const { name, state, sinceMs, version } = member;
-      const silence = downReasonText(member.silence);
+      const downReason = downReasonText(member.silence);
       const notes = [
-        ...(silence === undefined ? [] : [silence]),
+        ...(downReason === undefined ? [] : [downReason]),
         ...(member.drained && member.isStopping !== true ? ['drained'] : []),
         ...(member.udpLost ? ['reachable over TCP only'] : []),
         ...(member.drift === undefined ? [] : [`configuration differs: ${member.drift}`]),
@@ -237,7 +237,7 @@ export class PageContent {
 const ALLOCATOR_NOTE = 'allocator';
 
 /** One entry for each VIP, in the order of the Services. */
-function entriesOf(services: readonly ServiceStatus[]): readonly VipEntry[] {
+function vipEntriesOf(services: readonly ServiceStatus[]): readonly VipEntry[] {
   const entries = new Map<Ip | ServiceStatus, VipEntry>();
   for (const service of services) {
     if (service.addresses.length === 0) entries.set(service, { ip: undefined, services: [service] });
@@ -282,11 +282,11 @@ function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
 
 function groupedSubjects({ code, text, subjects = {} }: Problem): readonly string[] {
   const remedy = PROBLEM_KINDS[code as ProblemCode]?.remedy ?? '';
-  const inspected = Object.entries(subjects).find(([kind]) => remedy.endsWith(`{${kind}}`))?.[1];
+  const remedySubject = Object.entries(subjects).find(([kind]) => remedy.endsWith(`{${kind}}`))?.[1];
   // A refused Service's problem may name its IP only in the text, so extract the IP from there for grouping.
   const refusedIp = code === 'service-refused' ? text.split(/:? /).find((word) => parseIp(word)) : undefined;
   const address = code === 'pool-skips' ? subjects.address : refusedIp;
-  return [inspected, address].filter((name) => name !== undefined);
+  return [remedySubject, address].filter((name) => name !== undefined);
 }
 
 /** The text that the filter searches: everything in the row, plus the Services that do not fit in it. */

@@ -59,8 +59,8 @@ export function prefixProblems(otherNetworks: readonly OtherNetwork[]): readonly
   });
 }
 
-export function withFamilyCounts(usage: readonly PoolUsage[], figures: CountsByPool): readonly PoolStatus[] {
-  return usage.map((pool) => ({ ...pool, families: figures.get(pool.name) ?? [] }));
+export function withFamilyCounts(usage: readonly PoolUsage[], counts: CountsByPool): readonly PoolStatus[] {
+  return usage.map((pool) => ({ ...pool, families: counts.get(pool.name) ?? [] }));
 }
 
 /** Builds the response to `lbctl pools`. With `name`, only that pool and its addresses; throws `ControlRefusal` if it does not exist. */
@@ -74,7 +74,7 @@ export function poolsDocument(
   if (name !== undefined && selectedPool === undefined)
     throw new ControlRefusal(404, noSuchPoolText(name, list));
   const unavailable = listUnavailable(sources);
-  const figures = countAllPools(unavailable, sources);
+  const counts = countAllPools(unavailable, sources);
   return {
     version: STATUS_VERSION,
     host,
@@ -91,7 +91,7 @@ export function poolsDocument(
         ...(register === undefined
           ? {}
           : { register: { name: register, ...(readAgoMs !== undefined && { readAgoMs }) } }),
-        families: figures.get(pool.name) ?? [],
+        families: counts.get(pool.name) ?? [],
       };
     }),
     ...(selectedPool === undefined ? {} : listAddresses(selectedPool, unavailable, sources)),
@@ -137,7 +137,7 @@ function listUnavailable(sources: PoolSources): readonly UnavailableAddress[] {
     for (const ip of uid === undefined ? addresses : []) {
       const release = releaseOf(ip);
       if (release !== undefined && release.agoMs < maxKeepMs)
-        add(locate(pools, ip), (position) => keptStatus(position, release));
+        add(locate(pools, ip), (position) => releasedStatus(position, release));
     }
   }
   return [...byIp.values()];
@@ -162,7 +162,7 @@ function whyUnused(
   return addresses.length === 0 ? `${key} has no VIP yet` : `${key} has ${addresses.join(', ')}`;
 }
 
-function keptStatus(
+function releasedStatus(
   { range, isWithheld }: PoolVip,
   { services, agoMs }: VipRelease,
 ): AddressDetails | undefined {

@@ -20,7 +20,7 @@ export function unmatchedSelectors(
   const isUnmatched = ({ selector }: SelectorUse) =>
     labels?.values().some((each) => matches(selector, each)) !== true;
   const prefix = labels === undefined ? 'the labels of Nodes are not known yet, so no node' : 'no node';
-  return usesOf(config)
+  return selectorUsesOf(config)
     .filter(isUnmatched)
     .map(({ selector, effect }) => `${prefix} matches ${selector.name}: ${effect}`);
 }
@@ -30,13 +30,13 @@ export function matchedSelectors(
   config: Pick<Config, 'pools' | 'bgp'>,
   labels: LabelsByName,
 ): readonly string[] {
-  return usesOf(config).flatMap(({ selector }) => {
+  return selectorUsesOf(config).flatMap(({ selector }) => {
     const nodes = new Set(labels.keys().filter((node) => matches(selector, labels.get(node))));
     return nodes.size === 0 ? [] : `${selector.name} matches ${summarizeNames(nodes)}`;
   });
 }
 
-function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly SelectorUse[] {
+function selectorUsesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly SelectorUse[] {
   const uses = (selectors: readonly NodeSelector[] = [], effect: string) =>
     selectors.map((selector) => ({ selector, effect }));
   const ofTable = (name: string, texts: readonly string[] | undefined, effect: string) =>

@@ -96,9 +96,9 @@ export function checkProblems(
 /** Hides the VIPs of [[address]] from the pools' blocked addresses: skipping them is intended, and not a problem. */
 export function withoutStaticVips<Usage extends Pick<PoolUsage, 'blocked'>>(
   pools: readonly Usage[],
-  statics: Pick<ReadonlySet<Ip>, 'has'>,
+  staticVips: Pick<ReadonlySet<Ip>, 'has'>,
 ): readonly Usage[] {
-  return pools.map((pool) => ({ ...pool, blocked: pool.blocked.filter(({ ip }) => !statics.has(ip)) }));
+  return pools.map((pool) => ({ ...pool, blocked: pool.blocked.filter(({ ip }) => !staticVips.has(ip)) }));
 }
 
 export function explainStatics(
@@ -124,9 +124,9 @@ function explainStatic(
   { name, state, addresses, reason, reasons, isLeftToOthers }: ServiceStatus,
   members: readonly MemberView[],
 ): Explanation['services'][number] {
-  const where = hosts.length === 0 ? 'any host' : hosts.join(', ');
-  const rule = check === undefined ? '' : ` where ${check.text} passes`;
-  const allocation = `it is configured in [[address]], for ${where}${rule}`;
+  const hostsText = hosts.length === 0 ? 'any host' : hosts.join(', ');
+  const checkText = check === undefined ? '' : ` where ${check.text} passes`;
+  const allocation = `it is configured in [[address]], for ${hostsText}${checkText}`;
   const ready = members.filter(({ role, isFailing }) => role !== 'ineligible' && !isFailing).length;
   const port = { protocol: 'TCP', port: check?.port ?? 0 };
   const traffic = check && { ports: [port], endpoints: members.length, ready };

@@ -80,8 +80,8 @@ function serviceStatus(
   const name = service.key;
   // Show the allocating host's reason for a refusal. That host knows more about the addresses in use than this one.
   if (!allocator.self && isRefused(service))
-    return refused(service, service.conditions?.[ALLOCATED]?.message);
-  if (allocation.kind === 'refused') return refused(service, allocation.reason);
+    return refusedStatus(service, service.conditions?.[ALLOCATED]?.message);
+  if (allocation.kind === 'refused') return refusedStatus(service, allocation.reason);
   const isRestored = allocation.kind === 'assign' && allocation.isRestored === true;
   const isSettled = allocation.kind === 'settled' || isRestored;
   if (!isSettled && !allocator.self) {
@@ -138,7 +138,7 @@ function serviceStatus(
   };
 }
 
-function refused(service: Service, reason: string | undefined): ServiceStatus {
+function refusedStatus(service: Service, reason: string | undefined): ServiceStatus {
   return { name: service.key, addresses: statusAddresses(service), state: 'refused', reason };
 }
 

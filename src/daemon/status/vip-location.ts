@@ -34,9 +34,9 @@ export type VipLocation =
     };
 
 export const BY_ROUTING = 'by routing';
-const LEFT_TO_NODES = 'other Nodes should serve it, but lbd cannot verify that without [gossip]';
-const NO_SLICE = 'it has no EndpointSlice';
-const NO_OTHER_KNOWN = 'no other host is known to serve it yet';
+const UNVERIFIED_TEXT = 'other Nodes should serve it, but lbd cannot verify that without [gossip]';
+const NO_SLICE_TEXT = 'it has no EndpointSlice';
+const NO_OTHER_TEXT = 'no other host is known to serve it yet';
 
 /** The problem codes for VIPs that no host answers for. */
 export type UnservedCode = Extract<
@@ -82,15 +82,15 @@ export function whyIdle(
   if (bgp === undefined || hasEndpoints(address, bgp) !== false) return undefined;
   const services = address.services as readonly ServiceKey[];
   const hasSlice = services.some((key) => bgp.endpointsOf?.(key, familyOf(address.ip)) !== undefined);
-  return `${hasSlice ? 'no endpoint is ready' : NO_SLICE}, so its route is not advertised`;
+  return `${hasSlice ? 'no endpoint is ready' : NO_SLICE_TEXT}, so its route is not advertised`;
 }
 
 export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): VipLocation {
   const unservedService = sources.unserved.find((one) => one.ip === ip && one.key === service);
   if (unservedService?.lacksNodeName) return { reason: unservedService.reason, lacksNodeName: true };
   if (unservedService !== undefined) return { reason: unservedService.reason, isForOthers: true };
-  const locateHostVip = sources.locateHostVip?.(ip, service);
-  if (locateHostVip !== undefined) return locateHostVip;
+  const hostLocation = sources.locateHostVip?.(ip, service);
+  if (hostLocation !== undefined) return hostLocation;
   const result = whereIsAddress(ip, sources);
   const isUnowned =
     result.location === undefined &&
@@ -156,8 +156,8 @@ function whereIsRouted(
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
   if (isHere || others === 'serve') return { location: BY_ROUTING };
   // With gossip, no other host is known to serve the VIP yet. That is temporary, until this host has seen the other members.
-  if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_KNOWN}`, isUnknown: true };
-  return { reason: `${reason}; ${LEFT_TO_NODES}`, isUnknown: true, isLeftToOthers: true };
+  if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_TEXT}`, isUnknown: true };
+  return { reason: `${reason}; ${UNVERIFIED_TEXT}`, isUnknown: true, isLeftToOthers: true };
 }
 
 /** Whether every VIP that this host sees as unserved is meant for other hosts. Without gossip, it cannot verify that they serve it. */
@@ -197,11 +197,11 @@ export function unplacedVips(
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
   // No host may newly add a `kept` VIP, but this host still serves it if it already has it.
-  const stays = ({ ip, placement }: PlannedVip) => placement === 'kept' && virtual.presentVips().has(ip);
+  const isServed = ({ ip, placement }: PlannedVip) => placement === 'kept' && virtual.presentVips().has(ip);
   const isInOutage = (address: PlannedVip) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
   const unplaced = plan.addresses
-    .filter((address) => (isUnplaced(address) && !stays(address)) || isInOutage(address))
+    .filter((address) => (isUnplaced(address) && !isServed(address)) || isInOutage(address))
     .map(({ ip, reason, outage }) => ({ ip, reason: outage ?? reason }));
   return [...plan.unserved, ...unplaced];
 }
@@ -220,7 +220,7 @@ export function withoutEndpoints(
   const families = [...new Set(addresses.map(familyOf))];
   // The Service has no EndpointSlice. Do not say that connections fail, because a program on the hosts may serve it.
   if (families.every((family) => endpoints(service, family) === undefined))
-    return { families: new Set(families), text: NO_SLICE };
+    return { families: new Set(families), text: NO_SLICE_TEXT };
   const unserved = families.filter((family) => endpoints(service, family)?.anywhere === 0);
   const familyPrefix =
     unserved.length === families.length ? '' : `${unserved.map((each) => FAMILY_NAMES[each]).join()} `;

@@ -17,9 +17,9 @@ export class ClaimConfirmation {
   #isPending = false;
   #startedAt: Instant = NEVER;
   /** The sequence number of the first heartbeat whose acknowledgement can confirm this host's claims. */
-  #firstSeq = 0;
-  #probeAt: Instant = NEVER;
-  #exchangeAt: Instant = NEVER;
+  #firstValidSeq = 0;
+  #nextProbeAt: Instant = NEVER;
+  #nextExchangeAt: Instant = NEVER;
 
   constructor(timing: DetectorTiming) {
     this.#timing = timing;
@@ -33,36 +33,36 @@ export class ClaimConfirmation {
   start(seq: number, now: Instant): void {
     this.#isPending = true;
     this.#startedAt = now;
-    this.#firstSeq = seq;
-    this.#probeAt = now;
-    this.#exchangeAt = now;
+    this.#firstValidSeq = seq;
+    this.#nextProbeAt = now;
+    this.#nextExchangeAt = now;
   }
 
   end(): void {
     this.#isPending = false;
-    this.#probeAt = NEVER;
+    this.#nextProbeAt = NEVER;
   }
 
   isSentSinceStart(seq: number): boolean {
-    return seq >= this.#firstSeq;
+    return seq >= this.#firstValidSeq;
   }
 
   /** Rate-limits full state exchanges with peers that disagree on which VIPs we own. Returns true if one may start now. */
-  mayExchange(now: Instant): boolean {
-    if (now < this.#exchangeAt) return false;
-    this.#exchangeAt = after(now, MIN_EXCHANGE_INTERVAL_MS);
+  tryStartExchange(now: Instant): boolean {
+    if (now < this.#nextExchangeAt) return false;
+    this.#nextExchangeAt = after(now, MIN_EXCHANGE_INTERVAL_MS);
     return true;
   }
 
   /** Returns true when it is time to probe the peers again, to confirm which VIPs we own. Probes start fast, then slow down. */
   advance(now: Instant): boolean {
-    if (!this.#isPending || now < this.#probeAt) return false;
+    if (!this.#isPending || now < this.#nextProbeAt) return false;
     const isRecent = now - this.#startedAt < this.#timing.isolationMs;
-    this.#probeAt = after(now, isRecent ? this.#timing.probeEveryMs : this.#timing.heartbeatMs);
+    this.#nextProbeAt = after(now, isRecent ? this.#timing.probeEveryMs : this.#timing.heartbeatMs);
     return true;
   }
 
   deadline(): Instant {
-    return this.#probeAt;
+    return this.#nextProbeAt;
   }
 }

@@ -42,18 +42,18 @@ import { type SegmentContext, SegmentDetector } from './segment-detector.ts';
 export class FailureDetector {
   readonly #settings: ElectionSettings;
   readonly #context: SegmentContext;
-  readonly #segments = new Map<SegmentKey, SegmentDetector>();
+  readonly #detectors = new Map<SegmentKey, SegmentDetector>();
   /** Each subnet's detector with this host's address there, as an array for fast iteration at every heartbeat interval. */
   #segmentList: readonly { readonly own: Segment; readonly detector: SegmentDetector }[] = [];
   /** Subnets whose NIC went down while this host had peers there. The value says whether it was still awaiting its first peer. */
   readonly #lostSegments = new Map<SegmentKey, boolean>();
   #events: DetectorEvent[] = [];
   #releasesVips: boolean;
-  #tickedAt: Instant = NEVER;
+  #lastTickAt: Instant = NEVER;
   #rttMeasuredAt: Instant = instant(0);
   /** When our next pulse (liveness) packet is due; undefined if we send none. Used to detect stalls, as its interval is constant. */
   #pulseDueAt: Instant | undefined;
-  #now: Instant = instant(0);
+  #lastEventAt: Instant = instant(0);
 
   constructor(options: DetectorOptions) {
     this.#settings = options.settings;
@@ -79,30 +79,30 @@ export class FailureDetector {
     const previous = this.#segmentList;
     const list = own.map((segment) => {
       const key = segmentKey(segment.subnet);
-      const existing = this.#segments.get(key);
+      const existing = this.#detectors.get(key);
       if (existing !== undefined) return { own: segment, detector: existing };
       const detector = new SegmentDetector(key, this.#context, now);
       const isAwaitingFirstPeer = this.#lostSegments.get(key);
       if (isAwaitingFirstPeer !== undefined) detector.beginIsolated(isAwaitingFirstPeer, now);
       this.#lostSegments.delete(key);
-      this.#segments.set(key, detector);
+      this.#detectors.set(key, detector);
       return { own: segment, detector };
     });
     this.#segmentList = list;
     for (const { detector } of previous) {
       if (list.some((other) => other.detector === detector)) continue;
       detector.closeAll();
-      this.#segments.delete(detector.key);
+      this.#detectors.delete(detector.key);
       if (!detector.hadPeers) continue;
       // Remember a subnet whose NIC went down: this host is isolated there until the NIC is back up and receives a packet.
       if (this.#lostSegments.size < MAX_LOST_SEGMENTS)
         this.#lostSegments.set(detector.key, detector.isAwaitingFirstPeer);
       if (!detector.isIsolated) this.#events.push({ kind: 'isolated', segment: detector.key });
     }
-    if (list.length === 0) this.#tickedAt = NEVER;
-    else if (this.#tickedAt === NEVER)
-      this.#tickedAt = after(now, (this.#context.random() - 1) * this.#settings.heartbeatMs);
-    this.#now = now;
+    if (list.length === 0) this.#lastTickAt = NEVER;
+    else if (this.#lastTickAt === NEVER)
+      this.#lastTickAt = after(now, (this.#context.random() - 1) * this.#settings.heartbeatMs);
+    this.#lastEventAt = now;
     this.membersChanged(members.keys(), members, now);
   }
 
@@ -118,29 +118,29 @@ export class FailureDetector {
     for (const detector of changedDetectors) detector.syncSessions(now);
   }
 
-  /** Handles a heartbeat that arrived at our IP in the subnet `segment`. `connection` is the TCP connection; undefined for UDP. */
+  /** Handles a heartbeat that arrived at our IP in the subnet `segment`. `connectionId` is the TCP connection; undefined for UDP. */
   receiveHeartbeat(
     beat: Heartbeat,
     from: Endpoint,
     segment: SegmentKey | undefined,
-    connection: number | undefined,
+    connectionId: number | undefined,
     now: Instant,
   ): void {
     if (segment !== beat.segment) return;
-    const detector = this.#segments.get(segment);
+    const detector = this.#detectors.get(segment);
     if (detector === undefined) return;
     this.detectStall(now);
-    detector.receiveHeartbeat(beat, from, connection, now);
+    detector.receiveHeartbeat(beat, from, connectionId, now);
   }
 
   receivePulseKey(notice: PulseKeyNotice, segment: SegmentKey | undefined): void {
-    if (segment !== undefined) this.#segments.get(segment)?.receivePulseKey(notice);
+    if (segment !== undefined) this.#detectors.get(segment)?.receivePulseKey(notice);
   }
 
   /** Records an authenticated packet other than a heartbeat. It proves that `name` is alive only in the subnet where it arrived. */
   recordPacket(name: MemberName, segment: SegmentKey | undefined, now: Instant): void {
     if (segment === undefined) return;
-    const detector = this.#segments.get(segment);
+    const detector = this.#detectors.get(segment);
     if (detector === undefined) return;
     this.detectStall(now);
     detector.recordPacket(name, now);
@@ -148,7 +148,7 @@ export class FailureDetector {
 
   /** Applies the native addon's report that a neighbour's pulse (liveness) packets arrive or have stopped. */
   recordPulse(pulse: PulseUpdate): void {
-    this.#segments.get(pulse.segment)?.recordPulse(pulse);
+    this.#detectors.get(pulse.segment)?.recordPulse(pulse);
   }
 
   /** Records when our next pulse (liveness) packet is due. If that time is long past, this host has stalled. */
@@ -158,7 +158,7 @@ export class FailureDetector {
 
   /** Handles a SWIM ack. Returns whether it answers a ping that the failure detector sent through another member. */
   receiveAck(seq: number, now: Instant): boolean {
-    if (!this.#context.heartbeatSender.isPing(seq)) return false;
+    if (!this.#context.heartbeatSender.isOwnPingSeq(seq)) return false;
     this.detectStall(now);
     for (const { detector } of this.#segmentList) detector.receiveAck(seq, now);
     return true;
@@ -166,17 +166,17 @@ export class FailureDetector {
 
   recordGatewayPacket(segment: SegmentKey, isReply: boolean, now: Instant): void {
     this.detectStall(now);
-    this.#segments.get(segment)?.recordGatewayPacket(isReply, now);
+    this.#detectors.get(segment)?.recordGatewayPacket(isReply, now);
   }
 
   watchOpened(peer: MemberName, segment: SegmentKey, now: Instant): void {
     this.detectStall(now);
-    this.#segments.get(segment)?.watchOpened(peer);
+    this.#detectors.get(segment)?.watchOpened(peer);
   }
 
   watchClosed(peer: MemberName, segment: SegmentKey, how: CloseReason, now: Instant): void {
     this.detectStall(now);
-    this.#segments.get(segment)?.watchClosed(peer, how, now);
+    this.#detectors.get(segment)?.watchClosed(peer, how, now);
   }
 
   /** In every subnet, stops renewing VIPs until a peer has confirmed that this host still owns them. */
@@ -186,7 +186,7 @@ export class FailureDetector {
 
   /** Makes this host wait for a first packet in the subnet before it adds or renews VIPs there. */
   expectPeers(segment: SegmentKey, now: Instant): void {
-    this.#segments.get(segment)?.expectPeers(now);
+    this.#detectors.get(segment)?.expectPeers(now);
   }
 
   /** Stops waiting for packets in subnets that, according to gossip, no other member is in. */
@@ -219,27 +219,27 @@ export class FailureDetector {
 
   advance(now: Instant): void {
     this.detectStall(now);
-    if (now >= this.#tickAt()) this.#tick(now);
+    if (now >= this.#nextTickAt()) this.#tick(now);
     for (const { detector } of this.#segmentList) detector.advance(now);
   }
 
   #tick(now: Instant): void {
     const { heartbeatMs } = this.#settings;
-    const measuresRtt = now >= after(this.#rttMeasuredAt, RTT_INTERVALS * heartbeatMs);
+    const measuresRtt = now >= after(this.#rttMeasuredAt, HEARTBEATS_PER_RTT_SAMPLE * heartbeatMs);
     if (measuresRtt) this.#rttMeasuredAt = now;
     for (const { detector } of this.#segmentList) detector.tick(measuresRtt, now);
-    const due = after(this.#tickedAt, heartbeatMs);
-    this.#tickedAt = after(due, heartbeatMs) > now ? due : now;
+    const due = after(this.#lastTickAt, heartbeatMs);
+    this.#lastTickAt = after(due, heartbeatMs) > now ? due : now;
   }
 
   /** When the next heartbeats are due: every interval, or every IDLE_INTERVALS intervals while `isIdle`. */
-  #tickAt(): Instant {
-    const intervals = this.isIdle ? IDLE_INTERVALS : 1;
-    return after(this.#tickedAt, intervals * this.#settings.heartbeatMs);
+  #nextTickAt(): Instant {
+    const intervals = this.isIdle ? IDLE_SLOWDOWN_FACTOR : 1;
+    return after(this.#lastTickAt, intervals * this.#settings.heartbeatMs);
   }
 
   deadline(): Instant {
-    let earliestAt = this.#tickAt();
+    let earliestAt = this.#nextTickAt();
     for (const { detector } of this.#segmentList) {
       const at = detector.deadline();
       if (at < earliestAt) earliestAt = at;
@@ -249,11 +249,11 @@ export class FailureDetector {
 
   /** Returns whether this process stalled for over `overrunMs`, and handles the stall. Every event calls this: packets precede timers. */
   detectStall(now: Instant): boolean {
-    this.#now = now;
-    const lateMs = now - (this.#pulseDueAt ?? this.#tickAt());
+    this.#lastEventAt = now;
+    const lateMs = now - (this.#pulseDueAt ?? this.#nextTickAt());
     if (lateMs <= this.#settings.overrunMs) return false;
     if (this.#pulseDueAt !== undefined) this.#pulseDueAt = now;
-    this.#tickedAt = after(now, -this.#settings.heartbeatMs);
+    this.#lastTickAt = after(now, -this.#settings.heartbeatMs);
     if (this.#segmentList.some(({ detector }) => detector.hadPeers)) {
       this.#context.heartbeatSender.emit({ kind: 'report', report: { kind: 'paused', forMs: lateMs } });
     }
@@ -267,7 +267,7 @@ export class FailureDetector {
 
   /** Whether this host may renew the kernel lifetime of its VIPs in the subnet. */
   mayRenew(segment: SegmentKey): boolean {
-    const state = this.#segments.get(segment)?.state;
+    const state = this.#detectors.get(segment)?.state;
     return state === 'trusted' || (state === 'isolated' && !this.#releasesVips);
   }
 
@@ -284,17 +284,17 @@ export class FailureDetector {
   /** Whether heartbeats can slow down in every subnet, because the cheaper pulse packets prove liveness and nothing has changed. */
   get isIdle(): boolean {
     if (this.#pulseDueAt === undefined) return false;
-    for (const { detector } of this.#segmentList) if (!detector.isIdle(this.#now)) return false;
+    for (const { detector } of this.#segmentList) if (!detector.isIdle(this.#lastEventAt)) return false;
     return true;
   }
 
   hadPeers(segment: SegmentKey): boolean {
-    return this.#segments.get(segment)?.hadPeers === true;
+    return this.#detectors.get(segment)?.hadPeers === true;
   }
 
   /** Whether this host is isolated in the subnet: it receives nothing there, or its NIC went down. */
   isIsolated(segment: SegmentKey): boolean {
-    return this.#segments.get(segment)?.isIsolated ?? this.#lostSegments.has(segment);
+    return this.#detectors.get(segment)?.isIsolated ?? this.#lostSegments.has(segment);
   }
 
   get isAnyIsolated(): boolean {
@@ -308,22 +308,22 @@ export class FailureDetector {
 
   /** Whether this host expects peers in the subnet, but has received no packet there yet. */
   isAwaitingFirstPeer(segment: SegmentKey): boolean {
-    return this.#segments.get(segment)?.isAwaitingFirstPeer === true;
+    return this.#detectors.get(segment)?.isAwaitingFirstPeer === true;
   }
 
   /** When this host last proved that its packets reach other machines in the subnet; undefined if it is alone there. */
   replyEvidence(segment: SegmentKey): ReplyEvidence | undefined {
-    const until = this.#segments.get(segment)?.repliedUntil;
+    const until = this.#detectors.get(segment)?.repliedUntil;
     return until === undefined ? undefined : { until, isExpected: this.#releasesVips };
   }
 
   /** Whether this host receives packets in the subnet, and is not waiting for a peer to confirm which VIPs it owns. */
   isConfirmed(segment: SegmentKey): boolean {
-    return this.#segments.get(segment)?.isConfirmed === true;
+    return this.#detectors.get(segment)?.isConfirmed === true;
   }
 
   neighbours(segment: SegmentKey): readonly MemberName[] {
-    return this.#segments.get(segment)?.neighbours() ?? [];
+    return this.#detectors.get(segment)?.neighbours() ?? [];
   }
 
   /** When this host itself last saw the member, ignoring what others gossip about it. */
@@ -338,7 +338,7 @@ export class FailureDetector {
 
   /** Why and since when this host considers a neighbour failed; undefined if it does not. */
   failure(name: MemberName, segment: SegmentKey): MemberFailure | undefined {
-    return this.#segments.get(segment)?.failure(name);
+    return this.#detectors.get(segment)?.failure(name);
   }
 
   peers(): readonly PeerView[] {
@@ -352,9 +352,9 @@ export class FailureDetector {
 
 const NO_EVENTS: readonly DetectorEvent[] = [];
 /** The round-trip time to the neighbours is measured once in this many heartbeat intervals. */
-const RTT_INTERVALS = 64;
+const HEARTBEATS_PER_RTT_SAMPLE = 64;
 /** While all is healthy and pulse packets prove liveness (`isIdle`), only one heartbeat is sent in this many intervals. */
-const IDLE_INTERVALS = 200;
+const IDLE_SLOWDOWN_FACTOR = 200;
 /** The most subnets that are remembered after their NIC went down, in case a host's subnets keep changing. */
 const MAX_LOST_SEGMENTS = 64;
 

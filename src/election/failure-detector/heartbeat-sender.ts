@@ -18,8 +18,8 @@ export class HeartbeatSender {
   readonly #incarnation: () => number;
   readonly #pulseKey: PulseKey | undefined;
   /** The last heartbeat's sequence number. Starts at random, so that replies to an earlier lbd process do not match. */
-  #seq: number;
-  #pingSeq = FIRST_PING_SEQ;
+  #lastSeq: number;
+  #lastPingSeq = FIRST_PING_SEQ;
   /** This host's incarnation, as sent in its last heartbeat. */
   #advertisedIncarnation = 0;
   #advertisedLifetime: AdvertisedLifetime | undefined;
@@ -34,11 +34,11 @@ export class HeartbeatSender {
     this.#lifetimeMs = options.lifetimeMs;
     this.#incarnation = options.incarnation;
     this.#pulseKey = options.pulseKey;
-    this.#seq = 1 + Math.floor(options.random() * 2 ** 30);
+    this.#lastSeq = 1 + Math.floor(options.random() * 2 ** 30);
   }
 
   get seq(): number {
-    return this.#seq;
+    return this.#lastSeq;
   }
 
   /** The hash of all VIP claims known here, which heartbeats carry. */
@@ -47,22 +47,22 @@ export class HeartbeatSender {
   }
 
   /** Whether `seq` belongs to one of the failure detector's ping-requests, pending or not. */
-  isPing(seq: number): boolean {
-    return seq > FIRST_PING_SEQ && seq <= this.#pingSeq;
+  isOwnPingSeq(seq: number): boolean {
+    return seq > FIRST_PING_SEQ && seq <= this.#lastPingSeq;
   }
 
   nextPingSeq(): number {
-    this.#pingSeq += 1;
-    return this.#pingSeq;
+    this.#lastPingSeq += 1;
+    return this.#lastPingSeq;
   }
 
   /** Whether a peer that has acknowledged heartbeat `seq` knows this host's current incarnation, and when its VIPs expire. */
   hasAdvertised(seq: number, now: Instant): boolean {
-    this.#detectChanges(now);
+    this.#noteUnsentChanges(now);
     return seq >= this.#advertisedSinceSeq;
   }
 
-  #detectChanges(now: Instant): void {
+  #noteUnsentChanges(now: Instant): void {
     const isLifetimeKnown = isAsAdvertised(
       this.#lifetimeEndsAt(now),
       this.#advertisedLifetime,
@@ -70,7 +70,7 @@ export class HeartbeatSender {
       now,
     );
     if (this.#incarnation() !== this.#advertisedIncarnation || !isLifetimeKnown)
-      this.#advertisedSinceSeq = this.#seq + 1;
+      this.#advertisedSinceSeq = this.#lastSeq + 1;
   }
 
   #lifetimeEndsAt(now: Instant): Instant | undefined {
@@ -89,17 +89,17 @@ export class HeartbeatSender {
     isolated: boolean,
     now: Instant,
   ): Heartbeat {
-    this.#detectChanges(now);
+    this.#noteUnsentChanges(now);
     const endsAt = this.#lifetimeEndsAt(now);
     this.#advertisedIncarnation = this.#incarnation();
     this.#advertisedLifetime = endsAt && { endsAt, at: now };
-    this.#seq += 1;
+    this.#lastSeq += 1;
     return {
       kind: 'heartbeat',
       from: this.name,
       incarnation: this.#incarnation(),
       segment,
-      seq: this.#seq,
+      seq: this.#lastSeq,
       ackSeq: peerSeq,
       gapMs,
       urgent,

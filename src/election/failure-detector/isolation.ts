@@ -19,22 +19,22 @@ export class Isolation {
   readonly #timing: DetectorTiming;
   #lastSeenAt: Instant;
   /** When this host last received a packet in the subnet; undefined if unknown. A stall of this host does not reset it. */
-  #silentSince: Instant | undefined;
+  #lastPacketAt: Instant | undefined;
   #hadPeers = false;
   #isIsolated = false;
   /** Since when this host has waited for its first peer in the subnet. Stays set if the wait times out and ends in isolation. */
   #awaitingPeerSince: Instant | undefined;
   #gatewayProbeAt: Instant = NEVER;
-  #probeAt: Instant = NEVER;
+  #nextProbeAt: Instant = NEVER;
   #probeRounds = 0;
   /** Whether a late timer has postponed declaring this host isolated. That is allowed only once until a packet arrives. */
-  #wasPostponed = false;
+  #isPostponed = false;
   #extraProbeAt: Instant = NEVER;
 
   constructor(timing: DetectorTiming, now: Instant) {
     this.#timing = timing;
     this.#lastSeenAt = now;
-    this.#silentSince = now;
+    this.#lastPacketAt = now;
   }
 
   get isIsolated(): boolean {
@@ -55,9 +55,9 @@ export class Isolation {
 
   /** Records a received packet. If it ends an isolation, returns how long this host received nothing, in ms; infinite if unknown. */
   recordPacket(isFromPeer: boolean, now: Instant): number | undefined {
-    const silentMs = this.#silentSince === undefined ? Number.POSITIVE_INFINITY : now - this.#silentSince;
+    const silentMs = this.#lastPacketAt === undefined ? Number.POSITIVE_INFINITY : now - this.#lastPacketAt;
     this.#lastSeenAt = now;
-    this.#silentSince = now;
+    this.#lastPacketAt = now;
     this.#awaitingPeerSince = undefined;
     if (isFromPeer) this.#hadPeers = true;
     if (this.#probeRounds > 0) this.#stopProbing();
@@ -70,7 +70,7 @@ export class Isolation {
   enterIsolation(): void {
     this.#hadPeers = true;
     this.#isIsolated = true;
-    this.#silentSince = undefined;
+    this.#lastPacketAt = undefined;
   }
 
   /** Starts waiting for a first peer. This host probes its gateways until a packet arrives or `firstPeerTimeoutMs` has passed. */
@@ -115,17 +115,17 @@ export class Isolation {
     if (!this.#hadPeers) return undefined;
     if (now < after(this.#lastSeenAt, this.#timing.isolationProbeAfterMs)) return undefined;
     // A late timer may mean that a reply is queued in a socket. Probe for one more round, so that the sockets are read first.
-    const isLate = now >= after(this.#probeAt, this.#timing.probeEveryMs);
-    const isTimedOut = now >= this.#isolatedAt && this.#probeRounds >= MIN_ISOLATION_ROUNDS;
-    if (isTimedOut && (this.#wasPostponed || !isLate)) {
+    const isLate = now >= after(this.#nextProbeAt, this.#timing.probeEveryMs);
+    const isTimedOut = now >= this.#isolationDueAt && this.#probeRounds >= MIN_ISOLATION_ROUNDS;
+    if (isTimedOut && (this.#isPostponed || !isLate)) {
       this.#isIsolated = true;
       this.#stopProbing();
       return 'isolated';
     }
-    if (isTimedOut) this.#wasPostponed = true;
-    if (this.#probeRounds > 0 && now < this.#probeAt) return undefined;
+    if (isTimedOut) this.#isPostponed = true;
+    if (this.#probeRounds > 0 && now < this.#nextProbeAt) return undefined;
     this.#probeRounds += 1;
-    this.#probeAt = after(now, this.#timing.probeEveryMs);
+    this.#nextProbeAt = after(now, this.#timing.probeEveryMs);
     return 'probe-all';
   }
 
@@ -140,18 +140,18 @@ export class Isolation {
     if (!this.#hadPeers) return NEVER;
     if (this.#probeRounds === 0) return after(this.#lastSeenAt, this.#timing.isolationProbeAfterMs);
     return this.#probeRounds >= MIN_ISOLATION_ROUNDS
-      ? earliest(this.#isolatedAt, this.#probeAt)
-      : this.#probeAt;
+      ? earliest(this.#isolationDueAt, this.#nextProbeAt)
+      : this.#nextProbeAt;
   }
 
   /** When this host will declare itself isolated if no packet arrives. It must also have sent MIN_ISOLATION_ROUNDS rounds of probes. */
-  get #isolatedAt(): Instant {
-    return this.#wasPostponed ? this.#probeAt : after(this.#lastSeenAt, this.#timing.isolationMs);
+  get #isolationDueAt(): Instant {
+    return this.#isPostponed ? this.#nextProbeAt : after(this.#lastSeenAt, this.#timing.isolationMs);
   }
 
   #stopProbing(): void {
     this.#probeRounds = 0;
-    this.#probeAt = NEVER;
-    this.#wasPostponed = false;
+    this.#nextProbeAt = NEVER;
+    this.#isPostponed = false;
   }
 }

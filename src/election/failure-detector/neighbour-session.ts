@@ -24,9 +24,9 @@ export type SessionPhase = 'quiet' | 'probing' | 'probing-indirectly' | 'failed'
 export type WatchState = 'closed' | 'opening' | 'open' | 'verifying';
 
 /** The longest wait for a neighbour that announced a restart. Then it is probed, and can be declared failed as usual. */
-const MAX_RESTART_MS = 300;
+const MAX_RESTART_WAIT_MS = 300;
 /** How far heartbeat sequence numbers can go back through reordering. A larger step back means that the sender has restarted. */
-const MAX_REORDERING = 64;
+const MAX_SEQ_REORDERING = 64;
 
 type SentHeartbeat = { readonly seq: number; readonly at: Instant };
 
@@ -39,8 +39,8 @@ export class NeighbourSession {
   lastSeenAt: Instant;
   udpSeenAt: Instant;
   /** The start of the current gap in the neighbour's packets: its last direct packet, or the end of this host's stall. */
-  #directPacketAt: Instant;
-  #widestGapMs = 0;
+  #gapStartedAt: Instant;
+  #longestGapMs = 0;
   /** When to probe the neighbour next; NEVER while it is healthy (`quiet`). */
   probeAt: Instant = NEVER;
   indirectSince: Instant = NEVER;
@@ -50,7 +50,7 @@ export class NeighbourSession {
   /** The sequence number of the neighbour's last heartbeat. */
   peerSeq = 0;
   gapMs = 0;
-  #sentSeq = 0;
+  #lastSentSeq = 0;
   ackedSeq = 0;
   /** A heartbeat sent to the neighbour, sampled once per `maxDelayMs`. The sample before it must have arrived by now. */
   #recentHeartbeat: SentHeartbeat;
@@ -61,14 +61,14 @@ export class NeighbourSession {
   peerTableDigest: number | undefined;
   #advertisedLifetime: AdvertisedLifetime;
   /** Whether the neighbour keeps renewing the kernel lifetime of VIPs. False if it has none, or has announced its exit. */
-  #isRenewing = false;
+  #isRenewingVips = false;
   /** When the neighbour's last direct packet arrived. A stall of this host does not reset it. */
   #lastPacketAt: Instant;
   isolatedSince: Instant | undefined;
 
   /** The sequence number of our last heartbeat that requested an immediate reply, to measure the round trip. */
   urgentSeq = 0;
-  urgentAt: Instant;
+  urgentSentAt: Instant;
   rttMs: number | undefined;
 
   connection: WatchState = 'closed';
@@ -81,7 +81,7 @@ export class NeighbourSession {
 
   pulseKey: PulseKey | undefined;
   /** When to request the neighbour's key for pulse (liveness) packets again, while none of its pulse packets arrive. */
-  requestKeyAt: Instant;
+  keyRequestAt: Instant;
   /** Whether the neighbour's pulse (liveness) packets arrive. If so, no timer is needed: the native addon reports when they stop. */
   receivesPulses = false;
 
@@ -98,25 +98,25 @@ export class NeighbourSession {
     this.incarnation = member.incarnation;
     this.lastSeenAt = now;
     this.udpSeenAt = now;
-    this.#directPacketAt = now;
+    this.#gapStartedAt = now;
     this.#lastPacketAt = now;
     this.#advertisedLifetime = { endsAt: NEVER, at: now };
-    this.urgentAt = now;
+    this.urgentSentAt = now;
     this.tcpUntil = now;
     this.openAt = openAt;
-    this.requestKeyAt = now;
+    this.keyRequestAt = now;
   }
 
   /** When the neighbour's VIPs expire in its kernel, assuming that it renewed them on schedule until its last packet. */
   get lifetimeEndsAt(): Instant {
-    if (!this.#isRenewing) return this.#advertisedLifetime.endsAt;
+    if (!this.#isRenewingVips) return this.#advertisedLifetime.endsAt;
     return predictedExpiry(this.#lastPacketAt, this.#advertisedLifetime, this.member.lifetimeMs);
   }
 
   /** Records how long the neighbour's VIPs stay in its kernel without renewal: undefined if permanent, 0 if it has no VIPs. */
   recordLifetime(leftMs: number | undefined, now: Instant): void {
     this.#advertisedLifetime = { endsAt: after(now, leftMs ?? NEVER), at: now };
-    this.#isRenewing = leftMs !== 0;
+    this.#isRenewingVips = leftMs !== 0;
   }
 
   /** Whether the neighbour needs no frequent heartbeats: its pulse packets arrive, and it is neither being probed nor restarting. */
@@ -132,11 +132,11 @@ export class NeighbourSession {
   }
 
   get sentSeq(): number {
-    return this.#sentSeq;
+    return this.#lastSentSeq;
   }
 
   recordSent(seq: number, now: Instant): void {
-    this.#sentSeq = seq;
+    this.#lastSentSeq = seq;
     if (now - this.#recentHeartbeat.at < this.#maxDelayMs) return;
     this.#olderHeartbeat = this.#recentHeartbeat;
     this.#recentHeartbeat = { seq, at: now };
@@ -154,13 +154,13 @@ export class NeighbourSession {
 
   /** Whether the neighbour's heartbeat `seq` is its newest, and not a duplicate or one that arrived out of order. */
   isNewSeq(seq: number): boolean {
-    return seq > this.peerSeq || this.peerSeq - seq > MAX_REORDERING;
+    return seq > this.peerSeq || this.peerSeq - seq > MAX_SEQ_REORDERING;
   }
 
   recordPacket(now: Instant): void {
-    const gapMs = now - this.#directPacketAt;
-    if (gapMs > this.#widestGapMs) this.#widestGapMs = gapMs;
-    this.#directPacketAt = now;
+    const gapMs = now - this.#gapStartedAt;
+    if (gapMs > this.#longestGapMs) this.#longestGapMs = gapMs;
+    this.#gapStartedAt = now;
     this.#lastPacketAt = now;
     this.lastSeenAt = now;
     this.member.lastSeenAt = now;
@@ -174,29 +174,29 @@ export class NeighbourSession {
       this.udpSeenAt = at;
       this.udpLost = false;
     }
-    if (at <= this.#directPacketAt) return 0;
-    const silentMs = Math.min(gapMs, at - this.#directPacketAt);
-    if (silentMs > this.#widestGapMs) this.#widestGapMs = silentMs;
-    this.#directPacketAt = at;
+    if (at <= this.#gapStartedAt) return 0;
+    const silentMs = Math.min(gapMs, at - this.#gapStartedAt);
+    if (silentMs > this.#longestGapMs) this.#longestGapMs = silentMs;
+    this.#gapStartedAt = at;
     this.recordPacket(at);
     return silentMs;
   }
 
   /** Returns and resets the longest gap in the neighbour's packets since its previous heartbeat; 0 at its first heartbeat. */
-  takeGap(): number {
-    const gapMs = this.hasHeartbeat ? this.#widestGapMs : 0;
-    this.#widestGapMs = 0;
+  takeLongestGap(): number {
+    const gapMs = this.hasHeartbeat ? this.#longestGapMs : 0;
+    this.#longestGapMs = 0;
     return gapMs;
   }
 
   /** Records that the neighbour announced a restart or stop, so that its silence is not taken for a failure at once. */
   recordFarewell({ why, lifetimeLeftMs }: Farewell, takeoverFloorMs: number, now: Instant): void {
     this.recordLifetime(lifetimeLeftMs, now);
-    this.#isRenewing = false;
+    this.#isRenewingVips = false;
     // Shorten the wait for the restart if the neighbour's VIPs expire soon. Its standbys must start probing before that expiry.
     const remainingMs = lifetimeLeftMs ?? Number.POSITIVE_INFINITY;
-    const backInMs = Math.min(MAX_RESTART_MS, Math.max(0, remainingMs - takeoverFloorMs));
-    this.restartUntil = why === 'leaving' ? NEVER : after(now, backInMs);
+    const restartWaitMs = Math.min(MAX_RESTART_WAIT_MS, Math.max(0, remainingMs - takeoverFloorMs));
+    this.restartUntil = why === 'leaving' ? NEVER : after(now, restartWaitMs);
     if (this.phase !== 'failed') this.stopProbing(now);
   }
 
@@ -211,7 +211,7 @@ export class NeighbourSession {
 
   /** Call after this host has stalled. Restarts the timeouts, because the missing packets are not the neighbour's fault. */
   resumed(now: Instant): void {
-    this.#directPacketAt = now;
+    this.#gapStartedAt = now;
     this.udpSeenAt = now;
     this.isolatedSince = undefined;
     if (this.phase !== 'failed') this.stopProbing(now);

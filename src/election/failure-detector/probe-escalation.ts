@@ -35,7 +35,7 @@ export class ProbeEscalation {
   readonly #relayCount: number;
   readonly #random: Random;
   readonly #releasesVips: () => boolean;
-  #gatewayProbeAt: Instant = instant(0);
+  #nextGatewayProbeAt: Instant = instant(0);
   readonly #lostMembers: { readonly name: MemberName; readonly to: Endpoint }[] = [];
 
   constructor(options: ProbeEscalationOptions) {
@@ -55,11 +55,11 @@ export class ProbeEscalation {
     session.recordSent(message.seq, now);
     if (urgent) {
       session.urgentSeq = message.seq;
-      session.urgentAt = now;
+      session.urgentSentAt = now;
     }
     this.#heartbeatSender.send(member.to, this.#key, message);
-    if (!session.receivesPulses && now >= session.requestKeyAt) {
-      session.requestKeyAt = after(now, KEY_REQUEST_INTERVAL_MS);
+    if (!session.receivesPulses && now >= session.keyRequestAt) {
+      session.keyRequestAt = after(now, KEY_REQUEST_INTERVAL_MS);
       this.#heartbeatSender.sendPulseKey(member.to, this.#key, true);
     }
     // Request a TCP reply only while the neighbour's UDP packets are lost. Otherwise two hosts would keep each other on TCP for ever.
@@ -74,22 +74,22 @@ export class ProbeEscalation {
   }
 
   /** Replies to a neighbour's heartbeat on the transport on which it arrived. */
-  reply(session: NeighbourSession, connection: number | undefined, now: Instant): void {
-    if (connection === undefined) return this.send(session, false, now);
+  reply(session: NeighbourSession, connectionId: number | undefined, now: Instant): void {
+    if (connectionId === undefined) return this.send(session, false, now);
     const message = this.#heartbeatFor(session, false, now);
     session.recordSent(message.seq, now);
-    this.#heartbeatSender.emit({ kind: 'reply', connection, message });
+    this.#heartbeatSender.emit({ kind: 'reply', connectionId, message });
   }
 
   replyToNonNeighbour(
     heartbeat: Heartbeat,
     from: Endpoint,
-    connection: number | undefined,
+    connectionId: number | undefined,
     now: Instant,
   ): void {
     const message = this.#buildHeartbeat(heartbeat.from, heartbeat.seq, 0, heartbeat.ownDigest, false, now);
-    if (connection === undefined) this.#heartbeatSender.send(from, this.#key, message);
-    else this.#heartbeatSender.emit({ kind: 'reply', connection, message });
+    if (connectionId === undefined) this.#heartbeatSender.send(from, this.#key, message);
+    else this.#heartbeatSender.emit({ kind: 'reply', connectionId, message });
   }
 
   probeDirectly(session: NeighbourSession, now: Instant): void {
@@ -143,18 +143,18 @@ export class ProbeEscalation {
 
   /** Probes the gateways, a random member, and a member that seems dead. Runs at each heartbeat interval while this host is isolated. */
   probeWhileIsolated(sessions: readonly NeighbourSession[], now: Instant): void {
-    if (now >= this.#gatewayProbeAt) {
-      this.#gatewayProbeAt = after(now, ISOLATED_GATEWAY_PROBE_MS);
+    if (now >= this.#nextGatewayProbeAt) {
+      this.#nextGatewayProbeAt = after(now, ISOLATED_GATEWAY_PROBE_MS);
       this.#probeGateways();
     }
     this.probeRandomMembers(1, sessions, now);
     const lostMember = this.#lostMembers[Math.floor(this.#random() * this.#lostMembers.length)];
-    if (lostMember !== undefined) this.#sendUrgent(lostMember, now);
+    if (lostMember !== undefined) this.#requestHeartbeat(lostMember, now);
   }
 
   /** Requests an immediate heartbeat from each member that seems to have died or become isolated. */
   probeLostMembers(now: Instant): void {
-    for (const lostMember of this.#lostMembers) this.#sendUrgent(lostMember, now);
+    for (const lostMember of this.#lostMembers) this.#requestHeartbeat(lostMember, now);
   }
 
   /** Sends an extra round of probes between two heartbeat intervals, while this host is isolated. */
@@ -170,7 +170,7 @@ export class ProbeEscalation {
       const other = this.#ring.randomMember(this.#random);
       if (other === undefined) return;
       const session = sessions.find(({ member }) => member === other);
-      if (session === undefined) this.#sendUrgent(other, now);
+      if (session === undefined) this.#requestHeartbeat(other, now);
       else this.send(session, true, now);
     }
   }
@@ -181,7 +181,7 @@ export class ProbeEscalation {
     if (this.#lostMembers.push({ name, to }) > MAX_LOST_MEMBERS) this.#lostMembers.shift();
   }
 
-  #sendUrgent({ name, to }: { readonly name: MemberName; readonly to: Endpoint }, now: Instant): void {
+  #requestHeartbeat({ name, to }: { readonly name: MemberName; readonly to: Endpoint }, now: Instant): void {
     this.#heartbeatSender.send(to, this.#key, this.#buildHeartbeat(name, 0, 0, undefined, true, now));
   }
 

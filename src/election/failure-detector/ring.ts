@@ -83,8 +83,8 @@ export class Ring {
   neighbours(): readonly RingMember[] {
     const found: RingMember[] = [];
     const start = this.#indexOf(this.#self);
-    this.#collect(start, 1, found);
-    this.#collect(start - 1, -1, found);
+    this.#collectSide(start, 1, found);
+    this.#collectSide(start - 1, -1, found);
     return found;
   }
 
@@ -108,7 +108,7 @@ export class Ring {
     return this.#order[Math.floor(random() * this.#order.length)];
   }
 
-  #collect(start: number, step: 1 | -1, found: RingMember[]): void {
+  #collectSide(start: number, step: 1 | -1, found: RingMember[]): void {
     const { length } = this.#order;
     for (let walked = 0; walked < length; walked++) {
       const member = this.#order[(((start + walked * step) % length) + length) % length];

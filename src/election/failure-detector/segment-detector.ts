@@ -30,7 +30,7 @@ const CONNECT_DELAY_MS = 200;
 /** After a neighbour has probed this host over TCP, it gets our heartbeats over TCP as well as UDP for this long. */
 const TCP_HEARTBEATS_FOR_MS = 5_000;
 const FAILED_PROBE_INTERVAL_MS = 1_000;
-export const VOUCH_INTERVAL_MS = 100;
+export const ALIVE_REPORT_MS = 100;
 /** If packets arrive but this many of our heartbeats get no acknowledgement, our packets are probably being lost. */
 const MAX_UNACKED_HEARTBEATS = 20;
 
@@ -56,8 +56,8 @@ export class SegmentDetector {
   readonly #probeEscalation: ProbeEscalation;
   readonly #connections: WatchConnections;
   #sessions: readonly NeighbourSession[] = [];
-  #didLastMemberLeave = false;
-  #resumedAt: Instant = instant(0);
+  #didLastPeerLeave = false;
+  #stallEndedAt: Instant = instant(0);
 
   constructor(key: SegmentKey, context: SegmentContext, now: Instant) {
     this.key = key;
@@ -140,9 +140,9 @@ export class SegmentDetector {
     this.#segmentHealth.isolation.expectPeers(now);
   }
 
-  receiveHeartbeat(beat: Heartbeat, from: Endpoint, connection: number | undefined, now: Instant): void {
-    const session = this.#session(beat.from);
-    const isLate = connection !== undefined && session?.isHeartbeatDelayed(beat.ackSeq, now) === true;
+  receiveHeartbeat(beat: Heartbeat, from: Endpoint, connectionId: number | undefined, now: Instant): void {
+    const session = this.#sessionOf(beat.from);
+    const isLate = connectionId !== undefined && session?.isHeartbeatDelayed(beat.ackSeq, now) === true;
     if (!isLate) this.#onPacket(true, now);
     this.#segmentHealth.twoWayCheck.acknowledged(
       beat.ackSeq,
@@ -150,11 +150,11 @@ export class SegmentDetector {
       session?.sentSeq,
       now,
     );
-    if (session === undefined) return this.#onNonNeighbourHeartbeat(beat, from, connection, now);
+    if (session === undefined) return this.#onNonNeighbourHeartbeat(beat, from, connectionId, now);
     if (!isLate) session.recordPacket(now);
-    const gapMs = session.takeGap();
+    const gapMs = session.takeLongestGap();
     if (session.isNewSeq(beat.seq)) this.#applyHeartbeat(session, beat, gapMs, now);
-    if (connection === undefined) {
+    if (connectionId === undefined) {
       session.udpSeenAt = now;
       session.udpLost = false;
     } else this.#onTcpHeartbeat(session, beat, now);
@@ -162,12 +162,12 @@ export class SegmentDetector {
     if (beat.ackSeq > session.ackedSeq && beat.ackSeq <= this.#heartbeatSender.seq)
       this.#onAcknowledged(session, beat, now);
     if (!isLate && !beat.isolated) {
-      if (session.phase === 'failed') this.#revive(session, now);
+      if (session.phase === 'failed') this.#markRecovered(session, now);
       if (!session.member.isAlive) this.#reportSuspectAlive(session, now);
     }
     // Reply at once if asked to. Also reply after a long gap in the neighbour's packets, to report a stall that it may have missed.
     if (beat.urgent || gapMs > this.#timing.isolationMs)
-      this.#probeEscalation.reply(session, connection, now);
+      this.#probeEscalation.reply(session, connectionId, now);
   }
 
   /** Records a peer's packet other than a heartbeat. */
@@ -175,20 +175,20 @@ export class SegmentDetector {
     this.#onPacket(true, now);
     const member = this.ring.get(name);
     if (member !== undefined) member.lastSeenAt = now;
-    this.#session(name)?.recordPacket(now);
+    this.#sessionOf(name)?.recordPacket(now);
   }
 
   receivePulseKey({ from, key, wantsReply }: PulseKeyNotice): void {
-    const session = this.#session(from);
+    const session = this.#sessionOf(from);
     if (session === undefined) return;
     if (wantsReply) this.#heartbeatSender.sendPulseKey(session.member.to, this.key, false);
     if (key === session.pulseKey) return;
     session.pulseKey = key;
-    this.#updatePulses();
+    this.#syncPulseNeighbours();
   }
 
   recordPulse({ name, at, gapMs, isLost }: PulseUpdate): void {
-    const session = this.#session(name);
+    const session = this.#sessionOf(name);
     if (session === undefined) return;
     let silentMs = 0;
     if (at !== undefined) {
@@ -199,8 +199,8 @@ export class SegmentDetector {
     if (isLost || at === undefined) return;
     if (!session.member.isAlive && session.isolatedSince === undefined) this.#reportSuspectAlive(session, at);
     // The neighbour may not know that it stalled or was declared failed. Send it a heartbeat that says so and requests a reply.
-    const mayNotKnow = session.phase === 'failed' || silentMs > this.#timing.isolationMs;
-    if (mayNotKnow && at - session.urgentAt >= this.#timing.heartbeatMs)
+    const mustInform = session.phase === 'failed' || silentMs > this.#timing.isolationMs;
+    if (mustInform && at - session.urgentSentAt >= this.#timing.heartbeatMs)
       this.#probeEscalation.send(session, true, at);
   }
 
@@ -215,13 +215,13 @@ export class SegmentDetector {
       if (session.pingSeq !== pingSeq) continue;
       session.member.lastSeenAt = now;
       if (session.phase !== 'failed') session.stopProbing(now);
-      else if (session.failure?.why === 'silent') this.#revive(session, now);
+      else if (session.failure?.why === 'silent') this.#markRecovered(session, now);
       return;
     }
   }
 
   receiveFarewell(message: Farewell, now: Instant): void {
-    const session = this.#session(message.from);
+    const session = this.#sessionOf(message.from);
     // Ignore an exit announcement from an older incarnation: it may be delayed or replayed, and not explain the current silence.
     if (session === undefined || message.incarnation < session.incarnation) return;
     session.recordFarewell(message, this.#context.takeoverFloorMs, now);
@@ -260,7 +260,7 @@ export class SegmentDetector {
   #onAcknowledged(session: NeighbourSession, beat: Heartbeat, now: Instant): void {
     const previousAckSeq = session.ackedSeq;
     session.ackedSeq = beat.ackSeq;
-    if (beat.ackSeq === session.urgentSeq) session.recordRtt(now - session.urgentAt);
+    if (beat.ackSeq === session.urgentSeq) session.recordRtt(now - session.urgentSentAt);
     if (session.connection === 'verifying' && beat.ackSeq >= session.verifySeq)
       this.#connections.closeUntilRetry(session, now);
     this.#segmentHealth.acknowledged(beat, previousAckSeq, session.member, now);
@@ -269,18 +269,18 @@ export class SegmentDetector {
   #onNonNeighbourHeartbeat(
     beat: Heartbeat,
     from: Endpoint,
-    connection: number | undefined,
+    connectionId: number | undefined,
     now: Instant,
   ): void {
     const member = this.ring.get(beat.from);
     if (member !== undefined) member.lastSeenAt = now;
     if (member?.hasFailed === true && !beat.isolated) this.#clearFailure(member, beat.incarnation, now);
     this.#segmentHealth.acknowledgedByNonNeighbour(beat, member, now);
-    if (beat.urgent) this.#probeEscalation.replyToNonNeighbour(beat, from, connection, now);
+    if (beat.urgent) this.#probeEscalation.replyToNonNeighbour(beat, from, connectionId, now);
   }
 
   #reportSuspectAlive(session: NeighbourSession, now: Instant): void {
-    if (session.vouchedAt !== undefined && now - session.vouchedAt < VOUCH_INTERVAL_MS) return;
+    if (session.vouchedAt !== undefined && now - session.vouchedAt < ALIVE_REPORT_MS) return;
     session.vouchedAt = now;
     this.#events.push({ kind: 'vouched', name: session.member.name, segment: this.key });
   }
@@ -296,7 +296,7 @@ export class SegmentDetector {
 
   /** Call when this host's own clock shows that it stalled for `forMs`. */
   resumed(forMs: number, now: Instant): void {
-    this.#resumedAt = now;
+    this.#stallEndedAt = now;
     for (const session of this.#sessions) session.resumed(now);
     this.#segmentHealth.resumed(forMs, now);
   }
@@ -313,7 +313,7 @@ export class SegmentDetector {
     if (this.#sessions.length === 0) this.#probeEscalation.probeLostMembers(now);
   }
 
-  #isolate(now: Instant): void {
+  #enterIsolation(now: Instant): void {
     for (const session of this.#sessions)
       if (session.connection === 'verifying') this.#connections.closeUntilRetry(session, now);
     this.#segmentHealth.reportIsolated();
@@ -340,10 +340,10 @@ export class SegmentDetector {
       this.#probeEscalation.send(session, true, now);
       return session;
     });
-    this.#updatePulses();
+    this.#syncPulseNeighbours();
   }
 
-  #updatePulses(): void {
+  #syncPulseNeighbours(): void {
     const neighbours = this.#sessions.map(({ member: { name, to }, pulseKey: key }) => ({ name, to, key }));
     this.#heartbeatSender.emit({ kind: 'pulse', segment: this.key, neighbours });
   }
@@ -355,20 +355,20 @@ export class SegmentDetector {
     if (member === undefined) return false;
     this.ring.remove(name);
     // An isolated host must not conclude that it is alone, because live members seem dead to it.
-    this.#didLastMemberLeave = hasLeft && !this.isSilent;
+    this.#didLastPeerLeave = hasLeft && !this.isSilent;
     return true;
   }
 
   /** If no other member is left in the subnet, stops treating the lack of packets as isolation. */
   lastPeerLeft(): void {
-    this.#didLastMemberLeave = false;
+    this.#didLastPeerLeave = false;
     if (this.ring.size === 0) this.#segmentHealth.lastPeerLeft();
   }
 
   closeAll(): void {
     for (const session of this.#sessions) this.#connections.close(session, NEVER);
     this.#sessions = [];
-    this.#updatePulses();
+    this.#syncPulseNeighbours();
   }
 
   /** Sends a heartbeat to each neighbour. `measuresRtt` requests an immediate reply. */
@@ -408,11 +408,11 @@ export class SegmentDetector {
 
   advance(now: Instant): void {
     // The last peer has left. Do not act on that right after a stall: a queued message may announce another member in this subnet.
-    if (this.#didLastMemberLeave && now > this.#resumedAt) this.lastPeerLeft();
+    if (this.#didLastPeerLeave && now > this.#stallEndedAt) this.lastPeerLeft();
     for (const session of this.#sessions) this.#connections.connectIfDue(session, now);
     if (!this.isIsolated) for (const session of this.#sessions) this.#advanceSession(session, now);
     const action = this.#segmentHealth.isolation.advance(now);
-    if (action === 'isolated') this.#isolate(now);
+    if (action === 'isolated') this.#enterIsolation(now);
     else if (action === 'probe-all') this.#probeEscalation.probeAll(this.#sessions, now);
     else if (action === 'probe-lost') this.#probeEscalation.probeBetweenTicks(this.#sessions, now);
     else if (action === 'probe-gateways')
@@ -494,7 +494,7 @@ export class SegmentDetector {
     this.syncSessions(now);
   }
 
-  #revive(session: NeighbourSession, now: Instant): void {
+  #markRecovered(session: NeighbourSession, now: Instant): void {
     session.failure = undefined;
     session.vouchedAt = now;
     session.stopProbing(now);
@@ -508,12 +508,12 @@ export class SegmentDetector {
   }
 
   watchOpened(peer: MemberName): void {
-    const session = this.#session(peer);
+    const session = this.#sessionOf(peer);
     if (session !== undefined) this.#connections.opened(session);
   }
 
   watchClosed(peer: MemberName, how: CloseReason, now: Instant): void {
-    const session = this.#session(peer);
+    const session = this.#sessionOf(peer);
     if (session === undefined) return;
     const next = this.#connections.closedByPeer(session, how, !this.isIsolated, now);
     if (next === 'gone') this.#onProcessGone(session, now);
@@ -531,7 +531,7 @@ export class SegmentDetector {
     this.#declareFailed(session, { why: 'process-gone', lastSeenAt, lifetimeEndsAt }, now);
   }
 
-  #session(name: MemberName): NeighbourSession | undefined {
+  #sessionOf(name: MemberName): NeighbourSession | undefined {
     for (const session of this.#sessions) if (session.member.name === name) return session;
     return undefined;
   }
@@ -543,7 +543,7 @@ export class SegmentDetector {
   lastSeen(name: MemberName): SignOfLife | undefined {
     const lastSeenAt = this.ring.get(name)?.lastSeenAt;
     if (lastSeenAt === undefined) return undefined;
-    const session = this.#session(name);
+    const session = this.#sessionOf(name);
     return {
       segment: this.key,
       lastSeenAt,
@@ -552,7 +552,7 @@ export class SegmentDetector {
   }
 
   failure(name: MemberName): MemberFailure | undefined {
-    return this.#session(name)?.failure;
+    return this.#sessionOf(name)?.failure;
   }
 
   views(): readonly PeerView[] {

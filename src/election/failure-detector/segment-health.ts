@@ -60,11 +60,11 @@ export class SegmentHealth {
   /** Records a packet from a peer or gateway. If the packet ends an isolation, returns the isolation's length in ms. */
   recordPacket(isPeer: boolean, now: Instant): number | undefined {
     // Time the peers' silence from their last packet, so that this host stops waiting for a peer that dies before confirming our VIPs.
-    if (isPeer) this.#restartSilence(now);
+    if (isPeer) this.#resetPeerSilence(now);
     else this.#hasSeenGateway = true;
-    const isFirst = this.state === 'unheard';
+    const isFirstPacket = this.state === 'unheard';
     const silentMs = this.isolation.recordPacket(isPeer, now);
-    if (isFirst) {
+    if (isFirstPacket) {
       // This is the first packet in the subnet. A peer must confirm which VIPs we own, because they may have moved to another host.
       this.#options.events.push({ kind: 'found', segment: this.#options.key });
       this.startConfirmation(0, now);
@@ -94,7 +94,7 @@ export class SegmentHealth {
     const { key, events } = this.#options;
     if (state === 'unheard') events.push({ kind: 'found', segment: key });
     if (wasIsolated) events.push({ kind: 'returned', segment: key, afterMs: Number.POSITIVE_INFINITY });
-    if (wasIsolated || this.#confirmation.isPending) this.#confirm();
+    if (wasIsolated || this.#confirmation.isPending) this.#confirmClaims();
   }
 
   /** Call when this host's own clock shows that it stalled for `forMs`. A peer must then confirm its claims. */
@@ -116,8 +116,8 @@ export class SegmentHealth {
   acknowledged(beat: Heartbeat, previousAckSeq: number, peer: RingMember, now: Instant): void {
     if (!this.#confirmation.isSentSinceStart(beat.ackSeq)) return;
     // Avoid counting a stall twice: the neighbour's first ack after a known stall reports that same gap in our packets.
-    const isGapReported = !this.#confirmation.isSentSinceStart(previousAckSeq);
-    if (beat.gapMs <= this.#timing.isolationMs || isGapReported) return this.#onReply(beat, peer, now);
+    const isKnownStall = !this.#confirmation.isSentSinceStart(previousAckSeq);
+    if (beat.gapMs <= this.#timing.isolationMs || isKnownStall) return this.#onReply(beat, peer, now);
     this.#options.heartbeatSender.emit({
       kind: 'report',
       report: { kind: 'paused', forMs: beat.gapMs, by: beat.from },
@@ -142,26 +142,26 @@ export class SegmentHealth {
     const { key, heartbeatSender, events } = this.#options;
     if (!this.#confirmation.isPending) events.push({ kind: 'unconfirmed', segment: key, forMs });
     this.#confirmation.start(heartbeatSender.seq + 1, now);
-    this.#restartSilence(now);
+    this.#resetPeerSilence(now);
     this.advance(now);
   }
 
   /** Handles a peer's ack of a new heartbeat. Confirms our claims if the peer agrees, and otherwise exchanges full state with it. */
   #onReply(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     if (!this.#confirmation.isPending) return;
-    if (beat.claimsMatch) return this.#confirm();
-    if (peer !== undefined && this.#confirmation.mayExchange(now))
+    if (beat.claimsMatch) return this.#confirmClaims();
+    if (peer !== undefined && this.#confirmation.tryStartExchange(now))
       this.#options.heartbeatSender.emit({ kind: 'exchange', with: peer.to });
   }
 
-  #confirm(): void {
+  #confirmClaims(): void {
     this.#confirmation.end();
     this.#options.events.push({ kind: 'confirmed', segment: this.#options.key });
   }
 
   advance(now: Instant): void {
     if (!this.#confirmation.advance(now)) return;
-    if (this.#hasNoPeerLeft(now)) this.#confirm();
+    if (this.#hasNoPeerLeft(now)) this.#confirmClaims();
     else this.#options.probePeers(now);
   }
 
@@ -174,7 +174,7 @@ export class SegmentHealth {
     return !this.#options.releasesVips() && silentMs >= Math.max(detectionMs, isolationMs);
   }
 
-  #restartSilence(now: Instant): void {
+  #resetPeerSilence(now: Instant): void {
     // Never move this time back: the native addon may report a pulse packet after later events.
     this.#peersSilentSince = latest(this.#peersSilentSince, now);
     this.#hasSeenGateway = false;

@@ -7,9 +7,9 @@ const MAX_PENDING_PROBES = 16;
 
 export class TwoWayCheck {
   /** The sequence number of our last heartbeat that any peer has acknowledged. */
-  #ackedSeq = 0;
+  #highestAckedSeq = 0;
   /** The period during which peers sent heartbeats but acknowledged none of our new ones. Pulse packets do not count: they have no acks. */
-  #unanswered: { readonly since: Instant; repliedUntil: Instant } | undefined;
+  #unackedSpan: { readonly since: Instant; repliedUntil: Instant } | undefined;
   /** Our unanswered probes. Each has its time and our last heartbeat number then. An ack of any later heartbeat answers the probe. */
   readonly #pendingProbes: { readonly seq: number; readonly at: Instant }[] = [];
   #repliedUntil: Instant;
@@ -25,12 +25,12 @@ export class TwoWayCheck {
 
   /** Whether peers have stopped acknowledging our new heartbeats, although their own heartbeats arrive. */
   get isAwaitingAck(): boolean {
-    return this.#unanswered !== undefined;
+    return this.#unackedSpan !== undefined;
   }
 
   /** For how long peers have sent heartbeats without acknowledging our new ones. */
   get unansweredMs(): number {
-    return this.#unanswered === undefined ? 0 : this.#unanswered.repliedUntil - this.#unanswered.since;
+    return this.#unackedSpan === undefined ? 0 : this.#unackedSpan.repliedUntil - this.#unackedSpan.since;
   }
 
   /** Records that this host has sent a probe to test its link. An ack of any heartbeat after `sentSeq` counts as the reply. */
@@ -41,13 +41,13 @@ export class TwoWayCheck {
   /** Handles a peer's ack of our heartbeat `ackSeq`. `sentSeq` is our last heartbeat to any peer, `sentToPeerSeq` to this peer. */
   acknowledged(ackSeq: number, sentSeq: number, sentToPeerSeq: number | undefined, now: Instant): void {
     // Two kinds of ack prove that our packets arrive: one for a newer heartbeat, and one for our last heartbeat to this peer.
-    if (ackSeq <= sentSeq && (ackSeq > this.#ackedSeq || ackSeq === sentToPeerSeq))
-      this.#unanswered = undefined;
-    else if (this.#unanswered === undefined) this.#unanswered = { since: now, repliedUntil: now };
-    else this.#unanswered.repliedUntil = now;
+    if (ackSeq <= sentSeq && (ackSeq > this.#highestAckedSeq || ackSeq === sentToPeerSeq))
+      this.#unackedSpan = undefined;
+    else if (this.#unackedSpan === undefined) this.#unackedSpan = { since: now, repliedUntil: now };
+    else this.#unackedSpan.repliedUntil = now;
     if (ackSeq > sentSeq) return;
-    if (ackSeq <= this.#ackedSeq) return;
-    this.#ackedSeq = ackSeq;
+    if (ackSeq <= this.#highestAckedSeq) return;
+    this.#highestAckedSeq = ackSeq;
     const probes = this.#pendingProbes;
     for (let first = probes[0]; first !== undefined && first.seq < ackSeq; first = probes[0]) {
       this.#repliedUntil = first.at;
@@ -57,11 +57,11 @@ export class TwoWayCheck {
 
   recordGatewayReply(now: Instant): void {
     this.#repliedUntil = now;
-    this.#unanswered = undefined;
+    this.#unackedSpan = undefined;
   }
 
   /** Call after this host has stalled, so that the missing acks do not count as packet loss. */
   resumed(): void {
-    this.#unanswered = undefined;
+    this.#unackedSpan = undefined;
   }
 }

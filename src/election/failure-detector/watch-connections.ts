@@ -7,17 +7,17 @@ import type { CloseReason } from './detector-types.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
 
-const OPEN_RETRY_MS = 1_000;
+const RECONNECT_DELAY_MS = 1_000;
 /** How long a neighbour has to reply after its TCP connection closed. */
-const VERIFY_TIMEOUT_MS = 20;
+const EXIT_CHECK_TIMEOUT_MS = 20;
 
 export class WatchConnections {
-  readonly #key: SegmentKey;
+  readonly #segment: SegmentKey;
   readonly #heartbeatSender: HeartbeatSender;
   readonly #random: Random;
 
   constructor(key: SegmentKey, heartbeatSender: HeartbeatSender, random: Random) {
-    this.#key = key;
+    this.#segment = key;
     this.#heartbeatSender = heartbeatSender;
     this.#random = random;
   }
@@ -52,7 +52,7 @@ export class WatchConnections {
       return 'gone';
     }
     const wasClosedByPeer = session.connection === 'open' && how !== 'timeout';
-    session.openAt = after(now, OPEN_RETRY_MS * (0.5 + this.#random()));
+    session.openAt = after(now, RECONNECT_DELAY_MS * (0.5 + this.#random()));
     if (
       !wasClosedByPeer ||
       !isReceiving ||
@@ -63,7 +63,7 @@ export class WatchConnections {
       return undefined;
     }
     session.connection = 'verifying';
-    session.verifyUntil = after(now, VERIFY_TIMEOUT_MS);
+    session.verifyUntil = after(now, EXIT_CHECK_TIMEOUT_MS);
     session.verifySeq = this.#heartbeatSender.seq + 1;
     this.#connect(session);
     return 'verify';
@@ -71,7 +71,7 @@ export class WatchConnections {
 
   /** Stops checking whether the neighbour's lbd has exited, and reconnects later: verifying → closed. */
   closeUntilRetry(session: NeighbourSession, now: Instant): void {
-    this.close(session, after(now, OPEN_RETRY_MS));
+    this.close(session, after(now, RECONNECT_DELAY_MS));
   }
 
   /** Closes the TCP connection to the neighbour, in any state, and does not reopen it before `openAt`. */
@@ -80,10 +80,10 @@ export class WatchConnections {
     session.openAt = openAt;
     if (session.connection === 'closed') return;
     session.connection = 'closed';
-    this.#heartbeatSender.emit({ kind: 'watch-close', peer: session.member.name, segment: this.#key });
+    this.#heartbeatSender.emit({ kind: 'watch-close', peer: session.member.name, segment: this.#segment });
   }
 
   #connect({ member: { name, to } }: NeighbourSession): void {
-    this.#heartbeatSender.emit({ kind: 'watch-open', peer: name, to, segment: this.#key });
+    this.#heartbeatSender.emit({ kind: 'watch-open', peer: name, to, segment: this.#segment });
   }
 }

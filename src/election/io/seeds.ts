@@ -11,7 +11,7 @@ const REFRESH_MS = 60_000;
 const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 30_000;
 /** The random variation of the lookup delays, so that a thousand hosts do not query at once. */
-const JITTER = 0.2;
+const JITTER_FRACTION = 0.2;
 /** The most IPs used per seed name. Enough for a headless Service with an endpoint on every host of the largest cluster. */
 const MAX_ADDRESSES_PER_NAME = 1_024;
 
@@ -40,7 +40,7 @@ export class SeedResolver {
   readonly #options: SeedResolverOptions;
   readonly #literalEndpoints: readonly Endpoint[];
   readonly #dnsSeeds: readonly DnsSeed[];
-  #lastReported: string | undefined;
+  #lastEndpointsText: string | undefined;
   #isClosed = false;
 
   constructor(options: SeedResolverOptions) {
@@ -55,7 +55,7 @@ export class SeedResolver {
   }
 
   start(): void {
-    this.#report();
+    this.#reportEndpoints();
     for (const name of this.#dnsSeeds) void this.#resolve(name);
   }
 
@@ -64,39 +64,39 @@ export class SeedResolver {
     for (const name of this.#dnsSeeds) clearTimeout(name.timer);
   }
 
-  async #resolve(name: DnsSeed): Promise<void> {
+  async #resolve(dnsSeed: DnsSeed): Promise<void> {
     const { logger, resolve = resolveBySystem } = this.#options;
     try {
-      const resolved = (await resolve(name.seed.host)).flatMap((text) => parseIp(text) ?? []);
+      const resolved = (await resolve(dnsSeed.seed.host)).flatMap((text) => parseIp(text) ?? []);
       if (resolved.length === 0) throw new Error('it has no address');
-      if (name.failures > 0) logger.info({ seed: name.seed.host }, 'gossip.seed.resolved');
-      name.failures = 0;
-      name.addresses = resolved.slice(0, MAX_ADDRESSES_PER_NAME).sort();
+      if (dnsSeed.failures > 0) logger.info({ seed: dnsSeed.seed.host }, 'gossip.seed.resolved');
+      dnsSeed.failures = 0;
+      dnsSeed.addresses = resolved.slice(0, MAX_ADDRESSES_PER_NAME).sort();
     } catch (error) {
-      name.failures++;
-      if (name.failures === 1) {
-        logger.warn({ seed: name.seed.host, error: errorText(error) }, 'gossip.seed.unresolved');
+      dnsSeed.failures++;
+      if (dnsSeed.failures === 1) {
+        logger.warn({ seed: dnsSeed.seed.host, error: errorText(error) }, 'gossip.seed.unresolved');
       }
     }
     if (this.#isClosed) return;
-    this.#report();
-    name.timer = setTimeout(() => void this.#resolve(name), this.#nextLookupDelayMs(name));
+    this.#reportEndpoints();
+    dnsSeed.timer = setTimeout(() => void this.#resolve(dnsSeed), this.#nextLookupDelayMs(dnsSeed));
   }
 
   #nextLookupDelayMs({ failures }: DnsSeed): number {
     const delayMs = failures === 0 ? REFRESH_MS : exponentialBackoffMs(failures, MIN_RETRY_MS, MAX_RETRY_MS);
-    return delayMs * (1 - JITTER + 2 * JITTER * this.#options.random());
+    return delayMs * (1 - JITTER_FRACTION + 2 * JITTER_FRACTION * this.#options.random());
   }
 
-  #report(): void {
+  #reportEndpoints(): void {
     const endpoints = new Map<string, Endpoint>();
     for (const endpoint of this.#literalEndpoints) endpoints.set(`${endpoint.ip} ${endpoint.port}`, endpoint);
     for (const { seed, addresses } of this.#dnsSeeds) {
       for (const ip of addresses) endpoints.set(`${ip} ${seed.port}`, { ip, port: seed.port });
     }
     const text = [...endpoints.keys()].join();
-    if (text === this.#lastReported) return;
-    this.#lastReported = text;
+    if (text === this.#lastEndpointsText) return;
+    this.#lastEndpointsText = text;
     this.#options.onEndpoints([...endpoints.values()]);
   }
 }

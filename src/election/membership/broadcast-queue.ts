@@ -9,7 +9,7 @@ import type { ClaimUpdate, MemberUpdate, Update } from '../wire/message.ts';
 export const MAX_QUEUED_MEMBERS = 4_096;
 export const MAX_QUEUED_CLAIMS = 16_384;
 /** The share of a packet that member updates may fill before VIP claims, so that thousands of claims cannot delay them. */
-const MEMBERS_SHARE = 0.6;
+const MEMBER_UPDATES_SHARE = 0.6;
 /** The codec stores a packet's update count in one byte. */
 const MAX_UPDATES_PER_PACKET = 255;
 /** Stop filling a packet after this many queued updates were too large for its remaining room. */
@@ -29,40 +29,40 @@ type Batch = { readonly updates: Update[]; bytesLeft: number };
 
 /** The queue of updates to gossip, least sent first. Each is sent a limited number of times. A newer update replaces an older one. */
 export class BroadcastQueue {
-  readonly #members = new UpdateQueue<MemberName, MemberUpdate>(MAX_QUEUED_MEMBERS);
-  readonly #claims = new UpdateQueue<Ip, ClaimUpdate>(MAX_QUEUED_CLAIMS);
+  readonly #memberUpdates = new UpdateQueue<MemberName, MemberUpdate>(MAX_QUEUED_MEMBERS);
+  readonly #claimUpdates = new UpdateQueue<Ip, ClaimUpdate>(MAX_QUEUED_CLAIMS);
 
   get size(): number {
-    return this.#members.size + this.#claims.size;
+    return this.#memberUpdates.size + this.#claimUpdates.size;
   }
 
   /** Queues a member update. Its failure report is passed separately, so that the durations in it are computed at send time. */
   putMember(update: MemberUpdate, failure: MemberFailure | undefined): void {
-    this.#members.put(update.name, update, failure);
+    this.#memberUpdates.put(update.name, update, failure);
   }
 
   putClaim(update: ClaimUpdate): void {
-    this.#claims.put(update.ip, update, undefined);
+    this.#claimUpdates.put(update.ip, update, undefined);
   }
 
   dropMember(name: MemberName): void {
-    this.#members.drop(name);
+    this.#memberUpdates.drop(name);
   }
 
   /** Drops the queued updates in which the member `by` declares others suspect or dead. */
   dropAccusations(by: MemberName): void {
-    this.#members.dropWhere((update) => update.by === by && update.state !== 'alive');
+    this.#memberUpdates.dropWhere((update) => update.by === by && update.state !== 'alive');
   }
 
-  /** Returns up to `maxBytes` of updates for one packet to `copies` members. An update leaves the queue after `limit` transmissions. */
-  take(maxBytes: number, copies: number, limit: number, now: Instant): readonly Update[] {
+  /** Returns up to `maxBytes` of updates for one packet to `recipients` members. An update leaves the queue after `limit` transmissions. */
+  take(maxBytes: number, recipients: number, limit: number, now: Instant): readonly Update[] {
     if (this.size === 0) return NO_UPDATES;
     const batch: Batch = { updates: [], bytesLeft: maxBytes };
-    const reserved = this.#claims.size === 0 ? 0 : maxBytes * (1 - MEMBERS_SHARE);
-    batch.bytesLeft -= reserved;
-    this.#members.take(batch, copies, limit, now);
-    batch.bytesLeft += reserved;
-    this.#claims.take(batch, copies, limit, now);
+    const bytesForClaims = this.#claimUpdates.size === 0 ? 0 : maxBytes * (1 - MEMBER_UPDATES_SHARE);
+    batch.bytesLeft -= bytesForClaims;
+    this.#memberUpdates.take(batch, recipients, limit, now);
+    batch.bytesLeft += bytesForClaims;
+    this.#claimUpdates.take(batch, recipients, limit, now);
     return batch.updates;
   }
 }
@@ -71,10 +71,10 @@ export class BroadcastQueue {
 class UpdateQueue<K, U extends Update> {
   readonly #items = new Map<K, QueuedUpdate<K, U>>();
   readonly #buckets: Set<QueuedUpdate<K, U>>[] = [];
-  readonly #limit: number;
+  readonly #maxSize: number;
 
   constructor(limit: number) {
-    this.#limit = limit;
+    this.#maxSize = limit;
   }
 
   get size(): number {
@@ -83,7 +83,7 @@ class UpdateQueue<K, U extends Update> {
 
   put(key: K, update: U, failure: MemberFailure | undefined): void {
     this.drop(key);
-    if (this.#items.size >= this.#limit) this.#dropMostSent();
+    if (this.#items.size >= this.#maxSize) this.#dropMostSent();
     const item: QueuedUpdate<K, U> = { key, update, failure, bytes: updateBytes(update), transmits: 0 };
     this.#items.set(key, item);
     this.#bucket(0).add(item);
@@ -98,7 +98,7 @@ class UpdateQueue<K, U extends Update> {
     for (const item of this.#items.values()) if (matches(item.update)) this.#remove(item);
   }
 
-  take(batch: Batch, copies: number, limit: number, now: Instant): void {
+  take(batch: Batch, recipients: number, limit: number, now: Instant): void {
     const taken: QueuedUpdate<K, U>[] = [];
     let oversizedCount = 0;
     for (const bucket of this.#buckets) {
@@ -110,17 +110,17 @@ class UpdateQueue<K, U extends Update> {
         }
         if (batch.updates.length >= MAX_UPDATES_PER_PACKET) break;
         batch.bytesLeft -= item.bytes;
-        batch.updates.push(toSend(item, now));
+        batch.updates.push(toWireUpdate(item, now));
         taken.push(item);
       }
       if (oversizedCount >= MAX_OVERSIZED_SKIPS || batch.updates.length >= MAX_UPDATES_PER_PACKET) break;
     }
-    for (const item of taken) this.#countTransmits(item, copies, limit);
+    for (const item of taken) this.#countTransmits(item, recipients, limit);
   }
 
-  #countTransmits(item: QueuedUpdate<K, U>, copies: number, limit: number): void {
+  #countTransmits(item: QueuedUpdate<K, U>, recipients: number, limit: number): void {
     this.#bucket(item.transmits).delete(item);
-    item.transmits += copies;
+    item.transmits += recipients;
     if (item.transmits >= limit) this.#items.delete(item.key);
     else this.#bucket(item.transmits).add(item);
   }
@@ -145,7 +145,7 @@ class UpdateQueue<K, U extends Update> {
   }
 }
 
-function toSend<K, U extends Update>({ update, failure }: QueuedUpdate<K, U>, now: Instant): Update {
+function toWireUpdate<K, U extends Update>({ update, failure }: QueuedUpdate<K, U>, now: Instant): Update {
   if (failure === undefined || update.kind === 'claim') return update;
   return { ...update, failure: toFailureUpdate(failure, now) };
 }

@@ -27,8 +27,8 @@ export class MemberTable {
   readonly #self: MemberName;
   readonly #onForget: (name: MemberName) => void;
   readonly #isForwardedTo: (name: MemberName) => boolean;
-  readonly #live: ProbeSchedule<MemberRow>;
-  readonly #dead: ProbeSchedule<MemberRow>;
+  readonly #liveSchedule: ProbeSchedule<MemberRow>;
+  readonly #deadSchedule: ProbeSchedule<MemberRow>;
   readonly #failures = new Map<MemberName, MemberFailure>();
 
   constructor(
@@ -40,8 +40,8 @@ export class MemberTable {
     this.#self = self;
     this.#onForget = onForget;
     this.#isForwardedTo = isForwardedTo;
-    this.#live = new ProbeSchedule(random);
-    this.#dead = new ProbeSchedule(random);
+    this.#liveSchedule = new ProbeSchedule(random);
+    this.#deadSchedule = new ProbeSchedule(random);
   }
 
   get all(): ReadonlyMap<MemberName, Member> {
@@ -50,11 +50,11 @@ export class MemberTable {
 
   /** The number of other members that are alive or suspect. */
   get liveCount(): number {
-    return this.#live.size;
+    return this.#liveSchedule.size;
   }
 
   get deadCount(): number {
-    return this.#dead.size;
+    return this.#deadSchedule.size;
   }
 
   /** All members as gossip updates, for a full state exchange. The result of `toUpdate` is cached for members that are alive. */
@@ -96,7 +96,7 @@ export class MemberTable {
     if (row === undefined || name === this.#self) return;
     this.#rows.delete(name);
     this.#failures.delete(name);
-    this.#schedule(row.state).remove(row);
+    this.#scheduleFor(row.state).remove(row);
     this.#onForget(name);
   }
 
@@ -118,18 +118,18 @@ export class MemberTable {
   }
 
   nextToProbe(): Member | undefined {
-    return this.#live.next();
+    return this.#liveSchedule.next();
   }
 
   /** The current round of probes, from 0. Each member is probed once per round. */
   get probeRound(): number {
-    return this.#live.round;
+    return this.#liveSchedule.round;
   }
 
   /** The next dead member to ping. Forgets those that have been dead for too long. */
   nextDead(now: Instant): Member | undefined {
     for (;;) {
-      const row = this.#dead.next();
+      const row = this.#deadSchedule.next();
       if (row === undefined || now < after(row.since, DEAD_RETENTION_MS) || this.#isForwardedTo(row.name))
         return row;
       this.forget(row.name);
@@ -137,7 +137,7 @@ export class MemberTable {
   }
 
   sampleLive(count: number, except: MemberName | undefined): readonly Member[] {
-    return this.#live.sample(count, (row) => row.name !== except);
+    return this.#liveSchedule.sample(count, (row) => row.name !== except);
   }
 
   sampleAlive(
@@ -145,7 +145,7 @@ export class MemberTable {
     except: MemberName | undefined,
     accepts: (name: MemberName) => boolean = () => true,
   ): readonly Member[] {
-    return this.#live.sample(
+    return this.#liveSchedule.sample(
       count,
       ({ state, name }) => state === 'alive' && name !== except && accepts(name),
     );
@@ -163,21 +163,21 @@ export class MemberTable {
   }
 
   #reschedule(row: MemberRow, previous: MemberRow | undefined): void {
-    const schedule = this.#schedule(row.state);
+    const schedule = this.#scheduleFor(row.state);
     if (previous === undefined) return schedule.add(row);
-    const oldSchedule = this.#schedule(previous.state);
+    const oldSchedule = this.#scheduleFor(previous.state);
     if (oldSchedule === schedule) return schedule.replace(row);
     oldSchedule.remove(previous);
     schedule.add(row);
   }
 
-  #schedule(state: MemberState): ProbeSchedule<MemberRow> {
-    return isLive(state) ? this.#live : this.#dead;
+  #scheduleFor(state: MemberState): ProbeSchedule<MemberRow> {
+    return isLive(state) ? this.#liveSchedule : this.#deadSchedule;
   }
 
   #evict(): boolean {
     let oldest: MemberRow | undefined;
-    for (const row of this.#dead.sample(EVICTION_SAMPLE, ({ name }) => !this.#isForwardedTo(name))) {
+    for (const row of this.#deadSchedule.sample(EVICTION_SAMPLE, ({ name }) => !this.#isForwardedTo(name))) {
       if (oldest === undefined || row.since < oldest.since) oldest = row;
     }
     if (oldest !== undefined) this.forget(oldest.name);

@@ -56,12 +56,12 @@ export class Membership {
   readonly #out: Effect[];
   readonly #health: LocalHealth;
   readonly #conflicts = new NameConflicts();
-  readonly #outbids = new KeyedRateLimit<MemberName>(OUTBID_INTERVAL_MS, 1);
+  readonly #outbidRateLimit = new KeyedRateLimit<MemberName>(OUTBID_INTERVAL_MS, 1);
   /** When this host first learned of another member. */
   #joinedAt: Instant | undefined;
   #outbidAt: Instant | undefined;
-  #conflictAt: Instant | undefined;
-  readonly #changed = new Set<MemberName>();
+  #reportedAt: Instant | undefined;
+  readonly #changedMembers = new Set<MemberName>();
   #wasDeclaredDead = false;
   #self: Member;
   #isLeaving = false;
@@ -87,9 +87,9 @@ export class Membership {
 
   /** Returns and clears the members whose record or failure report changed. */
   takeChanged(): readonly MemberName[] {
-    if (this.#changed.size === 0) return [];
-    const names = [...this.#changed];
-    this.#changed.clear();
+    if (this.#changedMembers.size === 0) return [];
+    const names = [...this.#changedMembers];
+    this.#changedMembers.clear();
     return names;
   }
 
@@ -191,7 +191,7 @@ export class Membership {
     this.suspicions.delete(name);
     this.table.clearFailure(name);
     this.queue.dropMember(name);
-    this.#store(name, current.incarnation, 'alive', current.meta, now);
+    this.#storeMember(name, current.incarnation, 'alive', current.meta, now);
   }
 
   /** Gossips that a dead member has left for good. All lbd versions accept this update. A member that is still alive refutes it. */
@@ -239,7 +239,7 @@ export class Membership {
     }
     this.suspicions.delete(name);
     this.table.clearFailure(name);
-    const member = this.#store(name, incarnation, 'alive', meta, now);
+    const member = this.#storeMember(name, incarnation, 'alive', meta, now);
     if (rebroadcast)
       this.queue.putMember(update.meta === undefined ? { ...update, meta } : update, undefined);
     else this.queue.dropMember(name);
@@ -277,7 +277,7 @@ export class Membership {
       if (!isConfirmed && !isFirstReport) return false;
     } else {
       this.reschedule(name, this.#newSuspicion(incarnation, accuser, failure, now));
-      const member = this.#store(name, incarnation, 'suspect', current.meta, now);
+      const member = this.#storeMember(name, incarnation, 'suspect', current.meta, now);
       if (member !== undefined) this.#report('suspected', member);
     }
     const update = {
@@ -300,7 +300,7 @@ export class Membership {
     }
     this.suspicions.delete(name);
     this.#recordFailure(current, incarnation, failure, now);
-    const member = this.#store(name, incarnation, state, update.meta ?? current.meta, now);
+    const member = this.#storeMember(name, incarnation, state, update.meta ?? current.meta, now);
     if (member === undefined) return 'nothing';
     if (rebroadcast) this.queue.putMember(withoutMeta(update), this.table.failure(name));
     else this.queue.dropMember(name);
@@ -361,7 +361,7 @@ export class Membership {
     if (update.state === 'alive') {
       if (update.meta === undefined || (incarnationLead === 0 && hasSameEncoding(update.meta, meta)))
         return 'nothing';
-      if (!sameEndpoint(update.meta.endpoint, meta.endpoint) && !this.#outbid(update.meta.endpoint, now)) {
+      if (!sameEndpoint(update.meta.endpoint, meta.endpoint) && !this.#tryOutbid(update.meta.endpoint, now)) {
         return 'nothing';
       }
     } else if (update.state !== 'left') {
@@ -374,15 +374,15 @@ export class Membership {
   }
 
   /** Handles another host with our name, and returns whether to raise our incarnation. Just after joining, it may be our old process. */
-  #outbid(endpoint: Endpoint, now: Instant): boolean {
-    if (!this.#outbids.allows(this.#name, now)) return false;
+  #tryOutbid(endpoint: Endpoint, now: Instant): boolean {
+    if (!this.#outbidRateLimit.allows(this.#name, now)) return false;
     const ownEndpoint = this.#self.meta.endpoint;
     const isAfterJoin = this.#isPastJoinWindow(now);
     const isRepeated = this.#outbidAt !== undefined && now < after(this.#outbidAt, CONFLICT_WINDOW_MS);
-    const wasReported = this.#conflictAt !== undefined && now < after(this.#conflictAt, CONFLICT_WINDOW_MS);
+    const wasReported = this.#reportedAt !== undefined && now < after(this.#reportedAt, CONFLICT_WINDOW_MS);
     this.#outbidAt = now;
     if (!(isAfterJoin || isRepeated) || wasReported) return true;
-    this.#conflictAt = now;
+    this.#reportedAt = now;
     this.#reportConflict(this.#name, [ownEndpoint, endpoint]);
     return true;
   }
@@ -398,7 +398,7 @@ export class Membership {
     this.queue.putMember(this.toUpdate(this.#self, now), undefined);
   }
 
-  #store(
+  #storeMember(
     name: MemberName,
     incarnation: number,
     state: Member['state'],
@@ -411,7 +411,7 @@ export class Membership {
 
   #markChanged(name: MemberName): void {
     this.version += 1;
-    this.#changed.add(name);
+    this.#changedMembers.add(name);
   }
 
   #report(kind: 'joined' | 'suspected' | 'died' | 'left' | 'returned' | 'refuted', member: Member): void {

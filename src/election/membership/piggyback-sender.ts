@@ -29,10 +29,10 @@ export class PiggybackSender {
   readonly #settings: ElectionSettings;
   readonly #membership: Membership;
   readonly #out: Effect[];
-  readonly #notifications = new KeyedRateLimit<MemberName>(NOTIFY_INTERVAL_MS, NOTIFICATIONS_PER_S);
-  #gossipAt: Instant = NEVER;
-  #gossipedAt: Instant = instant(Number.NEGATIVE_INFINITY);
-  #receivedAt: Instant;
+  readonly #notifyRateLimit = new KeyedRateLimit<MemberName>(NOTIFY_INTERVAL_MS, NOTIFICATIONS_PER_S);
+  #nextGossipAt: Instant = NEVER;
+  #lastGossipAt: Instant = instant(Number.NEGATIVE_INFINITY);
+  #lastReceivedAt: Instant;
 
   constructor(
     name: MemberName,
@@ -45,7 +45,7 @@ export class PiggybackSender {
     this.#settings = settings;
     this.#membership = membership;
     this.#out = out;
-    this.#receivedAt = now;
+    this.#lastReceivedAt = now;
   }
 
   /** Records a received packet. After an isolation, our suspicions are unreliable, so stop gossiping them and extend their timeouts. */
@@ -54,30 +54,30 @@ export class PiggybackSender {
       this.#membership.queue.dropAccusations(this.#name);
       this.#membership.suspicions.postpone(this.#settings.suspicionMinMs);
     }
-    this.#receivedAt = now;
+    this.#lastReceivedAt = now;
   }
 
   /** Call after this host has stalled, so that the time without packets does not count as isolation. */
   resumed(now: Instant): void {
-    this.#receivedAt = now;
+    this.#lastReceivedAt = now;
   }
 
   /** Starts the gossip timer if updates are queued. After an idle period it fires at once, so that updates spread without delay. */
   startTimer(now: Instant): void {
     const { queue, table } = this.#membership;
-    if (queue.size === 0 || this.#gossipAt !== NEVER || table.liveCount === 0) return;
-    this.#gossipAt = latest(now, after(this.#gossipedAt, this.#settings.gossipIntervalMs));
+    if (queue.size === 0 || this.#nextGossipAt !== NEVER || table.liveCount === 0) return;
+    this.#nextGossipAt = latest(now, after(this.#lastGossipAt, this.#settings.gossipIntervalMs));
   }
 
   deadline(): Instant {
-    return this.#gossipAt;
+    return this.#nextGossipAt;
   }
 
   advance(now: Instant): void {
-    if (now < this.#gossipAt) return;
+    if (now < this.#nextGossipAt) return;
     const { queue } = this.#membership;
-    this.#gossipedAt = now;
-    this.#gossipAt = NEVER;
+    this.#lastGossipAt = now;
+    this.#nextGossipAt = NEVER;
     let queuedCount = this.#isIsolated(now) ? 0 : queue.size;
     for (let packets = PACKETS_PER_TICK; packets > 0 && queuedCount > 0; packets--) {
       const sent = this.gossip(this.#settings.gossipFanout, now);
@@ -85,7 +85,7 @@ export class PiggybackSender {
       queuedCount -= sent;
     }
     if (queue.size > 0 && this.#membership.table.liveCount > 0) {
-      this.#gossipAt = after(now, this.#settings.gossipIntervalMs);
+      this.#nextGossipAt = after(now, this.#settings.gossipIntervalMs);
     }
   }
 
@@ -102,7 +102,7 @@ export class PiggybackSender {
 
   /** Sends the member `name` the state that this host has for it, so that the member can refute a suspicion. Rate-limited. */
   notify(name: MemberName, now: Instant): void {
-    if (this.#notifications.allows(name, now)) this.notifyNow(name, now);
+    if (this.#notifyRateLimit.allows(name, now)) this.notifyNow(name, now);
   }
 
   /** Sends a member our record of it at once, without a rate limit. For a suspect that was just seen, and may have missed packets. */
@@ -160,11 +160,11 @@ export class PiggybackSender {
   #takeQueued(maxBytes: number, copies: number, now: Instant): readonly Update[] {
     const { queue, table } = this.#membership;
     if (queue.size === 0) return NO_UPDATES;
-    const rounds = Math.max(MIN_RETRANSMIT_SCALE, Math.ceil(Math.log10(table.liveCount + 2)));
-    return queue.take(maxBytes, copies, this.#settings.retransmitMult * rounds, now);
+    const scale = Math.max(MIN_RETRANSMIT_SCALE, Math.ceil(Math.log10(table.liveCount + 2)));
+    return queue.take(maxBytes, copies, this.#settings.retransmitMult * scale, now);
   }
 
   #isIsolated(now: Instant): boolean {
-    return now > after(this.#receivedAt, ISOLATED_PROBE_INTERVALS * this.#settings.probeIntervalMs);
+    return now > after(this.#lastReceivedAt, ISOLATED_PROBE_INTERVALS * this.#settings.probeIntervalMs);
   }
 }

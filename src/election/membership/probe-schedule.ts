@@ -7,7 +7,7 @@ export type Positioned = { position: number };
 export class ProbeSchedule<T extends Positioned> {
   readonly #items: T[] = [];
   readonly #random: Random;
-  #next = 0;
+  #nextIndex = 0;
   #round = 0;
 
   constructor(random: Random) {
@@ -25,7 +25,7 @@ export class ProbeSchedule<T extends Positioned> {
 
   add(item: T): void {
     const last = this.#items.length;
-    const position = this.#next + this.#randomBelow(last - this.#next + 1);
+    const position = this.#nextIndex + this.#randomBelow(last - this.#nextIndex + 1);
     const displaced = this.#items[position];
     if (displaced !== undefined) this.#put(displaced, last);
     this.#put(item, position);
@@ -37,20 +37,20 @@ export class ProbeSchedule<T extends Positioned> {
 
   remove(item: T): void {
     let hole = item.position;
-    if (hole < this.#next) {
-      this.#next -= 1;
-      const moved = this.#items[this.#next];
+    if (hole < this.#nextIndex) {
+      this.#nextIndex -= 1;
+      const moved = this.#items[this.#nextIndex];
       if (moved !== undefined) this.#put(moved, hole);
-      hole = this.#next;
+      hole = this.#nextIndex;
     }
     const last = this.#items.pop();
     if (last !== undefined && hole < this.#items.length) this.#put(last, hole);
   }
 
   next(): T | undefined {
-    if (this.#next >= this.#items.length) this.#shuffle();
-    const item = this.#items[this.#next];
-    if (item !== undefined) this.#next += 1;
+    if (this.#nextIndex >= this.#items.length) this.#shuffle();
+    const item = this.#items[this.#nextIndex];
+    if (item !== undefined) this.#nextIndex += 1;
     return item;
   }
 
@@ -83,7 +83,7 @@ export class ProbeSchedule<T extends Positioned> {
       this.#put(swapped, index);
       this.#put(current, other);
     }
-    this.#next = 0;
+    this.#nextIndex = 0;
     this.#round += 1;
   }
 

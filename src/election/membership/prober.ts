@@ -28,7 +28,7 @@ export type ProbeStep =
   | { readonly kind: 'failed'; readonly target: MemberName; readonly incarnation: number };
 
 /** A member whose heartbeats arrive is probed by SWIM only once in this many rounds. That measures latency and tests its gossip IP. */
-const SEEN_MEMBER_ROUNDS = 4;
+const ROUNDS_PER_NEIGHBOUR_PROBE = 4;
 
 type Probe = {
   readonly target: MemberName;
@@ -57,8 +57,8 @@ export class Prober {
   readonly #health: LocalHealth;
   readonly #nextSeq: () => number;
   readonly #lastSeenAt: ProberOptions['lastSeenAt'];
-  #probe: Probe | undefined;
-  #nextAt: Instant = NEVER;
+  #currentProbe: Probe | undefined;
+  #nextProbeAt: Instant = NEVER;
 
   constructor({ settings, table, health, nextSeq, lastSeenAt }: ProberOptions) {
     this.#settings = settings;
@@ -69,70 +69,70 @@ export class Prober {
   }
 
   start(firstAt: Instant): void {
-    if (this.#nextAt === NEVER) this.#nextAt = firstAt;
+    if (this.#nextProbeAt === NEVER) this.#nextProbeAt = firstAt;
   }
 
   stop(): void {
-    this.#probe = undefined;
-    this.#nextAt = NEVER;
+    this.#currentProbe = undefined;
+    this.#nextProbeAt = NEVER;
   }
 
   deadline(): Instant {
-    const stageEndsAt = this.#probe?.stageEndsAt ?? NEVER;
-    return stageEndsAt < this.#nextAt ? stageEndsAt : this.#nextAt;
+    const stageEndsAt = this.#currentProbe?.stageEndsAt ?? NEVER;
+    return stageEndsAt < this.#nextProbeAt ? stageEndsAt : this.#nextProbeAt;
   }
 
   /** Returns the next step that is due. Call until it returns undefined. */
   step(now: Instant): ProbeStep | undefined {
-    const probe = this.#probe;
+    const probe = this.#currentProbe;
     if (probe !== undefined) {
-      if (now >= probe.endsAt) return this.#fail(probe);
+      if (now >= probe.endsAt) return this.#failProbe(probe);
       if (now >= probe.stageEndsAt) return this.#nextStage(probe);
       return undefined;
     }
-    return now >= this.#nextAt ? this.#startProbe(now) : undefined;
+    return now >= this.#nextProbeAt ? this.#startProbe(now) : undefined;
   }
 
   /** Handles an ack, from the probed member or through another one. Returns whether it answers the current probe. */
   acked(seq: number, from: MemberName, now: Instant): boolean {
-    const probe = this.#probe;
+    const probe = this.#currentProbe;
     if (probe === undefined || probe.seq !== seq) return false;
     if (from === probe.target && probe.stage === 'direct') {
       this.#table.recordRtt(from, now - probe.startedAt);
     }
     this.#health.improve();
-    this.#probe = undefined;
+    this.#currentProbe = undefined;
     return true;
   }
 
   nacked(seq: number): void {
-    if (this.#probe?.seq === seq) this.#probe.nackCount += 1;
+    if (this.#currentProbe?.seq === seq) this.#currentProbe.nackCount += 1;
   }
 
   /** Cancels the current probe if it is for `name`, which has proved by other means that it is alive. */
   reached(name: MemberName): void {
-    if (this.#probe?.target === name) this.#probe = undefined;
+    if (this.#currentProbe?.target === name) this.#currentProbe = undefined;
   }
 
   /** Drops the current probe after this host stalled, because its result would be meaningless. */
   abandon(now: Instant): void {
-    this.#probe = undefined;
-    if (this.#nextAt !== NEVER) this.#nextAt = after(now, this.#settings.probeTimeoutMs);
+    this.#currentProbe = undefined;
+    if (this.#nextProbeAt !== NEVER) this.#nextProbeAt = after(now, this.#settings.probeTimeoutMs);
   }
 
   #startProbe(now: Instant): ProbeStep | undefined {
     const target = this.#table.nextToProbe();
     if (target === undefined) {
-      this.#nextAt = NEVER;
+      this.#nextProbeAt = NEVER;
       return undefined;
     }
     if (this.#canSkip(target.name, now)) {
-      this.#nextAt = after(now, this.#settings.probeIntervalMs);
+      this.#nextProbeAt = after(now, this.#settings.probeIntervalMs);
       return { kind: 'skipped' };
     }
     const seq = this.#nextSeq();
     const endsAt = after(now, this.#health.scale(this.#settings.probeIntervalMs));
-    this.#probe = {
+    this.#currentProbe = {
       target: target.name,
       incarnation: target.incarnation,
       seq,
@@ -143,13 +143,13 @@ export class Prober {
       relays: [],
       nackCount: 0,
     };
-    this.#nextAt = endsAt;
+    this.#nextProbeAt = endsAt;
     return { kind: 'ping', target, seq };
   }
 
   /** Whether to skip probing a member that was just seen. A host with a bad Lifeguard score never skips: only acks improve the score. */
   #canSkip(name: MemberName, now: Instant): boolean {
-    if (this.#health.score > 0 || this.#table.probeRound % SEEN_MEMBER_ROUNDS === 0) return false;
+    if (this.#health.score > 0 || this.#table.probeRound % ROUNDS_PER_NEIGHBOUR_PROBE === 0) return false;
     const lastSeenAt = this.#lastSeenAt(name);
     return lastSeenAt !== undefined && now <= after(lastSeenAt, this.#settings.probeTimeoutMs);
   }
@@ -175,8 +175,8 @@ export class Prober {
   }
 
   /** Ends an unanswered probe. Each relay that sent no nack worsens our Lifeguard score, as the packet loss may be on our side. */
-  #fail(probe: Probe): ProbeStep {
-    this.#probe = undefined;
+  #failProbe(probe: Probe): ProbeStep {
+    this.#currentProbe = undefined;
     const silentRelays = probe.relays.length - probe.nackCount;
     if (probe.relays.length === 0) this.#health.worsen();
     else if (silentRelays > 0) this.#health.worsen(silentRelays);

@@ -8,10 +8,10 @@ import type { MemberTable } from './member-table.ts';
 import { Seeds } from './seeds.ts';
 
 /** How long to sync faster after a burst of updates or a dead member's return. State exchanges and pings to dead members speed up. */
-const FAST_SYNC_MS = 3_000;
+const FAST_SYNC_DURATION_MS = 3_000;
 const FAST_PUSH_PULL_MS = 1_000;
 /** Up to this many members, full state is exchanged every `pushPullMs`. Each doubling of the cluster adds another `pushPullMs`. */
-const PUSH_PULL_SCALE_FROM = 32;
+const SCALE_FROM_MEMBERS = 32;
 /** Rate limits, per member and in total, for full state exchanges that an event triggers. */
 const MIN_EXCHANGE_INTERVAL_MS = 1_000;
 const EXCHANGES_PER_S = 4;
@@ -23,8 +23,8 @@ export class PushPull {
   readonly #random: Random;
   readonly #out: Effect[];
   readonly #seeds: Seeds;
-  readonly #keyedRateLimit = new KeyedRateLimit<string>(MIN_EXCHANGE_INTERVAL_MS, EXCHANGES_PER_S);
-  #nextAt: Instant = NEVER;
+  readonly #rateLimit = new KeyedRateLimit<string>(MIN_EXCHANGE_INTERVAL_MS, EXCHANGES_PER_S);
+  #nextSyncAt: Instant = NEVER;
   #fastSyncUntil: Instant = instant(Number.NEGATIVE_INFINITY);
   #isStopped = false;
 
@@ -47,13 +47,12 @@ export class PushPull {
   stop(): void {
     this.#isStopped = true;
     this.#seeds.stop();
-    this.#nextAt = NEVER;
+    this.#nextSyncAt = NEVER;
   }
 
   /** Exchanges full state with this endpoint now, unless the rate limit forbids it. */
   request(endpoint: Endpoint, now: Instant): void {
-    if (!this.#isStopped && this.#keyedRateLimit.allows(endpointKey(endpoint), now))
-      this.exchangeWith(endpoint);
+    if (!this.#isStopped && this.#rateLimit.allows(endpointKey(endpoint), now)) this.exchangeWith(endpoint);
   }
 
   exchangeWith(endpoint: Endpoint): void {
@@ -65,25 +64,25 @@ export class PushPull {
   }
 
   startFastSync(now: Instant): void {
-    this.#fastSyncUntil = after(now, FAST_SYNC_MS);
-    if (!this.#isStopped) this.#nextAt = earliest(this.#nextAt, after(now, this.#intervalMs(now)));
+    this.#fastSyncUntil = after(now, FAST_SYNC_DURATION_MS);
+    if (!this.#isStopped) this.#nextSyncAt = earliest(this.#nextSyncAt, after(now, this.#intervalMs(now)));
   }
 
   /** Schedules the next periodic state exchange, if there is another live member. */
   startTimer(now: Instant): void {
-    if (this.#nextAt === NEVER && this.#table.liveCount > 0 && !this.#isStopped) {
-      this.#nextAt = after(now, this.#intervalMs(now));
+    if (this.#nextSyncAt === NEVER && this.#table.liveCount > 0 && !this.#isStopped) {
+      this.#nextSyncAt = after(now, this.#intervalMs(now));
     }
   }
 
   deadline(): Instant {
-    return earliest(this.#seeds.deadline(), this.#nextAt);
+    return earliest(this.#seeds.deadline(), this.#nextSyncAt);
   }
 
   advance(now: Instant): void {
     if (now >= this.#seeds.deadline()) this.#contactSeeds(now);
-    if (now < this.#nextAt) return;
-    this.#nextAt = NEVER;
+    if (now < this.#nextSyncAt) return;
+    this.#nextSyncAt = NEVER;
     const [target] = this.#table.sampleAlive(1, undefined);
     if (target !== undefined) this.exchangeWith(target.meta.endpoint);
     this.startTimer(now);
@@ -102,7 +101,7 @@ export class PushPull {
 
   #intervalMs(now: Instant): number {
     if (this.isFastSync(now)) return FAST_PUSH_PULL_MS * (0.5 + this.#random());
-    const scale = Math.max(1, 1 + Math.ceil(Math.log2(this.#table.liveCount / PUSH_PULL_SCALE_FROM)));
+    const scale = Math.max(1, 1 + Math.ceil(Math.log2(this.#table.liveCount / SCALE_FROM_MEMBERS)));
     return this.#settings.pushPullMs * scale * (0.75 + this.#random() / 2);
   }
 }

@@ -18,7 +18,7 @@ export class Seeds {
   readonly #random: Random;
   /** The seeds' endpoints, in the order in which they are contacted. */
   #endpoints: readonly Endpoint[] = [];
-  #nextAt: Instant = NEVER;
+  #nextContactAt: Instant = NEVER;
   #contactedAt: Instant | undefined;
   #backoffMs = ALONE_RETRY_MS;
 
@@ -30,33 +30,33 @@ export class Seeds {
     const order = new Map(endpoints.slice(0, MAX_SEEDS).map((endpoint) => [endpoint, this.#random()]));
     this.#endpoints = [...order.keys()].sort((one, other) => (order.get(one) ?? 0) - (order.get(other) ?? 0));
     this.#backoffMs = ALONE_RETRY_MS;
-    this.#nextAt = this.#endpoints.length === 0 ? NEVER : now;
+    this.#nextContactAt = this.#endpoints.length === 0 ? NEVER : now;
   }
 
   stop(): void {
-    this.#nextAt = NEVER;
+    this.#nextContactAt = NEVER;
   }
 
   /** Resets the backoff, because an unknown host has appeared and may be a seed. Attempts stay at least ALONE_RETRY_MS apart. */
   contactSoon(now: Instant): void {
-    if (this.#nextAt === NEVER) return;
+    if (this.#nextContactAt === NEVER) return;
     this.#backoffMs = ALONE_RETRY_MS;
     const from =
       this.#contactedAt === undefined ? now : latest(now, after(this.#contactedAt, ALONE_RETRY_MS));
-    this.#nextAt = earliest(this.#nextAt, from);
+    this.#nextContactAt = earliest(this.#nextContactAt, from);
   }
 
   deadline(): Instant {
-    return this.#nextAt;
+    return this.#nextContactAt;
   }
 
   /** Returns the seeds to contact now. `isMember` holds for the endpoints of live members, including this host. */
   takeDue(now: Instant, isAlone: boolean, isMember: (endpoint: Endpoint) => boolean): readonly Endpoint[] {
-    if (now < this.#nextAt) return [];
+    if (now < this.#nextContactAt) return [];
     this.#contactedAt = now;
     const delayMs = isAlone ? this.#backoffMs : NON_MEMBER_RETRY_MS;
     this.#backoffMs = isAlone ? Math.min(2 * this.#backoffMs, MAX_ALONE_RETRY_MS) : ALONE_RETRY_MS;
-    this.#nextAt = after(now, delayMs * (0.5 + this.#random()));
+    this.#nextContactAt = after(now, delayMs * (0.5 + this.#random()));
     const count = isAlone ? SEEDS_AT_ONCE : 1;
     const chosen = this.#endpoints.filter((endpoint) => !isMember(endpoint)).slice(0, count);
     this.#endpoints = [...this.#endpoints.filter((endpoint) => !chosen.includes(endpoint)), ...chosen];

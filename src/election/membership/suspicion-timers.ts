@@ -18,7 +18,7 @@ export type SuspicionStep =
  */
 export class SuspicionTimers {
   readonly #suspicions = new Map<MemberName, Suspicion>();
-  readonly #due = new Alarms<MemberName>();
+  readonly #deadlines = new Alarms<MemberName>();
 
   get(name: MemberName): Suspicion | undefined {
     return this.#suspicions.get(name);
@@ -34,12 +34,12 @@ export class SuspicionTimers {
   /** Starts or reschedules the suspicion of `name`. The last pings to the member begin `lastChanceMs` before the suspicion times out. */
   set(name: MemberName, suspicion: Suspicion, lastChanceMs: number): void {
     this.#suspicions.set(name, suspicion);
-    if (suspicion.pingCount === 0) this.#due.set(name, after(suspicion.endsAt(), -lastChanceMs));
+    if (suspicion.pingCount === 0) this.#deadlines.set(name, after(suspicion.endsAt(), -lastChanceMs));
   }
 
   delete(name: MemberName): void {
     this.#suspicions.delete(name);
-    this.#due.cancel(name);
+    this.#deadlines.cancel(name);
   }
 
   clear(): void {
@@ -49,17 +49,17 @@ export class SuspicionTimers {
   postpone(ms: number): void {
     for (const [name, suspicion] of this.#suspicions) {
       suspicion.postpone(ms);
-      this.#due.set(name, after(this.#due.get(name), ms));
+      this.#deadlines.set(name, after(this.#deadlines.get(name), ms));
     }
   }
 
   deadline(): Instant {
-    return this.#due.first();
+    return this.#deadlines.first();
   }
 
   /** Returns the next due step of any suspicion: a last ping, or its timeout (`over`), which removes it. Call until undefined. */
   step(now: Instant, lastChanceMs: number): SuspicionStep | undefined {
-    const name = this.#due.peekDue(now);
+    const name = this.#deadlines.peekDue(now);
     if (name === undefined) return undefined;
     const suspicion = this.#suspicions.get(name);
     assert(suspicion !== undefined, `${name} has a timer and no suspicion`);
@@ -69,7 +69,7 @@ export class SuspicionTimers {
     }
     suspicion.pingCount += 1;
     const delayMs = lastChanceMs / LAST_CHANCE_PINGS;
-    this.#due.set(name, after(now, delayMs));
+    this.#deadlines.set(name, after(now, delayMs));
     return { kind: 'last-chance', name, suspicion };
   }
 }

@@ -32,9 +32,9 @@ import type { Suspicion } from './suspicion.ts';
 const MAX_REBROADCASTS = 32;
 /** How many dead members are pinged at a time. */
 const DEAD_PINGS_PER_ROUND = 4;
-const FAST_DEAD_PING_MS = 100;
+const FAST_SYNC_DEAD_PING_MS = 100;
 /** A leaving host announces its departure directly to this many times `gossipFanout` members. */
-const LEAVE_FANOUT = 4;
+const LEAVE_FANOUT_FACTOR = 4;
 
 const NO_CLAIMS: readonly ClaimUpdate[] = [];
 
@@ -50,8 +50,8 @@ export class Swim {
   readonly #piggybackSender: PiggybackSender;
   readonly #indirectProbes = new IndirectProbes();
   readonly #pushPull: PushPull;
-  #seq: number;
-  #pingDeadAt: Instant = NEVER;
+  #lastSeq: number;
+  #nextDeadPingAt: Instant = NEVER;
 
   constructor(options: SwimOptions) {
     const { name, settings, random, out, now } = options;
@@ -68,7 +68,7 @@ export class Swim {
       lastSeenAt: options.lastSeenAt ?? (() => undefined),
     });
     this.#pushPull = new PushPull(settings, this.#membership.table, random, out);
-    this.#seq = Math.floor(random() * 0x4000_0000);
+    this.#lastSeq = Math.floor(random() * 0x4000_0000);
   }
 
   get self(): Member {
@@ -141,7 +141,7 @@ export class Swim {
     this.#piggybackSender.recordPacket(now);
     if (message.from === this.#name) return NO_CLAIMS;
     const claims =
-      message.kind === 'nack' ? NO_CLAIMS : this.#applyAll(message.updates, message.from, from, now);
+      message.kind === 'nack' ? NO_CLAIMS : this.#applyUpdates(message.updates, message.from, from, now);
     switch (message.kind) {
       case 'ping':
         this.#onPing(message, from, now);
@@ -271,8 +271,8 @@ export class Swim {
     this.#membership.leave(now);
     this.#prober.stop();
     this.#pushPull.stop();
-    this.#pingDeadAt = NEVER;
-    this.#piggybackSender.gossip(LEAVE_FANOUT * this.#settings.gossipFanout, now);
+    this.#nextDeadPingAt = NEVER;
+    this.#piggybackSender.gossip(LEAVE_FANOUT_FACTOR * this.#settings.gossipFanout, now);
     this.#startTimers(now);
   }
 
@@ -298,7 +298,7 @@ export class Swim {
       this.#membership.suspicions.deadline(),
       this.#pushPull.deadline(),
       this.#piggybackSender.deadline(),
-      this.#pingDeadAt,
+      this.#nextDeadPingAt,
     );
   }
 
@@ -306,11 +306,11 @@ export class Swim {
     const lateMs = now - this.deadline();
     if (lateMs < 0) return;
     if (lateMs > this.#settings.overrunMs) this.resumed(lateMs, now);
-    this.#probe(now);
+    this.#runProbeSteps(now);
     this.#sendNacks(now);
     this.#advanceSuspicions(now);
     this.#pushPull.advance(now);
-    if (now >= this.#pingDeadAt) this.#pingDeadMembers(now);
+    if (now >= this.#nextDeadPingAt) this.#pingDeadMembers(now);
     this.#startTimers(now);
     this.#piggybackSender.advance(now);
   }
@@ -324,8 +324,8 @@ export class Swim {
       this.#prober.start(after(now, this.#random() * this.#settings.probeIntervalMs));
     }
     this.#pushPull.startTimer(now);
-    if (table.deadCount > 0 && this.#pingDeadAt === NEVER)
-      this.#pingDeadAt = after(now, this.#deadPingDelayMs(now));
+    if (table.deadCount > 0 && this.#nextDeadPingAt === NEVER)
+      this.#nextDeadPingAt = after(now, this.#deadPingDelayMs(now));
   }
 
   #onPing(ping: Ping, from: Endpoint, now: Instant): void {
@@ -366,7 +366,7 @@ export class Swim {
     if (relay !== undefined) this.#pushPull.request(relay.meta.endpoint, now);
   }
 
-  #probe(now: Instant): void {
+  #runProbeSteps(now: Instant): void {
     for (let step = this.#prober.step(now); step !== undefined; step = this.#prober.step(now)) {
       this.#performProbeStep(step, now);
     }
@@ -435,7 +435,7 @@ export class Swim {
 
   /** Pings some of the dead members. Each ping says that the member is considered dead, so that it can refute that. */
   #pingDeadMembers(now: Instant): void {
-    this.#pingDeadAt = NEVER;
+    this.#nextDeadPingAt = NEVER;
     for (let count = Math.min(DEAD_PINGS_PER_ROUND, this.#membership.table.deadCount); count > 0; count--) {
       const member = this.#membership.table.nextDead(now);
       if (member === undefined) return;
@@ -443,7 +443,7 @@ export class Swim {
     }
   }
 
-  #applyAll(
+  #applyUpdates(
     updates: readonly Update[],
     from: MemberName,
     endpoint: Endpoint,
@@ -465,31 +465,31 @@ export class Swim {
       }
       if (update.name !== from) continue;
       if (outcome === 'outdated') this.#piggybackSender.notify(from, now);
-      else if (outcome === 'changed') this.#onSelfUpdate(previous, update, now);
+      else if (outcome === 'changed') this.#onSenderUpdate(previous, update, now);
     }
     return claims ?? NO_CLAIMS;
   }
 
   /** Exchanges full state with a dead member that reports itself alive. A partition may have healed, so it may know other survivors. */
-  #onSelfUpdate(previous: Member | undefined, update: MemberUpdate, now: Instant): void {
+  #onSenderUpdate(previous: Member | undefined, update: MemberUpdate, now: Instant): void {
     if (previous === undefined || isLive(previous.state) || update.state !== 'alive') return;
     this.#pushPull.request(previous.meta.endpoint, now);
     if (this.#membership.table.deadCount > 0) this.#startFastSync(now);
   }
 
   #deadPingDelayMs(now: Instant): number {
-    if (this.#pushPull.isFastSync(now)) return FAST_DEAD_PING_MS;
+    if (this.#pushPull.isFastSync(now)) return FAST_SYNC_DEAD_PING_MS;
     return this.#settings.deadRetryMs * (0.75 + this.#random() / 2);
   }
 
   #startFastSync(now: Instant): void {
     this.#pushPull.startFastSync(now);
     if (!this.#membership.isLeaving)
-      this.#pingDeadAt = earliest(this.#pingDeadAt, after(now, FAST_DEAD_PING_MS));
+      this.#nextDeadPingAt = earliest(this.#nextDeadPingAt, after(now, FAST_SYNC_DEAD_PING_MS));
   }
 
   #nextSeq(): number {
-    this.#seq = (this.#seq + 1) % 0x8000_0000;
-    return this.#seq;
+    this.#lastSeq = (this.#lastSeq + 1) % 0x8000_0000;
+    return this.#lastSeq;
   }
 }

@@ -24,25 +24,25 @@ export type ClaimExpiryOptions = {
 
 export class ClaimExpiry {
   readonly #options: ClaimExpiryOptions;
-  #checkAt: Instant = NEVER;
+  #nextCheckAt: Instant = NEVER;
 
-  constructor(host: ClaimExpiryOptions) {
-    this.#options = host;
+  constructor(options: ClaimExpiryOptions) {
+    this.#options = options;
   }
 
   /** Schedules the next search for expired claims, unless the claim table is empty. */
   startTimer(now: Instant): void {
-    if (this.#checkAt === NEVER && this.#options.ownClaims.claims.size > 0)
-      this.#checkAt = after(now, EXPIRY_CHECK_INTERVAL_MS);
+    if (this.#nextCheckAt === NEVER && this.#options.ownClaims.claims.size > 0)
+      this.#nextCheckAt = after(now, EXPIRY_CHECK_INTERVAL_MS);
   }
 
   deadline(): Instant {
-    return this.#checkAt;
+    return this.#nextCheckAt;
   }
 
   advance(now: Instant): void {
-    if (now < this.#checkAt) return;
-    this.#checkAt = NEVER;
+    if (now < this.#nextCheckAt) return;
+    this.#nextCheckAt = NEVER;
     const isWanted = this.#options.isWanted();
     if (isWanted === undefined) return;
     const { ownClaims, isGone } = this.#options;

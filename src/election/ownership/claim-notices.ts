@@ -19,8 +19,8 @@ export class ClaimNotices {
   readonly #random: Random;
   readonly #members: () => ReadonlyMap<MemberName, Member>;
   readonly #out: Effect[];
-  readonly #notices = new Map<MemberName, ClaimUpdate[]>();
-  readonly #requests = new Map<MemberName, Claim[]>();
+  readonly #queuedClaims = new Map<MemberName, ClaimUpdate[]>();
+  readonly #queuedRequests = new Map<MemberName, Claim[]>();
   #sendAt: Instant = NEVER;
 
   constructor(
@@ -38,12 +38,12 @@ export class ClaimNotices {
   /** Queues a VIP's current claim for the member `to`, which may have an outdated one. */
   notify(to: MemberName, claim: Claim, now: Instant): void {
     if (to === this.#self) return;
-    append(this.#notices, to, { kind: 'claim', ...claim });
+    append(this.#queuedClaims, to, { kind: 'claim', ...claim });
     this.#sendAt = earliest(this.#sendAt, after(now, BATCH_DELAY_MS));
   }
 
   requestHandOver(owner: MemberName, claim: Claim, now: Instant): void {
-    append(this.#requests, owner, claim);
+    append(this.#queuedRequests, owner, claim);
     this.#sendAt = earliest(this.#sendAt, after(now, BATCH_DELAY_MS));
   }
 
@@ -66,17 +66,17 @@ export class ClaimNotices {
   advance(now: Instant): void {
     if (now < this.#sendAt) return;
     this.#sendAt = NEVER;
-    for (const [name, updates] of this.#notices) this.#sendNotices(name, updates);
-    for (const [owner, claims] of this.#requests) this.#sendRequests(owner, claims);
-    this.#notices.clear();
-    this.#requests.clear();
+    for (const [name, updates] of this.#queuedClaims) this.#sendClaims(name, updates);
+    for (const [owner, claims] of this.#queuedRequests) this.#sendRequests(owner, claims);
+    this.#queuedClaims.clear();
+    this.#queuedRequests.clear();
   }
 
   deadline(): Instant {
     return this.#sendAt;
   }
 
-  #sendNotices(name: MemberName, updates: readonly ClaimUpdate[]): void {
+  #sendClaims(name: MemberName, updates: readonly ClaimUpdate[]): void {
     const member = this.#members().get(name);
     if (member === undefined) return;
     // Send to all the member's addresses: it may answer ARP on a working network while its gossip endpoint is on a broken one.

@@ -35,13 +35,13 @@ type ClaimEntry = {
 export class Claims {
   readonly #self: MemberName;
   readonly #isWanted: (ip: Ip) => boolean;
-  readonly #entries = new Map<Ip, ClaimEntry>();
-  readonly #ownedBy = new Map<MemberName, Set<Ip>>();
+  readonly #claimByVip = new Map<Ip, ClaimEntry>();
+  readonly #vipsByOwner = new Map<MemberName, Set<Ip>>();
   readonly #ownerHashes = new Map<MemberName, number>();
   readonly #ownerDigests = new Map<MemberName, number>();
-  #digest = 0;
+  #tableDigest = 0;
   #baseEpoch = 0;
-  #list: readonly Claim[] | undefined;
+  #cachedList: readonly Claim[] | undefined;
 
   /** `isWanted`: whether a VIP is in use. When the table is full, the claims of such VIPs are evicted last. */
   constructor(self: MemberName, isWanted: (ip: Ip) => boolean) {
@@ -50,33 +50,33 @@ export class Claims {
   }
 
   get size(): number {
-    return this.#entries.size;
+    return this.#claimByVip.size;
   }
 
   get(ip: Ip): Claim | undefined {
-    return this.#entries.get(ip)?.claim;
+    return this.#claimByVip.get(ip)?.claim;
   }
 
   /** When this host learned of the VIP's current claim. */
   since(ip: Ip): Instant | undefined {
-    return this.#entries.get(ip)?.since;
+    return this.#claimByVip.get(ip)?.since;
   }
 
   /** The VIP's owner, or the member that released it. */
   lastOwner(ip: Ip): MemberName | undefined {
-    const entry = this.#entries.get(ip);
+    const entry = this.#claimByVip.get(ip);
     return entry?.claim.owner ?? entry?.lastOwner;
   }
 
   /** The VIPs that a member claims, including unused ones. Do not keep the set across a `merge()`. */
   ownedBy(name: MemberName): ReadonlySet<Ip> {
-    return this.#ownedBy.get(name) ?? NO_VIPS;
+    return this.#vipsByOwner.get(name) ?? NO_VIPS;
   }
 
   /** All claims, oldest first. Cached until one changes, because every full state exchange sends them. */
   list(): readonly Claim[] {
-    this.#list ??= Array.from(this.#entries.values(), ({ claim }) => claim);
-    return this.#list;
+    this.#cachedList ??= Array.from(this.#claimByVip.values(), ({ claim }) => claim);
+    return this.#cachedList;
   }
 
   /** The highest epoch of any known release or evicted claim. A VIP's first claim starts above it. */
@@ -87,7 +87,7 @@ export class Claims {
   /** A copy of the claims that have not changed since `at`. */
   unchangedSince(at: Instant): readonly Claim[] {
     const claims: Claim[] = [];
-    for (const { claim, since } of this.#entries.values()) {
+    for (const { claim, since } of this.#claimByVip.values()) {
       if (since > at) break;
       claims.push(claim);
     }
@@ -96,16 +96,16 @@ export class Claims {
 
   /** Forgets the claim of a released VIP. The release with the highest epoch is kept, so that joining hosts learn `baseEpoch`. */
   forget(ip: Ip): void {
-    const entry = this.#entries.get(ip);
+    const entry = this.#claimByVip.get(ip);
     if (entry === undefined || entry.claim.owner !== undefined || entry.claim.epoch >= this.#baseEpoch)
       return;
-    this.#entries.delete(ip);
-    this.#list = undefined;
+    this.#claimByVip.delete(ip);
+    this.#cachedList = undefined;
   }
 
   /** A hash of all claims that have an owner. Neighbours compare it to detect that their tables differ. */
   digest(): number {
-    return this.#digest;
+    return this.#tableDigest;
   }
 
   /** A hash of one owner's claims; 0 if it has none. */
@@ -115,7 +115,7 @@ export class Claims {
 
   /** Compares `claim` with the VIP's current claim, and stores it if it is newer. */
   merge(claim: Claim, now: Instant): MergeResult {
-    const previous = this.#entries.get(claim.ip);
+    const previous = this.#claimByVip.get(claim.ip);
     // Ignore an old release of an unused VIP: this host may have forgotten it on purpose. A new claim gets a higher epoch anyway.
     const isReleased = previous === undefined && claim.owner === undefined;
     if (isReleased && claim.epoch <= this.#baseEpoch && !this.#isWanted(claim.ip)) return 'same';
@@ -123,40 +123,40 @@ export class Claims {
     if (!(claim.epoch >= 1 && claim.epoch <= Math.min(maxEpoch, MAX_EPOCH))) return 'older';
     const result = previous === undefined ? 'newer' : compare(claim, previous.claim);
     if (result !== 'newer') return result;
-    this.#list = undefined;
+    this.#cachedList = undefined;
     if (previous !== undefined) this.#remove(previous);
     this.#insert(claim, now, previous?.claim.owner ?? previous?.lastOwner);
-    if (this.#entries.size > MAX_CLAIMS) this.#evict();
+    if (this.#claimByVip.size > MAX_CLAIMS) this.#evict();
     return 'newer';
   }
 
   #insert({ ip, owner, epoch }: Claim, now: Instant, previous: MemberName | undefined): void {
     const digest = mix(mix(hashText(ip) + this.#hashOf(owner)) ^ mix(epoch) ^ Math.floor(epoch / 2 ** 32));
     // Delete and insert, to keep the map ordered by age.
-    this.#entries.delete(ip);
+    this.#claimByVip.delete(ip);
     const lastOwner = owner === undefined ? previous : undefined;
-    this.#entries.set(ip, { claim: { ip, owner, epoch }, since: now, digest, lastOwner });
+    this.#claimByVip.set(ip, { claim: { ip, owner, epoch }, since: now, digest, lastOwner });
     if (owner === undefined) {
       this.#raiseBaseEpoch(epoch);
       return;
     }
-    this.#digest = (this.#digest ^ digest) >>> 0;
+    this.#tableDigest = (this.#tableDigest ^ digest) >>> 0;
     this.#ownerDigests.set(owner, (this.digestOf(owner) ^ digest) >>> 0);
-    const owned = this.#ownedBy.get(owner);
-    if (owned === undefined) this.#ownedBy.set(owner, new Set([ip]));
+    const owned = this.#vipsByOwner.get(owner);
+    if (owned === undefined) this.#vipsByOwner.set(owner, new Set([ip]));
     else owned.add(ip);
   }
 
   #remove({ claim: { ip, owner }, digest }: ClaimEntry): void {
     if (owner === undefined) return;
-    this.#digest = (this.#digest ^ digest) >>> 0;
-    const owned = this.#ownedBy.get(owner);
+    this.#tableDigest = (this.#tableDigest ^ digest) >>> 0;
+    const owned = this.#vipsByOwner.get(owner);
     owned?.delete(ip);
     if (owned !== undefined && owned.size > 0) {
       this.#ownerDigests.set(owner, (this.digestOf(owner) ^ digest) >>> 0);
       return;
     }
-    this.#ownedBy.delete(owner);
+    this.#vipsByOwner.delete(owner);
     this.#ownerDigests.delete(owner);
     this.#ownerHashes.delete(owner);
   }
@@ -175,17 +175,17 @@ export class Claims {
   }
 
   #evict(): void {
-    let surplus = this.#entries.size - MAX_CLAIMS + MAX_CLAIMS / 16;
+    let evictCount = this.#claimByVip.size - MAX_CLAIMS + MAX_CLAIMS / 16;
     for (const isKept of [(ip: Ip) => this.#isWanted(ip), () => false]) {
-      for (const entry of this.#entries.values()) {
-        if (surplus <= 0) return;
+      for (const entry of this.#claimByVip.values()) {
+        if (evictCount <= 0) return;
         const { ip, owner } = entry.claim;
         if (owner === this.#self || isKept(ip)) continue;
         this.#remove(entry);
-        this.#entries.delete(ip);
+        this.#claimByVip.delete(ip);
         // A new claim for this VIP must start above the epoch that other hosts may still know.
         this.#raiseBaseEpoch(entry.claim.epoch);
-        surplus -= 1;
+        evictCount -= 1;
       }
     }
   }

@@ -25,7 +25,7 @@ export class Failback {
   /** For each VIP, a flap damper for each host that lost it recently. */
   readonly #dampers = new Map<Ip, ReadonlyMap<string, FlapDamper>>();
   /** The VIPs that are waiting to move. `host` is the preferred host; undefined if the VIP waits to be withdrawn from this host. */
-  readonly #waits = new Map<Ip, { readonly host: string | undefined; readonly since: Instant }>();
+  readonly #pendingMoves = new Map<Ip, { readonly host: string | undefined; readonly since: Instant }>();
 
   /** Records that `host` lost the VIP by a failure. `isSilent` marks a live host that ignored ARP, and so may fail again at once. */
   recordFailure(ip: Ip, now: Instant, isSilent = false, host = ANY_HOST): void {
@@ -51,7 +51,7 @@ export class Failback {
 
   /** The remaining failback delay, for status output; undefined unless the VIP is waiting to return to a preferred host. */
   damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
-    const host = this.#waits.get(ip)?.host;
+    const host = this.#pendingMoves.get(ip)?.host;
     if (host === undefined) return undefined;
     const remainingMs = this.failbackAt(ip, host, now) - now;
     const flaps = this.#damperOf(ip, host, now)?.flaps ?? 0;
@@ -60,18 +60,18 @@ export class Failback {
 
   /** Cancels the VIP's pending failback or withdrawal, because this host no longer has a reason to release it. */
   reset(ip: Ip): void {
-    this.#waits.delete(ip);
+    this.#pendingMoves.delete(ip);
   }
 
   forget(ip: Ip): void {
-    this.#waits.delete(ip);
+    this.#pendingMoves.delete(ip);
     this.#dampers.delete(ip);
   }
 
   #waitingSince(ip: Ip, host: string | undefined, now: Instant): Instant {
-    const wait = this.#waits.get(ip);
+    const wait = this.#pendingMoves.get(ip);
     if (wait !== undefined && wait.host === host) return wait.since;
-    this.#waits.set(ip, { host, since: now });
+    this.#pendingMoves.set(ip, { host, since: now });
     return now;
   }
 

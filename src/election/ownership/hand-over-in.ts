@@ -16,7 +16,7 @@ import type { Claim, Endpoint, MemberName } from '../types.ts';
 import type { HandOver } from '../wire/message.ts';
 
 /** The most times that the new owner sends `taken`. Retries are quick, because both hosts answer ARP until the message arrives. */
-const TAKEN_TRIES = 20;
+const MAX_TAKEN_SENDS = 20;
 const TAKEN_RETRY_MS = 15;
 /** How long to wait for more VIPs of the same offer to be added, so that one `taken` message confirms them all. */
 const TAKEN_BATCH_DELAY_MS = 2;
@@ -33,15 +33,15 @@ type AcceptedOffer = {
   readonly taken: Map<Ip, Claim>;
   readonly expiresAt: Instant;
   resendAt: Instant;
-  tries: number;
+  takenSends: number;
 };
 
 export class IncomingHandOvers {
   readonly #self: MemberName;
   readonly #settings: ElectionSettings;
   readonly #send: (to: Endpoint, message: HandOver) => void;
-  readonly #batches = new Map<string, AcceptedOffer>();
-  readonly #pending = new Map<Ip, AcceptedOffer>();
+  readonly #offers = new Map<string, AcceptedOffer>();
+  readonly #offerByVip = new Map<Ip, AcceptedOffer>();
   /** The declined VIPs of each offer, oldest first. */
   readonly #declined = new Map<string, Set<Ip>>();
 
@@ -53,17 +53,17 @@ export class IncomingHandOvers {
 
   /** The number of hand-over offers that this host has accepted and not finished. */
   get size(): number {
-    return this.#batches.size;
+    return this.#offers.size;
   }
 
   /** Whether this host accepted a hand-over of `ip` from the member `from`, and has not added the VIP yet. */
   isPending(ip: Ip, from: MemberName): boolean {
-    return this.#pending.get(ip)?.from === from;
+    return this.#offerByVip.get(ip)?.from === from;
   }
 
   /** The deadline for adding an accepted VIP. */
   deadlineOf(ip: Ip): Instant | undefined {
-    return this.#pending.get(ip)?.expiresAt;
+    return this.#offerByVip.get(ip)?.expiresAt;
   }
 
   /** Handles a new or repeated hand-over offer. Returns the newly accepted VIPs. Confirms VIPs that we own, and declines the rest. */
@@ -75,19 +75,19 @@ export class IncomingHandOvers {
     arrivedAt = now,
   ): readonly Ip[] {
     const key = keyOf(offer);
-    const existing = this.#batches.get(key);
-    const batch = existing ?? this.#newBatch(offer, endpoint, arrivedAt);
+    const existing = this.#offers.get(key);
+    const batch = existing ?? this.#newOffer(offer, endpoint, arrivedAt);
     const accepted: Ip[] = [];
     const declined: Claim[] = [];
     for (const claim of offer.claims) {
       if (batch.pending.has(claim.ip) || batch.taken.has(claim.ip)) continue;
-      const decision = this.#pending.size >= MAX_PENDING_VIPS ? 'decline' : decide(claim);
+      const decision = this.#offerByVip.size >= MAX_PENDING_VIPS ? 'decline' : decide(claim);
       const isClosed = now >= batch.expiresAt || this.#declined.get(key)?.has(claim.ip) === true;
       if (decision === 'decline' || (decision === 'accept' && isClosed)) declined.push(claim);
       else if (decision === 'accept') {
-        this.#pending.get(claim.ip)?.pending.delete(claim.ip);
+        this.#offerByVip.get(claim.ip)?.pending.delete(claim.ip);
         batch.pending.add(claim.ip);
-        this.#pending.set(claim.ip, batch);
+        this.#offerByVip.set(claim.ip, batch);
         accepted.push(claim.ip);
       } else {
         batch.taken.set(claim.ip, decision);
@@ -96,32 +96,32 @@ export class IncomingHandOvers {
     }
     if (declined.length > 0) this.#sendDeclined(batch, declined);
     if (batch.taken.size > 0 && existing !== undefined) batch.resendAt = now;
-    if (batch.pending.size + batch.taken.size > 0) this.#batches.set(key, batch);
+    if (batch.pending.size + batch.taken.size > 0) this.#offers.set(key, batch);
     return accepted;
   }
 
   /** The VIPs in a repeated offer that this host has already acquired. The repeat means that our `taken` message was lost. */
   unacknowledgedVips(offer: HandOver): readonly Ip[] {
-    const batch = this.#batches.get(keyOf(offer));
-    if (batch === undefined || batch.tries === 0) return [];
+    const batch = this.#offers.get(keyOf(offer));
+    if (batch === undefined || batch.takenSends === 0) return [];
     return offer.claims.map(({ ip }) => ip).filter((ip) => batch.taken.has(ip));
   }
 
   /** This host has added and claimed an offered VIP. Schedules the `taken` message to the previous owner. */
   confirmHeld(claim: Claim, now: Instant): void {
-    const batch = this.#pending.get(claim.ip);
+    const batch = this.#offerByVip.get(claim.ip);
     if (batch === undefined) return;
-    this.#pending.delete(claim.ip);
+    this.#offerByVip.delete(claim.ip);
     batch.pending.delete(claim.ip);
     batch.taken.set(claim.ip, claim);
-    batch.tries = 0;
+    batch.takenSends = 0;
     const sendAt = batch.pending.size === 0 ? now : after(now, TAKEN_BATCH_DELAY_MS);
     if (sendAt < batch.resendAt) batch.resendAt = sendAt;
   }
 
   /** Declines a VIP that this host accepted but could not add. The owner keeps its claim, and tries the next standby. */
   decline(ip: Ip, currentClaim: Claim | undefined): void {
-    const batch = this.#pending.get(ip);
+    const batch = this.#offerByVip.get(ip);
     this.forget(ip);
     if (batch === undefined || currentClaim === undefined) return;
     this.#sendDeclined(batch, [currentClaim]);
@@ -137,16 +137,16 @@ export class IncomingHandOvers {
 
   /** Cancels a VIP's hand-over without notifying the owner, which knows already or is gone. */
   forget(ip: Ip): void {
-    const batch = this.#pending.get(ip);
+    const batch = this.#offerByVip.get(ip);
     if (batch === undefined) return;
-    this.#pending.delete(ip);
+    this.#offerByVip.delete(ip);
     batch.pending.delete(ip);
     this.#forgetIfDone(batch);
   }
 
   /** Handles the previous owner's `released` message for the offer `seq`. Returns the VIPs that it has removed. */
   receiveReleased(from: MemberName, seq: number): readonly Ip[] {
-    const batch = this.#batches.get(keyOf({ from, seq }));
+    const batch = this.#offers.get(keyOf({ from, seq }));
     if (batch === undefined) return [];
     const taken = [...batch.taken.keys()];
     batch.taken.clear();
@@ -158,7 +158,7 @@ export class IncomingHandOvers {
   /** Resends `taken` messages. Returns the accepted VIPs that were not added in time, which the owner will offer elsewhere. */
   advance(now: Instant): readonly Ip[] {
     const expired: Ip[] = [];
-    for (const batch of [...this.#batches.values()]) {
+    for (const batch of [...this.#offers.values()]) {
       if (now >= batch.expiresAt) expired.push(...batch.pending);
       if (now >= batch.resendAt) this.#sendTaken(batch, now);
     }
@@ -167,7 +167,7 @@ export class IncomingHandOvers {
 
   deadline(): Instant {
     let earliestAt: Instant = NEVER;
-    for (const { resendAt, expiresAt, pending } of this.#batches.values()) {
+    for (const { resendAt, expiresAt, pending } of this.#offers.values()) {
       if (resendAt < earliestAt) earliestAt = resendAt;
       if (pending.size > 0 && expiresAt < earliestAt) earliestAt = expiresAt;
     }
@@ -175,10 +175,10 @@ export class IncomingHandOvers {
   }
 
   #sendTaken(batch: AcceptedOffer, now: Instant): void {
-    batch.tries += 1;
+    batch.takenSends += 1;
     batch.resendAt = after(now, TAKEN_RETRY_MS);
     this.#send(batch.endpoint, this.#message('taken', batch.seq, [...batch.taken.values()]));
-    if (batch.tries < TAKEN_TRIES) return;
+    if (batch.takenSends < MAX_TAKEN_SENDS) return;
     // The owner never replied. Stop resending: gossip carries the new claims too, and failure detection handles a dead owner.
     batch.taken.clear();
     batch.resendAt = NEVER;
@@ -186,14 +186,14 @@ export class IncomingHandOvers {
   }
 
   #forgetIfDone(batch: AcceptedOffer): void {
-    if (batch.pending.size + batch.taken.size === 0) this.#batches.delete(keyOf(batch));
+    if (batch.pending.size + batch.taken.size === 0) this.#offers.delete(keyOf(batch));
   }
 
-  #newBatch({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): AcceptedOffer {
+  #newOffer({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): AcceptedOffer {
     // Let the offer expire here before the owner's timeout. The owner then tries another standby, and only one may acquire the VIP.
     const expiresAt = after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
     const pending = new Set<Ip>();
-    return { seq, from, endpoint, pending, taken: new Map(), expiresAt, resendAt: NEVER, tries: 0 };
+    return { seq, from, endpoint, pending, taken: new Map(), expiresAt, resendAt: NEVER, takenSends: 0 };
   }
 
   #message(kind: HandOver['kind'], seq: number, claims: readonly Claim[]): HandOver {

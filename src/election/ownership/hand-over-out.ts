@@ -61,7 +61,7 @@ type Lane = {
   readonly limit: number;
   readonly queues: Map<MemberName, Set<PendingMove>>;
   readonly openOffers: Set<MemberName>;
-  inFlight: number;
+  offeredCount: number;
 };
 
 type Overlap = { readonly at: Instant; readonly seq: number; readonly endpoint: Endpoint };
@@ -82,15 +82,15 @@ export class OutgoingHandOvers {
   readonly #overlaps = new Map<Ip, Overlap>();
   readonly #urgentLane: Lane = newLane(MAX_URGENT_HAND_OVERS);
   readonly #normalLane: Lane = newLane(MAX_NORMAL_HAND_OVERS);
-  #seq: number;
+  #lastSeq: number;
   #mayOpenOffers = false;
-  #abandoned: Ip[] = [];
+  #abandonedVips: Ip[] = [];
 
-  constructor(self: MemberName, settings: ElectionSettings, firstSeq: number, host: OutgoingCallbacks) {
+  constructor(self: MemberName, settings: ElectionSettings, firstSeq: number, callbacks: OutgoingCallbacks) {
     this.#self = self;
     this.#settings = settings;
-    this.#seq = firstSeq;
-    this.#callbacks = host;
+    this.#lastSeq = firstSeq;
+    this.#callbacks = callbacks;
   }
 
   /** The number of VIPs with an unfinished hand-over from this host. */
@@ -193,7 +193,7 @@ export class OutgoingHandOvers {
   advance(now: Instant): OutgoingRound {
     for (const offer of [...this.#offers.values()]) {
       if (now >= offer.deadline) for (const move of [...offer.moves.values()]) this.#tryNextStandby(move);
-      else if (now >= offer.resendAt) this.#send(offer, now);
+      else if (now >= offer.resendAt) this.#sendOffer(offer, now);
     }
     const overlapEnded = this.#endOverlaps(now);
     if (this.#mayOpenOffers) {
@@ -201,13 +201,13 @@ export class OutgoingHandOvers {
       this.#openOffers(this.#urgentLane, now);
       this.#openOffers(this.#normalLane, now);
     }
-    const abandoned = this.#abandoned;
-    this.#abandoned = [];
+    const abandoned = this.#abandonedVips;
+    this.#abandonedVips = [];
     return { overlapEnded, abandoned };
   }
 
   deadline(): Instant {
-    if (this.#mayOpenOffers || this.#abandoned.length > 0) return instant(0);
+    if (this.#mayOpenOffers || this.#abandonedVips.length > 0) return instant(0);
     let earliestAt: Instant = NEVER;
     for (const { resendAt, deadline } of this.#offers.values()) {
       if (resendAt < earliestAt) earliestAt = resendAt;
@@ -239,7 +239,7 @@ export class OutgoingHandOvers {
   /** Offers the queued VIPs, with one offer per standby, so that a slow standby delays no other. */
   #openOffers(lane: Lane, now: Instant): void {
     for (const [to, queue] of lane.queues) {
-      if (lane.inFlight >= lane.limit) return;
+      if (lane.offeredCount >= lane.limit) return;
       if (lane.openOffers.has(to)) continue;
       const endpoint = this.#callbacks.endpointOf(to);
       if (endpoint === undefined) {
@@ -262,19 +262,19 @@ export class OutgoingHandOvers {
     const moves = new Map<Ip, PendingMove>();
     const offer: Offer = { seq, to, endpoint, lane, moves, startedAt: now, deadline, resendAt: now };
     for (const move of [...queue]) {
-      if (moves.size >= MAX_HANDOVER_CLAIMS || lane.inFlight >= lane.limit) break;
+      if (moves.size >= MAX_HANDOVER_CLAIMS || lane.offeredCount >= lane.limit) break;
       this.#dequeue(move);
       move.offer = offer;
       moves.set(move.ip, move);
-      lane.inFlight += 1;
+      lane.offeredCount += 1;
     }
     if (moves.size === 0) return;
     lane.openOffers.add(to);
     this.#offers.set(seq, offer);
-    this.#send(offer, now);
+    this.#sendOffer(offer, now);
   }
 
-  #send(offer: Offer, now: Instant): void {
+  #sendOffer(offer: Offer, now: Instant): void {
     const claims: Claim[] = [];
     for (const ip of offer.moves.keys()) {
       const claim = this.#callbacks.ownClaim(ip);
@@ -291,7 +291,7 @@ export class OutgoingHandOvers {
     const mayMove = move.reason === 'leave' && this.#callbacks.mustMoveAway(move.ip);
     const standby = mayMove ? this.#callbacks.standbyOf(move.ip, move.triedMembers) : undefined;
     if (standby === undefined) {
-      this.#abandoned.push(move.ip);
+      this.#abandonedVips.push(move.ip);
       return;
     }
     move.to = standby;
@@ -302,7 +302,7 @@ export class OutgoingHandOvers {
   #removeFromOffer(move: PendingMove, offer: Offer): void {
     move.offer = undefined;
     offer.moves.delete(move.ip);
-    offer.lane.inFlight -= 1;
+    offer.lane.offeredCount -= 1;
     this.#mayOpenOffers = true;
     if (offer.moves.size > 0) return;
     this.#offers.delete(offer.seq);
@@ -324,11 +324,11 @@ export class OutgoingHandOvers {
   }
 
   #nextSeq(): number {
-    this.#seq = this.#seq >= 0xffff_ffff ? 1 : this.#seq + 1;
-    return this.#seq;
+    this.#lastSeq = this.#lastSeq >= 0xffff_ffff ? 1 : this.#lastSeq + 1;
+    return this.#lastSeq;
   }
 }
 
 function newLane(limit: number): Lane {
-  return { limit, queues: new Map(), openOffers: new Set(), inFlight: 0 };
+  return { limit, queues: new Map(), openOffers: new Set(), offeredCount: 0 };
 }

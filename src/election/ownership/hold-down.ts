@@ -37,7 +37,7 @@ export class HoldDown {
   /** The subnets that this host has had since lbd started. After MAX_SEGMENT_STATES, further subnets get no startup wait. */
   readonly #seenSegments: Set<SegmentKey>;
   /** The subnets with a restriction. In all others, this host may acquire VIPs once the startup hold-down is over. */
-  readonly #segments = new Map<SegmentKey, SegmentHoldDown>();
+  readonly #holdDowns = new Map<SegmentKey, SegmentHoldDown>();
 
   constructor(settings: ElectionSettings, segments: Iterable<SegmentKey>, startedAt: Instant) {
     this.#settings = settings;
@@ -52,14 +52,14 @@ export class HoldDown {
 
   /** Whether the wait for other hosts, after startup or on a new subnet, is over in at least one of these subnets. */
   isStartupOverOn(keys: readonly SegmentKey[]): boolean {
-    return this.#isStartupOver && keys.some((key) => this.#segments.get(key)?.isNew !== true);
+    return this.#isStartupOver && keys.some((key) => this.#holdDowns.get(key)?.isNew !== true);
   }
 
   /** Delays acquiring VIPs in a subnet that this host has for the first time since lbd started. */
   segmentAdded(key: SegmentKey, now: Instant): void {
     if (this.#seenSegments.has(key) || this.#seenSegments.size >= MAX_SEGMENT_STATES) return;
     this.#seenSegments.add(key);
-    const segment = this.#segment(key);
+    const segment = this.#holdDownOf(key);
     segment.endsAt = segment.latestEndsAt = Math.max(
       this.#startupEndsAt,
       after(now, this.#settings.settleMs),
@@ -70,13 +70,13 @@ export class HoldDown {
 
   /** Whether this host's VIP ownership is trusted in at least one of these subnets. After a stall, a peer must confirm it first. */
   isConfirmed(keys: readonly SegmentKey[]): boolean {
-    return keys.some((key) => this.#segments.get(key)?.staleReason === undefined);
+    return keys.some((key) => this.#holdDowns.get(key)?.staleReason === undefined);
   }
 
   /** Since when this host has waited, in all these subnets, for a peer to confirm which VIPs it owns; NEVER if it is not waiting. */
   unconfirmedSince(keys: readonly SegmentKey[]): Instant {
     const since = keys
-      .map((key) => this.#segments.get(key))
+      .map((key) => this.#holdDowns.get(key))
       .map((one) => (one?.staleReason === 'paused' ? one.staleSince : NEVER));
     return keys.length === 0 ? NEVER : (Math.max(...since) as Instant);
   }
@@ -84,7 +84,7 @@ export class HoldDown {
   /** Whether this host may acquire unowned VIPs in one of these subnets. `sawOwnerFail` skips the wait after startup. */
   mayAcquire(keys: readonly SegmentKey[], sawOwnerFail = false): boolean {
     return (
-      (this.#isStartupOver || sawOwnerFail) && keys.some((key) => isUnrestricted(this.#segments.get(key)))
+      (this.#isStartupOver || sawOwnerFail) && keys.some((key) => isUnrestricted(this.#holdDowns.get(key)))
     );
   }
 
@@ -92,7 +92,7 @@ export class HoldDown {
   endsAt(keys: readonly SegmentKey[]): Instant {
     let earliestAt: Instant = NEVER;
     for (const key of keys)
-      earliestAt = earliest(earliestAt, this.#segments.get(key)?.endsAt ?? this.#startupEndsAt);
+      earliestAt = earliest(earliestAt, this.#holdDowns.get(key)?.endsAt ?? this.#startupEndsAt);
     return keys.length === 0 ? this.#startupEndsAt : earliestAt;
   }
 
@@ -101,7 +101,7 @@ export class HoldDown {
     if (!this.#isStartupOver) return 'cold-start';
     if (keys.length === 0 || this.mayAcquire(keys)) return undefined;
     if (!this.isStartupOverOn(keys)) return 'cold-start';
-    const staleReasons = keys.map((key) => this.#segments.get(key)?.staleReason);
+    const staleReasons = keys.map((key) => this.#holdDowns.get(key)?.staleReason);
     return staleReasons.includes(undefined) ? 'returning' : staleReasons[0];
   }
 
@@ -113,14 +113,14 @@ export class HoldDown {
     let hasChanged = false;
     let hasRecovered = false;
     for (const [key, staleReason] of staleReasons) {
-      const segment = this.#segment(key);
+      const segment = this.#holdDownOf(key);
       if (segment.staleReason === undefined) {
         segment.staleSince = now;
         hasChanged = true;
       }
       segment.staleReason = staleReason;
     }
-    for (const [key, segment] of this.#segments) {
+    for (const [key, segment] of this.#holdDowns) {
       if (segment.staleReason === undefined || staleReasons.has(key)) continue;
       segment.staleReason = undefined;
       hasChanged = true;
@@ -135,8 +135,8 @@ export class HoldDown {
 
   /** Records that this host is isolated in the subnet. Afterwards it waits for `liveMembers` to return before it acquires their VIPs. */
   isolated(key: SegmentKey, liveMembers: Iterable<MemberName>, now: Instant): void {
-    if (this.#segments.size >= MAX_SEGMENT_STATES && !this.#segments.has(key)) return;
-    const segment = this.#segment(key);
+    if (this.#holdDowns.size >= MAX_SEGMENT_STATES && !this.#holdDowns.has(key)) return;
+    const segment = this.#holdDownOf(key);
     // End any running hold-down in this subnet. `reconnected()` starts a new one when the isolation is over.
     segment.isOver = true;
     segment.isNew = false;
@@ -152,7 +152,7 @@ export class HoldDown {
     afterMs: number,
     now: Instant,
   ): void {
-    const segment = this.#segment(key);
+    const segment = this.#holdDownOf(key);
     const { returnSettleMs } = this.#settings;
     for (const name of segment.awaitedMembers) if (!isUnreachable(name)) segment.awaitedMembers.delete(name);
     // After a brief outage, wait only as long as it lasted. It was too short for a host to be declared failed or a switch to restart.
@@ -167,7 +167,7 @@ export class HoldDown {
 
   /** Extends the wait before acquiring VIPs in a returning member's subnets, so that the member can restore its own VIPs first. */
   memberReturned(name: MemberName, isMemberIn: (key: SegmentKey) => boolean, now: Instant): void {
-    for (const [key, segment] of this.#segments) {
+    for (const [key, segment] of this.#holdDowns) {
       if (!isMemberIn(key)) continue;
       segment.awaitedMembers.delete(name);
       if (segment.isOver || !this.#isStartupOver) continue;
@@ -178,15 +178,15 @@ export class HoldDown {
 
   /** Returns which hold-down has just ended. After `cold-start`, reconcile all VIPs; after `return`, the unowned ones. */
   advance(now: Instant): 'cold-start' | 'return' | undefined {
-    let hasOpened = false;
+    let hasAnyEnded = false;
     let hasStartupEnded = false;
-    for (const [key, segment] of this.#segments) {
+    for (const [key, segment] of this.#holdDowns) {
       if (segment.isOver || now < effectiveEndOf(segment)) continue;
       hasStartupEnded ||= segment.isNew;
       segment.isOver = true;
       segment.isNew = false;
       segment.awaitedMembers.clear();
-      hasOpened = true;
+      hasAnyEnded = true;
       this.#forgetIfIdle(key, segment);
     }
     if (!this.#isStartupOver && now >= this.#startupEndsAt) {
@@ -194,18 +194,18 @@ export class HoldDown {
       hasStartupEnded = true;
     }
     if (hasStartupEnded) return 'cold-start';
-    return hasOpened ? 'return' : undefined;
+    return hasAnyEnded ? 'return' : undefined;
   }
 
   deadline(): Instant {
     let earliestAt = this.#isStartupOver ? NEVER : this.#startupEndsAt;
-    for (const segment of this.#segments.values())
+    for (const segment of this.#holdDowns.values())
       if (!segment.isOver) earliestAt = earliest(earliestAt, effectiveEndOf(segment));
     return earliestAt;
   }
 
-  #segment(key: SegmentKey): SegmentHoldDown {
-    const existing = this.#segments.get(key);
+  #holdDownOf(key: SegmentKey): SegmentHoldDown {
+    const existing = this.#holdDowns.get(key);
     if (existing !== undefined) return existing;
     const at = this.#startupEndsAt;
     const awaitedMembers = new Set<MemberName>();
@@ -218,12 +218,12 @@ export class HoldDown {
       staleSince: at,
       awaitedMembers,
     };
-    this.#segments.set(key, segment);
+    this.#holdDowns.set(key, segment);
     return segment;
   }
 
   #forgetIfIdle(key: SegmentKey, { isOver, staleReason, awaitedMembers }: SegmentHoldDown): void {
-    if (isOver && staleReason === undefined && awaitedMembers.size === 0) this.#segments.delete(key);
+    if (isOver && staleReason === undefined && awaitedMembers.size === 0) this.#holdDowns.delete(key);
   }
 }
 

@@ -54,7 +54,7 @@ export class MoveReports {
   }
 
   takeReady(now: Instant): readonly Move[] {
-    if (this.#needsRecheck || now >= this.#deadline) this.#explain(now);
+    if (this.#needsRecheck || now >= this.#deadline) this.#reportReadyMoves(now);
     const ready = this.#readyMoves;
     if (ready.length > 0) this.#readyMoves = [];
     return ready;
@@ -75,7 +75,7 @@ export class MoveReports {
     this.#lastMoves.delete(ip);
   }
 
-  #explain(now: Instant): void {
+  #reportReadyMoves(now: Instant): void {
     this.#deadline = NEVER;
     for (const waiting of this.#unexplained.values()) {
       const { move, until } = waiting;

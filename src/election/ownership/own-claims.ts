@@ -20,7 +20,7 @@ export class OwnClaims {
   /** VIPs that are failing over to this host and have not been added yet. */
   readonly #pendingFailovers = new Set<Ip>();
   /** VIPs that this host should hold, but has not added to its NIC yet. */
-  readonly #notYetHeld = new Set<Ip>();
+  readonly #vipsNotYetAdded = new Set<Ip>();
   /** The state of each VIP on this host, unless it is `absent`. */
   readonly #statesOnHost = new Map<Ip, VipStateOnHost>();
   /** VIPs that other owners have released since the last `flush()`. */
@@ -110,12 +110,12 @@ export class OwnClaims {
 
   /** Whether this host holds the VIP, or has held it since the election last assigned the VIP to it. */
   isServed(ip: Ip): boolean {
-    return this.stateOnHost(ip) === 'held' || (this.#grants.has(ip) && !this.#notYetHeld.has(ip));
+    return this.stateOnHost(ip) === 'held' || (this.#grants.has(ip) && !this.#vipsNotYetAdded.has(ip));
   }
 
   grant(ip: Ip, epoch: number, acquisition: Acquisition): void {
     this.#grants.set(ip, { ip, epoch, acquisition });
-    if (this.stateOnHost(ip) !== 'held') this.#notYetHeld.add(ip);
+    if (this.stateOnHost(ip) !== 'held') this.#vipsNotYetAdded.add(ip);
     if (acquisition.kind === 'take-over') this.#pendingFailovers.add(ip);
     else this.#pendingFailovers.delete(ip);
     this.#grantsChanged = true;
@@ -129,14 +129,14 @@ export class OwnClaims {
 
   withdraw(ip: Ip): void {
     this.#pendingFailovers.delete(ip);
-    this.#notYetHeld.delete(ip);
+    this.#vipsNotYetAdded.delete(ip);
     if (this.#grants.delete(ip)) this.#grantsChanged = true;
   }
 
   setStateOnHost(ip: Ip, state: VipStateOnHost): void {
     if (state === 'absent') this.#statesOnHost.delete(ip);
     else this.#statesOnHost.set(ip, state);
-    if (state === 'held') this.#notYetHeld.delete(ip);
+    if (state === 'held') this.#vipsNotYetAdded.delete(ip);
   }
 
   stateOnHost(ip: Ip): VipStateOnHost {

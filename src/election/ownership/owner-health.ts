@@ -36,7 +36,7 @@ export class OwnerHealth {
   readonly #failureOf: (name: MemberName) => MemberFailure | undefined;
   readonly #wasSeen: (name: MemberName) => boolean;
   /** One entry for each other member in the gossip member table. */
-  readonly #byMember = new Map<MemberName, MemberHealth>();
+  readonly #healthByMember = new Map<MemberName, MemberHealth>();
 
   constructor(
     members: () => ReadonlyMap<MemberName, Member>,
@@ -49,7 +49,7 @@ export class OwnerHealth {
   }
 
   of(name: MemberName): MemberHealth {
-    return this.#byMember.get(name) ?? UNKNOWN_MEMBER;
+    return this.#healthByMember.get(name) ?? UNKNOWN_MEMBER;
   }
 
   /** Whether a host is dead, has left, was reported as failed or is not a member. False for this host. */
@@ -66,9 +66,9 @@ export class OwnerHealth {
 
   /** Live members that are in the subnet, or were until just now. They may have been isolated together with this host. */
   *liveMembersIn(key: SegmentKey, now: Instant): Iterable<MemberName> {
-    for (const [name, health] of this.#byMember) {
+    for (const [name, health] of this.#healthByMember) {
       const { isGone, formerSegments, segmentsChangedAt } = health;
-      const wasThere = now - segmentsChangedAt < RECENT_CHANGE_MS && hasSegment(formerSegments, key);
+      const wasThere = now - segmentsChangedAt < SHARED_OUTAGE_WINDOW_MS && hasSegment(formerSegments, key);
       if (!isGone && (wasThere || this.isLiveIn(name, key))) yield name;
     }
   }
@@ -83,7 +83,7 @@ export class OwnerHealth {
     const previous = this.of(name);
     const member = this.#members().get(name);
     if (member === undefined) {
-      this.#byMember.delete(name);
+      this.#healthByMember.delete(name);
       return { health: UNKNOWN_MEMBER, hasReturned: false, affectsClaims: previous.member !== undefined };
     }
     const failure = this.#failureOf(name);
@@ -105,7 +105,7 @@ export class OwnerHealth {
       segmentsChangedAt,
       returnedAt,
     };
-    this.#byMember.set(name, health);
+    this.#healthByMember.set(name, health);
     const affectsClaims =
       hasReturned ||
       isGone !== previous.isGone ||
@@ -159,7 +159,7 @@ export function samePreviousOwner(left: PreviousOwner, right: PreviousOwner): bo
 }
 
 /** A member that dropped a subnet within this time may share our outage. Hosts on a failing switch notice it this close together. */
-const RECENT_CHANGE_MS = 1_000;
+const SHARED_OUTAGE_WINDOW_MS = 1_000;
 const UNKNOWN_MEMBER: MemberHealth = {
   member: undefined,
   failure: undefined,

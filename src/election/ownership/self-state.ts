@@ -9,7 +9,7 @@ export class SelfState {
   /** Whether the API server has responded since lbd started. */
   hasApiData = false;
   readonly #isolated = new Set<SegmentKey>();
-  readonly #isolatedHolding = new Set<SegmentKey>();
+  readonly #isolatedKeepingVips = new Set<SegmentKey>();
   #segments: ReadonlySet<SegmentKey> = new Set();
   #meta: MemberMeta;
 
@@ -38,9 +38,9 @@ export class SelfState {
 
   /** Marks or unmarks a subnet in which this host is isolated but keeps its VIPs. Returns whether the mark changed. */
   setIsolatedHolding(segment: SegmentKey, isIsolated: boolean): boolean {
-    if (this.#isolatedHolding.has(segment) === isIsolated) return false;
-    if (isIsolated) this.#isolatedHolding.add(segment);
-    else this.#isolatedHolding.delete(segment);
+    if (this.#isolatedKeepingVips.has(segment) === isIsolated) return false;
+    if (isIsolated) this.#isolatedKeepingVips.add(segment);
+    else this.#isolatedKeepingVips.delete(segment);
     return true;
   }
 
@@ -56,7 +56,7 @@ export class SelfState {
 
   /** Whether this host is isolated in all of its subnets that contain the VIP. */
   isIsolatedFrom(vip: VipPlacement): boolean {
-    return this.segmentsOf(vip).every((key) => this.#isolatedHolding.has(key));
+    return this.segmentsOf(vip).every((key) => this.#isolatedKeepingVips.has(key));
   }
 
   connectedSegments(): readonly SegmentKey[] {

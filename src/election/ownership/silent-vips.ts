@@ -27,7 +27,7 @@ const SILENT_VIP_MOVE_DAMPING = {
 /** If a moved VIP is reported as not answering ARP again within this many `verifyIntervalMs()`, the move did not help. */
 const DAMPING_EXPIRY_INTERVALS = 8;
 /** Extra intervals before flap damping expires, per additional VIP that does not answer ARP. Hosts probe moved VIPs one at a time. */
-const INTERVALS_PER_VIP = 2;
+const EXTRA_INTERVALS_PER_VIP = 2;
 const MAX_EXPIRY_INTERVALS = 40;
 
 /** How often a host checks by ARP or NDP that one VIP of each neighbour answers. Grows with the failure detection time. */
@@ -56,7 +56,7 @@ export type SilentVipsOptions = {
 
 export class SilentVips {
   readonly #options: SilentVipsOptions;
-  readonly #members = new Map<MemberName, MemberMeta>();
+  readonly #liveMembers = new Map<MemberName, MemberMeta>();
   /** The live members that report VIPs as not answering ARP or NDP. */
   readonly #reporters = new Map<MemberName, MemberMeta>();
   /** The VIPs that are or recently were silent; at most one entry per VIP in use. */
@@ -64,22 +64,22 @@ export class SilentVips {
   /** VIPs that moved because they did not answer ARP or NDP, and that this host has not probed at their new owner yet. */
   readonly movedVipsToProbe = new Set<Ip>();
   /** VIPs that only one member reports as not answering ARP or NDP. A second report is needed before they move. */
-  #reportedOnce: ReadonlySet<Ip> = new Set();
+  #singleReportVips: ReadonlySet<Ip> = new Set();
   readonly reportedVipsToProbe = new Set<Ip>();
   /** The owners that any member reports as not answering ARP or NDP for a VIP. */
   reportedOwners: readonly MemberName[] = [];
   /** Incremented whenever a VIP is confirmed as not answering ARP or NDP, or recovers. */
   revision = 0;
-  #isOutdated = false;
-  readonly #damping: DamperPolicy;
+  #needsUpdate = false;
+  readonly #damperPolicy: DamperPolicy;
 
   constructor(options: SilentVipsOptions) {
     this.#options = options;
     const entries = this.#entries;
-    this.#damping = {
+    this.#damperPolicy = {
       ...SILENT_VIP_MOVE_DAMPING,
       get expiryMs() {
-        const intervals = DAMPING_EXPIRY_INTERVALS + INTERVALS_PER_VIP * (entries.size - 1);
+        const intervals = DAMPING_EXPIRY_INTERVALS + EXTRA_INTERVALS_PER_VIP * (entries.size - 1);
         return Math.min(intervals, MAX_EXPIRY_INTERVALS) * verifyIntervalMs(options.settings);
       },
     };
@@ -107,7 +107,7 @@ export class SilentVips {
   }
 
   get hasOlderMembers(): boolean {
-    return this.#members.values().some(({ version }) => isBefore030(version));
+    return this.#liveMembers.values().some(({ version }) => isBefore030(version));
   }
 
   /** The live hosts, drained or not, that can send ARP or NDP probes for the VIPs of `owner` in this subnet. */
@@ -116,15 +116,15 @@ export class SilentVips {
       segmentOf({ meta }, segment) !== undefined &&
       !isBefore030(meta.version) &&
       canVerify(tagsOf(meta), segment);
-    return [...this.#members].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
+    return [...this.#liveMembers].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
   }
 
   /** Updates a member's metadata. Pass undefined for a member that is gone, so that its reports of silent VIPs are dropped. */
   memberChanged(name: MemberName, meta: MemberMeta | undefined): void {
     // Re-evaluate the reports after any member's change. An owner may now withhold a VIP on purpose, or a new host may confirm a report.
     this.invalidate();
-    if (meta === undefined) this.#members.delete(name);
-    else this.#members.set(name, meta);
+    if (meta === undefined) this.#liveMembers.delete(name);
+    else this.#liveMembers.set(name, meta);
     if (meta !== undefined && tagsOf(meta).hasSilenceReports) this.#reporters.set(name, meta);
     else this.#reporters.delete(name);
     this.invalidate();
@@ -132,7 +132,7 @@ export class SilentVips {
 
   /** Makes the next `update()` evaluate the members' reports again. Call when claims or the VIPs in use change. */
   invalidate(): void {
-    this.#isOutdated ||= this.#reporters.size > 0;
+    this.#needsUpdate ||= this.#reporters.size > 0;
   }
 
   /** Records that a VIP has moved away from the host `from`. The reports that it does not answer ARP may have ended already. */
@@ -150,8 +150,8 @@ export class SilentVips {
   update(
     now: Instant,
   ): { readonly newlySilent: readonly Ip[]; readonly recovered: readonly Ip[] } | undefined {
-    if (!this.#isOutdated) return undefined;
-    this.#isOutdated = false;
+    if (!this.#needsUpdate) return undefined;
+    this.#needsUpdate = false;
     const reported = this.#confirmedReports();
     const [newlySilent, recovered]: [Ip[], Ip[]] = [[], []];
     for (const [ip, entry] of this.#entries) {
@@ -162,7 +162,7 @@ export class SilentVips {
     }
     for (const [ip, owner] of reported) {
       if (this.get(ip) !== undefined) continue;
-      this.#entries.set(ip, nextEntry(this.#entries.get(ip), owner, this.#damping, now));
+      this.#entries.set(ip, nextEntry(this.#entries.get(ip), owner, this.#damperPolicy, now));
       this.movedVipsToProbe.delete(ip);
       newlySilent.push(ip);
     }
@@ -173,11 +173,11 @@ export class SilentVips {
   /** Maps each VIP that does not answer ARP to its owner. Needs reports from two members, or from the only member that can probe. */
   #confirmedReports(): ReadonlyMap<Ip, MemberName> {
     const { self, ownedBy, expectedOn } = this.#options;
-    const isVerificationOff = tagsOf(this.#members.get(self) ?? {}).isVerificationOff;
+    const isVerificationOff = tagsOf(this.#liveMembers.get(self) ?? {}).isVerificationOff;
     const reporters = isVerificationOff ? [] : [...this.#reporters];
     const reportersOf = (owner: MemberName) =>
       reporters.filter(([, meta]) => reportsOwner(tagsOf(meta), owner));
-    this.reportedOwners = [...this.#members.keys()].filter((owner) => reportersOf(owner).length > 0);
+    this.reportedOwners = [...this.#liveMembers.keys()].filter((owner) => reportersOf(owner).length > 0);
     const [reported, reportedOnce] = [new Map<Ip, MemberName>(), new Set<Ip>()];
     for (const owner of this.reportedOwners) {
       const [ownerReporters, probers] = [reportersOf(owner), new Map<SegmentKey, readonly MemberName[]>()];
@@ -192,9 +192,9 @@ export class SilentVips {
           else reportedOnce.add(ip);
         }
     }
-    for (const ip of this.#reportedOnce.difference(reportedOnce)) this.reportedVipsToProbe.delete(ip);
-    for (const ip of reportedOnce.difference(this.#reportedOnce)) this.reportedVipsToProbe.add(ip);
-    this.#reportedOnce = reportedOnce;
+    for (const ip of this.#singleReportVips.difference(reportedOnce)) this.reportedVipsToProbe.delete(ip);
+    for (const ip of reportedOnce.difference(this.#singleReportVips)) this.reportedVipsToProbe.add(ip);
+    this.#singleReportVips = reportedOnce;
     return reported;
   }
 

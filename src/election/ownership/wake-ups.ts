@@ -5,29 +5,29 @@ import { type Instant, NEVER } from '../../lib/time.ts';
 export class VipTimers {
   readonly #deadlines = new Map<Ip, Instant>();
   /** The earliest deadline. After a delete it may be too early, which costs one spurious wake-up. */
-  #earliest: Instant = NEVER;
+  #nextDeadline: Instant = NEVER;
 
   set(ip: Ip, at: Instant): void {
     this.#deadlines.set(ip, at);
-    if (at < this.#earliest) this.#earliest = at;
+    if (at < this.#nextDeadline) this.#nextDeadline = at;
   }
 
   delete(ip: Ip): void {
     this.#deadlines.delete(ip);
-    if (this.#deadlines.size === 0) this.#earliest = NEVER;
+    if (this.#deadlines.size === 0) this.#nextDeadline = NEVER;
   }
 
   deadline(): Instant {
-    return this.#earliest;
+    return this.#nextDeadline;
   }
 
   takeDue(now: Instant): readonly Ip[] {
-    if (this.#earliest > now) return [];
+    if (this.#nextDeadline > now) return [];
     const due: Ip[] = [];
-    this.#earliest = NEVER;
+    this.#nextDeadline = NEVER;
     for (const [ip, at] of this.#deadlines) {
       if (at <= now) due.push(ip);
-      else if (at < this.#earliest) this.#earliest = at;
+      else if (at < this.#nextDeadline) this.#nextDeadline = at;
     }
     for (const ip of due) this.#deadlines.delete(ip);
     return due;

@@ -51,15 +51,15 @@ export class FieldReader {
   }
 
   u8(): number {
-    return this.#checked(this.#reader.u8());
+    return this.#checkTruncated(this.#reader.u8());
   }
 
   u16(): number {
-    return this.#checked(this.#reader.u16());
+    return this.#checkTruncated(this.#reader.u16());
   }
 
   u32(): number {
-    return this.#checked(this.#reader.u32());
+    return this.#checkTruncated(this.#reader.u32());
   }
 
   /** Reads a varint up to `max`. Rejects overlong forms, so that every value has one encoding. */
@@ -102,7 +102,7 @@ export class FieldReader {
       return '';
     }
     const bytes = this.#reader.bytes(length);
-    this.#checked(0);
+    this.#checkTruncated(0);
     let text = '';
     for (const byte of bytes) {
       if (byte < 0x21 || byte > 0x7e) {
@@ -117,7 +117,7 @@ export class FieldReader {
   /** Reads `length` bytes as a copy. A view would keep the whole message in memory, and change when its buffer is reused. */
   bytes(length: number): Uint8Array {
     const raw = this.#reader.bytes(length);
-    this.#checked(0);
+    this.#checkTruncated(0);
     return new Uint8Array(raw);
   }
 
@@ -127,7 +127,7 @@ export class FieldReader {
 
   ip(isIpv6: boolean): Ip {
     const bytes = this.#reader.bytes(isIpv6 ? 16 : 4);
-    this.#checked(0);
+    this.#checkTruncated(0);
     return this.#malformed === undefined ? (ipFromBytes(bytes) ?? EMPTY_IP) : EMPTY_IP;
   }
 
@@ -148,7 +148,7 @@ export class FieldReader {
     if (length > 128) this.reject('value', `prefix length byte ${start}`);
     if (this.#malformed !== undefined) return EMPTY_PREFIX;
     const raw = this.#reader.bytes((length + 7) >> 3);
-    this.#checked(0);
+    this.#checkTruncated(0);
     const partialBits = length & 7;
     if (partialBits !== 0 && ((raw.at(-1) ?? 0) & (0xff >> partialBits)) !== 0) {
       this.reject('value', `prefix with bits set after its length ${length}`);
@@ -162,7 +162,7 @@ export class FieldReader {
   /** Reads bytes as lower-case hex, joined by `separator`. */
   hex(bytes: number, separator: '' | ':'): string {
     const raw = this.#reader.bytes(bytes);
-    this.#checked(0);
+    this.#checkTruncated(0);
     let text = '';
     for (const byte of raw) text += (text === '' ? '' : separator) + HEX_BYTES[byte];
     return text;
@@ -172,7 +172,7 @@ export class FieldReader {
     return this.hex(MAC_BYTES, ':');
   }
 
-  #checked(value: number): number {
+  #checkTruncated(value: number): number {
     if (!this.#reader.overrun) return value;
     this.reject('truncated', 'the message ends in the middle of a field');
     return 0;

@@ -32,7 +32,7 @@ export function rendezvousHash(vipHash: number, nameHash: number): number {
 }
 
 /** Weights a member's rendezvous hash: the result is negative, and higher is better. Twice the weight wins twice as many VIPs. */
-function score(rendezvousHash: number, weight: number): number {
+function weightedScore(rendezvousHash: number, weight: number): number {
   return Math.log((rendezvousHash + 0.5) / 4_294_967_296) / weight;
 }
 
@@ -41,14 +41,14 @@ type WeightedMember = { readonly name: MemberName; readonly weight: number };
 /** Whether member `left` outranks `right` for a VIP, given their rendezvous hashes. Names break a tie, whose odds are 1 in 2^32. */
 export function ranksBefore(
   left: WeightedMember,
-  leftDraw: number,
+  leftHash: number,
   right: WeightedMember,
-  rightDraw: number,
+  rightHash: number,
 ): boolean {
   const difference =
     left.weight === right.weight
-      ? leftDraw - rightDraw
-      : score(leftDraw, left.weight) - score(rightDraw, right.weight);
+      ? leftHash - rightHash
+      : weightedScore(leftHash, left.weight) - weightedScore(rightHash, right.weight);
   return difference > 0 || (difference === 0 && left.name < right.name);
 }
 

@@ -4,7 +4,7 @@ import { Layer2Driver, type Layer2DriverOptions, type NamedReport } from '../../
 import type { Layer2Settings } from '../../iface/layer2/layer2-types.ts';
 import type { Reachability, Target } from '../../iface/probing/reachability.ts';
 import type { IfIndex } from '../../iface/types.ts';
-import type { WireClaim } from '../../iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../iface/wire/wire-claims.ts';
 import type { Mac } from '../../lib/mac.ts';
 import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
@@ -18,7 +18,7 @@ export type ElectionIo = {
   readonly perform: (effect: MemberEffect) => void;
   readonly report: (report: ElectionReport) => void;
   /** Called for every fresh ARP or NDP packet, whatever its IP. Any packet proves that the NIC receives. */
-  readonly frameReceived: (ifIndex: IfIndex, claim: WireClaim) => void;
+  readonly frameReceived: (ifIndex: IfIndex, sender: ArpNdpSender) => void;
 };
 
 export type FailoverDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'dispatch'> & {
@@ -37,7 +37,7 @@ export type HostProbes = Pick<Reachability, 'of' | 'silent'> & {
 };
 
 /** The most extra events that one `dispatch()` handles when events cause further events. The rest wait for the next event loop turn. */
-export const MAX_CAUSED_EVENTS = 64;
+export const MAX_FOLLOW_UP_EVENTS = 64;
 
 type QueuedEvent = { readonly event: Event; readonly arrivedAt: Instant | undefined };
 
@@ -49,13 +49,13 @@ export class FailoverDriver {
   readonly layer2Driver: Layer2Driver;
   readonly reachability: HostProbes;
   /** The callers of `reachability.watch()` that currently have IPs to probe. */
-  readonly #probeUsers = new Set<string>();
+  readonly #probeCallers = new Set<string>();
   readonly #options: FailoverDriverOptions;
   readonly #failover: Failover;
   #electionIo: ElectionIo | undefined;
-  readonly #inbox: QueuedEvent[] = [];
+  readonly #eventQueue: QueuedEvent[] = [];
   #isStepping = false;
-  readonly #timer = new DeadlineTimer((readSince) => {
+  readonly #deadlineTimer = new DeadlineTimer((readSince) => {
     this.#options.wire.readBacklog();
     this.dispatch({ kind: 'time-passed', readSince });
   });
@@ -74,8 +74,8 @@ export class FailoverDriver {
       of: (ip) => reachability.of(ip),
       silent: () => reachability.silent(),
       watch: (user, targets) => {
-        if (targets.length > 0) this.#probeUsers.add(user);
-        else if (!this.#probeUsers.delete(user)) return;
+        if (targets.length > 0) this.#probeCallers.add(user);
+        else if (!this.#probeCallers.delete(user)) return;
         this.dispatch({ kind: 'targets-changed', user, targets });
       },
     };
@@ -90,20 +90,20 @@ export class FailoverDriver {
   /** Runs an event through `Failover` and performs the effects. Queues the event during a step. `arrivedAt` is for gossip messages. */
   dispatch(event: Event, arrivedAt?: Instant): void {
     if (this.#isClosed) return;
-    this.#inbox.push({ event, arrivedAt });
+    this.#eventQueue.push({ event, arrivedAt });
     if (this.#isStepping) return;
     this.#isStepping = true;
     try {
       // Limit the loop. On a CPU-starved host, each step can detect a stall and cause more events.
-      for (let budget = this.#inbox.length + MAX_CAUSED_EVENTS; budget > 0; budget--) {
-        const next = this.#inbox.shift();
+      for (let budget = this.#eventQueue.length + MAX_FOLLOW_UP_EVENTS; budget > 0; budget--) {
+        const next = this.#eventQueue.shift();
         if (next === undefined) break;
-        const moment = {
+        const stepContext = {
           now: bootTimeMs(),
           arrivedAt: next.arrivedAt,
           pulses: this.#electionIo?.takePulses(),
         };
-        this.#perform(this.#failover.step(next.event, moment));
+        this.#perform(this.#failover.step(next.event, stepContext));
       }
     } catch (error) {
       // A half-finished step leaves inconsistent state. Crash the process, even if the caller catches the error.
@@ -113,22 +113,23 @@ export class FailoverDriver {
       throw error;
     }
     this.#isStepping = false;
-    this.#timer.set(this.#inbox.length > 0 ? bootTimeMs() : this.#failover.deadline());
+    this.#deadlineTimer.set(this.#eventQueue.length > 0 ? bootTimeMs() : this.#failover.deadline());
   }
 
-  /** Handles a received ARP or NDP packet. `claim` is its sender's IP and MAC, and has nothing to do with the election's claims. */
-  frameReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant, wasQueued: boolean): void {
+  /** Handles a received ARP or NDP packet. `sender` is its sender's IP and MAC, and has nothing to do with the election's claims. */
+  frameReceived(ifIndex: IfIndex, sender: ArpNdpSender, at: Instant, wasQueued: boolean): void {
     // A frame that waited in the socket does not prove that the NIC still receives. Trusting it would delay the release of an
     // isolated host's VIPs (safety rule 1).
-    if (!wasQueued) this.#electionIo?.frameReceived(ifIndex, claim);
-    this.layer2Driver.recordSender(claim);
-    if (this.#failover.recordFrame(claim, ifIndex, at))
-      this.dispatch({ kind: 'sender-seen', ifIndex, claim });
+    if (!wasQueued) this.#electionIo?.frameReceived(ifIndex, sender);
+    this.layer2Driver.recordSender(sender);
+    if (this.#failover.recordFrame(sender, ifIndex, at))
+      this.dispatch({ kind: 'sender-seen', ifIndex, sender });
   }
 
   /** Handles a reply to a `GET /v1/wire` probe. `Layer2Vips` must not see it, but it still shows that its sender is reachable. */
-  replyReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant): void {
-    if (this.#failover.reachability.onWireClaim(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
+  replyReceived(ifIndex: IfIndex, sender: ArpNdpSender, at: Instant): void {
+    if (this.#failover.reachability.onArpNdpSender(sender, ifIndex, at))
+      this.dispatch({ kind: 'time-passed' });
   }
 
   silentVipStatus(): ReturnType<Failover['silentVipStatus']> {
@@ -143,7 +144,7 @@ export class FailoverDriver {
   /** Stops renewing VIPs. They stay in the kernel until they expire. */
   close(): void {
     this.#isClosed = true;
-    this.#timer.close();
+    this.#deadlineTimer.close();
     this.layer2Driver.close();
   }
 

@@ -40,21 +40,21 @@ export type AttemptOptions = {
 export class Attempt {
   readonly #options: AttemptOptions;
   readonly #result = Promise.withResolvers<CheckResult>();
-  readonly #timer: NodeJS.Timeout;
+  readonly #deadlineTimer: NodeJS.Timeout;
   #isFinished = false;
-  #pending: { destroy(): void } | undefined;
+  #activeRequest: { destroy(): void } | undefined;
   #socket: Socket | undefined;
   #hasCredentials = false;
   /** How far the attempt got, for the timeout message. */
-  #progress = 'got no connection';
+  #progressText = 'got no connection';
 
   constructor(options: AttemptOptions) {
     this.#options = options;
     const { check, deadlineMs } = options;
-    this.#timer = setTimeout(() => this.#abort(`within ${deadlineMs / 1_000} s`), deadlineMs);
-    (check.scheme === 'tcp' ? this.#connect() : this.#exchange()).then(
+    this.#deadlineTimer = setTimeout(() => this.#abort(`within ${deadlineMs / 1_000} s`), deadlineMs);
+    (check.scheme === 'tcp' ? this.#checkTcp() : this.#checkHttp()).then(
       (result) => this.#finish(result),
-      (error: unknown) => this.#finish(resultOfError(this.#request, error)),
+      (error: unknown) => this.#finish(resultOfError(this.#requestText, error)),
     );
   }
 
@@ -68,19 +68,19 @@ export class Attempt {
   }
 
   #abort(when: string): void {
-    this.#finish({ outcome: 'bad', reason: `${this.#request} ${this.#progress} ${when}` });
+    this.#finish({ outcome: 'bad', reason: `${this.#requestText} ${this.#progressText} ${when}` });
   }
 
   /** Ends the attempt and closes any request in progress. Only the first call sets the result. */
   #finish(result: CheckResult): void {
     this.#isFinished = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#deadlineTimer);
     this.#result.resolve(result);
-    this.#pending?.destroy();
-    this.#pending = undefined;
+    this.#activeRequest?.destroy();
+    this.#activeRequest = undefined;
   }
 
-  get #request(): string {
+  get #requestText(): string {
     const { scheme, host = 'localhost', port, path } = this.#options.check;
     const server = endpointText(this.#socket?.remoteAddress ?? host, port);
     if (scheme === 'tcp') return `TCP connect to ${server}`;
@@ -92,12 +92,12 @@ export class Attempt {
     return { host, port, lookup: lookupLoopback };
   }
 
-  #connect(): Promise<CheckResult> {
+  #checkTcp(): Promise<CheckResult> {
     return new Promise((resolve, reject) => {
       const socket = connect(this.#target);
-      this.#pending = socket;
+      this.#activeRequest = socket;
       socket.on('error', reject).on('connect', () => {
-        this.#pending = undefined;
+        this.#activeRequest = undefined;
         // Discard what the server sends.
         this.#options.onResponding(socket.resume());
         resolve(PASSED);
@@ -105,14 +105,14 @@ export class Attempt {
     });
   }
 
-  async #exchange(): Promise<CheckResult> {
+  async #checkHttp(): Promise<CheckResult> {
     const { check, agent } = this.#options;
     const anonymous = await this.#get(agent, {});
     if (anonymous.status !== 401) return resultOfResponse(anonymous);
     if (check.scheme !== 'https')
       return resultOfUnauthorized(anonymous, 'lbd sends credentials only over HTTPS');
-    this.#progress = 'returned 401, and lbd got no credentials';
-    const identity = await this.#identity();
+    this.#progressText = 'returned 401, and lbd got no credentials';
+    const identity = await this.#loadCredentials();
     if (!identity.ok)
       return resultOfUnauthorized(anonymous, `lbd has no credentials to send: ${identity.error}`);
     if (this.#isFinished) return this.result;
@@ -128,7 +128,7 @@ export class Attempt {
     }
   }
 
-  async #identity(): ReturnType<GetCredentials> {
+  async #loadCredentials(): ReturnType<GetCredentials> {
     const timeout = Promise.withResolvers<Result<ApiCredentials, string>>();
     const reason = `the kubeconfig provided none within ${CREDENTIALS_TIMEOUT_MS / 1_000} s`;
     const timer = setTimeout(() => timeout.resolve(fail(reason)), CREDENTIALS_TIMEOUT_MS).unref();
@@ -140,13 +140,13 @@ export class Attempt {
   async #get(agent: Agent | undefined, headers: ApiCredentials['headers']): Promise<CheckResponse> {
     const response = await this.#send(agent, headers);
     const { statusCode: status = 0, socket } = response;
-    const request = this.#request;
-    this.#progress = `returned ${status}, but its body did not end`;
+    const request = this.#requestText;
+    this.#progressText = `returned ${status}, but its body did not end`;
     if (!this.#hasCredentials) this.#options.onResponding(socket);
     const body = await bodyOf(response).catch((cause: unknown) => {
       throw new Error(`the body of the ${status} response was truncated`, { cause });
     });
-    this.#pending = undefined;
+    this.#activeRequest = undefined;
     return { request, status, body };
   }
 
@@ -155,17 +155,17 @@ export class Attempt {
     const send = scheme === 'http' ? httpRequest : httpsRequest;
     return new Promise((resolve, reject) => {
       const request = send({ ...this.#target, path, agent, headers: { ...HEADERS, ...headers } });
-      this.#pending = request;
+      this.#activeRequest = request;
       this.#socket = undefined;
-      this.#progress = 'got no response';
+      this.#progressText = 'got no response';
       request.on('socket', (socket) => {
         this.#socket = socket;
       });
       request.on('information', ({ statusCode }) => {
-        this.#progress = `returned ${statusCode}, but no final response`;
+        this.#progressText = `returned ${statusCode}, but no final response`;
       });
       request.on('upgrade', ({ statusCode }, socket) => {
-        this.#finish({ outcome: 'bad', reason: `${this.#request} returned ${statusCode}` });
+        this.#finish({ outcome: 'bad', reason: `${this.#requestText} returned ${statusCode}` });
         socket.destroy();
       });
       request.on('response', resolve).on('error', reject).end();

@@ -31,13 +31,13 @@ type Trigger = 'open' | 'closed' | 'just-closed';
 export class Prober {
   readonly #options: ProberOptions;
   readonly #agent: HttpAgent | undefined;
-  #timer: NodeJS.Timeout | undefined;
+  #nextCheckTimer: NodeJS.Timeout | undefined;
   #attempt: Attempt | undefined;
   /** Whether a closed connection suggests that the server exited. Some servers close each connection after the response. */
   #closeSuggestsExit = true;
   /** The connection on which the server last responded, kept open to notice when the server exits. */
   #socket: Socket | undefined;
-  #fingerprint: string | undefined;
+  #certFingerprint: string | undefined;
   #isClosed = false;
 
   constructor(options: ProberOptions) {
@@ -51,12 +51,12 @@ export class Prober {
       tlsContext ??= createSecureContext();
       this.#agent = new HttpsAgent({ ...settings, secureContext: tlsContext, rejectUnauthorized: false });
     }
-    this.#timer = setTimeout(() => void this.#runAttempt('closed'), options.delayMs ?? 0);
+    this.#nextCheckTimer = setTimeout(() => void this.#runAttempt('closed'), options.delayMs ?? 0);
   }
 
   close(): void {
     this.#isClosed = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#nextCheckTimer);
     this.#attempt?.cancel();
     this.#socket?.destroy();
     this.#agent?.destroy();
@@ -73,7 +73,7 @@ export class Prober {
     // Note whether the server keeps connections open. If it closes each one, rechecking after every close would be a tight loop.
     if (trigger !== 'closed') this.#closeSuggestsExit = trigger === 'open';
     const delayMs = Math.max(0, startedAt + (everyMs?.() ?? 1_000) - performance.now());
-    this.#timer = setTimeout(
+    this.#nextCheckTimer = setTimeout(
       () => void this.#runAttempt(this.#socket?.destroyed === false ? 'open' : 'closed'),
       delayMs,
     );
@@ -95,16 +95,16 @@ export class Prober {
         !this.#closeSuggestsExit
       )
         return;
-      clearTimeout(this.#timer);
-      this.#timer = setTimeout(() => void this.#runAttempt('just-closed'), 0);
+      clearTimeout(this.#nextCheckTimer);
+      this.#nextCheckTimer = setTimeout(() => void this.#runAttempt('just-closed'), 0);
     });
   }
 
   #readCertificate(socket: TLSSocket): void {
     const { fingerprint256, subjectaltname = '', valid_to } = socket.getPeerCertificate();
     // A resumed TLS session may have no certificate.
-    if (fingerprint256 === undefined || fingerprint256 === this.#fingerprint) return;
-    this.#fingerprint = fingerprint256;
+    if (fingerprint256 === undefined || fingerprint256 === this.#certFingerprint) return;
+    this.#certFingerprint = fingerprint256;
     this.#options.onCertificate?.({ names: subjectaltname, validUntilMs: Date.parse(valid_to) });
   }
 }

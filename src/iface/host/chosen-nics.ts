@@ -8,7 +8,7 @@ import { familiesOf, type HostView, nicsWithDefaultRoute } from './nic-selection
 const DEFAULT_ROUTE_WAIT_MS = 30_000;
 /** How long after the first default route a better one can still select its NIC. At boot, each NIC waits for its own DHCP server. */
 const BETTER_ROUTE_WINDOW_MS = 60_000;
-const MAX_NAMES = 64;
+const MAX_CHOSEN_NICS = 64;
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 /**
@@ -16,25 +16,25 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
  * use them there. A better default route adds its NIC only during the first minute.
  */
 export class ChosenNics {
-  readonly #choice = new Map<Family, readonly string[]>();
+  readonly #nicNames = new Map<Family, readonly string[]>();
   /** When the host was first seen with addresses but no default route, by address family. */
   readonly #noRouteSince = new Map<Family, Instant>();
   /** When the first default route appeared, and the lowest metric seen since, by address family. */
-  readonly #firstRoutes = new Map<Family, { readonly choiceAt: Instant; readonly metric: number }>();
+  readonly #firstDefaultRoutes = new Map<Family, { readonly choiceAt: Instant; readonly metric: number }>();
 
   /** Restores the NICs that an earlier lbd process chose for layer 2 VIPs. Call before the first `update()`. */
   restore(choice: NicChoice): void {
     for (const family of FAMILIES) {
       const names = choice[family] ?? [];
-      if (names.length > 0) this.#choice.set(family, names);
+      if (names.length > 0) this.#nicNames.set(family, names);
     }
   }
 
   choiceAt(now: Instant): NicChoice {
     for (const [family, since] of this.#noRouteSince)
-      if (!this.#choice.has(family) && now >= after(since, DEFAULT_ROUTE_WAIT_MS))
-        this.#choice.set(family, [EVERY_NIC]);
-    return Object.fromEntries(this.#choice);
+      if (!this.#nicNames.has(family) && now >= after(since, DEFAULT_ROUTE_WAIT_MS))
+        this.#nicNames.set(family, [EVERY_NIC]);
+    return Object.fromEntries(this.#nicNames);
   }
 
   /** Chooses NICs from the current default routes. Returns true if it added a NIC, so that the `HostView` must be rebuilt. */
@@ -47,30 +47,30 @@ export class ChosenNics {
       if (hasRoute || !hasAddress) this.#noRouteSince.delete(family);
       else if (!this.#noRouteSince.has(family)) this.#noRouteSince.set(family, now);
       if (!hasRoute) continue;
-      const chosenNames = this.#choice.get(family) ?? [];
-      const isBetter = this.#isBetter(family, lowestMetric(family, nicsWithRoute, routes), now);
+      const chosenNames = this.#nicNames.get(family) ?? [];
+      const isBetter = this.#isBetterRoute(family, lowestMetric(family, nicsWithRoute, routes), now);
       const added = isBetter ? nicsWithRoute.difference(selected[family]) : NO_NICS;
       const names = nics.flatMap(({ ifIndex, name, formerName = name }) =>
         selected[family].has(ifIndex) || added.has(ifIndex) ? [formerName] : [],
       );
       // Nothing to do if these NICs are already chosen for VIPs.
       if (chosenNames.includes(EVERY_NIC) || names.every((name) => chosenNames.includes(name))) continue;
-      this.#choice.set(family, [...new Set([...chosenNames, ...names])].slice(-MAX_NAMES));
+      this.#nicNames.set(family, [...new Set([...chosenNames, ...names])].slice(-MAX_CHOSEN_NICS));
       hasAddedNics ||= added.size > 0;
     }
     return hasAddedNics;
   }
 
   /** Whether a default route also selects its NIC for VIPs. It must have the lowest metric so far, and appear within the first minute. */
-  #isBetter(family: Family, metric: number, now: Instant): boolean {
-    const first = this.#firstRoutes.get(family);
+  #isBetterRoute(family: Family, metric: number, now: Instant): boolean {
+    const first = this.#firstDefaultRoutes.get(family);
     if (first === undefined) {
       // NICs that were restored from an earlier run are final. Only a new choice of NICs can be extended by a better default route.
-      if (!this.#choice.has(family)) this.#firstRoutes.set(family, { choiceAt: now, metric });
+      if (!this.#nicNames.has(family)) this.#firstDefaultRoutes.set(family, { choiceAt: now, metric });
       return false;
     }
     if (metric > first.metric || now >= after(first.choiceAt, BETTER_ROUTE_WINDOW_MS)) return false;
-    this.#firstRoutes.set(family, { choiceAt: first.choiceAt, metric });
+    this.#firstDefaultRoutes.set(family, { choiceAt: first.choiceAt, metric });
     return true;
   }
 }

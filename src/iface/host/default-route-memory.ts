@@ -4,7 +4,7 @@ import type { IfIndex, KernelRoute, Link } from '../types.ts';
 import { isLinkUp } from './link-damping.ts';
 
 /** How long a default route may be missing before lbd reports it. Network managers restore one within this time, even with DHCP. */
-const RESTORED_WITHIN_MS = 10_000;
+const LOST_ROUTE_GRACE_MS = 10_000;
 
 /** A default route that is missing although its NIC is up. */
 export type LostRoute = {
@@ -23,7 +23,7 @@ type RouteHistory = {
 
 /** Detects lost default routes. The kernel drops a route when its NIC goes down, and does not restore it when the NIC comes back up. */
 export class DefaultRouteMemory {
-  readonly #histories = new Map<Family, RouteHistory>();
+  readonly #routeHistories = new Map<Family, RouteHistory>();
 
   /** Records the current default routes, or notes that they are gone. Call whenever links or routes have changed. */
   update(
@@ -38,26 +38,26 @@ export class DefaultRouteMemory {
         const routes = currentRoutes.flatMap(({ ifIndex, gateway }) =>
           ifIndex === undefined || gateway === undefined ? [] : [{ family, ifIndex, gateway }],
         );
-        this.#histories.set(family, { routes, lost: undefined });
+        this.#routeHistories.set(family, { routes, lost: undefined });
         continue;
       }
-      const { routes = [], lost } = this.#histories.get(family) ?? {};
+      const { routes = [], lost } = this.#routeHistories.get(family) ?? {};
       const usable = routes.find(({ ifIndex }) => {
         const link = links.get(ifIndex);
         return link !== undefined && isLinkUp(link);
       });
-      this.#histories.set(family, { routes, lost: usable && { ...usable, since: lost?.since ?? now } });
+      this.#routeHistories.set(family, { routes, lost: usable && { ...usable, since: lost?.since ?? now } });
     }
   }
 
   forget(): void {
-    this.#histories.clear();
+    this.#routeHistories.clear();
   }
 
   /** For each family that has lacked a default route for too long, the best route that it used to have. */
   lost(now: Instant): readonly LostRoute[] {
-    return [...this.#histories.values()].flatMap(({ lost }) =>
-      lost !== undefined && now >= after(lost.since, RESTORED_WITHIN_MS) ? [lost] : [],
+    return [...this.#routeHistories.values()].flatMap(({ lost }) =>
+      lost !== undefined && now >= after(lost.since, LOST_ROUTE_GRACE_MS) ? [lost] : [],
     );
   }
 }

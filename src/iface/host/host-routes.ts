@@ -7,7 +7,7 @@
 export class HostRoutes<Key> {
   #routes = new Set<Key>();
   /** Whether each route exists, according to notifications received during a route dump. They override the dump's contents. */
-  #notifications: Map<Key, boolean> | undefined;
+  #changesDuringDump: Map<Key, boolean> | undefined;
 
   get all(): ReadonlySet<Key> {
     return this.#routes;
@@ -15,7 +15,7 @@ export class HostRoutes<Key> {
 
   /** Applies a route notification. Returns whether anything changed. */
   applyNotification(key: Key, exists: boolean): boolean {
-    this.#notifications?.set(key, exists);
+    this.#changesDuringDump?.set(key, exists);
     if (this.#routes.has(key) === exists) return false;
     if (exists) this.#routes.add(key);
     else this.#routes.delete(key);
@@ -23,17 +23,17 @@ export class HostRoutes<Key> {
   }
 
   beginDump(): void {
-    this.#notifications = new Map();
+    this.#changesDuringDump = new Map();
   }
 
   /** Replaces the routes with a dump. Notifications received during the dump take precedence. Returns whether anything changed. */
   replace(keys: Iterable<Key>): boolean {
     const dumped = new Set(keys);
-    for (const [key, exists] of this.#notifications ?? []) {
+    for (const [key, exists] of this.#changesDuringDump ?? []) {
       if (exists) dumped.add(key);
       else dumped.delete(key);
     }
-    this.#notifications = undefined;
+    this.#changesDuringDump = undefined;
     const previous = this.#routes;
     this.#routes = dumped;
     return dumped.size !== previous.size || [...dumped].some((key) => !previous.has(key));

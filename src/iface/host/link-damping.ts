@@ -27,7 +27,7 @@ type LinkHistory = {
   /** The damped link state, which the rest of lbd sees. */
   isDampedUp: boolean;
   /** The last time that the damped link state was known to be up. Updated at each transition. */
-  upUntil: Instant;
+  lastUpAt: Instant;
   /** The times of the last `FLAPPING_TRANSITIONS` transitions. */
   changedAt: readonly Instant[];
   isFlapping: boolean;
@@ -45,14 +45,14 @@ export class LinkDamping {
     const changedAt = [...(history?.changedAt ?? []), ...newTransitions].slice(-FLAPPING_TRANSITIONS);
     const since = changedAt.length < FLAPPING_TRANSITIONS ? undefined : changedAt[0];
     const isFlapping = since !== undefined && now < after(since, FLAPPING_WITHIN_MS);
-    const upUntil = isDampedUp ? now : (history?.upUntil ?? (Number.NEGATIVE_INFINITY as Instant));
+    const lastUpAt = isDampedUp ? now : (history?.lastUpAt ?? (Number.NEGATIVE_INFINITY as Instant));
     // A link that starts to flap counts as up if it was up within the last second, so that it keeps its VIPs.
-    const wasUp = now < after(upUntil, FLAPPING_WITHIN_MS);
+    const wasUp = now < after(lastUpAt, FLAPPING_WITHIN_MS);
     const dampedState = isFlapping && (history?.isFlapping === true ? isDampedUp : wasUp);
     this.#links.set(link.index, {
       isUp,
       isDampedUp: isFlapping ? dampedState : isUp,
-      upUntil,
+      lastUpAt,
       changedAt,
       isFlapping,
     });

@@ -16,7 +16,7 @@ export type NicFault = {
 
 type NicHistory = {
   /** Whether this host needs the NIC for VIPs. `before` means that it was needed before lbd restarted, and has not worked since. */
-  readonly need: 'yes' | 'no' | 'before';
+  readonly usage: 'yes' | 'no' | 'before';
   /** The NIC's last known subnets and host address, by family. */
   readonly lastAddresses: Partial<Readonly<Record<Family, NicAddresses>>>;
 };
@@ -27,12 +27,12 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 /** Detects faults of the NICs that carry VIPs. It remembers those NICs, because a failed NIC loses its addresses and then looks unused. */
 export class NicHealth {
-  readonly #usedBefore: ReadonlySet<string>;
+  readonly #namesUsedBefore: ReadonlySet<string>;
   #histories: ReadonlyMap<IfIndex, NicHistory> = new Map();
 
   /** `usedBefore` has the names of the NICs that carried VIPs before lbd restarted. */
   constructor(usedBefore: ReadonlySet<string>) {
-    this.#usedBefore = usedBefore;
+    this.#namesUsedBefore = usedBefore;
   }
 
   /** Records each NIC's addresses, and whether this host needs the NIC for VIPs. `isNeeded` returns undefined if that is not known now. */
@@ -51,10 +51,10 @@ export class NicHealth {
 
   /** The faults of the NICs that this host needs for VIPs. `host` must be the value last passed to `update()`. */
   faults(host: HostView): readonly NicFault[] {
-    const needOf = ({ ifIndex }: Nic) => this.#histories.get(ifIndex)?.need ?? 'no';
-    const needed = host.nics.filter((nic) => needOf(nic) === 'yes');
+    const usageOf = ({ ifIndex }: Nic) => this.#histories.get(ifIndex)?.usage ?? 'no';
+    const neededNics = host.nics.filter((nic) => usageOf(nic) === 'yes');
     // NICs that carried VIPs only before the restart may now be unused on purpose. Report them only if no NIC for VIPs works.
-    const used = needed.some(isHealthy) ? needed : host.nics.filter((nic) => needOf(nic) !== 'no');
+    const used = neededNics.some(isHealthy) ? neededNics : host.nics.filter((nic) => usageOf(nic) !== 'no');
     return used.flatMap((nic) => this.#faultsOf(nic, host));
   }
 
@@ -73,27 +73,27 @@ export class NicHealth {
       (family) => lastAddresses[family] === undefined || subnetsOf(nic, family).length > 0,
     );
     if (isHealthy(nic) && hasAllFamilies && isNeeded !== undefined)
-      return { need: isNeeded ? 'yes' : 'no', lastAddresses };
-    const initialNeed = isNeeded === true ? 'yes' : this.#usedBefore.has(nic.name) ? 'before' : 'no';
-    return { need: history?.need ?? initialNeed, lastAddresses };
+      return { usage: isNeeded ? 'yes' : 'no', lastAddresses };
+    const initialUsage = isNeeded === true ? 'yes' : this.#namesUsedBefore.has(nic.name) ? 'before' : 'no';
+    return { usage: history?.usage ?? initialUsage, lastAddresses };
   }
 
   #faultsOf(nic: Nic, host: HostView): readonly NicFault[] {
     const { ifIndex, name, up } = nic;
     const { lastAddresses = {} } = this.#histories.get(ifIndex) ?? {};
-    const lost = FAMILIES.flatMap((family) => {
+    const lostAddresses = FAMILIES.flatMap((family) => {
       const previous = lastAddresses[family];
       if (previous === undefined || subnetsOf(nic, family).length > 0) return [];
       // Not a fault if the address was moved to another NIC, which now serves the subnet.
       return previous.subnets.every((subnet) => isOnOtherNic(subnet, host)) ? [] : [previous];
     });
-    const isUnknown = Object.keys(lastAddresses).length === 0;
+    const neverHadAddress = Object.keys(lastAddresses).length === 0;
     if (!up) {
-      const subnets = [...nic.subnets, ...lost.flatMap((each) => each.subnets)];
-      return subnets.length === 0 && !isUnknown ? [] : [{ kind: 'down', ifIndex, name, subnets }];
+      const subnets = [...nic.subnets, ...lostAddresses.flatMap((each) => each.subnets)];
+      return subnets.length === 0 && !neverHadAddress ? [] : [{ kind: 'down', ifIndex, name, subnets }];
     }
-    if (isUnknown) return [{ kind: 'no-address', ifIndex, name, subnets: [] }];
-    return lost.map(({ subnets, ownAddress }) => ({
+    if (neverHadAddress) return [{ kind: 'no-address', ifIndex, name, subnets: [] }];
+    return lostAddresses.map(({ subnets, ownAddress }) => ({
       kind: 'no-address',
       ifIndex,
       name,

@@ -124,8 +124,8 @@ export function buildHostView(
     const link = links.get(address.ifIndex);
     if (isOurs(address) || link === undefined || isRoutedLink(link)) continue;
     if (isProxyAddress(address, link)) continue;
-    const other = ownAddresses.get(address.ip);
-    if (other === undefined || link.name < other) ownAddresses.set(address.ip, link.name);
+    const otherLinkName = ownAddresses.get(address.ip);
+    if (otherLinkName === undefined || link.name < otherLinkName) ownAddresses.set(address.ip, link.name);
     subnets.addOwn(address);
   }
   for (const route of kernel.routes) subnets.addRoute(route);
@@ -208,8 +208,8 @@ function signatureOf(selected: SelectedNics): readonly (readonly IfIndex[])[] {
 function unusableReason(link: Link, links: ReadonlyMap<IfIndex, Link>): string | undefined {
   if (link.master !== undefined) {
     const master = links.get(link.master);
-    const what = master?.kind === 'vrf' ? 'in the VRF' : 'a member of';
-    return `it is ${what} ${master?.name ?? `interface ${link.master}`}`;
+    const relation = master?.kind === 'vrf' ? 'in the VRF' : 'a member of';
+    return `it is ${relation} ${master?.name ?? `interface ${link.master}`}`;
   }
   if (isRoutedLink(link)) return 'it is the interface for routed VIPs';
   if ((link.flags & IFF_POINTOPOINT) !== 0) return 'it is point-to-point';
@@ -353,25 +353,25 @@ export function longestMatch(
     if (allowed !== undefined && !allowed.has(nic.ifIndex)) continue;
     for (const subnet of nic.subnets) {
       if (!prefixContains(subnet, ip)) continue;
-      if (best === undefined || isBetter({ nic, subnet }, best)) best = { nic, subnet };
+      if (best === undefined || isBetterMatch({ nic, subnet }, best)) best = { nic, subnet };
     }
   }
   return best;
 }
 
-function isBetter(match: SubnetMatch, best: SubnetMatch): boolean {
+function isBetterMatch(match: SubnetMatch, best: SubnetMatch): boolean {
   if (match.subnet.length !== best.subnet.length) return match.subnet.length > best.subnet.length;
   return match.nic.up && !best.nic.up;
 }
 
 function missingReason(ip: Ip, host: HostView): string {
-  const other = longestMatch(ip, host.nics);
+  const unselected = longestMatch(ip, host.nics);
   const allowed = allowedNicsFor(ip, host)[familyOf(ip)];
   const checkedNames = host.nics.filter((nic) => allowed.has(nic.ifIndex)).map((nic) => nic.name);
-  if (other !== undefined) {
+  if (unselected !== undefined) {
     return (
-      `${other.nic.name} has the subnet ${formatPrefix(other.subnet)} of ${ip}, but ` +
-      `${checkedNames.length === 0 ? 'no NIC' : `only ${checkedNames.join(', ')}`} is selected: ${selectionAdvice(other.nic, ip, host)}`
+      `${unselected.nic.name} has the subnet ${formatPrefix(unselected.subnet)} of ${ip}, but ` +
+      `${checkedNames.length === 0 ? 'no NIC' : `only ${checkedNames.join(', ')}`} is selected: ${selectionAdvice(unselected.nic, ip, host)}`
     );
   }
   const link = host.unusable?.find(({ subnets }) => subnets.some((subnet) => prefixContains(subnet, ip)));
@@ -396,11 +396,11 @@ function isInUse({ ifIndex, subnets }: Nic, family: Family, { selected, pools = 
 /** The NICs that need strict ARP sysctls: those that are selected for IPv4 VIPs, and any other NIC in the same subnet. */
 export function strictArpNics(host: HostView): readonly Nic[] {
   const inUse = host.nics.filter((nic) => isInUse(nic, 'v4', host));
-  const shared = inUse.flatMap(v4Subnets);
+  const subnetsInUse = inUse.flatMap(v4Subnets);
   return host.nics.filter(
     (nic) =>
       inUse.includes(nic) ||
-      v4Subnets(nic).some((own) => shared.some((other) => prefixesOverlap(own, other))),
+      v4Subnets(nic).some((own) => subnetsInUse.some((other) => prefixesOverlap(own, other))),
   );
 }
 

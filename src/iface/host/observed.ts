@@ -118,9 +118,9 @@ export class KernelStateCache implements KernelState {
   #hasLostLocalRoute = false;
   #routesChanged = false;
   /** The links that changed since `takeChanges()`, each with its last value. */
-  #touchedLinks = new Map<IfIndex, Link>();
-  #touchedAddresses = new Map<AddressKey, KernelAddress>();
-  #changedBy = new Map<ChangeSubject, number>();
+  #changedLinks = new Map<IfIndex, Link>();
+  #changedAddresses = new Map<AddressKey, KernelAddress>();
+  #changerPortIds = new Map<ChangeSubject, number>();
   #linkTransitions = new Map<IfIndex, number>();
   readonly #isOwnPort: (portId: number) => boolean;
 
@@ -237,7 +237,7 @@ export class KernelStateCache implements KernelState {
       const hasChanged = this.#hostRoutes.applyNotification(key, exists) && this.#addresses.has(key);
       if (!hasChanged) return;
       this.#routesChanged = true;
-    } else if (this.#isRelevant(route)) {
+    } else if (this.#shouldCache(route)) {
       this.#markRoutesStale(this.#isOnOwnLink(route));
       if (!exists && this.#isOnOwnLink(route)) this.#hasLostRoute = true;
     } else return;
@@ -267,23 +267,23 @@ export class KernelStateCache implements KernelState {
   }
 
   #recordChanger(subject: ChangeSubject, portId: number): void {
-    if (portId !== 0 && !this.#isOwnPort(portId)) this.#changedBy.set(subject, portId);
+    if (portId !== 0 && !this.#isOwnPort(portId)) this.#changerPortIds.set(subject, portId);
   }
 
   /** Replaces the cache with a full dump, and returns what differs. `allowCountdown` ignores address lifetimes that have only run down. */
   replaceAll(dump: KernelDump, allowCountdown = false): ReadonlySet<ChangeSubject> {
-    const differing = new Set<ChangeSubject>();
+    const differences = new Set<ChangeSubject>();
     const links = new Set(dump.links.map((link) => link.index));
     for (const link of [...this.#links.values()]) {
       if (links.has(link.index)) continue;
-      differing.add(linkSubject(link));
+      differences.add(linkSubject(link));
       this.#removeLink(link);
     }
-    for (const link of dump.links) if (this.#setLink(link)) differing.add(linkSubject(link));
+    for (const link of dump.links) if (this.#setLink(link)) differences.add(linkSubject(link));
     const addresses = new Set(dump.addresses.map(addressKey));
     for (const [key, address] of [...this.#addresses]) {
       if (addresses.has(key)) continue;
-      differing.add(key);
+      differences.add(key);
       this.#removeAddress(address);
     }
     for (const dumped of dump.addresses) {
@@ -293,12 +293,12 @@ export class KernelStateCache implements KernelState {
       const address = isSame ? recogniseAddress(dumped, cached) : dumped;
       if (cached !== undefined && sameAddress(cached, address, allowCountdown)) continue;
       // A tentative address is not a missed notification, because the kernel reports it only after DAD (addrconf_dad_completed).
-      if ((address.flags & IFA_F_TENTATIVE) === 0) differing.add(addressKey(address));
+      if ((address.flags & IFA_F_TENTATIVE) === 0) differences.add(addressKey(address));
       this.#setAddress(address);
     }
     this.#markRoutesFresh();
-    if (this.replaceRoutes(dump.routes)) differing.add('routes');
-    return differing;
+    if (this.replaceRoutes(dump.routes)) differences.add('routes');
+    return differences;
   }
 
   /** Returns a filter that drops the dumped routes that lbd does not cache. This saves memory, because a host may have a million routes. */
@@ -322,17 +322,17 @@ export class KernelStateCache implements KernelState {
     const hostRouteKeys = routes.filter((route) => this.#isHostRoute(route)).map(hostRouteKey);
     const haveHostRoutesChanged = this.#hostRoutes.replace(hostRouteKeys);
     if (haveHostRoutesChanged) this.#routesChanged = true;
-    const relevant = routes.filter((route) => this.#isRelevant(route));
+    const relevant = routes.filter((route) => this.#shouldCache(route));
     const signature = relevant.map(routeSignature).sort().join('\n');
     if (signature === this.#routesSignature) return haveHostRoutesChanged;
     const otherRoutes = relevant.filter((route) => !this.#isOnOwnLink(route));
     this.#routes = otherRoutes.filter(isDefaultOrOnLink);
     this.#coveringRoutes = otherRoutes.filter((route) => this.#coversAggregate(route));
-    this.#connectedRoutes = relevant.filter((route) => this.#isConnected(route));
+    this.#connectedRoutes = relevant.filter((route) => this.#isConnectedRoute(route));
     this.#connectedPrefixes = new Set(
       this.#connectedRoutes.map(({ destination }) => formatPrefix(destination)),
     );
-    this.#ownRoutes = relevant.filter((route) => this.#isOwn(route));
+    this.#ownRoutes = relevant.filter((route) => this.#isOwnRoute(route));
     this.#routesSignature = signature;
     this.#routesChanged = true;
     return true;
@@ -340,17 +340,17 @@ export class KernelStateCache implements KernelState {
 
   takeChanges(): KernelChanges | undefined {
     const routesChanged = this.#routesChanged;
-    if (this.#touchedLinks.size === 0 && this.#touchedAddresses.size === 0 && !routesChanged)
+    if (this.#changedLinks.size === 0 && this.#changedAddresses.size === 0 && !routesChanged)
       return undefined;
-    const links = splitByExistence(this.#touchedLinks, this.#links);
-    const addresses = splitByExistence(this.#touchedAddresses, this.#addresses);
-    this.#touchedLinks = new Map();
-    const changedBy = this.#changedBy;
-    this.#touchedAddresses = new Map();
-    this.#changedBy = new Map();
+    const links = splitByExistence(this.#changedLinks, this.#links);
+    const addresses = splitByExistence(this.#changedAddresses, this.#addresses);
+    this.#changedLinks = new Map();
+    const changedBy = this.#changerPortIds;
+    this.#changedAddresses = new Map();
+    this.#changerPortIds = new Map();
     // A route change is reported only after the next route dump. Until then, remember which program made it.
-    const routesAuthor = routesChanged ? undefined : changedBy.get('routes');
-    if (routesAuthor !== undefined) this.#changedBy.set('routes', routesAuthor);
+    const routeChangerPort = routesChanged ? undefined : changedBy.get('routes');
+    if (routeChangerPort !== undefined) this.#changerPortIds.set('routes', routeChangerPort);
     this.#routesChanged = false;
     const linkTransitions = this.#linkTransitions;
     this.#linkTransitions = new Map();
@@ -368,9 +368,9 @@ export class KernelStateCache implements KernelState {
     };
   }
 
-  #isRelevant(route: KernelRoute): boolean {
+  #shouldCache(route: KernelRoute): boolean {
     if (!this.#isOnOwnLink(route)) return isDefaultOrOnLink(route) || this.#coversAggregate(route);
-    return this.#isOwn(route) || this.#isConnected(route);
+    return this.#isOwnRoute(route) || this.#isConnectedRoute(route);
   }
 
   #coversAggregate(route: KernelRoute): boolean {
@@ -378,7 +378,7 @@ export class KernelStateCache implements KernelState {
     return this.#coveringPrefixes.has(formatPrefix(route.destination));
   }
 
-  #isConnected(route: KernelRoute): boolean {
+  #isConnectedRoute(route: KernelRoute): boolean {
     const { family, destination, protocol } = route;
     if (protocol !== RTPROT_KERNEL || destination.length === FAMILY_BITS[family]) return false;
     return isDefaultOrOnLink(route) && this.#isOnOwnLink(route);
@@ -405,7 +405,7 @@ export class KernelStateCache implements KernelState {
     this.#hasLostRoute = false;
   }
 
-  #isOwn(route: KernelRoute): boolean {
+  #isOwnRoute(route: KernelRoute): boolean {
     const own = this.#ownRouteFilter;
     if (own === undefined || route.protocol !== own.protocol) return false;
     if (own.table !== ALL_TABLES && own.table !== route.table) return false;
@@ -426,13 +426,13 @@ export class KernelStateCache implements KernelState {
     if (cached !== undefined && isLinkUp(cached) !== isLinkUp(link))
       this.#linkTransitions.set(link.index, (this.#linkTransitions.get(link.index) ?? 0) + 1);
     this.#links.set(link.index, link);
-    this.#touchedLinks.set(link.index, link);
+    this.#changedLinks.set(link.index, link);
     return true;
   }
 
   #removeLink(link: Link): void {
     if (!this.#links.delete(link.index)) return;
-    this.#touchedLinks.set(link.index, link);
+    this.#changedLinks.set(link.index, link);
     this.#markRoutesStale(isRoutedLink(link));
     for (const address of [...this.#addresses.values()]) {
       if (address.ifIndex === link.index) this.#removeAddress(address);
@@ -443,7 +443,7 @@ export class KernelStateCache implements KernelState {
     const key = addressKey(address);
     if (familyOf(address.ip) === 'v6' && !this.#addresses.has(key)) this.#v6Count += 1;
     this.#addresses.set(key, address);
-    this.#touchedAddresses.set(key, address);
+    this.#changedAddresses.set(key, address);
     if (!this.#ownRoutesStale && this.#createsRoute(address)) this.#markRoutesStale(true);
   }
 
@@ -459,7 +459,7 @@ export class KernelStateCache implements KernelState {
    * Whether the address may be the source IP of a route on lbd's dummy link. The kernel removes such a route silently with the
    * address (fib_sync_down_addr in net/ipv4/fib_semantics.c). lbd's thousands of other addresses are never a route's source.
    */
-  #mayBeSource({ ifIndex, ip, prefixLength }: KernelAddress): boolean {
+  #mayBeRouteSource({ ifIndex, ip, prefixLength }: KernelAddress): boolean {
     return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4 && this.#isOnOwnLink({ ifIndex });
   }
 
@@ -467,8 +467,8 @@ export class KernelStateCache implements KernelState {
     const key = addressKey(address);
     if (!this.#addresses.delete(key)) return;
     if (familyOf(address.ip) === 'v6') this.#v6Count -= 1;
-    this.#touchedAddresses.set(key, address);
-    if (address.protocol !== LBD_PROTOCOL || this.#mayBeSource(address))
+    this.#changedAddresses.set(key, address);
+    if (address.protocol !== LBD_PROTOCOL || this.#mayBeRouteSource(address))
       this.#markRoutesStale(this.#isOnOwnLink(address));
   }
 }
@@ -476,7 +476,7 @@ export class KernelStateCache implements KernelState {
 /** Recognises lbd's dummy link after another program changed its MAC. Returns the link with the original MAC, which lbd then restores. */
 function recogniseLink(link: Link, cached: Link | undefined): Link {
   if (cached === undefined || !isRoutedLink(cached) || isRoutedLink(link)) return link;
-  return link.kind === cached.kind ? { ...link, mac: cached.mac, hasLostMark: true } : link;
+  return link.kind === cached.kind ? { ...link, mac: cached.mac, hasLostMac: true } : link;
 }
 
 /**
@@ -489,7 +489,7 @@ function recogniseAddress(address: KernelAddress, cached: KernelAddress | undefi
   // Carry over `hasLostRoute`, because renewing an address does not restore its deleted local route.
   const reported = cached.hasLostRoute === true ? { ...address, hasLostRoute: true as const } : address;
   return reported.protocol === undefined
-    ? { ...reported, protocol: LBD_PROTOCOL, hasLostTag: true }
+    ? { ...reported, protocol: LBD_PROTOCOL, hasLostProtocolTag: true }
     : reported;
 }
 
@@ -532,7 +532,7 @@ function sameLink(left: Link, right: Link): boolean {
     left.flags === right.flags &&
     left.type === right.type &&
     left.mac === right.mac &&
-    left.hasLostMark === right.hasLostMark &&
+    left.hasLostMac === right.hasLostMac &&
     left.master === right.master &&
     left.kind === right.kind
   );
@@ -554,7 +554,7 @@ function isSameExceptLifetime(previous: KernelAddress, current: KernelAddress): 
     previous.flags === current.flags &&
     previous.scope === current.scope &&
     previous.protocol === current.protocol &&
-    previous.hasLostTag === current.hasLostTag &&
+    previous.hasLostProtocolTag === current.hasLostProtocolTag &&
     previous.hasLostRoute === current.hasLostRoute
   );
 }

@@ -5,27 +5,27 @@ import type { KernelChanges } from '../host/observed.ts';
 import type { IfIndex, Link } from '../types.ts';
 
 /** While a link flaps, lbd rebuilds its snapshot of the host's network at most this often. Each flap changes addresses and routes. */
-const UPDATE_INTERVAL_MS = 50;
+const MIN_REBUILD_GAP_MS = 50;
 /** A timer may fire up to 1 ms early because of rounding. */
 const TIMER_ROUNDING_MS = 1;
 
 /** Damps flapping links (`LinkDamping`) with a real clock and timer, so that the rest of lbd sees stable link states. */
 export class DampedLinks {
   readonly #damping = new LinkDamping();
-  readonly #onUpdate: (bounced: readonly IfIndex[]) => void;
+  readonly #onUpdate: (bouncedLinks: readonly IfIndex[]) => void;
   #timer: NodeJS.Timeout | undefined;
   #updatedAt: Instant | undefined;
   #isUpdateDue = false;
 
-  /** `onUpdate` must rebuild the snapshot of the host's network. `bounced` has the links that flapped but always counted as up. */
-  constructor(onUpdate: (bounced: readonly IfIndex[]) => void) {
+  /** `onUpdate` must rebuild the snapshot of the host's network. `bouncedLinks` has the links that flapped but always counted as up. */
+  constructor(onUpdate: (bouncedLinks: readonly IfIndex[]) => void) {
     this.#onUpdate = onUpdate;
   }
 
   /** Rate limits rebuilding the host's network snapshot while a link flaps. Returns false to defer it; `onUpdate` is then called later. */
   mayUpdate(): boolean {
     const now = bootTimeMs();
-    const isTooSoon = this.#updatedAt !== undefined && now < after(this.#updatedAt, UPDATE_INTERVAL_MS);
+    const isTooSoon = this.#updatedAt !== undefined && now < after(this.#updatedAt, MIN_REBUILD_GAP_MS);
     if (isTooSoon && this.#damping.isFlapping()) {
       this.#isUpdateDue = true;
       this.#armTimer();
@@ -41,14 +41,14 @@ export class DampedLinks {
     transitions: KernelChanges['linkTransitions'],
     links: ReadonlyMap<IfIndex, Link>,
   ): readonly IfIndex[] {
-    const bounced = [...(transitions ?? [])].flatMap(([ifIndex, count]) => {
+    const bouncedLinks = [...(transitions ?? [])].flatMap(([ifIndex, count]) => {
       const link = links.get(ifIndex);
       return link !== undefined && this.#damping.recordTransitions(link, count, bootTimeMs())
         ? [ifIndex]
         : [];
     });
     this.#armTimer();
-    return bounced;
+    return bouncedLinks;
   }
 
   dampedLinks(links: ReadonlyMap<IfIndex, Link>): Iterable<Link> {
@@ -63,7 +63,7 @@ export class DampedLinks {
   #armTimer(): void {
     if (this.#timer !== undefined) return;
     const updateAt =
-      this.#isUpdateDue && this.#updatedAt !== undefined ? after(this.#updatedAt, UPDATE_INTERVAL_MS) : NEVER;
+      this.#isUpdateDue && this.#updatedAt !== undefined ? after(this.#updatedAt, MIN_REBUILD_GAP_MS) : NEVER;
     const deadline = earliest(this.#damping.deadline(), updateAt);
     if (deadline === NEVER) return;
     const delayMs = Math.max(0, deadline - bootTimeMs()) + TIMER_ROUNDING_MS;
@@ -76,12 +76,12 @@ export class DampedLinks {
 
   #onTimer(now: Instant): void {
     const isSteady = this.#damping.deadline() <= now;
-    const bounced = isSteady ? this.#damping.takeSteady(now) : [];
+    const bouncedLinks = isSteady ? this.#damping.takeSteady(now) : [];
     const isUpdateDue =
-      this.#isUpdateDue && this.#updatedAt !== undefined && now >= after(this.#updatedAt, UPDATE_INTERVAL_MS);
+      this.#isUpdateDue && this.#updatedAt !== undefined && now >= after(this.#updatedAt, MIN_REBUILD_GAP_MS);
     if (!isSteady && !isUpdateDue) return;
     this.#updatedAt = now;
     this.#isUpdateDue = false;
-    this.#onUpdate(bounced);
+    this.#onUpdate(bouncedLinks);
   }
 }

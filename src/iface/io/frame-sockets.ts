@@ -46,9 +46,9 @@ const REOPEN_INTERVAL_MS = 1_000;
 const BURST_GAP_MS = 5;
 const READ_DELAY_MS = 20;
 /** The most frames that a socket delivers at once (native/receive.c). A full batch means that more are queued. */
-const BATCH_FRAMES = 64;
+const MAX_FRAMES_PER_READ = 64;
 /** The number of reads that drain a full receive buffer. The kernel doubles the buffer size, and charges over 512 bytes per frame. */
-const BACKLOG_BATCHES = (2 * RECEIVE_BUFFER_BYTES) / 512 / BATCH_FRAMES;
+const MAX_BACKLOG_READS = (2 * RECEIVE_BUFFER_BYTES) / 512 / MAX_FRAMES_PER_READ;
 const ETHERTYPE_OFFSET = 12;
 
 /** Describes one kind of packet socket: which frames it receives, and how to decode them. */
@@ -98,9 +98,9 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   readonly #logger: Logger;
   readonly #protocols: readonly FrameProtocol<Message>[];
   readonly #onFrame: FrameSocketsOptions<Message>['onFrame'];
-  readonly #nics = new Map<IfIndex, WatchedNic<Message>>();
+  readonly #watchedNics = new Map<IfIndex, WatchedNic<Message>>();
   /** Sockets whose last read returned the maximum number of frames, so that more may be queued. */
-  readonly #backlogged = new WeakSet<RawSocket>();
+  readonly #backloggedSockets = new WeakSet<RawSocket>();
   #reopenTimer: NodeJS.Timeout | undefined;
   #receivedCount = 0;
   #sentCount = 0;
@@ -115,23 +115,23 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
 
   /** Starts listening on a NIC. Call again to update its MAC. */
   watch(ifIndex: IfIndex, mac: Mac): void {
-    const existing = this.#nics.get(ifIndex);
+    const existing = this.#watchedNics.get(ifIndex);
     if (existing !== undefined) existing.mac = mac;
     const nic: WatchedNic<Message> = existing ?? { ifIndex, mac, sockets: new Map(), failure: undefined };
-    this.#nics.set(ifIndex, nic);
+    this.#watchedNics.set(ifIndex, nic);
     this.#open(nic);
   }
 
   unwatch(ifIndex: IfIndex): void {
-    const nic = this.#nics.get(ifIndex);
+    const nic = this.#watchedNics.get(ifIndex);
     if (nic === undefined) return;
-    this.#nics.delete(ifIndex);
+    this.#watchedNics.delete(ifIndex);
     for (const socket of nic.sockets.values()) closeInBackground(socket);
   }
 
   /** Sends Ethernet frames in order. Frames that the NIC cannot accept at once are dropped and reported, because late ones are useless. */
   send(ifIndex: IfIndex, frames: readonly Uint8Array[]): SendResult {
-    const nic = this.#nics.get(ifIndex);
+    const nic = this.#watchedNics.get(ifIndex);
     const unsent: number[] = [];
     let error: string | undefined;
     for (const protocol of this.#protocols) {
@@ -153,9 +153,9 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
 
   /** Reads all queued frames now, so that a reply that is still in a socket buffer is not mistaken for an unanswered probe. */
   readBacklog(): void {
-    for (const { sockets } of this.#nics.values())
+    for (const { sockets } of this.#watchedNics.values())
       for (const [{ isLowPriority }, socket] of sockets)
-        if (!isLowPriority && this.#backlogged.has(socket)) socket.deliverNow(BACKLOG_BATCHES);
+        if (!isLowPriority && this.#backloggedSockets.has(socket)) socket.deliverNow(MAX_BACKLOG_READS);
   }
 
   counters(): FrameCounters {
@@ -169,7 +169,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
 
   close(): void {
     clearTimeout(this.#reopenTimer);
-    for (const ifIndex of [...this.#nics.keys()]) this.unwatch(ifIndex);
+    for (const ifIndex of [...this.#watchedNics.keys()]) this.unwatch(ifIndex);
   }
 
   #open(nic: WatchedNic<Message>): void {
@@ -193,7 +193,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
       socket.setOption(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1);
       socket.attachFilter(protocol.filter);
       socket.bind(sockaddrPacket(nic.ifIndex, protocol.etherType));
-      this.#poll(nic, protocol, socket, false);
+      this.#startReading(nic, protocol, socket, false);
       return socket;
     } catch (thrown) {
       socket.close();
@@ -201,24 +201,24 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     }
   }
 
-  #poll(
+  #startReading(
     nic: WatchedNic<Message>,
     protocol: FrameProtocol<Message>,
     socket: RawSocket,
     wasPaused: boolean,
   ): void {
-    let lastAt = Number.NEGATIVE_INFINITY;
+    let lastReadAt = Number.NEGATIVE_INFINITY;
     let wasDelayed = wasPaused;
     // Frames that were queued while the socket was paused are read before this callback runs. Do not mark later frames as delayed.
-    if (wasPaused) setImmediate(() => (wasDelayed &&= lastAt !== Number.NEGATIVE_INFINITY));
+    if (wasPaused) setImmediate(() => (wasDelayed &&= lastReadAt !== Number.NEGATIVE_INFINITY));
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const at = bootTimeMs();
-      const isBurst = datagrams.length > 1 || at - lastAt < BURST_GAP_MS;
-      lastAt = at;
-      const isDrained = datagrams.length < BATCH_FRAMES;
-      if (isDrained) this.#backlogged.delete(socket);
-      else this.#backlogged.add(socket);
-      if (protocol.isLowPriority && isBurst && isDrained) this.#pause(nic, protocol, socket);
+      const isBurst = datagrams.length > 1 || at - lastReadAt < BURST_GAP_MS;
+      lastReadAt = at;
+      const isDrained = datagrams.length < MAX_FRAMES_PER_READ;
+      if (isDrained) this.#backloggedSockets.delete(socket);
+      else this.#backloggedSockets.add(socket);
+      if (protocol.isLowPriority && isBurst && isDrained) this.#pauseReading(nic, protocol, socket);
       this.#receive(nic, protocol, datagrams, at, wasDelayed);
       if (isDrained) wasDelayed = false;
     };
@@ -234,12 +234,12 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     );
   }
 
-  #pause(nic: WatchedNic<Message>, protocol: FrameProtocol<Message>, socket: RawSocket): void {
+  #pauseReading(nic: WatchedNic<Message>, protocol: FrameProtocol<Message>, socket: RawSocket): void {
     socket.stopPolling();
     setTimeout(() => {
-      if (this.#nics.get(nic.ifIndex)?.sockets.get(protocol) !== socket) return;
+      if (this.#watchedNics.get(nic.ifIndex)?.sockets.get(protocol) !== socket) return;
       try {
-        this.#poll(nic, protocol, socket, true);
+        this.#startReading(nic, protocol, socket, true);
       } catch (thrown) {
         if (!isSystemError(thrown)) throw thrown;
         this.#onSocketError(nic, protocol, socket, thrown.code, true);
@@ -256,7 +256,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   ): void {
     for (const { bytes } of datagrams) {
       // Stop if `onFrame` has called `unwatch()` for this NIC.
-      if (this.#nics.get(nic.ifIndex) !== nic) return;
+      if (this.#watchedNics.get(nic.ifIndex) !== nic) return;
       const decoded = protocol.decode(bytes);
       if (!decoded.ok) {
         this.#rejectedCounts[decoded.error.code] = (this.#rejectedCounts[decoded.error.code] ?? 0) + 1;
@@ -297,7 +297,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
 
   #reopen(): void {
     this.#reopenTimer = undefined;
-    for (const nic of this.#nics.values()) if (nic.failure !== undefined) this.#open(nic);
+    for (const nic of this.#watchedNics.values()) if (nic.failure !== undefined) this.#open(nic);
   }
 }
 

@@ -30,7 +30,7 @@ import { isRoutedLink } from '../routed/routed-link.ts';
 import type { AddressRequest, AddressStatus, IfIndex, KernelAddress, KernelRoute } from '../types.ts';
 import { probeFrame, requestFrame, routineProbeFrame, unicastProbeFrame } from '../wire/frames.ts';
 import { MachineNames } from '../wire/machine-names.ts';
-import type { WireClaim } from '../wire/wire-claims.ts';
+import type { ArpNdpSender } from '../wire/wire-claims.ts';
 import { AddressWriter } from './address-writer.ts';
 import { DampedLinks } from './damped-links.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
@@ -70,9 +70,9 @@ export type Layer2DriverOptions = {
 /** The I/O side of the layer 2 VIP state machine. It reports kernel changes, and sends netlink requests and ARP or NDP frames. */
 export class Layer2Driver {
   readonly #options: Layer2DriverOptions;
-  readonly #machine: Layer2Vips;
+  readonly #vips: Layer2Vips;
   readonly #writer: Pick<SourceRouteDriver, 'write'>;
-  #rules: NicRules;
+  #nicRules: NicRules;
   readonly #nicNames = new NicNames();
   /** The NICs that carry VIPs if the configuration names none. */
   readonly chosenNics = new ChosenNics();
@@ -80,17 +80,17 @@ export class Layer2Driver {
     this.#updateHostView();
     this.#reportBounces(bounced);
   });
-  #nics: readonly Nic[] = [];
+  #nicsInUse: readonly Nic[] = [];
   /** The NICs on which lbd has recently probed other hosts. lbd listens for replies on them, whether or not they carry VIPs. */
   readonly #probedNics = new Set<IfIndex>();
   readonly #machineNames = new MachineNames();
-  #hostV6Count = 0;
+  #reportedV6Count = 0;
   /** Identifies the program that removed or changed each held VIP, by its netlink port ID. Kept until the repair is logged. */
-  readonly #changedBy = new Map<Ip, number>();
+  readonly #changerPortIds = new Map<Ip, number>();
   #isWriting = false;
   #idleWaiters: (() => void)[] = [];
   /** Each NIC's gateways, cached until the routes change, because they are looked up for every frame. */
-  #gateways:
+  #gatewayCache:
     | { readonly routes: readonly KernelRoute[]; readonly byNic: ReadonlyMap<IfIndex, readonly Ip[]> }
     | undefined;
   /** Whether Cilium was ever seen here. It stays true, so that VIPs do not change their prefix length while Cilium is reinstalled. */
@@ -99,9 +99,9 @@ export class Layer2Driver {
 
   constructor(options: Layer2DriverOptions) {
     this.#options = options;
-    this.#machine = options.machine;
+    this.#vips = options.machine;
     this.#writer = options.writer ?? new AddressWriter(options.rtnetlink, options.managedAddresses);
-    this.#rules = options.rules;
+    this.#nicRules = options.rules;
   }
 
   /** Adopts the VIPs that are already in the kernel. Call once, after `Rtnetlink.start()`. Set `hadCilium` if an earlier run saw Cilium. */
@@ -110,7 +110,7 @@ export class Layer2Driver {
     const addresses = [...this.#options.rtnetlink.observed().addresses.values()];
     this.#options.managedAddresses.forgetAllBut(addresses);
     this.#updateHostView();
-    const ours = addresses.filter((address) => this.#isOurs(address) && this.#isLayer2(address));
+    const ours = addresses.filter((address) => this.#isOurs(address) && this.#isLayer2Vip(address));
     this.#addressesChanged(ours, []);
     this.#options.writer?.start();
   }
@@ -124,7 +124,7 @@ export class Layer2Driver {
     const hostChanged = foreign.length > 0 || gone.some((address) => !this.#isOurs(address));
     this.#options.managedAddresses.onPresent(present);
     this.#options.managedAddresses.onAbsent(
-      gone.filter((address) => this.#isOnRoutedLink(address) || this.#isLayer2(address)),
+      gone.filter((address) => this.#isOnRoutedLink(address) || this.#isLayer2Vip(address)),
     );
     const bounced = this.#dampedLinks.recordTransitions(
       changes.linkTransitions,
@@ -135,8 +135,8 @@ export class Layer2Driver {
     this.#reportBounces(bounced);
     this.#recordChangers([...present, ...gone], changes.changedBy);
     // For the state machine, an address that now belongs to another program counts as removed.
-    const layer2Addresses = present.filter((address) => this.#isLayer2(address));
-    const lost = [...gone, ...foreign].filter((address) => this.#isLayer2(address));
+    const layer2Addresses = present.filter((address) => this.#isLayer2Vip(address));
+    const lost = [...gone, ...foreign].filter((address) => this.#isLayer2Vip(address));
     this.#addressesChanged(layer2Addresses, lost);
   }
 
@@ -146,58 +146,58 @@ export class Layer2Driver {
 
   #addressesChanged(present: readonly KernelAddress[], gone: readonly PlacedAddress[]): void {
     const { v6Count: hostV6Count } = this.#options.rtnetlink.observed();
-    if (present.length + gone.length === 0 && hostV6Count === this.#hostV6Count) return;
-    this.#hostV6Count = hostV6Count;
+    if (present.length + gone.length === 0 && hostV6Count === this.#reportedV6Count) return;
+    this.#reportedV6Count = hostV6Count;
     this.#dispatch({ kind: 'addresses-changed', present, gone, hostV6Count });
   }
 
   #recordChangers(addresses: readonly KernelAddress[], portBySubject: KernelChanges['changedBy']): void {
     for (const address of addresses) {
       const port = portBySubject?.get(addressKey(address));
-      if (port === undefined || this.#machine.state(address.ip) !== 'held')
-        this.#changedBy.delete(address.ip);
-      else this.#changedBy.set(address.ip, port);
+      if (port === undefined || this.#vips.state(address.ip) !== 'held')
+        this.#changerPortIds.delete(address.ip);
+      else this.#changerPortIds.set(address.ip, port);
     }
   }
 
   /** The current kernel lifetime of each VIP; 0 is permanent. It grows with the number of VIPs. */
   lifetimeMs(): number {
-    return this.#machine.lifetimes.lifetimeMs;
+    return this.#vips.lifetimes.lifetimeMs;
   }
 
   /** When lbd last sent a request to add or renew a VIP that the kernel then accepted. */
   lastRenewedAt(): Instant | undefined {
-    return this.#machine.lifetimes.lastRenewedAt;
+    return this.#vips.lifetimes.lastRenewedAt;
   }
 
   state(ip: Ip): VipStateOnHost {
-    return this.#machine.state(ip);
+    return this.#vips.state(ip);
   }
 
   host(): HostView {
-    return this.#machine.host();
+    return this.#vips.host();
   }
 
   /** The gateways of the default routes through a NIC. */
   gateways(ifIndex: IfIndex): readonly Ip[] {
     const { routes } = this.#options.rtnetlink.observed();
-    if (this.#gateways?.routes !== routes) this.#gateways = { routes, byNic: gatewaysByNic(routes) };
-    return this.#gateways.byNic.get(ifIndex) ?? [];
+    if (this.#gatewayCache?.routes !== routes) this.#gatewayCache = { routes, byNic: gatewaysByNic(routes) };
+    return this.#gatewayCache.byNic.get(ifIndex) ?? [];
   }
 
   /** Sends an ordinary ARP request or neighbour solicitation for each address, without waiting for replies. Returns the number sent. */
   sendRequests(ifIndex: IfIndex, ips: readonly Ip[]): number {
-    const nic = this.#nics.find((candidate) => candidate.ifIndex === ifIndex);
+    const nic = this.#nicsInUse.find((candidate) => candidate.ifIndex === ifIndex);
     if (nic === undefined || this.#isClosed) return 0;
     const frames = ips.flatMap((ip) => {
-      const source = sourceAddressFor(this.#machine.host(), nic, ip);
+      const source = sourceAddressFor(this.#vips.host(), nic, ip);
       return source === undefined ? [] : [requestFrame(nic.mac, source, ip)];
     });
     return frames.length === 0 ? 0 : this.#options.wire.send(ifIndex, frames).sent;
   }
 
   reconfigure(settings: Layer2Settings, rules: NicRules): void {
-    this.#rules = rules;
+    this.#nicRules = rules;
     this.#nicNames.forget();
     this.#updateHostView();
     this.#dispatch({ kind: 'settings-changed', settings });
@@ -210,36 +210,36 @@ export class Layer2Driver {
 
   /** Whether another machine uses an address that this host is acquiring or has just allocated. */
   isTakenByOther(ip: Ip, options?: { readonly ignoreMembers: boolean }): boolean {
-    return this.#machine.isTakenByOther(ip, options);
+    return this.#vips.isTakenByOther(ip, options);
   }
 
   /** Whether the failover of `ip` to this host is waiting because the previous owner still answers. */
   isStillServed(ip: Ip): boolean {
-    const { servedSince, proxyDeadline } = this.#machine.failoverState(ip) ?? {};
+    const { servedSince, proxyDeadline } = this.#vips.failoverState(ip) ?? {};
     return servedSince !== undefined && proxyDeadline === undefined;
   }
 
   /** How long one round of the periodic ARP and NDP probes takes, which check each held VIP for a duplicate address. */
   scanPeriodMs(): number {
-    return this.#machine.lifetimes.scanPeriodMs;
+    return this.#vips.lifetimes.scanPeriodMs;
   }
 
   availabilityOf(ip: Ip): AddressAvailability {
-    return availabilityOf(this.#machine, ip, bootTimeMs());
+    return availabilityOf(this.#vips, ip, bootTimeMs());
   }
 
   statuses(): readonly AddressStatus[] {
-    return addressStatuses(this.#machine, bootTimeMs(), (mac) => this.#machineNames.nameOf(mac));
+    return addressStatuses(this.#vips, bootTimeMs(), (mac) => this.#machineNames.nameOf(mac));
   }
 
   /** The number of layer 2 VIPs that this host should hold, and how many of them it holds without a conflict. */
   counts(): { readonly all: number; readonly held: number } {
-    return { all: this.#machine.entries().size, held: heldCount(this.#machine) };
+    return { all: this.#vips.entries().size, held: heldCount(this.#vips) };
   }
 
   /** The NICs that are selected for layer 2 VIPs, whether or not they have any yet. */
   nics(): readonly Nic[] {
-    return this.#nics;
+    return this.#nicsInUse;
   }
 
   /** Removes all layer 2 VIPs from the kernel. Resolves when the kernel has responded. */
@@ -257,8 +257,8 @@ export class Layer2Driver {
   }
 
   /** Learns the sender's IP from an ARP or NDP frame, to identify that machine in messages. */
-  recordSender(claim: WireClaim): void {
-    this.#machineNames.record(claim);
+  recordSender(sender: ArpNdpSender): void {
+    this.#machineNames.record(sender);
   }
 
   #isOurs(address: KernelAddress): boolean {
@@ -271,7 +271,7 @@ export class Layer2Driver {
   }
 
   /** Whether the address has the form of a layer 2 VIP. An IPv4 /32 must have lbd's peer address, and routed VIPs are excluded. */
-  #isLayer2(address: KernelAddress): boolean {
+  #isLayer2Vip(address: KernelAddress): boolean {
     return hasExpectedPeer(address) && !this.#isOnRoutedLink(address);
   }
 
@@ -279,25 +279,25 @@ export class Layer2Driver {
     const { links, addresses, routes } = this.#options.rtnetlink.observed();
     const kernel = { links: this.#dampedLinks.dampedLinks(links), addresses: addresses.values(), routes };
     const now = bootTimeMs();
-    const rules = { ...this.#rules, chosen: this.chosenNics.choiceAt(now), hadCilium: this.#hadCilium };
+    const rules = { ...this.#nicRules, chosen: this.chosenNics.choiceAt(now), hadCilium: this.#hadCilium };
     const host = buildHostView(kernel, rules, (address) => this.#isOurs(address), this.#nicNames.all);
     this.#nicNames.update(host);
     this.#hadCilium = host.isCiliumNode === true;
     if (rules.interfaces.length === 0 && this.chosenNics.update(host, routes, now))
       return this.#updateHostView();
-    if (host.signature === this.#machine.host().signature) return;
-    this.#watch(interfacesInUse(host));
+    if (host.signature === this.#vips.host().signature) return;
+    this.#listenOnNics(interfacesInUse(host));
     this.#dispatch({ kind: 'host-changed', host });
     this.#options.onChange();
   }
 
-  #watch(nics: readonly Nic[]): void {
+  #listenOnNics(nics: readonly Nic[]): void {
     const { wire } = this.#options;
-    for (const ifIndex of [...this.#nics.map((nic) => nic.ifIndex), ...this.#probedNics])
+    for (const ifIndex of [...this.#nicsInUse.map((nic) => nic.ifIndex), ...this.#probedNics])
       if (!nics.some((other) => other.ifIndex === ifIndex)) wire.unwatch(ifIndex);
     this.#probedNics.clear();
     for (const nic of nics) wire.watch(nic.ifIndex, nic.mac);
-    this.#nics = nics;
+    this.#nicsInUse = nics;
   }
 
   #dispatch(event: DriverEvent): void {
@@ -318,7 +318,7 @@ export class Layer2Driver {
   /** Sends an ARP or NDP request that tests if a host is reachable. A send error is harmless: lbd concludes nothing while nothing replies. */
   #sendRequest({ ifIndex, ip, to }: Frame): void {
     const { wire } = this.#options;
-    const host = this.#machine.host();
+    const host = this.#vips.host();
     const nic = host.nics.find((candidate) => candidate.ifIndex === ifIndex);
     const source = nic && sourceAddressFor(host, nic, ip);
     if (nic === undefined || source === undefined) return;
@@ -328,21 +328,21 @@ export class Layer2Driver {
   }
 
   #collectFrame(batches: FrameBatches, { frame: kind, ifIndex, ip, to, form, isRoutine }: Frame): void {
-    const nic = this.#nics.find((candidate) => candidate.ifIndex === ifIndex);
+    const nic = this.#nicsInUse.find((candidate) => candidate.ifIndex === ifIndex);
     if (kind === 'announce') return batches.announce(nic, ip, form);
     if (nic === undefined) return;
     const frame =
       to === undefined
         ? probeFrame(nic.mac, ip)
-        : unicastProbeFrame(nic.mac, ip, to, sourceAddressFor(this.#machine.host(), nic, ip));
+        : unicastProbeFrame(nic.mac, ip, to, sourceAddressFor(this.#vips.host(), nic, ip));
     batches.probe(nic, ip, isRoutine ? routineProbeFrame(nic.mac, ip, frame) : frame);
   }
 
   /** Adds readable names to a VIP's log event: the NIC, a conflicting machine, an interfering program. `names` caches program names. */
   withNames({ report, services, entry }: AddressReport, names: Map<number, string | undefined>): NamedReport {
-    const name = 'ifIndex' in report ? interfaceName(this.#machine, report.ifIndex) : undefined;
-    const port = report.kind === 'repaired' ? this.#changedBy.get(report.ip) : undefined;
-    this.#changedBy.delete(report.ip);
+    const name = 'ifIndex' in report ? interfaceName(this.#vips, report.ifIndex) : undefined;
+    const port = report.kind === 'repaired' ? this.#changerPortIds.get(report.ip) : undefined;
+    this.#changerPortIds.delete(report.ip);
     if (port !== undefined && !names.has(port)) names.set(port, netlinkProcess(port));
     const by = port === undefined ? undefined : names.get(port);
     const hasOtherMachine = report.kind === 'rival-heard' || report.kind === 'conflict';
@@ -366,13 +366,13 @@ export class Layer2Driver {
       failures.push(failedOutcome(request, 'EADDRNOTAVAIL', `${request.ip} was not added by lbd`));
       return false;
     });
-    const promotion = allowPromotions(requests, this.#machine.host().nics);
+    const promotion = allowPromotions(requests, this.#vips.host().nics);
     if (!promotion.ok) {
       for (const request of requests) failures.push(failedOutcome(request, 'EPERM', promotion.error));
       requests = [];
     }
     const releasedIps = requests.flatMap(({ op, ip }) =>
-      op === 'remove' && this.#machine.desired(ip) === undefined ? [ip] : [],
+      op === 'remove' && this.#vips.desired(ip) === undefined ? [ip] : [],
     );
     if (releasedIps.length > 0) this.#options.onRemoving?.(releasedIps);
     const writeOptions = deadline === undefined || deadline === NEVER ? {} : { deadline };
@@ -382,12 +382,12 @@ export class Layer2Driver {
       .write([...anchors, ...requests.map(toAddressRequest), ...anchorRemovals], writeOptions)
       .finally(() => promotion.ok && promotion.restore())
       .then((outcomes) =>
-        this.#finish([...pairOutcomes(requests, outcomes.slice(anchors.length)), ...failures], sentAt),
+        this.#finishWrite([...pairOutcomes(requests, outcomes.slice(anchors.length)), ...failures], sentAt),
       )
       .catch((error: unknown) => {
         // Kernel errors arrive as outcomes, so a rejected promise is a bug. Log it and fail the batch, but keep renewing VIPs.
         this.#options.logger.error({ error: errorText(error) }, 'address.program-failed');
-        this.#finish(
+        this.#finishWrite(
           operations.map((request) => failedOutcome(request, 'EIO', errorText(error))),
           sentAt,
         );
@@ -408,11 +408,11 @@ export class Layer2Driver {
 
   /** Whether another program has added its own address with this key. The state machine may not know that yet. */
   #isForeign(key: AddressKey): boolean {
-    const candidate = this.#options.rtnetlink.observed().addresses.get(key);
-    return candidate !== undefined && !this.#isOurs(candidate);
+    const address = this.#options.rtnetlink.observed().addresses.get(key);
+    return address !== undefined && !this.#isOurs(address);
   }
 
-  #finish(outcomes: readonly VipOutcome[], sentAt: Instant): void {
+  #finishWrite(outcomes: readonly VipOutcome[], sentAt: Instant): void {
     this.#isWriting = false;
     // This event may call `writeToKernel()` again synchronously, for the next batch.
     this.#dispatch({ kind: 'programmed', outcomes, sentAt });

@@ -49,37 +49,37 @@ export type ManagedAddressesOptions = {
 export class ManagedAddresses {
   readonly #options: ManagedAddressesOptions;
   readonly hasProtocolTags: boolean;
-  readonly #recorded: Set<AddressKey>;
-  readonly #pending = new Map<AddressKey, 'new' | 'known'>();
+  readonly #recordedKeys: Set<AddressKey>;
+  readonly #unconfirmed = new Map<AddressKey, 'new' | 'known'>();
   readonly #bootId: string;
 
   constructor(options: ManagedAddressesOptions) {
     this.#options = options;
     this.hasProtocolTags = options.hasProtocolTags ?? supportsTags(release());
     this.#bootId = bootId();
-    this.#recorded = this.hasProtocolTags ? new Set() : this.#load();
+    this.#recordedKeys = this.hasProtocolTags ? new Set() : this.#load();
   }
 
   isOurs(address: KernelAddress): boolean {
-    return hasLbdTag(address) || this.#recorded.has(keyOf(address));
+    return hasLbdTag(address) || this.#recordedKeys.has(keyOf(address));
   }
 
   /** Records `addresses` as lbd's own before they are added or renewed. If this returns an error, do not add the new addresses. */
   record(addresses: readonly AddressId[]): string | undefined {
     if (this.hasProtocolTags) return undefined;
     const keys = addresses.map(keyOf);
-    const added = keys.filter((key) => !this.#recorded.has(key));
-    for (const key of keys) if (!this.#pending.has(key)) this.#pending.set(key, 'known');
-    for (const key of added) this.#pending.set(key, 'new');
-    for (const key of added) this.#recorded.add(key);
+    const added = keys.filter((key) => !this.#recordedKeys.has(key));
+    for (const key of keys) if (!this.#unconfirmed.has(key)) this.#unconfirmed.set(key, 'known');
+    for (const key of added) this.#unconfirmed.set(key, 'new');
+    for (const key of added) this.#recordedKeys.add(key);
     const problem = added.length === 0 ? undefined : this.#save();
-    if (problem !== undefined) this.#drop(added);
+    if (problem !== undefined) this.#forgetInMemory(added);
     return problem;
   }
 
   /** Whether the address is recorded as lbd's, which is the only way to recognise it on a kernel without IFA_PROTO. */
   isRecorded(address: AddressId): boolean {
-    return this.#recorded.has(keyOf(address));
+    return this.#recordedKeys.has(keyOf(address));
   }
 
   /** Forgets the addresses that the kernel rejected or removed. An address that the same batch removed and added again stays recorded. */
@@ -101,17 +101,17 @@ export class ManagedAddresses {
 
   /** Marks these addresses as confirmed by the kernel. From now on, a removal notification makes lbd forget the address. */
   onPresent(addresses: readonly AddressId[]): void {
-    for (const address of addresses) this.#pending.delete(keyOf(address));
+    for (const address of addresses) this.#unconfirmed.delete(keyOf(address));
   }
 
   /** Forgets addresses that the kernel reported as removed, unless lbd has just requested to add them again. */
   onAbsent(addresses: readonly AddressId[]): void {
-    this.#forget(addresses.map(keyOf).filter((key) => !this.#pending.has(key)));
+    this.#forget(addresses.map(keyOf).filter((key) => !this.#unconfirmed.has(key)));
   }
 
   /** Forgets new addresses that the kernel refused to add. If such an address already exists, it belongs to another program. */
   onRejected(addresses: readonly AddressId[]): void {
-    this.#forget(addresses.map(keyOf).filter((key) => this.#pending.get(key) === 'new'));
+    this.#forget(addresses.map(keyOf).filter((key) => this.#unconfirmed.get(key) === 'new'));
   }
 
   onRemoved(addresses: readonly AddressId[]): void {
@@ -121,21 +121,21 @@ export class ManagedAddresses {
   /** Drops the records of addresses that no longer exist. Call at startup, with all of the kernel's addresses. */
   forgetAllBut(kernelAddresses: Iterable<AddressId>): void {
     const keys = new Set([...kernelAddresses].map(keyOf));
-    this.#forget([...this.#recorded].filter((key) => !keys.has(key)));
+    this.#forget([...this.#recordedKeys].filter((key) => !keys.has(key)));
   }
 
   #forget(keys: readonly AddressKey[]): void {
-    if (!this.#drop(keys)) return;
+    if (!this.#forgetInMemory(keys)) return;
     const problem = this.#save();
     if (problem !== undefined) this.#options.logger.warn({ error: problem }, 'address.record-failed');
   }
 
   /** Forgets these addresses without writing the file. Returns whether any of them was recorded. */
-  #drop(keys: readonly AddressKey[]): boolean {
+  #forgetInMemory(keys: readonly AddressKey[]): boolean {
     let dropped = false;
     for (const key of keys) {
-      this.#pending.delete(key);
-      if (this.#recorded.delete(key)) dropped = true;
+      this.#unconfirmed.delete(key);
+      if (this.#recordedKeys.delete(key)) dropped = true;
     }
     return dropped;
   }
@@ -144,7 +144,7 @@ export class ManagedAddresses {
   #save(): string | undefined {
     const { file } = this.#options;
     try {
-      const record = { version: 1, bootId: this.#bootId, addresses: [...this.#recorded] };
+      const record = { version: 1, bootId: this.#bootId, addresses: [...this.#recordedKeys] };
       replaceStateFileSync(file, JSON.stringify(record));
       return undefined;
     } catch (error) {

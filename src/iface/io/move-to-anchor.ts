@@ -7,7 +7,7 @@ import type { ManagedAddresses } from './managed-addresses.ts';
 import { Rtnetlink } from './netlink/rtnetlink.ts';
 
 /** The most attempts to convert the VIPs that lbd 0.1.0 left in the kernel. One attempt handles a few thousand; leftovers expire. */
-const MAX_ATTEMPTS = 10;
+const MAX_MIGRATION_ATTEMPTS = 10;
 
 export type MoveOptions = {
   readonly managedAddresses: ManagedAddresses;
@@ -23,8 +23,8 @@ export type MoveOptions = {
  */
 export async function moveToAnchor(options: MoveOptions): Promise<void> {
   let moved = 0;
-  for (let attempts = 0; attempts < MAX_ATTEMPTS; attempts += 1) {
-    const attempt = await moveOnce(options);
+  for (let attempts = 0; attempts < MAX_MIGRATION_ATTEMPTS; attempts += 1) {
+    const attempt = await tryMigration(options);
     moved += attempt.moved;
     if (!attempt.isLate) break;
   }
@@ -32,7 +32,7 @@ export async function moveToAnchor(options: MoveOptions): Promise<void> {
 }
 
 /** Makes one attempt to convert lbd 0.1.0's VIPs. Returns `isLate` if it missed its deadline; the caller must then try again. */
-async function moveOnce({
+async function tryMigration({
   managedAddresses,
   logger,
   open = () => new Rtnetlink({ logger, onChange: () => {} }),

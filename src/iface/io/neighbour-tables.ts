@@ -12,14 +12,14 @@ import { pollEvery } from '../../sys/poll-every.ts';
 
 const POLL_EVERY_S = 5;
 /** How long lbd reports a kernel neighbour table as full after the table last rejected an entry. */
-const FULL_HOLD_MS = 60_000;
+const REPORT_FULL_FOR_MS = 60_000;
 
-const TABLES = [
+const NEIGHBOUR_TABLES = [
   { family: 'IPv4', file: 'net/stat/arp_cache', limit: 'net/ipv4/neigh/default/gc_thresh3' },
   { family: 'IPv6', file: 'net/stat/ndisc_cache', limit: 'net/ipv6/neigh/default/gc_thresh3' },
 ] as const;
 
-type Table = (typeof TABLES)[number];
+type NeighbourTable = (typeof NEIGHBOUR_TABLES)[number];
 
 /** The overflow counters of one kernel neighbour table. `overflows` is the total since boot, `baseline` the total before it filled up. */
 type OverflowState = { readonly overflows: number; readonly baseline: number; readonly fullUntil: Instant };
@@ -35,29 +35,29 @@ export class NeighbourTables {
   readonly problemCode = 'neighbours-full';
   readonly #logger: Logger;
   readonly #now: () => Instant;
-  readonly #root: string;
-  readonly #states = new Map<Table, OverflowState>();
+  readonly #procRoot: string;
+  readonly #overflowStates = new Map<NeighbourTable, OverflowState>();
   readonly #stopPolling: () => void;
 
   constructor({ logger, now, root = '/proc' }: NeighbourTablesOptions) {
     this.#logger = logger;
     this.#now = now;
-    this.#root = root;
+    this.#procRoot = root;
     this.poll();
     this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.poll());
   }
 
   poll(): void {
-    for (const table of TABLES) {
+    for (const table of NEIGHBOUR_TABLES) {
       const overflows = columnSum(this.#read(table.file), 'table_fulls');
-      if (overflows !== undefined) this.#states.set(table, this.#nextState(table, overflows));
+      if (overflows !== undefined) this.#overflowStates.set(table, this.#nextState(table, overflows));
     }
   }
 
   /** A message for the operator for each kernel neighbour table (ARP or NDP) that is full. */
   problems(): readonly string[] {
     const now = this.#now();
-    return [...this.#states].flatMap(([{ family, limit }, { overflows, baseline, fullUntil }]) => {
+    return [...this.#overflowStates].flatMap(([{ family, limit }, { overflows, baseline, fullUntil }]) => {
       if (now >= fullUntil) return [];
       const size = this.#read(`sys/${limit}`)?.trim() ?? 'unknown';
       return [
@@ -71,21 +71,21 @@ export class NeighbourTables {
     this.#stopPolling();
   }
 
-  #nextState(table: Table, overflows: number): OverflowState {
+  #nextState(table: NeighbourTable, overflows: number): OverflowState {
     const now = this.#now();
     // Ignore the overflows from before lbd started.
-    const previous = this.#states.get(table) ?? { overflows, baseline: overflows, fullUntil: now };
+    const previous = this.#overflowStates.get(table) ?? { overflows, baseline: overflows, fullUntil: now };
     if (overflows <= previous.overflows) return { ...previous, overflows };
     const isNewlyFull = now >= previous.fullUntil;
     const baseline = isNewlyFull ? previous.overflows : previous.baseline;
     if (isNewlyFull)
       this.#logger.warn({ family: table.family, refused: overflows - baseline }, 'neighbours.full');
-    return { overflows, baseline, fullUntil: after(now, FULL_HOLD_MS) };
+    return { overflows, baseline, fullUntil: after(now, REPORT_FULL_FOR_MS) };
   }
 
   #read(path: string): string | undefined {
     try {
-      return readFileSync(join(this.#root, path), 'utf8');
+      return readFileSync(join(this.#procRoot, path), 'utf8');
     } catch {
       // The neighbour table's files do not exist in a network namespace, or without IPv6.
       return undefined;

@@ -39,21 +39,21 @@ const MAX_TIMER_MS = 0x7fff_ffff;
 /** The I/O side of `RoutedVips`: sends its requests to the kernel. Level-triggered: every event only triggers a reconciliation. */
 export class RoutedDriver {
   readonly #options: RoutedDriverOptions;
-  readonly #machine: RoutedVips;
+  readonly #vips: RoutedVips;
   readonly #writer: AddressWriter;
   /** True if the desired VIPs changed while netlink requests were being sent. The remaining requests are then dropped. */
-  #isOutdated = false;
-  #running: Promise<void> | undefined;
-  #timer: NodeJS.Timeout | undefined;
+  #hasDesiredChanged = false;
+  #pendingWrite: Promise<void> | undefined;
+  #retryTimer: NodeJS.Timeout | undefined;
   /** Identifies the programs that changed lbd's link, addresses or routes since the last reconciliation, by netlink port ID. */
-  readonly #changedBy = new Map<'link' | 'routes' | Ip, number>();
+  readonly #changerPortIds = new Map<'link' | 'routes' | Ip, number>();
   #isClosed = false;
 
   constructor(options: RoutedDriverOptions) {
     this.#options = options;
     const { settings, rtnetlink, managedAddresses, mayRemove } = options;
     this.#writer = new AddressWriter(rtnetlink, managedAddresses);
-    this.#machine = new RoutedVips({
+    this.#vips = new RoutedVips({
       settings,
       isOurs: (address) => managedAddresses.isOurs(address),
       hasProtocolTags: managedAddresses.hasProtocolTags,
@@ -63,7 +63,7 @@ export class RoutedDriver {
 
   /** Reconciles again, because routers have stopped sending traffic for VIPs that were waiting to be removed. */
   removalAllowed(): void {
-    this.#isOutdated = true;
+    this.#hasDesiredChanged = true;
     // Reconcile in a later event loop turn, because this one may already have spent a long time withdrawing thousands of routes.
     inOwnLoopTurn(() => {
       if (!this.#isStopped()) this.#reconcile();
@@ -71,17 +71,17 @@ export class RoutedDriver {
   }
 
   set interface(name: string) {
-    this.#machine.interface = name;
+    this.#vips.interface = name;
   }
 
   get interface(): string {
-    return this.#machine.interface;
+    return this.#vips.interface;
   }
 
   /** Sets the routed VIPs and whether this host should serve each, and reconciles if that changed. */
   plan(...wanted: Parameters<RoutedVips['setDesired']>): void {
-    if (!this.#machine.setDesired(...wanted)) return;
-    this.#isOutdated = true;
+    if (!this.#vips.setDesired(...wanted)) return;
+    this.#hasDesiredChanged = true;
     this.#reconcile();
   }
 
@@ -93,19 +93,19 @@ export class RoutedDriver {
     });
     const changedLinks = [...links.present, ...links.gone];
     if (changedBy !== undefined)
-      this.#recordAuthors(changedLinks.filter(isRoutedLink), routedAddresses, changedBy);
+      this.#recordChangers(changedLinks.filter(isRoutedLink), routedAddresses, changedBy);
     // Another reconciliation follows anyway when the pending requests complete.
-    if (this.#running !== undefined) return;
+    if (this.#pendingWrite !== undefined) return;
     if (routedAddresses.length > 0 || routesChanged || changedLinks.length > 0) this.#reconcile();
   }
 
-  #recordAuthors(
+  #recordChangers(
     links: readonly Link[],
     addresses: readonly KernelAddress[],
     portBySubject: NonNullable<KernelChanges['changedBy']>,
   ): void {
     const record = (subject: 'link' | 'routes' | Ip, port: number | undefined) => {
-      if (port !== undefined) this.#changedBy.set(subject, port);
+      if (port !== undefined) this.#changerPortIds.set(subject, port);
     };
     for (const link of links) record('link', portBySubject.get(linkSubject(link)));
     for (const address of addresses)
@@ -114,66 +114,66 @@ export class RoutedDriver {
   }
 
   get isProgramming(): boolean {
-    return this.#running !== undefined;
+    return this.#pendingWrite !== undefined;
   }
 
   statuses(): readonly AddressStatus[] {
-    return this.#machine.statuses(this.#options.rtnetlink.observed(), bootTimeMs());
+    return this.#vips.statuses(this.#options.rtnetlink.observed(), bootTimeMs());
   }
 
   get lacksLink(): boolean {
-    return this.#machine.lacksLink;
+    return this.#vips.lacksLink;
   }
 
   linkStatus(): RoutedLinkStatus {
-    return this.#machine.linkStatus(this.#options.rtnetlink.observed());
+    return this.#vips.linkStatus(this.#options.rtnetlink.observed());
   }
 
   /** Removes all routed VIPs and the dummy link. Resolves when the kernel has responded. */
   async removeAll(): Promise<void> {
-    this.#machine.stop();
-    this.#isOutdated = true;
-    await this.#running;
-    const requests = this.#machine.requests(this.#options.rtnetlink.observed(), bootTimeMs());
+    this.#vips.stop();
+    this.#hasDesiredChanged = true;
+    await this.#pendingWrite;
+    const requests = this.#vips.requests(this.#options.rtnetlink.observed(), bootTimeMs());
     await this.#apply(requests);
   }
 
   /** Stops reconciling, and leaves the VIPs in the kernel. */
   close(): void {
     this.#isClosed = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#retryTimer);
   }
 
   #reconcile(): void {
-    if (this.#isClosed || this.#running !== undefined) return;
-    this.#isOutdated = false;
-    const requests = this.#machine.requests(this.#options.rtnetlink.observed(), bootTimeMs());
-    this.#report(this.#machine.takeReports());
-    this.#changedBy.clear();
+    if (this.#isClosed || this.#pendingWrite !== undefined) return;
+    this.#hasDesiredChanged = false;
+    const requests = this.#vips.requests(this.#options.rtnetlink.observed(), bootTimeMs());
+    this.#report(this.#vips.takeReports());
+    this.#changerPortIds.clear();
     this.#armTimer();
     if (requests.length === 0) return;
     const reconcileAgain = () => {
       if (!this.#isStopped()) this.#reconcile();
     };
-    this.#running = this.#apply(requests).finally(() => {
-      this.#running = undefined;
+    this.#pendingWrite = this.#apply(requests).finally(() => {
+      this.#pendingWrite = undefined;
       this.#options.onProgrammed?.();
       inOwnLoopTurn(reconcileAgain);
     });
   }
 
   #isStopped(): boolean {
-    return this.#isClosed || this.#machine.isStopped;
+    return this.#isClosed || this.#vips.isStopped;
   }
 
   async #apply(requests: readonly KernelRequest[]): Promise<void> {
     const totals = { added: 0, removed: 0 };
-    this.#isOutdated = false;
+    this.#hasDesiredChanged = false;
     for (let from = 0; from < requests.length && !this.#isClosed; from += MAX_BATCH_REQUESTS) {
-      if (this.#isOutdated) break;
+      if (this.#hasDesiredChanged) break;
       const outcomes = await this.#applyBatch(requests.slice(from, from + MAX_BATCH_REQUESTS));
-      this.#machine.onResponses(outcomes, bootTimeMs());
-      for (const report of this.#machine.takeReports()) {
+      this.#vips.onResponses(outcomes, bootTimeMs());
+      for (const report of this.#vips.takeReports()) {
         if (report.kind !== 'programmed') this.#report([report]);
         else {
           totals.added += report.added;
@@ -198,11 +198,11 @@ export class RoutedDriver {
   }
 
   #armTimer(): void {
-    clearTimeout(this.#timer);
-    const deadline = this.#machine.deadline();
+    clearTimeout(this.#retryTimer);
+    const deadline = this.#vips.deadline();
     if (deadline === NEVER) return;
     const delayMs = Math.min(MAX_TIMER_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
-    this.#timer = setTimeout(() => this.#reconcile(), delayMs);
+    this.#retryTimer = setTimeout(() => this.#reconcile(), delayMs);
   }
 
   #report(reports: readonly RoutedReport[]): void {
@@ -210,18 +210,18 @@ export class RoutedDriver {
     for (const report of reports) {
       const { kind, ...fields } = report;
       const level = kind === 'link-made' || kind === 'programmed' ? 'info' : 'warn';
-      const authorPort = kind === 'repaired' ? this.#authorOf(report) : undefined;
-      const by = authorPort === undefined ? {} : { by: netlinkProcess(authorPort) };
-      logger[level]({ interface: this.#machine.interface, ...fields, ...by }, `virtual.${kind}`);
+      const changerPort = kind === 'repaired' ? this.#changerPortOf(report) : undefined;
+      const by = changerPort === undefined ? {} : { by: netlinkProcess(changerPort) };
+      logger[level]({ interface: this.#vips.interface, ...fields, ...by }, `virtual.${kind}`);
     }
   }
 
   /** The netlink port ID of the program whose change lbd repaired. A link change takes precedence, as it also removes VIPs and routes. */
-  #authorOf({ link, example, routes }: Extract<RoutedReport, { kind: 'repaired' }>): number | undefined {
+  #changerPortOf({ link, example, routes }: Extract<RoutedReport, { kind: 'repaired' }>): number | undefined {
     return (
-      (link ? this.#changedBy.get('link') : undefined) ??
-      (example === undefined ? undefined : this.#changedBy.get(example)) ??
-      (routes > 0 ? this.#changedBy.get('routes') : undefined)
+      (link ? this.#changerPortIds.get('link') : undefined) ??
+      (example === undefined ? undefined : this.#changerPortIds.get(example)) ??
+      (routes > 0 ? this.#changerPortIds.get('routes') : undefined)
     );
   }
 }

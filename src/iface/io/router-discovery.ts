@@ -60,7 +60,7 @@ type DiscoveryNic = {
   link: EthernetLink;
   neighbour: NeighbourRouter;
   /** The socket that keeps the NIC in the all-routers multicast group, to receive solicitations. */
-  membership: RawSocket | undefined;
+  multicastSocket: RawSocket | undefined;
 };
 
 const ROUTER_MESSAGES: FrameProtocol<RouterMessage> = {
@@ -103,38 +103,38 @@ export class RouterDiscovery {
   update(links: readonly Link[]): void {
     this.#links = links;
     const wanted = new Set(links.map(({ index }) => index));
-    for (const ifIndex of [...this.#nics.keys()]) if (!wanted.has(ifIndex)) this.#drop(ifIndex);
+    for (const ifIndex of [...this.#nics.keys()]) if (!wanted.has(ifIndex)) this.#removeNic(ifIndex);
     for (const link of links) if (hasMac(link)) this.#updateNic(link);
     this.#refresh();
   }
 
   close(): void {
     this.#timer.close();
-    for (const ifIndex of [...this.#nics.keys()]) this.#drop(ifIndex);
+    for (const ifIndex of [...this.#nics.keys()]) this.#removeNic(ifIndex);
     this.#sockets.close();
   }
 
   #updateNic(link: EthernetLink): void {
-    const nic = this.#nics.get(link.index) ?? this.#add(link);
+    const nic = this.#nics.get(link.index) ?? this.#addNic(link);
     nic.link = link;
     this.#sockets.watch(link.index, link.mac);
     const isReady = isLinkUp(link) && linkLocalSource(nic) !== undefined;
-    if (isReady) nic.membership ??= this.#joinAllRouters(link);
+    if (isReady) nic.multicastSocket ??= this.#joinAllRouters(link);
     this.#step(nic, { kind: 'link-changed', isReady });
   }
 
-  #add(link: EthernetLink): DiscoveryNic {
+  #addNic(link: EthernetLink): DiscoveryNic {
     const neighbour = initialNeighbour(this.#savedRouters.get(link.name));
     // Use the saved router only once, because a later NIC with this name may be on a different cable.
     this.#savedRouters.delete(link.name);
-    const nic: DiscoveryNic = { link, neighbour, membership: undefined };
+    const nic: DiscoveryNic = { link, neighbour, multicastSocket: undefined };
     this.#nics.set(link.index, nic);
     return nic;
   }
 
-  #drop(ifIndex: IfIndex): void {
+  #removeNic(ifIndex: IfIndex): void {
     this.#sockets.unwatch(ifIndex);
-    this.#nics.get(ifIndex)?.membership?.close();
+    this.#nics.get(ifIndex)?.multicastSocket?.close();
     this.#nics.delete(ifIndex);
   }
 

@@ -48,11 +48,11 @@ export class SourceRouteDriver {
   /** True if lbd must read its local routes to VIPs from the kernel again, because its cached copy may be wrong. */
   #areRoutesStale = true;
   /** The host's own primary IPv4 addresses, from which lbd picks each route's source IP. Cached until one of them changes. */
-  #primaries: readonly KernelAddress[] | undefined;
+  #primaryAddresses: readonly KernelAddress[] | undefined;
   /** Resolves when the last queued netlink write or route repair is done. They run one at a time, as each needs the previous result. */
-  #running: Promise<unknown> | undefined;
-  #timer: NodeJS.Timeout | undefined;
-  #repairAt = instant(0);
+  #lastJob: Promise<unknown> | undefined;
+  #repairTimer: NodeJS.Timeout | undefined;
+  #earliestRepairAt = instant(0);
   #createLinkRetryAt = instant(0);
   #isClosed = false;
 
@@ -74,16 +74,16 @@ export class SourceRouteDriver {
     const isOutOfSync =
       addresses.present.some(({ ip, peer }) => peer === ANCHOR_IP && !this.#sourcesByVip.has(ip)) ||
       addresses.gone.some(({ ip }) => this.#sourcesByVip.has(ip));
-    if (hasHostChanged) this.#primaries = undefined;
+    if (hasHostChanged) this.#primaryAddresses = undefined;
     if (mayHaveLostRoutes) this.#areRoutesStale = true;
     if (mayHaveLostRoutes || hasHostChanged || isOutOfSync) this.#repairSoon();
   }
 
   /** Sends address requests to the kernel, and in the same batch adds or deletes the route that sets each VIP's source IP. */
   write(requests: readonly AddressRequest[], options: WriteOptions): Promise<readonly RequestOutcome[]> {
-    return this.#serialised(async () => {
+    return this.#enqueue(async () => {
       const addsOrRenewsVips = requests.some(({ kind, peer }) => peer === ANCHOR_IP && kind !== 'delete');
-      const link = this.#link ?? (addsOrRenewsVips ? await this.#createLink() : undefined);
+      const link = this.#sourceLinkIndex ?? (addsOrRenewsVips ? await this.#createLink() : undefined);
       if (link === undefined) return this.#writer.write(requests, options);
       const isExempt = this.#isLeftToKubeRouter();
       const batch = requests.flatMap((request): readonly KernelRequest[] => {
@@ -103,8 +103,8 @@ export class SourceRouteDriver {
   /** Removes all of lbd's local routes to VIPs, by deleting the helper link that they use. */
   async removeAll(): Promise<void> {
     this.close();
-    await this.#serialised(async () => {
-      const ifIndex = this.#link;
+    await this.#enqueue(async () => {
+      const ifIndex = this.#sourceLinkIndex;
       if (ifIndex !== undefined) await this.#writer.write([{ kind: 'delete-link', ifIndex }]);
     });
   }
@@ -112,21 +112,21 @@ export class SourceRouteDriver {
   /** Stops repairing lbd's local routes to VIPs. The kernel removes them when the address on their helper link expires. */
   close(): void {
     this.#isClosed = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#repairTimer);
   }
 
   /** Runs jobs one at a time. If none is running, the job starts synchronously, because a failover may be waiting for it. */
-  #serialised<Value>(job: () => Promise<Value>): Promise<Value> {
-    const result = this.#running === undefined ? job() : this.#running.then(job);
+  #enqueue<Value>(job: () => Promise<Value>): Promise<Value> {
+    const result = this.#lastJob === undefined ? job() : this.#lastJob.then(job);
     const onJobDone = (): void => {
-      if (this.#running === running) this.#running = undefined;
+      if (this.#lastJob === running) this.#lastJob = undefined;
     };
     const running: Promise<void> = result.then(onJobDone, onJobDone);
-    this.#running = running;
+    this.#lastJob = running;
     return result;
   }
 
-  get #link(): IfIndex | undefined {
+  get #sourceLinkIndex(): IfIndex | undefined {
     return this.#options.rtnetlink.observed().links.values().find(isSourceLink)?.index;
   }
 
@@ -139,7 +139,7 @@ export class SourceRouteDriver {
       if (outcome?.ok === false) errors.push(outcome.message);
       else {
         this.#sourcesByVip.clear();
-        return this.#link;
+        return this.#sourceLinkIndex;
       }
     }
     this.#createLinkRetryAt = after(bootTimeMs(), RETRY_MS);
@@ -149,13 +149,13 @@ export class SourceRouteDriver {
 
   #sourceOf(vip: Pick<KernelAddress, 'ip' | 'ifIndex'>): Ip | undefined {
     const { addresses, links } = this.#options.rtnetlink.observed();
-    this.#primaries ??= [...addresses.values()].filter((address) => {
+    this.#primaryAddresses ??= [...addresses.values()].filter((address) => {
       const link = links.get(address.ifIndex);
       if (!isPrimary(address) || link === undefined || this.#options.managedAddresses.isOurs(address))
         return false;
       return !isRoutedLink(link) && !isProxyAddress(address, link);
     });
-    return sourceOf(vip, this.#primaries);
+    return sourceOf(vip, this.#primaryAddresses);
   }
 
   /** Returns a predicate for VIPs that kube-router routes itself. lbd adds no route for them, as kube-router would log an error. */
@@ -212,9 +212,9 @@ export class SourceRouteDriver {
   /** Schedules a repair of lbd's local routes to VIPs. This replaces a repair that is already scheduled. */
   #repairSoon(delayMs = 0): void {
     if (this.#isClosed) return;
-    clearTimeout(this.#timer);
-    const waitMs = Math.max(delayMs, this.#repairAt - bootTimeMs());
-    this.#timer = setTimeout(() => void this.#serialised(() => this.#repair()), waitMs);
+    clearTimeout(this.#repairTimer);
+    const waitMs = Math.max(delayMs, this.#earliestRepairAt - bootTimeMs());
+    this.#repairTimer = setTimeout(() => void this.#enqueue(() => this.#repair()), waitMs);
   }
 
   async #repair(): Promise<void> {
@@ -223,9 +223,9 @@ export class SourceRouteDriver {
     const { addresses } = rtnetlink.observed();
     const vips = () =>
       addresses.values().filter((each) => each.peer === ANCHOR_IP && managedAddresses.isOurs(each));
-    const link = this.#link ?? (vips().some(() => true) ? await this.#createLink() : undefined);
+    const link = this.#sourceLinkIndex ?? (vips().some(() => true) ? await this.#createLink() : undefined);
     if (link === undefined) return;
-    this.#repairAt = after(bootTimeMs(), MIN_REPAIR_GAP_MS);
+    this.#earliestRepairAt = after(bootTimeMs(), MIN_REPAIR_GAP_MS);
     if (this.#areRoutesStale && !(await this.#readRoutes(link))) return;
     const sources = new Map(vips().map((vip) => [vip.ip, this.#sourceOf(vip)]));
     const isExempt = this.#isLeftToKubeRouter();

@@ -55,23 +55,23 @@ export class SourceRoutingDriver {
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
   /** The desired routing state at the last sync attempt, as JSON; undefined before the first attempt. */
-  #desiredJson: string | undefined;
+  #attemptedJson: string | undefined;
   #desired: DesiredState = { states: [], bypass: NO_BYPASS };
   /** The desired routing state at the last successful sync, as JSON. It shows whether a sync is an update or a repair. */
   #syncedJson: string | undefined;
   readonly #repairBackoff = new RepairBackoff();
   #nextRepairAt: Instant = NEVER;
-  #repairs = 0;
+  #repairCount = 0;
   /** The netlink port ID of the program that removed one of lbd's rules or routes, for the log. */
   #removerPort: number | undefined;
   #debounceTimer: NodeJS.Timeout | undefined;
-  #failure: string | undefined;
-  #refused: readonly Prefix[] = [];
-  #running: Promise<void> | undefined;
-  #isDue = false;
+  #syncError: string | undefined;
+  #refusedPrefixes: readonly Prefix[] = [];
+  #runningSync: Promise<void> | undefined;
+  #isSyncDue = false;
   #isRemovingAll = false;
   #isStopped = false;
-  #timer: NodeJS.Timeout | undefined;
+  #resyncTimer: NodeJS.Timeout | undefined;
 
   constructor(options: SourceRoutingDriverOptions) {
     this.#options = options;
@@ -82,34 +82,34 @@ export class SourceRoutingDriver {
   hostChanged(): void {
     const desiredJson = JSON.stringify(this.#computeDesired());
     // The first call always syncs, which also removes the rules that an earlier configuration left in the kernel.
-    if (desiredJson !== this.#desiredJson) this.#schedule();
+    if (desiredJson !== this.#attemptedJson) this.#scheduleSync();
   }
 
   /** Updates the kernel's rules and routes if the desired state has changed, and resolves when done. Undefined if nothing is to do. */
   syncNow(): Promise<void> | undefined {
     this.hostChanged();
-    return this.#running;
+    return this.#runningSync;
   }
 
-  #schedule(): void {
-    this.#isDue = true;
-    this.#running ??= this.#run();
+  #scheduleSync(): void {
+    this.#isSyncDue = true;
+    this.#runningSync ??= this.#runSyncs();
   }
 
   /** The aggregate prefixes for which the kernel rejected a routing rule at the last sync. */
   get refused(): readonly Prefix[] {
-    return this.#refused;
+    return this.#refusedPrefixes;
   }
 
   get repairs(): number {
-    return this.#repairs;
+    return this.#repairCount;
   }
 
   #onNotification(removerPort: number | undefined): void {
     this.#removerPort = removerPort ?? this.#removerPort;
     this.#debounceTimer ??= setTimeout(() => {
       this.#debounceTimer = undefined;
-      this.#schedule();
+      this.#scheduleSync();
     }, DEBOUNCE_MS);
   }
 
@@ -120,7 +120,7 @@ export class SourceRoutingDriver {
     const dropError =
       freeAddresses?.failure &&
       `drop packets for free addresses of aggregates, so they go back to the router: ${freeAddresses.failure}`;
-    const errors = [this.#failure, bypass?.limitError, dropError].filter((text) => text !== undefined);
+    const errors = [this.#syncError, bypass?.limitError, dropError].filter((text) => text !== undefined);
     return [
       ...withoutGateway.map((state) => unknownGatewayText(state)),
       ...errors.map((text) => `source routing: cannot ${text}`),
@@ -130,14 +130,14 @@ export class SourceRoutingDriver {
   /** Removes all of lbd's rules and routes from the host. */
   async removeAll(): Promise<void> {
     this.#isRemovingAll = true;
-    this.#schedule();
-    await this.#running;
+    this.#scheduleSync();
+    await this.#runningSync;
   }
 
   /** Stops reconciling, and leaves the rules and routes in the kernel. */
   close(): void {
     this.#isStopped = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#resyncTimer);
     clearTimeout(this.#debounceTimer);
     this.#kernel.close();
     void this.#options.freeAddresses?.close();
@@ -152,40 +152,40 @@ export class SourceRoutingDriver {
     };
   }
 
-  get #isNeeded(): boolean {
+  get #needsRules(): boolean {
     const { states, bypass } = this.#desired;
     return states.length > 0 || (bypass !== undefined && bypass.rules.length > 0);
   }
 
-  async #run(): Promise<void> {
-    clearTimeout(this.#timer);
+  async #runSyncs(): Promise<void> {
+    clearTimeout(this.#resyncTimer);
     try {
-      while (this.#isDue && !this.#isStopped) {
-        this.#isDue = false;
+      while (this.#isSyncDue && !this.#isStopped) {
+        this.#isSyncDue = false;
         const failure = await this.#sync();
         // A request that was cancelled by the shutdown is not a failure.
         if (this.#isStopped) return;
-        if (failure !== this.#failure && failure !== undefined)
+        if (failure !== this.#syncError && failure !== undefined)
           this.#options.logger.warn({ error: failure }, 'source-routing.failed');
-        this.#failure = failure;
+        this.#syncError = failure;
       }
     } finally {
-      // Clear `#running` here, with no `await` since the loop's last check, so that a later `#schedule()` starts a new run.
-      this.#running = undefined;
+      // Clear `#runningSync` here, with no `await` since the loop's last check, so that a later `#scheduleSync()` starts a new run.
+      this.#runningSync = undefined;
     }
     if (this.#isStopped || this.#isRemovingAll) return;
-    if (!this.#isNeeded && this.#failure === undefined) return;
-    const recheckMs = this.#failure === undefined ? RESYNC_INTERVAL_MS : RETRY_MS;
+    if (!this.#needsRules && this.#syncError === undefined) return;
+    const recheckMs = this.#syncError === undefined ? RESYNC_INTERVAL_MS : RETRY_MS;
     const repairMs = Math.max(1, Math.ceil(this.#nextRepairAt - bootTimeMs()));
-    this.#timer = setTimeout(() => this.#schedule(), Math.min(recheckMs, repairMs));
+    this.#resyncTimer = setTimeout(() => this.#scheduleSync(), Math.min(recheckMs, repairMs));
   }
 
   /** Makes the kernel's rules and routes match the desired state. Returns the first error, if any. */
   async #sync(): Promise<string | undefined> {
     this.#desired = this.#computeDesired();
-    this.#desiredJson = JSON.stringify(this.#desired);
+    this.#attemptedJson = JSON.stringify(this.#desired);
     try {
-      if (this.#isNeeded) this.#kernel.subscribe((removerPort) => this.#onNotification(removerPort));
+      if (this.#needsRules) this.#kernel.subscribe((removerPort) => this.#onNotification(removerPort));
     } catch (error) {
       return `subscribe to rules: ${errorText(error)}`;
     }
@@ -204,7 +204,7 @@ export class SourceRoutingDriver {
       routes: [...bySource.routes, ...forAggregates.routes],
     };
     const requests = sourceRequests(wanted, present.value);
-    const isRepair = this.#syncedJson === this.#desiredJson && !this.#isRemovingAll;
+    const isRepair = this.#syncedJson === this.#attemptedJson && !this.#isRemovingAll;
     const { due, nextAt } = isRepair
       ? this.#repairBackoff.due(requests, describeSourceRequest, bootTimeMs())
       : { due: requests, nextAt: NEVER };
@@ -218,8 +218,8 @@ export class SourceRoutingDriver {
       else if (request.kind === 'add-rule' && request.rule.to !== undefined) refused.push(request.rule.to);
       failure ??= error;
     }
-    this.#refused = refused;
-    this.#syncedJson = failure === undefined ? this.#desiredJson : undefined;
+    this.#refusedPrefixes = refused;
+    this.#syncedJson = failure === undefined ? this.#attemptedJson : undefined;
     if (applied.length > 0) this.#report(applied, isRepair);
     if (requests.length === 0) this.#removerPort = undefined;
     return failure;
@@ -229,7 +229,7 @@ export class SourceRoutingDriver {
     const { logger } = this.#options;
     const changes = applied.map(describeSourceRequest);
     if (!isRepair) return logger.info({ changes }, 'source-routing.changed');
-    this.#repairs += applied.length;
+    this.#repairCount += applied.length;
     for (const change of changes) this.#repairBackoff.recordRepair(change, bootTimeMs());
     const by = this.#removerPort === undefined ? {} : { by: netlinkProcess(this.#removerPort) };
     this.#removerPort = undefined;

@@ -26,22 +26,22 @@ const NOTIFICATION_BUFFER_BYTES = 64 * 1024;
 
 /** Reads and changes lbd's policy routing rules, and the routes in their tables, by netlink. Sends one request at a time. */
 export class SourceRoutingKernel {
-  readonly #requests = new RequestSocket();
-  #notifications: RawSocket | undefined;
+  readonly #requestSocket = new RequestSocket();
+  #notificationSocket: RawSocket | undefined;
 
   /**
    * Calls `onChange` when a rule, or a route with lbd's protocol, changes. If another program removed one of lbd's, `onChange` gets
    * that program's netlink port, if the kernel reports it. Throws `SystemError`.
    */
   subscribe(onChange: (removerPort?: number) => void): void {
-    if (this.#notifications !== undefined) return;
+    if (this.#notificationSocket !== undefined) return;
     const socket = openRuleSocket(NOTIFICATION_BUFFER_BYTES, LBD_PROTOCOL);
-    this.#notifications = socket;
+    this.#notificationSocket = socket;
     socket.startPolling({
       onDatagrams: (datagrams) =>
-        onChange(removerOf(datagrams, (portId) => this.#requests.isOwnPort(portId))),
+        onChange(removerOf(datagrams, (portId) => this.#requestSocket.isOwnPort(portId))),
       onError: (error) => {
-        if (error.stopped) this.#notifications = undefined;
+        if (error.stopped) this.#notificationSocket = undefined;
         onChange();
       },
       onThrow: (thrown) => {
@@ -72,9 +72,9 @@ export class SourceRoutingKernel {
 
   /** Sends one request, and returns any error. Adding an existing object or deleting a missing one counts as success. */
   async apply(request: SourceRequest): Promise<string | undefined> {
-    const sequence = this.#requests.takeSequences(1);
+    const sequence = this.#requestSocket.takeSequences(1);
     const bytes = encodeSourceRequest(sequence, request);
-    const exchange = await this.#requests.exchange(bytes, sequence, sequence);
+    const exchange = await this.#requestSocket.exchange(bytes, sequence, sequence);
     if (exchange.kind !== 'answered')
       return `${describeSourceRequest(request)}: ${exchange.errno}: ${exchange.text}`;
     const response = exchange.messages.find((message) => message.kind === 'ack');
@@ -87,18 +87,18 @@ export class SourceRoutingKernel {
   }
 
   close(): void {
-    this.#notifications?.close();
-    this.#notifications = undefined;
-    this.#requests.close();
+    this.#notificationSocket?.close();
+    this.#notificationSocket = undefined;
+    this.#requestSocket.close();
   }
 
   async #dump(
     dumpName: string,
     encode: (sequence: number) => Uint8Array,
   ): Promise<Result<readonly NetlinkMessage[], string>> {
-    const sequence = this.#requests.takeSequences(1);
+    const sequence = this.#requestSocket.takeSequences(1);
     try {
-      return readDump(dumpName, await this.#requests.exchange(encode(sequence), sequence, sequence));
+      return readDump(dumpName, await this.#requestSocket.exchange(encode(sequence), sequence, sequence));
     } catch (error) {
       return fail(errorText(error));
     }

@@ -43,19 +43,19 @@ export class SysctlGuard {
   readonly #logger: Logger;
   readonly #onOriginalsChanged: () => void;
   readonly #root: string | undefined;
-  readonly #originals: Map<string, string>;
+  readonly #originalValues: Map<string, string>;
   #isEnforcing: boolean;
   /** The names of the sysctls that were correct at the last check. If one is wrong now, lbd logs that another program changed it. */
-  #correctKeys: ReadonlySet<string> = new Set();
-  readonly #drifts = new Map<string, number>();
+  #correctSysctls: ReadonlySet<string> = new Set();
+  readonly #driftCounts = new Map<string, number>();
   readonly #writeErrors = new Map<string, string>();
   #interfaces: readonly string[] = [];
   #findings: readonly SysctlFinding[] = [];
   /** Each sysctl's last value by path, so that polls can detect changes. Undefined while any sysctl needs correcting. */
   #lastValues: ReadonlyMap<string, number | undefined> | undefined;
   #stopPolling: () => void = () => {};
-  readonly #watch: SysctlWatch;
-  #checkTimer: NodeJS.Timeout | undefined;
+  readonly #inotifyWatch: SysctlWatch;
+  #deferredCheckTimer: NodeJS.Timeout | undefined;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
   #pollsSinceCheck = 0;
 
@@ -64,8 +64,8 @@ export class SysctlGuard {
     this.#onOriginalsChanged = options.onOriginalsChanged ?? (() => {});
     this.#root = options.root;
     this.#isEnforcing = options.enforce;
-    this.#originals = new Map(options.originals);
-    this.#watch = new SysctlWatch({ logger: options.logger, onWrite: () => this.checkSoon() });
+    this.#originalValues = new Map(options.originals);
+    this.#inotifyWatch = new SysctlWatch({ logger: options.logger, onWrite: () => this.checkSoon() });
   }
 
   /** Corrects the named NICs' sysctls now, and keeps them correct. Other NICs are left alone. Cheap if the NICs are unchanged. */
@@ -80,10 +80,10 @@ export class SysctlGuard {
 
   /** Checks and corrects the sysctls, with a rate limit. For frequent events such as a sysctl write or a link change. */
   checkSoon(): void {
-    if (this.#checkTimer !== undefined) return;
+    if (this.#deferredCheckTimer !== undefined) return;
     const delayMs = this.#checkedAtMs + CHECK_SOON_INTERVAL_MS - performance.now();
     if (delayMs <= 0) return this.check();
-    this.#checkTimer = setTimeout(() => this.check(), delayMs).unref();
+    this.#deferredCheckTimer = setTimeout(() => this.check(), delayMs).unref();
   }
 
   setEnforce(enforce: boolean): void {
@@ -94,12 +94,12 @@ export class SysctlGuard {
 
   /** Reads all watched sysctls, and corrects the wrong ones. */
   check(): void {
-    clearTimeout(this.#checkTimer);
-    this.#checkTimer = undefined;
+    clearTimeout(this.#deferredCheckTimer);
+    this.#deferredCheckTimer = undefined;
     this.#checkedAtMs = performance.now();
     this.#pollsSinceCheck = 0;
     // Set up the inotify watches before reading the sysctls, so that no write is missed.
-    this.#watch.setPaths(this.#sysctls().map((sysctl) => this.#pathOf(sysctl)));
+    this.#inotifyWatch.setPaths(this.#sysctls().map((sysctl) => this.#pathOf(sysctl)));
     const plan = this.#plan();
     const writes = this.#isEnforcing ? plan.writes : [];
     for (const write of writes) this.#write(write);
@@ -107,31 +107,31 @@ export class SysctlGuard {
     this.#updateCorrectKeys(new Set(writes.map(sysctlName)), this.#isEnforcing ? [] : plan.writes);
   }
 
-  #updateCorrectKeys(written: ReadonlySet<string>, leftWrong: readonly SysctlWrite[]): void {
+  #updateCorrectKeys(written: ReadonlySet<string>, skippedWrites: readonly SysctlWrite[]): void {
     for (const key of this.#writeErrors.keys()) if (!written.has(key)) this.#writeErrors.delete(key);
     // An unreadable sysctl does not count as correct. Its NIC may come back with default values, which lbd must not log as tampering.
     const unreadable = this.#findings.filter((finding) => finding.effective === undefined);
-    const incorrectKeys = new Set([...unreadable, ...leftWrong].map(sysctlName));
+    const incorrectKeys = new Set([...unreadable, ...skippedWrites].map(sysctlName));
     for (const key of this.#writeErrors.keys()) incorrectKeys.add(key);
     const keys = this.#sysctls().map(sysctlName);
-    this.#correctKeys = new Set(keys.filter((key) => !incorrectKeys.has(key)));
+    this.#correctSysctls = new Set(keys.filter((key) => !incorrectKeys.has(key)));
   }
 
   /** Each sysctl's value before lbd first changed it, by name, to be saved across restarts. */
   originals(): ReadonlyMap<string, string> {
-    return this.#originals;
+    return this.#originalValues;
   }
 
   states(): readonly SysctlState[] {
-    const rows = this.#findings.map((finding) => this.#state(finding));
+    const rows = this.#findings.map((finding) => this.#statusOf(finding));
     // List a `conf.all` sysctl in the status only if lbd has had to write it.
     for (const sysctl of this.#sysctls().filter((each) => each.interface === ALL_INTERFACES)) {
       const key = sysctlName(sysctl);
-      if (!this.#originals.has(key) && !this.#writeErrors.has(key)) continue;
+      if (!this.#originalValues.has(key) && !this.#writeErrors.has(key)) continue;
       const reading = this.#read(sysctl);
       const effective = reading.kind === 'value' ? reading.value : undefined;
       const error = reading.kind === 'error' ? reading.text : undefined;
-      rows.push(this.#state({ ...sysctl, expected: 'at most 2', effective, error }));
+      rows.push(this.#statusOf({ ...sysctl, expected: 'at most 2', effective, error }));
     }
     return rows;
   }
@@ -139,8 +139,8 @@ export class SysctlGuard {
   /** Stops watching the sysctls. It does not restore them: with the original values, every host would answer ARP for VIPs on kube-ipvs0. */
   close(): void {
     this.#stopPolling();
-    clearTimeout(this.#checkTimer);
-    this.#watch.close();
+    clearTimeout(this.#deferredCheckTimer);
+    this.#inotifyWatch.close();
   }
 
   #plan(): ReturnType<typeof planSysctls> {
@@ -163,7 +163,7 @@ export class SysctlGuard {
   #isUnchanged(): boolean {
     if (this.#lastValues === undefined) return false;
     for (const [path, value] of this.#lastValues)
-      if (value === undefined || this.#watch.read(path) !== value) return false;
+      if (value === undefined || this.#inotifyWatch.read(path) !== value) return false;
     return true;
   }
 
@@ -179,15 +179,15 @@ export class SysctlGuard {
     ]);
   }
 
-  #state(finding: SysctlFinding): SysctlState {
+  #statusOf(finding: SysctlFinding): SysctlState {
     const key = sysctlName(finding);
     return {
       interface: finding.interface,
       key,
       expected: finding.expected,
       current: finding.effective === undefined ? undefined : String(finding.effective),
-      before: this.#originals.get(key),
-      drifts: this.#drifts.get(key) ?? 0,
+      before: this.#originalValues.get(key),
+      drifts: this.#driftCounts.get(key) ?? 0,
       error: this.#writeErrors.get(key) ?? finding.error ?? this.#notEnforcedError(finding),
     };
   }
@@ -221,13 +221,13 @@ export class SysctlGuard {
       return;
     }
     this.#writeErrors.delete(key);
-    if (this.#correctKeys.has(key)) {
-      const drifts = (this.#drifts.get(key) ?? 0) + 1;
-      this.#drifts.set(key, drifts);
+    if (this.#correctSysctls.has(key)) {
+      const drifts = (this.#driftCounts.get(key) ?? 0) + 1;
+      this.#driftCounts.set(key, drifts);
       this.#logger.warn({ key, was, now: write.value, drifts }, 'sysctl.drift');
     } else this.#logger.info({ key, was, now: write.value }, 'sysctl.written');
-    if (was === undefined || this.#originals.has(key)) return;
-    this.#originals.set(key, was);
+    if (was === undefined || this.#originalValues.has(key)) return;
+    this.#originalValues.set(key, was);
     this.#onOriginalsChanged();
   }
 }

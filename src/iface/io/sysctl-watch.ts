@@ -11,8 +11,8 @@ import type { Logger } from '../../lib/log/logger.ts';
 export class SysctlWatch {
   readonly #onWrite: () => void;
   readonly #logger: Logger;
-  readonly #watched = new Map<string, WatchedFile>();
-  #failure: string | undefined;
+  readonly #watchedFiles = new Map<string, WatchedFile>();
+  #watchError: string | undefined;
 
   constructor(options: { readonly onWrite: () => void; readonly logger: Logger }) {
     this.#onWrite = options.onWrite;
@@ -22,17 +22,17 @@ export class SysctlWatch {
   /** Watches exactly these files, by their current inodes. Missing files are skipped. */
   setPaths(paths: readonly string[]): void {
     const wanted = new Set(paths);
-    for (const path of this.#watched.keys()) if (!wanted.has(path)) this.#forget(path);
+    for (const path of this.#watchedFiles.keys()) if (!wanted.has(path)) this.#forget(path);
     let failure: string | undefined;
     for (const path of wanted) failure = this.#watchFile(path) ?? failure;
-    if (failure !== undefined && failure !== this.#failure)
+    if (failure !== undefined && failure !== this.#watchError)
       this.#logger.warn({ error: failure }, 'sysctl.not-watched');
-    this.#failure = failure;
+    this.#watchError = failure;
   }
 
   /** Reads the number in a file; undefined on failure, such as after the NIC was removed. A watched file is kept open for the next read. */
   read(path: string): number | undefined {
-    const file = this.#watched.get(path);
+    const file = this.#watchedFiles.get(path);
     try {
       if (file === undefined) return Number.parseInt(readFileSync(path, 'latin1'), 10);
       file.fd ??= openSync(path, 'r');
@@ -53,13 +53,13 @@ export class SysctlWatch {
   #watchFile(path: string): string | undefined {
     try {
       const inode = statSync(path, { throwIfNoEntry: false })?.ino;
-      const file = this.#watched.get(path);
+      const file = this.#watchedFiles.get(path);
       if (file?.inode === inode) return undefined;
       this.#forget(path);
       if (inode === undefined) return undefined;
       const watcher = watch(path, { persistent: false }, () => this.#onWrite());
       watcher.on('error', () => watcher.close());
-      this.#watched.set(path, { inode, watcher });
+      this.#watchedFiles.set(path, { inode, watcher });
       return undefined;
     } catch (thrown) {
       return errorText(thrown);
@@ -67,10 +67,10 @@ export class SysctlWatch {
   }
 
   #forget(path: string): void {
-    const file = this.#watched.get(path);
+    const file = this.#watchedFiles.get(path);
     file?.watcher.close();
     if (file?.fd !== undefined) closeSync(file.fd);
-    this.#watched.delete(path);
+    this.#watchedFiles.delete(path);
   }
 }
 

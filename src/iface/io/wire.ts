@@ -29,7 +29,7 @@ export type WireOptions = Omit<FrameSocketsOptions<ArpMessage | NdMessage>, 'pro
 
 export class Wire extends FrameSockets<ArpMessage | NdMessage> {
   constructor(options: WireOptions) {
-    super({ ...options, protocols: [ARP, ARP_LOOKUPS, NEIGHBOR_DISCOVERY] });
+    super({ ...options, protocols: [ARP, ORDINARY_ARP_REQUESTS, NEIGHBOR_DISCOVERY] });
   }
 }
 
@@ -44,7 +44,7 @@ const ARP: FrameProtocol<ArpMessage> = {
  * Ordinary ARP requests, which are most of a large subnet's ARP traffic and never urgent for lbd. They get their own low-priority
  * socket, so that a storm of them cannot displace replies and announcements.
  */
-const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
+const ORDINARY_ARP_REQUESTS: FrameProtocol<ArpMessage> = {
   ...ARP,
   filter: arpFilter({ lookups: KEEP_ALL, others: DROP }),
   isLowPriority: true,

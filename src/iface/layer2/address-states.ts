@@ -10,7 +10,7 @@ export class AddressStates {
   #heldV6Count = 0;
   readonly #changedIps = new Set<Ip>();
   /** VIPs that this host has added in a hand-over, but not yet announced. Their previous owner must keep them until the announcement. */
-  readonly #unannounced = new Set<Ip>();
+  readonly #unannouncedVips = new Set<Ip>();
   /** The state of each VIP as last reported to the election. VIPs that are `absent` are omitted. */
   readonly #reportedStates = new Map<Ip, VipStateOnHost>();
 
@@ -39,31 +39,31 @@ export class AddressStates {
   }
 
   set(ip: Ip, vipState: Layer2VipState): void {
-    if (this.#states.get(ip)?.status === 'held') this.#countHeld(ip, -1);
-    if (vipState.status === 'held') this.#countHeld(ip, 1);
-    else this.#unannounced.delete(ip);
+    if (this.#states.get(ip)?.status === 'held') this.#adjustHeldCounts(ip, -1);
+    if (vipState.status === 'held') this.#adjustHeldCounts(ip, 1);
+    else this.#unannouncedVips.delete(ip);
     this.#states.set(ip, vipState);
     this.#changedIps.add(ip);
   }
 
   delete(ip: Ip): void {
-    if (this.#states.get(ip)?.status === 'held') this.#countHeld(ip, -1);
-    this.#unannounced.delete(ip);
+    if (this.#states.get(ip)?.status === 'held') this.#adjustHeldCounts(ip, -1);
+    this.#unannouncedVips.delete(ip);
     if (this.#states.delete(ip)) this.#changedIps.add(ip);
   }
 
-  #countHeld(ip: Ip, delta: 1 | -1): void {
+  #adjustHeldCounts(ip: Ip, delta: 1 | -1): void {
     this.#heldCount += delta;
     if (familyOf(ip) === 'v6') this.#heldV6Count += delta;
   }
 
   /** Delays reporting a handed-over VIP as held until it is announced. Clients then switch before the previous owner releases it. */
   deferUntilAnnounced(ip: Ip): void {
-    this.#unannounced.add(ip);
+    this.#unannouncedVips.add(ip);
   }
 
   onAnnounced(ip: Ip): void {
-    if (this.#unannounced.delete(ip)) this.#changedIps.add(ip);
+    if (this.#unannouncedVips.delete(ip)) this.#changedIps.add(ip);
   }
 
   /** Returns the VIPs whose state changed since the last call. */
@@ -71,7 +71,7 @@ export class AddressStates {
     if (this.#changedIps.size === 0) return [];
     const changes: (readonly [Ip, VipStateOnHost])[] = [];
     for (const ip of this.#changedIps) {
-      const state = this.#unannounced.has(ip) ? 'taking' : electionStateOf(this.#states.get(ip));
+      const state = this.#unannouncedVips.has(ip) ? 'taking' : electionStateOf(this.#states.get(ip));
       if (state === (this.#reportedStates.get(ip) ?? 'absent')) continue;
       if (state === 'absent') this.#reportedStates.delete(ip);
       else this.#reportedStates.set(ip, state);

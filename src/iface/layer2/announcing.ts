@@ -25,7 +25,7 @@ export const ANNOUNCE_AT_MS: Readonly<Record<Family, readonly number[]>> = {
 const FRAMES_PER_S = { first: 5_000, correction: 2_000, repeat: 1_000 } as const;
 const BURST_FRAMES = 256;
 /** If periodic announcements need more frames per second than this, they bypass the switch port's ARP rate limit. */
-const MAX_REMINDERS_PER_S = 4;
+const MAX_PERIODIC_FRAMES_PER_S = 4;
 
 /**
  * The priority class of an announcement. Each class has its own queue.
@@ -80,7 +80,7 @@ const ARP_FORMS = ['first', 'second'] as const;
 const UNSENT_RETRY_MS = 1_000;
 
 export class AnnouncementScheduler {
-  readonly #schedules = new Map<Ip, NextAnnouncement>();
+  readonly #nextByVip = new Map<Ip, NextAnnouncement>();
   /** When each VIP's next announcement is due, by priority. */
   readonly #dueByPriority: Readonly<Record<Priority, Alarms<Ip>>> = {
     first: new Alarms(),
@@ -97,12 +97,12 @@ export class AnnouncementScheduler {
     repeat: new TokenBucket(FRAMES_PER_S.repeat, BURST_FRAMES),
   };
   readonly #rateLimiter: FrameRateLimiter;
-  #advancedAt = instant(0);
+  #lastAdvanceAt = instant(0);
   /** How often each VIP has been announced since it was acquired. */
   readonly #sentCounts = new Map<Ip, number>();
   readonly #unsentCounts = new Map<Ip, number>();
   /** `announce_interval`; 0 disables periodic announcements. */
-  #intervalMs = 0;
+  #periodMs = 0;
 
   constructor(rateLimiter = new FrameRateLimiter()) {
     this.#rateLimiter = rateLimiter;
@@ -151,14 +151,14 @@ export class AnnouncementScheduler {
 
   /** Restarts the series of announcements for `ip`, because clients have seen another MAC for it. */
   restart(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    if (this.#schedules.get(ip)?.priority === 'first') return;
+    if (this.#nextByVip.get(ip)?.priority === 'first') return;
     const priority = 'correction';
     this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, priority, rate: priority, isArpReplyDue: false });
   }
 
   /** Cancels the remaining repeats of a VIP's announcement. A VIP that has not been announced yet keeps its schedule. */
   cancelSeries(ip: Ip): void {
-    const schedule = this.#schedules.get(ip);
+    const schedule = this.#nextByVip.get(ip);
     if (schedule === undefined || !this.#isInSeries(ip)) return;
     if (schedule.priority === 'first' || schedule.priority === 'newVip') return;
     this.#unschedule(ip);
@@ -173,8 +173,8 @@ export class AnnouncementScheduler {
 
   /** Sets the interval for periodic announcements of the `held` VIPs; 0 disables them. */
   setPeriod(intervalMs: number, held: Iterable<readonly [Ip, IfIndex]>, now: Instant): void {
-    if (intervalMs === this.#intervalMs) return;
-    this.#intervalMs = intervalMs;
+    if (intervalMs === this.#periodMs) return;
+    this.#periodMs = intervalMs;
     for (const [ip, ifIndex] of held) {
       if (this.#isInSeries(ip)) continue;
       this.#unschedule(ip);
@@ -205,12 +205,12 @@ export class AnnouncementScheduler {
 
   /** Returns the announcements that are due and within the rate limits, most urgent first. */
   advance(now: Instant): readonly Announcement[] {
-    this.#advancedAt = now;
+    this.#lastAdvanceAt = now;
     const announcements = new Map<Ip, Announcement>();
     const finished: (readonly [Ip, NextAnnouncement])[] = [];
     // Two passes, because sending a gratuitous ARP request in the first pass schedules the gratuitous ARP reply.
     for (const _ of ARP_FORMS) {
-      for (const [ip, schedule] of this.#takeAll(now)) {
+      for (const [ip, schedule] of this.#takeAllDue(now)) {
         const { ifIndex, isArpReplyDue } = schedule;
         const needsArpReply = familyOf(ip) === 'v4' && !isArpReplyDue;
         if (!isArpReplyDue) this.#sentCounts.set(ip, this.count(ip) + 1);
@@ -239,9 +239,9 @@ export class AnnouncementScheduler {
   /** When the rate limits allow the next announcement of this priority class. */
   #readyAt(priority: Priority): Instant {
     const ip = this.#dueByPriority[priority].peekDue(NEVER);
-    const schedule = ip === undefined ? undefined : this.#schedules.get(ip);
+    const schedule = ip === undefined ? undefined : this.#nextByVip.get(ip);
     if (ip === undefined || schedule === undefined) return NEVER;
-    const frameClass = this.#frameClassOf(ip, schedule, this.#advancedAt);
+    const frameClass = this.#frameClassOf(ip, schedule, this.#lastAdvanceAt);
     if (frameClass === undefined) return this.#tokenBuckets[schedule.rate].readyAt(1);
     return this.#rateLimiter.readyAt(frameClass, schedule.ifIndex, ip);
   }
@@ -257,15 +257,15 @@ export class AnnouncementScheduler {
 
   /** The announcement's class in lbd's per-NIC limit on ARP frames; undefined if it bypasses that limit. */
   #frameClassOf(ip: Ip, { priority, ifIndex }: NextAnnouncement, now: Instant): FrameClass | undefined {
-    if (priority === 'reminder' && this.#intervalMs > 0) {
-      const neededPerS = (ARP_FORMS.length * this.#dueByPriority.reminder.size * 1_000) / this.#intervalMs;
-      if (neededPerS > MAX_REMINDERS_PER_S) return undefined;
+    if (priority === 'reminder' && this.#periodMs > 0) {
+      const neededPerS = (ARP_FORMS.length * this.#dueByPriority.reminder.size * 1_000) / this.#periodMs;
+      if (neededPerS > MAX_PERIODIC_FRAMES_PER_S) return undefined;
     }
     return this.#rateLimiter.isSuspended(ifIndex, ip, now) ? undefined : FRAME_CLASSES[priority];
   }
 
   #isInSeries(ip: Ip): boolean {
-    const schedule = this.#schedules.get(ip);
+    const schedule = this.#nextByVip.get(ip);
     return schedule?.nextIndex !== undefined;
   }
 
@@ -287,22 +287,22 @@ export class AnnouncementScheduler {
   }
 
   #schedulePeriodic(ip: Ip, { ifIndex }: Pick<NextAnnouncement, 'ifIndex'>, now: Instant): void {
-    if (this.#intervalMs === 0) return;
-    const at = after(now, this.#intervalMs);
+    if (this.#periodMs === 0) return;
+    const at = after(now, this.#periodMs);
     const priority = 'reminder';
     this.#schedule(ip, { ifIndex, nextIndex: undefined, at, priority, rate: 'repeat', isArpReplyDue: false });
   }
 
-  #takeAll(now: Instant): readonly (readonly [Ip, NextAnnouncement])[] {
+  #takeAllDue(now: Instant): readonly (readonly [Ip, NextAnnouncement])[] {
     const taken: (readonly [Ip, NextAnnouncement])[] = [];
-    for (const priority of PRIORITIES) this.#take(this.#dueByPriority[priority], now, taken);
+    for (const priority of PRIORITIES) this.#takeDue(this.#dueByPriority[priority], now, taken);
     return taken;
   }
 
   /** Moves the announcements that are due and within the rate limits from the schedule to `taken`. */
-  #take(due: Alarms<Ip>, now: Instant, taken: (readonly [Ip, NextAnnouncement])[]): void {
+  #takeDue(due: Alarms<Ip>, now: Instant, taken: (readonly [Ip, NextAnnouncement])[]): void {
     for (let ip = due.peekDue(now); ip !== undefined; ip = due.peekDue(now)) {
-      const schedule = this.#schedules.get(ip);
+      const schedule = this.#nextByVip.get(ip);
       if (schedule === undefined || !this.#admitFrame(ip, schedule, now)) break;
       this.#unschedule(ip);
       taken.push([ip, schedule]);
@@ -311,14 +311,14 @@ export class AnnouncementScheduler {
 
   #schedule(ip: Ip, schedule: NextAnnouncement): void {
     this.#unschedule(ip);
-    this.#schedules.set(ip, schedule);
+    this.#nextByVip.set(ip, schedule);
     this.#dueByPriority[schedule.priority].set(ip, schedule.at);
   }
 
   #unschedule(ip: Ip): void {
-    const schedule = this.#schedules.get(ip);
+    const schedule = this.#nextByVip.get(ip);
     if (schedule === undefined) return;
-    this.#schedules.delete(ip);
+    this.#nextByVip.delete(ip);
     this.#dueByPriority[schedule.priority].cancel(ip);
   }
 }

@@ -107,7 +107,7 @@ export class HeldAddresses {
   allow(allowed: boolean, scope: RenewalScope, now: Instant): boolean {
     if (!this.renewals.allow(allowed, scope)) return false;
     if (!allowed) this.#resumeChecks.interrupt(scope);
-    else this.#resumeChecks.begin(scope, this.#heldIn(scope), now);
+    else this.#resumeChecks.begin(scope, this.#heldVipsIn(scope), now);
     return allowed;
   }
 
@@ -115,7 +115,7 @@ export class HeldAddresses {
   takeUrgentProbes(now: Instant): readonly ProbeFrame[] {
     const { vipStates, reconcileAt } = this.#options;
     const { frames, endedScopes } = this.#resumeChecks.advance(now);
-    for (const scope of endedScopes) for (const { ip } of this.#heldIn(scope)) reconcileAt.set(ip, now);
+    for (const scope of endedScopes) for (const { ip } of this.#heldVipsIn(scope)) reconcileAt.set(ip, now);
     if (endedScopes.length > 0) {
       this.#announceDeferred(now);
       if (vipStates.heldCount > 0) this.renewals.renewNoLaterThan(now);
@@ -196,7 +196,7 @@ export class HeldAddresses {
     this.#resumeChecks.onUnsent(ips, now);
   }
 
-  #heldIn(scope: RenewalScope): readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[] {
+  #heldVipsIn(scope: RenewalScope): readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[] {
     return [...this.#options.vipStates.all].flatMap(([ip, vip]) => {
       if (vip.status !== 'held' || vip.suspendReason !== undefined) return [];
       const { ifIndex } = vip.target;

@@ -7,7 +7,7 @@ import type { Instant } from '../../lib/time.ts';
 import type { HostView } from '../host/nic-selection.ts';
 import type { RenewalScope } from '../probing/resume-checks.ts';
 import type { DesiredAddress, IfIndex, KernelAddress, MemberDaemonState, ProbeCandidate } from '../types.ts';
-import type { WireClaim } from '../wire/wire-claims.ts';
+import type { ArpNdpSender } from '../wire/wire-claims.ts';
 import type { Announcement } from './announcing.ts';
 import type { LastRepair } from './repair-backoff.ts';
 
@@ -61,7 +61,7 @@ export type Event =
   | {
       readonly kind: 'sender-seen';
       readonly ifIndex: IfIndex;
-      readonly claim: WireClaim;
+      readonly sender: ArpNdpSender;
       readonly member?: MemberDaemonState | undefined;
     }
   /** The NIC failed to send the probes for these addresses. */

@@ -63,7 +63,7 @@ export class Layer2Vips {
   readonly #probes: AddressProbes;
   /** Counts all outgoing frames, to keep each NIC below 15 ARP frames per second. */
   readonly #rateLimiter = new FrameRateLimiter();
-  readonly #announcing = new AnnouncementScheduler(this.#rateLimiter);
+  readonly #announcer = new AnnouncementScheduler(this.#rateLimiter);
   /** The VIPs that this host should hold. Undefined until the Services are known; lbd renews the VIPs in the kernel meanwhile. */
   #desired: Map<Ip, DesiredAddress> | undefined;
   readonly #probeAhead: ProbeAhead;
@@ -72,9 +72,9 @@ export class Layer2Vips {
   #effects: Effect[] = [];
   readonly #heldVips: HeldAddresses;
 
-  constructor(settings: Layer2Settings, segmentView?: SubnetKnowledge) {
+  constructor(settings: Layer2Settings, subnetInfo?: SubnetKnowledge) {
     this.#settings = settings;
-    this.#probes = new AddressProbes(this.#probeBudget, segmentView, this.#rateLimiter);
+    this.#probes = new AddressProbes(this.#probeBudget, subnetInfo, this.#rateLimiter);
     this.#probeAhead = new ProbeAhead(
       this.#probes.probing,
       (ip) => this.selectNic(ip),
@@ -84,7 +84,7 @@ export class Layer2Vips {
       {
         vipStates: this.#addressStates,
         kernel: this.#kernel,
-        announcing: this.#announcing,
+        announcing: this.#announcer,
         reconcileAt: this.#reconcileAt,
         probeBudget: this.#probeBudget,
         rateLimiter: this.#rateLimiter,
@@ -93,7 +93,7 @@ export class Layer2Vips {
       },
       settings.lifetimeMs,
     );
-    this.#announcing.setPeriod(settings.announceIntervalMs ?? 0, [], instant(0));
+    this.#announcer.setPeriod(settings.announceIntervalMs ?? 0, [], instant(0));
   }
 
   step(event: Event, now: Instant): readonly Effect[] {
@@ -115,7 +115,7 @@ export class Layer2Vips {
       this.#reconcileAt.first(),
       this.#probeAhead.deadline(),
       this.#probes.deadline(),
-      this.#announcing.deadline(),
+      this.#announcer.deadline(),
       this.#kernel.nextRetryAt,
     );
   }
@@ -168,7 +168,7 @@ export class Layer2Vips {
   }
 
   announcements(ip: Ip): Pick<AddressStatus, 'announcements' | 'unsentFrames'> {
-    return { announcements: this.#announcing.count(ip), unsentFrames: this.#announcing.unsentCount(ip) };
+    return { announcements: this.#announcer.count(ip), unsentFrames: this.#announcer.unsentCount(ip) };
   }
 
   /** Whether an ARP or NDP frame about `ip`, received on this NIC, matters to the state machine. */
@@ -230,7 +230,7 @@ export class Layer2Vips {
       case 'renewals':
         return this.#onRenewals(event, now);
       case 'sender-seen':
-        return this.#onWireClaim(event, now);
+        return this.#onArpNdpSender(event, now);
       case 'probes-unsent':
         this.#heldVips.onProbesUnsent(event.ips, now);
         return this.#probes.onUnsent(event.ips, now);
@@ -331,15 +331,15 @@ export class Layer2Vips {
     if (this.#desired !== undefined) this.#removeOrphans(present);
   }
 
-  #onWireClaim(event: Extract<Event, { kind: 'sender-seen' }>, now: Instant): void {
-    const { claim, ifIndex, member } = event;
-    const { ip, mac } = claim;
+  #onArpNdpSender(event: Extract<Event, { kind: 'sender-seen' }>, now: Instant): void {
+    const { sender, ifIndex, member } = event;
+    const { ip, mac } = sender;
     if (this.#nicAssignment.host.macs.has(mac) || !this.isInterestedIn(ip, ifIndex)) return;
     const vip = this.#addressStates.get(ip);
     if (vip?.status === 'held') {
-      if (claim.kind === 'wants') return;
+      if (sender.kind === 'wants') return;
       const acquisition = this.desired(ip)?.acquisition;
-      if (member === undefined && claim.isReply && this.#probes.onLateReply(ip, ifIndex, mac, now))
+      if (member === undefined && sender.isReply && this.#probes.onLateReply(ip, ifIndex, mac, now))
         return this.#yieldToOtherMachine(ip, vip, now);
       if (member === undefined && this.desired(ip)?.isLeaseLost === true)
         return this.#yieldToOtherMachine(ip, vip, now);
@@ -354,7 +354,7 @@ export class Layer2Vips {
     const { probing } = this.#probes;
     // A machine outside the cluster has just answered for this IP. Ignore a member's frame, which would overwrite that conflict.
     if (member !== undefined && probing.isFoundInUse(ip)) return;
-    if (member === undefined && claim.isReply && probing.recordConfirmationReply(ip) && vip === undefined) {
+    if (member === undefined && sender.isReply && probing.recordConfirmationReply(ip) && vip === undefined) {
       probing.recordReply(ip, ifIndex, mac, now, CONFLICT_RETRY_MS);
       this.#effects.push({ kind: 'probe-result-changed' });
       return;
@@ -362,7 +362,7 @@ export class Layer2Vips {
     const previous = this.probeResult(ip, now);
     const isConfirming = probing.isConfirming(ip);
     const ownMac = this.#nicAssignment.macOf(ifIndex);
-    if (!this.#probes.onWireClaim(claim, ifIndex, ownMac, member === 'ended', now)) return;
+    if (!this.#probes.onArpNdpSender(sender, ifIndex, ownMac, member === 'ended', now)) return;
     const isMemberReleasing = member !== undefined && vip === undefined;
     if (isMemberReleasing) this.#probeAhead.onMemberReply(ip, previous, now);
     if ((previous?.kind !== 'answered' || isMemberReleasing) && (isConfirming || this.#probeAhead.has(ip)))
@@ -430,7 +430,7 @@ export class Layer2Vips {
     if (vip.status !== 'adding') return;
     if (outcome.errno === 'ETIME') {
       this.#probes.onAddTimedOut(ip);
-      return this.#probe(ip, vip.target, vip.attempts, now);
+      return this.#restartProbing(ip, vip.target, vip.attempts, now);
     }
     if (outcome.errno === 'EEXIST') {
       // Another program seems to have added the address first. Leave it alone until the netlink notification shows who added it.
@@ -513,7 +513,7 @@ export class Layer2Vips {
     }
   }
 
-  #probe(ip: Ip, target: NicAndPrefix, attempts: number, now: Instant): void {
+  #restartProbing(ip: Ip, target: NicAndPrefix, attempts: number, now: Instant): void {
     this.#addressStates.set(ip, { status: 'probing', target, attempts });
     this.#acquire(ip, target, now);
   }
@@ -555,18 +555,18 @@ export class Layer2Vips {
 
   /** Handles a missed renewal deadline. Another host may hold the VIP by now, so lbd removes it and probes before adding it again. */
   #reacquire(ip: Ip, vip: HeldVip, now: Instant): void {
-    this.#announcing.stop(ip);
+    this.#announcer.stop(ip);
     this.#probes.markAcquisitionUsed(ip);
     this.#kernel.remove(ip, vip.target);
     this.#report({ kind: 'lost', ip, ifIndex: vip.target.ifIndex });
-    this.#probe(ip, vip.target, 0, now);
+    this.#restartProbing(ip, vip.target, 0, now);
   }
 
   /** Releases a VIP to another machine, and probes it again. The machine either replied late to a probe, or now has the DHCP lease. */
   #yieldToOtherMachine(ip: Ip, { target }: Pick<HeldVip, 'target'>, now: Instant): void {
-    this.#announcing.stop(ip);
+    this.#announcer.stop(ip);
     this.#kernel.remove(ip, target);
-    this.#probe(ip, target, 0, now);
+    this.#restartProbing(ip, target, 0, now);
   }
 
   #release(ip: Ip, now: Instant): void {
@@ -584,7 +584,7 @@ export class Layer2Vips {
   #forget(ip: Ip): void {
     this.#addressStates.delete(ip);
     this.#reconcileAt.cancel(ip);
-    this.#announcing.stop(ip);
+    this.#announcer.stop(ip);
     this.#heldVips.forget(ip);
     this.#probes.forget(ip);
   }

@@ -17,7 +17,7 @@ const RENEWAL_CPU_MS = 0.05;
 /** The extra CPU time of an IPv6 renewal for each IPv6 address on the host. The kernel iterates over all (addrconf_verify_rtnl). */
 const V6_CPU_MS_PER_ADDRESS = 0.0004;
 /** The upper limit when lbd extends the kernel lifetime for many VIPs. It bounds how long a dead daemon's VIPs stay. */
-const MAX_GROWN_LIFETIME_MS = 3_600_000;
+const MAX_EXTENDED_LIFETIME_MS = 3_600_000;
 const RENEW_DEADLINE_FRACTION = 0.5;
 const RENEW_RETRY_FRACTION = 1 / 32;
 const MIN_RETRY_MS = 250;
@@ -35,7 +35,7 @@ export function lifetimeFor(configuredMs: number, load: RenewalLoad): number {
   if (configuredMs === 0) return 0;
   const neededMs = renewalCostMs(load) / (MAX_RENEWAL_CPU_SHARE * RENEW_FRACTION);
   const grownMs = Math.ceil(neededMs / configuredMs) * configuredMs;
-  return Math.max(configuredMs, Math.min(grownMs, MAX_GROWN_LIFETIME_MS));
+  return Math.max(configuredMs, Math.min(grownMs, MAX_EXTENDED_LIFETIME_MS));
 }
 
 /** The initial state of a VIP that this host has just added or adopted. */

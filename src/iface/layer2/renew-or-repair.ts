@@ -63,9 +63,9 @@ function isChanged(vip: HeldVip, inKernel: KernelVip, lifetimeMs: number, now: I
   if (expectedUntil === NEVER) return lifetimeMs === 0;
   // Detect a changed lifetime: if longer, the VIP would outlive a dead daemon; if shorter, it would expire before its renewal. The
   // accepted range also covers a renewal in flight, whose lifetime may differ from the last one.
-  const earliest = Math.min(expectedUntil, after(now, lifetimeMs));
-  const latest = Math.max(expectedUntil, after(now, lifetimeMs));
+  const minExpiry = Math.min(expectedUntil, after(now, lifetimeMs));
+  const maxExpiry = Math.max(expectedUntil, after(now, lifetimeMs));
   return (
-    inKernel.validUntil > latest + LIFETIME_SLACK_MS || inKernel.validUntil < earliest - LIFETIME_SLACK_MS
+    inKernel.validUntil > maxExpiry + LIFETIME_SLACK_MS || inKernel.validUntil < minExpiry - LIFETIME_SLACK_MS
   );
 }

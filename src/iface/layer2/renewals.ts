@@ -12,10 +12,10 @@ const MAX_LATENESS_MS = 20;
  * isolation, a host must first confirm that it still owns its VIPs. Until then it adds and renews none on the affected NIC.
  */
 export class Renewals {
-  #nextAt: Instant = NEVER;
+  #nextBatchAt: Instant = NEVER;
   #isAllowedGlobally = true;
   readonly #forbiddenScopes = new Map<string, RenewalScope>();
-  #lifetimeEndsAt: Instant | undefined;
+  #lastExpiryAt: Instant | undefined;
   #renewedAt: Instant | undefined;
 
   /** Allows or forbids renewing the VIPs of the NIC or subnet in `scope`. Returns whether that is a change. */
@@ -41,17 +41,17 @@ export class Renewals {
   }
 
   get nextAt(): Instant {
-    return this.#nextAt;
+    return this.#nextBatchAt;
   }
 
   renewNoLaterThan(nextAt: Instant): void {
-    this.#nextAt = earliest(this.#nextAt, nextAt);
+    this.#nextBatchAt = earliest(this.#nextBatchAt, nextAt);
   }
 
   /** Schedules the next batch of renewals at a fixed rate, without drift. Other hosts rely on that to predict when these VIPs expire. */
   onBatchSent(now: Instant, lifetimeMs: number, hasVips: boolean): void {
-    const isOnTime = now >= this.#nextAt && now <= after(this.#nextAt, MAX_LATENESS_MS);
-    this.#nextAt = hasVips ? nextRenewalAt(isOnTime ? this.#nextAt : now, lifetimeMs) : NEVER;
+    const isOnTime = now >= this.#nextBatchAt && now <= after(this.#nextBatchAt, MAX_LATENESS_MS);
+    this.#nextBatchAt = hasVips ? nextRenewalAt(isOnTime ? this.#nextBatchAt : now, lifetimeMs) : NEVER;
   }
 
   /** Records that the kernel accepted a request, sent at `sentAt`, to add or renew a VIP until `validUntil`. */
@@ -62,18 +62,17 @@ export class Renewals {
 
   /** Records a VIP's kernel expiry time, to track the latest one among all VIPs. */
   recordExpiry(validUntil: Instant): void {
-    if (this.#lifetimeEndsAt === undefined || validUntil > this.#lifetimeEndsAt)
-      this.#lifetimeEndsAt = validUntil;
+    if (this.#lastExpiryAt === undefined || validUntil > this.#lastExpiryAt) this.#lastExpiryAt = validUntil;
   }
 
   /** Forgets when the last VIP expires, because all VIPs are about to get new lifetimes, or none is held. */
   forgetLastExpiry(): void {
-    this.#lifetimeEndsAt = undefined;
+    this.#lastExpiryAt = undefined;
   }
 
   /** Time until the last VIP's kernel lifetime expires if lbd stops renewing; undefined if a VIP is permanent. */
   lifetimeLeftMs(now: Instant): number | undefined {
-    const endsAt = this.#lifetimeEndsAt ?? now;
+    const endsAt = this.#lastExpiryAt ?? now;
     return endsAt === NEVER ? undefined : Math.max(0, endsAt - now);
   }
 

@@ -134,12 +134,12 @@ export function destinationType(register: number): Attribute {
   );
 }
 
-function routeNicFor(address: number, register: number): Attribute {
+function routeNicFor(fibFlag: number, register: number): Attribute {
   return expression(
     'fib',
     [NFTA_FIB_DREG, register],
     [NFTA_FIB_RESULT, NFT_FIB_RESULT_OIFNAME],
-    [NFTA_FIB_FLAGS, address],
+    [NFTA_FIB_FLAGS, fibFlag],
   );
 }
 
@@ -224,17 +224,17 @@ export function verdict(code: number, chain?: string): Attribute {
 }
 
 /** Sends a copy of the packet to the next hop in register `address`. The optional register `nic` holds the outgoing interface. */
-export function duplicate(address: number, nic?: number): Attribute {
+export function duplicate(ipRegister: number, nic?: number): Attribute {
   const device: readonly Attribute[] = nic === undefined ? [] : [[NFTA_DUP_SREG_DEV, nic]];
-  return expression('dup', [NFTA_DUP_SREG_ADDR, address], ...device);
+  return expression('dup', [NFTA_DUP_SREG_ADDR, ipRegister], ...device);
 }
 
 /** Forwards the frame to the next hop in register `address`, through the NIC in register `nic`. This host does not process it further. */
-export function forward(address: number, nic: number, family: number): Attribute {
+export function forward(ipRegister: number, nic: number, family: number): Attribute {
   return expression(
     'fwd',
     [NFTA_FWD_SREG_DEV, nic],
-    [NFTA_FWD_SREG_ADDR, address],
+    [NFTA_FWD_SREG_ADDR, ipRegister],
     [NFTA_FWD_NFPROTO, family],
   );
 }

@@ -118,7 +118,7 @@ export function nicFromBytes(bytes: Uint8Array): IfIndex {
 }
 
 /** Converts the interface index in `register` to or from the XORed form that lbd's nftables sets store. */
-function convertNic(register: number): Attribute {
+function xorNicIndex(register: number): Attribute {
   return bitwise(register, u32Host(~0), u32Host(NIC_INDEX_XOR));
 }
 
@@ -127,7 +127,7 @@ export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute
   return [
     meta(NFT_META_IIF, register),
     bitwise(register, u32Host(0), nicBytes(ifIndex)),
-    convertNic(register),
+    xorNicIndex(register),
   ];
 }
 
@@ -135,13 +135,13 @@ export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute
  * Loads a set key, starting at NFT_REG_1: the packet's input or output NIC (NFT_META_IIF or NFT_META_OIF), then a packet field. The
  * NIC comes first, because after `dup to` and `snat to`, nft parses an operator only in the first part of a key.
  */
-export function nicKey(nic: number, field: Field): readonly Attribute[] {
-  return [...loadNic(nic), payload(field, NFT_REG32_01)];
+export function nicKey(nicMetaKey: number, field: Field): readonly Attribute[] {
+  return [...loadNic(nicMetaKey), payload(field, NFT_REG32_01)];
 }
 
 /** Loads the index of the packet's input or output NIC into NFT_REG_1, XORed as in set keys. */
-export function loadNic(nic: number): readonly Attribute[] {
-  return [meta(nic, NFT_REG_1), convertNic(NFT_REG_1)];
+export function loadNic(nicMetaKey: number): readonly Attribute[] {
+  return [meta(nicMetaKey, NFT_REG_1), xorNicIndex(NFT_REG_1)];
 }
 
 /** Loads the packet's input NIC and destination address as a set key, starting at NFT_REG_1. */
@@ -292,8 +292,8 @@ export function isToThisHost(isLocal: boolean): readonly Attribute[] {
 }
 
 /** Matches packets that enter (NFT_META_IIF) or leave (NFT_META_OIF) through the loopback interface. */
-export function byLoopback(nic: number): readonly Attribute[] {
-  return [meta(nic, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, u32Host(LOOPBACK_IFINDEX))];
+export function byLoopback(nicMetaKey: number): readonly Attribute[] {
+  return [meta(nicMetaKey, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, u32Host(LOOPBACK_IFINDEX))];
 }
 
 /** Encodes a set key of an address, a protocol and a port. Each part is padded to 32 bits. */

@@ -157,9 +157,9 @@ export function decodeDatagram(datagram: Uint8Array): DecodedDatagram {
 }
 
 /** A decoded message, undefined if lbd does not use it, or an error code if it is malformed. */
-type Body = NetlinkMessage | undefined | 'bad-body' | 'bad-attribute';
+type DecodedBody = NetlinkMessage | undefined | 'bad-body' | 'bad-attribute';
 
-function decodeBody(type: number, flags: number, header: Header, reader: ByteReader): Body {
+function decodeBody(type: number, flags: number, header: Header, reader: ByteReader): DecodedBody {
   switch (type) {
     case RTM_NEWLINK:
     case RTM_DELLINK:
@@ -187,7 +187,7 @@ function decodeBody(type: number, flags: number, header: Header, reader: ByteRea
   }
 }
 
-function decodeLink(event: 'new' | 'del', header: Header, reader: ByteReader): Body {
+function decodeLink(event: 'new' | 'del', header: Header, reader: ByteReader): DecodedBody {
   const family = reader.u8();
   reader.skip(1);
   const type = reader.u16Host();
@@ -221,7 +221,7 @@ function decodeLinkKind(linkInfo: Uint8Array): string | undefined {
   return undefined;
 }
 
-function decodeAddress(event: 'new' | 'del', header: Header, reader: ByteReader): Body {
+function decodeAddress(event: 'new' | 'del', header: Header, reader: ByteReader): DecodedBody {
   const family = reader.u8();
   const prefixLength = reader.u8();
   let flags = reader.u8();
@@ -274,7 +274,7 @@ function lifetimeFromWire(seconds: number): number {
   return seconds === INFINITY_LIFE_TIME ? Number.POSITIVE_INFINITY : seconds;
 }
 
-function decodeRoute(event: 'new' | 'del', header: Header, reader: ByteReader): Body {
+function decodeRoute(event: 'new' | 'del', header: Header, reader: ByteReader): DecodedBody {
   const family = reader.u8();
   const length = reader.u8();
   reader.skip(2);
@@ -324,7 +324,7 @@ function decodeRoute(event: 'new' | 'del', header: Header, reader: ByteReader): 
   return { ...header, kind: 'route', event, routes };
 }
 
-function decodeNeighbour(event: 'new' | 'del', header: Header, reader: ByteReader): Body {
+function decodeNeighbour(event: 'new' | 'del', header: Header, reader: ByteReader): DecodedBody {
   const family = reader.u8();
   reader.skip(3);
   const ifIndex = reader.u32Host() as IfIndex;
@@ -347,7 +347,7 @@ function decodeNeighbour(event: 'new' | 'del', header: Header, reader: ByteReade
 }
 
 /** Decodes a rule that looks up a table or drops packets. Rules with another action are not lbd's, and are ignored. */
-function decodeRule(event: 'new' | 'del', header: Header, reader: ByteReader): Body {
+function decodeRule(event: 'new' | 'del', header: Header, reader: ByteReader): DecodedBody {
   const family = reader.u8();
   const destinationLength = reader.u8();
   const length = reader.u8();
@@ -364,7 +364,7 @@ function decodeRule(event: 'new' | 'del', header: Header, reader: ByteReader): B
   let incoming: string | undefined;
   let priority = 0;
   let protocol = 0;
-  let suppressed: number | undefined;
+  let rawSuppressLength: number | undefined;
   const attributes = new NetlinkAttributes(reader);
   while (attributes.next()) {
     if (attributes.type === FRA_SRC) source = ipFromBytes(attributes.value()) ?? source;
@@ -373,7 +373,7 @@ function decodeRule(event: 'new' | 'del', header: Header, reader: ByteReader): B
     else if (attributes.type === FRA_PRIORITY) priority = attributes.u32();
     else if (attributes.type === FRA_TABLE) table = attributes.u32();
     else if (attributes.type === FRA_PROTOCOL) protocol = attributes.u8();
-    else if (attributes.type === FRA_SUPPRESS_PREFIXLEN) suppressed = attributes.u32();
+    else if (attributes.type === FRA_SUPPRESS_PREFIXLEN) rawSuppressLength = attributes.u32();
   }
   if (attributes.malformed) return 'bad-attribute';
   const ipFamily = family === AF_INET ? 'v4' : 'v6';
@@ -382,7 +382,7 @@ function decodeRule(event: 'new' | 'del', header: Header, reader: ByteReader): B
   if (familyOf(destination) !== ipFamily || destinationLength > bits) return 'bad-body';
   const network = length === 0 ? source : prefixOf(source, length).network;
   // The kernel sends 2^32 - 1 for a rule without `suppress_prefixlength`.
-  const suppressPrefixLength = suppressed === 0xffff_ffff ? undefined : suppressed;
+  const suppressPrefixLength = rawSuppressLength === 0xffff_ffff ? undefined : rawSuppressLength;
   const rule: KernelRule = {
     priority,
     from: { network, length },
@@ -428,7 +428,7 @@ function decodeHops(value: Uint8Array): readonly Hop[] {
   return hops;
 }
 
-function decodeAck(flags: number, header: Header, reader: ByteReader): Body {
+function decodeAck(flags: number, header: Header, reader: ByteReader): DecodedBody {
   const errno = -reader.i32Host();
   const requestLength = reader.u32Host();
   reader.skip(NLMSG_HDRLEN - 4);
@@ -441,7 +441,7 @@ function decodeAck(flags: number, header: Header, reader: ByteReader): Body {
   return { ...header, kind: 'ack', status: readStatus(errno, flags, reader) };
 }
 
-function decodeDone(flags: number, header: Header, reader: ByteReader): Body {
+function decodeDone(flags: number, header: Header, reader: ByteReader): DecodedBody {
   // NLMSG_DONE carries an errno, except on kernels before 2.6.33, which may send only the header.
   const errno = reader.remaining >= 4 ? -reader.i32Host() : 0;
   // Some dumps end with a positive message count instead of an errno.

@@ -48,7 +48,7 @@ import {
 /** The maximum length of an interface name, including its final NUL (linux/if.h). */
 const IFNAMSIZ = 16;
 
-const LINK_TYPES = {
+const MESSAGE_TYPES = {
   'create-link': RTM_NEWLINK,
   'configure-link': RTM_SETLINK,
   'raise-link': RTM_SETLINK,
@@ -67,7 +67,7 @@ export function writeLinkRequest(
   flags: number,
   request: LinkRequest,
 ): void {
-  const start = beginMessage(writer, LINK_TYPES[request.kind], flags, sequence);
+  const start = beginMessage(writer, MESSAGE_TYPES[request.kind], flags, sequence);
   switch (request.kind) {
     case 'create-link':
       writeHeader(writer, 0 as IfIndex, 0);

@@ -16,7 +16,7 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, exponentialBackoffMs, type Instant } from '../../lib/time.ts';
 import type { IfIndex, ProbeResult } from '../types.ts';
 import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
-import type { WireClaim } from '../wire/wire-claims.ts';
+import type { ArpNdpSender } from '../wire/wire-claims.ts';
 import {
   COMPETING_PROBE_WAIT_MS,
   FailoverProbes,
@@ -45,7 +45,7 @@ const REACQUIRE_TIMING = uniformTiming(20);
 const REACQUIRE_RESULT_VALID_MS = 300;
 const CONFLICT_FIRST_RETRY_MS = 1_000;
 /** The delay before lbd probes a VIP's previous owner again. It gives that host's kernel time to remove hundreds of addresses. */
-const KERNEL_REMOVAL_MS = 100;
+const REPROBE_OLD_OWNER_MS = 100;
 /** The time limit for adding a new VIP once its probes got no reply. After that, lbd probes again. Adding 10,000 VIPs takes 2 s. */
 const ADD_WITHIN_MS = 5_000;
 /** The time limit for adding a VIP that other hosts may also be acquiring. After that, lbd must probe the VIP again. */
@@ -91,16 +91,16 @@ export class AddressProbes {
   readonly probing: Probing;
   readonly #failoverProbes: FailoverProbes;
   readonly #nicPolls = new NicPolls();
-  readonly #segmentView: SubnetKnowledge | undefined;
+  readonly #subnetInfo: SubnetKnowledge | undefined;
   readonly #rateLimiter: FrameRateLimiter;
   /** How this host acquires each VIP that it should hold, and how far probing has got. */
   readonly #acquisitions = new Map<Ip, AcquisitionState>();
 
-  constructor(budget = probeBudget(), segmentView?: SubnetKnowledge, rateLimiter = new FrameRateLimiter()) {
+  constructor(budget = probeBudget(), subnetInfo?: SubnetKnowledge, rateLimiter = new FrameRateLimiter()) {
     this.probing = new Probing(budget, rateLimiter);
     this.#rateLimiter = rateLimiter;
-    this.#failoverProbes = new FailoverProbes(budget, segmentView);
-    this.#segmentView = segmentView;
+    this.#failoverProbes = new FailoverProbes(budget, subnetInfo);
+    this.#subnetInfo = subnetInfo;
   }
 
   /**
@@ -110,7 +110,7 @@ export class AddressProbes {
   timingFor(ip: Ip, ifIndex: IfIndex, now: Instant): ProbeTiming {
     const result = this.probing.resultOf(ip, now);
     if (result?.kind === 'answered' && result.releasingSince === undefined) return SLOW_TIMING;
-    const mac = this.#segmentView?.recentClaims?.macUsing(ip, ifIndex, now);
+    const mac = this.#subnetInfo?.recentSenders?.macUsing(ip, ifIndex, now);
     return mac === undefined || this.isMember(mac) ? FAST_TIMING : SLOW_TIMING;
   }
 
@@ -183,12 +183,12 @@ export class AddressProbes {
   }
 
   isMember(mac: Mac): boolean {
-    return this.#segmentView?.memberOf?.(mac) !== undefined;
+    return this.#subnetInfo?.memberOf?.(mac) !== undefined;
   }
 
   /** Whether `mac` belongs to a member whose lbd has exited, and whose kernel may still hold VIPs. */
   hasLbdExited(mac: Mac): boolean {
-    return this.#segmentView?.memberOf?.(mac) === 'ended';
+    return this.#subnetInfo?.memberOf?.(mac) === 'ended';
   }
 
   /** Stops probing `ip`, and discards its probe results. */
@@ -206,7 +206,7 @@ export class AddressProbes {
     if (this.#failoverProbes.isFree(ip, now)) return FREE;
     const result = this.probing.resultOf(ip, now);
     const isOutdated =
-      result !== undefined && this.#segmentView?.recentClaims?.isUsedAfter(ip, ifIndex, result.at) === true;
+      result !== undefined && this.#subnetInfo?.recentSenders?.isUsedAfter(ip, ifIndex, result.at) === true;
     if (result?.kind === 'silent' && !isOutdated && kind !== 'take-over') {
       if (kind === 'first') this.probing.confirm(ip, ifIndex, now);
       if (kind === 'first' || now <= after(result.at, REACQUIRE_RESULT_VALID_MS)) return FREE;
@@ -256,26 +256,26 @@ export class AddressProbes {
    * Handles an ARP or NDP frame about an address that this host does not hold. Returns whether the address must be reconciled.
    * `hasSenderExited` is true if the sender is a member whose lbd has exited.
    */
-  onWireClaim(
-    claim: WireClaim,
+  onArpNdpSender(
+    sender: ArpNdpSender,
     ifIndex: IfIndex,
     ownMac: Mac | undefined,
     hasSenderExited: boolean,
     now: Instant,
   ): boolean {
-    const { ip, mac, kind } = claim;
-    if (claim.isReply) this.#nicPolls.onReply(ip, mac, now);
+    const { ip, mac, kind } = sender;
+    if (sender.isReply) this.#nicPolls.onReply(ip, mac, now);
     if (kind === 'wants') {
       if (ownMac !== undefined) this.#onCompetingProbe(ip, mac, ownMac, ifIndex, now);
       return false;
     }
     const state = this.#acquisitions.get(ip);
-    if (state !== undefined && isStillServed(state, mac)) return this.#rejoinGroup(ip, state, now);
+    if (state !== undefined && isStillServed(state, mac)) return this.#onOldOwnerReply(ip, state, now);
     const hasLbdExited = hasSenderExited && this.#hadLaterOwner(ip, mac);
-    const sender = this.#failoverProbes.onWireClaim(claim, ifIndex, now, hasLbdExited);
-    if (sender === 'previous-owner' || hasLbdExited) return false;
-    const retryMs = this.#conflictBackoffMs(ip, sender === 'other' || this.probing.isProbing(ip));
-    if (sender === 'irrelevant') return this.probing.onWireClaim(ip, mac, now, retryMs);
+    const senderRole = this.#failoverProbes.onArpNdpSender(sender, ifIndex, now, hasLbdExited);
+    if (senderRole === 'previous-owner' || hasLbdExited) return false;
+    const retryMs = this.#conflictBackoffMs(ip, senderRole === 'other' || this.probing.isProbing(ip));
+    if (senderRole === 'irrelevant') return this.probing.onArpNdpSender(ip, mac, now, retryMs);
     this.probing.recordReply(ip, ifIndex, mac, now, retryMs);
     return true;
   }
@@ -284,9 +284,9 @@ export class AddressProbes {
    * Handles a reply for `ip` from a failed host that has dropped its other VIPs. Its kernel may still be removing them, so lbd probes
    * once more, slowly. After a second reply, the failover waits for that host again. Returns whether `ip` must be reconciled.
    */
-  #rejoinGroup(ip: Ip, state: AcquisitionState, now: Instant): boolean {
+  #onOldOwnerReply(ip: Ip, state: AcquisitionState, now: Instant): boolean {
     if (state.reprobeAt === undefined && this.probing.isProbing(ip)) {
-      state.reprobeAt = after(now, KERNEL_REMOVAL_MS);
+      state.reprobeAt = after(now, REPROBE_OLD_OWNER_MS);
       this.probing.restart(ip, state.reprobeAt, SLOW_TIMING);
     }
     if (state.reprobeAt !== undefined && now < state.reprobeAt) return false;

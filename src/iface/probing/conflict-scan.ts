@@ -33,7 +33,7 @@ type Scan = {
   dueAt: Instant;
   /** The earliest time for the next burst of probes, even if it is overdue. */
   notBefore: Instant;
-  sentInBurst: number;
+  probesSentInBurst: number;
 };
 
 type MayProbe = (ip: Ip, ifIndex: IfIndex) => boolean | undefined;
@@ -55,7 +55,7 @@ export class ConflictScan {
       ips: new Set(),
       dueAt: firstAt,
       notBefore: now,
-      sentInBurst: 0,
+      probesSentInBurst: 0,
     };
     this.#scans.set(key, scan);
     scan.ips.delete(ip);
@@ -93,7 +93,7 @@ export class ConflictScan {
     const probed: Ip[] = [];
     // The loop moves each visited VIP to the end of the set. `take()` stops it after one pass.
     for (const ip of ips.values().take(ips.size)) {
-      if (scan.sentInBurst >= probesPerBurst(scan)) break;
+      if (scan.probesSentInBurst >= probesPerBurst(scan)) break;
       const isAllowed = mayProbe(ip, ifIndex);
       if (isAllowed === true && !this.#rateLimiter.take('scan', ifIndex, ip, now)) {
         scan.notBefore = this.#rateLimiter.readyAt('scan', ifIndex, ip);
@@ -103,9 +103,9 @@ export class ConflictScan {
       if (isAllowed !== undefined) ips.add(ip);
       if (isAllowed !== true) continue;
       probed.push(ip);
-      scan.sentInBurst += 1;
+      scan.probesSentInBurst += 1;
     }
-    scan.sentInBurst = 0;
+    scan.probesSentInBurst = 0;
     scan.dueAt = after(latest(scan.dueAt, after(now, -MAX_CATCH_UP_MS)), burstIntervalMs(scan));
     scan.notBefore = after(now, MIN_BURST_GAP_MS / 2);
     return probed;

@@ -41,7 +41,7 @@ const NODE_IP_POLL_INTERVAL_MS = 50;
  * If a failed host's VIPs still answer but its node IP misses this many probes, lbd concludes that a switch is answering by proxy.
  * The number equals `RECHECK_PROBE_COUNT`, so that packet loss does not lead to that conclusion.
  */
-const MAX_NODE_IP_MISSES = 5;
+const MAX_NODE_IP_TIMEOUTS = 5;
 const PROXY_POLL_INTERVAL_MS = 250;
 /** While no machine replies at all, the delay between probes is this fraction of the time spent probing so far. */
 const ISOLATED_BACKOFF_FRACTION = 0.06;
@@ -219,7 +219,7 @@ export function nextNodeIpPollAt(group: FailoverGroup, now: Instant): Instant {
 
 /** Whether a switch is answering by proxy ARP for a failed host: the host's VIPs reply, but its node IP does not. */
 export function isAnsweredBySwitch({ phase, nodeIpPoll }: FailoverGroup): boolean {
-  return phase.status === 'polling' && nodeIpPoll.misses >= MAX_NODE_IP_MISSES;
+  return phase.status === 'polling' && nodeIpPoll.misses >= MAX_NODE_IP_TIMEOUTS;
 }
 
 /** When a failed host's VIPs have certainly expired. Later replies come from a switch's proxy ARP. `NEVER` for permanent VIPs. */

@@ -25,8 +25,8 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex, MemberDaemonState } from '../types.ts';
-import type { RecentWireClaims } from '../wire/recent-claims.ts';
-import type { WireClaim } from '../wire/wire-claims.ts';
+import type { RecentArpNdpSenders } from '../wire/recent-claims.ts';
+import type { ArpNdpSender } from '../wire/wire-claims.ts';
 import {
   dueAt,
   EXPIRY_SAMPLE_COUNT,
@@ -56,7 +56,7 @@ import { type ProbeFrame, probeBudget, STALL_THRESHOLD_MS } from './probing.ts';
 
 export const SAMPLE_COUNT = 3;
 /** The most VIPs of one failed host that lbd probes at once. The sample grows when another standby probes other VIPs of that host. */
-const MAX_SAMPLES = EXPIRY_SAMPLE_COUNT + SAMPLE_COUNT;
+const MAX_SAMPLED_VIPS = EXPIRY_SAMPLE_COUNT + SAMPLE_COUNT;
 /** A failover sends extra probes while no other host replies. After this many, it slows down, and a reply restarts the probe series. */
 const BACKOFF_AFTER_PROBES = 3;
 export const COMPETING_PROBE_WAIT_MS = 100;
@@ -99,7 +99,7 @@ export type ConnectivityOf = (ifIndex: IfIndex, ip: Ip) => ReplyEvidence | undef
 /** What lbd knows about other machines without probing: from gossip, and from overheard ARP and NDP frames. */
 export type SubnetKnowledge = {
   readonly connectivityOf?: ConnectivityOf | undefined;
-  readonly recentClaims?: RecentWireClaims;
+  readonly recentSenders?: RecentArpNdpSenders;
   /** Returns the state of the lbd daemon on the member with this MAC; undefined if no other member has the MAC. */
   readonly memberOf?: ((mac: Mac) => MemberDaemonState | undefined) | undefined;
 };
@@ -111,35 +111,35 @@ type PendingOutput = {
 
 export class FailoverProbes {
   readonly #groups = new Map<string, FailoverGroup>();
-  readonly #groupOf = new Map<Ip, FailoverGroup>();
+  readonly #groupByVip = new Map<Ip, FailoverGroup>();
   readonly #foundFreeAt = new Map<Ip, Instant>();
   readonly #probeBudget: TokenBucket;
-  readonly #segmentView: SubnetKnowledge;
-  #stillServed: StillServed[] = [];
+  readonly #subnetInfo: SubnetKnowledge;
+  #stillServedEvents: StillServed[] = [];
 
-  constructor(budget = probeBudget(), segmentView: SubnetKnowledge = {}) {
+  constructor(budget = probeBudget(), subnetInfo: SubnetKnowledge = {}) {
     this.#probeBudget = budget;
-    this.#segmentView = segmentView;
+    this.#subnetInfo = subnetInfo;
   }
 
   /** Makes `ip` wait until its previous owner stops answering. A repeated call updates the details of the previous owner. */
   join(ip: Ip, ifIndex: IfIndex, previousOwner: PreviousOwner, now: Instant): void {
     const group = this.#groupFor(ifIndex, previousOwner, now);
-    if (this.#groupOf.get(ip) === group) return;
+    if (this.#groupByVip.get(ip) === group) return;
     this.leave(ip);
-    this.#groupOf.set(ip, group);
-    const isClaimedByOther =
-      this.#segmentView.recentClaims?.isUsedByOther(ip, ifIndex, previousOwner.mac, now) === true;
-    group.waitingVips.set(ip, isClaimedByOther ? NEVER : now);
+    this.#groupByVip.set(ip, group);
+    const isUsedByOther =
+      this.#subnetInfo.recentSenders?.isUsedByOther(ip, ifIndex, previousOwner.mac, now) === true;
+    group.waitingVips.set(ip, isUsedByOther ? NEVER : now);
     if (group.sampledVips.size < SAMPLE_COUNT) this.#addSample(group, ip, now);
   }
 
   /** Stops the failover probes for `ip`, and discards its result. */
   leave(ip: Ip): void {
     this.#foundFreeAt.delete(ip);
-    const group = this.#groupOf.get(ip);
+    const group = this.#groupByVip.get(ip);
     if (group === undefined) return;
-    this.#groupOf.delete(ip);
+    this.#groupByVip.delete(ip);
     group.waitingVips.delete(ip);
     if (group.firstExpired?.ip === ip) group.firstExpired = undefined;
     const isPolled = group.phase.status === 'polling' && group.phase.polledVip === ip;
@@ -154,7 +154,7 @@ export class FailoverProbes {
   }
 
   state(ip: Ip): FailoverState | undefined {
-    const group = this.#groupOf.get(ip);
+    const group = this.#groupByVip.get(ip);
     if (group === undefined) return undefined;
     const { previousOwner, ownerAnswersSince } = group;
     return {
@@ -166,7 +166,7 @@ export class FailoverProbes {
 
   /** Whether `ip` is a VIP that waits to fail over on this NIC, or the node IP of its previous owner. */
   isInterestedIn(ip: Ip, ifIndex: IfIndex): boolean {
-    if (this.#groupOf.get(ip)?.ifIndex === ifIndex) return true;
+    if (this.#groupByVip.get(ip)?.ifIndex === ifIndex) return true;
     for (const group of this.#groups.values())
       if (group.previousOwner.ip === ip) return group.ifIndex === ifIndex;
     return false;
@@ -176,8 +176,8 @@ export class FailoverProbes {
    * Handles an ARP or NDP frame whose sender uses `ip`, and classifies the sender. A third machine (`other`) stops the VIP's
    * failover. A third machine whose lbd has exited (`hasSenderExited`) is ignored.
    */
-  onWireClaim(
-    { ip, mac, isReply }: WireClaim,
+  onArpNdpSender(
+    { ip, mac, isReply }: ArpNdpSender,
     ifIndex: IfIndex,
     now: Instant,
     hasSenderExited = false,
@@ -189,7 +189,7 @@ export class FailoverProbes {
       nodeIpPoll.isPending = false;
       nodeIpPoll.misses = 0;
     }
-    const group = this.#groupOf.get(ip);
+    const group = this.#groupByVip.get(ip);
     if (group?.ifIndex !== ifIndex) return 'irrelevant';
     if (group.previousOwner.mac === mac) {
       if (isReply) group.lastReplyAt = now;
@@ -207,10 +207,10 @@ export class FailoverProbes {
    * for `COMPETING_PROBE_WAIT_MS`. The other host starts probing `ip` itself, so that the waiting host sees its probes.
    */
   onCompetingProbe(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
-    const group = this.#groupOf.get(ip);
+    const group = this.#groupByVip.get(ip);
     if (group?.ifIndex !== ifIndex || group.yieldCount >= MAX_YIELDS) return;
     if (mac >= ownMac) {
-      if (group.sampledVips.size < MAX_SAMPLES) group.sampledVips.add(ip);
+      if (group.sampledVips.size < MAX_SAMPLED_VIPS) group.sampledVips.add(ip);
       return;
     }
     if (group.phase.status === 'yielding') return;
@@ -222,7 +222,7 @@ export class FailoverProbes {
   onUnsent(ips: readonly Ip[], now: Instant): void {
     const affectedGroups = new Set<FailoverGroup>();
     for (const ip of ips) {
-      const ownGroup = this.#groupOf.get(ip);
+      const ownGroup = this.#groupByVip.get(ip);
       if (ownGroup !== undefined) affectedGroups.add(ownGroup);
       for (const group of this.#groups.values())
         if (group.previousOwner.ip === ip) group.nodeIpPoll.isPending = false;
@@ -242,8 +242,8 @@ export class FailoverProbes {
   advance(now: Instant): FailoverProbeOutput {
     const output: PendingOutput = { frames: [], concluded: [] };
     for (const group of this.#groups.values()) this.#advanceGroup(group, now, output);
-    const stillServed = this.#stillServed;
-    this.#stillServed = [];
+    const stillServed = this.#stillServedEvents;
+    this.#stillServedEvents = [];
     return { ...output, stillServed };
   }
 
@@ -265,7 +265,7 @@ export class FailoverProbes {
     if (group.phase.status === 'yielding' && group.phase.until <= now) group.phase = startProbing(now);
     const { phase } = group;
     if (phase.status === 'yielding' || phase.nextAt > now) return;
-    if (phase.status === 'polling') return this.#poll(group, phase, now, output);
+    if (phase.status === 'polling') return this.#pollOldOwner(group, phase, now, output);
     if (phase.sentCount < phase.probeCount) return this.#sendProbe(group, phase, now, output);
     if (now > after(phase.nextAt, STALL_THRESHOLD_MS)) {
       group.phase = startProbing(now);
@@ -285,7 +285,7 @@ export class FailoverProbes {
 
   #sendExtraProbe(group: FailoverGroup, phase: ProbingPhase, now: Instant, output: PendingOutput): void {
     if (!this.#probeBudget.takeAll(1 + group.sampledVips.size, now)) return;
-    this.#broadcast(group, output);
+    this.#broadcastProbes(group, output);
     const { ifIndex, previousOwner } = group;
     output.frames.push({ ifIndex, ip: previousOwner.ip, to: previousOwner.mac });
     phase.extraProbeCount += 1;
@@ -309,14 +309,14 @@ export class FailoverProbes {
 
   #connectivityIn({ ifIndex, sampledVips }: FailoverGroup): ReplyEvidence | undefined {
     const [ip] = sampledVips;
-    return ip === undefined ? undefined : this.#segmentView.connectivityOf?.(ifIndex, ip);
+    return ip === undefined ? undefined : this.#subnetInfo.connectivityOf?.(ifIndex, ip);
   }
 
   #sendProbe(group: FailoverGroup, phase: ProbingPhase, now: Instant, output: PendingOutput): void {
     if (phase.sentCount === 0 && isNearExpiry(group, now))
       this.#fillSamples(group, this.#sampleCount(group, now));
     if (!this.#probeBudget.takeAll(group.sampledVips.size, now)) return;
-    this.#broadcast(group, output);
+    this.#broadcastProbes(group, output);
     if (phase.sentCount === 0) this.#pollNodeIp(group, now, output);
     phase.sentCount += 1;
     phase.startedAt ??= now;
@@ -324,7 +324,7 @@ export class FailoverProbes {
     phase.nextAt = after(now, phase.intervalMs);
   }
 
-  #poll(group: FailoverGroup, phase: PollingPhase, now: Instant, output: PendingOutput): void {
+  #pollOldOwner(group: FailoverGroup, phase: PollingPhase, now: Instant, output: PendingOutput): void {
     if (phase.sentAt !== undefined) return this.#onPollTimeout(group, phase, now, output);
     this.#pickPollTarget(group, phase, now, output);
     if (!this.#probeBudget.takeAll(1, now)) return;
@@ -361,7 +361,7 @@ export class FailoverProbes {
     if (!this.#probeBudget.takeAll(1 + group.sampledVips.size, now)) return;
     group.firstExpired ??= { ip, at: now };
     output.frames.push({ ifIndex, ip, to: previousOwner.mac });
-    this.#broadcast(group, output);
+    this.#broadcastProbes(group, output);
     // Also probe the previous owner's node IP. It still answers after its VIPs expire, which proves that this host is not isolated.
     this.#pollNodeIp(group, now, output);
     group.lastMissAt = now;
@@ -391,7 +391,7 @@ export class FailoverProbes {
     if (group.ownerAnswersSince === undefined) {
       group.ownerAnswersSince = now;
       const { name: by, mac } = previousOwner;
-      this.#stillServed.push({ ip, ifIndex, by, mac, addresses: group.waitingVips.size });
+      this.#stillServedEvents.push({ ip, ifIndex, by, mac, addresses: group.waitingVips.size });
     }
     if (phase.status !== 'polling') {
       nodeIpPoll.isPending = false;
@@ -418,7 +418,7 @@ export class FailoverProbes {
     const samplesCoverAll = !mayHoldOtherVips(group, now);
     const { startedAt: firstProbeAt = now } = group.phase.status === 'probing' ? group.phase : {};
     for (const [ip, joinedAt] of group.waitingVips) {
-      this.#groupOf.delete(ip);
+      this.#groupByVip.delete(ip);
       // A VIP that joined this failover after the first probe needs its own probes, because another standby may have acquired it.
       const isCovered = joinedAt <= firstProbeAt && (samplesCoverAll || group.sampledVips.has(ip));
       const isFree = !group.needsProbesPerVip && isCovered;
@@ -429,7 +429,7 @@ export class FailoverProbes {
     this.#groups.delete(group.key);
   }
 
-  #broadcast({ ifIndex, sampledVips }: FailoverGroup, output: PendingOutput): void {
+  #broadcastProbes({ ifIndex, sampledVips }: FailoverGroup, output: PendingOutput): void {
     for (const ip of sampledVips) output.frames.push({ ifIndex, ip });
   }
 
@@ -457,7 +457,7 @@ export class FailoverProbes {
     };
     // The previous owner came back with a different MAC. Move its waiting VIPs to the new group, and probe them again.
     for (const ip of existing?.waitingVips.keys() ?? []) {
-      this.#groupOf.set(ip, group);
+      this.#groupByVip.set(ip, group);
       group.waitingVips.set(ip, now);
       if (group.sampledVips.size < SAMPLE_COUNT) group.sampledVips.add(ip);
     }

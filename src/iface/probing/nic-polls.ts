@@ -31,37 +31,37 @@ type PolledNic = {
 };
 
 export class NicPolls {
-  readonly #nicOf = new Map<Ip, PolledNic>();
-  readonly #nics = new Map<string, PolledNic>();
-  #readyAt: Instant = instant(Number.NEGATIVE_INFINITY);
+  readonly #nicByVip = new Map<Ip, PolledNic>();
+  readonly #polledNics = new Map<string, PolledNic>();
+  #nextPollAllowedAt: Instant = instant(Number.NEGATIVE_INFINITY);
 
   /** Starts sending periodic unicast probes for `ip` to `mac`, the member's NIC that still answers for it. */
   join(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant): void {
     const key = keyOf(ifIndex, mac);
-    const current = this.#nicOf.get(ip);
-    if (current !== undefined && current === this.#nics.get(key)) return;
+    const current = this.#nicByVip.get(ip);
+    if (current !== undefined && current === this.#polledNics.get(key)) return;
     this.leave(ip);
     const dueAt = after(now, POLL_EVERY_MS);
-    const nic = this.#nics.get(key) ?? { ifIndex, mac, ips: new Set(), dueAt, isPending: false };
-    this.#nics.set(key, nic);
-    this.#nicOf.set(ip, nic);
+    const nic = this.#polledNics.get(key) ?? { ifIndex, mac, ips: new Set(), dueAt, isPending: false };
+    this.#polledNics.set(key, nic);
+    this.#nicByVip.set(ip, nic);
     nic.ips.add(ip);
   }
 
   leave(ip: Ip): void {
-    const nic = this.#nicOf.get(ip);
+    const nic = this.#nicByVip.get(ip);
     if (nic === undefined) return;
-    this.#nicOf.delete(ip);
+    this.#nicByVip.delete(ip);
     nic.ips.delete(ip);
-    if (nic.ips.size === 0) this.#nics.delete(keyOf(nic.ifIndex, nic.mac));
+    if (nic.ips.size === 0) this.#polledNics.delete(keyOf(nic.ifIndex, nic.mac));
   }
 
   has(ip: Ip): boolean {
-    return this.#nicOf.has(ip);
+    return this.#nicByVip.has(ip);
   }
 
   onReply(ip: Ip, mac: Mac, now: Instant): void {
-    const nic = this.#nicOf.get(ip);
+    const nic = this.#nicByVip.get(ip);
     if (nic?.mac !== mac || !nic.isPending) return;
     nic.isPending = false;
     nic.dueAt = after(now, POLL_EVERY_MS);
@@ -69,18 +69,18 @@ export class NicPolls {
 
   /** Returns the unicast probe that is due, if any. Also returns the VIPs whose NIC has stopped answering, and stops probing them. */
   advance(now: Instant): { readonly frames: readonly ProbeFrame[]; readonly unansweredIps: readonly Ip[] } {
-    const due = [...this.#nics.values()].filter(({ dueAt }) => dueAt <= now);
+    const due = [...this.#polledNics.values()].filter(({ dueAt }) => dueAt <= now);
     const unansweredIps = due.filter(({ isPending }) => isPending).flatMap(({ ips }) => [...ips]);
     for (const ip of unansweredIps) this.leave(ip);
-    if (this.#readyAt > now) return { frames: [], unansweredIps };
+    if (this.#nextPollAllowedAt > now) return { frames: [], unansweredIps };
     const waiting = due.filter(({ isPending }) => !isPending).sort((left, right) => left.dueAt - right.dueAt);
     return { frames: waiting.slice(0, 1).map((nic) => this.#poll(nic, now)), unansweredIps };
   }
 
   deadline(): Instant {
     let earliestAt: Instant = NEVER;
-    for (const { dueAt, isPending } of this.#nics.values())
-      earliestAt = earliest(earliestAt, isPending ? dueAt : latest(dueAt, this.#readyAt));
+    for (const { dueAt, isPending } of this.#polledNics.values())
+      earliestAt = earliest(earliestAt, isPending ? dueAt : latest(dueAt, this.#nextPollAllowedAt));
     return earliestAt;
   }
 
@@ -92,7 +92,7 @@ export class NicPolls {
     ips.add(ip);
     nic.isPending = true;
     nic.dueAt = after(now, POLL_TIMEOUT_MS);
-    this.#readyAt = after(now, MIN_POLL_GAP_MS);
+    this.#nextPollAllowedAt = after(now, MIN_POLL_GAP_MS);
     return { ifIndex, ip, to: mac };
   }
 }

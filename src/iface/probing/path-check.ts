@@ -29,7 +29,7 @@ const RETRY_MS = [30, 30, 240, 400];
 export const MAX_VM_FREEZE_MS = 700;
 /** After this long without a reply, lbd probes an address less often. An ARP request from the address still triggers a probe at once. */
 const LONG_SILENCE_MS = 300_000;
-const LONG_SILENCE_EVERY_MS = 10_000;
+const SLOW_PROBE_INTERVAL_MS = 10_000;
 /** How many probes may pass with no reply from any machine before lbd suspects its own link. Keyed by the address's current state. */
 const MAX_PROBES_WITHOUT_WITNESS = { no: 6, yes: 2, unknown: 2 };
 
@@ -39,11 +39,11 @@ export class PathCheck {
   nextAt: Instant;
   /** When the outstanding probe times out; `NEVER` if there is none. */
   timeoutAt = NEVER;
-  #mac: Mac | undefined;
+  #knownMac: Mac | undefined;
   #sentSinceReply = 0;
   #firstSentAt: Instant;
   /** The number of unanswered probes that count as proof that the address is unreachable. */
-  #misses = 0;
+  #missCount = 0;
   #firstMissAt: Instant;
   #unwitnessedProbes = 0;
   #wasBroadcast = false;
@@ -51,7 +51,7 @@ export class PathCheck {
   #isExpedited = false;
 
   constructor(mac: Mac | undefined, now: Instant) {
-    this.#mac = mac;
+    this.#knownMac = mac;
     this.sentAt = this.nextAt = this.#firstSentAt = this.#firstMissAt = now;
   }
 
@@ -75,31 +75,31 @@ export class PathCheck {
     const isFirst = this.#sentSinceReply === 0;
     if (isFirst) this.#firstSentAt = now;
     this.#unwitnessedProbes = isFirst || witnessedAt >= this.sentAt ? 0 : this.#unwitnessedProbes + 1;
-    if (this.#unwitnessedProbes >= MAX_PROBES_WITHOUT_WITNESS[this.state.answer]) this.#misses = 0;
-    if (this.#misses === 0) this.#firstMissAt = now;
-    this.#wasBroadcast = this.#mac === undefined || (!isFirst && this.#unicastsLeft === 0);
+    if (this.#unwitnessedProbes >= MAX_PROBES_WITHOUT_WITNESS[this.state.answer]) this.#missCount = 0;
+    if (this.#missCount === 0) this.#firstMissAt = now;
+    this.#wasBroadcast = this.#knownMac === undefined || (!isFirst && this.#unicastsLeft === 0);
     this.#unicastsLeft = Math.max(0, this.#unicastsLeft - 1);
     this.#isExpedited = false;
     this.sentAt = now;
     this.timeoutAt = after(now, REPLY_TIMEOUT_MS);
     this.nextAt = after(now, RETRY_MS[this.#sentSinceReply] ?? laterGapMs(everyMs, now - this.#firstSentAt));
     this.#sentSinceReply += 1;
-    this.#misses += 1;
-    return { to: this.#wasBroadcast ? undefined : this.#mac, needsWitness: this.#unwitnessedProbes > 0 };
+    this.#missCount += 1;
+    return { to: this.#wasBroadcast ? undefined : this.#knownMac, needsWitness: this.#unwitnessedProbes > 0 };
   }
 
   /** Handles a reply for the address. Returns true if the probe was unicast, which proves that this host's own link works. */
   onReply(mac: Mac, everyMs: number, now: Instant): boolean {
     const wasBroadcast = this.#wasBroadcast;
     this.#wasBroadcast = false;
-    if (wasBroadcast && mac === this.#mac) {
-      this.#misses = Math.max(0, this.#misses - 1);
+    if (wasBroadcast && mac === this.#knownMac) {
+      this.#missCount = Math.max(0, this.#missCount - 1);
       this.#unicastsLeft = MIN_MISSES_FOR_UNREACHABLE;
       this.expedite(now);
       return false;
     }
-    this.#mac = mac;
-    this.#sentSinceReply = this.#misses = this.#unicastsLeft = 0;
+    this.#knownMac = mac;
+    this.#sentSinceReply = this.#missCount = this.#unicastsLeft = 0;
     this.state = { ...UNKNOWN, answer: 'yes', mac };
     this.timeoutAt = NEVER;
     this.nextAt = after(now, everyMs);
@@ -111,7 +111,7 @@ export class PathCheck {
     this.timeoutAt = NEVER;
     const unansweredMs = this.sentAt - this.#firstSentAt;
     const isWitnessed = this.#unwitnessedProbes === 0 || witnessedAt >= this.sentAt;
-    if (this.#misses >= MIN_MISSES_FOR_UNREACHABLE && isWitnessed)
+    if (this.#missCount >= MIN_MISSES_FOR_UNREACHABLE && isWitnessed)
       this.state = { answer: 'no', silentMs: this.sentAt - this.#firstMissAt, unansweredMs };
     else if (this.state.answer === 'no' && this.#unwitnessedProbes < MAX_PROBES_WITHOUT_WITNESS.no)
       this.state = { ...this.state, unansweredMs };
@@ -121,6 +121,6 @@ export class PathCheck {
 }
 
 function laterGapMs(everyMs: number, unansweredMs: number): number {
-  if (unansweredMs >= LONG_SILENCE_MS) return Math.max(everyMs, LONG_SILENCE_EVERY_MS);
+  if (unansweredMs >= LONG_SILENCE_MS) return Math.max(everyMs, SLOW_PROBE_INTERVAL_MS);
   return Math.max(REPLY_TIMEOUT_MS, Math.min(everyMs, unansweredMs / 2));
 }

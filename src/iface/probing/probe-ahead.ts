@@ -15,7 +15,7 @@ export class ProbeAhead {
   readonly #probing: Probing;
   readonly #selectNic: (ip: Ip) => NicSelection;
   readonly #timingFor: TimingFor;
-  #candidates: ReadonlyMap<Ip, ProbeCandidate['urgency']> = new Map();
+  #urgencyByIp: ReadonlyMap<Ip, ProbeCandidate['urgency']> = new Map();
   /** IPs that have just become the next free IP of their pool. lbd probes them urgently, because Services often come in bursts. */
   readonly #newlyNextIps = new Set<Ip>();
   #dueAt: Instant = NEVER;
@@ -33,20 +33,20 @@ export class ProbeAhead {
   }
 
   replace(candidates: readonly ProbeCandidate[]): void {
-    const previous = this.#candidates;
-    this.#candidates = new Map(candidates.map(({ ip, urgency }) => [ip, urgency]));
+    const previous = this.#urgencyByIp;
+    this.#urgencyByIp = new Map(candidates.map(({ ip, urgency }) => [ip, urgency]));
     for (const ip of this.#newlyNextIps)
-      if (this.#candidates.get(ip) !== 'next') this.#newlyNextIps.delete(ip);
+      if (this.#urgencyByIp.get(ip) !== 'next') this.#newlyNextIps.delete(ip);
     for (const { ip, urgency } of candidates)
       if (urgency === 'next' && previous.get(ip) === 'later') this.#newlyNextIps.add(ip);
     // An IP that is no longer a candidate now belongs to a Service. Discard any member's cached reply for it, which would become stale.
-    for (const ip of previous.keys()) if (!this.#candidates.has(ip)) this.#probing.forgetMemberReply(ip);
+    for (const ip of previous.keys()) if (!this.#urgencyByIp.has(ip)) this.#probing.forgetMemberReply(ip);
     this.#dueAt = instant(0);
   }
 
   /** Handles a member that still answers for an IP that this host does not hold. If a Service might get the IP, lbd probes it again soon. */
   onMemberReply(ip: Ip, previous: ProbeResult | undefined, now: Instant): void {
-    if (!this.#candidates.has(ip)) return this.#probing.forget(ip);
+    if (!this.#urgencyByIp.has(ip)) return this.#probing.forget(ip);
     this.#probing.expectRelease(ip, previous, now);
     this.schedule(now);
   }
@@ -59,7 +59,7 @@ export class ProbeAhead {
   }
 
   has(ip: Ip): boolean {
-    return this.#candidates.has(ip);
+    return this.#urgencyByIp.has(ip);
   }
 
   schedule(now: Instant): void {
@@ -69,7 +69,7 @@ export class ProbeAhead {
   /** Starts the probe series that are due. `isAcquiring` returns true for addresses that this host already holds or is acquiring. */
   advance(now: Instant, isAcquiring: (ip: Ip) => boolean): void {
     if (this.deadline() > now) return;
-    const addressesToProbe = new Set(this.#candidates.keys());
+    const addressesToProbe = new Set(this.#urgencyByIp.keys());
     for (const [ip] of this.#probing.conflicts()) addressesToProbe.add(ip);
     this.#dueAt = NEVER;
     this.#isWaitingForIdle = false;
@@ -85,7 +85,7 @@ export class ProbeAhead {
   #probe(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const result = this.#probing.resultOf(ip, now);
     const isDue = this.#probing.isDue(ip, now);
-    const isWaitedFor = this.#candidates.get(ip) === 'now';
+    const isWaitedFor = this.#urgencyByIp.get(ip) === 'now';
     const isUrgent = isWaitedFor || this.#newlyNextIps.has(ip);
     if (isUrgent && (result === undefined || (result.kind === 'answered' && isDue))) {
       const timing = this.#timingFor(ip, ifIndex, now);

@@ -57,13 +57,13 @@ export const CONFLICT_RETRY_MS = 60_000;
 /** The time within which a member is expected to remove a deleted Service's VIP. */
 export const MEMBER_RELEASE_MS = 1_000;
 /** When a Service gets an IP that is cached as free, lbd probes the IP once more if the cached result is older than this. */
-const CONFIRM_AFTER_MS = 100;
+const CONFIRM_IF_OLDER_MS = 100;
 /** How long lbd accepts a reply to a confirmation probe: the one extra probe that it sends when a Service gets an IP. */
 const CONFIRMATION_WINDOW_MS = 1_000;
 /** If the rate limit made lbd skip probes for an IP, one more probe follows after this delay (PROBE_MIN of RFC 5227). */
 const CONFIRM_AFTER_SKIP_MS = 1_000;
 /** The most IPs that can be queued for the final probe that follows their allocation. Further IPs skip that probe. */
-const MAX_CONFIRMATIONS = 64;
+const MAX_QUEUED_CONFIRMATIONS = 64;
 /** The time within which a machine usually answers an ARP or NDP probe. */
 export const TYPICAL_REPLY_MS = 5;
 const RELEASE_FIRST_RETRY_MS = 20;
@@ -108,9 +108,9 @@ export type ProbingOutput = {
 };
 
 export class Probing {
-  readonly #series = new Map<Ip, ProbeSeries>();
+  readonly #seriesByIp = new Map<Ip, ProbeSeries>();
   /** When each IP's next probe is due. */
-  readonly #nextProbes = new Alarms<Ip>();
+  readonly #nextProbeAt = new Alarms<Ip>();
   readonly #listenEnds = new Alarms<Ip>();
   readonly #results = new Map<Ip, CachedResult>();
   /** IPs that need one extra probe to confirm that they are free. Each is sent at `at` or later, when the rate limit allows. */
@@ -118,7 +118,7 @@ export class Probing {
   /** When lbd sent the extra probe that confirms an IP as free, oldest first. Entries expire after `CONFIRMATION_WINDOW_MS`. */
   readonly #sentConfirmations = new Map<Ip, Instant>();
   /** IPs that were cached as free, but for which a machine outside the cluster answered the final probe. */
-  readonly #foundInUse = new Set<Ip>();
+  readonly #ipsFoundInUse = new Set<Ip>();
   readonly #probeBudget: TokenBucket;
   readonly #rateLimiter: FrameRateLimiter;
 
@@ -129,7 +129,7 @@ export class Probing {
 
   /** Starts a probe series for `ip`, or speeds up the one in progress. */
   request(ip: Ip, ifIndex: IfIndex, now: Instant, timing = SLOW_TIMING, urgency: ProbeUrgency = 'all'): void {
-    const series = this.#series.get(ip);
+    const series = this.#seriesByIp.get(ip);
     if (urgency === 'first' && timing === FAST_TIMING && series?.timing !== FAST_TIMING)
       this.#rateLimiter.reserveForService(ifIndex, ip, now);
     if (series?.ifIndex === ifIndex) return this.#expedite(ip, series, { timing, urgency }, now);
@@ -147,7 +147,7 @@ export class Probing {
   /** Queues a final probe for an IP that is cached as free and that a Service now gets. A very recent result needs no such probe. */
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const result = this.#results.get(ip);
-    if (result?.kind !== 'silent' || now < after(result.at, CONFIRM_AFTER_MS)) return;
+    if (result?.kind !== 'silent' || now < after(result.at, CONFIRM_IF_OLDER_MS)) return;
     if (this.#sentConfirmations.has(ip) || this.isProbing(ip)) return;
     // A burst of new Services uses up the ARP rate limit. In that case, delay this probe until a second after the IP was last probed.
     const isReserved = this.#rateLimiter.isReservedForBurst(ifIndex, ip, now);
@@ -159,7 +159,7 @@ export class Probing {
   }
 
   #queueConfirmation(ip: Ip, ifIndex: IfIndex, at: Instant): void {
-    if (this.#queuedConfirmations.has(ip) || this.#queuedConfirmations.size < MAX_CONFIRMATIONS)
+    if (this.#queuedConfirmations.has(ip) || this.#queuedConfirmations.size < MAX_QUEUED_CONFIRMATIONS)
       this.#queuedConfirmations.set(ip, { ifIndex, at });
   }
 
@@ -170,13 +170,13 @@ export class Probing {
 
   /** Handles a reply for `ip` from outside the cluster. Returns true if lbd had just sent a final probe to confirm that `ip` is free. */
   recordConfirmationReply(ip: Ip): boolean {
-    if (this.#sentConfirmations.has(ip)) this.#foundInUse.add(ip);
-    return this.#foundInUse.has(ip);
+    if (this.#sentConfirmations.has(ip)) this.#ipsFoundInUse.add(ip);
+    return this.#ipsFoundInUse.has(ip);
   }
 
   /** Whether `ip` was cached as free, but a machine outside the cluster has just answered a probe for it. */
   isFoundInUse(ip: Ip): boolean {
-    return this.#foundInUse.has(ip);
+    return this.#ipsFoundInUse.has(ip);
   }
 
   /** The earliest time to announce a new VIP. If lbd has just probed the VIP once more, it first waits for a possible reply. */
@@ -186,7 +186,7 @@ export class Probing {
   }
 
   get isBusy(): boolean {
-    return this.#series.size > 0;
+    return this.#seriesByIp.size > 0;
   }
 
   #startSeries(
@@ -194,8 +194,8 @@ export class Probing {
     series: Pick<ProbeSeries, 'ifIndex' | 'timing' | 'sentCount' | 'urgency'>,
     now: Instant,
   ): void {
-    this.#series.set(ip, { hasProbed: false, hasSkipped: false, isPresumedFree: false, ...series });
-    this.#nextProbes.set(ip, now);
+    this.#seriesByIp.set(ip, { hasProbed: false, hasSkipped: false, isPresumedFree: false, ...series });
+    this.#nextProbeAt.set(ip, now);
   }
 
   /** Speeds up a running probe series, because a caller is now waiting for its result. */
@@ -211,7 +211,7 @@ export class Probing {
     if (isQuicker) series.timing = timing;
     const { intervalMs, presumeFreeMs } = series.timing;
     const nextAt = series.sentCount === 0 ? now : after(now, intervalMs);
-    if (this.#nextProbes.has(ip) && this.#nextProbes.get(ip) > nextAt) this.#nextProbes.set(ip, nextAt);
+    if (this.#nextProbeAt.has(ip) && this.#nextProbeAt.get(ip) > nextAt) this.#nextProbeAt.set(ip, nextAt);
     const endAt = after(now, presumeFreeMs);
     if (this.#listenEnds.has(ip) && this.#listenEnds.get(ip) > endAt) this.#listenEnds.set(ip, endAt);
   }
@@ -223,7 +223,7 @@ export class Probing {
 
   /** Repeats the last probe for `ip`, which the NIC failed to send. */
   onUnsent(ip: Ip): void {
-    const series = this.#series.get(ip);
+    const series = this.#seriesByIp.get(ip);
     if (series === undefined || series.sentCount === 0) return;
     series.sentCount -= 1;
     // The unsent probe may have been the only one so far, so the next one must not be skipped.
@@ -232,28 +232,28 @@ export class Probing {
     const endAt = this.#listenEnds.get(ip);
     if (endAt === NEVER) return;
     this.#listenEnds.cancel(ip);
-    this.#nextProbes.set(ip, endAt);
+    this.#nextProbeAt.set(ip, endAt);
   }
 
   /** Restarts the probe series for `ip` at `at`, discarding its progress. */
   restart(ip: Ip, at: Instant, timing?: ProbeTiming): void {
-    const series = this.#series.get(ip);
+    const series = this.#seriesByIp.get(ip);
     if (series === undefined) return;
     series.timing = timing ?? series.timing;
     series.sentCount = 0;
     series.hasProbed = false;
     series.isPresumedFree = false;
     this.#listenEnds.cancel(ip);
-    this.#nextProbes.set(ip, at);
+    this.#nextProbeAt.set(ip, at);
   }
 
   isProbing(ip: Ip): boolean {
-    return this.#series.has(ip);
+    return this.#seriesByIp.has(ip);
   }
 
   /** Whether `ip` is probably free: its probes got no reply so far. lbd may write it to a Service's status, but not add it yet. */
   isPresumedFree(ip: Ip): boolean {
-    return this.#series.get(ip)?.isPresumedFree === true;
+    return this.#seriesByIp.get(ip)?.isPresumedFree === true;
   }
 
   /** Stops probing `ip` and discards its result, because the address is no longer wanted or its NIC is gone. */
@@ -266,7 +266,7 @@ export class Probing {
     for (const [ip, sentAt] of this.#sentConfirmations) {
       if (now < after(sentAt, CONFIRMATION_WINDOW_MS)) break;
       this.#sentConfirmations.delete(ip);
-      this.#foundInUse.delete(ip);
+      this.#ipsFoundInUse.delete(ip);
     }
     const frames: ProbeFrame[] = [];
     for (const [ip, { ifIndex, at }] of this.#queuedConfirmations) {
@@ -280,14 +280,14 @@ export class Probing {
 
   /** Drops the probe series and results of addresses whose NIC has changed. `nicOf` returns undefined for a NIC that is down. */
   keepOnly(nicOf: (ip: Ip) => IfIndex | undefined): void {
-    for (const [ip, { ifIndex }] of this.#series) if (nicOf(ip) !== ifIndex) this.#stopSeries(ip);
+    for (const [ip, { ifIndex }] of this.#seriesByIp) if (nicOf(ip) !== ifIndex) this.#stopSeries(ip);
     for (const [ip, { ifIndex }] of this.#results) if (nicOf(ip) !== ifIndex) this.#results.delete(ip);
   }
 
   /** Discards "no reply" results and restarts running probes for the IPs in scope, because this host may have been isolated. */
   discardNoReplyResults(isInScope: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
-    for (const [ip, { ifIndex, sentCount }] of this.#series) {
-      const isAtStart = sentCount === 0 && this.#nextProbes.get(ip) <= now;
+    for (const [ip, { ifIndex, sentCount }] of this.#seriesByIp) {
+      const isAtStart = sentCount === 0 && this.#nextProbeAt.get(ip) <= now;
       if (!isAtStart && isInScope(ifIndex, ip)) this.restart(ip, now);
     }
     for (const [ip, { kind, ifIndex }] of this.#results)
@@ -303,22 +303,22 @@ export class Probing {
 
   /** Whether `ip` has no probe result yet, or its result needs refreshing. */
   isDue(ip: Ip, now: Instant): boolean {
-    const isUnknown = !this.#results.has(ip) && !this.#series.has(ip);
+    const isUnknown = !this.#results.has(ip) && !this.#seriesByIp.has(ip);
     return isUnknown || now >= this.dueAt(ip);
   }
 
   /** When the result for `ip` needs refreshing; `NEVER` while it is being probed, or if it has no result. */
   dueAt(ip: Ip): Instant {
     const result = this.#results.get(ip);
-    if (result === undefined || this.#series.has(ip)) return NEVER;
+    if (result === undefined || this.#seriesByIp.has(ip)) return NEVER;
     return result.kind === 'answered'
       ? result.retryAt
       : after(result.at, RESULT_VALID_MS - REFRESH_BEFORE_MS);
   }
 
   /** Records that the machine with `mac` uses `ip`. Returns false and ignores the IP if lbd neither probes it nor has a result for it. */
-  onWireClaim(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
-    const tracked = this.#series.get(ip) ?? this.#results.get(ip);
+  onArpNdpSender(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
+    const tracked = this.#seriesByIp.get(ip) ?? this.#results.get(ip);
     if (tracked === undefined) return false;
     this.recordReply(ip, tracked.ifIndex, mac, now, retryMs);
     return true;
@@ -354,17 +354,17 @@ export class Probing {
 
   /** Returns the probes that are due and within the rate limit, and the addresses whose wait for a reply has ended. */
   advance(now: Instant): ProbingOutput {
-    const { presumedFree, concluded } = this.#conclude(now);
+    const { presumedFree, concluded } = this.#endDueSeries(now);
     const frames: ProbeFrame[] = [...this.#sendConfirmations(now)];
-    for (let ip = this.#nextProbes.peekDue(now); ip !== undefined; ip = this.#nextProbes.peekDue(now)) {
-      const series = this.#series.get(ip);
+    for (let ip = this.#nextProbeAt.peekDue(now); ip !== undefined; ip = this.#nextProbeAt.peekDue(now)) {
+      const series = this.#seriesByIp.get(ip);
       if (series === undefined) {
         this.#stopSeries(ip);
         continue;
       }
       const { ifIndex } = series;
       if (series.urgency === 'none' && !this.#rateLimiter.take('background', ifIndex, ip, now)) {
-        this.#nextProbes.set(ip, this.#rateLimiter.readyAt('background', ifIndex, ip));
+        this.#nextProbeAt.set(ip, this.#rateLimiter.readyAt('background', ifIndex, ip));
         continue;
       }
       if (this.#probeBudget.take(1, now) === 0) break;
@@ -374,9 +374,9 @@ export class Probing {
       } else series.hasSkipped = true;
       series.sentCount += 1;
       const { intervalMs, presumeFreeMs } = series.timing;
-      if (series.sentCount < PROBE_COUNT) this.#nextProbes.set(ip, after(now, intervalMs));
+      if (series.sentCount < PROBE_COUNT) this.#nextProbeAt.set(ip, after(now, intervalMs));
       else {
-        this.#nextProbes.cancel(ip);
+        this.#nextProbeAt.cancel(ip);
         this.#listenEnds.set(ip, after(now, presumeFreeMs));
       }
     }
@@ -401,16 +401,16 @@ export class Probing {
       confirmAt = earliest(confirmAt, latest(at, this.#rateLimiter.readyAt('confirm', ifIndex, ip)));
     return earliest(
       this.#listenEnds.first(),
-      latest(this.#nextProbes.first(), this.#probeBudget.readyAt(1)),
+      latest(this.#nextProbeAt.first(), this.#probeBudget.readyAt(1)),
       confirmAt,
     );
   }
 
-  #conclude(now: Instant): Pick<ProbingOutput, 'presumedFree' | 'concluded'> {
+  #endDueSeries(now: Instant): Pick<ProbingOutput, 'presumedFree' | 'concluded'> {
     const presumedFree: Ip[] = [];
     const concluded: Ip[] = [];
     for (let ip = this.#listenEnds.peekDue(now); ip !== undefined; ip = this.#listenEnds.peekDue(now)) {
-      const series = this.#series.get(ip);
+      const series = this.#seriesByIp.get(ip);
       if (series !== undefined && now > after(this.#listenEnds.get(ip), STALL_THRESHOLD_MS)) {
         this.restart(ip, now);
         continue;
@@ -434,8 +434,8 @@ export class Probing {
   }
 
   #stopSeries(ip: Ip): void {
-    this.#series.delete(ip);
-    this.#nextProbes.cancel(ip);
+    this.#seriesByIp.delete(ip);
+    this.#nextProbeAt.cancel(ip);
     this.#listenEnds.cancel(ip);
   }
 

@@ -18,7 +18,7 @@ import { allowedNicsFor, type HostView, longestMatch } from '../host/nic-selecti
 import type { Frame } from '../layer2/layer2-types.ts';
 import type { IfIndex } from '../types.ts';
 import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
-import type { WireClaim } from '../wire/wire-claims.ts';
+import type { ArpNdpSender } from '../wire/wire-claims.ts';
 import { PathCheck, type PathState, REPLY_TIMEOUT_MS, UNKNOWN } from './path-check.ts';
 
 /** For this long after an address stops replying, lbd notifies its watchers of every missed probe. Later it reports only state changes. */
@@ -61,7 +61,7 @@ export type ReachabilityOptions = {
 };
 
 /** The state of the test of this host's own link, per NIC and family. lbd probes another machine on the link (a witness) for this. */
-type LinkWitnessState = {
+type LinkTestState = {
   readonly ifIndex: IfIndex;
   /** When any machine last replied to a unicast probe on this NIC. Broadcasts do not count, because a switch may answer them itself. */
   witnessedAt: Instant;
@@ -72,15 +72,15 @@ type LinkWitnessState = {
 };
 
 /** An address that lbd probes for reachability. `path` is the NIC and address family of its last probe. */
-type WatchedTarget = { target: Target; readonly check: PathCheck; path?: LinkWitnessState | undefined };
+type WatchedTarget = { target: Target; readonly check: PathCheck; path?: LinkTestState | undefined };
 
 export class Reachability {
   readonly #options: ReachabilityOptions;
   /** The addresses to probe, by the name of the lbd component that asked for them. Examples are members' and Nodes' addresses. */
-  readonly #watchers = new Map<string, readonly Target[]>();
-  readonly #watched = new Map<Ip, WatchedTarget>();
+  readonly #targetsByWatcher = new Map<string, readonly Target[]>();
+  readonly #watchedByIp = new Map<Ip, WatchedTarget>();
   /** Whether other machines reply on each NIC, by NIC and address family. Bounded by the NICs that lbd has used. */
-  readonly #paths = new Map<string, LinkWitnessState>();
+  readonly #linkTests = new Map<string, LinkTestState>();
   readonly #urgentBudget = new TokenBucket(URGENT_PROBES_PER_S, URGENT_PROBE_BURST);
   readonly #changedIps = new Set<Ip>();
 
@@ -90,28 +90,28 @@ export class Reachability {
 
   /** Sets the addresses that the component `watcher` wants probed. Watchers of the same address share its probes. */
   watch(watcher: string, targets: readonly Target[], now: Instant): void {
-    this.#watchers.set(watcher, targets);
-    const targetsByIp = Map.groupBy([...this.#watchers.values()].flat(), ({ ip }) => ip);
-    for (const ip of this.#watched.keys()) if (!targetsByIp.has(ip)) this.#watched.delete(ip);
+    this.#targetsByWatcher.set(watcher, targets);
+    const targetsByIp = Map.groupBy([...this.#targetsByWatcher.values()].flat(), ({ ip }) => ip);
+    for (const ip of this.#watchedByIp.keys()) if (!targetsByIp.has(ip)) this.#watchedByIp.delete(ip);
     for (const [ip, sameIpTargets] of targetsByIp) {
       const everyMs = Math.min(...sameIpTargets.map((each) => each.everyMs));
       const isUrgent = sameIpTargets.some((each) => each.isUrgent);
       const target: Target = Object.assign({}, ...sameIpTargets, { everyMs, isUrgent });
-      const existing = this.#watched.get(ip);
+      const existing = this.#watchedByIp.get(ip);
       const check = existing?.check ?? new PathCheck(target.mac, now);
       if ((existing?.target.isUrgent ?? false) !== isUrgent)
         check.expedite(now, existing ? REPLY_TIMEOUT_MS : 0);
-      this.#watched.set(ip, { ...existing, target, check });
+      this.#watchedByIp.set(ip, { ...existing, target, check });
     }
   }
 
   /** The reachability of `ip`; `unknown` if it is not watched. */
   of(ip: Ip): PathState {
-    return this.#watched.get(ip)?.check.state ?? UNKNOWN;
+    return this.#watchedByIp.get(ip)?.check.state ?? UNKNOWN;
   }
 
   silent(): readonly SilentPath[] {
-    return [...this.#watched].flatMap(([ip, { check, path }]) => {
+    return [...this.#watchedByIp].flatMap(([ip, { check, path }]) => {
       const { answer, silentMs } = check.state;
       if (answer !== 'no' || path === undefined) return [];
       return { ip, ifIndex: path.ifIndex, silentMs, users: this.#watchersOf(new Set([ip])) };
@@ -121,22 +121,22 @@ export class Reachability {
   /** Returns the names of the components to notify: an address that they watch has failed or recovered since the last call. */
   takeChanged(): readonly string[] {
     if (this.#changedIps.size === 0) return [];
-    const users = this.#watchersOf(this.#changedIps);
+    const watchers = this.#watchersOf(this.#changedIps);
     this.#changedIps.clear();
-    return users;
+    return watchers;
   }
 
   /** Handles a received ARP or NDP frame. Returns true if a watched address recovered, or if its next probe is now due earlier. */
-  onWireClaim(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
-    const { ip, mac, kind } = claim;
-    const isReply = claim.isReply && !claim.isUnsolicited;
-    const path = kind === 'has' && this.#watched.size > 0 && this.#paths.get(pathKey(ifIndex, ip));
+  onArpNdpSender(sender: ArpNdpSender, ifIndex: IfIndex, now: Instant): boolean {
+    const { ip, mac, kind } = sender;
+    const isReply = sender.isReply && !sender.isUnsolicited;
+    const path = kind === 'has' && this.#watchedByIp.size > 0 && this.#linkTests.get(pathKey(ifIndex, ip));
     if (!path) return false;
     if (isReply && path.witness?.ip === ip) {
       if (path.witness.mac !== undefined) path.witnessedAt = now;
       path.witness = undefined;
     }
-    const watched = this.#watched.get(ip);
+    const watched = this.#watchedByIp.get(ip);
     if (watched?.path !== path) return false;
     const { check, target } = watched;
     const { state: previous, nextAt } = check;
@@ -150,14 +150,14 @@ export class Reachability {
 
   deadline(): Instant {
     let earliestAt = NEVER;
-    for (const { check } of this.#watched.values())
+    for (const { check } of this.#watchedByIp.values())
       earliestAt = earliest(earliestAt, check.timeoutAt, check.nextAt);
     return earliestAt;
   }
 
   /** Returns the probes to send. The sockets must have been read up to `readSince`, or a queued reply would count as lost. */
   advance(readSince: Instant, now: Instant): readonly Frame[] {
-    for (const [ip, { check, path }] of this.#watched) {
+    for (const [ip, { check, path }] of this.#watchedByIp) {
       if (check.timeoutAt > readSince) continue;
       const { answer, silentMs, unansweredMs } = check.state;
       check.onTimeout(path?.witnessedAt ?? LONG_AGO);
@@ -165,7 +165,7 @@ export class Reachability {
       if (check.state.unansweredMs > 0 && (isRecent || check.state.answer !== answer))
         this.#changedIps.add(ip);
     }
-    const due = [...this.#watched.values()].filter(({ check }) => check.nextAt <= readSince);
+    const due = [...this.#watchedByIp.values()].filter(({ check }) => check.nextAt <= readSince);
     // Probe first the address that has waited longest, because the rate limit may not allow all probes.
     due.sort((left, right) => left.check.sentAt - right.check.sentAt);
     return due.flatMap((watched) => this.#probe(watched, now));
@@ -174,7 +174,7 @@ export class Reachability {
   /** Returns a probe for the address. May add a probe for another machine, to test this host's link. Having no NIC counts as a miss. */
   #probe(watched: WatchedTarget, now: Instant): readonly Frame[] {
     const { target, check } = watched;
-    const { ifIndex, subnet } = locate(target, this.#options.host());
+    const { ifIndex, subnet } = findNicAndSubnet(target, this.#options.host());
     if (ifIndex !== undefined && !this.#admitProbe(watched, ifIndex, now)) return [];
     const path = ifIndex && this.#pathOf(ifIndex, target.ip);
     watched.path = path;
@@ -204,7 +204,7 @@ export class Reachability {
   }
 
   /** Picks another machine to probe, whose reply shows that this host's link works. Keeps the same machine while it replies. */
-  #nextWitness(target: Target, path: LinkWitnessState, subnet: Prefix, now: Instant): Machine | undefined {
+  #nextWitness(target: Target, path: LinkTestState, subnet: Prefix, now: Instant): Machine | undefined {
     if (now < after(path.witnessProbedAt, REPLY_TIMEOUT_MS)) return undefined;
     const { witnesses, macOf, rateLimiter } = this.#options;
     const allWitnesses = [...witnesses(path.ifIndex, subnet), ...(target.witnesses ?? [])];
@@ -218,22 +218,22 @@ export class Reachability {
   }
 
   #watchersOf(ips: ReadonlySet<Ip>): readonly string[] {
-    return [...this.#watchers].flatMap(([watcher, targets]) =>
+    return [...this.#targetsByWatcher].flatMap(([watcher, targets]) =>
       targets.some(({ ip }) => ips.has(ip)) ? watcher : [],
     );
   }
 
-  #pathOf(ifIndex: IfIndex, ip: Ip): LinkWitnessState {
+  #pathOf(ifIndex: IfIndex, ip: Ip): LinkTestState {
     const key = pathKey(ifIndex, ip);
     const initial = { witnessedAt: LONG_AGO, witness: undefined, witnessProbedAt: LONG_AGO, witnessIndex: 0 };
-    const path = this.#paths.get(key) ?? { ifIndex, ...initial };
-    this.#paths.set(key, path);
+    const path = this.#linkTests.get(key) ?? { ifIndex, ...initial };
+    this.#linkTests.set(key, path);
     return path;
   }
 }
 
 /** Finds the NIC and subnet of a watched address. A NIC that may carry VIPs is preferred to another one in the same subnet. */
-function locate({ ip, ifIndex }: Target, host: HostView) {
+function findNicAndSubnet({ ip, ifIndex }: Target, host: HostView) {
   const nics = ifIndex === undefined ? host.nics : host.nics.filter((nic) => nic.ifIndex === ifIndex);
   const match = longestMatch(ip, nics, allowedNicsFor(ip, host)[familyOf(ip)]) ?? longestMatch(ip, nics);
   return { ifIndex: ifIndex ?? match?.nic.ifIndex, subnet: match?.subnet };

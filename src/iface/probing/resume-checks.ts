@@ -10,7 +10,7 @@
  * While comparing, lbd probes each of the other VIPs once. It sends its election claims to a member that replies, and the lower epoch loses.
  *
  * Kernel lifetimes keep running meanwhile. So after `MAX_INTERRUPTIONS` consecutive checks that another pause cut short, a short
- * check is enough. If the NIC fails to send, lbd stops waiting after `UNSENT_RETRIES`, because a peer's packet has just arrived on
+ * check is enough. If the NIC fails to send, lbd stops waiting after `MAX_SEND_RETRIES`, because a peer's packet has just arrived on
  * it.
  */
 
@@ -29,7 +29,7 @@ export const ELECTION_WAIT_MS = 200;
 export const MAX_INTERRUPTIONS = 3;
 const SHORT_CHECK_MS = 5;
 const UNSENT_RETRY_MS = 50;
-const UNSENT_RETRIES = 5;
+const MAX_SEND_RETRIES = 5;
 
 /** One subnet of one NIC. An undefined field matches all subnets, or all NICs. */
 export type RenewalScope = { readonly ifIndex: IfIndex | undefined; readonly subnet?: Prefix | undefined };
@@ -41,9 +41,9 @@ type ResumeCheck = {
   /** When lbd began to probe its VIPs after a stall or isolation. VIPs that it acquired later can be renewed without waiting. */
   readonly startedAt: Instant;
   readonly held: readonly HeldVip[];
-  readonly samples: readonly HeldVip[];
+  readonly sampledVips: readonly HeldVip[];
   readonly intervalMs: number;
-  roundsLeft: number;
+  probeRoundsLeft: number;
   /** When the next round of probes, or the end of the check, is due. */
   nextAt: Instant;
   unsentCount: number;
@@ -82,9 +82,9 @@ export class ResumeChecks {
       scope,
       startedAt: now,
       held,
-      samples: pickSamples(held, this.#sampleOffset),
+      sampledVips: pickSamples(held, this.#sampleOffset),
       intervalMs: isShort ? SHORT_CHECK_MS : FAILOVER_PROBE_INTERVAL_MS,
-      roundsLeft: isShort ? 1 : FAILOVER_PROBE_COUNT,
+      probeRoundsLeft: isShort ? 1 : FAILOVER_PROBE_COUNT,
       nextAt: now,
       unsentCount: 0,
       unprobedVips: undefined,
@@ -110,7 +110,7 @@ export class ResumeChecks {
   onMemberConflict(ifIndex: IfIndex, ip: Ip, now: Instant): void {
     for (const check of this.#checks.values()) {
       if (check.unprobedVips !== undefined || !isInScope(check.scope, ifIndex, ip)) continue;
-      check.unprobedVips = check.held.filter((held) => !check.samples.includes(held));
+      check.unprobedVips = check.held.filter((held) => !check.sampledVips.includes(held));
       check.nextAt = after(now, ELECTION_WAIT_MS);
     }
   }
@@ -118,10 +118,10 @@ export class ResumeChecks {
   /** Repeats the probes that the NIC failed to send, because the lack of a reply to them proves nothing. */
   onUnsent(ips: readonly Ip[], now: Instant): void {
     for (const check of this.#checks.values()) {
-      if (check.unprobedVips !== undefined || check.unsentCount >= UNSENT_RETRIES) continue;
-      if (!check.samples.some(({ ip }) => ips.includes(ip))) continue;
+      if (check.unprobedVips !== undefined || check.unsentCount >= MAX_SEND_RETRIES) continue;
+      if (!check.sampledVips.some(({ ip }) => ips.includes(ip))) continue;
       check.unsentCount += 1;
-      check.roundsLeft += 1;
+      check.probeRoundsLeft += 1;
       check.nextAt = after(now, UNSENT_RETRY_MS);
     }
   }
@@ -135,7 +135,7 @@ export class ResumeChecks {
       const probed =
         check.unprobedVips === undefined ? this.#probeSamples(check, now) : this.#probeRemaining(check, now);
       for (const { ip, ifIndex } of probed) frames.push({ ip, ifIndex });
-      if (check.roundsLeft > 0 || now < check.nextAt || (check.unprobedVips?.length ?? 0) > 0) continue;
+      if (check.probeRoundsLeft > 0 || now < check.nextAt || (check.unprobedVips?.length ?? 0) > 0) continue;
       this.#checks.delete(key);
       this.#interruptionCounts.delete(key);
       endedScopes.push(check.scope);
@@ -154,16 +154,20 @@ export class ResumeChecks {
   }
 
   #probeSamples(check: ResumeCheck, now: Instant): readonly HeldVip[] {
-    const { samples, intervalMs } = check;
-    if (check.roundsLeft === 0 || now < check.nextAt || !this.#probeBudget.takeAll(samples.length, now))
+    const { sampledVips, intervalMs } = check;
+    if (
+      check.probeRoundsLeft === 0 ||
+      now < check.nextAt ||
+      !this.#probeBudget.takeAll(sampledVips.length, now)
+    )
       return [];
-    check.roundsLeft -= 1;
+    check.probeRoundsLeft -= 1;
     check.nextAt = after(now, intervalMs);
-    return samples;
+    return sampledVips;
   }
 
   #probeRemaining(check: ResumeCheck, now: Instant): readonly HeldVip[] {
-    check.roundsLeft = 0;
+    check.probeRoundsLeft = 0;
     const { unprobedVips = [], nextAt } = check;
     const probed = unprobedVips.splice(0, this.#probeBudget.take(unprobedVips.length, now));
     if (probed.length > 0) check.nextAt = latest(nextAt, after(now, FAILOVER_PROBE_INTERVAL_MS));

@@ -49,8 +49,8 @@ export function toAddressRequest(operation: VipRequest): AddressRequest {
 }
 
 /** Whether another program changed a VIP's protocol, flags or preferred lifetime. IPv4 flags are immutable, so they are not checked. */
-export function isAltered({ ip, flags, preferredSeconds, hasLostTag }: KernelAddress): boolean {
-  if (hasLostTag === true) return true;
+export function isAltered({ ip, flags, preferredSeconds, hasLostProtocolTag }: KernelAddress): boolean {
+  if (hasLostProtocolTag === true) return true;
   return familyOf(ip) === 'v6' && (preferredSeconds !== 0 || (flags & IFA_F_NOPREFIXROUTE) === 0);
 }
 

@@ -19,40 +19,40 @@ type FailedRemoval = {
  * that can create an address has a deadline (safety rule 2), because another host may acquire the VIP while this process is stalled.
  */
 export class KernelRequests {
-  readonly #present = new KernelAddresses();
+  readonly #kernelVips = new KernelAddresses();
   /** Addresses whose removal lbd has requested, but the kernel has not reported yet. */
   readonly #pendingRemovals = new Map<AddressKey, KernelVip>();
   readonly #failedRemovals = new Map<AddressKey, FailedRemoval>();
   #removals: VipRequest[] = [];
   #addsAndRenewals: VipRequest[] = [];
-  #deadline: Instant = NEVER;
+  #batchDeadline: Instant = NEVER;
 
   get(ip: Ip, target: NicAndPrefix): KernelVip | undefined {
-    return this.#present.get(ip, target);
+    return this.#kernelVips.get(ip, target);
   }
 
   addressesOf(ip: Ip): readonly KernelVip[] {
-    return this.#present.ofIp(ip);
+    return this.#kernelVips.ofIp(ip);
   }
 
   has(ip: Ip): boolean {
-    return this.#present.ofIp(ip).length > 0;
+    return this.#kernelVips.ofIp(ip).length > 0;
   }
 
   all(): readonly KernelVip[] {
-    return this.#present.all();
+    return this.#kernelVips.all();
   }
 
   /** Records that the kernel added an address. The kernel works in order, so an earlier removal of the address is no longer pending. */
   onAdded(address: KernelVip): void {
     this.#pendingRemovals.delete(targetKey(address.ip, address));
     this.#failedRemovals.delete(targetKey(address.ip, address));
-    this.#present.set(address);
+    this.#kernelVips.set(address);
   }
 
   /** Records that the kernel renewed an address. Ignored if lbd has requested its removal, which the kernel may run afterwards. */
   onRenewed(address: KernelVip): void {
-    if (!this.#isBeingRemoved(address)) this.#present.set(address);
+    if (!this.#isBeingRemoved(address)) this.#kernelVips.set(address);
   }
 
   /** Records a netlink notification that an address exists. It is ignored while lbd's removal is pending, because it may be outdated. */
@@ -60,7 +60,7 @@ export class KernelRequests {
     const { ip, ifIndex, prefixLength, validSeconds } = address;
     if (this.#isBeingRemoved(address)) return;
     const validUntil = after(now, validSeconds * 1000);
-    this.#present.set({
+    this.#kernelVips.set({
       ip,
       ifIndex,
       prefixLength,
@@ -77,7 +77,7 @@ export class KernelRequests {
   onRemoved(ip: Ip, target: NicAndPrefix): void {
     this.#pendingRemovals.delete(targetKey(ip, target));
     this.#failedRemovals.delete(targetKey(ip, target));
-    this.#present.delete(ip, target);
+    this.#kernelVips.delete(ip, target);
   }
 
   /** Schedules a retry, with exponential backoff, of a removal that the kernel rejected. */
@@ -96,7 +96,7 @@ export class KernelRequests {
     const due = [...this.#failedRemovals.values()].filter(({ retryAt }) => retryAt <= now);
     for (const failedRemoval of due) {
       failedRemoval.retryAt = NEVER;
-      this.#present.set(failedRemoval.address);
+      this.#kernelVips.set(failedRemoval.address);
     }
     return due.map(({ address }) => address);
   }
@@ -111,21 +111,21 @@ export class KernelRequests {
   create(op: 'add' | 'renew', ip: Ip, target: NicAndPrefix, lifetimeMs: number, deadline: Instant): void {
     const { ifIndex, prefixLength } = target;
     this.#addsAndRenewals.push({ op, ip, ifIndex, prefixLength, lifetimeMs });
-    this.#deadline = earliest(this.#deadline, deadline);
+    this.#batchDeadline = earliest(this.#batchDeadline, deadline);
   }
 
   /** Queues the removal of the address, if the kernel has it. */
   remove(ip: Ip, target: NicAndPrefix): void {
-    const address = this.#present.get(ip, target);
+    const address = this.#kernelVips.get(ip, target);
     if (address === undefined) return;
-    this.#present.delete(ip, target);
+    this.#kernelVips.delete(ip, target);
     this.#pendingRemovals.set(targetKey(ip, target), address);
     const { ifIndex, prefixLength } = target;
     this.#removals.push({ op: 'remove', ip, ifIndex, prefixLength, lifetimeMs: 0 });
   }
 
   removeAllOf(ip: Ip): void {
-    for (const address of this.#present.ofIp(ip)) this.remove(ip, address);
+    for (const address of this.#kernelVips.ofIp(ip)) this.remove(ip, address);
   }
 
   /** Returns the queued requests. Removals come first, so that a moving VIP is never on two NICs. */
@@ -135,12 +135,12 @@ export class KernelRequests {
       batches.push({ kind: 'program', requests: this.#removals, deadline: undefined });
     }
     if (this.#addsAndRenewals.length > 0) {
-      const deadline = this.#deadline === NEVER ? undefined : this.#deadline;
+      const deadline = this.#batchDeadline === NEVER ? undefined : this.#batchDeadline;
       batches.push({ kind: 'program', requests: this.#addsAndRenewals, deadline });
     }
     this.#removals = [];
     this.#addsAndRenewals = [];
-    this.#deadline = NEVER;
+    this.#batchDeadline = NEVER;
     return batches;
   }
 }

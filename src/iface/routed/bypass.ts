@@ -30,7 +30,7 @@ import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from '.
 /** The routing table for traffic from this host to other machines inside an aggregate. Its number follows source routing's tables. */
 export const BYPASS_TABLE = 118_000_000;
 
-const SPECIFIC_PRIORITY = 10_790;
+const MORE_SPECIFIC_PRIORITY = 10_790;
 const BY_SOURCE_PRIORITY = 10_792;
 const FALLBACK_PRIORITY = 10_793;
 
@@ -61,12 +61,12 @@ export type Bypass = SourceRoutes & {
 
 /** The routing rules and routes that keep other machines inside the advertised VIP prefixes reachable, with nftables rules against loops. */
 export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouting }: BypassInput): Bypass {
-  const blocks = mergeAggregates(aggregates).slice(0, MAX_BYPASSES);
-  if (blocks.length === 0) return { rules: [], routes: [] };
+  const merged = mergeAggregates(aggregates).slice(0, MAX_BYPASSES);
+  if (merged.length === 0) return { rules: [], routes: [] };
   return {
-    rules: blocks.flatMap((block) => rulesOf(block, sourceRouting)),
-    routes: copiesOf(routes),
-    drops: { aggregates: blocks.map(({ to }) => to), routerNics, link },
+    rules: merged.flatMap((block) => rulesOf(block, sourceRouting)),
+    routes: copyToBypassTable(routes),
+    drops: { aggregates: merged.map(({ to }) => to), routerNics, link },
   };
 }
 
@@ -85,7 +85,7 @@ function rulesOf(
   const common = { from: defaultPrefixOf(to.network), to, suppressPrefixLength: undefined };
   const bySource = sourceRouting.filter((state) => state.family === family && state.gateway !== undefined);
   return [
-    { ...common, priority: SPECIFIC_PRIORITY, table: RT_TABLE_MAIN, suppressPrefixLength: length },
+    { ...common, priority: MORE_SPECIFIC_PRIORITY, table: RT_TABLE_MAIN, suppressPrefixLength: length },
     ...bySource.flatMap(({ subnets, table }) =>
       subnets.map((from) => ({ ...common, priority: BY_SOURCE_PRIORITY, from, table })),
     ),
@@ -98,7 +98,7 @@ function defaultPrefixOf(ip: Ip): Prefix {
 }
 
 /** Copies main table routes into `BYPASS_TABLE`. A multipath route keeps only one next hop: the one that sorts first. */
-function copiesOf(routes: readonly KernelRoute[]): readonly SourceRoute[] {
+function copyToBypassTable(routes: readonly KernelRoute[]): readonly SourceRoute[] {
   const copies = new Map<string, SourceRoute>();
   const textOf = ({ gateway, ifIndex }: Pick<SourceRoute, 'gateway' | 'ifIndex'>) => `${gateway} ${ifIndex}`;
   for (const { destination, gateway, ifIndex, source, metric } of routes) {
@@ -122,28 +122,28 @@ function mergeAggregates(aggregates: readonly Prefix[]): readonly MergedAggregat
       if (left.value !== right.value) return left.value < right.value ? -1 : 1;
       return left.prefix.length - right.prefix.length;
     });
-  const blocks: MergedAggregate[] = [];
+  const merged: MergedAggregate[] = [];
   for (const { prefix } of sorted) {
-    const outer = blocks.at(-1);
+    const outer = merged.at(-1);
     if (outer !== undefined && prefixContains(outer.to, prefix.network)) {
-      blocks[blocks.length - 1] = { ...outer, length: Math.max(outer.length, prefix.length) };
+      merged[merged.length - 1] = { ...outer, length: Math.max(outer.length, prefix.length) };
       continue;
     }
-    blocks.push({ to: prefix, length: prefix.length });
-    mergeLastBlocks(blocks);
+    merged.push({ to: prefix, length: prefix.length });
+    mergeLastPair(merged);
   }
-  return blocks;
+  return merged;
 }
 
 /** Repeatedly merges the last two prefixes in the list while they are the two halves of one shorter prefix. */
-function mergeLastBlocks(blocks: MergedAggregate[]): void {
+function mergeLastPair(merged: MergedAggregate[]): void {
   for (;;) {
-    const [left, right] = blocks.slice(-2);
+    const [left, right] = merged.slice(-2);
     if (left === undefined || right === undefined) return;
     if (left.length !== right.length || left.to.length !== right.to.length) return;
     const joined = prefixOf(left.to.network, left.to.length - 1);
     if (joined.network !== left.to.network || !prefixContains(joined, right.to.network)) return;
-    blocks.splice(-2, 2, { to: joined, length: left.length });
+    merged.splice(-2, 2, { to: joined, length: left.length });
   }
 }
 
@@ -164,7 +164,7 @@ export function coveringPrefixes(aggregates: Iterable<Prefix>): ReadonlySet<stri
 /** Whether this is one of lbd's rules that keep other machines inside an aggregate prefix reachable. */
 export function isBypassRule({ priority, protocol, to }: KernelRule): boolean {
   if (protocol !== LBD_PROTOCOL || to === undefined) return false;
-  return priority >= SPECIFIC_PRIORITY && priority <= FALLBACK_PRIORITY;
+  return priority >= MORE_SPECIFIC_PRIORITY && priority <= FALLBACK_PRIORITY;
 }
 
 /** Whether this is one of lbd's routes that keep other machines inside an aggregate prefix reachable. */

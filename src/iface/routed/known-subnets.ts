@@ -30,10 +30,10 @@ export class KnownSubnets {
 
   /** Sets the subnets that this host and other members currently have. Any other known subnet starts to expire. */
   update(subnets: Iterable<Prefix>, now: Instant): void {
-    const missing = new Set(this.#subnets.keys());
+    const missingKeys = new Set(this.#subnets.keys());
     for (const subnet of subnets) {
       const key = formatPrefix(subnet);
-      missing.delete(key);
+      missingKeys.delete(key);
       const existing = this.#subnets.get(key);
       if (existing !== undefined) existing.goneAt = undefined;
       else {
@@ -41,7 +41,7 @@ export class KnownSubnets {
         this.#generation += 1;
       }
     }
-    this.#forget(missing, now);
+    this.#expireSubnets(missingKeys, now);
   }
 
   /** Restores the subnets that an earlier run saved. Call before `update()`. Each subnet expires unless a host still has it. */
@@ -57,14 +57,14 @@ export class KnownSubnets {
     return Array.from(this.#subnets.values(), ({ subnet, goneAt }) => ({ subnet, goneAt }));
   }
 
-  #forget(missing: ReadonlySet<string>, now: Instant): void {
-    for (const key of missing) {
+  #expireSubnets(missingKeys: ReadonlySet<string>, now: Instant): void {
+    for (const key of missingKeys) {
       const subnet = this.#subnets.get(key);
       if (subnet === undefined || subnet.goneAt !== undefined) continue;
       this.#subnets.delete(key);
       this.#subnets.set(key, { ...subnet, goneAt: now });
     }
-    let excess = missing.size - MAX_SUBNETS;
+    let excess = missingKeys.size - MAX_SUBNETS;
     for (const [key, { goneAt }] of this.#subnets) {
       if (goneAt === undefined) continue;
       excess -= 1;

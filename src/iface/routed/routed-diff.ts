@@ -116,9 +116,9 @@ function findLink(input: RoutedInput): LinkState {
   if (!isRoutedLink(link)) return { kind: 'obstructed', reason: foreignLinkReason(link) };
   const hasRightType = settings.type === 'auto' || settings.type === link.kind;
   if (hasRightType && link.mac === routedLinkMac(settings.routes)) return { kind: 'ready', link };
-  const occupant = foreignUseOf(link, input);
-  if (occupant === undefined) return { kind: 'outdated', link };
-  const reason = `lbd cannot recreate ${link.name} for the changed [virtual]: ${occupant} is on it and was not added by lbd`;
+  const foreignUse = foreignUseOf(link, input);
+  if (foreignUse === undefined) return { kind: 'outdated', link };
+  const reason = `lbd cannot recreate ${link.name} for the changed [virtual]: ${foreignUse} is on it and was not added by lbd`;
   return { kind: 'obstructed', reason };
 }
 
@@ -162,7 +162,7 @@ function diffAddresses(
   const changes = compareAddresses(link, input);
   const { removals, prefixChanges, repairs, present } = changes;
   const toRemove = removals.sort(secondaryFirst);
-  const toMove = prefixChanges.sort(secondaryFirst);
+  const toChangePrefix = prefixChanges.sort(secondaryFirst);
   const handledIps = new Set([...present, ...[...prefixChanges, ...repairs].map(({ ip }) => ip)]);
   const additions: AddressRequest[] = [];
   for (const wanted of desired.values()) {
@@ -170,16 +170,16 @@ function diffAddresses(
     additions.push(addressRequest('add', link.index, wanted, input.settings));
   }
   const { requests: routes, present: ownRoutes } = diffRoutes(link, input, changes);
-  const needsPromotion = [...toRemove, ...toMove].some(isPrimary);
+  const needsPromotion = [...toRemove, ...toChangePrefix].some(isPrimary);
   const isUp = (link.flags & IFF_UP) !== 0;
   const requests: readonly KernelRequest[] = [
     ...earlierRequests,
-    ...(link.hasLostMark === true ? [restoreMacRequest(link, input)] : []),
+    ...(link.hasLostMac === true ? [restoreMacRequest(link, input)] : []),
     ...(isUp && !needsPromotion ? [] : [configureRequest(link, 'v4')]),
     ...(isUp ? [] : [configureRequest(link, 'v6'), { kind: 'raise-link' as const, ifIndex: link.index }]),
     ...routes.filter(({ kind }) => kind === 'delete-route'),
     ...toRemove.map(deletionOf),
-    ...toMove.flatMap((address) => prefixChangeRequests(address, input)),
+    ...toChangePrefix.flatMap((address) => prefixChangeRequests(address, input)),
     ...repairs,
     ...additions,
     ...routes.filter(({ kind }) => kind === 'add-route'),
@@ -234,8 +234,8 @@ function compareAddresses(link: Link, input: RoutedInput): AddressChanges {
   }
   // Remove an address with the wrong prefix length if the VIP also exists with the right one. Otherwise change its length.
   for (const address of wrongLengthVips) {
-    const isMoved = changes.present.has(address.ip);
-    (isMoved ? changes.removals : changes.prefixChanges).push(address);
+    const hasRightLengthToo = changes.present.has(address.ip);
+    (hasRightLengthToo ? changes.removals : changes.prefixChanges).push(address);
   }
   return changes;
 }
@@ -266,7 +266,7 @@ function isAsConfigured(address: KernelAddress, { settings, hasProtocolTags }: R
   if (address.preferredSeconds !== (v6 ? 0 : Number.POSITIVE_INFINITY)) return false;
   if (!v6 && address.scope !== RT_SCOPE_LINK) return false;
   if (hasPrefixRoute(address) !== (settings.routes === undefined)) return false;
-  return !hasProtocolTags || (address.protocol === LBD_PROTOCOL && address.hasLostTag !== true);
+  return !hasProtocolTags || (address.protocol === LBD_PROTOCOL && address.hasLostProtocolTag !== true);
 }
 
 function hasPrefixRoute({ flags }: KernelAddress): boolean {

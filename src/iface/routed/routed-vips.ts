@@ -21,7 +21,7 @@ import { BRIDGE_FALLBACK_NOTE, isRoutedLink, loadModuleAdvice, type RoutedLinkTy
 import type { DesiredRoutedVip, RoutedLinkStatus, RoutedReport, RoutedSettings } from './routed-types.ts';
 
 /** The most times that lbd repeats a successful request per `REPEAT_WINDOW_MS`, in case another program keeps undoing it. */
-const MAX_REPEATS = 3;
+const MAX_REQUEST_REPEATS = 3;
 const REPEAT_WINDOW_MS = 1_000;
 
 type Failure = { readonly message: string; readonly attempts: number; readonly retryAt: Instant };
@@ -48,16 +48,16 @@ export class RoutedVips {
   readonly #heldSince = new Map<Ip, Instant>();
   /** How often each netlink request has recently succeeded. lbd limits repeats, in case another program keeps undoing the request. */
   readonly #successCounts = new Map<string, { readonly since: Instant; count: number }>();
-  #sweptAt = 0 as Instant;
-  #repairs = 0;
-  readonly #repairsByIp = new Map<Ip, number>();
+  #countsExpiredAt = 0 as Instant;
+  #repairCount = 0;
+  readonly #repairCountByIp = new Map<Ip, number>();
   /** True if lbd's dummy link existed and was up at the last reconciliation. */
   #hadLink = false;
   /** The routes that lbd created and believes to exist: those in the last dump, and those that the kernel has accepted since. */
   #knownRoutes = new Set<string>();
   /** The VIPs' routes that were missing from the kernel at the last reconciliation, so that each loss is counted once. */
   #missingRoutes: ReadonlySet<string> = new Set();
-  #type: RoutedLinkType;
+  #linkType: RoutedLinkType;
   #linkError: string | undefined;
   #nextRepeatAt: Instant = NEVER;
   #reports: RoutedReport[] = [];
@@ -65,7 +65,7 @@ export class RoutedVips {
   constructor(options: RoutedVipsOptions) {
     this.#options = options;
     const { type } = options.settings;
-    this.#type = type === 'auto' ? 'dummy' : type;
+    this.#linkType = type === 'auto' ? 'dummy' : type;
   }
 
   /** Sets the desired routed VIPs, and returns whether they changed. If the list is incomplete, lbd removes only `isUnwanted` VIPs. */
@@ -83,7 +83,7 @@ export class RoutedVips {
     this.#isComplete = isComplete;
     this.#isUnwanted = isUnwanted;
     if (isSame) return false;
-    for (const map of [this.#heldSince, this.#repairsByIp])
+    for (const map of [this.#heldSince, this.#repairCountByIp])
       for (const ip of map.keys()) if (!this.#desired.has(ip)) map.delete(ip);
     return true;
   }
@@ -109,7 +109,7 @@ export class RoutedVips {
 
   /** The requests to send to the kernel now. Empty if the kernel is up to date, or if all requests are in backoff. */
   requests(observed: KernelState, now: Instant): readonly KernelRequest[] {
-    if (this.#isStopped) return cleanupRequests({ ...this.#options, type: this.#type, observed });
+    if (this.#isStopped) return cleanupRequests({ ...this.#options, type: this.#linkType, observed });
     const diff = this.#diff(observed);
     if (diff === undefined) return [];
     this.#detectDrift(diff, observed.connectedRoutes !== undefined, now);
@@ -198,7 +198,7 @@ export class RoutedVips {
       interface: settings.interface,
       type: isOwn ? (link.kind as RoutedLinkType) : undefined,
       addresses,
-      repairs: this.#repairs,
+      repairs: this.#repairCount,
       obstacle: this.#linkError,
       note: isOwn && link.kind === 'bridge' ? bridgeNote(settings) : undefined,
     };
@@ -216,7 +216,7 @@ export class RoutedVips {
       isComplete: this.#isComplete,
       isUnwanted: this.#isUnwanted,
       observed,
-      type: this.#type,
+      type: this.#linkType,
     });
   }
 
@@ -224,7 +224,7 @@ export class RoutedVips {
     const failure = this.#failures.get(key);
     if (failure !== undefined && now < failure.retryAt) return false;
     const successes = this.#successCounts.get(key);
-    if (successes === undefined || successes.count < MAX_REPEATS) return true;
+    if (successes === undefined || successes.count < MAX_REQUEST_REPEATS) return true;
     const allowedAt = after(successes.since, REPEAT_WINDOW_MS);
     if (now >= allowedAt) return true;
     this.#nextRepeatAt = earliest(this.#nextRepeatAt, allowedAt);
@@ -239,8 +239,8 @@ export class RoutedVips {
   }
 
   #expireSuccessCounts(now: Instant): void {
-    if (now < after(this.#sweptAt, REPEAT_WINDOW_MS)) return;
-    this.#sweptAt = now;
+    if (now < after(this.#countsExpiredAt, REPEAT_WINDOW_MS)) return;
+    this.#countsExpiredAt = now;
     for (const [key, { since }] of this.#successCounts)
       if (now >= after(since, REPEAT_WINDOW_MS)) this.#successCounts.delete(key);
   }
@@ -253,26 +253,26 @@ export class RoutedVips {
     // While lbd retries creating the dummy link, keep showing the kernel's last error.
     if (diff.link.kind !== 'missing' || !diff.requests.some(({ kind }) => kind === 'create-link'))
       this.#linkError = linkError;
-    const missing: Ip[] = [];
+    const missingVips: Ip[] = [];
     for (const { ip, placement } of this.#desired?.values() ?? []) {
       if (diff.present.has(ip)) {
         if (!this.#heldSince.has(ip)) this.#heldSince.set(ip, now);
-      } else if (this.#heldSince.delete(ip) && placement === 'here') missing.push(ip);
+      } else if (this.#heldSince.delete(ip) && placement === 'here') missingVips.push(ip);
     }
     const hasLostLink = this.#detectLostLink(diff);
     const lostRoutes = this.#detectLostRoutes(diff, areRoutesKnown);
     // Report no repairs if the link is blocked by another program, because lbd changes nothing on it.
     if (linkError !== undefined) return;
-    for (const ip of missing) this.#repairsByIp.set(ip, (this.#repairsByIp.get(ip) ?? 0) + 1);
-    const repairs = missing.length + lostRoutes.length + (hasLostLink ? 1 : 0);
+    for (const ip of missingVips) this.#repairCountByIp.set(ip, (this.#repairCountByIp.get(ip) ?? 0) + 1);
+    const repairs = missingVips.length + lostRoutes.length + (hasLostLink ? 1 : 0);
     if (repairs === 0) return;
-    this.#repairs += repairs;
+    this.#repairCount += repairs;
     this.#reports.push({
       kind: 'repaired',
       link: hasLostLink,
-      addresses: missing.length,
+      addresses: missingVips.length,
       routes: lostRoutes.length,
-      example: missing[0],
+      example: missingVips[0],
       route: lostRoutes[0],
     });
   }
@@ -309,8 +309,8 @@ export class RoutedVips {
 
   #onLinkCreated(): void {
     this.#linkError = undefined;
-    const reason = this.#type === 'bridge' ? bridgeNote(this.#options.settings) : undefined;
-    this.#reports.push({ kind: 'link-made', type: this.#type, reason });
+    const reason = this.#linkType === 'bridge' ? bridgeNote(this.#options.settings) : undefined;
+    this.#reports.push({ kind: 'link-made', type: this.#linkType, reason });
   }
 
   #onFailure({ request, errno, message }: Extract<RoutedOutcome, { ok: false }>, now: Instant): void {
@@ -323,14 +323,14 @@ export class RoutedVips {
       (request.kind === 'configure-link' && errno === 'EAFNOSUPPORT');
     if (isGone) return this.#countSuccess(keyOf(request), now);
     const isTypeMissing = request.kind === 'create-link' && errno === 'EOPNOTSUPP';
-    if (isTypeMissing && this.#options.settings.type === 'auto' && this.#type === 'dummy') {
-      this.#type = 'bridge';
+    if (isTypeMissing && this.#options.settings.type === 'auto' && this.#linkType === 'dummy') {
+      this.#linkType = 'bridge';
       return;
     }
     const key = keyOf(request);
     const attempts = (this.#failures.get(key)?.attempts ?? 0) + 1;
     const reason = isTypeMissing
-      ? `the kernel has no ${this.#type} device for ${request.name}: ${loadModuleAdvice(this.#type)}`
+      ? `the kernel has no ${this.#linkType} device for ${request.name}: ${loadModuleAdvice(this.#linkType)}`
       : message;
     const retryAt = retryAtAfterFailure(attempts, now);
     this.#failures.set(key, { message: reason, attempts, retryAt });
@@ -359,7 +359,7 @@ export class RoutedVips {
       heldSinceMs: isPresent ? now - since : undefined,
       announcements: 0,
       unsentFrames: 0,
-      repairs: this.#repairsByIp.get(ip) ?? 0,
+      repairs: this.#repairCountByIp.get(ip) ?? 0,
       reason,
     };
     if (isPresent) return { ...common, state: 'held' };

@@ -27,7 +27,7 @@ export const MAX_FRAMES_PER_S = 14;
 /** Non-urgent frames are sent only while fewer than this many frames were sent in the last second. */
 const MAX_NON_URGENT_FRAMES = 12;
 /** The most non-urgent frames in the first second after a new Service arrives. The rest of the limit is kept for more Services' probes. */
-const MAX_FRAMES_BESIDE_BURST = 4;
+const MAX_FRAMES_DURING_BURST = 4;
 
 export type FrameClass = 'confirm' | 'newVip' | 'scan' | 'verify' | 'repeat' | 'background' | 'reminder';
 
@@ -51,7 +51,7 @@ const WINDOW_MS = 1_050;
 const SUSPEND_MS = 4_000;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 
-type PortCounters = {
+type NicFrameCounters = {
   readonly all: SendTimes;
   readonly urgent: SendTimes;
   /** The send times of the frames that can be delayed: all classes except urgent and `confirm`. */
@@ -66,7 +66,7 @@ type PortCounters = {
 
 /** Limits the ARP and NDP frames per second on each NIC. It keeps one set of counters per NIC and family that lbd has used. */
 export class FrameRateLimiter {
-  readonly #ports = new Map<string, PortCounters>();
+  readonly #countersByNic = new Map<string, NicFrameCounters>();
 
   /** Returns whether a frame of this class may be sent now, and if so, counts it. */
   take(frameClass: FrameClass, ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
@@ -88,7 +88,7 @@ export class FrameRateLimiter {
     const reservedUntil = frameClass === 'newVip' ? port.reservedUntil : after(port.burst.from, WINDOW_MS);
     return latest(
       classReadyAt(port, frameClass),
-      earliest(reservedUntil, port.deferrable.fewerThanAt(MAX_FRAMES_BESIDE_BURST)),
+      earliest(reservedUntil, port.deferrable.fewerThanAt(MAX_FRAMES_DURING_BURST)),
     );
   }
 
@@ -118,9 +118,9 @@ export class FrameRateLimiter {
     return now < this.#countersOf(ifIndex, ip).suspendedUntil;
   }
 
-  #countersOf(ifIndex: IfIndex, ip: Ip): PortCounters {
+  #countersOf(ifIndex: IfIndex, ip: Ip): NicFrameCounters {
     const key = `${ifIndex} ${familyOf(ip)}`;
-    const existing = this.#ports.get(key);
+    const existing = this.#countersByNic.get(key);
     if (existing !== undefined) return existing;
     const byClass = {
       confirm: new SendTimes(),
@@ -140,12 +140,12 @@ export class FrameRateLimiter {
       burst: { from: LONG_AGO, to: LONG_AGO },
       reservedUntil: LONG_AGO,
     };
-    this.#ports.set(key, port);
+    this.#countersByNic.set(key, port);
     return port;
   }
 }
 
-function classReadyAt({ all, byClass }: PortCounters, frameClass: FrameClass): Instant {
+function classReadyAt({ all, byClass }: NicFrameCounters, frameClass: FrameClass): Instant {
   const limits = CLASS_LIMITS[frameClass];
   const totalReadyAt = all.fewerThanAt(limits.all);
   if (frameClass === 'newVip') return totalReadyAt;

@@ -1,25 +1,25 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
-import type { WireClaim } from './wire-claims.ts';
+import type { ArpNdpSender } from './wire-claims.ts';
 
 /** The most machines whose IP lbd remembers, which is more than most subnets have. Messages show an evicted machine by its MAC only. */
 const MAX_MACHINES = 4_096;
 
 /** Learns other machines' IP addresses from the source of their ARP and NDP requests, so that messages can identify a machine by IP. */
 export class MachineNames {
-  readonly #addresses = new Map<Mac, Ip>();
+  readonly #ipByMac = new Map<Mac, Ip>();
 
-  record({ mac, ip, isSenderAddress }: WireClaim): void {
-    if (isSenderAddress !== true || this.#addresses.has(mac)) return;
-    this.#addresses.set(mac, ip);
-    if (this.#addresses.size <= MAX_MACHINES) return;
-    const oldest = this.#addresses.keys().next();
-    if (!oldest.done) this.#addresses.delete(oldest.value);
+  record({ mac, ip, isSenderAddress }: ArpNdpSender): void {
+    if (isSenderAddress !== true || this.#ipByMac.has(mac)) return;
+    this.#ipByMac.set(mac, ip);
+    if (this.#ipByMac.size <= MAX_MACHINES) return;
+    const oldest = this.#ipByMac.keys().next();
+    if (!oldest.done) this.#ipByMac.delete(oldest.value);
   }
 
   /** Returns text such as `02:00:00:00:00:02 (192.0.2.3)`, or only the MAC if the IP is unknown. */
   nameOf(mac: Mac): string {
-    const ip = this.#addresses.get(mac);
+    const ip = this.#ipByMac.get(mac);
     return ip === undefined ? mac : `${mac} (${ip})`;
   }
 }

@@ -14,13 +14,13 @@ const OPTION_SOURCE_LINK_LAYER = 1;
 const OPTION_TARGET_LINK_LAYER = 2;
 /** The hop limit that NDP requires, which proves that no router forwarded the packet (RFC 4861 3.1). */
 const HOP_LIMIT = 255;
-const ETHERNET_HEADER = 14;
-const IPV6_HEADER = 40;
+const ETHERNET_HEADER_BYTES = 14;
+const IPV6_HEADER_BYTES = 40;
 /** The offset of the ICMPv6 message in the frame. */
-export const ICMP_OFFSET = ETHERNET_HEADER + IPV6_HEADER;
+export const ICMP_OFFSET = ETHERNET_HEADER_BYTES + IPV6_HEADER_BYTES;
 /** The offset of the IPv6 source address in the frame. */
-export const SOURCE_OFFSET = ETHERNET_HEADER + 8;
-const ICMP_HEADER = 4;
+export const SOURCE_OFFSET = ETHERNET_HEADER_BYTES + 8;
+const ICMP_HEADER_BYTES = 4;
 const V6_LENGTH = 16;
 
 export type NdEnvelope = {
@@ -65,9 +65,9 @@ export function decodeNdPacket(frame: Uint8Array, bodyBytes: ReadonlyMap<number,
   const source = reader.bytes(V6_LENGTH);
   const destination = reader.bytes(V6_LENGTH);
   if (reader.overrun || payloadLength > reader.remaining) return truncated(frame);
-  if (version !== 6) return problem('not-ipv6', ETHERNET_HEADER, `version ${version}`);
+  if (version !== 6) return problem('not-ipv6', ETHERNET_HEADER_BYTES, `version ${version}`);
   if (nextHeader !== IPPROTO_ICMPV6) {
-    return problem('not-neighbor-discovery', ETHERNET_HEADER + 6, `next header ${nextHeader}`);
+    return problem('not-neighbor-discovery', ETHERNET_HEADER_BYTES + 6, `next header ${nextHeader}`);
   }
   const sourceIp = ipFromBytes(source);
   const destinationIp = ipFromBytes(destination);
@@ -75,22 +75,22 @@ export function decodeNdPacket(frame: Uint8Array, bodyBytes: ReadonlyMap<number,
   if (sourceIp === undefined || destinationIp === undefined) return truncated(frame);
   const icmp = reader.bytes(payloadLength);
   const [type = 0, code = 0] = icmp;
-  const minBytes = ICMP_HEADER + (bodyBytes.get(type) ?? Number.POSITIVE_INFINITY);
+  const minBytes = ICMP_HEADER_BYTES + (bodyBytes.get(type) ?? Number.POSITIVE_INFINITY);
   if (!Number.isFinite(minBytes))
     return problem('not-neighbor-discovery', ICMP_OFFSET, `ICMPv6 type ${type}`);
   if (icmp.length < minBytes) return problem('truncated', ICMP_OFFSET, `${icmp.length} of ${minBytes} bytes`);
-  if (hopLimit !== HOP_LIMIT) return problem('bad-hop-limit', ETHERNET_HEADER + 7, `${hopLimit}`);
+  if (hopLimit !== HOP_LIMIT) return problem('bad-hop-limit', ETHERNET_HEADER_BYTES + 7, `${hopLimit}`);
   const sum = checksum(source, destination, icmp);
   if (sum !== 0) return problem('bad-checksum', ICMP_OFFSET + 2, `sum ${sum.toString(16)}`);
   if (code !== 0) return problem('bad-code', ICMP_OFFSET + 1, `${code}`);
   const envelope = { ethernetSource, ethernetDestination, sourceIp, destinationIp };
-  return ok({ envelope, type, body: icmp.subarray(ICMP_HEADER) });
+  return ok({ envelope, type, body: icmp.subarray(ICMP_HEADER_BYTES) });
 }
 
 export function encodeNdPacket({ envelope, type, body }: NdPacket): Uint8Array {
   const source = ipToBytes(envelope.sourceIp);
   const destination = ipToBytes(envelope.destinationIp);
-  const icmp = new ByteWriter(ICMP_HEADER + body.length).u8(type).u8(0).u16(0).bytes(body).finish();
+  const icmp = new ByteWriter(ICMP_HEADER_BYTES + body.length).u8(type).u8(0).u16(0).bytes(body).finish();
   new DataView(icmp.buffer, icmp.byteOffset).setUint16(2, checksum(source, destination, icmp));
   const writer = new ByteWriter(ICMP_OFFSET + icmp.length);
   writer.bytes(macToBytes(envelope.ethernetDestination)).bytes(macToBytes(envelope.ethernetSource));

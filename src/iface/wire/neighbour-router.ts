@@ -42,7 +42,7 @@ export type NeighbourRouter = {
   /** When each router last advertised since the NIC became ready. At most `MAX_ROUTERS` entries. */
   readonly lastSeen: ReadonlyMap<Ip, Instant>;
   /** The number of solicitations left to send unless the router replies. */
-  readonly attemptsLeft: number;
+  readonly solicitationsLeft: number;
   readonly solicitAt: Instant;
   readonly solicitedAt: Instant;
   /** The deadline for the router to answer lbd's solicitations. After it, the router counts as silent. */
@@ -76,7 +76,7 @@ export function initialNeighbour(router: Ip | undefined): NeighbourRouter {
     isReady: false,
     router,
     lastSeen: new Map(),
-    attemptsLeft: 0,
+    solicitationsLeft: 0,
     solicitAt: NEVER,
     solicitedAt: LONG_AGO,
     silentAt: NEVER,
@@ -100,10 +100,10 @@ export function stepNeighbour(
   event: NeighbourEvent,
   context: StepContext,
 ): { readonly state: NeighbourRouter; readonly effects: readonly NeighbourEffect[] } {
-  return sendDue(replaceSilentRouter(apply(state, event, context), context), context);
+  return sendDue(replaceSilentRouter(applyEvent(state, event, context), context), context);
 }
 
-function apply(state: NeighbourRouter, event: NeighbourEvent, context: StepContext): NeighbourRouter {
+function applyEvent(state: NeighbourRouter, event: NeighbourEvent, context: StepContext): NeighbourRouter {
   const { now } = context;
   switch (event.kind) {
     case 'link-changed':
@@ -134,7 +134,7 @@ function startSoliciting(state: NeighbourRouter, now: Instant): NeighbourRouter 
   const solicitAt = latest(now, after(state.solicitedAt, MIN_SOLICIT_GAP_MS));
   return {
     ...state,
-    attemptsLeft: MAX_SOLICITATIONS,
+    solicitationsLeft: MAX_SOLICITATIONS,
     solicitAt,
     silentAt: after(solicitAt, SOLICIT_INTERVAL_MS),
   };
@@ -146,7 +146,7 @@ function onAdvertised(state: NeighbourRouter, by: Ip, context: StepContext): Nei
   if (lastSeen.size < MAX_ROUTERS || lastSeen.has(by) || by === state.router) lastSeen.set(by, now);
   const router = state.router ?? by;
   if (by === router) {
-    const stopSoliciting = { attemptsLeft: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
+    const stopSoliciting = { solicitationsLeft: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
     const refreshed = { ...state, ...stopSoliciting, lastSeen, router };
     // A router that has just started accepts a BGP session only after this host's advertisement. So advertise soon if no session is up.
     return hasSession(router) ? refreshed : advertiseSoon(refreshed, context);
@@ -178,7 +178,7 @@ function replaceSilentRouter(state: NeighbourRouter, context: StepContext): Neig
     router: next[0],
     lastSeen,
     isSilent: false,
-    attemptsLeft: 0,
+    solicitationsLeft: 0,
     solicitAt: NEVER,
   };
   return advertiseSoon(replaced, context);
@@ -188,9 +188,9 @@ function sendDue(state: NeighbourRouter, { now, random }: StepContext) {
   const effects: NeighbourEffect[] = [];
   let next = state;
   if (now >= next.solicitAt) {
-    const attemptsLeft = next.attemptsLeft - 1;
-    const solicitAt = attemptsLeft > 0 ? after(now, SOLICIT_INTERVAL_MS) : NEVER;
-    next = { ...next, attemptsLeft, solicitAt, solicitedAt: now };
+    const solicitationsLeft = next.solicitationsLeft - 1;
+    const solicitAt = solicitationsLeft > 0 ? after(now, SOLICIT_INTERVAL_MS) : NEVER;
+    next = { ...next, solicitationsLeft, solicitAt, solicitedAt: now };
     effects.push('solicit');
   }
   if (now >= next.advertiseAt) {

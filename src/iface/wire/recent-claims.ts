@@ -2,16 +2,16 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
 import type { IfIndex } from '../types.ts';
-import type { WireClaim } from './wire-claims.ts';
+import type { ArpNdpSender } from './wire-claims.ts';
 
 /** How long an overheard ARP or NDP frame shows that another host has acquired a VIP. After that, gossip has reported the new owner. */
-const WIRE_CLAIM_VALID_MS = 1_000;
+const SENDER_VALID_MS = 1_000;
 /** The minimum time for which lbd remembers that a machine used an IP. An active machine sends ARP or NDP more often than this. */
-export const WIRE_CLAIM_RETENTION_MS = 300_000;
+export const SENDER_RETENTION_MS = 300_000;
 /** The most IPs in each of the cache's two generations. It exceeds one host's VIPs, and keeps forged frames from exhausting memory. */
-const MAX_WIRE_CLAIMS = 16_384;
+const MAX_SENDER_IPS = 16_384;
 
-type SeenWireClaim = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at: Instant };
+type SeenSender = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at: Instant };
 
 /**
  * Remembers which MAC last sent ARP or NDP from each IP that this host was not tracking. If two standbys race for a VIP, this shows
@@ -19,41 +19,41 @@ type SeenWireClaim = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at
  *
  * The cache has two generations, and the older one is dropped whole, because a subnet has many such frames and this must be cheap.
  */
-export class RecentWireClaims {
-  #newer = new Map<Ip, SeenWireClaim>();
-  #older: ReadonlyMap<Ip, SeenWireClaim> = this.#newer;
-  #newerFrom: Instant = instant(0);
+export class RecentArpNdpSenders {
+  #newSenders = new Map<Ip, SeenSender>();
+  #oldSenders: ReadonlyMap<Ip, SeenSender> = this.#newSenders;
+  #rotatedAt: Instant = instant(0);
 
-  record({ ip, mac, kind }: WireClaim, ifIndex: IfIndex, now: Instant): void {
+  record({ ip, mac, kind }: ArpNdpSender, ifIndex: IfIndex, now: Instant): void {
     if (kind !== 'has') return;
-    if (this.#newer.size >= MAX_WIRE_CLAIMS || now > after(this.#newerFrom, WIRE_CLAIM_RETENTION_MS)) {
-      this.#older = this.#newer;
-      this.#newer = new Map();
-      this.#newerFrom = now;
+    if (this.#newSenders.size >= MAX_SENDER_IPS || now > after(this.#rotatedAt, SENDER_RETENTION_MS)) {
+      this.#oldSenders = this.#newSenders;
+      this.#newSenders = new Map();
+      this.#rotatedAt = now;
     }
-    this.#newer.set(ip, { mac, ifIndex, at: now });
+    this.#newSenders.set(ip, { mac, ifIndex, at: now });
   }
 
   /** Whether a machine other than `ignoredMac` used `ip` in an ARP or NDP frame within the last second. */
   isUsedByOther(ip: Ip, ifIndex: IfIndex, ignoredMac: Mac, now: Instant): boolean {
-    const claim = this.#lastClaim(ip, ifIndex);
-    return claim !== undefined && claim.mac !== ignoredMac && now <= after(claim.at, WIRE_CLAIM_VALID_MS);
+    const sender = this.#lastSender(ip, ifIndex);
+    return sender !== undefined && sender.mac !== ignoredMac && now <= after(sender.at, SENDER_VALID_MS);
   }
 
   /** Whether any machine used `ip` in an ARP or NDP frame after `at`. Frames are remembered for a few minutes. */
   isUsedAfter(ip: Ip, ifIndex: IfIndex, at: Instant): boolean {
-    const claim = this.#lastClaim(ip, ifIndex);
-    return claim !== undefined && claim.at > at;
+    const sender = this.#lastSender(ip, ifIndex);
+    return sender !== undefined && sender.at > at;
   }
 
   /** The MAC that used `ip` in an ARP or NDP frame within the last few minutes, if any. */
   macUsing(ip: Ip, ifIndex: IfIndex, now: Instant): Mac | undefined {
-    const claim = this.#lastClaim(ip, ifIndex);
-    return claim !== undefined && now <= after(claim.at, WIRE_CLAIM_RETENTION_MS) ? claim.mac : undefined;
+    const sender = this.#lastSender(ip, ifIndex);
+    return sender !== undefined && now <= after(sender.at, SENDER_RETENTION_MS) ? sender.mac : undefined;
   }
 
-  #lastClaim(ip: Ip, ifIndex: IfIndex): SeenWireClaim | undefined {
-    const claim = this.#newer.get(ip) ?? this.#older.get(ip);
-    return claim?.ifIndex === ifIndex ? claim : undefined;
+  #lastSender(ip: Ip, ifIndex: IfIndex): SeenSender | undefined {
+    const sender = this.#newSenders.get(ip) ?? this.#oldSenders.get(ip);
+    return sender?.ifIndex === ifIndex ? sender : undefined;
   }
 }

@@ -5,7 +5,7 @@ import type { ArpMessage } from './arp-codec.ts';
 import type { NdMessage } from './nd-codec.ts';
 
 /** The sender of an ARP or NDP frame: its MAC, and the IP that it uses or probes. */
-export type WireClaim = {
+export type ArpNdpSender = {
   readonly ip: Ip;
   readonly mac: Mac;
   /** `has`: the sender uses the IP. `wants`: it is probing the IP, and will use it unless a machine replies (RFC 5227, RFC 4862). */
@@ -19,7 +19,7 @@ export type WireClaim = {
 };
 
 /** Returns the IP that the sender of an ARP or NDP message uses or probes, with the sender's MAC. */
-export function wireClaimOf(message: ArpMessage | NdMessage): WireClaim {
+export function arpNdpSenderOf(message: ArpMessage | NdMessage): ArpNdpSender {
   if (message.kind === 'arp') {
     const { operation, senderIp, senderMac: mac, targetIp, ethernetDestination } = message;
     if (senderIp === '0.0.0.0') return { ip: targetIp, mac, kind: 'wants' };

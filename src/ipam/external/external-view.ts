@@ -15,8 +15,8 @@ export type IpamSnapshotOptions = {
 export class IpamSnapshot implements ExternalIpamLookup {
   readonly #options: IpamSnapshotOptions;
   /** The external IPAM record of each address. Of several records, the one with the lowest id is used. */
-  readonly #byIp = new Map<Ip, IpamRecord>();
-  readonly #byService = new Map<ServiceKey, Ip[]>();
+  readonly #recordByIp = new Map<Ip, IpamRecord>();
+  readonly #ipsByService = new Map<ServiceKey, Ip[]>();
   readonly #foreignAddresses: ForeignAddress[] = [];
 
   private constructor(options: IpamSnapshotOptions) {
@@ -25,28 +25,28 @@ export class IpamSnapshot implements ExternalIpamLookup {
 
   /** Indexes the records in steps, so that 200,000 of them do not block the event loop. */
   static *of(options: IpamSnapshotOptions): Generator<undefined, IpamSnapshot> {
-    const view = new IpamSnapshot(options);
+    const snapshot = new IpamSnapshot(options);
     for (const record of options.content.records) {
-      const other = view.#byIp.get(record.ip);
-      if (other === undefined || record.id < other.id) view.#byIp.set(record.ip, record);
+      const other = snapshot.#recordByIp.get(record.ip);
+      if (other === undefined || record.id < other.id) snapshot.#recordByIp.set(record.ip, record);
       yield;
     }
-    for (const { ip, service } of view.#byIp.values()) {
+    for (const { ip, service } of snapshot.#recordByIp.values()) {
       yield;
       if (service === undefined) {
-        view.#foreignAddresses.push(new ForeignAddress(view, ip));
+        snapshot.#foreignAddresses.push(new ForeignAddress(snapshot, ip));
         continue;
       }
-      const addresses = view.#byService.get(service);
-      if (addresses === undefined) view.#byService.set(service, [ip]);
+      const addresses = snapshot.#ipsByService.get(service);
+      if (addresses === undefined) snapshot.#ipsByService.set(service, [ip]);
       else addresses.push(ip);
     }
-    return view;
+    return snapshot;
   }
 
   refusalFor(ip: Ip, service: ServiceKey | undefined): string | undefined {
     const { name, exists, refusalOf } = this.#options;
-    const record = this.#byIp.get(ip);
+    const record = this.#recordByIp.get(ip);
     if (record !== undefined) {
       if (record.service === undefined) return `${name} lists it as in use: ${JSON.stringify(record.text)}`;
       if (record.service === service) return undefined;
@@ -59,13 +59,13 @@ export class IpamSnapshot implements ExternalIpamLookup {
 
   isTaken(ip: Ip): boolean {
     const { exists, refusalOf } = this.#options;
-    const record = this.#byIp.get(ip);
+    const record = this.#recordByIp.get(ip);
     const isInUse = record !== undefined && (record.service === undefined || exists(record.service));
     return isInUse || refusalOf(ip) !== undefined;
   }
 
   recordedFor(service: ServiceKey): readonly Ip[] {
-    return this.#byService.get(service) ?? [];
+    return this.#ipsByService.get(service) ?? [];
   }
 
   /** The addresses that other users or clusters have recorded in the external IPAM. */
@@ -75,13 +75,13 @@ export class IpamSnapshot implements ExternalIpamLookup {
 
   /** Whether lbd must still record the address for `service` in the external IPAM. False if another user has recorded it. */
   needsRecord(ip: Ip, service: ServiceKey): boolean {
-    const record = this.#byIp.get(ip);
+    const record = this.#recordByIp.get(ip);
     return record === undefined || (record.service !== undefined && record.service !== service);
   }
 
   /** Whether the address is recorded for an existing Service, so that no other Service can get it. */
   isRecorded(ip: Ip): boolean {
-    const service = this.#byIp.get(ip)?.service;
+    const service = this.#recordByIp.get(ip)?.service;
     return service !== undefined && this.#options.exists(service);
   }
 }
@@ -89,14 +89,14 @@ export class IpamSnapshot implements ExternalIpamLookup {
 /** An address that another user has recorded in the external IPAM. Formats `reason` lazily, because there may be thousands. */
 class ForeignAddress {
   readonly ip: Ip;
-  readonly #view: IpamSnapshot;
+  readonly #snapshot: IpamSnapshot;
 
-  constructor(view: IpamSnapshot, ip: Ip) {
-    this.#view = view;
+  constructor(snapshot: IpamSnapshot, ip: Ip) {
+    this.#snapshot = snapshot;
     this.ip = ip;
   }
 
   get reason(): string {
-    return this.#view.refusalFor(this.ip, undefined) ?? '';
+    return this.#snapshot.refusalFor(this.ip, undefined) ?? '';
   }
 }

@@ -68,8 +68,8 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
     for (const record of first === undefined ? [] : [first, ...others]) {
       if (record.service === undefined) continue;
       if (request === undefined) {
-        const since = input.unusedSince.get(keyOf(record)) ?? now;
-        unusedSince.set(keyOf(record), since);
+        const since = input.unusedSince.get(recordKey(record)) ?? now;
+        unusedSince.set(recordKey(record), since);
         const isExpired = now >= after(since, input.keepMs(ip) ?? KEEP_UNUSED_MS);
         if (!mayDeleteRecords || input.isDeletionRefused(record)) continue;
         if (isExpired) remove.push(record);
@@ -77,7 +77,7 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
       } else if (record !== first) {
         // The address has several records, after a race or a retried request. Delete lbd's duplicate; the record with the lowest id stays.
         if (mayDeleteRecords && !input.isDeletionRefused(record)) remove.push(record);
-      } else if (isWritable(request) && differs(record, request) && !isReturning(record, request))
+      } else if (isWritable(request) && needsUpdate(record, request) && !isReturning(record, request))
         update.push({ record, wanted: request });
     }
   }
@@ -132,10 +132,10 @@ export function withoutChanged(content: IpamContent, { update, remove }: IpamCha
   return { ...content, records: content.records.filter((record) => !changing.has(record)) };
 }
 
-function differs(record: IpamRecord, { service, hostName }: WantedRecord): boolean {
+function needsUpdate(record: IpamRecord, { service, hostName }: WantedRecord): boolean {
   return record.service !== service || (hostName !== undefined && record.hostName.toLowerCase() !== hostName);
 }
 
-function keyOf({ ip, id }: IpamRecord): string {
+function recordKey({ ip, id }: IpamRecord): string {
   return `${ip} ${id}`;
 }

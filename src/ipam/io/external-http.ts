@@ -19,7 +19,7 @@ import {
 import { runInSlices } from '../../sys/time-slices.ts';
 
 /** The size limit and timeout of one response. A page of 1,000 NetBox records is about 1 MB. */
-const LIMITS = { maxBytes: 16 * 1_024 * 1_024, timeoutMs: 10_000 };
+const RESPONSE_LIMITS = { maxBytes: 16 * 1_024 * 1_024, timeoutMs: 10_000 };
 /** Enough parallel requests to record 1,000 addresses within seconds, even if each request takes 50 ms. */
 export const MAX_CONCURRENT_REQUESTS = 16;
 /** Short enough that lbd closes an idle connection before the web server does. */
@@ -40,15 +40,15 @@ export type Method = 'OPTIONS' | 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
 
 export class IpamHttp {
   readonly #config: ExternalIpamConfig;
-  readonly #scheme: (token: string) => string;
+  readonly #authHeaderOf: (token: string) => string;
   readonly #agent: HttpAgent | HttpsAgent;
-  readonly #filterOf = memoize(1, (token) => new SecretFilter([Buffer.from(token)]));
-  #filter = new SecretFilter([]);
+  readonly #tokenFilterOf = memoize(1, (token) => new SecretFilter([Buffer.from(token)]));
+  #tokenFilter = new SecretFilter([]);
 
-  /** `scheme` formats the `Authorization` header for a token. */
-  constructor(config: ExternalIpamConfig, scheme: (token: string) => string) {
+  /** `authHeaderOf` formats the `Authorization` header for a token. */
+  constructor(config: ExternalIpamConfig, authHeaderOf: (token: string) => string) {
     this.#config = config;
-    this.#scheme = scheme;
+    this.#authHeaderOf = authHeaderOf;
     const options = { keepAlive: true, maxSockets: MAX_CONCURRENT_REQUESTS, timeout: IDLE_TIMEOUT_MS };
     this.#agent = config.url.startsWith('https:') ? new HttpsAgent(options) : new HttpAgent(options);
   }
@@ -62,7 +62,7 @@ export class IpamHttp {
   ): Promise<IpamResponse> {
     const { name, url, tokenFile, caFile } = this.#config;
     const token = tokenFile === undefined ? undefined : readToken(tokenFile);
-    if (token !== undefined) this.#filter = this.#filterOf(token);
+    if (token !== undefined) this.#tokenFilter = this.#tokenFilterOf(token);
     const requestError = (what: string, status?: number) =>
       new LbdError('register.request-failed', `${name} (${url}): ${what}`, { fields: { name, status } });
     const payload = body === undefined ? undefined : JSON.stringify(body);
@@ -71,16 +71,16 @@ export class IpamHttp {
       ...(payload === undefined
         ? {}
         : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(payload) }),
-      ...(token === undefined ? {} : { authorization: this.#scheme(token) }),
+      ...(token === undefined ? {} : { authorization: this.#authHeaderOf(token) }),
     };
     let response: HttpResponse;
     try {
       const ca = caFile === undefined ? {} : { ca: readFileSync(caFile) };
-      const options = { method, headers, body: payload, agent: this.#agent, ...ca, ...LIMITS };
+      const options = { method, headers, body: payload, agent: this.#agent, ...ca, ...RESPONSE_LIMITS };
       response = await boundedRequest(`${url}${path}`, options);
     } catch (error) {
       if (error instanceof HttpTimeoutError)
-        throw requestError(`no response within ${LIMITS.timeoutMs / 1_000} s`);
+        throw requestError(`no response within ${RESPONSE_LIMITS.timeoutMs / 1_000} s`);
       throw requestError(
         this.redactAndTruncate(
           `${error instanceof HttpSizeError ? 'a response of ' : ''}${errorText(error)}`,
@@ -100,7 +100,7 @@ export class IpamHttp {
 
   /** Removes the token from response text, and truncates the text to fit an Event. */
   redactAndTruncate(text: string): string {
-    return this.#filter.excerpt(text, MAX_DETAIL_LENGTH);
+    return this.#tokenFilter.excerpt(text, MAX_DETAIL_LENGTH);
   }
 
   close(): void {

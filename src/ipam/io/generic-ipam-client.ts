@@ -43,12 +43,12 @@ export class GenericIpamClient implements IpamClient {
   }
 
   async create(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
-    const refusals = await inParallel(records, (record) => this.#put(record, record.pool));
+    const refusals = await inParallel(records, (record) => this.#putRecord(record, record.pool));
     return refusals.flat();
   }
 
   async update(_record: IpamRecord, wanted: WantedRecord): Promise<string | undefined> {
-    const [refused] = await this.#put(wanted, wanted.pool);
+    const [refused] = await this.#putRecord(wanted, wanted.pool);
     return refused?.reason;
   }
 
@@ -79,7 +79,7 @@ export class GenericIpamClient implements IpamClient {
     return [...records.values()];
   }
 
-  async #put(
+  async #putRecord(
     { ip, service, hostName }: WantedRecord,
     pool: string | undefined,
   ): Promise<readonly RefusedRecord[]> {
@@ -108,7 +108,7 @@ export class GenericIpamClient implements IpamClient {
       throw new LbdError('register.unexpected', message, { fields: { name } });
     }
     const [owner, service] = [textOf('owner'), textOf('service')];
-    const quote = () =>
+    const describe = () =>
       this.#http.redactAndTruncate([owner, service].filter((text) => text !== '').join(' '));
     const isOurs = owner === this.#owner && service.includes('/');
     return {
@@ -117,7 +117,7 @@ export class GenericIpamClient implements IpamClient {
       service: isOurs ? (service as ServiceKey) : undefined,
       // The record's description for messages. Formatted lazily, because there may be 200,000 records.
       get text() {
-        return quote() || 'somebody';
+        return describe() || 'somebody';
       },
       hostName: textOf('hostname'),
     };

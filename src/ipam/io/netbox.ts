@@ -35,7 +35,7 @@ const ADDRESSES_PATH = '/api/ipam/ip-addresses/';
 const PAGE_SIZE = 1_000;
 const MAX_PAGES = 500;
 const MAX_RECORDS = 200_000;
-const BATCH_SIZE = 100;
+const RECORDS_PER_POST = 100;
 const PREFIX_CACHE_MS = 10 * 60_000;
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -45,7 +45,7 @@ export class NetBox implements IpamClient {
   readonly #tag: OwnerTag;
   readonly #http: IpamHttp;
   /** The NetBox prefixes that overlap the pools. Fetched when a new record needs its prefix length. */
-  #prefixes: Promise<ReadonlySet<string>> | undefined;
+  #netboxPrefixes: Promise<ReadonlySet<string>> | undefined;
   #prefixesExpireAt: Instant = instant(0);
   #poolPrefixes: readonly Prefix[] = [];
 
@@ -61,7 +61,7 @@ export class NetBox implements IpamClient {
     const poolPrefixes = pools.flatMap(({ ranges }) => ranges.flatMap(coveringPrefixes));
     const havePoolsChanged =
       poolPrefixes.map(formatPrefix).join() !== this.#poolPrefixes.map(formatPrefix).join();
-    if (havePoolsChanged || bootTimeMs() >= this.#prefixesExpireAt) this.#prefixes = undefined;
+    if (havePoolsChanged || bootTimeMs() >= this.#prefixesExpireAt) this.#netboxPrefixes = undefined;
     this.#poolPrefixes = poolPrefixes;
     const queries = [
       ...poolPrefixes.map((prefix) => ({ parent: formatPrefix(prefix) })),
@@ -69,12 +69,12 @@ export class NetBox implements IpamClient {
       { description__isw: formatTag(this.#tag) },
     ];
     const [ranges, lists] = await Promise.all([
-      this.#list('/api/ipam/ip-ranges/', {}),
-      inParallel(queries, (query) => this.#list(ADDRESSES_PATH, query)),
+      this.#fetchAllPages('/api/ipam/ip-ranges/', {}),
+      inParallel(queries, (query) => this.#fetchAllPages(ADDRESSES_PATH, query)),
     ]);
     const records = await runInSlices(this.#recordsOf(lists.flat()));
     if (records.length > MAX_RECORDS)
-      throw this.#error(`expected at most ${MAX_RECORDS} records of its pools`);
+      throw this.#responseError(`expected at most ${MAX_RECORDS} records of its pools`);
     const fullyUsedRanges = ranges
       .flatMap((range) => populatedRange(range, pools))
       .sort((left, right) => compareIps(left.first, right.first));
@@ -83,30 +83,30 @@ export class NetBox implements IpamClient {
 
   async create(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
     if (records.length === 0) return [];
-    if (this.#prefixes === undefined) {
-      this.#prefixes = this.#readPrefixes();
+    if (this.#netboxPrefixes === undefined) {
+      this.#netboxPrefixes = this.#readPrefixes();
       this.#prefixesExpireAt = after(bootTimeMs(), PREFIX_CACHE_MS);
     }
-    const prefixes = await this.#prefixes.catch((error: unknown) => {
-      this.#prefixes = undefined;
+    const prefixes = await this.#netboxPrefixes.catch((error: unknown) => {
+      this.#netboxPrefixes = undefined;
       throw error;
     });
     const refused: RefusedRecord[] = [];
-    for (let at = 0; at < records.length; at += BATCH_SIZE)
-      refused.push(...(await this.#post(records.slice(at, at + BATCH_SIZE), prefixes)));
+    for (let at = 0; at < records.length; at += RECORDS_PER_POST)
+      refused.push(...(await this.#createBatch(records.slice(at, at + RECORDS_PER_POST), prefixes)));
     return refused;
   }
 
   async update(record: IpamRecord, wanted: WantedRecord): Promise<string | undefined> {
-    if (!(await this.#isOurs(record))) return undefined;
+    if (!(await this.#isStillOurs(record))) return undefined;
     const { hostName } = wanted;
     const change = { description: formatTag(this.#tag, wanted.service) };
     const body = hostName === undefined ? change : { ...change, dns_name: hostName };
-    return this.#change('PATCH', record, body);
+    return this.#patchOrDelete('PATCH', record, body);
   }
 
   async remove(record: IpamRecord): Promise<string | undefined> {
-    return (await this.#isOurs(record)) ? this.#change('DELETE', record) : undefined;
+    return (await this.#isStillOurs(record)) ? this.#patchOrDelete('DELETE', record) : undefined;
   }
 
   /** Whether the token may create records. NetBox's OPTIONS response lists POST only for such tokens (netbox/api/metadata.py). */
@@ -121,7 +121,7 @@ export class NetBox implements IpamClient {
   }
 
   /** Patches or deletes a record. Returns NetBox's reason if it refuses. NetBox validates the whole record, even unchanged fields. */
-  async #change(
+  async #patchOrDelete(
     method: 'PATCH' | 'DELETE',
     { id }: IpamRecord,
     change?: Fields,
@@ -132,16 +132,16 @@ export class NetBox implements IpamClient {
   }
 
   /** Creates a batch of records. NetBox accepts all or none, so after a refusal this sends the valid ones again. */
-  async #post(
+  async #createBatch(
     records: readonly WantedRecord[],
     prefixes: ReadonlySet<string>,
   ): Promise<readonly RefusedRecord[]> {
-    const refusal = await this.#send(records, prefixes);
+    const refusal = await this.#postBatch(records, prefixes);
     return refusal === undefined ? [] : this.#retryValidRecords(refusal, records, prefixes);
   }
 
   /** Sends all records in one request. Resolves with the response body if NetBox refuses them. */
-  async #send(records: readonly WantedRecord[], prefixes: ReadonlySet<string>): Promise<unknown> {
+  async #postBatch(records: readonly WantedRecord[], prefixes: ReadonlySet<string>): Promise<unknown> {
     if (records.length === 0) return undefined;
     const sent = records.map((record) => this.#requestBody(record, prefixes));
     const { status, body } = await this.#http.request('POST', ADDRESSES_PATH, sent, [400]);
@@ -178,9 +178,9 @@ export class NetBox implements IpamClient {
       reason &&
       !hasHostNameError
     )
-      throw this.#error(`it refuses every record: ${reason}`);
+      throw this.#responseError(`it refuses every record: ${reason}`);
     const others = records.filter((_, index) => !errors.has(index));
-    return [...refused, ...(await this.#post(others, prefixes))];
+    return [...refused, ...(await this.#createBatch(others, prefixes))];
   }
 
   /** Finds the bad records of a refused batch by sending each half again. Throws if NetBox appears to refuse every record. */
@@ -192,13 +192,13 @@ export class NetBox implements IpamClient {
     const middle = Math.ceil(records.length / 2);
     const halves: (readonly WantedRecord[])[] = [records.slice(0, middle), records.slice(middle)];
     const refusals: unknown[] = [];
-    for (const half of halves) refusals.push(await this.#send(half, prefixes));
-    const isSame = (refusal: unknown) => refusal !== undefined && errorsText(refusal) === reason;
-    if (refusals.every(isSame)) {
+    for (const half of halves) refusals.push(await this.#postBatch(half, prefixes));
+    const isSameRefusal = (refusal: unknown) => refusal !== undefined && errorsText(refusal) === reason;
+    if (refusals.every(isSameRefusal)) {
       const [first = [], ...others] = halves;
-      const refusal = await this.#send(first.slice(0, 1), prefixes);
-      if (isSame(refusal))
-        throw this.#error(`it refuses every record: ${this.#http.redactAndTruncate(reason)}`);
+      const refusal = await this.#postBatch(first.slice(0, 1), prefixes);
+      if (isSameRefusal(refusal))
+        throw this.#responseError(`it refuses every record: ${this.#http.redactAndTruncate(reason)}`);
       if (refusal === undefined) halves.splice(0, 2, first.slice(1), ...others);
     }
     const refused: RefusedRecord[] = [];
@@ -225,7 +225,7 @@ export class NetBox implements IpamClient {
   }
 
   /** Whether the record is still marked as lbd's. Fetches it again, because another user may have changed it. */
-  async #isOurs({ id }: IpamRecord): Promise<boolean> {
+  async #isStillOurs({ id }: IpamRecord): Promise<boolean> {
     const { status, body } = await this.#http.request('GET', `${ADDRESSES_PATH}${id}/`, undefined, [404]);
     return status !== 404 && taggedService(this.#tag, textOf(fieldsOf(body), 'description')) !== undefined;
   }
@@ -234,7 +234,7 @@ export class NetBox implements IpamClient {
     const queries = this.#poolPrefixes
       .map(formatPrefix)
       .flatMap((prefix) => [{ contains: prefix }, { within: prefix }]);
-    const lists = await inParallel(queries, (query) => this.#list('/api/ipam/prefixes/', query));
+    const lists = await inParallel(queries, (query) => this.#fetchAllPages('/api/ipam/prefixes/', query));
     const prefixes = lists.flat().flatMap((each) => {
       const prefix = parsePrefix(textOf(each, 'prefix'));
       return prefix.ok ? [formatPrefix(prefix.value)] : [];
@@ -243,7 +243,7 @@ export class NetBox implements IpamClient {
   }
 
   /** Fetches all pages of a list by offset, not by NetBox's `next` URL, whose host name may resolve only on the server. */
-  async #list(path: string, query: Readonly<Record<string, string>>): Promise<readonly Fields[]> {
+  async #fetchAllPages(path: string, query: Readonly<Record<string, string>>): Promise<readonly Fields[]> {
     const { vrf } = this.#config;
     const records: Fields[] = [];
     for (let page = 0; page < MAX_PAGES && records.length <= MAX_RECORDS; page++) {
@@ -257,13 +257,13 @@ export class NetBox implements IpamClient {
       const { body } = await this.#http.request('GET', `${path}?${parameters}`);
       const { results, next } = fieldsOf(body);
       if (!Array.isArray(results) || results.length > PAGE_SIZE)
-        throw this.#error(
+        throw this.#responseError(
           `${path} did not return a list of at most ${PAGE_SIZE} records; is this the URL of NetBox?`,
         );
       records.push(...results.map(fieldsOf));
       if (next === null || next === undefined || results.length === 0) return records;
     }
-    throw this.#error(`${path} has more than ${MAX_RECORDS} records or ${MAX_PAGES} pages`);
+    throw this.#responseError(`${path} has more than ${MAX_RECORDS} records or ${MAX_PAGES} pages`);
   }
 
   /** Parses NetBox's records and removes duplicates, because several queries may return the same record. */
@@ -296,7 +296,7 @@ export class NetBox implements IpamClient {
     };
   }
 
-  #error(what: string): LbdError {
+  #responseError(what: string): LbdError {
     const { name, url } = this.#config;
     return new LbdError('register.unexpected', `${name} (${url}): ${what}`, { fields: { name } });
   }

@@ -71,7 +71,7 @@ export class ApiClient {
   readonly #now: () => Instant;
   readonly #onReachability: () => void;
   #reachability: Reachability = { reachable: false, lastResponseAt: undefined, error: undefined };
-  #address: Ip | undefined;
+  #peerIp: Ip | undefined;
 
   constructor(credentials: Credentials, now: () => Instant, onReachability: () => void = () => {}) {
     this.#onReachability = onReachability;
@@ -90,14 +90,14 @@ export class ApiClient {
 
   /** The IP of the server or proxy that sent the last response. Undefined before the first response. */
   get address(): Ip | undefined {
-    return this.#address;
+    return this.#peerIp;
   }
 
   /** Resolves with the parsed body of a 2xx response. Rejects with ApiError otherwise. */
   async request(request: ApiRequest): Promise<unknown> {
-    const response = await this.#send(request);
+    const response = await this.#sendWithReauth(request);
     request.onResponse?.(response);
-    const body = await this.#body(request, response);
+    const body = await this.#readBody(request, response);
     const status = response.statusCode ?? 0;
     if (status >= 200 && status < 300) return body;
     throw this.#httpError(request, response, body);
@@ -105,14 +105,14 @@ export class ApiClient {
 
   /** Streams a watch line by line until the server closes it (resolves) or it fails (ApiError). Handler exceptions are not caught. */
   async watch(request: ApiRequest, handlers: WatchHandlers): Promise<void> {
-    const response = await this.#send(request);
+    const response = await this.#sendWithReauth(request);
     const status = response.statusCode ?? 0;
     if (status !== 200) {
-      throw this.#httpError(request, response, await this.#body(request, response));
+      throw this.#httpError(request, response, await this.#readBody(request, response));
     }
     handlers.opened();
     const splitter = new LineSplitter(MAX_LINE_BYTES);
-    await this.#consume(request, response, (chunk) => {
+    await this.#readChunks(request, response, (chunk) => {
       const lines = splitter.push(chunk);
       if (lines === LINE_TOO_LONG) return `a line of more than ${MAX_LINE_BYTES} bytes`;
       for (const line of lines) handlers.line(line);
@@ -129,17 +129,17 @@ export class ApiClient {
   }
 
   /** Sends the request and resolves with the response headers. After a 401, retries once with new credentials. */
-  async #send(request: ApiRequest): Promise<IncomingMessage> {
-    const connection = await this.#connection(request);
-    const response = await this.#exchange(request, connection);
+  async #sendWithReauth(request: ApiRequest): Promise<IncomingMessage> {
+    const connection = await this.#getConnection(request);
+    const response = await this.#sendWithRetry(request, connection);
     if (response.statusCode !== 401) return response;
     const renewed = await this.#credentials.reloadAfterRejection(connection).catch(() => false);
     if (!renewed) return response;
     response.resume();
-    return this.#exchange(request, await this.#connection(request));
+    return this.#sendWithRetry(request, await this.#getConnection(request));
   }
 
-  async #connection(request: ApiRequest): Promise<Connection> {
+  async #getConnection(request: ApiRequest): Promise<Connection> {
     try {
       return await this.#credentials.current();
     } catch (error) {
@@ -148,12 +148,12 @@ export class ApiClient {
   }
 
   /** Sends the request. Retries if the server had closed the idle connection. Watches are not retried: the server may have restarted. */
-  async #exchange(request: ApiRequest, connection: Connection): Promise<IncomingMessage> {
+  async #sendWithRetry(request: ApiRequest, connection: Connection): Promise<IncomingMessage> {
     for (let attempt = 0; ; attempt++) {
-      const outcome = await exchange(request, connection);
+      const outcome = await sendOnce(request, connection);
       if (outcome.kind === 'answered') {
         this.#setReachability({ reachable: true, lastResponseAt: this.#now(), error: undefined });
-        this.#address = parseIp(outcome.response.socket.remoteAddress ?? '') ?? this.#address;
+        this.#peerIp = parseIp(outcome.response.socket.remoteAddress ?? '') ?? this.#peerIp;
         return outcome.response;
       }
       if (outcome.isStaleSocket && request.verb !== 'watch' && attempt < 3) continue;
@@ -176,11 +176,11 @@ export class ApiClient {
     return new ApiError(failure, request.verb, request.resource);
   }
 
-  async #body(request: ApiRequest, response: IncomingMessage): Promise<unknown> {
+  async #readBody(request: ApiRequest, response: IncomingMessage): Promise<unknown> {
     const { maxBytes = MAX_BODY_BYTES } = request;
     const chunks: Buffer[] = [];
     let bytes = 0;
-    await this.#consume(request, response, (chunk) => {
+    await this.#readChunks(request, response, (chunk) => {
       bytes += chunk.length;
       if (bytes > maxBytes) return `a response of more than ${maxBytes} bytes`;
       chunks.push(chunk);
@@ -202,7 +202,7 @@ export class ApiClient {
   }
 
   /** Reads the response to its end. If `onChunk` returns a message, the request fails as `too-large`. */
-  #consume(
+  #readChunks(
     request: ApiRequest,
     response: IncomingMessage,
     onChunk: (chunk: Buffer) => string | undefined,
@@ -231,11 +231,11 @@ export class ApiClient {
   }
 }
 
-type Outcome =
+type SendOutcome =
   | { readonly kind: 'answered'; readonly response: IncomingMessage }
   | { readonly kind: 'failed'; readonly failure: ApiFailure; readonly isStaleSocket: boolean };
 
-function exchange(request: ApiRequest, connection: Connection): Promise<Outcome> {
+function sendOnce(request: ApiRequest, connection: Connection): Promise<SendOutcome> {
   // If the request is already cancelled, fail before connecting, to avoid a needless TLS handshake.
   if (request.maySend?.() === false)
     return Promise.resolve({

@@ -47,8 +47,8 @@ import { type StatusOutcome, StatusWriter } from './status-writer.ts';
  * How often lbd checks a watch for a silently dead connection. The watches take turns, so each of the three is checked every 24 s.
  * Each optional watch adds 8 s. lbd detects a dead connection 2 s after its check, and a hung API server within 16 s.
  */
-const VERIFY_INTERVAL_MS = 8_000;
-const VERIFY_TIMEOUT_MS = 8_000;
+const WATCH_CHECK_INTERVAL_MS = 8_000;
+const WATCH_CHECK_TIMEOUT_MS = 8_000;
 const KUBECONFIG_POLL_S = 1;
 /** The timeout of a ping to the API server. It is short, so that lbd soon drops a dead connection after the control plane VIP moves. */
 const PING_TIMEOUT_MS = 3_000;
@@ -62,9 +62,9 @@ const SERVICES_PER_PAGE = 50;
 /** The settings of the Service cache. If a list lacks most Services, they stay cached until a second list or until their VIP is reused. */
 export const SERVICES_REFLECTOR: ReflectorConfig<Service> = {
   resource: 'services',
-  suspect: 'most',
+  relistIfMissing: 'most',
   pageLimit: SERVICES_PER_PAGE,
-  exclusiveKeysOf: ({ ingress }) => ingress.flatMap(({ ip }) => ip ?? []),
+  ownedIpsOf: ({ ingress }) => ingress.flatMap(({ ip }) => ip ?? []),
 };
 
 export type KubeClusterOptions = {
@@ -133,27 +133,27 @@ export class KubeCluster {
   readonly #endpointSlices: ReflectorDriver<EndpointSlice>;
   readonly #nodes: ReflectorDriver<Node>;
   readonly #nodeLabels: NodeLabels;
-  readonly #namespaces: NamespaceWatch;
-  readonly #pods: PodWatch;
-  readonly #configMap: ConfigMapWatch | undefined;
+  readonly #namespaceWatch: NamespaceWatch;
+  readonly #podWatch: PodWatch;
+  readonly #configMapWatch: ConfigMapWatch | undefined;
   readonly #lease: LeaseDriver;
   readonly #events: EventWriter;
   readonly #statusWriter: StatusWriter;
-  readonly #cache: ReturnType<typeof serviceCacheFile>;
+  readonly #cacheFile: ReturnType<typeof serviceCacheFile>;
   readonly #cacheHasSavedNodes: boolean;
   /** The cluster's UID, once the API server has listed the `default/kubernetes` Service. */
-  #uid: string | undefined;
-  readonly #cachedUid: string | undefined;
+  #clusterUid: string | undefined;
+  readonly #cachedClusterUid: string | undefined;
   readonly #clusterIps = new ClusterIps();
   readonly #serviceCidrs: ServiceCidrs;
   readonly #tokenRenewal: TokenRenewal;
   /** When the first complete list of Services arrived. */
-  #syncedAt: Instant | undefined;
-  #verifyTimer: NodeJS.Timeout | undefined;
-  #verifyIndex = 0;
-  #stopPolling: () => void = () => {};
+  #servicesListedAt: Instant | undefined;
+  #watchCheckTimer: NodeJS.Timeout | undefined;
+  #nextWatchIndex = 0;
+  #stopKubeconfigPoll: () => void = () => {};
   #isPinging = false;
-  #stopped = false;
+  #isStopped = false;
 
   /** Throws an LbdError (`kube.kubeconfig-…`) if the kubeconfig is unusable. Sends no request. */
   constructor(options: KubeClusterOptions) {
@@ -165,15 +165,15 @@ export class KubeCluster {
     this.#credentials = new Credentials({ path, context, logger, now, renewedToken, mayBeMissing });
     const client = new ApiClient(this.#credentials, now, options.onReachability);
     this.#client = client;
-    this.#cache = serviceCacheFile({
+    this.#cacheFile = serviceCacheFile({
       directory: options.stateDirectory,
       cluster: () => this.identity(),
       services: () => [...this.services().values()].filter((service) => this.#isManagedService(service)),
       logger,
     });
-    const cached = this.#cache.load() ?? NO_CACHE;
+    const cached = this.#cacheFile.load() ?? NO_CACHE;
     this.#cacheHasSavedNodes = cached.hasSavedNodes;
-    this.#cachedUid = cached.cluster.uid;
+    this.#cachedClusterUid = cached.cluster.uid;
     const notify = () => this.#notify();
     // When one watch recovers, retry all others. Wait one event loop turn, because the recovered watch is still handling its event.
     const recovered = () => setImmediate(() => this.#endBackoffs());
@@ -185,24 +185,24 @@ export class KubeCluster {
       convert: (raw) => {
         this.#clusterIps.observeService(raw);
         const item = serviceItem(raw);
-        if (item?.key === CLUSTER_SERVICE) this.#uid = uidOf(raw);
+        if (item?.key === CLUSTER_SERVICE) this.#clusterUid = uidOf(raw);
         return item;
       },
       cached: cached.services,
-      isOtherCluster: () => !isSameCluster(cached.cluster, { ...cached.cluster, uid: this.#uid }),
+      isOtherCluster: () => !isSameCluster(cached.cluster, { ...cached.cluster, uid: this.#clusterUid }),
       notify: (change) => {
         const onlyConditions = change !== undefined && isConditionsOnly(change);
         if (this.#services.synced) {
-          this.#syncedAt ??= now();
+          this.#servicesListedAt ??= now();
           // Do not rewrite the Service cache file if only conditions changed. After a restart, listing the Services supplies them.
-          if (!onlyConditions) this.#cache.changed();
+          if (!onlyConditions) this.#cacheFile.changed();
         }
         this.#notify(change && { ...change, isConditionsOnly: onlyConditions });
       },
     });
     this.#endpointSlices = new ReflectorDriver({
       ...common,
-      config: { resource: 'endpointslices', suspect: 'most' },
+      config: { resource: 'endpointslices', relistIfMissing: 'most' },
       path: '/apis/discovery.k8s.io/v1/endpointslices',
       // Skip headless Services, which have no VIP. The endpoint controllers set this label.
       query: `labelSelector=${encodeURIComponent('!service.kubernetes.io/headless')}`,
@@ -216,7 +216,7 @@ export class KubeCluster {
     });
     this.#nodes = new ReflectorDriver({
       ...common,
-      config: { resource: 'nodes', suspect: 'each', pageLimit: NODES_PER_PAGE },
+      config: { resource: 'nodes', relistIfMissing: 'each', pageLimit: NODES_PER_PAGE },
       path: '/api/v1/nodes',
       convert: nodeItem,
       cached: [],
@@ -229,20 +229,20 @@ export class KubeCluster {
       onDue: () => this.#nodesChanged(),
     });
     this.#serviceCidrs = new ServiceCidrs({ client, clusterIps: this.#clusterIps, onChange: notify });
-    this.#namespaces = new NamespaceWatch({ ...common, onChange: notify });
-    this.#pods = new PodWatch({
+    this.#namespaceWatch = new NamespaceWatch({ ...common, onChange: notify });
+    this.#podWatch = new PodWatch({
       ...common,
       node: options.node ?? hostName,
       onChange: () => this.#notify('endpoints'),
     });
-    this.#configMap =
+    this.#configMapWatch =
       config.configMap === undefined
         ? undefined
         : new ConfigMapWatch({
             ...common,
             name: config.configMap,
             onChange: () => {
-              if (!this.#stopped) options.onConfigMap?.();
+              if (!this.#isStopped) options.onConfigMap?.();
               notify();
             },
           });
@@ -280,20 +280,20 @@ export class KubeCluster {
   /** Returns the identity of the cluster in the current kubeconfig. */
   identity(): ClusterIdentity {
     const { server } = this.#credentials;
-    return { server, authorities: this.#credentials.authorities(), uid: this.#uid };
+    return { server, authorities: this.#credentials.authorities(), uid: this.#clusterUid };
   }
 
   /** Returns the cluster's UID, from the cache file until the API server has reported it. */
   clusterUid(): string | undefined {
-    return this.#uid ?? this.#cachedUid;
+    return this.#clusterUid ?? this.#cachedClusterUid;
   }
 
   /** Starts the reflectors and the leader election. Returns at once, even without a reachable server or a kubeconfig. */
   start(): void {
     if (this.#credentials.isLoaded) return this.#startWatches();
-    this.#stopPolling = pollEvery(KUBECONFIG_POLL_S, () => {
+    this.#stopKubeconfigPoll = pollEvery(KUBECONFIG_POLL_S, () => {
       if (!this.#credentials.pollKubeconfig()) return;
-      this.#stopPolling();
+      this.#stopKubeconfigPoll();
       this.#startWatches();
     });
   }
@@ -311,22 +311,22 @@ export class KubeCluster {
     this.#lease.start();
     this.#serviceCidrs.start();
     this.#tokenRenewal.start();
-    const intervalMs = this.#options.verifyIntervalMs ?? VERIFY_INTERVAL_MS;
-    this.#verifyTimer = setInterval(() => void this.#verifyNextWatch(), intervalMs);
+    const intervalMs = this.#options.verifyIntervalMs ?? WATCH_CHECK_INTERVAL_MS;
+    this.#watchCheckTimer = setInterval(() => void this.#checkNextWatch(), intervalMs);
   }
 
   /** Releases the allocator Lease, writes the Service cache and closes all connections. Never rejects. Takes at most 7 s. */
   async stop(): Promise<void> {
-    if (this.#stopped) return;
-    this.#stopped = true;
-    this.#stopPolling();
-    clearInterval(this.#verifyTimer);
+    if (this.#isStopped) return;
+    this.#isStopped = true;
+    this.#stopKubeconfigPoll();
+    clearInterval(this.#watchCheckTimer);
     for (const reflector of this.#reflectors()) reflector.stop();
     this.#events.stop();
     this.#serviceCidrs.stop();
     await Promise.all([
       this.#releaseLease(),
-      this.#cache.close(),
+      this.#cacheFile.close(),
       this.#nodeLabels.close(),
       this.#tokenRenewal.stop(),
     ]);
@@ -361,14 +361,14 @@ export class KubeCluster {
 
   /** Returns the labels of all namespaces, once listed. `isNeeded` starts or stops their watch. The object changes only if the labels do. */
   namespaceLabels(isNeeded: boolean): NamespaceLabels | undefined {
-    this.#namespaces.setNeeded(isNeeded);
-    return this.#namespaces.labels();
+    this.#namespaceWatch.setNeeded(isNeeded);
+    return this.#namespaceWatch.labels();
   }
 
   /** Returns this node's Pods. They are watched only if `isNeeded`, and only after Services are listed: a starting API server denies all. */
   pods(isNeeded: boolean): NodePods {
-    this.#pods.setNeeded(isNeeded && this.synced() && !this.#stopped);
-    return this.#pods.pods();
+    this.#podWatch.setNeeded(isNeeded && this.synced() && !this.#isStopped);
+    return this.#podWatch.pods();
   }
 
   /** Returns since when the Node watch has worked without interruption, or undefined while it is broken. */
@@ -398,18 +398,18 @@ export class KubeCluster {
   /** Whether the Nodes were listed, or the list was denied. A starting API server denies all, so Services must have been listed first. */
   areNodesListedOrDenied(): boolean {
     if (this.#nodes.synced) return true;
-    return this.#syncedAt !== undefined && this.#nodes.isDeniedSince(this.#syncedAt);
+    return this.#servicesListedAt !== undefined && this.#nodes.isDeniedSince(this.#servicesListedAt);
   }
 
   /** Whether this host is the allocator. It must hold the Lease and have listed the Services again, or assigned VIPs could look free. */
   isAllocator(): boolean {
     const heldSince = this.#lease.heldSince();
-    return !this.#stopped && heldSince !== undefined && this.#services.isListedSince(heldSince);
+    return !this.#isStopped && heldSince !== undefined && this.#services.isListedSince(heldSince);
   }
 
   /** Returns the state of lbd's ConfigMap. Undefined unless `config_map` is configured. */
   configMap(): ConfigMapState | undefined {
-    return this.#configMap?.found();
+    return this.#configMapWatch?.found();
   }
 
   /** Whether this host is the allocator and has read the Nodes and lbd's ConfigMap. If access to one is denied, it allocates without it. */
@@ -423,9 +423,9 @@ export class KubeCluster {
   }
 
   #isConfigMapListedOrDenied(): boolean {
-    const reflector = this.#configMap?.reflector;
+    const reflector = this.#configMapWatch?.reflector;
     if (reflector === undefined || reflector.synced) return true;
-    return this.#syncedAt !== undefined && reflector.isDeniedSince(this.#syncedAt);
+    return this.#servicesListedAt !== undefined && reflector.isDeniedSince(this.#servicesListedAt);
   }
 
   /** Returns the UID of the Kubernetes Lease that elects the allocator. Undefined unless this host may allocate. */
@@ -479,7 +479,7 @@ export class KubeCluster {
 
   /** Sends a cheap request, only to update `lastResponseAt` and `reachable`. */
   ping(): void {
-    if (this.#stopped || this.#isPinging) return;
+    if (this.#isStopped || this.#isPinging) return;
     this.#isPinging = true;
     const request = { verb: 'get', resource: '/version', method: 'GET', path: '/version' } as const;
     const done = () => {
@@ -499,7 +499,7 @@ export class KubeCluster {
     // Omit the Pod watch if lbd lacks the permission for it: egress IPs work without it, and have their own warning.
     const reflectors = this.#reflectors()
       .map((reflector) => reflector.status())
-      .filter(({ resource }) => resource !== 'pods' || this.#pods.pods() !== 'forbidden');
+      .filter(({ resource }) => resource !== 'pods' || this.#podWatch.pods() !== 'forbidden');
     return {
       server: this.#credentials.server || undefined,
       reachable,
@@ -508,7 +508,7 @@ export class KubeCluster {
         (this.hasKubeconfig ? error : this.#credentials.problem) ??
         reflectors.find(({ error: failure, resource }) => failure !== undefined && resource !== 'configmaps')
           ?.error,
-      unwritten: [this.#cache.problem, this.#events.problem].filter((problem) => problem !== undefined),
+      unwritten: [this.#cacheFile.problem, this.#events.problem].filter((problem) => problem !== undefined),
       reflectors,
       token: this.#tokenRenewal.status(),
       certificate: this.#credentials.certificate((this.#options.wallNow ?? Date.now)()),
@@ -526,8 +526,8 @@ export class KubeCluster {
     ReflectorDriver<unknown>,
     'start' | 'stop' | 'status' | 'verify' | 'interrupt' | 'serverRecovered'
   >[] {
-    const configMap = this.#configMap === undefined ? [] : [this.#configMap.reflector];
-    const optional = [...this.#namespaces.reflectors, ...this.#pods.reflectors, ...configMap];
+    const configMap = this.#configMapWatch === undefined ? [] : [this.#configMapWatch.reflector];
+    const optional = [...this.#namespaceWatch.reflectors, ...this.#podWatch.reflectors, ...configMap];
     return [this.#services, this.#endpointSlices, this.#nodes, ...optional];
   }
 
@@ -537,23 +537,23 @@ export class KubeCluster {
   }
 
   #notify(change?: ClusterChange): void {
-    if (!this.#stopped) this.#options.onChange(change);
+    if (!this.#isStopped) this.#options.onChange(change);
   }
 
   /** Retries everything that is backing off after a failure. */
   #endBackoffs(): void {
-    if (this.#stopped) return;
+    if (this.#isStopped) return;
     for (const reflector of this.#reflectors()) reflector.serverRecovered();
     this.#lease.serverRecovered();
     this.#serviceCidrs.serverRecovered();
     this.#options.onRecovered();
   }
 
-  async #verifyNextWatch(): Promise<void> {
+  async #checkNextWatch(): Promise<void> {
     if (this.#credentials.noticeNewKubeconfig()) this.#endBackoffs();
     const reflectors = this.#reflectors();
-    const timeoutMs = this.#options.verifyTimeoutMs ?? VERIFY_TIMEOUT_MS;
-    const reflector = reflectors[this.#verifyIndex++ % reflectors.length];
+    const timeoutMs = this.#options.verifyTimeoutMs ?? WATCH_CHECK_TIMEOUT_MS;
+    const reflector = reflectors[this.#nextWatchIndex++ % reflectors.length];
     if (reflector === undefined || (await reflector.verify(timeoutMs))) return;
     const reason = 'the API server no longer responds';
     for (const each of this.#reflectors()) each.interrupt(reason);

@@ -22,7 +22,7 @@ export class ConfigMapWatch {
     const { collection, objectName } = configMapPath(name);
     this.reflector = new ReflectorDriver({
       ...common,
-      config: { resource: 'configmaps', suspect: 'most' },
+      config: { resource: 'configmaps', relistIfMissing: 'most' },
       path: collection,
       // Select the ConfigMap by name: an RBAC role that is limited to one object allows list and watch only with this selector.
       query: `fieldSelector=${encodeURIComponent(`metadata.name=${objectName}`)}`,

@@ -12,7 +12,7 @@ import { REPORTING_CONTROLLER } from './event-writer.ts';
 
 const PAGE_SIZE = 250;
 /** How often to retry a status patch that conflicts with another controller's write. */
-const MAX_CONFLICTS = 5;
+const MAX_CONFLICT_RETRIES = 5;
 
 export type ObjectName = {
   readonly kind: Kind;
@@ -32,7 +32,7 @@ export type CreatedObjects = {
 export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
   const objects: ObjectName[] = [];
   const leases: CreatedObjects['leases'][number][] = [];
-  for (const object of await candidates(client)) {
+  for (const object of await possibleObjects(client)) {
     const { kind, namespace } = object;
     const raw = await ignoreNotFound(
       client.request({ verb: 'get', method: 'GET', ...resourcePath(kind, object) }),
@@ -41,11 +41,11 @@ export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
     const record = kind === 'Lease' ? leaseRecord(raw) : undefined;
     if (record !== undefined && namespace !== undefined) leases.push({ namespace, record });
   }
-  const services = await list(client, 'Service', undefined, (raw) => {
+  const services = await listAndPick(client, 'Service', undefined, (raw) => {
     const service = serviceItem(raw)?.value;
     return service?.conditions !== undefined || service?.isIngressOwn ? service : undefined;
   });
-  const events = await list(client, 'Event', undefined, (raw) =>
+  const events = await listAndPick(client, 'Event', undefined, (raw) =>
     raw['reportingController'] === REPORTING_CONTROLLER ? nameOf('Event', raw) : undefined,
   );
   return { objects, leases, services, events };
@@ -83,7 +83,7 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
     } catch (error) {
       const outcome = error instanceof ApiError ? classifyPatchFailure(error.failure) : 'failed';
       if (outcome === 'gone') return;
-      if (outcome !== 'stale' || conflicts === MAX_CONFLICTS) throw error;
+      if (outcome !== 'stale' || conflicts === MAX_CONFLICT_RETRIES) throw error;
     }
     service = serviceItem(
       await ignoreNotFound(client.request({ verb: 'get', method: 'GET', resource, path })),
@@ -92,9 +92,9 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
 }
 
 /** Returns the objects that `lbctl kubeconfig` and the allocator may have created. */
-async function candidates(client: ApiClient): Promise<readonly ObjectName[]> {
+async function possibleObjects(client: ApiClient): Promise<readonly ObjectName[]> {
   // Search only namespaces that have a binding to lbd's ServiceAccount. Elsewhere, a Role or Lease with lbd's name may be a tenant's.
-  const boundNamespaces = await list(client, 'RoleBinding', ACCOUNT_NAME, (raw) =>
+  const boundNamespaces = await listAndPick(client, 'RoleBinding', ACCOUNT_NAME, (raw) =>
     fullListOf(raw['subjects']).some(isOwnAccount) ? nameOf('RoleBinding', raw).namespace : undefined,
   );
   const { namespace: accountNamespace } = DEFAULT_ACCESS;
@@ -117,7 +117,7 @@ function isOwnAccount(subject: unknown): boolean {
 }
 
 /** Lists a kind in all namespaces, optionally filtered by name, and collects the results of `pick`. */
-async function list<T>(
+async function listAndPick<T>(
   client: ApiClient,
   kind: Kind,
   name: string | undefined,

@@ -34,13 +34,13 @@ export type EventWriterOptions = {
 export class EventWriter {
   readonly #options: EventWriterOptions;
   readonly #queue: EventQueue;
-  #timer: NodeJS.Timeout | undefined;
-  #delayTimer: NodeJS.Timeout | undefined;
-  #running = 0;
-  #serial = 0;
+  #rateLimitTimer: NodeJS.Timeout | undefined;
+  #sendDelayTimer: NodeJS.Timeout | undefined;
+  #inFlightCount = 0;
+  #nameCounter = 0;
   #error: string | undefined;
   #forbiddenError: string | undefined;
-  #stopped = false;
+  #isStopped = false;
 
   constructor(options: EventWriterOptions) {
     this.#options = options;
@@ -59,10 +59,10 @@ export class EventWriter {
 
   /** Queues an Event, subject to deduplication and the rate limit (`../events.ts`). Returns at once. */
   offer(note: AnyEventNote): void {
-    if (this.#stopped) return;
+    if (this.#isStopped) return;
     offerEvent(this.#queue, note, this.#options.now());
-    this.#delayTimer ??= setTimeout(() => {
-      this.#delayTimer = undefined;
+    this.#sendDelayTimer ??= setTimeout(() => {
+      this.#sendDelayTimer = undefined;
       this.#sendQueued();
     }, SEND_DELAY_MS);
   }
@@ -70,27 +70,27 @@ export class EventWriter {
   /** Stops, after sending as many queued Events as the rate limit allows. Does not wait for responses. */
   stop(): void {
     this.#sendQueued();
-    this.#stopped = true;
-    clearTimeout(this.#delayTimer);
-    clearTimeout(this.#timer);
+    this.#isStopped = true;
+    clearTimeout(this.#sendDelayTimer);
+    clearTimeout(this.#rateLimitTimer);
   }
 
   #sendQueued(): void {
-    clearTimeout(this.#timer);
-    while (!this.#stopped && this.#running < MAX_CONCURRENT_WRITES) {
+    clearTimeout(this.#rateLimitTimer);
+    while (!this.#isStopped && this.#inFlightCount < MAX_CONCURRENT_WRITES) {
       const write = takeEvent(this.#queue, this.#options.now());
       if (write === undefined) break;
-      this.#running++;
+      this.#inFlightCount++;
       void this.#send(write).finally(() => {
-        this.#running--;
+        this.#inFlightCount--;
         this.#sendQueued();
       });
     }
-    if (this.#stopped || this.#running >= MAX_CONCURRENT_WRITES) return;
+    if (this.#isStopped || this.#inFlightCount >= MAX_CONCURRENT_WRITES) return;
     const now = this.#options.now();
     const deadline = eventsDeadline(this.#queue, now);
     if (deadline !== NEVER)
-      this.#timer = setTimeout(() => this.#sendQueued(), Math.ceil(Math.max(1, deadline - now)));
+      this.#rateLimitTimer = setTimeout(() => this.#sendQueued(), Math.ceil(Math.max(1, deadline - now)));
   }
 
   /** Sends an Event once, without retrying. A repeated error is logged only once. */
@@ -116,9 +116,9 @@ export class EventWriter {
 
   /** Builds a unique Event name as client-go does: the object's name and the time in hex. A counter separates Events within one ms. */
   #eventName(subject: string): string {
-    this.#serial = (this.#serial + 1) % 0x1_0000;
+    this.#nameCounter = (this.#nameCounter + 1) % 0x1_0000;
     const time = Date.now().toString(16);
-    return `${subject.slice(0, 200)}.${time}${this.#serial.toString(16).padStart(4, '0')}`;
+    return `${subject.slice(0, 200)}.${time}${this.#nameCounter.toString(16).padStart(4, '0')}`;
   }
 }
 

@@ -16,7 +16,7 @@ const MODE_REQUEST = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
 /** A large response costs the server CPU time, so lbd delays the next scrape by this much per MiB. */
 export const DELAY_PER_MIB_MS = 200;
 /** How long to wait for kube-proxy's metrics when reading its last sync time. It is short, because an nftables update is waiting. */
-const CHANGE_WAIT_MS = 1_000;
+const SCRAPE_WAIT_MS = 1_000;
 
 /** Matches the time of kube-proxy's last rule sync, 0 for never. Newer versions export one line for each IP family that has synced. */
 const SYNCED_PATTERN = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
@@ -35,7 +35,7 @@ export async function fetchProxyMode(endpoints: readonly ProxyEndpoint[]): Promi
   const responses = await Promise.all(
     endpoints.map(async (endpoint) => {
       let text = '';
-      const isComplete = await get(endpoint, MODE_REQUEST, (chunk) => {
+      const isComplete = await streamResponse(endpoint, MODE_REQUEST, (chunk) => {
         text += chunk.toString('latin1');
       });
       return isComplete ? text : '';
@@ -50,7 +50,7 @@ export class KubeProxyMetrics {
   readonly #nowMs: () => number;
   /** The few metric lines that lbd needs, from the last scrape. */
   #lines = '';
-  #reading: Promise<string> | undefined;
+  #pendingScrape: Promise<string> | undefined;
   #nextScrapeAtMs = 0;
 
   constructor(endpoints: readonly ProxyEndpoint[], nowMs = () => performance.now()) {
@@ -62,31 +62,31 @@ export class KubeProxyMetrics {
   async rules(onlyPresence = false): Promise<ProxyRules> {
     const hasMode = (await fetchProxyMode(this.#endpoints)) !== undefined;
     if (hasMode && onlyPresence) return 'unknown';
-    const rules = proxyRules(await this.#read());
+    const rules = proxyRules(await this.#scrapeIfDue());
     return hasMode && rules === 'absent' ? 'unknown' : rules;
   }
 
   /** Returns the wall-clock time when kube-proxy last queued a sync of its rules. If the scrape is slow, uses the previous scrape. */
   async lastSyncQueuedAtMs(): Promise<number | undefined> {
     const { promise: timeout, resolve } = Promise.withResolvers<void>();
-    const timer = setTimeout(resolve, CHANGE_WAIT_MS);
-    await Promise.race([this.#read(), timeout]);
+    const timer = setTimeout(resolve, SCRAPE_WAIT_MS);
+    await Promise.race([this.#scrapeIfDue(), timeout]);
     clearTimeout(timer);
     const times = [...this.#lines.matchAll(QUEUED_AT_PATTERN)].map(([, seconds]) => Number(seconds) * 1_000);
     const latest = Math.max(0, ...times);
     return latest > 0 ? latest : undefined;
   }
 
-  #read(): Promise<string> {
+  #scrapeIfDue(): Promise<string> {
     if (this.#nowMs() < this.#nextScrapeAtMs) return Promise.resolve(this.#lines);
-    this.#reading ??= Promise.all(this.#endpoints.map(scrape)).then((results) => {
+    this.#pendingScrape ??= Promise.all(this.#endpoints.map(scrape)).then((results) => {
       const bytes = results.reduce((sum, each) => sum + each.bytes, 0);
       this.#nextScrapeAtMs = this.#nowMs() + Math.floor(bytes / 2 ** 20) * DELAY_PER_MIB_MS;
       this.#lines = results.map(({ lines }) => lines).join('');
-      this.#reading = undefined;
+      this.#pendingScrape = undefined;
       return this.#lines;
     });
-    return this.#reading;
+    return this.#pendingScrape;
   }
 }
 
@@ -94,7 +94,7 @@ export class KubeProxyMetrics {
 async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string; readonly bytes: number }> {
   const filter = new ProxyLines();
   let bytes = 0;
-  const isComplete = await get(endpoint, METRICS_REQUEST, (chunk) => {
+  const isComplete = await streamResponse(endpoint, METRICS_REQUEST, (chunk) => {
     bytes += chunk.length;
     filter.push(chunk);
   });
@@ -102,7 +102,7 @@ async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string
 }
 
 /** Resolves with true if a 200 response arrived completely within the limits. */
-function get(
+function streamResponse(
   { ip, port }: ProxyEndpoint,
   { path, ...limits }: typeof METRICS_REQUEST,
   onChunk: (chunk: Buffer) => void,

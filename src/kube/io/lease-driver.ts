@@ -46,7 +46,7 @@ export class LeaseDriver {
   #uid: string | undefined;
   #timer: NodeJS.Timeout | undefined;
   /** The Lease request in progress. The promise rejects only on a bug. */
-  #inFlight: Promise<void> = Promise.resolve();
+  #pendingRequest: Promise<void> = Promise.resolve();
 
   constructor(options: LeaseDriverOptions) {
     this.#options = options;
@@ -85,31 +85,31 @@ export class LeaseDriver {
   async stop(): Promise<void> {
     clearTimeout(this.#timer);
     const timeout = new Promise<void>((resolve) => setTimeout(resolve, RELEASE_TIMEOUT_MS).unref());
-    await Promise.race([this.#inFlight, timeout]);
+    await Promise.race([this.#pendingRequest, timeout]);
     this.#dispatch({ kind: 'stopped' });
     clearTimeout(this.#timer);
-    await this.#inFlight;
+    await this.#pendingRequest;
   }
 
   #dispatch(event: LeaseEvent): void {
     const { state, effects } = stepLease(this.#state, event, this.#options.now(), this.#options.random);
     this.#state = state;
-    for (const effect of effects) this.#run(effect);
-    this.#schedule();
+    for (const effect of effects) this.#runEffect(effect);
+    this.#setTimer();
   }
 
-  #run(effect: LeaseEffect): void {
+  #runEffect(effect: LeaseEffect): void {
     switch (effect.kind) {
       case 'read':
-        this.#inFlight = this.#handleResponse(effect.attempt, 'get', this.#read());
+        this.#pendingRequest = this.#handleResponse(effect.attempt, 'get', this.#getLease());
         return;
       case 'write': {
         const verb = effect.resourceVersion === undefined ? 'create' : 'patch';
         const isRelease = effect.lease.holder === '' && this.#state.phase.kind !== 'stopped';
         const request = isRelease
-          ? this.#options.drained().then(() => this.#write(effect))
-          : this.#write(effect);
-        this.#inFlight = this.#handleResponse(effect.attempt, verb, request);
+          ? this.#options.drained().then(() => this.#writeLease(effect))
+          : this.#writeLease(effect);
+        this.#pendingRequest = this.#handleResponse(effect.attempt, verb, request);
         return;
       }
       case 'notify':
@@ -147,17 +147,17 @@ export class LeaseDriver {
     }
   }
 
-  #read(): Promise<unknown> {
+  #getLease(): Promise<unknown> {
     return this.#options.client.request({
       verb: 'get',
       resource: 'leases',
       method: 'GET',
-      path: `${this.#collection()}/${LEASE_NAME}`,
+      path: `${this.#leasesPath()}/${LEASE_NAME}`,
       timeoutMs: REQUEST_TIMEOUT_MS,
     });
   }
 
-  #write(effect: Extract<LeaseEffect, { kind: 'write' }>): Promise<unknown> {
+  #writeLease(effect: Extract<LeaseEffect, { kind: 'write' }>): Promise<unknown> {
     const renewTime = microTime();
     const spec = {
       holderIdentity: effect.lease.holder,
@@ -175,7 +175,7 @@ export class LeaseDriver {
         verb: 'create',
         resource: 'leases',
         method: 'POST',
-        path: this.#collection(),
+        path: this.#leasesPath(),
         body,
         timeoutMs,
       });
@@ -184,18 +184,18 @@ export class LeaseDriver {
       verb: 'patch',
       resource: 'leases',
       method: 'PATCH',
-      path: `${this.#collection()}/${LEASE_NAME}`,
+      path: `${this.#leasesPath()}/${LEASE_NAME}`,
       contentType: 'application/merge-patch+json',
       body: { metadata: { resourceVersion: effect.resourceVersion }, spec },
       timeoutMs,
     });
   }
 
-  #collection(): string {
+  #leasesPath(): string {
     return `/apis/coordination.k8s.io/v1/namespaces/${encodeURIComponent(this.#options.namespace)}/leases`;
   }
 
-  #schedule(): void {
+  #setTimer(): void {
     clearTimeout(this.#timer);
     const deadline = leaseDeadline(this.#state);
     if (deadline === NEVER) return;

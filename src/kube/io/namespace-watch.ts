@@ -36,16 +36,16 @@ export class NamespaceWatch {
     const { onChange: _, ...common } = this.#options;
     this.#reflector = new ReflectorDriver({
       ...common,
-      config: { resource: 'namespaces', suspect: 'most' },
+      config: { resource: 'namespaces', relistIfMissing: 'most' },
       path: '/api/v1/namespaces',
       convert: namespaceItem,
       cached: [],
-      notify: () => this.#changed(),
+      notify: () => this.#updateLabels(),
     });
     this.#reflector.start();
   }
 
-  #changed(): void {
+  #updateLabels(): void {
     const reflector = this.#reflector;
     if (reflector?.synced !== true) return;
     const after = labelsByName(reflector.objects.values(), this.#labels);

@@ -22,72 +22,72 @@ export type NodeLabelsOptions = {
   readonly onDue?: () => void;
 };
 
-type Saved = SavedNodes & { readonly cluster: ClusterIdentity };
+type SavedFile = SavedNodes & { readonly cluster: ClusterIdentity };
 
 /** Saves the Nodes' labels in `node-labels.json`, so that node selectors work while the API server is down or a Node is deleted. */
 export class NodeLabels {
-  readonly #cluster: () => ClusterIdentity;
-  readonly #record: StateRecord<Saved>;
+  readonly #getCluster: () => ClusterIdentity;
+  readonly #stateFile: StateRecord<SavedFile>;
   readonly #timer: DeadlineTimer;
-  #memory = new NodeMemory(NO_NODES);
+  #nodeMemory = new NodeMemory(NO_NODES);
   /** The cluster from which the file was saved. */
   #savedCluster: ClusterIdentity | undefined;
 
   constructor({ directory, cluster, logger, onDue }: NodeLabelsOptions) {
-    this.#cluster = cluster;
+    this.#getCluster = cluster;
     this.#timer = new DeadlineTimer(() => onDue?.());
-    this.#record = new StateRecord({
+    this.#stateFile = new StateRecord({
       directory,
       name: 'node-labels',
       maxBytes: MAX_LABEL_FILE_BYTES,
       read,
-      text: () => this.#text(),
+      text: () => this.#fileText(),
       logger,
     });
-    const saved = this.#record.load();
+    const saved = this.#stateFile.load();
     if (saved === undefined || !isSameCluster(saved.cluster, cluster())) return;
-    this.#memory = new NodeMemory(saved);
+    this.#nodeMemory = new NodeMemory(saved);
     this.#savedCluster = saved.cluster;
   }
 
   get labels(): LabelsByName | undefined {
-    return this.#memory.labels;
+    return this.#nodeMemory.labels;
   }
 
   remembered(): readonly RememberedNode[] {
-    return this.#memory.remembered();
+    return this.#nodeMemory.remembered();
   }
 
   update(nodes: ReadonlyMap<string, Node>, isCurrent = true): void {
-    const [cluster, savedCluster] = [this.#cluster(), this.#savedCluster];
-    const { labels, ...before } = this.#memory.saved();
+    const [cluster, savedCluster] = [this.#getCluster(), this.#savedCluster];
+    const { labels, ...before } = this.#nodeMemory.saved();
     // If the kubeconfig now points to another cluster, forget the saved Nodes, which would otherwise be remembered as deleted.
     if (savedCluster !== undefined && !isSameCluster(savedCluster, cluster))
-      this.#memory = new NodeMemory(NO_NODES);
-    this.#memory.update(nodes, isCurrent, bootTimeMs());
-    this.#timer.set(this.#memory.deadline());
-    const { labels: newLabels, ...after } = this.#memory.saved();
+      this.#nodeMemory = new NodeMemory(NO_NODES);
+    this.#nodeMemory.update(nodes, isCurrent, bootTimeMs());
+    this.#timer.set(this.#nodeMemory.deadline());
+    const { labels: newLabels, ...after } = this.#nodeMemory.saved();
     const isSame =
       newLabels === labels &&
       isDeepStrictEqual(before, after) &&
       isDeepStrictEqual(savedCluster && identityFields(savedCluster), identityFields(cluster));
-    if (!isSame) this.#record.changed();
+    if (!isSame) this.#stateFile.changed();
     this.#savedCluster = cluster;
   }
 
   keepDeleted(names: ReadonlySet<string>): void {
-    if (this.#memory.keepDeleted(names)) this.#record.changed();
+    if (this.#nodeMemory.keepDeleted(names)) this.#stateFile.changed();
   }
 
   /** Writes pending changes. Never rejects. */
   close(): Promise<void> {
     this.#timer.close();
-    return this.#record.close();
+    return this.#stateFile.close();
   }
 
-  #text(): string {
-    const cluster = identityFields(this.#cluster());
-    const { labels, ...lists } = this.#memory.saved();
+  #fileText(): string {
+    const cluster = identityFields(this.#getCluster());
+    const { labels, ...lists } = this.#nodeMemory.saved();
     const nonEmptyLists = Object.fromEntries(Object.entries(lists).filter(([, names]) => names.length > 0));
     // The string length equals the size in bytes, because labels and Node names are ASCII.
     const text = recordText({ ...cluster, nodes: Object.fromEntries(labels ?? []), ...nonEmptyLists });
@@ -95,7 +95,7 @@ export class NodeLabels {
   }
 }
 
-function read(document: StateDocument): Saved {
+function read(document: StateDocument): SavedFile {
   const nodes = Object.entries(recordOf(document['nodes']));
   const labels = new Map(nodes.map(([name, raw]) => [name, labelsOf(raw) ?? {}]));
   const namesIn = (field: string) =>

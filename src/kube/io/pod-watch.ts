@@ -41,9 +41,9 @@ export class PodWatch {
       ...common,
       config: {
         resource: 'pods',
-        suspect: 'most',
+        relistIfMissing: 'most',
         pageLimit: PODS_PER_PAGE,
-        exclusiveKeysOf: ({ ips }) => ips,
+        ownedIpsOf: ({ ips }) => ips,
       },
       path: '/api/v1/pods',
       query: `fieldSelector=${encodeURIComponent(`spec.nodeName=${node}`)}`,

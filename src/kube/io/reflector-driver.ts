@@ -21,7 +21,7 @@ import { type ApiClient, ApiError } from './api-client.ts';
 const LIST_TIMEOUT_MS = 30_000;
 const WATCH_OPEN_TIMEOUT_MS = 10_000;
 /** How long a test watch stays open. It reveals changes that the main watch has missed, and the server sends those at once. */
-const VERIFY_SECONDS = 1;
+const TEST_WATCH_S = 1;
 const MAX_TIMER_MS = 60_000;
 /** The largest page of a list. Parsing blocks the event loop, so a larger page is requested again with fewer objects. */
 const MAX_PAGE_BYTES = 512 * 1_024;
@@ -57,8 +57,8 @@ export class ReflectorDriver<Value> {
   readonly #options: ReflectorDriverOptions<Value>;
   #state: ReflectorState<Value>;
   #timer: NodeJS.Timeout | undefined;
-  #request = new AbortController();
-  #verifying = false;
+  #requestAborter = new AbortController();
+  #isVerifying = false;
   readonly #stability = new WatchStability();
 
   constructor(options: ReflectorDriverOptions<Value>) {
@@ -135,12 +135,12 @@ export class ReflectorDriver<Value> {
   /** Detects a silently dead watch by opening a second, short one from the same version. Returns false if the server timed out. */
   async verify(timeoutMs: number): Promise<boolean> {
     const { attempt, resourceVersion, phase } = this.#state;
-    if (phase.kind !== 'watching' || resourceVersion === undefined || this.#verifying) return true;
-    this.#verifying = true;
+    if (phase.kind !== 'watching' || resourceVersion === undefined || this.#isVerifying) return true;
+    this.#isVerifying = true;
     let hasSeenChange = false;
-    const query = `watch=1&resourceVersion=${resourceVersion}&timeoutSeconds=${VERIFY_SECONDS}`;
+    const query = `watch=1&resourceVersion=${resourceVersion}&timeoutSeconds=${TEST_WATCH_S}`;
     try {
-      await this.#options.client.watch(this.#get('watch', query, timeoutMs), {
+      await this.#options.client.watch(this.#buildRequest('watch', query, timeoutMs), {
         opened: () => {},
         line: (line) => {
           const change = parseWatchEvent(line);
@@ -156,7 +156,7 @@ export class ReflectorDriver<Value> {
       if (!(error instanceof ApiError)) throw error;
       return error.failure.kind !== 'timeout';
     } finally {
-      this.#verifying = false;
+      this.#isVerifying = false;
     }
   }
 
@@ -168,14 +168,14 @@ export class ReflectorDriver<Value> {
     this.#state = state;
     this.#stability.record(state.phase.kind === 'watching' && state.error === undefined, now);
     const change = key === undefined ? undefined : { before, after: this.objects.get(key) };
-    for (const effect of effects) this.#run(effect, change);
-    this.#schedule();
+    for (const effect of effects) this.#runEffect(effect, change);
+    this.#setTimer();
   }
 
-  #run(effect: ReflectorEffect, change: Change<Value> | undefined): void {
+  #runEffect(effect: ReflectorEffect, change: Change<Value> | undefined): void {
     switch (effect.kind) {
       case 'cancel':
-        this.#request.abort();
+        this.#requestAborter.abort();
         return;
       case 'list':
         this.#startRequest(effect.attempt, (signal) => this.#list(effect, signal));
@@ -201,8 +201,8 @@ export class ReflectorDriver<Value> {
   }
 
   #startRequest(attempt: number, work: (signal: AbortSignal) => Promise<void>): void {
-    this.#request = new AbortController();
-    work(this.#request.signal).catch((error: unknown) => {
+    this.#requestAborter = new AbortController();
+    work(this.#requestAborter.signal).catch((error: unknown) => {
       if (!(error instanceof ApiError)) throw error;
       this.#dispatch({ kind: 'request-failed', attempt, failure: error.failure });
     });
@@ -211,7 +211,7 @@ export class ReflectorDriver<Value> {
   async #list(effect: Extract<ReflectorEffect, { kind: 'list' }>, signal: AbortSignal): Promise<void> {
     const token =
       effect.continueToken === undefined ? '' : `&continue=${encodeURIComponent(effect.continueToken)}`;
-    const request = this.#get('list', `limit=${effect.limit}${token}`, LIST_TIMEOUT_MS);
+    const request = this.#buildRequest('list', `limit=${effect.limit}${token}`, LIST_TIMEOUT_MS);
     const maxBytes = effect.limit > 1 ? MAX_PAGE_BYTES : undefined;
     const page = recordOf(await this.#options.client.request({ ...request, maxBytes, signal }));
     // Yield to the event loop, because parsing the page took long.
@@ -240,7 +240,7 @@ export class ReflectorDriver<Value> {
     const { attempt } = effect;
     const timeoutSeconds = Math.round(effect.timeoutMs / 1_000);
     const query = `watch=1&allowWatchBookmarks=true&resourceVersion=${effect.resourceVersion}&timeoutSeconds=${timeoutSeconds}`;
-    const request = this.#get('watch', query, WATCH_OPEN_TIMEOUT_MS);
+    const request = this.#buildRequest('watch', query, WATCH_OPEN_TIMEOUT_MS);
     await this.#options.client.watch(
       { ...request, signal },
       {
@@ -255,7 +255,7 @@ export class ReflectorDriver<Value> {
   async #checkVersion(effect: Extract<ReflectorEffect, { kind: 'check-version' }>): Promise<void> {
     try {
       const list = recordOf(
-        await this.#options.client.request(this.#get('list', 'limit=1', LIST_TIMEOUT_MS)),
+        await this.#options.client.request(this.#buildRequest('list', 'limit=1', LIST_TIMEOUT_MS)),
       );
       const resourceVersion = resourceVersionOf(recordOf(list['metadata']));
       if (resourceVersion === undefined) return;
@@ -299,7 +299,7 @@ export class ReflectorDriver<Value> {
     }
   }
 
-  #get(verb: 'list' | 'watch', query: string, timeoutMs: number) {
+  #buildRequest(verb: 'list' | 'watch', query: string, timeoutMs: number) {
     const { path, query: selector = '', config } = this.#options;
     const fullQuery = selector === '' ? query : `${selector}&${query}`;
     return {
@@ -312,7 +312,7 @@ export class ReflectorDriver<Value> {
   }
 
   /** Sets the timer for the next deadline. The delay is capped, because timers stop while the host is suspended. */
-  #schedule(): void {
+  #setTimer(): void {
     clearTimeout(this.#timer);
     const deadline = reflectorDeadline(this.#state);
     if (deadline === NEVER) return;

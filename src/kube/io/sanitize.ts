@@ -2,14 +2,14 @@
 
 import { REDACTED, SecretFilter } from '../../lib/text/secret-filter.ts';
 
-const MAX_LENGTH = 200;
+const MAX_OUTPUT_LENGTH = 200;
 /** Matches an unprintable character, with the rest of an ANSI colour sequence. */
 const UNPRINTABLE = /[^ -~…](?:\[[\d;]*m)?/g;
 const ELLIPSIS = '…';
 const MAX_WORD_LENGTH = 24;
 const MAX_NUMBER_LENGTH = 5;
 /** Words that mix letters and digits are shown up to this length: `v1` and `ipv4` are too short to be secrets. */
-const MAX_MIXED_LENGTH = 4;
+const MAX_ALNUM_LENGTH = 4;
 /** Secrets shorter than this are redacted only as whole words, because arguments such as `-c` and `eu` occur inside many words. */
 const MIN_SECRET_LENGTH = 4;
 /** Matches the text after `password=`, `"token": `, `Bearer ` and similar. */
@@ -27,7 +27,7 @@ export function sanitizeOutput(text: string, secrets: readonly string[] = []): s
   const last = lines.findLast((line) => /[a-z]/i.test(line)) ?? '';
   const words = last.replace(NAMED_SECRET, `$1${ELLIPSIS}`).split(/\s+/);
   const shown = words.map((word) => (isHarmless(word) ? word : ELLIPSIS)).join(' ');
-  return shown.length > MAX_LENGTH ? `${shown.slice(0, MAX_LENGTH)}${ELLIPSIS}` : shown;
+  return shown.length > MAX_OUTPUT_LENGTH ? `${shown.slice(0, MAX_OUTPUT_LENGTH)}${ELLIPSIS}` : shown;
 }
 
 /** Redacts the values, each of their lines, and the text after the `=` in `--password=…`. */
@@ -53,6 +53,6 @@ function withoutEncoded(text: string, values: readonly string[]): string {
 function isHarmless(word: string): boolean {
   return (word.match(/[a-z0-9]+/gi) ?? []).every((part) => {
     if (/^\d+$/.test(part)) return part.length <= MAX_NUMBER_LENGTH;
-    return part.length <= (/\d/.test(part) ? MAX_MIXED_LENGTH : MAX_WORD_LENGTH);
+    return part.length <= (/\d/.test(part) ? MAX_ALNUM_LENGTH : MAX_WORD_LENGTH);
   });
 }

@@ -27,9 +27,9 @@ export class ServiceCidrs {
   readonly #options: ServiceCidrsOptions;
   /** The API server has returned the ranges, denied access or responded with 404. */
   #hasDefiniteResponse = false;
-  #failures = 0;
+  #failureCount = 0;
   #isFetching = false;
-  #stops: readonly (() => void)[] = [];
+  #stopPollers: readonly (() => void)[] = [];
 
   constructor(options: ServiceCidrsOptions) {
     this.#options = options;
@@ -37,14 +37,14 @@ export class ServiceCidrs {
 
   /** Whether allocation can stop waiting for the clusterIP ranges: the API server responded definitely, or failed too often. */
   get hasResponded(): boolean {
-    return this.#hasDefiniteResponse || this.#failures >= MAX_FAILURES;
+    return this.#hasDefiniteResponse || this.#failureCount >= MAX_FAILURES;
   }
 
   start(): void {
     const retry = () => {
       if (!this.#hasDefiniteResponse) void this.#fetch();
     };
-    this.#stops = [pollEvery(READ_EVERY_S, () => void this.#fetch()), pollEvery(RETRY_EVERY_S, retry)];
+    this.#stopPollers = [pollEvery(READ_EVERY_S, () => void this.#fetch()), pollEvery(RETRY_EVERY_S, retry)];
     void this.#fetch();
   }
 
@@ -54,7 +54,7 @@ export class ServiceCidrs {
   }
 
   stop(): void {
-    for (const stop of this.#stops) stop();
+    for (const stop of this.#stopPollers) stop();
   }
 
   async #fetch(): Promise<void> {
@@ -69,7 +69,7 @@ export class ServiceCidrs {
       if (!(error instanceof ApiError)) throw error;
       const { kind, status } = error.failure;
       // Network errors do not count towards MAX_FAILURES, because lbd cannot allocate without the API server anyway.
-      if (kind !== 'network') this.#failures += 1;
+      if (kind !== 'network') this.#failureCount += 1;
       this.#hasDefiniteResponse ||= isAccessDenied(error.failure) || status === 404;
     }
     this.#isFetching = false;

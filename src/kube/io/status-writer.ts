@@ -10,7 +10,7 @@ import { type ApiClient, ApiError } from './api-client.ts';
 
 const MAX_CONCURRENT_WRITES = 32;
 /** The timeout of a status write. The allocator may write for 10 s after a Lease renewal, and another host may take over after 15 s. */
-const TIMEOUT_MS = 4_000;
+const WRITE_TIMEOUT_MS = 4_000;
 
 /** `stale`: the Service changed or has a write in flight. `gone`: it was deleted. `error`: retry, but not before `retryAfterMs`. */
 export type StatusOutcome = 'written' | 'stale' | 'gone' | { readonly error: ApiError };
@@ -20,7 +20,7 @@ export class StatusWriter {
   readonly #onWritten: (item: Item<Service>) => void;
   readonly #mayWrite: () => boolean;
   /** The Services whose VIPs are being written. */
-  readonly #writingVips = new Set<ServiceKey>();
+  readonly #vipWriteKeys = new Set<ServiceKey>();
   /** In-flight writes that change only conditions. */
   readonly #conditionWrites = new Map<ServiceKey, Promise<StatusOutcome>>();
   /** VIP writes that wait because MAX_CONCURRENT_WRITES are in flight, at most one per Service. The queue is fair among namespaces. */
@@ -28,8 +28,8 @@ export class StatusWriter {
   /** Waiting writes that change only conditions. They run after all waiting VIP writes. */
   readonly #conditionQueue = new FairQueue<() => void>();
   readonly #drainWaiters: (() => void)[] = [];
-  #running = 0;
-  #withIpMode = true;
+  #inFlightCount = 0;
+  #supportsIpMode = true;
 
   /** `mayWrite` is checked just before each request, because this host may lose the allocator Lease while a write is queued. */
   constructor(client: ApiClient, mayWrite: () => boolean, onWritten: (item: Item<Service>) => void) {
@@ -47,16 +47,16 @@ export class StatusWriter {
 
   async #writeVips(service: Service, change: StatusChange): Promise<StatusOutcome> {
     const { key } = service;
-    if (this.#writingVips.has(key)) return 'stale';
-    this.#writingVips.add(key);
+    if (this.#vipWriteKeys.has(key)) return 'stale';
+    this.#vipWriteKeys.add(key);
     // Wait for any write of this Service's conditions. Giving up would be unsafe: if that write fails, no watch event triggers a retry.
-    const earlier = this.#conditionWrites.get(key);
-    if (earlier !== undefined) await earlier;
+    const conditionWrite = this.#conditionWrites.get(key);
+    if (conditionWrite !== undefined) await conditionWrite;
     await this.#acquireSlot(this.#vipQueue, service);
     try {
       return await this.#patch(service, change);
     } finally {
-      this.#writingVips.delete(key);
+      this.#vipWriteKeys.delete(key);
       this.#releaseSlot();
     }
   }
@@ -65,7 +65,7 @@ export class StatusWriter {
     const { key } = service;
     await this.#acquireSlot(this.#conditionQueue, service);
     try {
-      if (this.#writingVips.has(key) || this.#conditionWrites.has(key)) return 'stale';
+      if (this.#vipWriteKeys.has(key) || this.#conditionWrites.has(key)) return 'stale';
       const patch = this.#patch(service, change);
       this.#conditionWrites.set(key, patch);
       return await patch.finally(() => this.#conditionWrites.delete(key));
@@ -76,12 +76,12 @@ export class StatusWriter {
 
   /** Resolves when no write is in flight. */
   async drained(): Promise<void> {
-    while (this.#running > 0) await new Promise<void>((resolve) => this.#drainWaiters.push(resolve));
+    while (this.#inFlightCount > 0) await new Promise<void>((resolve) => this.#drainWaiters.push(resolve));
   }
 
   async #patch(service: Service, change: StatusChange): Promise<StatusOutcome> {
     for (;;) {
-      const withIpMode = this.#withIpMode;
+      const withIpMode = this.#supportsIpMode;
       try {
         const response = await this.#client.request({
           verb: 'patch',
@@ -89,7 +89,7 @@ export class StatusWriter {
           method: 'PATCH',
           path: `/api/v1/namespaces/${service.namespace}/services/${service.name}/status`,
           contentType: 'application/strategic-merge-patch+json',
-          timeoutMs: TIMEOUT_MS,
+          timeoutMs: WRITE_TIMEOUT_MS,
           maySend: this.#mayWrite,
           body: statusPatch(service, change, withIpMode, wholeSeconds(new Date())),
         });
@@ -107,13 +107,13 @@ export class StatusWriter {
         if (outcome === 'failed') return { error };
         if (outcome !== 'retry-without-mode') return outcome;
         if (!withIpMode) return { error };
-        this.#withIpMode = false;
+        this.#supportsIpMode = false;
       }
     }
   }
 
   async #acquireSlot(queue: FairQueue<() => void>, { namespace }: Service): Promise<void> {
-    if (this.#running < MAX_CONCURRENT_WRITES) this.#running++;
+    if (this.#inFlightCount < MAX_CONCURRENT_WRITES) this.#inFlightCount++;
     else await new Promise<void>((resolve) => queue.push(namespace, resolve));
   }
 
@@ -121,7 +121,7 @@ export class StatusWriter {
   #releaseSlot(): void {
     const next = this.#vipQueue.shift() ?? this.#conditionQueue.shift();
     if (next !== undefined) next();
-    else if (--this.#running === 0) for (const resolve of this.#drainWaiters.splice(0)) resolve();
+    else if (--this.#inFlightCount === 0) for (const resolve of this.#drainWaiters.splice(0)) resolve();
   }
 }
 

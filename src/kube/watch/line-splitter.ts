@@ -5,8 +5,8 @@ export const LINE_TOO_LONG = Symbol('line too long');
 export class LineSplitter {
   readonly #maxLineBytes: number;
   readonly #decoder = new TextDecoder();
-  #pieces: Uint8Array[] = [];
-  #pieceBytes = 0;
+  #pendingChunks: Uint8Array[] = [];
+  #pendingBytes = 0;
 
   constructor(maxLineBytes: number) {
     this.#maxLineBytes = maxLineBytes;
@@ -17,33 +17,33 @@ export class LineSplitter {
     const lines: string[] = [];
     let start = 0;
     for (let end = chunk.indexOf(10); end >= 0; end = chunk.indexOf(10, start)) {
-      const line = this.#finish(chunk.subarray(start, end));
+      const line = this.#completeLine(chunk.subarray(start, end));
       if (line === LINE_TOO_LONG) return LINE_TOO_LONG;
       if (line !== '') lines.push(line);
       start = end + 1;
     }
     if (start < chunk.length) {
-      this.#pieceBytes += chunk.length - start;
-      if (this.#pieceBytes > this.#maxLineBytes) return LINE_TOO_LONG;
-      this.#pieces.push(chunk.subarray(start));
+      this.#pendingBytes += chunk.length - start;
+      if (this.#pendingBytes > this.#maxLineBytes) return LINE_TOO_LONG;
+      this.#pendingChunks.push(chunk.subarray(start));
     }
     return lines;
   }
 
-  #finish(last: Uint8Array): string | typeof LINE_TOO_LONG {
-    if (this.#pieces.length === 0) {
+  #completeLine(last: Uint8Array): string | typeof LINE_TOO_LONG {
+    if (this.#pendingChunks.length === 0) {
       return last.length > this.#maxLineBytes ? LINE_TOO_LONG : this.#decoder.decode(last);
     }
-    const whole = new Uint8Array(this.#pieceBytes + last.length);
+    const whole = new Uint8Array(this.#pendingBytes + last.length);
     if (whole.length > this.#maxLineBytes) return LINE_TOO_LONG;
     let at = 0;
-    for (const piece of this.#pieces) {
+    for (const piece of this.#pendingChunks) {
       whole.set(piece, at);
       at += piece.length;
     }
     whole.set(last, at);
-    this.#pieces = [];
-    this.#pieceBytes = 0;
+    this.#pendingChunks = [];
+    this.#pendingBytes = 0;
     return this.#decoder.decode(whole);
   }
 }

@@ -25,7 +25,7 @@ export type ObjectStore<Value> = {
   readonly versions: Map<string, string>;
   /** When each cached object was first missing from a list. These objects stay cached until a later list confirms their deletion. */
   readonly absentSince: Map<string, Instant>;
-  readonly confirmDeletions: ConfirmDeletionsRule;
+  readonly relistIfMissing: ConfirmDeletionsRule;
   readonly ownedIpsOf: OwnedIpsOf<Value>;
 };
 
@@ -33,10 +33,10 @@ export type ObjectStore<Value> = {
 export type OwnedIpsOf<Value> = (value: Value) => readonly string[];
 
 export function emptyStore<Value>(
-  confirmDeletions: ConfirmDeletionsRule,
+  relistIfMissing: ConfirmDeletionsRule,
   ownedIpsOf: OwnedIpsOf<Value> = () => [],
 ): ObjectStore<Value> {
-  return { objects: new Map(), versions: new Map(), absentSince: new Map(), confirmDeletions, ownedIpsOf };
+  return { objects: new Map(), versions: new Map(), absentSince: new Map(), relistIfMissing, ownedIpsOf };
 }
 
 /** Clears the store, because its objects belong to another cluster. */
@@ -48,8 +48,8 @@ export function forgetAll<Value>(store: ObjectStore<Value>): void {
 export function applyChange<Value>(store: ObjectStore<Value>, item: Item<Value>, deleted: boolean): boolean {
   const storedVersion = store.versions.get(item.key);
   // An object that the last list lacked accepts any resourceVersion, because its cached version may be from before an etcd restore.
-  const comparable = storedVersion !== undefined && !store.absentSince.has(item.key);
-  if (comparable && isNotNewer(item.resourceVersion, storedVersion)) return false;
+  const isComparable = storedVersion !== undefined && !store.absentSince.has(item.key);
+  if (isComparable && isNotNewer(item.resourceVersion, storedVersion)) return false;
   if (deleted || item.value === undefined) return remove(store, item.key);
   const isReplacing = removeReplaced(store, [item]);
   return put(store, item) || isReplacing;
@@ -92,14 +92,14 @@ function handleUnlisted<Value>(
     return since !== undefined && now >= after(since, CONFIRM_DELETION_AFTER_MS);
   });
   for (const key of confirmed) remove(store, key);
-  const rest = unlistedKeys.filter((key) => store.objects.has(key));
+  const unconfirmed = unlistedKeys.filter((key) => store.objects.has(key));
   const storedCount = store.objects.size;
-  const isMostMissing = storedCount >= MIN_OBJECTS_FOR_MASS_DELETION && rest.length * 2 > storedCount;
-  const isSuspect = store.confirmDeletions === 'each' || (store.confirmDeletions === 'most' && isMostMissing);
+  const isMostMissing = storedCount >= MIN_OBJECTS_FOR_MASS_DELETION && unconfirmed.length * 2 > storedCount;
+  const isSuspect = store.relistIfMissing === 'each' || (store.relistIfMissing === 'most' && isMostMissing);
   const previous = new Map(store.absentSince);
   store.absentSince.clear();
   let changed = confirmed.length > 0;
-  for (const key of rest) {
+  for (const key of unconfirmed) {
     const since = previous.get(key);
     if (since !== undefined || isSuspect) store.absentSince.set(key, since ?? now);
     else changed = remove(store, key) || changed;
@@ -110,17 +110,17 @@ function handleUnlisted<Value>(
 /** Removes each missing object whose IP one of `items` has just got, because that proves its deletion. Call before storing `items`. */
 function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<Value>>): boolean {
   if (store.absentSince.size === 0) return false;
-  const gained = new Set<string>();
+  const gainedIps = new Set<string>();
   for (const { key, value } of items) {
     const stored = store.objects.get(key);
-    const previous = stored === undefined ? [] : store.ownedIpsOf(stored);
-    const keys = value === undefined ? [] : store.ownedIpsOf(value);
-    for (const each of keys) if (!previous.includes(each)) gained.add(each);
+    const previousIps = stored === undefined ? [] : store.ownedIpsOf(stored);
+    const currentIps = value === undefined ? [] : store.ownedIpsOf(value);
+    for (const each of currentIps) if (!previousIps.includes(each)) gainedIps.add(each);
   }
   let changed = false;
   for (const key of store.absentSince.keys()) {
     const value = store.objects.get(key);
-    const isReplaced = value !== undefined && store.ownedIpsOf(value).some((each) => gained.has(each));
+    const isReplaced = value !== undefined && store.ownedIpsOf(value).some((each) => gainedIps.has(each));
     if (isReplaced) changed = remove(store, key) || changed;
   }
   return changed;

@@ -10,8 +10,8 @@ import type { ConfirmDeletionsRule, ObjectStore, OwnedIpsOf } from './object-sto
 export type ReflectorConfig<Value> = {
   readonly resource: ReflectorStatus['resource'];
   /** How many objects a list must lack before lbd distrusts it. The objects then stay cached until a second list lacks them too. */
-  readonly suspect: ConfirmDeletionsRule;
-  readonly exclusiveKeysOf?: OwnedIpsOf<Value>;
+  readonly relistIfMissing: ConfirmDeletionsRule;
+  readonly ownedIpsOf?: OwnedIpsOf<Value>;
   /** Objects per list page, for large objects. Default: `DEFAULT_PAGE_SIZE`. */
   readonly pageLimit?: number;
 };

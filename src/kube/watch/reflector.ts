@@ -63,7 +63,7 @@ const MAX_WATCH_MS = 10 * 60_000;
 /** How long a watch may stay open after its server-side timeout before lbd considers it dead and reopens it. */
 const WATCH_GRACE_MS = 15_000;
 /** How long lbd waits for the main watch to deliver a change that a test watch saw. It allows for a lagging API server replica. */
-const VERIFY_GRACE_MS = 2_000;
+const MAX_WATCH_LAG_MS = 2_000;
 /** A watch that closes sooner than this counts as a failure. */
 const SHORT_WATCH_MS = 1_000;
 /** A watch that lasts this long resets the backoff. */
@@ -74,7 +74,7 @@ export function initialReflector<Value>(
   config: ReflectorConfig<Value>,
   cached: readonly Item<Value>[] = [],
 ): ReflectorState<Value> {
-  const store = emptyStore<Value>(config.suspect, config.exclusiveKeysOf);
+  const store = emptyStore<Value>(config.relistIfMissing, config.ownedIpsOf);
   for (const item of cached) applyChange(store, item, false);
   return {
     config,
@@ -528,7 +528,7 @@ function onSecondWatchChange<Value>(
   if (state.phase.kind !== 'watching' || state.phase.expectedChange !== undefined)
     return { state, effects: [] };
   if (hasSeen(state, resourceVersion)) return { state, effects: [] };
-  const expectedChange = { resourceVersion, dueAt: after(now, VERIFY_GRACE_MS) };
+  const expectedChange = { resourceVersion, dueAt: after(now, MAX_WATCH_LAG_MS) };
   return { state: { ...state, phase: { ...state.phase, expectedChange } }, effects: [] };
 }
 
@@ -541,7 +541,7 @@ export function reflectorStatus<Value>(state: ReflectorState<Value>, now: Instan
   const { store } = state;
   return {
     resource: state.config.resource,
-    phase: shownPhase(state),
+    phase: phaseForStatus(state),
     synced: state.synced,
     objects: store.objects.size,
     resourceVersion: state.resourceVersion,
@@ -556,7 +556,7 @@ export function reflectorStatus<Value>(state: ReflectorState<Value>, now: Instan
   };
 }
 
-function shownPhase<Value>(state: ReflectorState<Value>): ReflectorStatus['phase'] {
+function phaseForStatus<Value>(state: ReflectorState<Value>): ReflectorStatus['phase'] {
   const { kind } = state.phase;
   if (kind === 'backing-off') return 'backing-off';
   if (kind !== 'watching') return 'listing';

@@ -7,7 +7,7 @@ const GROUP_WINDOW_MS = 1_000;
 /** The most VIPs whose log lines are merged into one event, so that searching them stays cheap. */
 export const MAX_GROUP_SIZE = 100;
 /** The placeholder for the VIP in a log sentence. No sentence contains it, because `sentenceOf()` removes control characters. */
-const ADDRESS_SLOT = '\0';
+const VIP_PLACEHOLDER = '\0';
 
 export type EventGroup<Severity extends string = string> = {
   readonly event: string;
@@ -30,7 +30,7 @@ export function newGroup<Severity extends string>(
   if (addresses !== undefined) subjects.addresses = addresses.slice();
   if (services !== undefined) subjects.services = services.slice();
   if (members !== undefined) subjects.members = members.slice();
-  const pattern = addresses?.length === 1 ? text.replace(addresses[0] ?? '', ADDRESS_SLOT) : text;
+  const pattern = addresses?.length === 1 ? text.replace(addresses[0] ?? '', VIP_PLACEHOLDER) : text;
   return { event, severity, atMs, pattern, subjects };
 }
 
@@ -38,12 +38,12 @@ export function newGroup<Severity extends string>(
 export function tryMerge(group: EventGroup, next: EventGroup): boolean {
   const { addresses } = group.subjects;
   const ip = next.subjects.addresses?.[0];
-  const isSame =
+  const canMerge =
     group.pattern === next.pattern &&
-    next.pattern.includes(ADDRESS_SLOT) &&
+    next.pattern.includes(VIP_PLACEHOLDER) &&
     group.severity === next.severity &&
     Math.abs(next.atMs - group.atMs) < GROUP_WINDOW_MS;
-  if (!isSame || addresses === undefined || ip === undefined) return false;
+  if (!canMerge || addresses === undefined || ip === undefined) return false;
   if (addresses.length >= MAX_GROUP_SIZE || addresses.includes(ip)) return false;
   addresses.push(ip);
   addNames(group, next, 'services');
@@ -64,10 +64,10 @@ export function groupText(
   { pattern, subjects: { addresses = [] } }: EventGroup,
   preferred: readonly string[] = [],
 ): string {
-  if (!pattern.includes(ADDRESS_SLOT)) return pattern;
+  if (!pattern.includes(VIP_PLACEHOLDER)) return pattern;
   const shownIp = addresses.find((ip) => preferred.includes(ip)) ?? addresses[0] ?? '';
   const otherCount = addresses.length - 1;
   const suffix =
     otherCount === 0 ? '' : `; the same for ${otherCount} other ${otherCount === 1 ? 'VIP' : 'VIPs'}`;
-  return `${pattern.replace(ADDRESS_SLOT, () => shownIp)}${suffix}`;
+  return `${pattern.replace(VIP_PLACEHOLDER, () => shownIp)}${suffix}`;
 }

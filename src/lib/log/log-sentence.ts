@@ -21,7 +21,7 @@ export function sentenceOf(event: string, fields: Fields): string {
   const { text, valueTexts = NO_VALUE_TEXTS }: LogEvent = LOG_EVENTS[event];
   let parts = templateCache.get(text);
   if (parts === undefined) {
-    parts = compile(text);
+    parts = compileTemplate(text);
     templateCache.set(text, parts);
   }
   return (
@@ -42,7 +42,7 @@ export function isEventName(event: string): event is EventName {
   return Object.hasOwn(LOG_EVENTS, event);
 }
 
-function compile(text: string): readonly TemplatePart[] {
+function compileTemplate(text: string): readonly TemplatePart[] {
   return [...text.matchAll(/\[([^\]]*)\]|[^[]+/g)].map(([whole, optional]) => ({
     isOptional: optional !== undefined,
     pieces: [...(optional ?? whole).matchAll(/\{([^}]*)\}|[^{]+/g)].map(

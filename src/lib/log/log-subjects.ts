@@ -48,11 +48,11 @@ export function eventsAbout<Event>(
   subjectsOfEvent: (event: Event) => LogSubjects,
 ): readonly Event[] {
   const isForService = subjects.some((name) => name.includes('/'));
-  const has = (names: readonly string[] | undefined) =>
+  const matchesAny = (names: readonly string[] | undefined) =>
     names?.some((name) => subjects.includes(name)) === true;
   return events.filter((event) => {
     const { addresses, services, members } = subjectsOfEvent(event);
-    if (has(services) || has(members)) return true;
-    return has(addresses) && !(isForService && services !== undefined && services.length > 0);
+    if (matchesAny(services) || matchesAny(members)) return true;
+    return matchesAny(addresses) && !(isForService && services !== undefined && services.length > 0);
   });
 }

@@ -35,7 +35,7 @@ type RepeatedWarning = {
   total: number;
   /** How many repeats were not logged since the last summary line. */
   suppressed: number;
-  windowSince: Instant;
+  windowStart: Instant;
   lastAt: Instant;
 };
 
@@ -45,12 +45,12 @@ export class RepeatSuppressor {
   /** Returns the lines to write for one log call. A warning that repeats too often yields none. A recovery may add a summary line. */
   record(line: LogLine, now: Instant): readonly LogLine[] {
     if (line.level === 'debug') return [line];
-    if (line.level === 'info') return [...this.#reset(line.event, now), line];
+    if (line.level === 'info') return [...this.#resetWarningsEndedBy(line.event, now), line];
     const key = `${line.event} ${nonNumericText(line.fields, 2)}`;
     const warning = this.#warnings.get(key);
     if (warning === undefined) {
       if (this.#warnings.size < MAX_WARNINGS)
-        this.#warnings.set(key, { line, total: 1, suppressed: 0, windowSince: now, lastAt: now });
+        this.#warnings.set(key, { line, total: 1, suppressed: 0, windowStart: now, lastAt: now });
       return [line];
     }
     warning.total += 1;
@@ -60,7 +60,7 @@ export class RepeatSuppressor {
       warning.suppressed += 1;
       return [];
     }
-    warning.windowSince = now;
+    warning.windowStart = now;
     return [line];
   }
 
@@ -91,7 +91,7 @@ export class RepeatSuppressor {
       .map((warning) => summarise(warning, now));
   }
 
-  #reset(event: EventName, now: Instant): readonly LogLine[] {
+  #resetWarningsEndedBy(event: EventName, now: Instant): readonly LogLine[] {
     const warnings = warningsEndedBy(event);
     if (warnings.length === 0) return [];
     const lines: LogLine[] = [];
@@ -104,8 +104,8 @@ export class RepeatSuppressor {
   }
 }
 
-function dueAt({ suppressed, windowSince, lastAt }: RepeatedWarning): Instant {
-  return after(suppressed > 0 ? windowSince : (Math.max(windowSince, lastAt) as Instant), WINDOW_MS);
+function dueAt({ suppressed, windowStart, lastAt }: RepeatedWarning): Instant {
+  return after(suppressed > 0 ? windowStart : (Math.max(windowStart, lastAt) as Instant), WINDOW_MS);
 }
 
 function warningsEndedBy(event: EventName): readonly string[] {
@@ -116,12 +116,12 @@ function warningsEndedBy(event: EventName): readonly string[] {
 
 /** Returns a log line that says how often the warning repeated, and restarts the count. */
 function summarise(warning: RepeatedWarning, now: Instant): LogLine {
-  const { line, suppressed, windowSince } = warning;
+  const { line, suppressed, windowStart } = warning;
   warning.suppressed = 0;
-  warning.windowSince = now;
+  warning.windowStart = now;
   return {
     ...line,
-    fields: { ...line.fields, repeats: suppressed, repeatsWithinMs: Math.round(now - windowSince) },
+    fields: { ...line.fields, repeats: suppressed, repeatsWithinMs: Math.round(now - windowStart) },
   };
 }
 

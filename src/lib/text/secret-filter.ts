@@ -16,10 +16,10 @@ const MIN_SUBSTRING_LENGTH = 8;
 /** How far to search for the end of a PEM block: enough for the longest private key with a journal prefix on each line. */
 const MAX_PEM_LENGTH = 16_384;
 
-type Pattern = readonly [RegExp, string];
+type RedactionRule = readonly [RegExp, string];
 
 /** Matches a PEM block. Stops at a closing quote, so that JSON stays valid, and before the next block, to stay fast. */
-const PEM: Pattern = [
+const PEM_RULE: RedactionRule = [
   new RegExp(
     `-----BEGIN [^-"']{1,60}-----(?:(?:(?!-----BEGIN )[^"']){0,${MAX_PEM_LENGTH}}?-----END [^-"']{1,60}-----|(?:\\\\+[nr]|[A-Za-z0-9+/= ])*)`,
     'g',
@@ -27,7 +27,7 @@ const PEM: Pattern = [
   REDACTED,
 ];
 
-const PATTERNS: readonly Pattern[] = [
+const REDACTION_RULES: readonly RedactionRule[] = [
   // Matches the last line of a PEM block whose BEGIN line is missing. Its full-length lines are redacted as long base64 words.
   [
     /(?<![A-Za-z0-9+/=])[A-Za-z0-9+/=]{1,76}(?=(?:\\+[nr])+-----END |\r?\n[^\n"']{0,200}-----END )/g,
@@ -69,7 +69,7 @@ export type RedactedText = {
 const MAX_SCAN_LENGTH = 16_384;
 
 export class SecretFilter {
-  readonly #patterns: readonly Pattern[];
+  readonly #patterns: readonly RedactionRule[];
   /** An upper bound on the length of any encoding of a known secret. */
   readonly #maxEncodedLength: number;
 
@@ -81,9 +81,9 @@ export class SecretFilter {
     // Try the longest encoding of a secret first. Matching a shorter one inside it would leave the rest unredacted.
     const longestFirst = [...forms].sort((left, right) => right.length - left.length);
     this.#maxEncodedLength = longestFirst[0]?.length ?? 0;
-    const knownSecrets: readonly Pattern[] =
+    const knownSecrets: readonly RedactionRule[] =
       longestFirst.length === 0 ? [] : [[new RegExp(longestFirst.join('|'), 'g'), REDACTED]];
-    this.#patterns = [PEM, ...knownSecrets, ...PATTERNS];
+    this.#patterns = [PEM_RULE, ...knownSecrets, ...REDACTION_RULES];
   }
 
   /** Redacts the text and returns at most its first `length` characters. */
@@ -124,9 +124,9 @@ function encodingPatternsOf(secret: Uint8Array): readonly string[] {
   // The secret may appear verbatim, in JSON, in JSON within JSON, or in a URL.
   const quoted = jsonForm(text);
   // Also match the JSON that lbd and lbctl print, which escapes more characters than JSON requires.
-  const safe = printableJson(quoted);
+  const printableForm = printableJson(quoted);
   const url = encodeURIComponent(text.toWellFormed());
-  const plain = [text, quoted, jsonForm(quoted), safe, jsonForm(safe), url].map((form) =>
+  const plain = [text, quoted, jsonForm(quoted), printableForm, jsonForm(printableForm), url].map((form) =>
     RegExp.escape(form),
   );
   if (text.length >= MIN_SUBSTRING_LENGTH) return [...plain, ...encoded];

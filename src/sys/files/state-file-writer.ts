@@ -35,8 +35,8 @@ export type StateFileWriterOptions = {
 /** Rewrites a whole state file soon after each change. */
 export class StateFileWriter {
   readonly #options: StateFileWriterOptions;
-  #timer: NodeJS.Timeout | undefined;
-  #writing: Promise<void> | undefined;
+  #writeTimer: NodeJS.Timeout | undefined;
+  #writeInProgress: Promise<void> | undefined;
   #isDirty = false;
   #cooldownUntilMs = 0;
   #writeError: string | undefined;
@@ -54,31 +54,31 @@ export class StateFileWriter {
   /** Schedules a write. Call it whenever the text that the file should contain has changed. */
   changed(): void {
     this.#isDirty = true;
-    if (this.#timer !== undefined || this.#writing !== undefined) return;
+    if (this.#writeTimer !== undefined || this.#writeInProgress !== undefined) return;
     const waitMs = Math.max(this.#options.delayMs, this.#cooldownUntilMs - performance.now());
-    this.#timer = setTimeout(() => {
-      this.#timer = undefined;
+    this.#writeTimer = setTimeout(() => {
+      this.#writeTimer = undefined;
       void this.#write();
     }, waitMs);
-    this.#timer.unref();
+    this.#writeTimer.unref();
   }
 
   /** Writes any pending changes and stops the timer. Never rejects. */
   async close(): Promise<void> {
-    clearTimeout(this.#timer);
-    this.#timer = undefined;
-    await this.#writing;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#writeTimer);
+    this.#writeTimer = undefined;
+    await this.#writeInProgress;
+    clearTimeout(this.#writeTimer);
     if (this.#isDirty) await this.#write();
-    clearTimeout(this.#timer);
+    clearTimeout(this.#writeTimer);
   }
 
   async #write(): Promise<void> {
     this.#isDirty = false;
-    this.#writing = this.#tryWrite().finally(() => {
-      this.#writing = undefined;
+    this.#writeInProgress = this.#tryWrite().finally(() => {
+      this.#writeInProgress = undefined;
     });
-    await this.#writing;
+    await this.#writeInProgress;
     if (this.#isDirty) this.changed();
   }
 
@@ -86,18 +86,18 @@ export class StateFileWriter {
     const { path, logger, event, delayMs } = this.#options;
     const startedMs = performance.now();
     try {
-      await this.#replace();
+      await this.#writeIfChanged();
       if (this.#writeError !== undefined) logger.info({ file: path }, `${event}.recovered`);
       this.#writeError = undefined;
       const endedMs = performance.now();
       const needsCooldown = delayMs > 0 && this.#writtenText.length > LARGE_FILE_CHARS;
       this.#cooldownUntilMs = needsCooldown ? endedMs + (endedMs - startedMs) * COOLDOWN_FACTOR : 0;
     } catch (error) {
-      this.#fail(`cannot write ${path}: ${errorText(error)}`);
+      this.#recordFailure(`cannot write ${path}: ${errorText(error)}`);
     }
   }
 
-  #fail(problem: string): void {
+  #recordFailure(problem: string): void {
     const { logger, event } = this.#options;
     if (this.#writeError !== problem) logger.error({ problem }, `${event}.failed`);
     this.#writeError = problem;
@@ -105,7 +105,7 @@ export class StateFileWriter {
     this.#cooldownUntilMs = performance.now() + RETRY_MS;
   }
 
-  async #replace(): Promise<void> {
+  async #writeIfChanged(): Promise<void> {
     const { path } = this.#options;
     const text = await this.#options.text();
     if (text === this.#writtenText) return;

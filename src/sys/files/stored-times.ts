@@ -26,26 +26,26 @@ export type StoredTimesOptions = {
 
 export class StoredTimes {
   readonly #wallClock: () => number;
-  readonly #boot: string;
+  readonly #bootId: string;
   /** The wall-clock time in ms at which this host booted, as last written to the file; undefined before the first write. */
   #zeroAt: number | undefined;
 
   constructor({ wallClock = Date.now, boot = bootId() }: StoredTimesOptions = {}) {
     this.#wallClock = wallClock;
-    this.#boot = boot;
+    this.#bootId = boot;
   }
 
   /** Prepares one write of a state file: returns its `clock` field, and a function that converts an `Instant` to wall-clock time. */
   writer(now: Instant): { readonly clock: StoredClock; readonly toWallClockMs: (at: Instant) => number } {
     const zeroAt = Math.round(this.#wallClock() - now);
     this.#zeroAt = zeroAt;
-    return { clock: { boot: this.#boot, zeroAt }, toWallClockMs: (at) => Math.round(at + zeroAt) };
+    return { clock: { boot: this.#bootId, zeroAt }, toWallClockMs: (at) => Math.round(at + zeroAt) };
   }
 
   /** Returns a function that converts a state file's wall-clock times to `Instant`s. `clock` is the file's field, absent in old files. */
   reader(clock: unknown, now: Instant): (wallMs: number) => Instant {
     const { boot, zeroAt } = (clock ?? {}) as Readonly<Record<string, unknown>>;
-    if (boot === this.#boot && boot !== '' && typeof zeroAt === 'number')
+    if (boot === this.#bootId && boot !== '' && typeof zeroAt === 'number')
       return (wallMs) => earliest(instant(wallMs - zeroAt), now);
     const wallNow = this.#wallClock();
     return (wallMs) => (wallMs < MIN_VALID_WALL_MS ? now : earliest(after(now, wallMs - wallNow), now));

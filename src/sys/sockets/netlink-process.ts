@@ -18,14 +18,14 @@ export function netlinkProcess(portId: number, proc = '/proc'): string | undefin
   const pid = portId >>> 31 === 1 ? undefined : portId & PID_MASK;
   if (pid === undefined || pid === 0) return `netlink port ${portId}`;
   if (inode === undefined) return pid === portId ? `pid ${pid}, which has exited` : `netlink port ${portId}`;
-  const name = mayOwnSocket(pid, inode, proc) ? nameOf(pid, proc) : undefined;
+  const name = mayOwnSocket(pid, inode, proc) ? processNameOf(pid, proc) : undefined;
   if (name !== undefined) return `${name} (pid ${pid})`;
   return pid === portId ? `pid ${pid}` : `netlink port ${portId}`;
 }
 
 /** The inode of the rtnetlink socket with this port ID; undefined if the socket is closed. */
 function socketInodeOf(portId: number, proc: string): string | undefined {
-  const lines = read(join(proc, 'net/netlink'))?.split('\n') ?? [];
+  const lines = readIfPossible(join(proc, 'net/netlink'))?.split('\n') ?? [];
   for (const line of lines.slice(1)) {
     const fields = line.trim().split(/\s+/);
     if (fields[1] === NETLINK_ROUTE && fields[2] === String(portId)) return fields.at(-1);
@@ -37,13 +37,13 @@ function socketInodeOf(portId: number, proc: string): string | undefined {
 function mayOwnSocket(pid: number, inode: string, proc: string): boolean {
   const directory = join(proc, String(pid), 'fd');
   try {
-    return readdirSync(directory).some((fd) => linkOf(join(directory, fd)) === `socket:[${inode}]`);
+    return readdirSync(directory).some((fd) => symlinkTargetOf(join(directory, fd)) === `socket:[${inode}]`);
   } catch (error) {
     return (error as NodeJS.ErrnoException).code === 'EACCES';
   }
 }
 
-function linkOf(path: string): string | undefined {
+function symlinkTargetOf(path: string): string | undefined {
   try {
     return readlinkSync(path);
   } catch {
@@ -51,11 +51,11 @@ function linkOf(path: string): string | undefined {
   }
 }
 
-function nameOf(pid: number, proc: string): string | undefined {
-  return read(join(proc, String(pid), 'comm'))?.trim();
+function processNameOf(pid: number, proc: string): string | undefined {
+  return readIfPossible(join(proc, String(pid), 'comm'))?.trim();
 }
 
-function read(path: string): string | undefined {
+function readIfPossible(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8');
   } catch {

@@ -7,9 +7,9 @@ export const PULSE_BYTES = 20;
 export const PULSE_KEY_BYTES = 16;
 export const MAX_PULSE_PEERS = 128;
 
-/** `readPulse()` fills a Float64Array with this many totals, followed by `PEER_DOUBLES` values for each peer. */
-const SUMMARY_DOUBLES = 5;
-const PEER_DOUBLES = 3;
+/** `readPulse()` fills a Float64Array with this many totals, followed by `VALUES_PER_PEER` values for each peer. */
+const SUMMARY_VALUES = 5;
+const VALUES_PER_PEER = 3;
 
 export type PulseOptions = {
   /** The first four bytes of each heartbeat packet: its type and a hash of the cluster's label. */
@@ -52,22 +52,22 @@ export type PulseReading = {
  */
 export class Pulse {
   readonly #native: NativeAddon;
-  #handle: PulseHandle | undefined;
-  readonly #readings = new Float64Array(SUMMARY_DOUBLES + PEER_DOUBLES * MAX_PULSE_PEERS);
+  #nativeHandle: PulseHandle | undefined;
+  readonly #readings = new Float64Array(SUMMARY_VALUES + VALUES_PER_PEER * MAX_PULSE_PEERS);
   #peerCount = 0;
 
   constructor(options: PulseOptions, native: NativeAddon = loadNative()) {
     const { header, key, everyMs, silentMs, lateMs, onChange, onThrow } = options;
     this.#native = native;
     const headerAndKey = Buffer.concat([header, key]);
-    this.#handle = native.startPulse(headerAndKey, everyMs, silentMs, lateMs, onChange, onThrow);
+    this.#nativeHandle = native.startPulse(headerAndKey, everyMs, silentMs, lateMs, onChange, onThrow);
   }
 
   /** Replaces the peers to exchange heartbeats with, at most `MAX_PULSE_PEERS`. Peers that remain keep their state. */
   setPeers(peers: readonly PulsePeer[]): void {
-    if (this.#handle === undefined) return;
+    if (this.#nativeHandle === undefined) return;
     this.#native.setPulsePeers(
-      this.#handle,
+      this.#nativeHandle,
       peers.map((peer) => ({ ...peer, socket: peer.socket.handle })),
     );
     this.#peerCount = peers.length;
@@ -75,7 +75,7 @@ export class Pulse {
 
   /** Reads queued heartbeats and refreshes this object's readings. It does not call `onChange` for a stall: the caller checks `dueAt`. */
   read(): void {
-    if (this.#handle !== undefined) this.#native.readPulse(this.#handle, this.#readings);
+    if (this.#nativeHandle !== undefined) this.#native.readPulse(this.#nativeHandle, this.#readings);
   }
 
   /** When the next heartbeats are due to be sent, as of the last `read()`. In the past if this process has stalled. */
@@ -95,7 +95,7 @@ export class Pulse {
   }
 
   peer(peerIndex: number): PulseReading | undefined {
-    const at = SUMMARY_DOUBLES + PEER_DOUBLES * peerIndex;
+    const at = SUMMARY_VALUES + VALUES_PER_PEER * peerIndex;
     if (peerIndex >= this.#peerCount) return undefined;
     const lastReceivedAt = this.#readingAt(at);
     return {
@@ -107,8 +107,8 @@ export class Pulse {
 
   /** Stops sending and monitoring heartbeats. Afterwards all methods, including this one, do nothing. */
   stop(): void {
-    if (this.#handle !== undefined) this.#native.stopPulse(this.#handle);
-    this.#handle = undefined;
+    if (this.#nativeHandle !== undefined) this.#native.stopPulse(this.#nativeHandle);
+    this.#nativeHandle = undefined;
   }
 
   #readingAt(at: number): number {

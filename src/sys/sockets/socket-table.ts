@@ -43,7 +43,7 @@ const CONDITION_BYTES = 4 + 8;
 const JUMP_BYTES = 4;
 const ADDRESS_BYTES = 16;
 /** struct inet_diag_sockid: ports, addresses, NIC, cookie. */
-const ID_BYTES = 2 + 2 + 2 * ADDRESS_BYTES + 4 + 8;
+const SOCKET_ID_BYTES = 2 + 2 + 2 * ADDRESS_BYTES + 4 + 8;
 const ALL_STATES = 0xffff_ffff;
 
 /** Encodes a sock_diag request to list the matching sockets. `decodeSockets()` decodes the replies. */
@@ -57,7 +57,7 @@ export function encodeSocketQuery(query: SocketQuery): Uint8Array {
     states: isTcp ? 1 << state : ALL_STATES,
     id: new ByteWriter()
       .u16(port)
-      .zeros(ID_BYTES - 2)
+      .zeros(SOCKET_ID_BYTES - 2)
       .finish(),
     filter: filterOf(query),
   });
@@ -82,7 +82,7 @@ export function encodeSocketDestroy({ key: { family, id } }: Pick<SocketRow, 'ke
 }
 
 /** The fields of a sock_diag request: struct inet_diag_req_v2, followed by an optional bytecode filter. */
-type Request = {
+type DiagRequest = {
   readonly family: number;
   readonly protocol: number;
   readonly states: number;
@@ -93,7 +93,7 @@ type Request = {
 function encodeRequest(
   type: number,
   flags: number,
-  { family, protocol, states, id, filter }: Request,
+  { family, protocol, states, id, filter }: DiagRequest,
 ): Uint8Array {
   const out = new ByteWriter()
     .u32Host(0)
@@ -173,6 +173,6 @@ function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
   reader.skip(8 + 4 + 4 + 4);
   const [uid, inode] = [reader.u32Host(), reader.u32Host()];
   if (reader.overrun || local === undefined || remote === undefined) return [];
-  const ends = { local: { ip: local, port: localPort }, remote: { ip: remote, port: remotePort } };
-  return [{ ...ends, ifIndex, uid, inode, key: { family, id: bytes.slice(4, 4 + ID_BYTES) } }];
+  const endpoints = { local: { ip: local, port: localPort }, remote: { ip: remote, port: remotePort } };
+  return [{ ...endpoints, ifIndex, uid, inode, key: { family, id: bytes.slice(4, 4 + SOCKET_ID_BYTES) } }];
 }

@@ -56,7 +56,7 @@ const DEFAULT_DATAGRAM_BYTES = 65_536;
 const MAX_BATCHES = 1_024;
 
 /** The addon describes each received datagram with this many Float64 values (struct row in native/receive.c). */
-const ROW_DOUBLES = 9;
+const VALUES_PER_ROW = 9;
 
 /** A non-blocking datagram or raw socket. The send methods return errors; all others throw (EBADF after `close()`). */
 export class RawSocket {
@@ -238,30 +238,30 @@ function optionBytes(value: number | Uint8Array): Uint8Array {
 
 function readBatch(payload: ArrayBuffer): Datagram[] {
   // A batch starts with a row of metadata per datagram. Its first number is the offset of the first payload, where the rows end.
-  const tableBytes = cell(new Float64Array(payload, 0, 1), 0);
+  const tableBytes = numberAt(new Float64Array(payload, 0, 1), 0);
   const table = new Float64Array(payload, 0, tableBytes / Float64Array.BYTES_PER_ELEMENT);
   const datagrams: Datagram[] = [];
-  for (let at = 0; at < table.length; at += ROW_DOUBLES) {
-    const flags = cell(table, at + 5);
+  for (let at = 0; at < table.length; at += VALUES_PER_ROW) {
+    const flags = numberAt(table, at + 5);
     datagrams.push({
-      bytes: new Uint8Array(payload, cell(table, at), cell(table, at + 1)),
-      sender: new Uint8Array(payload, cell(table, at + 3), cell(table, at + 4)),
+      bytes: new Uint8Array(payload, numberAt(table, at), numberAt(table, at + 1)),
+      sender: new Uint8Array(payload, numberAt(table, at + 3), numberAt(table, at + 4)),
       isTruncated: (flags & MSG_TRUNC) !== 0,
-      fullLength: cell(table, at + 2),
+      fullLength: numberAt(table, at + 2),
       flags,
-      timestampMs: optionalCell(table, at + 6),
-      hopLimit: optionalCell(table, at + 7),
-      receivedAt: instant(cell(table, at + 8)),
+      timestampMs: optionalNumberAt(table, at + 6),
+      hopLimit: optionalNumberAt(table, at + 7),
+      receivedAt: instant(numberAt(table, at + 8)),
     });
   }
   return datagrams;
 }
 
-function cell(table: Float64Array, index: number): number {
+function numberAt(table: Float64Array, index: number): number {
   return table[index] ?? 0;
 }
 
-function optionalCell(table: Float64Array, index: number): number | undefined {
-  const value = cell(table, index);
+function optionalNumberAt(table: Float64Array, index: number): number | undefined {
+  const value = numberAt(table, index);
   return Number.isNaN(value) ? undefined : value;
 }

@@ -36,11 +36,11 @@ const RULES: EgressRules = {
     prefix,
   ),
   addresses: [ADDRESS, SIX].map((ip) => ({ ip, ifIndex: LO })),
-  hosts: [
+  replyHops: [
     { block: 1_024, ifIndex: LO, host: '10.0.0.2' as Ip },
     { block: 1_024, ifIndex: LO, host: 'fd00::2' as Ip },
   ],
-  excluded: [{ ip: ADDRESS, block: 39_936 }],
+  excludedBlocks: [{ ip: ADDRESS, block: 39_936 }],
 };
 const PODS = [
   { pod: '10.244.1.2' as Ip, address: ADDRESS, ifIndex: LO },
@@ -67,7 +67,7 @@ test('the tables match the desired state, are readable by nft, and vanish with t
   assert.match(list('table ip6 lbd-egress'), /1000000001 \. fd24::2 timeout 30s expires \S+ : fd00::200/);
   const earlier = await driver.readInherited();
   assert.deepEqual(earlier.pods, PODS);
-  assert.deepEqual(earlier.hosts, RULES.hosts);
+  assert.deepEqual(earlier.replyHops, RULES.replyHops);
   assert.deepEqual(earlier.inside.map(formatPrefix), RULES.inside.map(formatPrefix));
 
   assert.equal(await driver.update({ ...RULES, inside: [] }, PODS.slice(1), 30_000), undefined);
@@ -101,7 +101,7 @@ test('late replies are dropped on the node that had the connection, and do not l
   const rules = {
     ...RULES,
     addresses: [{ ip: ADDRESS, ifIndex }],
-    hosts: [{ block: 1_024, ifIndex, host: '10.0.0.2' as Ip }],
+    replyHops: [{ block: 1_024, ifIndex, host: '10.0.0.2' as Ip }],
   };
   assert.equal(await driver.update(rules, [], 30_000), undefined);
   const socket = createSocket('udp4').bind(1_030, ADDRESS);
@@ -147,8 +147,8 @@ test('a port of a Service reaches the Service, in a block of another host and in
   const rules = {
     ...RULES,
     addresses: addresses.map((ip) => ({ ip, ifIndex })),
-    hosts: (['10.2.0.2', 'fd02::2'] as Ip[]).map((host) => ({ block: other, ifIndex, host })),
-    excluded: addresses.flatMap((ip) => [other, own].map((block) => ({ ip, block }))),
+    replyHops: (['10.2.0.2', 'fd02::2'] as Ip[]).map((host) => ({ block: other, ifIndex, host })),
+    excludedBlocks: addresses.flatMap((ip) => [other, own].map((block) => ({ ip, block }))),
   };
   assert.equal(await driver.update(rules, [], 30_000), undefined);
   for (const address of addresses)

@@ -77,7 +77,7 @@ test('the kernel accepts the tables when one namespace exceeds all limits of spr
   for (const address of limitRules(limitHostSets(addresses), self)) planner.add(address);
   const { spread, search } = planner.finish(1);
   assert.ok(spread.ports.length > MAX_PORTS - MAX_SERVICE_PORTS, `${spread.ports.length} ports`);
-  assert.ok(spread.shares.length >= 128, `${spread.shares.length} sets of hosts`);
+  assert.ok(spread.bucketMappings.length >= 128, `${spread.bucketMappings.length} sets of hosts`);
 
   const driver = new SpreadDriver({ descriptor: undefined, keep: () => {}, drop: () => {} });
   t.after(() => driver.close());

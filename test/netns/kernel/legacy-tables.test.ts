@@ -75,7 +75,7 @@ test('an upgrade reads the pods and hosts of egress', { skip: SKIP }, async () =
   );
   assert.deepEqual(await driver.readInherited(), {
     pods: [{ pod: POD, address: VIP, ifIndex }],
-    hosts: [{ block: 0xa000, ifIndex, host: HOST }],
+    replyHops: [{ block: 0xa000, ifIndex, host: HOST }],
     inside: [],
   });
   await driver.remove();
@@ -99,7 +99,7 @@ test('an upgrade renews the VIPs in the older table of spread, and leaves no old
   await driver.renew([{ ip: VIP, timeoutMs: 600_000 }]);
   assert.match(run('nft', 'list set netdev lbd addresses-v4'), /10\.0\.0\.200 timeout 10m/);
 
-  const rules = { seed: 1, nics: [], macs: [], shares: [], ports: [], testPorts: [] };
+  const rules = { seed: 1, nics: [], macs: [], bucketMappings: [], ports: [], testPorts: [] };
   assert.equal(await driver.update(rules, { orders: [], addresses: [] }, []), undefined);
   assert.deepEqual(
     [await driver.updateServers([]), await driver.updateNodePorts([])],

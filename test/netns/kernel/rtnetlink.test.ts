@@ -211,7 +211,7 @@ test(
     state.replaceAll(await dump());
     const tags = requests.map((request) => {
       const found = state.addresses.get(addressKey(request));
-      return [found?.ip, found?.protocol, found?.hasLostTag];
+      return [found?.ip, found?.protocol, found?.hasLostProtocolTag];
     });
     assert.deepEqual(tags, [
       ['192.0.2.10', 108, true],

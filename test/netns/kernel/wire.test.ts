@@ -12,7 +12,7 @@ import {
 } from '../../../src/iface/wire/arp-codec.ts';
 import { requestFrame, routineProbeFrame, unicastProbeFrame } from '../../../src/iface/wire/frames.ts';
 import { encodeNaAnnouncement, encodeNsProbe, type NdMessage } from '../../../src/iface/wire/nd-codec.ts';
-import { wireClaimOf } from '../../../src/iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -78,7 +78,7 @@ function open(t: TestContext): { readonly wire: Wire; readonly heard: Heard[] } 
 
 function claims(heard: readonly Heard[]): readonly string[] {
   return heard.map(({ message }) => {
-    const { ip: address, mac, kind } = wireClaimOf(message);
+    const { ip: address, mac, kind } = arpNdpSenderOf(message);
     return `${mac} ${kind} ${address}`;
   });
 }
@@ -118,7 +118,7 @@ test(
     await waitFor(() => asked.every((each) => claims(heard).includes(has(each))), {
       describe: 'four answers',
     });
-    const answers = heard.filter(({ message }) => asked.includes(wireClaimOf(message).ip));
+    const answers = heard.filter(({ message }) => asked.includes(arpNdpSenderOf(message).ip));
     assert.deepEqual([...new Set(answers.map(({ message }) => message.ethernetDestination))], [OUR_MAC]);
 
     other.ip('addr del 192.0.2.10/32 dev peer0');

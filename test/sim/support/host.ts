@@ -1,6 +1,6 @@
 import type { Endpoint, PersistentState, PulseKey } from '../../../src/election/types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
-import type { WireClaim } from '../../../src/iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { ipFromNumber } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -259,12 +259,14 @@ export class SimHost {
 
   /** What lbd on this host knows of the cluster. */
   view(): Plan {
-    const { wanted } = this.plan;
-    const isFresh = wanted.isFresh && this.#hasApi;
+    const { electionInput } = this.plan;
+    const isFresh = electionInput.isFresh && this.#hasApi;
     if (this.#options.ignoresSelectors?.(this.index) !== true)
-      return { ...this.plan, wanted: { ...wanted, isFresh, labels: this.#labels.labels } };
-    const addresses = new Map([...wanted.addresses].map(([ip, one]) => [ip, { ...one, choice: undefined }]));
-    return { ...this.plan, wanted: { ...wanted, isFresh, addresses } };
+      return { ...this.plan, electionInput: { ...electionInput, isFresh, labels: this.#labels.labels } };
+    const addresses = new Map(
+      [...electionInput.addresses].map(([ip, one]) => [ip, { ...one, choice: undefined }]),
+    );
+    return { ...this.plan, electionInput: { ...electionInput, isFresh, addresses } };
   }
 
   #viewChanged(): void {
@@ -363,7 +365,7 @@ export class SimHost {
   }
 }
 
-export function claimOf({ kind, ip, senderIp, senderMac: mac, to }: Frame): WireClaim {
+export function claimOf({ kind, ip, senderIp, senderMac: mac, to }: Frame): ArpNdpSender {
   if (kind === 'ask') return { ip: senderIp ?? ip, mac, kind: senderIp === undefined ? 'wants' : 'has' };
   return { ip, mac, kind: 'has', ...(to === undefined ? {} : { isReply: true }) };
 }

@@ -29,9 +29,9 @@ export function forbidOrphans(world: World, limitMs: number): void {
     one !== other && lan.carriesGossip(one.port, other.port) && lan.carriesGossip(other.port, one.port);
   const isEligible = (host: SimHost, ip: Ip): boolean =>
     [world.plan(), host.plan].every(
-      ({ wanted }) => wanted.addresses.get(ip)?.nodes?.has(host.name) ?? true,
+      ({ electionInput }) => electionInput.addresses.get(ip)?.nodes?.has(host.name) ?? true,
     ) &&
-    [world.labels, host.view().wanted].every(
+    [world.labels, host.view().electionInput].every(
       ({ labels }) => excludingSelector(world.choiceOf(ip), labels?.get(host.name)) === undefined,
     ) &&
     host.process?.check?.state.isPassing !== false &&
@@ -40,7 +40,7 @@ export function forbidOrphans(world: World, limitMs: number): void {
   const check = (): void => {
     for (const host of world.hosts) if (host.isRunning) ranAt.set(host, world.now);
     for (const client of world.clients)
-      for (const ip of world.plan().wanted.addresses.keys()) {
+      for (const ip of world.plan().electionInput.addresses.keys()) {
         const key = `${client.port} ${ip}`;
         const before = orphans.get(key);
         orphans.delete(key);

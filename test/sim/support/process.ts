@@ -26,7 +26,7 @@ import type {
 } from '../../../src/iface/layer2/layer2-types.ts';
 import type { Target } from '../../../src/iface/probing/reachability.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
-import type { WireClaim } from '../../../src/iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { earliest, type Instant, NEVER } from '../../../src/lib/time.ts';
@@ -195,8 +195,8 @@ export class SimProcess {
     return this.#failover.layer2Vips.host();
   }
 
-  planned({ wanted, desired, candidates = [] }: Plan): void {
-    this.#step({ kind: 'planned', wanted, desired, candidates });
+  planned({ electionInput, plannedVips, ipsToProbe = [] }: Plan): void {
+    this.#step({ kind: 'planned', electionInput, plannedVips, ipsToProbe });
   }
 
   /** Whether a Service may get the address. */
@@ -208,14 +208,14 @@ export class SimProcess {
     message: Message,
     from: SimHost,
     link: Link,
-    connection: number | undefined,
+    connectionId: number | undefined,
     arrivedAt?: Instant,
   ): void {
     const segment = this.#host.world.segments.includes(link) ? SEGMENTS[link] : undefined;
     const { isReleased } = this.#options;
     const read = isReleased === undefined ? message : readBy(isReleased(this.#host.index), message);
     this.#step(
-      { kind: 'message', message: read, from: from.endpointOn(link), segment, connection },
+      { kind: 'message', message: read, from: from.endpointOn(link), segment, connectionId },
       arrivedAt,
     );
   }
@@ -244,17 +244,17 @@ export class SimProcess {
     this.#step({ kind: 'addresses-changed', present, gone });
   }
 
-  isInterestedIn({ ip, kind }: WireClaim): boolean {
+  isInterestedIn({ ip, kind }: ArpNdpSender): boolean {
     return kind === 'has' || this.#failover.layer2Vips.isInterestedIn(ip, NIC_INDEX);
   }
 
-  claimHeard(ifIndex: IfIndex, claim: WireClaim): void {
-    if (claim.ip === GATEWAY_IP) {
+  claimHeard(ifIndex: IfIndex, sender: ArpNdpSender): void {
+    if (sender.ip === GATEWAY_IP) {
       this.#host.world.invariants.heardReference(this.#host);
-      this.#step({ kind: 'reference-heard', segment: SEGMENTS.data, isReply: claim.isReply === true });
+      this.#step({ kind: 'reference-heard', segment: SEGMENTS.data, isReply: sender.isReply === true });
     }
-    if (this.#failover.recordFrame(claim, ifIndex, this.#host.clock()))
-      this.#step({ kind: 'sender-seen', ifIndex, claim });
+    if (this.#failover.recordFrame(sender, ifIndex, this.#host.clock()))
+      this.#step({ kind: 'sender-seen', ifIndex, sender });
   }
 
   timePassed(): void {
@@ -288,7 +288,7 @@ export class SimProcess {
       case 'exchange':
         return this.#exchange(effect.with);
       case 'reply':
-        return connections.send(host, effect.connection, effect.message);
+        return connections.send(host, effect.connectionId, effect.message);
       case 'watch-open':
         return this.#watch(effect.peer, effect.to);
       case 'watch-close': {

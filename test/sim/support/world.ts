@@ -45,10 +45,10 @@ export type WorldOptions = {
 
 /** The Services' addresses as a host knows them. */
 export type Plan = {
-  readonly wanted: Wanted;
-  readonly desired: readonly DesiredAddress[];
+  readonly electionInput: Wanted;
+  readonly plannedVips: readonly DesiredAddress[];
   /** Free addresses to probe ahead. Default: none. */
-  readonly candidates?: readonly ProbeCandidate[];
+  readonly ipsToProbe?: readonly ProbeCandidate[];
   /** The API server's version. A host never goes back to an earlier one. */
   readonly version: number;
 };
@@ -198,7 +198,7 @@ export class World {
   }
 
   plan(): Plan {
-    return { wanted: this.#wanted, desired: this.#desired, version: this.#version };
+    return { electionInput: this.#wanted, plannedVips: this.#desired, version: this.#version };
   }
 
   run(ms: number): void {

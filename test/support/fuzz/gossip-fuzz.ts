@@ -115,7 +115,7 @@ export class GossipFuzz {
         message: decoded.value,
         from: endpointOf(this.#below(NAMES.length)),
         segment: this.#random() < 0.8 ? SUBNETS[0] : undefined,
-        connection: this.#random() < 0.2 ? this.#below(100) : undefined,
+        connectionId: this.#random() < 0.2 ? this.#below(100) : undefined,
       });
     }
   }

@@ -91,8 +91,14 @@ export async function decisionsFor(namespace: string, { services: list, slices }
   return {
     addresses,
     wanted: own([...plan.wanted.addresses.values()]),
-    spread: own(spread.ports).map((port) => ({ ...port, shares: spread.shares[port.shares] })),
-    search: own(search.addresses).map((address) => ({ ...address, order: search.orders[address.order] })),
+    spread: own(spread.ports).map((port) => ({
+      ...port,
+      mappingIndex: spread.bucketMappings[port.mappingIndex],
+    })),
+    search: own(search.addresses).map((address) => ({
+      ...address,
+      orderIndex: search.orders[address.orderIndex],
+    })),
     // Connectivity tests may run on any VIP. One VIP must have the ports of all hosts.
     trialPorts: Math.max(...trials.values().map(({ length }) => length)),
     redirects: redirects
@@ -129,7 +135,7 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): VipPlan {
       endpointSlices: new Map(slices.map((slice) => [`${slice.namespace}/${slice.name}`, slice])),
       nodes: new Map(),
       isSpread: (ip, users) => prefixContains(SUBNET, ip) && isSpreadAddress(ip, users, CONFIG),
-      fresh: true,
+      isFresh: true,
       excludeLabelled: false,
       excludeNetworkUnavailable: false,
       unhealthyNodes: new Map(),
@@ -155,7 +161,7 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): VipPlan {
       isAllocator: false,
       isBooting: false,
       isDrained: false,
-      candidates: () => [],
+      ipsToProbe: () => [],
       whyModeUnknown: { v4: undefined, v6: undefined },
       routeOf: (ip) => (prefixContains(SUBNET, ip) ? undefined : aggregate),
     }),

@@ -19,7 +19,7 @@ test('results for many VIPs are one step: one write of the state file and one re
   const members = [{ ...peer, by: undefined, failure: undefined }];
   const message = { kind: 'state', from: PEER, wantsReply: false, members, claims: [] } as const;
   const from = metaOf(1).endpoint;
-  election.step({ kind: 'message', message, from, segment: undefined, connection: undefined }, NOW);
+  election.step({ kind: 'message', message, from, segment: undefined, connectionId: undefined }, NOW);
   const settledAt = after(NOW, PROFILES.lan.settleMs + 1);
   election.step({ kind: 'time-passed' }, settledAt);
   const granted = [...election.grants().keys()];
@@ -43,7 +43,7 @@ test('a host is not isolated when its gateway answered while the kernel was busy
   const message = { kind: 'state', from: PEER, wantsReply: false, members, claims: [] } as const;
   const from = metaOf(1).endpoint;
   // The peer falls silent at once, so only the gateway can answer.
-  election.step({ kind: 'message', message, from, segment, connection: undefined }, NOW);
+  election.step({ kind: 'message', message, from, segment, connectionId: undefined }, NOW);
   const { isolationMs } = PROFILES.lan;
   for (let ms = 1; ms < isolationMs; ms++) election.step({ kind: 'time-passed' }, after(NOW, ms));
   assert.equal(election.detector.isIsolated(segment), false);

@@ -46,7 +46,7 @@ class Neighbour {
 
   hear(message: Message): readonly Message[] {
     const from = metaOf(message.from === OWNER ? 1 : 2).endpoint;
-    const rest = { from, segment: SEGMENT, connection: undefined } as const;
+    const rest = { from, segment: SEGMENT, connectionId: undefined } as const;
     return this.#sent(this.election.step({ kind: 'message', message, ...rest }, this.now));
   }
 

@@ -18,7 +18,7 @@ test('no heartbeat follows a farewell, even if one is due: it would cancel the a
     const updates = [{ ...peer, by: undefined, failure: undefined }];
     const message = { kind: 'gossip', from: PEER, updates } as const;
     election.step(
-      { kind: 'message', message, from: meta.endpoint, segment: SEGMENT, connection: undefined },
+      { kind: 'message', message, from: meta.endpoint, segment: SEGMENT, connectionId: undefined },
       NOW,
     );
     const effects = election.step(event, after(NOW, 60));

@@ -36,7 +36,7 @@ test('a host that gets its IP long after startup waits for the others before it 
   const claims = [{ ip: IP, owner: PEER, epoch: 1 }];
   const message = { kind: 'state', from: PEER, wantsReply: false, members, claims } as const;
   const from = metaOf(1).endpoint;
-  election.step({ kind: 'message', message, from, segment: undefined, connection: undefined }, joinedAt);
+  election.step({ kind: 'message', message, from, segment: undefined, connectionId: undefined }, joinedAt);
   election.step({ kind: 'time-passed' }, after(at, settleMs + 1));
   assert.deepEqual([...election.grants()], []);
 });

@@ -22,7 +22,10 @@ function knowing(peer: Pick<MemberUpdate, 'state' | 'meta'>): Election {
   const election = oneElection({ meta: metaOf(0), now: NOW });
   const rest = { kind: 'member', name: PEER, incarnation: 1, by: undefined, failure: undefined } as const;
   const message = { kind: 'gossip', from: 'h2' as MemberName, updates: [{ ...rest, ...peer }] } as const;
-  election.step({ kind: 'message', message, from: ENDPOINT, segment: undefined, connection: undefined }, NOW);
+  election.step(
+    { kind: 'message', message, from: ENDPOINT, segment: undefined, connectionId: undefined },
+    NOW,
+  );
   return election;
 }
 
@@ -73,7 +76,7 @@ function exchangesAfter(
     lifetimeLeftMs: 0,
   };
   const effects = election.step(
-    { kind: 'message', message, from: NEARBY, segment, connection: undefined },
+    { kind: 'message', message, from: NEARBY, segment, connectionId: undefined },
     now,
   );
   return effects.flatMap((effect) => (effect.kind === 'exchange' ? [effect.with] : []));
@@ -90,7 +93,7 @@ test('an lbd counts as exited while its kernel may still have its VIPs and anoth
     const updates = [{ ...rest, state, meta: metaOf(2) }];
     const hear = (message: Message): unknown =>
       election.step(
-        { kind: 'message', message, from: ENDPOINT, segment: undefined, connection: undefined },
+        { kind: 'message', message, from: ENDPOINT, segment: undefined, connectionId: undefined },
         NOW,
       );
     hear({ kind: 'gossip', from, updates });

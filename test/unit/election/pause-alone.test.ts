@@ -38,5 +38,5 @@ test("a host's claims on a segment are unconfirmed after a stall even when it kn
 function hear(election: Election, update: MemberUpdate): void {
   const message = { kind: 'gossip', from: PEER, updates: [update] } as const;
   const from = META.endpoint;
-  election.step({ kind: 'message', message, from, segment: SEGMENT, connection: undefined }, NOW);
+  election.step({ kind: 'message', message, from, segment: SEGMENT, connectionId: undefined }, NOW);
 }

@@ -25,7 +25,7 @@ test('a host forgets a member that has been dead for a day, unless it still forw
     members,
     claims: [],
   } as const;
-  const arrival = { from: metaOf(3).endpoint, segment: undefined, connection: undefined };
+  const arrival = { from: metaOf(3).endpoint, segment: undefined, connectionId: undefined };
   election.step({ kind: 'message', message, ...arrival }, instant(0));
   const knownAfter = (hours: number): readonly string[] => {
     // A host pings dead members in turn, and sees then how long they have been dead.

@@ -366,7 +366,7 @@ export class Network {
         return;
       }
       case 'reply': {
-        const opener = this.hosts[effect.connection];
+        const opener = this.hosts[effect.connectionId];
         const segment = 'segment' in effect.message ? effect.message.segment : undefined;
         if (opener === undefined || segment === undefined) return;
         this.#stream(host, opener, segment, effect.message, host.index);

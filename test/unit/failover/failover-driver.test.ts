@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { mock, type TestContext, test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
 import { Failover } from '../../../src/failover/failover.ts';
-import { FailoverDriver, MAX_CAUSED_EVENTS } from '../../../src/failover/io/failover-driver.ts';
+import { FailoverDriver, MAX_FOLLOW_UP_EVENTS } from '../../../src/failover/io/failover-driver.ts';
 import type { JoinOptions } from '../../../src/failover/types.ts';
 import { type AddressKey, addressKey, type KernelState } from '../../../src/iface/host/observed.ts';
 import type { Layer2Driver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
@@ -120,9 +120,9 @@ class OldKernel {
     this.plan(ips.map((ip) => ({ ip, services: ['default/a'] })));
   }
 
-  plan(desired: readonly DesiredAddress[], candidates: readonly ProbeCandidate[] = []): void {
-    const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
-    this.failover.dispatch({ kind: 'planned', wanted, desired, candidates });
+  plan(plannedVips: readonly DesiredAddress[], ipsToProbe: readonly ProbeCandidate[] = []): void {
+    const electionInput = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
+    this.failover.dispatch({ kind: 'planned', electionInput, plannedVips, ipsToProbe });
   }
 
   put(address: KernelAddress): void {
@@ -425,13 +425,13 @@ test('an exception in a step ends the process, even when the caller catches it',
 
 test('events that cause each other endlessly do not block the event loop', async (t) => {
   const { failover } = new OldKernel(t);
-  const [events, steps] = [3 * MAX_CAUSED_EVENTS, t.mock.method(Failover.prototype, 'step', () => [])];
+  const [events, steps] = [3 * MAX_FOLLOW_UP_EVENTS, t.mock.method(Failover.prototype, 'step', () => [])];
   steps.mock.mockImplementation(() => {
     if (steps.mock.callCount() < events) failover.dispatch({ kind: 'time-passed' });
     return [];
   });
   failover.dispatch({ kind: 'time-passed' });
-  assert.equal(steps.mock.callCount(), 1 + MAX_CAUSED_EVENTS);
+  assert.equal(steps.mock.callCount(), 1 + MAX_FOLLOW_UP_EVENTS);
   await waitFor(() => steps.mock.callCount() > events, { describe: 'the remaining events' });
 });
 

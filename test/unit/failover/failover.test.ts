@@ -87,13 +87,13 @@ class Host {
   }
 
   want(...ips: readonly Ip[]): readonly Effect[] {
-    const wanted: Wanted = {
+    const electionInput: Wanted = {
       addresses: new Map(ips.map((ip) => [ip, { ip, nodes: undefined }])),
       excludedNodes: new Set(),
       isFresh: true,
     };
-    const desired = ips.map((ip) => ({ ip, services: [`default/${ip}`] }));
-    return this.tell({ kind: 'planned', wanted, desired, candidates: [] });
+    const plannedVips = ips.map((ip) => ({ ip, services: [`default/${ip}`] }));
+    return this.tell({ kind: 'planned', electionInput, plannedVips, ipsToProbe: [] });
   }
 
   /** Lets time pass, with a step at each deadline. */
@@ -257,18 +257,18 @@ test('the election learns of a longer lifetime before the VIPs that caused it', 
 test("a plan gossips this host's unready VIPs before the election learns the wanted ones", () => {
   const host = new Host();
   const heard = listen(host.join());
-  const wanted: Wanted = {
+  const electionInput: Wanted = {
     addresses: new Map([[X, { ip: X, nodes: new Set(['h0']) }]]),
     excludedNodes: new Set(),
     isFresh: true,
     unready: new Map([[X, 'kube-proxy is not ready']]),
   };
-  host.tell({ kind: 'planned', wanted, desired: [], candidates: [] });
+  host.tell({ kind: 'planned', electionInput, plannedVips: [], ipsToProbe: [] });
   assert.deepEqual(
     heard.map(({ event }) => event.kind),
     ['meta-changed', 'wanted-changed'],
   );
-  host.tell({ kind: 'planned', wanted, desired: [], candidates: [] });
+  host.tell({ kind: 'planned', electionInput, plannedVips: [], ipsToProbe: [] });
   assert.equal(heard.at(-2)?.event.kind, 'wanted-changed', 'it is announced once');
 });
 
@@ -292,7 +292,7 @@ test('after a stall the host probes its VIPs before it renews them, whichever ev
   const events: readonly Event[] = [
     { kind: 'time-passed' },
     { kind: 'addresses-changed', present: [], gone: [] },
-    { kind: 'sender-seen', ifIndex: ETH0, claim: { ip: X, mac: STRANGER, kind: 'wants' } },
+    { kind: 'sender-seen', ifIndex: ETH0, sender: { ip: X, mac: STRANGER, kind: 'wants' } },
   ];
   for (const event of events) {
     const { host } = alone(X);
@@ -333,7 +333,7 @@ test('the election dates a message by its arrival, and its time never goes back'
     message: hello,
     from: { ip: '192.0.2.3' as Ip, port: 7946 },
     segment: SEGMENT,
-    connection: undefined,
+    connectionId: undefined,
   } as const;
   const arrivedAt = after(host.now, 5);
   host.now = after(host.now, 30);
@@ -419,7 +419,7 @@ test('the other hosts learn that this one defends a VIP, until the other machine
   };
   // The second claim comes too soon for another report.
   for (let round = 0; round < 2; round++) {
-    host.tell({ kind: 'sender-seen', ifIndex: ETH0, claim: { ip: X, mac: STRANGER, kind: 'has' } });
+    host.tell({ kind: 'sender-seen', ifIndex: ETH0, sender: { ip: X, mac: STRANGER, kind: 'has' } });
     host.run(2_000);
     assert.deepEqual(told(), [true, false, false]);
     host.run(30_000);

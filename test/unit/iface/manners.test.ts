@@ -193,11 +193,11 @@ test('failover: a reply from a third MAC is a conflict, and the address is probe
 });
 
 test('a reply from a member whose lbd has exited is a conflict on first use only, not on a return or failover', () => {
-  const claim = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
+  const sender = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
   const hear = (entry: (host: FakeHost) => Acquisition, member: 'runs' | 'ended'): string | undefined => {
     const host = new FakeHost().start();
     host.grant(entry(host), VIP).advance(5);
-    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender, member });
     return host.advance(200).status(VIP);
   };
   for (const entry of [takeOver, () => RETURN]) {
@@ -443,8 +443,8 @@ test('a late announcement from the previous owner is answered at once after a ha
   host.members.set(former, 'runs');
   const hear = () => {
     host.frames.length = 0;
-    const claim = { ip: VIP as Ip, mac: former, kind: 'has' } as const;
-    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member: 'runs' });
+    const sender = { ip: VIP as Ip, mac: former, kind: 'has' } as const;
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender, member: 'runs' });
     return host.frames.filter(({ frame }) => frame === 'announce').length;
   };
   host.grant({ kind: 'hand-over', from: 'h2' as MemberName, until: after(host.now, 50) }, VIP);

@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import { availabilityOf } from '../../../src/iface/layer2/layer2-status.ts';
 import { AddressProbes } from '../../../src/iface/probing/address-probes.ts';
 import { FAST_TIMING, LATE_REPLY_MS, SLOW_TIMING } from '../../../src/iface/probing/probing.ts';
-import { RecentWireClaims, WIRE_CLAIM_RETENTION_MS } from '../../../src/iface/wire/recent-claims.ts';
+import { RecentArpNdpSenders, SENDER_RETENTION_MS } from '../../../src/iface/wire/recent-claims.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, instant } from '../../../src/lib/time.ts';
@@ -64,7 +64,7 @@ describe('a machine that answers late', () => {
   test(`gets the address back within ${LATE_REPLY_MS} ms`, () => {
     const { host } = named();
     host.advance(LATE_REPLY_MS);
-    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim: answer });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender: answer });
     assert.equal(host.status(X), 'conflict');
     assert.equal(
       [...host.kernel.values()].some(({ ip }) => ip === X),
@@ -76,36 +76,36 @@ describe('a machine that answers late', () => {
   test('gets the address back even when this host has claimed it in the meantime', () => {
     const { host } = named();
     host.grant({ kind: 'return' }, X);
-    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim: answer });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender: answer });
     assert.equal(host.status(X), 'conflict');
   });
 
   test('is a conflict after that time, and at once when it is a member or sends a request', () => {
     const { host } = named();
     host.hear(X, NEIGHBOUR);
-    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim: answer, member: 'runs' });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender: answer, member: 'runs' });
     assert.equal(host.status(X), 'held');
     host.advance(LATE_REPLY_MS + 1);
-    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim: answer });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender: answer });
     assert.equal(host.status(X), 'held');
   });
 });
 
 test('a machine that recently had the address gets time to answer, unless it is a member', () => {
-  const recentClaims = new RecentWireClaims();
+  const recentSenders = new RecentArpNdpSenders();
   const member = '02:00:00:00:00:51' as Mac;
   const questions = new AddressProbes(undefined, {
-    recentClaims,
+    recentSenders,
     memberOf: (mac) => (mac === member ? 'runs' : undefined),
   });
   assert.equal(questions.timingFor(X, ETH0, T0), FAST_TIMING);
-  recentClaims.record({ ip: X, mac: NEIGHBOUR, kind: 'has' }, ETH0, T0);
-  assert.equal(questions.timingFor(X, ETH0, after(T0, WIRE_CLAIM_RETENTION_MS)), SLOW_TIMING);
+  recentSenders.record({ ip: X, mac: NEIGHBOUR, kind: 'has' }, ETH0, T0);
+  assert.equal(questions.timingFor(X, ETH0, after(T0, SENDER_RETENTION_MS)), SLOW_TIMING);
   assert.equal(questions.timingFor(X, ETH1, T0), FAST_TIMING);
-  assert.equal(questions.timingFor(X, ETH0, after(T0, WIRE_CLAIM_RETENTION_MS + 1)), FAST_TIMING);
-  recentClaims.record({ ip: X, mac: member, kind: 'has' }, ETH0, T0);
+  assert.equal(questions.timingFor(X, ETH0, after(T0, SENDER_RETENTION_MS + 1)), FAST_TIMING);
+  recentSenders.record({ ip: X, mac: member, kind: 'has' }, ETH0, T0);
   assert.equal(questions.timingFor(X, ETH0, T0), FAST_TIMING);
   questions.probing.markFree(X, ETH0, T0);
-  questions.probing.onWireClaim(X, NEIGHBOUR, T0);
+  questions.probing.onArpNdpSender(X, NEIGHBOUR, T0);
   assert.equal(questions.timingFor(X, ETH0, T0), SLOW_TIMING);
 });

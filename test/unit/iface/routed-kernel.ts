@@ -166,9 +166,9 @@ export class VirtualKernel implements KernelState {
   }
 
   #mark(index: IfIndex, mac: Mac): void {
-    const { hasLostMark, ...known } = this.links.get(index) ?? assert.fail();
+    const { hasLostMac, ...known } = this.links.get(index) ?? assert.fail();
     assert.equal(mac, known.mac);
-    if (hasLostMark) this.links.set(index, known);
+    if (hasLostMac) this.links.set(index, known);
   }
 
   #applyAddress(request: AddressRequest): string | undefined {

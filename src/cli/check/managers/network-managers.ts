@@ -62,13 +62,13 @@ function readNetworkFiles(file: string, root: string): NetworkSettings | string 
 }
 
 function dropInsOf(file: string, root: string): readonly string[] {
-  const byName = new Map<string, string>();
+  const pathByName = new Map<string, string>();
   for (const directory of NETWORK_DIRECTORIES) {
     const dropIns = `${directory}/${basename(file)}.d`;
     for (const name of namesIn(join(root, dropIns)))
-      if (name.endsWith('.conf') && !byName.has(name)) byName.set(name, `${dropIns}/${name}`);
+      if (name.endsWith('.conf') && !pathByName.has(name)) pathByName.set(name, `${dropIns}/${name}`);
   }
-  return [...byName.keys()].sort().flatMap((name) => byName.get(name) ?? []);
+  return [...pathByName.keys()].sort().flatMap((name) => pathByName.get(name) ?? []);
 }
 
 function networkManagerOf(nic: string, ifIndex: number, root: string): readonly ManagedNic[] {

@@ -36,8 +36,8 @@ type Assignment = {
 
 /** Merges a .network file and its drop-ins, given in networkd's read order. The last value of a setting wins. */
 export function networkSettings(files: readonly NetworkFile[]): NetworkSettings {
-  let keepKey: Pick<NetworkSettings, 'keptAddresses' | 'setting'> | undefined;
-  let legacyKey: typeof keepKey;
+  let keepSetting: Pick<NetworkSettings, 'keptAddresses' | 'setting'> | undefined;
+  let legacySetting: typeof keepSetting;
   let hasDhcp = false;
   for (const { path, text } of files) {
     for (const { section, key, value, line } of parseAssignments(text)) {
@@ -45,13 +45,13 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
       const setting = `${key}=${value} (${path}:${line})`;
       if (name === 'Network.DHCP') hasDhcp = TRUE_WORDS.has(value.toLowerCase()) || DHCP_VALUES.has(value);
       if (name === 'Network.KeepConfiguration')
-        keepKey = toKeepSetting(parseKeepValue(value), setting) ?? keepKey;
+        keepSetting = toKeepSetting(parseKeepValue(value), setting) ?? keepSetting;
       // CriticalConnection= was the name of KeepConfiguration= until systemd 243. networkd still uses it as a fallback.
       if (name === 'DHCP.CriticalConnection')
-        legacyKey = toKeepSetting(parseKeepBoolean(value), setting) ?? legacyKey;
+        legacySetting = toKeepSetting(parseKeepBoolean(value), setting) ?? legacySetting;
     }
   }
-  return { ...(keepKey ?? legacyKey ?? { keptAddresses: 'nothing', setting: undefined }), hasDhcp };
+  return { ...(keepSetting ?? legacySetting ?? { keptAddresses: 'nothing', setting: undefined }), hasDhcp };
 }
 
 /** Pairs a parsed `KeepConfiguration=` value with its source line. Undefined for an unknown value, which networkd ignores. */
@@ -74,21 +74,21 @@ function parseKeepBoolean(value: string): KeptAddresses | undefined {
 
 /** Parses the assignments of a file in systemd.syntax(7) format. */
 function parseAssignments(text: string): readonly Assignment[] {
-  const parsed: Assignment[] = [];
+  const assignments: Assignment[] = [];
   let section = '';
   let continuedLine = '';
   let startLine = 0;
-  for (const [index, raw] of text.split('\n').entries()) {
-    const isComment = /^\s*[#;]/.test(raw);
+  for (const [index, rawLine] of text.split('\n').entries()) {
+    const isComment = /^\s*[#;]/.test(rawLine);
     if (isComment) continue;
     if (continuedLine === '') startLine = index + 1;
-    const line = `${continuedLine}${raw.trim()}`;
+    const line = `${continuedLine}${rawLine.trim()}`;
     continuedLine = line.endsWith('\\') ? `${line.slice(0, -1)} ` : '';
     if (continuedLine !== '') continue;
     const header = /^\[(.*)\]$/.exec(line)?.[1];
     if (header !== undefined) section = header;
     const [, key, value] = /^([^=[]+?)\s*=\s*(.*)$/.exec(line) ?? [];
-    if (key !== undefined && value !== undefined) parsed.push({ section, key, value, line: startLine });
+    if (key !== undefined && value !== undefined) assignments.push({ section, key, value, line: startLine });
   }
-  return parsed;
+  return assignments;
 }

@@ -17,7 +17,7 @@ import { after, type Instant } from '../../../lib/time.ts';
 /** How long API connections bypass conntrack at a time. Long enough for lbd to revoke the VIP and for kube-proxy to react. */
 export const BYPASS_MS = 60_000;
 /** The delay before trying again when bypassing conntrack did not make the API server reachable. */
-export const RETRY_MS = 5_000;
+export const BYPASS_RETRY_MS = 5_000;
 
 export type ApiServerBypassOptions = {
   /** Whether a pool has `addresses = ["host"]`, so that Services may get the host's own IP. */
@@ -37,10 +37,10 @@ type Server = { readonly host: string; readonly port: number };
 export class ApiServerBypass {
   readonly #options: ApiServerBypassOptions;
   /** The API server port that currently bypasses conntrack, and until when; undefined while connections are tracked normally. */
-  #bypass: { readonly port: number; readonly until: Instant } | undefined;
+  #activeBypass: { readonly port: number; readonly until: Instant } | undefined;
   #retryAt: Instant | undefined;
   #lastLoggedError: string | undefined;
-  #running: Promise<void> | undefined;
+  #pendingPoll: Promise<void> | undefined;
 
   constructor(options: ApiServerBypassOptions) {
     this.#options = options;
@@ -48,39 +48,39 @@ export class ApiServerBypass {
 
   /** Starts or ends the conntrack bypass as needed. Call this every second. Never rejects. */
   poll(): Promise<void> {
-    this.#running ??= this.#advance().finally(() => {
-      this.#running = undefined;
+    this.#pendingPoll ??= this.#updateBypass().finally(() => {
+      this.#pendingPoll = undefined;
     });
-    return this.#running;
+    return this.#pendingPoll;
   }
 
   /** Closes the netlink socket, which makes the kernel remove the nftables table of the conntrack bypass. */
   async close(): Promise<void> {
-    await this.#running;
+    await this.#pendingPoll;
     await this.#options.socket.close();
   }
 
-  async #advance(): Promise<void> {
+  async #updateBypass(): Promise<void> {
     const { socket, accepts, logger, now } = this.#options;
     const server = this.#blockedServer();
     if (server === undefined) {
       this.#lastLoggedError = undefined;
-      if (this.#bypass !== undefined && now() >= this.#bypass.until) await this.#removeBypass();
+      if (this.#activeBypass !== undefined && now() >= this.#activeBypass.until) await this.#removeBypass();
       return;
     }
     if (this.#retryAt !== undefined && now() < this.#retryAt) return;
     const { host, port } = server;
-    const isNew = this.#bypass?.port !== port;
+    const isNew = this.#activeBypass?.port !== port;
     const tableError = isNew ? await socket.change(replaceApiPathTable(port)) : undefined;
     const error = tableError ?? ((await accepts(host, port)) ? undefined : 'untracked connections fail, too');
     if (error === undefined) {
       if (isNew) logger.info({ port }, 'api-path.bypassing');
-      this.#bypass = { port, until: after(now(), BYPASS_MS) };
+      this.#activeBypass = { port, until: after(now(), BYPASS_MS) };
       return;
     }
     if (error !== this.#lastLoggedError) logger.warn({ port, error }, 'api-path.blocked');
     this.#lastLoggedError = error;
-    this.#retryAt = after(now(), RETRY_MS);
+    this.#retryAt = after(now(), BYPASS_RETRY_MS);
     await this.#removeBypass();
   }
 
@@ -97,7 +97,7 @@ export class ApiServerBypass {
   }
 
   async #removeBypass(): Promise<void> {
-    this.#bypass = undefined;
+    this.#activeBypass = undefined;
     await this.#options.socket.remove(removeApiPathTable());
   }
 }

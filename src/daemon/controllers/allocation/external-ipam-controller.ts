@@ -48,9 +48,9 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   #syncLoops: ReadonlyMap<string, IpamSync> = new Map();
   /** The UID of the allocator's Kubernetes Lease. The IPAM sync loops restart when it changes. */
   #leaseUid: string | undefined;
-  #pools: readonly PoolConfig[] = [];
+  #cachedPools: readonly PoolConfig[] = [];
   #fullRangesByIpam: ReadonlyMap<string, readonly IpRange[]> = new Map();
-  #takenCache: { readonly inputs: readonly unknown[]; readonly all: PoolUsage['blocked'] } = {
+  #takenIpsCache: { readonly inputs: readonly unknown[]; readonly all: PoolUsage['blocked'] } = {
     inputs: [],
     all: [],
   };
@@ -63,11 +63,11 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   /** The pools, without the ranges that an external IPAM marks as fully used. Returns the same array while nothing changes. */
   pools(): readonly PoolConfig[] {
     const loops = [...this.#syncLoops];
-    if (loops.every(([, { populated }]) => populated.length === 0)) return this.#config.pools;
-    if (loops.every(([name, { populated }]) => this.#fullRangesByIpam.get(name) === populated))
-      return this.#pools;
-    this.#fullRangesByIpam = new Map(loops.map(([name, { populated }]) => [name, populated]));
-    this.#pools = this.#config.pools.map((pool) => {
+    if (loops.every(([, { fullRanges }]) => fullRanges.length === 0)) return this.#config.pools;
+    if (loops.every(([name, { fullRanges }]) => this.#fullRangesByIpam.get(name) === fullRanges))
+      return this.#cachedPools;
+    this.#fullRangesByIpam = new Map(loops.map(([name, { fullRanges }]) => [name, fullRanges]));
+    this.#cachedPools = this.#config.pools.map((pool) => {
       const fullRanges = this.#fullRangesByIpam.get(pool.rules?.externalIpam ?? '') ?? [];
       if (fullRanges.length === 0) return pool;
       const exclude = [...(pool.rules?.exclude ?? []), ...fullRanges].sort((left, right) =>
@@ -75,7 +75,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
       );
       return { ...pool, rules: { ...pool.rules, exclude } };
     });
-    return this.#pools;
+    return this.#cachedPools;
   }
 
   /** Whether a Service may get the IP. ARP or NDP probes must find it unused. If its pool has an external IPAM, it must be recorded there. */
@@ -112,15 +112,15 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   takenAddresses(): PoolUsage['blocked'] {
     const inputs = [this.#config.pools, ...[...this.#syncLoops.values()].map(({ view }) => view)];
     if (
-      inputs.length !== this.#takenCache.inputs.length ||
-      inputs.some((each, index) => each !== this.#takenCache.inputs[index])
+      inputs.length !== this.#takenIpsCache.inputs.length ||
+      inputs.some((each, index) => each !== this.#takenIpsCache.inputs[index])
     ) {
       const all = [...this.#syncLoops].flatMap(([name, { view }]) =>
         (view?.foreignAddresses ?? []).filter(({ ip }) => this.#ipamNameOf(ip) === name),
       );
-      this.#takenCache = { inputs, all };
+      this.#takenIpsCache = { inputs, all };
     }
-    return this.#takenCache.all;
+    return this.#takenIpsCache.all;
   }
 
   /** How long ago this host read the external IPAM; undefined if it never did. */
@@ -133,13 +133,13 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     const isSame = JSON.stringify(config.externalIpams) === JSON.stringify(this.#config.externalIpams);
     this.#config = config;
     this.#fullRangesByIpam = new Map();
-    if (!isSame) this.#closeLoops();
+    if (!isSame) this.#closeSyncLoops();
   }
 
   apply(_plan: VipPlan): void {
     const { externalIpams: ipams = [] } = this.#config;
     const leaseUid = ipams.length === 0 ? undefined : this.#options.cluster.allocatorUid();
-    if (leaseUid !== this.#leaseUid) this.#closeLoops();
+    if (leaseUid !== this.#leaseUid) this.#closeSyncLoops();
     this.#leaseUid = leaseUid;
     if (leaseUid === undefined) return;
     if (this.#syncLoops.size === 0)
@@ -187,10 +187,10 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   }
 
   close(): void {
-    this.#closeLoops();
+    this.#closeSyncLoops();
   }
 
-  #closeLoops(): void {
+  #closeSyncLoops(): void {
     for (const loop of this.#syncLoops.values()) loop.close();
     this.#syncLoops = new Map();
   }
@@ -223,7 +223,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
       config,
       client: connectExternalIpam(config, ownerTagOf(config.owner, leaseUid)),
       pools: () => this.#config.pools.filter(({ rules }) => rules?.externalIpam === name),
-      wanted: () =>
+      wantedRecords: () =>
         wantedRecords({
           ipamName: name,
           pools: this.#config.pools,

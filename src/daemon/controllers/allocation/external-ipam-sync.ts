@@ -50,7 +50,7 @@ export type IpamSyncOptions = {
   readonly config: ExternalIpamConfig;
   readonly client: IpamClient;
   readonly pools: () => readonly IpamPool[];
-  readonly wanted: () => ReadonlyMap<Ip, WantedRecord>;
+  readonly wantedRecords: () => ReadonlyMap<Ip, WantedRecord>;
   readonly serviceExists: (service: ServiceKey) => boolean;
   readonly keepMs: (ip: Ip) => number | undefined;
   readonly quotaOf?: ReconcileInput['quotaOf'];
@@ -75,17 +75,17 @@ const deletionKey = ({ ip, id }: IpamRecord) => `refuses to delete its record ${
 
 export class IpamSync {
   readonly #options: IpamSyncOptions;
-  #view: IpamSnapshot | undefined;
+  #snapshot: IpamSnapshot | undefined;
   #fullRanges: IpamContent['fullyUsedRanges'] = [];
-  #readAt: Instant | undefined;
+  #lastReadAt: Instant | undefined;
   /** The writes that the IPAM rejected, keyed by their description. Bounded by the writes within `REJECTION_TTL_MS`. */
   readonly #rejections = new Map<string, Rejection>();
   #unusedSince: ReadonlyMap<string, Instant> = new Map();
   /** The changes written in the last sync cycle. Used to detect an IPAM that accepts a change but does not store it. */
   #lastWrites: ReadonlySet<string> = new Set();
-  #failures = 0;
-  #error: string | undefined;
-  #timer: NodeJS.Timeout | undefined;
+  #failureCount = 0;
+  #lastSyncError: string | undefined;
+  #nextSyncTimer: NodeJS.Timeout | undefined;
   #isRunning = false;
   #isClosed = false;
 
@@ -94,15 +94,15 @@ export class IpamSync {
   }
 
   get view(): IpamSnapshot | undefined {
-    return this.#view;
+    return this.#snapshot;
   }
 
   get readAt(): Instant | undefined {
-    return this.#readAt;
+    return this.#lastReadAt;
   }
 
   /** The IP ranges that the IPAM marks as fully used. Returns the same array while they are unchanged. */
-  get populated(): IpamContent['fullyUsedRanges'] {
+  get fullRanges(): IpamContent['fullyUsedRanges'] {
     return this.#fullRanges;
   }
 
@@ -111,7 +111,7 @@ export class IpamSync {
   }
 
   get error(): string | undefined {
-    return this.#error;
+    return this.#lastSyncError;
   }
 
   /** The IPAM's recent rejections as text, such as "refuses a record of 192.0.2.1: …". */
@@ -126,63 +126,64 @@ export class IpamSync {
 
   /** Starts a sync if a Service is waiting for an IPAM record. Does nothing during the backoff after a failed sync. */
   schedule(): void {
-    if (this.#isRunning || this.#isClosed || this.#failures > 0) return;
+    if (this.#isRunning || this.#isClosed || this.#failureCount > 0) return;
     // Sync only if a record can be written now. Otherwise a Service that waits for something else would cause endless syncs.
     const needsRecord = (request: WantedRecord) =>
       !request.isInUse &&
       request.mayBeWritten &&
       request.pool !== undefined &&
       !this.#isRefused(request) &&
-      this.#view?.needsRecord(request.ip, request.service) === true;
-    if (this.#view === undefined || this.#options.wanted().values().some(needsRecord)) void this.#run();
+      this.#snapshot?.needsRecord(request.ip, request.service) === true;
+    if (this.#snapshot === undefined || this.#options.wantedRecords().values().some(needsRecord))
+      void this.#runSync();
   }
 
   close(): void {
     this.#isClosed = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#nextSyncTimer);
     this.#options.client.close();
   }
 
-  async #run(): Promise<void> {
+  async #runSync(): Promise<void> {
     const { logger, config, onChange, mayWrite } = this.#options;
     this.#isRunning = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#nextSyncTimer);
     let delayMs = SYNC_INTERVAL_MS;
     try {
-      while (!this.#isClosed && mayWrite() && (await this.#cycle()));
-      if (this.#error !== undefined) logger.info({ register: config.name }, 'register.answers');
-      this.#failures = 0;
-      this.#error = undefined;
+      while (!this.#isClosed && mayWrite() && (await this.#runCycle()));
+      if (this.#lastSyncError !== undefined) logger.info({ register: config.name }, 'register.answers');
+      this.#failureCount = 0;
+      this.#lastSyncError = undefined;
     } catch (error) {
       if (!(error instanceof LbdError)) throw error;
-      this.#failures++;
+      this.#failureCount++;
       this.#lastWrites = new Set();
       delayMs = exponentialBackoffMs(
-        this.#failures,
+        this.#failureCount,
         this.#options.retryFirstMs ?? MIN_RETRY_MS,
         MAX_RETRY_MS,
       );
-      if (!this.#isClosed && this.#error !== errorText(error))
+      if (!this.#isClosed && this.#lastSyncError !== errorText(error))
         logger.warn({ register: config.name, error: errorText(error) }, 'register.failed');
-      this.#error = errorText(error);
+      this.#lastSyncError = errorText(error);
     }
     this.#isRunning = false;
     if (this.#isClosed) return;
-    this.#timer = setTimeout(() => void this.#run(), delayMs);
+    this.#nextSyncTimer = setTimeout(() => void this.#runSync(), delayMs);
     onChange();
   }
 
   /** Reads the IPAM's records, and writes those that differ from the Services. Returns whether another cycle must follow. */
-  async #cycle(): Promise<boolean> {
+  async #runCycle(): Promise<boolean> {
     const { client, pools, mayWrite, onChange, now } = this.#options;
     const content = await client.read(pools());
-    this.#readAt = now();
+    this.#lastReadAt = now();
     if (this.#isClosed || !mayWrite()) return false;
-    const changes = await runInSlices(this.#compare(content));
+    const changes = await runInSlices(this.#computeChanges(content));
     if (this.#isClosed || !mayWrite()) return false;
     if (changes === undefined) return true;
     onChange();
-    const writing = new Set(textsOf(changes));
+    const writing = new Set(describeChanges(changes));
     const notStored = [...writing].find((text) => this.#lastWrites.has(text));
     if (notStored !== undefined) {
       const { name } = this.#options.config;
@@ -190,7 +191,7 @@ export class IpamSync {
       throw new LbdError('register.not-kept', message, { fields: { name } });
     }
     this.#lastWrites = writing;
-    await this.#write(changes);
+    await this.#writeChanges(changes);
     return writing.size > 0;
   }
 
@@ -198,10 +199,11 @@ export class IpamSync {
    * Caches the IPAM's content, and returns the records to create, update and delete. Returns undefined if Services changed their VIPs
    * during the comparison, which makes the result outdated.
    */
-  *#compare(content: IpamContent): Generator<undefined, IpamChanges | undefined> {
-    const { config, wanted, serviceExists, keepMs, quotaOf, hasUnconfirmedDeletions, now } = this.#options;
+  *#computeChanges(content: IpamContent): Generator<undefined, IpamChanges | undefined> {
+    const { config, wantedRecords, serviceExists, keepMs, quotaOf, hasUnconfirmedDeletions, now } =
+      this.#options;
     for (const [key, { until }] of this.#rejections) if (now() >= until) this.#rejections.delete(key);
-    const requests = wanted();
+    const requests = wantedRecords();
     yield;
     const all = yield* reconcile({
       wanted: requests,
@@ -232,16 +234,16 @@ export class IpamSync {
     });
     yield;
     const changed = [...changes.update.map(({ record }) => record), ...changes.remove];
-    const latest = changed.length === 0 ? requests : wanted();
+    const latest = changed.length === 0 ? requests : wantedRecords();
     if (changed.some(({ ip }) => latest.get(ip)?.service !== requests.get(ip)?.service)) return undefined;
     this.#unusedSince = changes.unusedSince;
-    this.#view = view;
+    this.#snapshot = view;
     if (JSON.stringify(content.fullyUsedRanges) !== JSON.stringify(this.#fullRanges))
       this.#fullRanges = content.fullyUsedRanges;
     return changes;
   }
 
-  async #write({ create, update, remove }: IpamChanges): Promise<void> {
+  async #writeChanges({ create, update, remove }: IpamChanges): Promise<void> {
     const { client, mayWrite, hasUnconfirmedDeletions, now } = this.#options;
     const noteRejection = (key: string, reason: string | undefined, forMs = REJECTION_TTL_MS) => {
       if (reason !== undefined) this.#rejections.set(key, { reason, until: after(now(), forMs) });
@@ -273,7 +275,7 @@ async function refusalOf(change: Promise<string | undefined>): Promise<string | 
   }
 }
 
-function textsOf({ create, update, remove }: IpamChanges): readonly string[] {
+function describeChanges({ create, update, remove }: IpamChanges): readonly string[] {
   const textOf = ({ ip, service, hostName }: WantedRecord) =>
     `${ip} for ${service}${hostName === undefined ? '' : ` with the host name ${hostName}`}`;
   return [

@@ -26,7 +26,7 @@ export type HostPoolOptions = {
   readonly view: () => HostView;
   readonly kernelState: () => Parameters<typeof bgpHostViewOf>[0]['kernelState'];
   /** The names of the cluster's other hosts; undefined until they are known. */
-  readonly others: () => readonly string[] | undefined;
+  readonly otherHostNames: () => readonly string[] | undefined;
   /** The name of the host that has the IP on a NIC. */
   readonly hostWith: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
@@ -65,7 +65,7 @@ export class HostPool implements HostAddressLookup {
   /** IPs that the host has just lost, each with a deadline. Until its deadline, a lost IP still counts as the host's. */
   #lostIps: ReadonlyMap<Ip, Instant> = new Map();
   #otherHostNames: readonly string[] | undefined = NO_HOSTS;
-  #cache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
+  #poolsCache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
     input: [],
     pools: [],
   };
@@ -84,9 +84,9 @@ export class HostPool implements HostAddressLookup {
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
     const pool = hostPoolOf(pools);
     const before = this.#poolIps;
-    this.#refresh(pool);
-    if (this.#cache.input !== pools || !isSameList(before, this.#poolIps)) {
-      this.#cache = {
+    this.#refreshHostIps(pool);
+    if (this.#poolsCache.input !== pools || !isSameList(before, this.#poolIps)) {
+      this.#poolsCache = {
         input: pools,
         pools: pool === undefined ? pools : withHostAddresses(pools, this.#poolIps),
       };
@@ -94,21 +94,21 @@ export class HostPool implements HostAddressLookup {
     this.#needsPortRecheck = false;
     this.#ciliumError = pool && ciliumHostPoolError(pool, this.#options.kernelState().links);
     if (pool === undefined) return pools;
-    this.#otherHostNames = this.#options.others();
+    this.#otherHostNames = this.#options.otherHostNames();
     this.#options.ports.refresh();
     const services = this.#options.services();
     for (const key of this.#checkedPorts.keys()) if (!services.has(key)) this.#checkedPorts.delete(key);
-    return this.#cache.pools;
+    return this.#poolsCache.pools;
   }
 
-  #refresh(pool: PoolConfig | undefined): void {
+  #refreshHostIps(pool: PoolConfig | undefined): void {
     if (pool === undefined) {
       this.#poolIps = this.#hostIps = NO_ADDRESSES;
       this.#lostIps = new Map();
       return;
     }
     const now = this.#options.now();
-    const stableView = this.#stableView();
+    const stableView = this.#stableHostView();
     const present = stableView.addresses.map(({ ip }) => ip);
     const gone = this.#poolIps.filter((ip) => !present.includes(ip));
     const deadlines = gone.map((ip) => [ip, this.#lostIps.get(ip) ?? after(now, LOST_IP_GRACE_MS)] as const);
@@ -123,17 +123,17 @@ export class HostPool implements HostAddressLookup {
   }
 
   kernelChanged({ addresses: { present, gone } }: Pick<KernelChanges, 'addresses'>): void {
-    if (this.#cache.pools === this.#cache.input) return;
+    if (this.#poolsCache.pools === this.#poolsCache.input) return;
     if ([...present, ...gone].some((address) => !hasLbdTag(address))) this.#options.onChange();
   }
 
   /** The pools with the host's IPs filled in, as `pools()` last returned them. */
   get currentPools(): readonly PoolConfig[] {
-    return this.#cache.pools;
+    return this.#poolsCache.pools;
   }
 
   problems(): readonly string[] {
-    const pool = hostPoolOf(this.#cache.input);
+    const pool = hostPoolOf(this.#poolsCache.input);
     const reason = pool && ciliumHostPoolError(pool, this.#options.kernelState().links);
     return reason === undefined ? [] : [reason];
   }
@@ -190,22 +190,23 @@ export class HostPool implements HostAddressLookup {
     if (ssh !== undefined) {
       this.#needsPortRecheck = true;
       const reason = ports.whyInUse(ssh, ip);
-      if (reason !== undefined) return this.#refusal(ssh, ip, reason);
+      if (reason !== undefined) return this.#refusePort(ssh, ip, reason);
     }
-    const before = this.#checkedPorts.get(service.key);
-    if (before === service.ports) return undefined;
-    const hadPort = before === undefined ? recordedPorts(sharingRecordOf(service)) : portsAmong(before);
+    const checkedPorts = this.#checkedPorts.get(service.key);
+    if (checkedPorts === service.ports) return undefined;
+    const hadPort =
+      checkedPorts === undefined ? recordedPorts(sharingRecordOf(service)) : portsAmong(checkedPorts);
     const isNew = (port: ServicePort) => hadPort(port) === false;
     for (const port of service.ports) {
       const reason = isNew(port) ? ports.whyInUse(port, ip) : whyReserved(port);
-      if (reason !== undefined) return this.#refusal(port, ip, reason);
+      if (reason !== undefined) return this.#refusePort(port, ip, reason);
     }
     // lbd can test for a `hostPort` only over IPv4. A conflict releases the IPv6 VIP too, or the Service would get the IPv4 VIP back.
     const hasV4 = statusAddresses(service).some((each) => familyOf(each) === 'v4');
     let areAllPortsProbed = true;
     for (const port of hasV4 ? service.ports.filter(isNew) : []) {
       const availability = ports.availabilityOf(port, HOST_PORT_PROBE_IP, service.namespace);
-      if (availability.kind === 'blocked') return this.#refusal(port, ip, availability.reason);
+      if (availability.kind === 'blocked') return this.#refusePort(port, ip, availability.reason);
       if (availability.kind === 'unknown') areAllPortsProbed = false;
     }
     if (areAllPortsProbed) this.#checkedPorts.set(service.key, service.ports);
@@ -246,23 +247,23 @@ export class HostPool implements HostAddressLookup {
   };
 
   #isInAnyPool(ip: Ip): boolean {
-    return isInPool(locate(compilePools(this.#cache.pools), ip));
+    return isInPool(locate(compilePools(this.#poolsCache.pools), ip));
   }
 
   #portAvailability(port: ServicePort, ip: Ip, namespace: string): AddressAvailability {
     const availability = this.#options.ports.availabilityOf(port, ip, namespace);
     return availability.kind === 'blocked'
-      ? { kind: 'blocked', reason: this.#refusal(port, ip, availability.reason) }
+      ? { kind: 'blocked', reason: this.#refusePort(port, ip, availability.reason) }
       : availability;
   }
 
-  #refusal(port: ServicePort, ip: Ip, reason: string): string {
+  #refusePort(port: ServicePort, ip: Ip, reason: string): string {
     this.#needsPortRecheck = true;
     return portRefusal(port, ip, reason);
   }
 
   /** The host's NICs and its own IPs, without temporary and deprecated ones. */
-  #stableView(): BgpHostView {
+  #stableHostView(): BgpHostView {
     const { ownAddresses } = this.#options.view();
     const kernelState = this.#options.kernelState();
     const addresses = Array.from(kernelState.addresses).filter(

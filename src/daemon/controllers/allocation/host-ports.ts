@@ -63,11 +63,11 @@ export type HostPortsOptions = {
 export class HostPorts {
   readonly #options: HostPortsOptions;
   /** The IPs on which the host listens, by protocol and port. Read lazily. */
-  #listening: ReadonlyMap<string, ReadonlySet<Ip>> | undefined;
+  #listenersCache: ReadonlyMap<string, ReadonlySet<Ip>> | undefined;
   /** Recent results of port probes, by IP, protocol and port. Bounded by the ports that Services wait for. */
-  readonly #results = new Map<string, ProbeResult>();
+  readonly #probeResults = new Map<string, ProbeResult>();
   /** The port probes that wait to run, grouped by the namespace of the Service that requests the port. */
-  readonly #queues = new Map<string, ProbeQueue>();
+  readonly #probeQueues = new Map<string, ProbeQueue>();
   #sshSeenAt = instant(0);
   #isProbing = false;
 
@@ -77,10 +77,10 @@ export class HostPorts {
 
   /** Forgets the listening sockets and expired probe results, as programs may have started or stopped. Call once per reconciliation. */
   refresh(): void {
-    this.#listening = undefined;
+    this.#listenersCache = undefined;
     const now = this.#options.now();
-    for (const [key, { isTaken, until }] of this.#results)
-      if (now >= (isTaken ? after(until, FORGET_TAKEN_PORT_MS) : until)) this.#results.delete(key);
+    for (const [key, { isTaken, until }] of this.#probeResults)
+      if (now >= (isTaken ? after(until, FORGET_TAKEN_PORT_MS) : until)) this.#probeResults.delete(key);
   }
 
   /** Why no Service may get the port now: it is reserved for the host, or a program listens on it. Sends no probe. */
@@ -88,7 +88,7 @@ export class HostPorts {
     const { protocol, port } = servicePort;
     const reason = whyReserved(servicePort);
     if (reason !== undefined) return reason;
-    const boundIps = this.#listeners().get(`${protocol}/${port}`);
+    const boundIps = this.#readListeners().get(`${protocol}/${port}`);
     const wildcards = familyOf(ip) === 'v4' ? ['0.0.0.0' as Ip, '::' as Ip] : ['::' as Ip];
     const isListening = [ip, ...wildcards].some((each) => boundIps?.has(each));
     if (!isSshPort(servicePort) || !isListening)
@@ -106,11 +106,11 @@ export class HostPorts {
     const { protocol, port } = servicePort;
     if (protocol !== 'TCP' && protocol !== 'UDP') return { kind: 'usable' };
     const key = `${ip} ${protocol}/${port}`;
-    const result = this.#results.get(key);
+    const result = this.#probeResults.get(key);
     if (result === undefined || this.#options.now() >= result.until) {
-      const queue = this.#queues.get(namespace) ?? { pending: new Map(), hasChanged: false };
+      const queue = this.#probeQueues.get(namespace) ?? { pending: new Map(), hasChanged: false };
       queue.pending.set(key, () => this.#options.isPortOpen(ip, protocol, port));
-      this.#queues.set(namespace, queue);
+      this.#probeQueues.set(namespace, queue);
       void this.#runProbes();
     }
     if (result === undefined) return { kind: 'unknown' };
@@ -119,8 +119,8 @@ export class HostPorts {
       : { kind: 'usable' };
   }
 
-  #listeners(): ReadonlyMap<string, ReadonlySet<Ip>> {
-    if (this.#listening !== undefined) return this.#listening;
+  #readListeners(): ReadonlyMap<string, ReadonlySet<Ip>> {
+    if (this.#listenersCache !== undefined) return this.#listenersCache;
     const listeners = new Map<string, Set<Ip>>();
     for (const protocol of ['tcp', 'udp'] as const)
       for (const family of ['v4', 'v6'] as const)
@@ -132,7 +132,7 @@ export class HostPorts {
           if (ips === undefined) listeners.set(key, new Set([local.ip]));
           else ips.add(local.ip);
         }
-    this.#listening = listeners;
+    this.#listenersCache = listeners;
     return listeners;
   }
 
@@ -140,16 +140,16 @@ export class HostPorts {
   async #runProbes(): Promise<void> {
     if (this.#isProbing) return;
     this.#isProbing = true;
-    for (const [namespace, queue] of this.#queues) {
+    for (const [namespace, queue] of this.#probeQueues) {
       for (const [key, probe] of queue.pending.entries().take(1)) {
         const isTaken = await probe();
-        queue.hasChanged ||= this.#results.get(key)?.isTaken !== isTaken;
-        this.#results.set(key, { isTaken, until: after(this.#options.now(), PROBE_TTL_MS) });
+        queue.hasChanged ||= this.#probeResults.get(key)?.isTaken !== isTaken;
+        this.#probeResults.set(key, { isTaken, until: after(this.#options.now(), PROBE_TTL_MS) });
         queue.pending.delete(key);
       }
       // Move the namespace to the end of the map, where this loop visits it again.
-      this.#queues.delete(namespace);
-      if (queue.pending.size > 0) this.#queues.set(namespace, queue);
+      this.#probeQueues.delete(namespace);
+      if (queue.pending.size > 0) this.#probeQueues.set(namespace, queue);
       else if (queue.hasChanged) this.#options.onChange();
     }
     this.#isProbing = false;

@@ -14,7 +14,7 @@ import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 const MAX_SAVED_RANGES = 100_000;
 const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 
-const SPAN = z.object({ pool: z.string(), first: ipSchema, last: ipSchema });
+const RANGE_SCHEMA = z.object({ pool: z.string(), first: ipSchema, last: ipSchema });
 
 export type PoolHistoryOptions = {
   readonly config: Pick<Config, 'pools' | 'state'>;
@@ -31,25 +31,25 @@ export type PoolHistoryOptions = {
  */
 export class PoolHistory {
   readonly #ranges: FormerRanges;
-  readonly #record: StateRecord<ReturnType<FormerRanges['saved']>>;
-  readonly #timer: DeadlineTimer;
+  readonly #stateFile: StateRecord<ReturnType<FormerRanges['saved']>>;
+  readonly #expiryTimer: DeadlineTimer;
   readonly #onChange: () => void;
   #savedText: string;
 
   constructor({ config, logger, onChange, onDue }: PoolHistoryOptions) {
-    this.#record = new StateRecord({
+    this.#stateFile = new StateRecord({
       directory: config.state.directory,
       name: 'pool-ranges',
       maxBytes: MAX_FILE_BYTES,
-      read: ({ current, former }) => ({ current: spansIn(current), former: spansIn(former) }),
+      read: ({ current, former }) => ({ current: parseRanges(current), former: parseRanges(former) }),
       text: () => recordText(this.#ranges.saved()),
       isWrittenAtOnce: true,
       logger,
     });
-    const saved = this.#record.load();
+    const saved = this.#stateFile.load();
     this.#savedText = JSON.stringify(saved ?? { current: [], former: [] });
     this.#ranges = new FormerRanges(config.pools, saved);
-    this.#timer = new DeadlineTimer(onDue);
+    this.#expiryTimer = new DeadlineTimer(onDue);
     this.#onChange = onChange;
   }
 
@@ -64,7 +64,7 @@ export class PoolHistory {
   /** Writes the pool ranges to disk if they have changed. Call this only once the state directory exists and is locked. */
   save(): void {
     const text = JSON.stringify(this.#ranges.saved());
-    if (text !== this.#savedText) this.#record.changed();
+    if (text !== this.#savedText) this.#stateFile.changed();
     this.#savedText = text;
   }
 
@@ -76,20 +76,20 @@ export class PoolHistory {
   observe(observation: FormerRangeInputs): void {
     const before = this.formerRanges;
     this.#ranges.observe(observation);
-    this.#timer.set(this.#ranges.deadline());
+    this.#expiryTimer.set(this.#ranges.deadline());
     if (this.formerRanges === before) return;
     this.save();
     this.#onChange();
   }
 
   close(): Promise<void> {
-    this.#timer.close();
-    return this.#record.close();
+    this.#expiryTimer.close();
+    return this.#stateFile.close();
   }
 }
 
-function spansIn(stored: unknown): readonly NamedRange[] {
-  return validItems(SPAN, MAX_SAVED_RANGES, stored).filter(
+function parseRanges(stored: unknown): readonly NamedRange[] {
+  return validItems(RANGE_SCHEMA, MAX_SAVED_RANGES, stored).filter(
     ({ first, last }) => familyOf(first) === familyOf(last) && compareIps(first, last) <= 0,
   );
 }

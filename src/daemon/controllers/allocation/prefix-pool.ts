@@ -26,12 +26,12 @@ export type PrefixPoolOptions = {
   readonly view: () => HostView;
   readonly addresses: () => Iterable<KernelAddress>;
   /** The IPv6 prefixes of the other live hosts; undefined until they are known. */
-  readonly others: () => readonly OtherNetwork[] | undefined;
+  readonly otherPrefixes: () => readonly OtherNetwork[] | undefined;
   readonly onChange: () => void;
 };
 
 /** How often a starting host checks whether it knows the other hosts yet. */
-const RECHECK_MS = 500;
+const HOSTS_RECHECK_MS = 500;
 /** How many recent IPv6 prefixes to remember. They let lbd recognize a VIP that it allocated just before the prefix changed. */
 const MAX_RECENT_PREFIXES = 64;
 
@@ -49,43 +49,43 @@ export class PrefixPool {
   #foreignPrefixes: readonly OtherNetwork[] = [];
   readonly #recentPrefixes = new RecentSet<string>(MAX_RECENT_PREFIXES);
   /** The IPv6 prefixes of the other live hosts. If all other hosts are down, their last prefixes stay, because they may return. */
-  #sharedPrefixes: ReadonlySet<string> = new Set();
+  #otherHostPrefixes: ReadonlySet<string> = new Set();
   #recheckTimer: NodeJS.Timeout | undefined;
-  #cache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
+  #poolsCache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
   /** Caches `withCurrentPrefix()` while the prefixes are unchanged. */
   #rewrittenServices = new WeakMap<Service, Service>();
 
   constructor(options: PrefixPoolOptions) {
     this.#options = options;
     const { pools } = options.config;
-    this.#cache = { input: pools, pools: withNetwork(pools, undefined) };
+    this.#poolsCache = { input: pools, pools: withNetwork(pools, undefined) };
   }
 
   /** Returns the pools with the current IPv6 prefix filled in, as the same array while unchanged. Call once per reconciliation. */
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
-    const isNew = this.#cache.input !== pools;
+    const isNew = this.#poolsCache.input !== pools;
     if (!pools.some(hasHostParts)) {
-      if (isNew) this.#cache = { input: pools, pools };
+      if (isNew) this.#poolsCache = { input: pools, pools };
       this.#currentPrefix = undefined;
       this.#knownPrefixes = undefined;
       this.#foreignPrefixes = [];
       return pools;
     }
     const view = this.#options.view();
-    const otherPrefixes = this.#options.others();
-    if (otherPrefixes === undefined) this.#waitForOthers();
+    const otherPrefixes = this.#options.otherPrefixes();
+    if (otherPrefixes === undefined) this.#scheduleRecheck();
     const others = (otherPrefixes ?? []).map((other) => ({ ...other, text: formatPrefix(other.network) }));
-    if (others.length > 0) this.#sharedPrefixes = new Set(others.map(({ text }) => text));
-    const isShared = (network: Prefix) => this.#sharedPrefixes.has(formatPrefix(network));
+    if (others.length > 0) this.#otherHostPrefixes = new Set(others.map(({ text }) => text));
+    const isShared = (network: Prefix) => this.#otherHostPrefixes.has(formatPrefix(network));
     const preferred = preferredPrefixes(view, this.#options.addresses(), isShared);
     const [network] = preferred;
-    const present = network && formatPrefix(network);
+    const prefixText = network && formatPrefix(network);
     const ownIps = view.ownAddresses.keys().filter((ip) => familyOf(ip) === 'v6');
     const ownPrefixes = new Set(ownIps.map((ip) => formatPrefix(networkOf(ip))));
-    const nearHosts = new Set(others.filter(({ text }) => text === present).map(({ host }) => host));
+    const nearHosts = new Set(others.filter(({ text }) => text === prefixText).map(({ host }) => host));
     const foreign = others.filter(({ host, text }) => !nearHosts.has(host) && !ownPrefixes.has(text));
-    if (isNew || present !== this.#currentPrefix)
-      this.#cache = { input: pools, pools: withNetwork(pools, network) };
+    if (isNew || prefixText !== this.#currentPrefix)
+      this.#poolsCache = { input: pools, pools: withNetwork(pools, network) };
     const networks =
       network === undefined || otherPrefixes === undefined
         ? undefined
@@ -96,20 +96,20 @@ export class PrefixPool {
             foreign: new Set(foreign.map(({ text }) => text)),
           };
     if (isNew || !isDeepStrictEqual(networks, this.#knownPrefixes)) this.#rewrittenServices = new WeakMap();
-    if (present !== undefined) this.#recentPrefixes.add(present);
-    this.#currentPrefix = present;
+    if (prefixText !== undefined) this.#recentPrefixes.add(prefixText);
+    this.#currentPrefix = prefixText;
     this.#knownPrefixes = networks;
     this.#foreignPrefixes = network === undefined ? [] : foreign;
-    return this.#cache.pools;
+    return this.#poolsCache.pools;
   }
 
   /** The pools with the current IPv6 prefix filled in, as `pools()` last returned them. */
   get currentPools(): readonly PoolConfig[] {
-    return this.#cache.pools;
+    return this.#poolsCache.pools;
   }
 
   kernelChanged({ addresses: { present, gone } }: Pick<KernelChanges, 'addresses'>): void {
-    if (!this.#cache.input.some(hasHostParts)) return;
+    if (!this.#poolsCache.input.some(hasHostParts)) return;
     const isOwn = (address: KernelAddress) => familyOf(address.ip) === 'v6' && !hasLbdTag(address);
     if ([...present, ...gone].some(isOwn)) this.#options.onChange();
   }
@@ -129,7 +129,7 @@ export class PrefixPool {
     if (this.#knownPrefixes === undefined || !hasHostPart(service)) return service;
     const cached = this.#rewrittenServices.get(service);
     if (cached !== undefined) return cached;
-    const ingress = followPrefix(service.ingress, this.#knownPrefixes, compilePools(this.#cache.pools));
+    const ingress = followPrefix(service.ingress, this.#knownPrefixes, compilePools(this.#poolsCache.pools));
     const isSame =
       ingress.length === service.ingress.length &&
       ingress.every(({ ip }, index) => ip === service.ingress[index]?.ip);
@@ -145,7 +145,7 @@ export class PrefixPool {
   }
 
   #isFromHostPart(ip: Ip, service: Service): boolean {
-    const { range } = locate(compilePools(this.#cache.pools), ip);
+    const { range } = locate(compilePools(this.#poolsCache.pools), ip);
     if (range === undefined) return hasHostPart(service) || this.#wasInPool(ip);
     const { network } = range.pool;
     return network !== undefined && isSamePrefix(networkOf(ip), network);
@@ -155,13 +155,15 @@ export class PrefixPool {
   #wasInPool(ip: Ip): boolean {
     if (!this.#recentPrefixes.has(formatPrefix(networkOf(ip)))) return false;
     const hostPart = hostPartOf(ip);
-    return this.#cache.input.some(({ ranges }) => ranges.some((range) => rangeContains(range, hostPart)));
+    return this.#poolsCache.input.some(({ ranges }) =>
+      ranges.some((range) => rangeContains(range, hostPart)),
+    );
   }
 
-  #waitForOthers(): void {
+  #scheduleRecheck(): void {
     this.#recheckTimer ??= setTimeout(() => {
       this.#recheckTimer = undefined;
       this.#options.onChange();
-    }, RECHECK_MS).unref();
+    }, HOSTS_RECHECK_MS).unref();
   }
 }

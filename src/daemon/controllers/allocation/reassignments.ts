@@ -93,7 +93,7 @@ export class Reassignments {
         this.#pending.set(target.service.key, { target, finish });
       });
     });
-    this.#update();
+    this.#updateRenumberings();
     setTimeout(() => this.#abandon(changing), MAX_REASSIGN_MS).unref();
     this.#options.onChange();
     let timer: NodeJS.Timeout | undefined;
@@ -124,16 +124,16 @@ export class Reassignments {
       this.#pending.delete(key);
       finish(outcome);
     }
-    this.#update();
+    this.#updateRenumberings();
   }
 
   #abandon(targets: readonly ReassignTarget[]): void {
     for (const target of targets)
       if (this.#pending.get(target.service.key)?.target === target) this.#pending.delete(target.service.key);
-    this.#update();
+    this.#updateRenumberings();
   }
 
-  #update(): void {
+  #updateRenumberings(): void {
     const targets = [...this.#pending.values()].map(({ target }) => target);
     this.#renumberings = targets.length === 0 ? undefined : renumberingsOf(targets);
   }

@@ -18,7 +18,7 @@ const BACKOFF_RESET_MS = 600_000;
 
 type RestoreState = {
   readonly uid: string;
-  readonly count: number;
+  readonly restoreCount: number;
   readonly isBackingOff: boolean;
   readonly timer: NodeJS.Timeout;
 };
@@ -42,15 +42,15 @@ export class StatusRestores {
   noteRestore({ key, uid }: Service): void {
     const state = this.#states.get(key);
     clearTimeout(state?.timer);
-    const count = state?.uid === uid ? state.count + 1 : 1;
+    const restoreCount = state?.uid === uid ? state.restoreCount + 1 : 1;
     const timer = setTimeout(
       () => {
-        this.#watch(key, { uid, count });
+        this.#startResetTimer(key, { uid, restoreCount });
         this.#onDue();
       },
-      exponentialBackoffMs(count, MIN_BACKOFF_MS, MAX_BACKOFF_MS),
+      exponentialBackoffMs(restoreCount, MIN_BACKOFF_MS, MAX_BACKOFF_MS),
     );
-    this.#states.set(key, { uid, count, isBackingOff: true, timer: timer.unref() });
+    this.#states.set(key, { uid, restoreCount, isBackingOff: true, timer: timer.unref() });
   }
 
   /** Call this when lbd has replaced the status that another controller wrote. */
@@ -58,7 +58,7 @@ export class StatusRestores {
     const state = this.#states.get(key);
     if (state?.uid === uid) return;
     clearTimeout(state?.timer);
-    this.#watch(key, { uid, count: 0 });
+    this.#startResetTimer(key, { uid, restoreCount: 0 });
   }
 
   /** Whether lbd recently replaced or restored the Service's status. */
@@ -68,7 +68,7 @@ export class StatusRestores {
 
   /** Services whose status another controller recently overwrote. */
   services(): readonly ServiceKey[] {
-    return [...this.#states].flatMap(([key, { count }]) => (count > 0 ? [key] : []));
+    return [...this.#states].flatMap(([key, { restoreCount }]) => (restoreCount > 0 ? [key] : []));
   }
 
   close(): void {
@@ -76,7 +76,7 @@ export class StatusRestores {
     this.#states.clear();
   }
 
-  #watch(key: ServiceKey, counter: Pick<RestoreState, 'uid' | 'count'>): void {
+  #startResetTimer(key: ServiceKey, counter: Pick<RestoreState, 'uid' | 'restoreCount'>): void {
     const timer = setTimeout(() => this.#states.delete(key), BACKOFF_RESET_MS);
     this.#states.set(key, { ...counter, isBackingOff: false, timer: timer.unref() });
   }

@@ -38,7 +38,7 @@ export type WriteOutcome =
   /** The write failed. `retryAfterMs` is the API server's `Retry-After`, if it sent one. */
   | { readonly kind: 'failed'; readonly message: string; readonly retryAfterMs: number | undefined };
 
-type Failed = Extract<WriteOutcome, { kind: 'failed' }>;
+type FailedWrite = Extract<WriteOutcome, { kind: 'failed' }>;
 
 export type StatusWritesOptions = {
   readonly writeStatus: (write: StatusWrite) => Promise<WriteOutcome>;
@@ -51,7 +51,7 @@ export type StatusWritesOptions = {
   readonly onChange: () => void;
 };
 
-type Attempt = {
+type WriteAttempt = {
   readonly state: 'writing' | 'backoff' | 'throttled' | 'due' | 'completed';
   readonly write: StatusWrite;
   readonly failures: number;
@@ -77,7 +77,7 @@ type PendingStatus = { readonly base: Service; readonly write: StatusWrite; read
 export class StatusWrites {
   readonly #options: StatusWritesOptions;
   /** The current status write of each Service. An entry is dropped when its Service is deleted. */
-  readonly #attempts = new Map<ServiceKey, Attempt>();
+  readonly #attempts = new Map<ServiceKey, WriteAttempt>();
   /** Services that changed while their status write was in flight. lbd must reconcile again when the response arrives. */
   readonly #changedDuringWrite = new Set<ServiceKey>();
   /** Services whose write was retried early because the API server recovered. Each gets one early retry until a write succeeds. */
@@ -99,7 +99,7 @@ export class StatusWrites {
 
   /** Whether lbd has sent a status write for this version of the Service, so that the status in `service` may be outdated. */
   hasPendingWrite(service: Service): boolean {
-    return this.#attemptOn(service) !== undefined;
+    return this.#attemptForVersion(service) !== undefined;
   }
 
   /** Whether this host has only just allocated the VIP to the Service. If another machine uses a new VIP, lbd replaces it. */
@@ -138,7 +138,7 @@ export class StatusWrites {
 
   *#applyPendingWrites(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
     for (const service of services.values()) {
-      const attempt = this.#attemptOn(service);
+      const attempt = this.#attemptForVersion(service);
       yield attempt === undefined ? service : this.#withPendingStatus(service, attempt.write);
     }
   }
@@ -158,7 +158,7 @@ export class StatusWrites {
       isWriting = true;
       void this.#write(each, failures);
     };
-    const wanted = new Map(writes.map((write) => [write.service.key, this.#asRestore(write)]));
+    const wantedWrites = new Map(writes.map((write) => [write.service.key, this.#asRestore(write)]));
     const now = this.#options.now();
     for (const [key, { uid, until, conflicts }] of this.#newVips) {
       const isExpired =
@@ -173,13 +173,13 @@ export class StatusWrites {
           this.#changedDuringWrite.add(key);
         continue;
       }
-      if (!mayAllocate || service?.uid !== attempt.write.service.uid) this.#forget(key);
-      else if (this.#attemptOn(service) !== undefined) {
+      if (!mayAllocate || service?.uid !== attempt.write.service.uid) this.#dropAttempt(key);
+      else if (this.#attemptForVersion(service) !== undefined) {
         // Retry the old write if there is no new one. The allocation treats a pending write as done, and so does not request it again.
-        if (attempt.state === 'due') write(wanted.get(key) ?? attempt.write, attempt.failures);
-      } else if (attempt.state === 'completed' || !wanted.has(key)) this.#forget(key);
+        if (attempt.state === 'due') write(wantedWrites.get(key) ?? attempt.write, attempt.failures);
+      } else if (attempt.state === 'completed' || !wantedWrites.has(key)) this.#dropAttempt(key);
     }
-    for (const [key, each] of wanted) {
+    for (const [key, each] of wantedWrites) {
       const attempt = this.#attempts.get(key);
       if (attempt !== undefined && attempt.state !== 'due') continue;
       if (each.isRestored) {
@@ -242,10 +242,10 @@ export class StatusWrites {
 
   close(): void {
     this.#restores.close();
-    for (const key of [...this.#attempts.keys()]) this.#forget(key);
+    for (const key of [...this.#attempts.keys()]) this.#dropAttempt(key);
   }
 
-  #attemptOn({ key, uid, resourceVersion }: Service): Attempt | undefined {
+  #attemptForVersion({ key, uid, resourceVersion }: Service): WriteAttempt | undefined {
     const attempt = this.#attempts.get(key);
     if (attempt?.write.service.uid !== uid) return undefined;
     return attempt.write.service.resourceVersion === resourceVersion ? attempt : undefined;
@@ -283,13 +283,13 @@ export class StatusWrites {
     if (outcome.kind !== 'written' || changedDuringWrite) this.#options.onChange();
   }
 
-  #retryLater(write: StatusWrite, failures: number, outcome: Failed): void {
+  #retryLater(write: StatusWrite, failures: number, outcome: FailedWrite): void {
     const { key } = write.service;
     const backoffMs = exponentialBackoffMs(failures, MIN_RETRY_MS, MAX_RETRY_MS);
     const pauseMs = Math.max(backoffMs, Math.min(outcome.retryAfterMs ?? 0, MAX_RETRY_AFTER_MS));
     const fields = { service: key, addresses: write.addresses, error: outcome.message, pauseMs };
     this.#options.logger.warn(fields, 'status.write-failed');
-    const timer = this.#dueAfter(pauseMs, write, failures, outcome.message);
+    const timer = this.#scheduleRetry(pauseMs, write, failures, outcome.message);
     const state = outcome.retryAfterMs === undefined ? 'backoff' : 'throttled';
     this.#attempts.set(key, { state, write, failures, timer, error: outcome.message });
     // Emit an Event only on the second failure in a row, because the first retry often succeeds.
@@ -308,9 +308,9 @@ export class StatusWrites {
     });
   }
 
-  #complete(write: StatusWrite, outcome: Exclude<WriteOutcome, Failed>): void {
+  #complete(write: StatusWrite, outcome: Exclude<WriteOutcome, FailedWrite>): void {
     const timer =
-      outcome.kind === 'written' ? undefined : this.#dueAfter(STALE_WRITE_RETRY_MS, write, 0, undefined);
+      outcome.kind === 'written' ? undefined : this.#scheduleRetry(STALE_WRITE_RETRY_MS, write, 0, undefined);
     this.#attempts.set(write.service.key, {
       state: 'completed',
       write,
@@ -320,7 +320,7 @@ export class StatusWrites {
     });
   }
 
-  #dueAfter(
+  #scheduleRetry(
     pauseMs: number,
     write: StatusWrite,
     failures: number,
@@ -332,7 +332,7 @@ export class StatusWrites {
     }, pauseMs);
   }
 
-  #forget(key: ServiceKey): void {
+  #dropAttempt(key: ServiceKey): void {
     clearTimeout(this.#attempts.get(key)?.timer);
     this.#attempts.delete(key);
     this.#pendingStatuses.delete(key);

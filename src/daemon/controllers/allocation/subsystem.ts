@@ -96,7 +96,7 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
       const { links, addresses, routes } = network.observed();
       return { links: links.values(), addresses: addresses.values(), routes };
     },
-    others: () =>
+    otherHostNames: () =>
       client.areNodesListedOrDenied() ? otherHostNames(config.host, client.nodes(), election()) : undefined,
     hostWith: (ip) => hostWatches.addresses.hostNameOf(ip),
     services: () => client.services(),

@@ -15,7 +15,7 @@ import type { MemberMeta } from '../../../election/types.ts';
 import { divide, multiply } from '../../../lib/galois.ts';
 import { formatRange } from '../../../lib/ip.ts';
 
-type Item = { readonly name: string; readonly locator: number; readonly value: number };
+type DigestItem = { readonly name: string; readonly locator: number; readonly value: number };
 
 /** A setting that differs between two hosts. `locator` hashes its name. `value` is the XOR of both hosts' content hashes (0 if unset). */
 type Difference = { readonly locator: number; readonly value: number };
@@ -42,9 +42,9 @@ export function sharedDigest(config: Config): string {
 /** Describes how another host's shared settings differ from `config`; undefined if they match. */
 export function describeDrift(config: Config, other: SharedConfig): string | undefined {
   const items = sharedItems(config);
-  const theirs = (other.configDigest.match(/.{4}/g) ?? []).map((digits) => Number.parseInt(digits, 16));
-  const own = sumsOf(items);
-  const sums = theirs.map((sum, power) => sum ^ (own[power] ?? 0));
+  const theirSums = (other.configDigest.match(/.{4}/g) ?? []).map((digits) => Number.parseInt(digits, 16));
+  const ownSums = sumsOf(items);
+  const sums = theirSums.map((sum, power) => sum ^ (ownSums[power] ?? 0));
   if (sums.every((sum) => sum === 0)) return undefined;
   const one = findOneDifference(sums);
   if (sums.length < SYNDROME_COUNT) {
@@ -61,14 +61,14 @@ export function describeDrift(config: Config, other: SharedConfig): string | und
  * Whether more live hosts share another configuration than this host's. `liveDigests` includes this host's digest. Only the first
  * half of each digest is compared, because older versions send no more.
  */
-export function isOutvoted(own: string, liveDigests: Iterable<string>): boolean {
+export function isOutvoted(ownDigest: string, liveDigests: Iterable<string>): boolean {
   const counts = new Map<string, number>();
   for (const digest of liveDigests) {
     const key = digest.slice(0, MIN_DIGEST_LENGTH);
     counts.set(key, (counts.get(key) ?? 0) + 1);
   }
-  const agreeing = counts.get(own.slice(0, MIN_DIGEST_LENGTH)) ?? 0;
-  return Math.max(0, ...counts.values()) > agreeing;
+  const agreeingCount = counts.get(ownDigest.slice(0, MIN_DIGEST_LENGTH)) ?? 0;
+  return Math.max(0, ...counts.values()) > agreeingCount;
 }
 
 const MIN_DIGEST_LENGTH = 8;
@@ -85,7 +85,7 @@ function findOneDifference(sums: readonly number[]): Difference | undefined {
 /** Finds two differing settings from the XOR of two digests. This host must have one of them. Their locators solve x² + ax + b = 0. */
 function findTwoDifferences(
   sums: readonly number[],
-  items: readonly Item[],
+  items: readonly DigestItem[],
 ): readonly Difference[] | undefined {
   const [s0 = 0, s1 = 0, s2 = 0, s3 = 0] = sums;
   const determinant = multiply(s1, s1) ^ multiply(s0, s2);
@@ -106,31 +106,31 @@ function findTwoDifferences(
 /** Formats the differences for an operator. `theirPools` are the pool names that the other host gossiped. */
 function describeDifferences(
   differences: readonly Difference[],
-  items: readonly Item[],
+  items: readonly DigestItem[],
   theirPools: readonly string[] = [],
 ): string {
   const missing: string[] = [];
   const differing: string[] = [];
   const missingHere: string[] = [];
-  let onlyThere = 0;
+  let onlyThereCount = 0;
   for (const { locator, value } of differences) {
     // Several items can match: among hundreds of pools, two names may have the same 16-bit hash.
     const matches = items.filter((one) => one.locator === locator);
     const [first] = matches;
     const name = matches.map((one) => one.name).join(' or ');
     if (first === undefined) {
-      onlyThere++;
+      onlyThereCount++;
       missingHere.push(...theirPools.map(poolTitle).filter((title) => hash16(title) === locator));
     } else if (matches.length === 1 && first.value === value && name.startsWith('pool ')) missing.push(name);
     else differing.push(name);
   }
   const isRenamed =
-    missing.length === 1 && onlyThere === 1 && differences[0]?.value === differences[1]?.value;
+    missing.length === 1 && onlyThereCount === 1 && differences[0]?.value === differences[1]?.value;
   if (isRenamed) return `${missing.join()} has a different name there`;
   const parts = [
     phrase(missing, 'is missing there', 'are missing there'),
     phrase(differing, 'differs', 'differ'),
-    onlyThere === missingHere.length
+    onlyThereCount === missingHere.length
       ? phrase(missingHere, 'is missing here', 'are missing here')
       : UNKNOWN_POOL_TEXT,
   ];
@@ -142,7 +142,7 @@ function phrase(names: readonly string[], singular: string, plural: string): str
   return `${names.join(' and ')} ${names.length === 1 ? singular : plural}`;
 }
 
-function sharedItems(config: Config): readonly Item[] {
+function sharedItems(config: Config): readonly DigestItem[] {
   const { kubernetes, gossip, local, egress, pools, externalIpams, virtual } = config;
   const items = [
     item('kubernetes.load_balancer_class', kubernetes.loadBalancerClass ?? ''),
@@ -198,12 +198,12 @@ function sharedPool({ ranges, autoAssign, aggregate, rules }: PoolConfig): reado
   return [...baseFields, Object.fromEntries(entries)];
 }
 
-function item(name: string, content: string): Item {
+function item(name: string, content: string): DigestItem {
   return { name, locator: hash16(name), value: hash16(content) };
 }
 
 /** A digest item for a setting that older versions lack. An unset one does not change the digest, so that all versions agree. */
-function optionalItem(name: string, content: string): Item {
+function optionalItem(name: string, content: string): DigestItem {
   return content === '' ? { ...item(name, content), value: 0 } : item(name, content);
 }
 
@@ -217,7 +217,7 @@ function hex16(value: number): string {
 }
 
 /** The four 16-bit sums that make up the digest: Σ value · locator^n over all items, for n = 0 to 3. */
-function sumsOf(items: readonly Item[]): readonly number[] {
+function sumsOf(items: readonly DigestItem[]): readonly number[] {
   const sums = Array.from({ length: SYNDROME_COUNT }, () => 0);
   for (const { locator, value } of items) {
     let term = value;

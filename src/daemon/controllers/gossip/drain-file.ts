@@ -7,7 +7,7 @@ import { makeDirectory } from '../../../sys/files/directory.ts';
 import { replaceStateFile } from '../../../sys/files/state-file.ts';
 
 const FILE_NAME = 'drained';
-const TEXT = 'lbd takes no address on this host until "lbctl undrain".\n';
+const FILE_CONTENT = 'lbd takes no address on this host until "lbctl undrain".\n';
 
 /** Persists an operator's drain across restarts and reboots: the file `drained` exists while the host is drained. */
 export class DrainFile {
@@ -24,7 +24,7 @@ export class DrainFile {
     this.#directory = directory;
     this.#path = join(directory, FILE_NAME);
     this.#logger = logger;
-    this.#exists = this.#read();
+    this.#exists = this.#checkExists();
   }
 
   /** Whether the drain file exists. False if it cannot be read, which is logged. */
@@ -39,20 +39,20 @@ export class DrainFile {
 
   /** Creates or removes the drain file. Resolves when that is on disk or has failed, in which case `problem` says why. */
   set(isDrained: boolean): Promise<void> {
-    this.#pendingChange = this.#pendingChange.then(() => this.#change(isDrained));
+    this.#pendingChange = this.#pendingChange.then(() => this.#createOrRemove(isDrained));
     return this.#pendingChange;
   }
 
-  #read(): boolean | undefined {
+  #checkExists(): boolean | undefined {
     try {
       return statSync(this.#path, { throwIfNoEntry: false }) !== undefined;
     } catch (error) {
-      this.#fail(`cannot read ${this.#path}: ${errorText(error)}`);
+      this.#reportProblem(`cannot read ${this.#path}: ${errorText(error)}`);
       return undefined;
     }
   }
 
-  async #change(isDrained: boolean): Promise<void> {
+  async #createOrRemove(isDrained: boolean): Promise<void> {
     if (isDrained === this.#exists) return;
     this.#exists = undefined;
     try {
@@ -63,7 +63,7 @@ export class DrainFile {
       const consequence = isDrained
         ? 'the drain would not survive a restart'
         : 'a restart would drain this host again';
-      this.#fail(
+      this.#reportProblem(
         `${consequence}: cannot ${isDrained ? 'write' : 'remove'} ${this.#path}: ${errorText(error)}`,
       );
     }
@@ -71,7 +71,7 @@ export class DrainFile {
 
   async #write(): Promise<void> {
     makeDirectory(this.#directory, 0o750);
-    await replaceStateFile(this.#path, TEXT);
+    await replaceStateFile(this.#path, FILE_CONTENT);
   }
 
   async #remove(): Promise<void> {
@@ -82,7 +82,7 @@ export class DrainFile {
     await directory?.sync().finally(() => directory.close());
   }
 
-  #fail(problem: string): void {
+  #reportProblem(problem: string): void {
     if (this.#problem !== problem) this.#logger.error({ problem }, 'gossip.drain-mark.failed');
     this.#problem = problem;
   }

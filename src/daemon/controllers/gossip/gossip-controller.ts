@@ -36,7 +36,7 @@ import { ReportFilter } from './report-filter.ts';
 
 /** At shutdown, how often lbd checks whether its VIPs have been handed over. This affects only how long a stop takes. */
 const DRAIN_POLL_MS = 20;
-const POLLS_PER_STANDBY_SEARCH = 10;
+const POLLS_PER_STANDBY_CHECK = 10;
 /** After VIP owners have changed, wait this long before looking for VIPs without an eligible host. */
 const UNPLACED_CHECK_MS = 100;
 /** How long a shutdown waits for VIP hand-overs that are in progress. */
@@ -62,7 +62,7 @@ export type GossipControllerOptions = {
   /** IPs that this host depends on and no Service may get, most important first. Call `announce()` when they change. */
   readonly protectedIps: () => readonly Ip[];
   readonly tags: GossipOptions['tags'];
-  readonly removed: () => readonly string[];
+  readonly removedMembers: () => readonly string[];
   readonly needsDeadMember: GossipOptions['needsDeadMember'];
   readonly lacksRules: GossipOptions['lacksRules'];
   readonly logger: Logger;
@@ -77,7 +77,7 @@ export class GossipController {
   readonly #options: GossipControllerOptions;
   readonly #gossip: Gossip;
   readonly #stateFile: ReturnType<typeof gossipStateFile>;
-  readonly #seeds: SeedResolver;
+  readonly #seedResolver: SeedResolver;
   readonly statistics = new GossipStatistics();
   readonly #moveLog: MoveLog;
   readonly #reportFilter = new ReportFilter({
@@ -90,9 +90,9 @@ export class GossipController {
   });
   #configuredSeeds: readonly Endpoint[] = [];
   #discoveredSeeds: readonly Endpoint[] = [];
-  #lastUnplaced = '';
+  #lastUnplacedText = '';
   #unplacedTimer: NodeJS.Timeout | undefined;
-  #lastSeeds = '';
+  #lastSeedsText = '';
   #keyProblem: string | undefined;
   #clusterSeed = 0;
   readonly #startedAt = bootTimeMs();
@@ -126,7 +126,7 @@ export class GossipController {
       random: Math.random,
       restored: this.#stateFile.load(),
       addresses: [
-        ...addressesOf(options.daemonConfig.pools),
+        ...firstIpsOf(options.daemonConfig.pools),
         ...failover.layer2Driver.statuses().map(({ ip }) => ip),
       ],
       transport: { ...configured.transport, keys: this.#loadKeys() },
@@ -140,7 +140,7 @@ export class GossipController {
       },
       onMembers: options.changes.emitter('members'),
     });
-    this.#seeds = new SeedResolver({
+    this.#seedResolver = new SeedResolver({
       seeds: config.seeds,
       random: Math.random,
       logger,
@@ -154,7 +154,7 @@ export class GossipController {
   /** Rejects with an `LbdError` if lbd cannot listen on the gossip port. */
   async start(): Promise<void> {
     await this.#gossip.start();
-    this.#seeds.start();
+    this.#seedResolver.start();
   }
 
   /**
@@ -162,7 +162,7 @@ export class GossipController {
    * hosts answering ARP until the VIP's lifetime expires.
    */
   async close(why: 'restarting' | 'leaving'): Promise<void> {
-    this.#seeds.close();
+    this.#seedResolver.close();
     clearTimeout(this.#unplacedTimer);
     this.#unplacedTimer = undefined;
     const { ownership } = this.#gossip.election;
@@ -232,17 +232,17 @@ export class GossipController {
   async beforeStop(isRestart: boolean): Promise<'restarting' | 'leaving'> {
     const { drainOnStop } = this.#options.config;
     if (isRestart || (!drainOnStop && !this.#options.drain.isDraining)) return 'restarting';
-    if (drainOnStop && !(await this.#drain(DRAIN_ON_STOP_MS)) && this.#hasStandbys())
+    if (drainOnStop && !(await this.#drainAndWait(DRAIN_ON_STOP_MS)) && this.#hasStandbys())
       this.#options.logger.warn({ limitMs: DRAIN_ON_STOP_MS }, 'gossip.drain-unfinished');
     return this.isDrained ? 'leaving' : 'restarting';
   }
 
   /** Drains this host for a shutdown, and waits up to `limitMs` for its VIPs to move. Resolves with true if all have moved. */
-  async #drain(limitMs: number): Promise<boolean> {
+  async #drainAndWait(limitMs: number): Promise<boolean> {
     const deadline = bootTimeMs() + limitMs;
     // Give up if no other host can take a VIP. Check that only every few polls, because it is slow with thousands of VIPs.
     for (let polls = 0; !this.isDrained && bootTimeMs() < deadline; polls++) {
-      if (polls % POLLS_PER_STANDBY_SEARCH === 0 && !this.#hasStandbys()) break;
+      if (polls % POLLS_PER_STANDBY_CHECK === 0 && !this.#hasStandbys()) break;
       if (polls === 0) this.drainForStop();
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
@@ -264,7 +264,7 @@ export class GossipController {
   }
 
   reconfigure(shared: SharedConfig, pools: readonly PoolConfig[]): void {
-    this.#gossip.detectIpv6(addressesOf(pools));
+    this.#gossip.detectIpv6(firstIpsOf(pools));
     this.#gossip.reconfigure(shared);
   }
 
@@ -275,7 +275,7 @@ export class GossipController {
   /** The election's status without the list of VIP owners, which is slow to compute with thousands of VIPs. */
   overview(): ElectionOverview {
     const now = bootTimeMs();
-    const removed = this.#options.removed();
+    const removed = this.#options.removedMembers();
     const overview = electionOverview(this.election, {
       name: this.#options.daemonConfig.host.name as MemberName,
       draining: this.#options.drain.isDraining,
@@ -327,13 +327,13 @@ export class GossipController {
   /** Values for the gossip metrics. `otherUnplacedCount` counts the VIPs outside the election that no host can serve. Cheap to call. */
   metricValues(otherUnplacedCount: number): GossipSources {
     const claims = this.election.ownership.claims();
-    const own = claims.ownedBy(this.#options.daemonConfig.host.name as MemberName);
+    const ownedVips = claims.ownedBy(this.#options.daemonConfig.host.name as MemberName);
     return {
       election: this.overview(),
       statistics: this.statistics,
       counters: this.#gossip.counters(),
       claimCount: claims.size,
-      ownedVipCount: own.size - countBlocks(own),
+      ownedVipCount: ownedVips.size - countBlocks(ownedVips),
       unplacedVipCount: this.unplacedVips().length + otherUnplacedCount,
       silentVipCount: this.election.ownership.silentVips.count(),
     };
@@ -373,8 +373,8 @@ export class GossipController {
       const text = this.unplacedVips()
         .map(({ ip, reason }) => `${ip} ${reason}`)
         .join();
-      if (text === this.#lastUnplaced) return;
-      this.#lastUnplaced = text;
+      if (text === this.#lastUnplacedText) return;
+      this.#lastUnplacedText = text;
       this.#options.onChange();
     }, UNPLACED_CHECK_MS).unref();
   }
@@ -382,8 +382,8 @@ export class GossipController {
   #updateSeeds(): void {
     const endpoints = [...this.#configuredSeeds, ...this.#discoveredSeeds];
     const text = endpoints.map(({ ip, port }) => `${ip} ${port}`).join();
-    if (text === this.#lastSeeds) return;
-    this.#lastSeeds = text;
+    if (text === this.#lastSeedsText) return;
+    this.#lastSeedsText = text;
     this.#dispatch({ kind: 'seeds', endpoints });
   }
 
@@ -422,6 +422,6 @@ export class GossipController {
 const NO_FORMER_VIPS: ReturnType<MoveLog['formerVipFields']> = { fields: {} };
 
 /** The first IP of each pool range, which is enough to tell which IP families the pools use. */
-function addressesOf(pools: readonly PoolConfig[]): readonly Ip[] {
+function firstIpsOf(pools: readonly PoolConfig[]): readonly Ip[] {
   return pools.flatMap(({ ranges }) => ranges.map(({ first }) => first));
 }

@@ -21,7 +21,7 @@ import type { MemberEffect } from '../../../failover/types.ts';
 import { LINK_LOCAL } from '../../../iface/host/host-subnets.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { IfIndex } from '../../../iface/types.ts';
-import type { WireClaim } from '../../../iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../../iface/wire/wire-claims.ts';
 import { LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
@@ -80,8 +80,8 @@ export class Gossip {
   readonly #layer2: Layer2Driver;
   readonly #transport: Transport;
   /** The host's NICs and addresses at the last `hostChanged()`, compared by identity. */
-  #host: ReturnType<Layer2Driver['host']> | undefined;
-  #nics: ReturnType<Layer2Driver['nics']> | undefined;
+  #lastHostView: ReturnType<Layer2Driver['host']> | undefined;
+  #lastNics: ReturnType<Layer2Driver['nics']> | undefined;
   /**
    * Whether this host gossips its IPv6 subnets. Set once there are IPv6 pools or VIPs, or a NIC without IPv4. Never reset, because a
    * Service keeps its VIP when its pool is removed.
@@ -91,10 +91,10 @@ export class Gossip {
   /** The further IPs that this host gossips, besides its main IP in each subnet. */
   #otherIps: readonly OtherAddress[] = [];
   /** The IPs on which gossip listens if `gossip.bind` is set; otherwise empty. */
-  #listenOn: readonly Ip[];
+  #listenIps: readonly Ip[];
   /** This host's subnets that it does not gossip, and in which it therefore takes no VIPs. */
   #unusedSubnets: readonly OmittedSegment[] = [];
-  readonly #loggedUnused = new Set<SegmentKey>();
+  readonly #warnedSubnets = new Set<SegmentKey>();
   #sharedConfig: SharedConfig;
 
   constructor(options: GossipOptions) {
@@ -107,10 +107,10 @@ export class Gossip {
     this.#usesV6 = hasV6(options.addresses);
     this.#segments = this.#ownSegments();
     this.#otherIps = this.#otherAddresses(this.#segments);
-    this.#listenOn = this.#boundAddresses();
+    this.#listenIps = this.#boundAddresses();
     this.#transport = new Transport({
       ...options.transport,
-      bind: this.#listenOn,
+      bind: this.#listenIps,
       logger,
       state: () => this.election.state(true, bootTimeMs()),
       hello: () => ({ kind: 'hello', from: name, incarnation: this.election.swim.incarnation }),
@@ -130,7 +130,7 @@ export class Gossip {
       takePulses: () => this.#transport.pollPulses(),
       perform: (effect) => this.#perform(effect),
       report: options.onReport,
-      frameReceived: (ifIndex, claim) => this.#onArpOrNdp(ifIndex, claim),
+      frameReceived: (ifIndex, sender) => this.#onArpOrNdp(ifIndex, sender),
     };
     this.election = failover.join(
       {
@@ -141,7 +141,7 @@ export class Gossip {
         random,
         restored,
         pulseKey,
-        references: (ifIndex, subnet) => this.#references({ ifIndex, segment: { subnet } }),
+        references: (ifIndex, subnet) => this.#referenceIps({ ifIndex, segment: { subnet } }),
         keyMismatchOf: (member) => refusalOf(member, this.keyRejecters(), this.rejectedSenders()),
         isForwardedTo: options.needsDeadMember,
         lacksNftRules: options.lacksRules,
@@ -153,7 +153,7 @@ export class Gossip {
   /** Rejects with an `LbdError` if lbd cannot listen on the gossip port. */
   async start(): Promise<void> {
     const { bind, transport } = this.#options;
-    if (bind.length > 0 && this.#listenOn.length === 0) {
+    if (bind.length > 0 && this.#listenIps.length === 0) {
       const wanted = bind.map(formatPrefix).join(', ');
       const message = `cannot listen on port ${transport.port}: expected an address of this host in ${wanted} (gossip.bind), got none`;
       throw new LbdError('gossip.bind-failed', message, { fields: { bind: wanted } });
@@ -173,14 +173,14 @@ export class Gossip {
    * Passes ARP or NDP packets from a gateway or `gossip.reference` IP to the election, to show that this host is not isolated.
    * Any packet proves that the NIC receives. A reply also proves that it sends.
    */
-  #onArpOrNdp(ifIndex: IfIndex, claim: WireClaim): void {
-    if (claim.kind !== 'has') return;
+  #onArpOrNdp(ifIndex: IfIndex, sender: ArpNdpSender): void {
+    if (sender.kind !== 'has') return;
     // Return early: most ARP and NDP packets are not from a gateway or a `gossip.reference` IP.
-    if (!(this.#options.reference ?? this.#layer2.gateways(ifIndex)).includes(claim.ip)) return;
+    if (!(this.#options.reference ?? this.#layer2.gateways(ifIndex)).includes(sender.ip)) return;
     for (const [key, own] of this.#segments) {
-      if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(claim.ip)) continue;
-      if (!this.#references(own).includes(claim.ip)) continue;
-      const isReply = claim.isReply === true;
+      if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(sender.ip)) continue;
+      if (!this.#referenceIps(own).includes(sender.ip)) continue;
+      const isReply = sender.isReply === true;
       this.#options.failover.dispatch({ kind: 'reference-heard', segment: key, isReply });
     }
   }
@@ -188,18 +188,18 @@ export class Gossip {
   /** Gossips changes to the host's NICs or IPs. Usually there are none, because every VIP renewal also calls this. */
   hostChanged(): void {
     const [host, nics] = [this.#layer2.host(), this.#layer2.nics()];
-    if (host === this.#host && nics === this.#nics) return;
-    this.#host = host;
-    this.#nics = nics;
+    if (host === this.#lastHostView && nics === this.#lastNics) return;
+    this.#lastHostView = host;
+    this.#lastNics = nics;
     const segments = this.#ownSegments();
     const listenOn = this.#boundAddresses();
     const others = this.#otherAddresses(segments);
     const isSame =
-      segmentsText(segments) === segmentsText(this.#segments) && String(listenOn) === String(this.#listenOn);
+      segmentsText(segments) === segmentsText(this.#segments) && String(listenOn) === String(this.#listenIps);
     if (isSame && JSON.stringify(others) === JSON.stringify(this.#otherIps)) return;
     this.#segments = segments;
     this.#otherIps = others;
-    this.#listenOn = listenOn;
+    this.#listenIps = listenOn;
     this.#updateTransport();
     this.announce();
   }
@@ -208,7 +208,7 @@ export class Gossip {
   detectIpv6(addresses: Iterable<Ip>): void {
     if (this.#usesV6 || !hasV6(addresses)) return;
     this.#usesV6 = true;
-    this.#host = undefined;
+    this.#lastHostView = undefined;
     this.hostChanged();
   }
 
@@ -260,16 +260,16 @@ export class Gossip {
 
   #probeReferences(key: SegmentKey): void {
     const own = this.#segments.get(key);
-    if (own !== undefined) this.#layer2.sendRequests(own.ifIndex, this.#references(own));
+    if (own !== undefined) this.#layer2.sendRequests(own.ifIndex, this.#referenceIps(own));
   }
 
-  #references({ segment, ifIndex }: { segment: Pick<Segment, 'subnet'>; ifIndex: IfIndex }): readonly Ip[] {
+  #referenceIps({ segment, ifIndex }: { segment: Pick<Segment, 'subnet'>; ifIndex: IfIndex }): readonly Ip[] {
     return referencesOf(segment.subnet, this.#options.reference, this.#layer2.gateways(ifIndex));
   }
 
   /** This host's gossip IP. Prefers an IP within `gossip.bind`, then one in a gossiped subnet. */
-  #ownAddress(segments: readonly Segment[]): Ip {
-    return this.#listenOn[0] ?? segments[0]?.ip ?? this.#routableIps()[0] ?? LOOPBACK;
+  #gossipIp(segments: readonly Segment[]): Ip {
+    return this.#listenIps[0] ?? segments[0]?.ip ?? this.#routableIps()[0] ?? LOOPBACK;
   }
 
   /** This host's IPs that lie in the subnets of `gossip.bind`, in the order of that list. */
@@ -297,8 +297,8 @@ export class Gossip {
     this.#unusedSubnets = omitted;
     for (const { segment, why } of omitted) {
       const subnet = segmentKey(segment.subnet);
-      if (this.#loggedUnused.has(subnet)) continue;
-      this.#loggedUnused.add(subnet);
+      if (this.#warnedSubnets.has(subnet)) continue;
+      this.#warnedSubnets.add(subnet);
       logger.warn({ subnet, ip: segment.ip, why }, 'gossip.subnet.absent');
     }
     return segments;
@@ -307,14 +307,14 @@ export class Gossip {
   #updateTransport(): void {
     const segments = [...this.#segments.values()].map(({ segment }) => segment);
     if (this.#options.bind.length === 0) this.#transport.setSegments(segments);
-    else this.#transport.setSegments(segments, this.#listenOn);
+    else this.#transport.setSegments(segments, this.#listenIps);
   }
 
   #ownMeta(): OwnMeta {
     const { drained, isBooting } = this.#options;
     const protectedIps = this.#options.protectedIps();
     const { port, node, version, weight } = this.#options.meta;
-    const ip = this.#ownAddress(Array.from(this.#segments.values(), ({ segment }) => segment));
+    const ip = this.#gossipIp(Array.from(this.#segments.values(), ({ segment }) => segment));
     const [segments, others] = [this.#segments, this.#otherIps];
     const boot = isBooting() ? { isBooting: true } : {};
     const endpoint = { ip, port };

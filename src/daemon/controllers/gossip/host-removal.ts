@@ -15,7 +15,7 @@ import { type ForgetStatus, STATUS_VERSION } from '../../types.ts';
 /** How long a host gossips an `lbctl forget` request, so that hosts that are rebooting receive it too. */
 export const REQUEST_TTL_MS = 3_600_000;
 /** How long metrics list a removed member. The Prometheus alert for dead hosts looks back this far, and must skip removed ones. */
-const REMOVED_TTL_MS = 24 * 3_600_000;
+const REMOVED_MEMBER_TTL_MS = 24 * 3_600_000;
 
 export type HostRemovalOptions = {
   readonly host: Pick<HostConfig, 'name' | 'node'>;
@@ -96,7 +96,7 @@ export class HostRemoval {
   /** Removes the members that any host was asked to forget, or whose Node was deleted. Call this about once a second. */
   update(): void {
     const { host, addresses, isDeleted, onChange } = this.#options;
-    this.#expire();
+    this.#dropExpired();
     const members = [...(this.#options.members()?.values() ?? [])];
     const running = members.filter(({ state }) => isLive(state));
     const senders = running.filter(({ name, meta }) => name !== host.name && tagsOf(meta).hasForgetRequests);
@@ -124,11 +124,11 @@ export class HostRemoval {
     this.#options.removeMember(name);
     if (this.#options.members()?.has(name) !== false) return;
     this.#removedMembers.delete(name);
-    this.#removedMembers.set(name, after(this.#options.now(), REMOVED_TTL_MS));
+    this.#removedMembers.set(name, after(this.#options.now(), REMOVED_MEMBER_TTL_MS));
     this.#options.logger.info({ member: name, reason }, 'gossip.removed');
   }
 
-  #expire(): void {
+  #dropExpired(): void {
     const now = this.#options.now();
     for (const [name, until] of this.#removedMembers) {
       if (now < until && this.#removedMembers.size <= MAX_MEMBERS) break;

@@ -7,7 +7,7 @@ import type { LogSubjects } from '../../../lib/log/log-subjects.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Instant } from '../../../lib/time.ts';
 
-const BATCH_MS = 1_000;
+const BATCH_WINDOW_MS = 1_000;
 /** The most VIP moves in one log entry. journald accepts 1,024 fields per entry, and each VIP and each Service takes one. */
 export const MOVES_PER_EVENT = 500;
 /** The most batches of moves that wait to be logged; enough for all layer 2 VIPs. Beyond that, the oldest is logged at once. */
@@ -31,10 +31,10 @@ type Batch = { readonly key: string; readonly timer: NodeJS.Timeout; readonly mo
 
 export class MoveLog {
   readonly #options: MoveLogOptions;
-  readonly #batches = new Set<Batch>();
+  readonly #pendingBatches = new Set<Batch>();
   /** The batches that have room for more moves, by their `key`. */
   readonly #openBatches = new Map<string, Batch>();
-  readonly #lastMoves = new Map<Ip, Move>();
+  readonly #lastMoveByVip = new Map<Ip, Move>();
 
   constructor(options: MoveLogOptions) {
     this.#options = options;
@@ -46,10 +46,10 @@ export class MoveLog {
       const { moves: batchMoves } = this.#openBatches.get(key) ?? this.#startBatch(key);
       batchMoves.push(move);
       if (batchMoves.length === MOVES_PER_EVENT) this.#openBatches.delete(key);
-      this.#lastMoves.delete(move.ip);
-      this.#lastMoves.set(move.ip, move);
-      const [oldest] = this.#lastMoves.size > MAX_REMEMBERED_MOVES ? this.#lastMoves.keys() : [];
-      if (oldest !== undefined) this.#lastMoves.delete(oldest);
+      this.#lastMoveByVip.delete(move.ip);
+      this.#lastMoveByVip.set(move.ip, move);
+      const [oldest] = this.#lastMoveByVip.size > MAX_REMEMBERED_MOVES ? this.#lastMoveByVip.keys() : [];
+      if (oldest !== undefined) this.#lastMoveByVip.delete(oldest);
     }
   }
 
@@ -58,8 +58,8 @@ export class MoveLog {
     readonly fields: Readonly<Record<string, unknown>>;
     readonly about?: LogSubjects;
   } {
-    const movedAway = [...this.#lastMoves.values()].filter(({ from }) => from === member);
-    for (const { ip } of movedAway) this.#lastMoves.delete(ip);
+    const movedAway = [...this.#lastMoveByVip.values()].filter(({ from }) => from === member);
+    for (const { ip } of movedAway) this.#lastMoveByVip.delete(ip);
     // Skip VIPs that have moved again or lost their Service since.
     const moves = movedAway.filter(({ ip, to }) => this.#options.ownerOf(ip) === to);
     if (moves.length === 0) return { fields: {} };
@@ -67,30 +67,30 @@ export class MoveLog {
     const vipFields = moves.length === 1 ? { address: moves[0]?.ip } : { addresses: moves.length };
     return {
       fields: { ...vipFields, owners },
-      about: { ...this.#subjects(moves.slice(0, MOVES_PER_EVENT)), members: [member, ...owners] },
+      about: { ...this.#logSubjectsOf(moves.slice(0, MOVES_PER_EVENT)), members: [member, ...owners] },
     };
   }
 
   /** Logs all moves that are still waiting in batches. */
   close(): void {
-    for (const batch of [...this.#batches]) this.#write(batch);
+    for (const batch of [...this.#pendingBatches]) this.#logBatch(batch);
   }
 
   #startBatch(key: string): Batch {
-    const [oldest] = this.#batches.size === MAX_BATCHES ? this.#batches : [];
-    if (oldest !== undefined) this.#write(oldest);
-    const delayMs = BATCH_MS + this.#batches.size * BATCH_GAP_MS;
-    const timer = setTimeout(() => this.#write(batch), delayMs).unref();
+    const [oldest] = this.#pendingBatches.size === MAX_BATCHES ? this.#pendingBatches : [];
+    if (oldest !== undefined) this.#logBatch(oldest);
+    const delayMs = BATCH_WINDOW_MS + this.#pendingBatches.size * BATCH_GAP_MS;
+    const timer = setTimeout(() => this.#logBatch(batch), delayMs).unref();
     const batch: Batch = { key, timer, moves: [] };
-    this.#batches.add(batch);
+    this.#pendingBatches.add(batch);
     this.#openBatches.set(key, batch);
     return batch;
   }
 
-  #write(batch: Batch): void {
+  #logBatch(batch: Batch): void {
     const { key, timer, moves } = batch;
     clearTimeout(timer);
-    this.#batches.delete(batch);
+    this.#pendingBatches.delete(batch);
     if (this.#openBatches.get(key) === batch) this.#openBatches.delete(key);
     const [first] = moves;
     if (first === undefined) return;
@@ -106,10 +106,10 @@ export class MoveLog {
       ...(count > MAX_LISTED_VIPS && { more: count - MAX_LISTED_VIPS }),
       agoMs: Math.round(this.#options.now() - at),
     };
-    this.#options.logger.info(fields, 'gossip.moved', { ...this.#subjects(moves), members: [from, to] });
+    this.#options.logger.info(fields, 'gossip.moved', { ...this.#logSubjectsOf(moves), members: [from, to] });
   }
 
-  #subjects(moves: readonly Move[]): LogSubjects {
+  #logSubjectsOf(moves: readonly Move[]): LogSubjects {
     const ips = new Set(moves.map(({ ip }) => ip));
     return { addresses: [...ips], services: this.#options.servicesOf(ips).slice(0, MOVES_PER_EVENT) };
   }

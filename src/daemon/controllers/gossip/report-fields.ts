@@ -14,8 +14,8 @@ export function reportFields(
   const { kind, ...fields } = report;
   if ('member' in report) {
     const { member } = report;
-    const refusal = kind === 'died' ? election.ownership.inspect().keyMismatchOf(member) : undefined;
-    const cause = isDueToRestart(report, election) ? 'restarting' : refusal;
+    const keyMismatch = kind === 'died' ? election.ownership.inspect().keyMismatchOf(member) : undefined;
+    const cause = isDueToRestart(report, election) ? 'restarting' : keyMismatch;
     return { member: member.name, incarnation: member.incarnation, ...(cause && { cause }) };
   }
   if (report.kind !== 'verdict') return fields;
@@ -24,7 +24,7 @@ export function reportFields(
   return { name, silence: { why, silentMs: Math.round(now - silence.lastSeenAt) } };
 }
 
-const WARNINGS: ReadonlySet<Report['kind']> = new Set([
+const WARNING_KINDS: ReadonlySet<Report['kind']> = new Set([
   'suspected',
   'died',
   'name-conflict',
@@ -38,7 +38,7 @@ const WARNINGS: ReadonlySet<Report['kind']> = new Set([
 
 /** The log level of an election event. Missing heartbeats from a member that announced a restart are only `info`. */
 export function reportLevel(report: Report, election: ElectionParts): 'warn' | 'info' {
-  return WARNINGS.has(report.kind) && !isDueToRestart(report, election) ? 'warn' : 'info';
+  return WARNING_KINDS.has(report.kind) && !isDueToRestart(report, election) ? 'warn' : 'info';
 }
 
 function isDueToRestart(report: Report, { swim, detector }: ElectionParts): boolean {

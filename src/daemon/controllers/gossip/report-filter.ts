@@ -19,7 +19,7 @@ export class ReportFilter {
   readonly #options: ReportFilterOptions;
   #lastFailure: { readonly text: string; readonly at: Instant } | undefined;
   /** Timers that delay `udp-lost` log lines. Bounded, because there is one per subnet and directly monitored member. */
-  readonly #timers = new Map<string, NodeJS.Timeout>();
+  readonly #udpLostTimers = new Map<string, NodeJS.Timeout>();
 
   constructor(options: ReportFilterOptions) {
     this.#options = options;
@@ -30,11 +30,11 @@ export class ReportFilter {
     if (report.kind === 'udp-lost') {
       const key = `${report.name} ${report.segment}`;
       const confirm = () => {
-        this.#timers.delete(key);
+        this.#udpLostTimers.delete(key);
         if (isUdpLost(report.name, report.segment)) log(report);
       };
-      clearTimeout(this.#timers.get(key));
-      this.#timers.set(key, setTimeout(confirm, UDP_LOST_MS).unref());
+      clearTimeout(this.#udpLostTimers.get(key));
+      this.#udpLostTimers.set(key, setTimeout(confirm, UDP_LOST_MS).unref());
       return;
     }
     if (report.kind === 'verdict') {
@@ -46,6 +46,6 @@ export class ReportFilter {
   }
 
   close(): void {
-    for (const timer of this.#timers.values()) clearTimeout(timer);
+    for (const timer of this.#udpLostTimers.values()) clearTimeout(timer);
   }
 }

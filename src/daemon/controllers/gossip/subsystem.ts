@@ -106,7 +106,7 @@ function join(
       isStopping: hostWatches.drain.isForStop,
       hasCiliumProxy: hostWatches.ciliumNodes().has(currentConfig().host.node),
     }),
-    removed: () => removal.removed,
+    removedMembers: () => removal.removed,
     needsDeadMember: features.needsDeadMember,
     lacksRules: features.lacksRules,
     servicesOf: (ips) => servicesUsing(ips, reconcilerSubsystem.reconciler.vipPlan),

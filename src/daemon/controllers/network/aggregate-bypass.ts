@@ -23,7 +23,7 @@ export type AggregateBypassOptions = {
   /** Brings the kernel's routing rules in line with `wanted()`. Returns a promise, or undefined if they already match. */
   readonly syncRules: () => Promise<void> | undefined;
   /** The aggregate prefixes whose routing rules the kernel rejected. */
-  readonly rejected: () => readonly Prefix[];
+  readonly rejectedAggregates: () => readonly Prefix[];
 };
 
 /** Routing an aggregate prefix to `kube-lb0` hides other machines in that prefix. This computes routing rules that keep them reachable. */
@@ -49,7 +49,7 @@ export class AggregateBypass {
     const { rtnetlink, syncRules } = this.#options;
     this.#plannedAggregates = aggregates;
     this.#dummyLinkName = link;
-    const all = this.#aggregates();
+    const all = this.#allAggregates();
     this.#excessAggregates = aggregatesOverLimit(all);
     const reading = rtnetlink.trackAggregates(all) ?? this.#pendingRouteRead;
     if (reading !== undefined) {
@@ -69,7 +69,7 @@ export class AggregateBypass {
     if (this.#plannedAggregates === undefined || this.#pendingRouteRead !== undefined) return undefined;
     const { config, host, isHostIp, rtnetlink } = this.#options;
     const { links, routes, daemonNextHops = [], coveringRoutes = [] } = rtnetlink.observed();
-    const aggregates = this.#aggregates();
+    const aggregates = this.#allAggregates();
     if (aggregates.length === 0) return { rules: [], routes: [] };
     const routers = daemonNextHops.filter(({ gateway }) => !isHostIp(gateway));
     const byRoutes = routerNicsOf(
@@ -87,7 +87,7 @@ export class AggregateBypass {
 
   /** The aggregates without bypass rules. Routing them would make other machines inside them unreachable. */
   get withoutRules(): readonly Prefix[] {
-    return [...this.#excessAggregates, ...this.#options.rejected()];
+    return [...this.#excessAggregates, ...this.#options.rejectedAggregates()];
   }
 
   /** An error text if this host has too many aggregates; otherwise undefined. Status shows it after the word "cannot". */
@@ -98,7 +98,7 @@ export class AggregateBypass {
   }
 
   /** The aggregates that need routing rules: those of the `VipPlan`, and old ones whose route is still in the kernel. */
-  #aggregates(): readonly Prefix[] {
+  #allAggregates(): readonly Prefix[] {
     const all = [...(this.#plannedAggregates ?? []), ...routedAggregates(this.#options.rtnetlink.observed())];
     return [...new Map(all.map((prefix) => [formatPrefix(prefix), prefix])).values()];
   }

@@ -26,9 +26,9 @@ export type NicWatchOptions = {
 /** Reports broken NICs that this host needs, and lost default routes. These are often the root cause of other problems. */
 export class NicWatch implements Controller {
   readonly #options: NicWatchOptions;
-  readonly #health: NicHealth;
+  readonly #nicHealth: NicHealth;
   readonly #defaultRoutes = new DefaultRouteMemory();
-  #pools: Config['pools'];
+  #servingPools: Config['pools'];
   /** The configured pools, compared by identity to detect a reload. */
   #configuredPools: Config['pools'];
   /** The host's NICs and addresses as `NicHealth` last saw them, to skip updates without a change. */
@@ -36,18 +36,18 @@ export class NicWatch implements Controller {
 
   constructor(options: NicWatchOptions) {
     this.#options = options;
-    this.#pools = servingPools(options.config);
+    this.#servingPools = servingPools(options.config);
     this.#configuredPools = options.config.pools;
-    this.#health = new NicHealth(options.previousNics);
+    this.#nicHealth = new NicHealth(options.previousNics);
   }
 
   /** After a reload, forgets which NICs and routes were needed, because an operator may have retired one. */
   reconfigure(config: PoolsConfig): void {
-    this.#pools = servingPools(config);
+    this.#servingPools = servingPools(config);
     this.#lastView = undefined;
     if (config.pools === this.#configuredPools) return;
     this.#configuredPools = config.pools;
-    this.#health.forget();
+    this.#nicHealth.forget();
     this.#defaultRoutes.forget();
   }
 
@@ -59,7 +59,7 @@ export class NicWatch implements Controller {
   faultProblems(): readonly Problem[] {
     const host = this.#refresh();
     const { links } = this.#options.observed();
-    const faultProblems = this.#health.faults(host);
+    const faultProblems = this.#nicHealth.faults(host);
     // Do not report a lost route separately if its NIC is broken: the kernel drops a NIC's routes with its last address.
     const lostRoutes = this.#defaultRoutes
       .lost(this.#options.now())
@@ -85,9 +85,9 @@ export class NicWatch implements Controller {
     if (host === this.#lastView) return host;
     this.#lastView = host;
     const inUse = new Set(interfacesInUse(host));
-    this.#health.update(
+    this.#nicHealth.update(
       host,
-      (nic) => (inUse.has(nic) && servesPool(nic.subnets, this.#pools)) || this.#hasDefaultRoute(nic),
+      (nic) => (inUse.has(nic) && servesPool(nic.subnets, this.#servingPools)) || this.#hasDefaultRoute(nic),
     );
     return host;
   }

@@ -52,11 +52,11 @@ type PendingProbe = { readonly ip: Ip; readonly origin: ProbeOrigin; readonly ma
 
 export class ProbeRequests {
   readonly #options: ProbeRequestsOptions;
-  readonly #pending = new Set<PendingProbe>();
+  readonly #pendingProbes = new Set<PendingProbe>();
   #queuedCount = 0;
   /** Resolves when the previous probe has been sent. */
   #queueTail: Promise<void> = Promise.resolve();
-  #nextAt: Instant = instant(0);
+  #nextProbeAt: Instant = instant(0);
 
   constructor(options: ProbeRequestsOptions) {
     this.#options = options;
@@ -69,21 +69,21 @@ export class ProbeRequests {
     if (this.#queuedCount >= MAX_QUEUED_PROBES)
       throw new ControlRefusal(409, 'too many probes are queued: try again in a few seconds');
     this.#queuedCount += 1;
-    const slot = this.#queueTail.then(() => this.#awaitRateLimit());
-    this.#queueTail = slot;
-    await slot;
+    const rateLimitWait = this.#queueTail.then(() => this.#awaitRateLimit());
+    this.#queueTail = rateLimitWait;
+    await rateLimitWait;
     this.#queuedCount -= 1;
     // Select the NIC again, because the host may have changed while the probe was queued.
     const origin = originOf(ip);
     const pending: PendingProbe = { ip, origin, macs: new Set() };
-    this.#pending.add(pending);
+    this.#pendingProbes.add(pending);
     try {
       const failure = send(origin.nic, requestFrame(origin.nic.mac, origin.source, ip));
       if (failure !== undefined)
         throw new ControlRefusal(409, `cannot send the probe on ${origin.nic.name}: ${failure}`);
       await wait(REPLY_WAIT_MS);
     } finally {
-      this.#pending.delete(pending);
+      this.#pendingProbes.delete(pending);
     }
     return describe(ip, origin, [...pending.macs]);
   }
@@ -93,11 +93,11 @@ export class ProbeRequests {
    * NDP reply for a VIP that this host does not hold stays visible, because it may answer one of lbd's regular probes.
    */
   handleReply(message: ArpMessage | NdMessage): boolean {
-    if (this.#pending.size === 0) return false;
+    if (this.#pendingProbes.size === 0) return false;
     const reply = replyIn(message);
     if (reply === undefined) return false;
     let mustHide = false;
-    for (const { ip, origin, macs } of this.#pending) {
+    for (const { ip, origin, macs } of this.#pendingProbes) {
       if (reply.ip !== ip || reply.to !== origin.source) continue;
       if (macs.size < MAX_REPLIES) macs.add(reply.mac);
       mustHide ||= message.kind === 'arp' || origin.isHere;
@@ -107,8 +107,8 @@ export class ProbeRequests {
 
   async #awaitRateLimit(): Promise<void> {
     const { now, wait } = this.#options;
-    while (now() < this.#nextAt) await wait(Math.max(1, this.#nextAt - now()));
-    this.#nextAt = after(now(), 1_000 / PROBES_PER_SECOND);
+    while (now() < this.#nextProbeAt) await wait(Math.max(1, this.#nextProbeAt - now()));
+    this.#nextProbeAt = after(now(), 1_000 / PROBES_PER_SECOND);
   }
 }
 

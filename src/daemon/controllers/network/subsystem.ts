@@ -4,7 +4,7 @@ import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
 import { Wire } from '../../../iface/io/wire.ts';
-import { wireClaimOf } from '../../../iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../../../iface/wire/wire-claims.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { staticAddresses } from '../../plan/static-addresses.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';
@@ -28,8 +28,8 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   const wire: Wire = new Wire({
     logger,
     onFrame: (ifIndex, message, at, hasWaited) => {
-      if (probeRequests.handleReply(message)) failover.replyReceived(ifIndex, wireClaimOf(message), at);
-      else failover.frameReceived(ifIndex, wireClaimOf(message), at, hasWaited);
+      if (probeRequests.handleReply(message)) failover.replyReceived(ifIndex, arpNdpSenderOf(message), at);
+      else failover.frameReceived(ifIndex, arpNdpSenderOf(message), at, hasWaited);
     },
   });
   const lifetimeMs = () => failover.layer2Driver.lifetimeMs();

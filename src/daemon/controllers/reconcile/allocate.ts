@@ -32,7 +32,7 @@ import type { CommonDeps } from './types.ts';
 /** How many free IPs per pool and family are probed in advance, so that a burst of new Services does not wait for ARP or NDP. */
 const PROBE_AHEAD_COUNT = 16;
 /** A host that is not the allocator predicts the VIPs of at most this many new Services, to probe them in advance. */
-const MAX_PREDICTIONS = 32;
+const MAX_PREDICTED_SERVICES = 32;
 
 type IpamInput = Parameters<Reassignments['allocate']>[0];
 
@@ -68,7 +68,7 @@ export class AllocateStage {
   /** The allocation that is currently valid; undefined while a new one is being computed. */
   current: Reconciliation | undefined;
   /** The last completed allocation. It stays readable while the next one is being computed. */
-  last: Omit<AllocationRun, 'outlook'> & Partial<AllocationRun> = {
+  last: Omit<AllocationRun, 'usageAndProbes'> & Partial<AllocationRun> = {
     allocations: [],
     leftAlone: [],
     ledger: new Ledger(compilePools([]), () => undefined),
@@ -141,7 +141,7 @@ export class AllocateStage {
   /** How much of each pool is in use, and which unallocated IPs are blocked. */
   poolUsage(): readonly PoolUsage[] {
     const { hostAddresses, protectedAddresses } = this.#deps;
-    const usage = hostAddresses.withHostAddresses(this.last.outlook?.().usage ?? []);
+    const usage = hostAddresses.withHostAddresses(this.last.usageAndProbes?.().usage ?? []);
     return this.#poolOverlaps.withProtectedAddresses(usage, protectedAddresses.list(), this.last.ledger);
   }
 
@@ -179,16 +179,16 @@ export class AllocateStage {
       // Do not report a host's IP as protected, even if it is a gossip seed. `hostOf` gives a better error, which names the host.
       protectionOf: (ip, isExempt) =>
         hostAddresses.whyHostOwned(ip) === undefined ? protectedAddresses.of(ip, isExempt) : undefined,
-      ...(mayAllocate && { lateConflictOf: (service: Service, ip: Ip) => this.#conflictOf(service, ip) }),
+      ...(mayAllocate && { lateConflictOf: (service: Service, ip: Ip) => this.#whyMustRelease(service, ip) }),
       // Use the Services' remembered VIPs only after the Services are listed. Before that, lbd keeps all of its VIPs anyway.
       ...(isListed && formerAddresses.lookups),
       probeAheadCount: PROBE_AHEAD_COUNT,
-      ...(!cluster.isAllocator() && { maxChoices: MAX_PREDICTIONS }),
+      ...(!cluster.isAllocator() && { maxChoices: MAX_PREDICTED_SERVICES }),
     };
   }
 
   /** Why the Service must release `ip`; undefined if it may keep it. Only a host IP or a newly allocated VIP can be revoked this way. */
-  #conflictOf(service: Service, ip: Ip): string | undefined {
+  #whyMustRelease(service: Service, ip: Ip): string | undefined {
     const lossReason = this.#deps.hostPool.lossReasonOf(service, ip);
     if (lossReason !== undefined) return lossReason;
     if (!this.#statusWrites.isNewVip(service, ip) || !this.isUsedByNonMember(ip)) return undefined;

@@ -78,7 +78,7 @@ export class PlacementStage {
   unservedServices: readonly UnservedService[] = [];
   readonly #deps: PlacementDeps;
   readonly #pools: () => Pools;
-  readonly #everStaticIps = new Set<Ip>();
+  readonly #staticIpsSinceStart = new Set<Ip>();
 
   constructor(deps: PlacementDeps, pools: () => Pools) {
     this.#pools = pools;
@@ -86,19 +86,19 @@ export class PlacementStage {
   }
 
   /** Builds the `VipPlan`. Returns undefined if lbd does not know the Services or Nodes yet; the host then keeps its VIPs. */
-  *placeVips({ plan, outlook }: Reconciliation): Steps<VipPlan | undefined> {
+  *placeVips({ plan, usageAndProbes }: Reconciliation): Steps<VipPlan | undefined> {
     const { cluster, config, hostAddresses } = this.#deps;
     const statics = staticAddresses(config().addresses);
     const source = vipSourceOf({
-      hasServices: cluster.synced(),
+      areServicesListed: cluster.synced(),
       hasCachedServices: cluster.services().size > 0,
-      hasNodes: hostAddresses.nodesAnswered || cluster.isLegacyServiceCache(),
+      areNodesKnown: hostAddresses.nodesAnswered || cluster.isLegacyServiceCache(),
     });
     // VIPs of `[[address]]` do not wait for the API server: one of them may be the control plane VIP.
-    if (source === 'none' && statics.size + this.#everStaticIps.size === 0) return undefined;
+    if (source === 'none' && statics.size + this.#staticIpsSinceStart.size === 0) return undefined;
     const serviceVips =
       source === 'list' ? plan.desired : this.#withHeldVips(source === 'cache' ? plan.desired : []);
-    for (const ip of statics.keys()) this.#everStaticIps.add(ip);
+    for (const ip of statics.keys()) this.#staticIpsSinceStart.add(ip);
     const { free: desired, withheld } = hostAddresses.withhold(withStaticVips(serviceVips, statics), (ip) =>
       statics.has(ip),
     );
@@ -110,7 +110,7 @@ export class PlacementStage {
       previous: this.vipPlan,
       desired,
       withheld,
-      candidates: () => (source === 'none' ? [] : outlook().probeAhead),
+      ipsToProbe: () => (source === 'none' ? [] : usageAndProbes().probeAhead),
     });
     this.unservedServices = eligibility.unserved;
     return this.vipPlan;
@@ -118,13 +118,13 @@ export class PlacementStage {
 
   /** Whether the VIP is in `[[address]]`, or has been since lbd started. */
   wasStatic(ip: Ip): boolean {
-    return this.#everStaticIps.has(ip) || staticAddresses(this.#deps.config().addresses).has(ip);
+    return this.#staticIpsSinceStart.has(ip) || staticAddresses(this.#deps.config().addresses).has(ip);
   }
 
   /** Whether an unplanned VIP may be removed before the Services are listed. True if it was in `[[address]]`, or without a cluster. */
   mayRemoveUnplanned(ip: Ip): boolean {
     const { cluster } = this.#deps;
-    return this.#everStaticIps.has(ip) || (!cluster.hasKubeconfig && cluster.services().size === 0);
+    return this.#staticIpsSinceStart.has(ip) || (!cluster.hasKubeconfig && cluster.services().size === 0);
   }
 
   /** Adds the layer 2 VIPs that this host holds to `desired`. A VIP must not be removed just because the Service cache on disk lacks it. */
@@ -199,7 +199,7 @@ function findEligibleNodes(
     isSpread: (ip, users) => !vipModes.isRouted(ip) && features.isSpread(ip, users),
     ciliumNodes: deps.ciliumNodes(),
     usableNodes,
-    fresh: isComplete && endpointsSynced && cluster.reachable,
+    isFresh: isComplete && endpointsSynced && cluster.reachable,
     isForEgress: (service) => features.isForEgress(service),
     ...nodeExclusions(gossip),
     // Without gossip this host cannot know whether lbd runs elsewhere, so it keeps its VIPs even if its Node is unhealthy.
@@ -218,7 +218,7 @@ function hostInputs(
   { config, election, services, nodes, endpointsSynced, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
   eligibility: ServiceEligibility,
-): Omit<VipPlanInput, 'previous' | 'desired' | 'withheld' | 'candidates'> {
+): Omit<VipPlanInput, 'previous' | 'desired' | 'withheld' | 'ipsToProbe'> {
   const { cluster, addressChecks, protectedAddresses, outages, now } = deps;
   const { name, node } = config.host;
   const usedVips = new Set(desired.map(({ ip }) => ip));
@@ -229,13 +229,14 @@ function hostInputs(
         usedVips.has(ip),
       );
   const hasCalico = endpointsSynced ? nodes.values().some((each) => each.hasCalico === true) : undefined;
-  const checked = deps.kubeProxyHealth?.withReadiness(eligibility, desired, services, nodes) ?? eligibility;
+  const withProxyState =
+    deps.kubeProxyHealth?.withReadiness(eligibility, desired, services, nodes) ?? eligibility;
   const neverPassed = election === undefined ? addressChecks.neverPassedVips() : undefined;
   let routedIps: ReadonlySet<Ip> | undefined;
   return {
     wanted: neverPassed
-      ? { ...checked, unready: new Map([...(checked.unready ?? []), ...neverPassed]) }
-      : checked,
+      ? { ...withProxyState, unready: new Map([...(withProxyState.unready ?? []), ...neverPassed]) }
+      : withProxyState,
     unhealthyNodes: eligibility.unhealthyForRouted,
     checkStates: addressChecks.advertised(),
     outage: outages.outage,

@@ -71,7 +71,7 @@ export class ReportStage {
     yield;
     for (const note of hostAddresses.events()) cluster.event(note);
     const election = this.#deps.election();
-    const mayHaveUnseenOwner = this.#unseenOwnerTest();
+    const mayHaveUnseenOwner = this.#unseenOwnerCheck();
     const unplaced = [
       ...(election ? unplacedLayer2Vips(election, now()) : []),
       ...unplacedVips(vipPlan, routed, this.#serviceEndpointsForBgp()),
@@ -108,7 +108,7 @@ export class ReportStage {
       owners: election && ownerLookup(election, now()),
       unserved: placement.unservedServices,
       locateHostVip: hostPool.whereIs,
-      mayHaveHiddenOwner: this.#unseenOwnerTest(),
+      mayHaveHiddenOwner: this.#unseenOwnerCheck(),
     };
     const locationOf = (ip: Ip, { key }: Service) => whereIs(ip, key, locations);
     const egressConditionOf = features.egressConditions();
@@ -127,17 +127,17 @@ export class ReportStage {
   }
 
   /** Returns a function that checks whether an unreachable host may still serve a VIP. lbd does not report such a VIP as unserved. */
-  #unseenOwnerTest(): (ip: Ip) => boolean {
+  #unseenOwnerCheck(): (ip: Ip) => boolean {
     const { cluster, config, layer2 } = this.#deps;
     const election = this.#deps.election();
     const wanted = this.#stages.placement.vipPlan?.wanted;
     if (election === undefined || wanted === undefined) return (ip) => layer2.isStillServed(ip);
-    const unreachable = possiblyServingNodes(election, config().host.name, cluster.nodes()).difference(
+    const unreachableNodes = possiblyServingNodes(election, config().host.name, cluster.nodes()).difference(
       wanted.excludedNodes,
     );
     return (ip) => {
       const { nodes, choice } = wanted.addresses.get(ip) ?? {};
-      const suspects = nodes?.intersection(unreachable) ?? unreachable;
+      const suspects = nodes?.intersection(unreachableNodes) ?? unreachableNodes;
       return (
         layer2.isStillServed(ip) || (suspects.size > 0 && allowsAnyNode(choice, wanted.labels, suspects))
       );

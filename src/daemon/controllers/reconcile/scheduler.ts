@@ -7,7 +7,7 @@ const CPU_ALLOWANCE_MS = 20;
 /** When reconciliations run back to back, the next one waits this many times their CPU time. */
 const BACKOFF_FACTOR = 7;
 /** A burst of more Service changes than this counts as a flood, which makes lbd batch reconciliations. A new Service makes two changes. */
-const FLOOD_CHANGES = 100;
+const FLOOD_BURST_CHANGES = 100;
 /** A sustained rate of Service changes above this counts as a flood, which makes lbd batch reconciliations. */
 const FLOOD_CHANGES_PER_S = 40;
 /** The minimum interval between reconciliations during a flood of Service changes. */
@@ -28,7 +28,7 @@ export const AWAIT_KERNEL = Symbol('the kernel first');
 const MIN_TIMER_MS = 1;
 const MAX_TIMER_MS = 0x7fff_ffff;
 
-export type Scheduler = Omit<ReconcileScheduler, 'now' | 'backoffMs'>;
+export type Scheduler = Omit<ReconcileScheduler, 'runNow' | 'backoffMs'>;
 
 /**
  * Decides when `reconcile()` runs, and splits each run into time slices. All changes of one event loop turn share one run at the end
@@ -41,10 +41,10 @@ export class ReconcileScheduler {
   readonly #reconcile: (isForEndpoints: boolean) => void;
   readonly #clock: () => Instant;
   readonly #cpuMs: () => number;
-  #isDue = false;
+  #isRunDue = false;
   /** The next run may reuse the last allocation, because only endpoints have changed since the last run began. */
-  #isForEndpoints = false;
-  #deferTimer: NodeJS.Timeout | undefined;
+  #mayReuseAllocation = false;
+  #nonUrgentTimer: NodeJS.Timeout | undefined;
   #expiryTimer: NodeJS.Timeout | undefined;
   #remainingSteps: Iterator<unknown> | undefined;
   #responseTimer: NodeJS.Timeout | undefined;
@@ -57,7 +57,7 @@ export class ReconcileScheduler {
   #sliceEndedAt: Instant;
   /** The CPU time that reconciliations used recently. It decays while they are idle. */
   #recentCpuMs = 0;
-  readonly #changeBudget = new TokenBucket(FLOOD_CHANGES_PER_S, FLOOD_CHANGES);
+  readonly #serviceChangeBudget = new TokenBucket(FLOOD_CHANGES_PER_S, FLOOD_BURST_CHANGES);
   #floodEndsAt = instant(0);
   #lastRunAt = instant(0);
 
@@ -75,8 +75,9 @@ export class ReconcileScheduler {
 
   /** Counts a Service change, to detect a flood of changes. Call this before `soon()` or `later()`. */
   serviceChanged(): void {
-    const now = this.#clock();
-    if (this.#changeBudget.take(1, now) === 0) this.#floodEndsAt = after(now, FLOOD_QUIET_MS);
+    const changedAt = this.#clock();
+    if (this.#serviceChangeBudget.take(1, changedAt) === 0)
+      this.#floodEndsAt = after(changedAt, FLOOD_QUIET_MS);
   }
 
   /** Whether Services are changing so fast that callers should use `later()` instead of `soon()`. */
@@ -86,21 +87,21 @@ export class ReconcileScheduler {
 
   /** Reconciles at the end of this event loop turn, or after the backoff. */
   soon(): void {
-    this.#isForEndpoints = false;
+    this.#mayReuseAllocation = false;
     this.soonForEndpoints();
   }
 
   /** Reconciles at the end of this event loop turn, or after the backoff. For changed endpoints, which need no new allocation. */
   soonForEndpoints(): void {
-    if (this.#isDue) return;
-    this.#isDue = true;
+    if (this.#isRunDue) return;
+    this.#isRunDue = true;
     this.#scheduleRun();
   }
 
   #scheduleRun(): void {
     const { backoffMs } = this;
     const reconcile = () => {
-      if (this.#isDue && !this.#isInProgress) this.#start(this.#isForEndpoints);
+      if (this.#isRunDue && !this.#isInProgress) this.#startRun(this.#mayReuseAllocation);
     };
     if (backoffMs < MIN_TIMER_MS) inOwnLoopTurn(reconcile);
     else setTimeout(() => inOwnLoopTurn(reconcile), backoffMs);
@@ -108,10 +109,10 @@ export class ReconcileScheduler {
 
   /** Reconciles after a short delay, for a change that is not urgent. The delay is longer during a flood of Service changes. */
   later(): void {
-    this.#isForEndpoints = false;
-    if (this.#isDue || this.#deferTimer !== undefined) return;
+    this.#mayReuseAllocation = false;
+    if (this.#isRunDue || this.#nonUrgentTimer !== undefined) return;
     const gapMs = this.isServiceFlood ? this.#lastRunAt + FLOOD_INTERVAL_MS - this.#clock() : 0;
-    this.#deferTimer = setTimeout(() => this.soon(), Math.max(NON_URGENT_DELAY_MS, gapMs));
+    this.#nonUrgentTimer = setTimeout(() => this.soon(), Math.max(NON_URGENT_DELAY_MS, gapMs));
   }
 
   /** Reconciles after `ms` even if nothing changes. Replaces the previous timeout; infinity cancels it. */
@@ -122,17 +123,17 @@ export class ReconcileScheduler {
   }
 
   /** Starts a full reconciliation at once, without backoff. */
-  now(): void {
-    this.#start(false);
+  runNow(): void {
+    this.#startRun(false);
   }
 
-  #start(isForEndpoints: boolean): void {
+  #startRun(isForEndpoints: boolean): void {
     this.#lastRunAt = this.#clock();
-    this.#isDue = false;
+    this.#isRunDue = false;
     // This is for the next run, which may reuse this run's allocation unless `soon()` or `later()` is called meanwhile.
-    this.#isForEndpoints = true;
-    clearTimeout(this.#deferTimer);
-    this.#deferTimer = undefined;
+    this.#mayReuseAllocation = true;
+    clearTimeout(this.#nonUrgentTimer);
+    this.#nonUrgentTimer = undefined;
     this.#runTimed(() => this.#reconcile(isForEndpoints));
   }
 
@@ -153,7 +154,7 @@ export class ReconcileScheduler {
         return inOwnLoopTurn(() => this.#runTimed(() => runSlice(true)));
       }
       onDone(step.value);
-      if (wasInterrupted && this.#isDue && !this.#isInProgress) this.#scheduleRun();
+      if (wasInterrupted && this.#isRunDue && !this.#isInProgress) this.#scheduleRun();
     };
     runSlice(false);
   }
@@ -167,15 +168,15 @@ export class ReconcileScheduler {
    * Runs the stages after the allocation in time slices. After status writes it pauses first, so that lbd can handle the responses at
    * once. A response triggers a new reconciliation, which discards `steps`.
    */
-  runLaterStages(steps: Iterable<unknown>, hasSent: boolean): void {
+  runLaterStages(steps: Iterable<unknown>, hasSentWrites: boolean): void {
     this.#remainingSteps = steps[Symbol.iterator]();
-    if (hasSent)
+    if (hasSentWrites)
       this.#responseTimer ??= setTimeout(() => this.#runTimed(() => this.#runRemaining()), RESPONSE_WAIT_MS);
-    else if (this.#isSliceOver()) this.#finishNextTurn();
+    else if (this.#isSliceOver()) this.#continueNextTurn();
     else this.#runRemaining();
   }
 
-  #finishNextTurn(): void {
+  #continueNextTurn(): void {
     inOwnLoopTurn(() => this.#runTimed(() => this.#runRemaining()));
   }
 
@@ -188,11 +189,11 @@ export class ReconcileScheduler {
       if (!isForKernel && !this.#isSliceOver()) continue;
       this.#isInProgress = true;
       // Skip one event loop turn. lbd reads the kernel's replies in the next turn, and handles them at its end.
-      if (isForKernel) setImmediate(() => this.#finishNextTurn());
-      else this.#finishNextTurn();
+      if (isForKernel) setImmediate(() => this.#continueNextTurn());
+      else this.#continueNextTurn();
       return;
     }
-    const isNextWaiting = this.#isInProgress && this.#isDue;
+    const isNextWaiting = this.#isInProgress && this.#isRunDue;
     this.#remainingSteps = undefined;
     this.#isInProgress = false;
     if (isNextWaiting) this.#scheduleRun();

@@ -25,7 +25,7 @@ export class ReconcileTriggers {
   readonly #allocation: AllocateStage;
   readonly #statusWrites: StatusWrites;
   readonly #conditions: ConditionWriter;
-  #conflictTimer: NodeJS.Timeout | undefined;
+  #conflictCheckTimer: NodeJS.Timeout | undefined;
   #eventsTimer: NodeJS.Timeout | undefined;
 
   constructor(
@@ -59,8 +59,8 @@ export class ReconcileTriggers {
     const { scheduler } = this.#deps;
     if (!scheduler.isServiceFlood) return scheduler.soon();
     scheduler.later();
-    this.#conflictTimer ??= setTimeout(() => {
-      this.#conflictTimer = undefined;
+    this.#conflictCheckTimer ??= setTimeout(() => {
+      this.#conflictCheckTimer = undefined;
       if (this.#statusWrites.noteConflicts((ip) => this.#allocation.isUsedByNonMember(ip))) scheduler.soon();
     }, CONFLICT_CHECK_MS);
   }
@@ -80,9 +80,9 @@ export class ReconcileTriggers {
   }
 
   /** Schedules a reconciliation for when the allocation expires, for example when `keep_released` ends. Call once per allocation. */
-  reconcileOnExpiry({ outlook }: Reconciliation): void {
+  reconcileOnExpiry({ usageAndProbes }: Reconciliation): void {
     const { scheduler, hostPool } = this.#deps;
-    scheduler.reconcileWithin(Math.min(outlook().validForMs, hostPool.validForMs));
+    scheduler.reconcileWithin(Math.min(usageAndProbes().validForMs, hostPool.validForMs));
   }
 
   /** Schedules a reconciliation at `at`, when delayed Kubernetes Events are due. */
@@ -94,7 +94,7 @@ export class ReconcileTriggers {
   }
 
   close(): void {
-    clearTimeout(this.#conflictTimer);
+    clearTimeout(this.#conflictCheckTimer);
     clearTimeout(this.#eventsTimer);
   }
 

@@ -26,13 +26,13 @@ export class PeerHosts {
   }
 
   /** Sets the hosts to probe for `caller`. `all` probes each of `hosts`, `missed` only those whose gossip stopped. Call it on changes. */
-  watch(caller: string, hosts: ReadonlySet<Ip>, which: 'all' | 'missed'): void {
+  watch(caller: string, hosts: ReadonlySet<Ip>, probeScope: 'all' | 'missed'): void {
     const { reachability, election } = this.#core;
     const membersByIp = hosts.size === 0 ? undefined : indexMembersByIp(election()?.swim);
     const intervalMs = Math.max(HEALTHY_PROBE_MS, hosts.size * SUSPECT_PROBE_MS);
     const targets = [...hosts].flatMap((ip): readonly Target[] => {
       const { mac, isGossiping = false } = membersByIp?.get(ip) ?? {};
-      if (isGossiping) return which === 'all' ? [{ ip, mac, everyMs: intervalMs }] : [];
+      if (isGossiping) return probeScope === 'all' ? [{ ip, mac, everyMs: intervalMs }] : [];
       return [{ ip, mac, everyMs: SUSPECT_PROBE_MS, isUrgent: true }];
     });
     reachability.watch(caller, targets);

@@ -12,7 +12,7 @@ import { forwardingMetrics } from './metrics.ts';
 export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
   Pick<PeerHosts, 'isReachable'> & {
     /** Starts ARP or NDP probes of any of `hosts` whose gossip has stopped. `isReachable()` reports the results. */
-    watchHosts(user: 'spread' | 'egress', hosts: ReadonlySet<Ip>): void;
+    watchHosts(feature: 'spread' | 'egress', hosts: ReadonlySet<Ip>): void;
     /** Registers other hosts' VIPs that this host also serves, so that a drain waits for their connections too. */
     addCountedVips(vips: () => ReadonlySet<Ip>): void;
   };
@@ -21,10 +21,10 @@ export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
 export function connectionForwardingFeature(core: FeatureHost): Feature & { readonly peers: Peers } {
   const { changes } = core;
   const vipSources: (() => ReadonlySet<Ip>)[] = [];
-  const hosts = new PeerHosts(core);
+  const peerHosts = new PeerHosts(core);
   const forwarding = new ConnectionForwarding({
     ...core,
-    hosts,
+    hosts: peerHosts,
     driver: new FormerHostDriver(core.socket('netfilter')),
     countConnections,
     testForwarding,
@@ -36,11 +36,11 @@ export function connectionForwardingFeature(core: FeatureHost): Feature & { read
   changes.on('host-answers', () => forwarding.onReachabilityChange());
   return {
     peers: {
-      watchHosts: (user, ips) => {
-        if (user === 'spread') forwarding.isSpreading = ips.size > 0;
-        hosts.watch(user, ips, 'missed');
+      watchHosts: (feature, ips) => {
+        if (feature === 'spread') forwarding.isSpreading = ips.size > 0;
+        peerHosts.watch(feature, ips, 'missed');
       },
-      isReachable: (host) => hosts.isReachable(host),
+      isReachable: (host) => peerHosts.isReachable(host),
       mayForward: (vip) => forwarding.mayForward(vip),
       addCountedVips: (vips) => vipSources.push(vips),
     },

@@ -31,22 +31,22 @@ const VIPS_PER_BATCH = 250;
 export class FormerHosts {
   readonly #self: MemberName;
   readonly #nicOf: (ip: Ip) => IfIndex | undefined;
-  readonly #history = new OwnerHistory();
+  readonly #ownerHistory = new OwnerHistory();
   /** For each host that this host forwards packets to, the number of VIPs whose packets go there. */
   readonly #vipCountByHost = new Map<Ip, number>();
   /** Hosts that do not answer probes. Packets are not forwarded to them, so their connections are reset. */
-  #unreachable: ReadonlySet<Ip> = new Set();
+  #unreachableHosts: ReadonlySet<Ip> = new Set();
   #members: ElectionState['members'] = new Map();
-  readonly #claims = new Map<Ip, Claim>();
-  #claimList: readonly Claim[] = [];
-  /** For each VIP, the owners that the election has reported and that are not yet recorded in `#history`, oldest first. */
+  readonly #claimByVip = new Map<Ip, Claim>();
+  #lastClaimList: readonly Claim[] = [];
+  /** For each VIP, the owners that the election has reported and that are not yet recorded in `#ownerHistory`, oldest first. */
   readonly #pendingOwners = new Map<Ip, MemberName[]>();
   /** VIPs whose owner has no known IP in the VIP's subnet yet. At startup, gossip may name an owner before it lists that member. */
   readonly #unresolvedVips = new Set<Ip>();
   /** The VIPs that this host may have owned before lbd restarted. Undefined while waiting for gossip to list the VIPs. */
-  #possiblyOwned: ReadonlySet<Ip> | undefined = new Set();
+  #possiblyOwnedVips: ReadonlySet<Ip> | undefined = new Set();
   /** The forwarding entries that are in the kernel's nftables maps, by VIP. */
-  readonly #programmed = new Map<Ip, VipElements>();
+  readonly #programmedByVip = new Map<Ip, VipElements>();
   readonly #dirtyVips = new Set<Ip>();
   #lastPacketCounts: ReadonlyMap<string, number> = new Map();
 
@@ -65,24 +65,25 @@ export class FormerHosts {
       const hosts: readonly (OwnerHost | undefined)[] = isHeld(ip)
         ? [host, 'here']
         : [hostsBefore.get(ip), 'here', host];
-      for (const each of hosts) if (each !== undefined) this.#history.recordOwner(ip, each, now);
+      for (const each of hosts) if (each !== undefined) this.#ownerHistory.recordOwner(ip, each, now);
       this.#dirtyVips.add(ip);
     }
   }
 
   /** The previous VIP owners to probe. These are the hosts that packets are forwarded to, plus the unreachable ones, which may return. */
   get hostsToProbe(): ReadonlySet<Ip> {
-    return this.#unreachable.union(this.#vipCountByHost);
+    return this.#unreachableHosts.union(this.#vipCountByHost);
   }
 
   /** Updates which previous owners are unreachable. Returns true if any VIP's forwarding entries must now be recomputed. */
   applyProbes(isReachable: (host: Ip) => boolean): boolean {
-    const isKnown = (host: Ip) => Iterator.from(this.#history.addressesOf(new Set([host]))).some(() => true);
+    const isKnown = (host: Ip) =>
+      Iterator.from(this.#ownerHistory.vipsOwnedBy(new Set([host]))).some(() => true);
     const unreachable = new Set(
       this.hostsToProbe.values().filter((host) => !isReachable(host) && isKnown(host)),
     );
-    this.#invalidate(unreachable.symmetricDifference(this.#unreachable));
-    this.#unreachable = unreachable;
+    this.#invalidateVipsOf(unreachable.symmetricDifference(this.#unreachableHosts));
+    this.#unreachableHosts = unreachable;
     return this.#dirtyVips.size > 0;
   }
 
@@ -94,10 +95,10 @@ export class FormerHosts {
   update({ members, claims }: ElectionState): void {
     this.#members = members;
     // The election returns the same array until a VIP's ownership changes, so comparing references is enough.
-    if (claims !== this.#claimList) this.#learnClaims(claims);
+    if (claims !== this.#lastClaimList) this.#recordClaims(claims);
     for (const ip of this.#unresolvedVips) {
-      const owner = this.#claims.get(ip)?.owner;
-      if (owner !== undefined && this.#hostOf(ip, owner) === undefined) continue;
+      const owner = this.#claimByVip.get(ip)?.owner;
+      if (owner !== undefined && this.#ownerIpOf(ip, owner) === undefined) continue;
       this.#unresolvedVips.delete(ip);
       if (owner !== undefined) this.#queueOwners(ip, owner);
     }
@@ -105,7 +106,7 @@ export class FormerHosts {
 
   /** Marks the forwarding entries of all VIPs for recomputation. Call it when NICs change or previous owners may have expired. */
   invalidateAll(): void {
-    for (const ip of this.#history.vips()) this.#dirtyVips.add(ip);
+    for (const ip of this.#ownerHistory.vips()) this.#dirtyVips.add(ip);
   }
 
   /** The nftables map changes for the next batch of VIPs, or undefined if none is left. Assumes that the caller applies them. */
@@ -115,8 +116,8 @@ export class FormerHosts {
     const added: MapElement[] = [];
     for (const ip of Iterator.from(this.#dirtyVips).take(VIPS_PER_BATCH).toArray()) {
       this.#dirtyVips.delete(ip);
-      const current = elementsOf(ip, this.#programmed.get(ip));
-      const wanted = elementsOf(ip, this.#recompute(ip, now));
+      const current = elementsOf(ip, this.#programmedByVip.get(ip));
+      const wanted = elementsOf(ip, this.#recomputeVip(ip, now));
       removed.push(...current.filter((element) => !wanted.some((other) => isSame(element, other))));
       added.push(...wanted.filter((element) => !current.some((other) => isSame(element, other))));
     }
@@ -125,7 +126,7 @@ export class FormerHosts {
 
   /** Marks all map elements as missing from the kernel, so that they are added again. Call it when the kernel lost or rejected them. */
   forgetProgrammed(): void {
-    this.#programmed.clear();
+    this.#programmedByVip.clear();
     this.#vipCountByHost.clear();
     this.#lastPacketCounts = new Map();
     this.invalidateAll();
@@ -141,7 +142,7 @@ export class FormerHosts {
       const newPackets = packets - (this.#lastPacketCounts.get(key) ?? 0);
       if (newPackets <= 0) continue;
       sum += newPackets;
-      this.#history.recordUse(ip, host, now);
+      this.#ownerHistory.extendExpiry(ip, host, now);
     }
     this.#lastPacketCounts = counts;
     return sum;
@@ -157,43 +158,43 @@ export class FormerHosts {
    * down.
    */
   formerHostOf(ip: Ip): string | undefined {
-    const programmed = this.#programmed.get(ip);
+    const programmed = this.#programmedByVip.get(ip);
     const host = programmed?.isOwnVip === true ? programmed.lastHost : undefined;
-    if (host === undefined || this.#history.wasDown(ip, host)) return undefined;
+    if (host === undefined || this.#ownerHistory.wasDown(ip, host)) return undefined;
     const hasHostIp = (member: Member) => segmentsOf(member).some((segment) => segment.ip === host);
     return this.#members.values().find(hasHostIp)?.name ?? host;
   }
 
   /** Assumes that this host may have owned every existing VIP. Call it after a restart of lbd that left no rules to read the history from. */
   assumeUnknownHistory(): void {
-    this.#possiblyOwned = undefined;
+    this.#possiblyOwnedVips = undefined;
   }
 
   /** VIPs that this host owned, or may have owned, and that have moved to other hosts. */
   movedAwayVips(now: Instant): ReadonlySet<Ip> {
     const hasLeft = (ip: Ip): boolean => {
-      const position = this.#history.ownersOf(ip, now).indexOf('here');
-      return position > 0 || (position < 0 && this.#possiblyOwned?.has(ip) === true);
+      const position = this.#ownerHistory.ownersOf(ip, now).indexOf('here');
+      return position > 0 || (position < 0 && this.#possiblyOwnedVips?.has(ip) === true);
     };
-    return new Set(Iterator.from(this.#history.vips()).filter(hasLeft));
+    return new Set(Iterator.from(this.#ownerHistory.vips()).filter(hasLeft));
   }
 
-  #learnClaims(claims: readonly Claim[]): void {
-    this.#claimList = claims;
-    if (claims.length > 0) this.#possiblyOwned ??= new Set(claims.map(({ ip }) => ip));
+  #recordClaims(claims: readonly Claim[]): void {
+    this.#lastClaimList = claims;
+    if (claims.length > 0) this.#possiblyOwnedVips ??= new Set(claims.map(({ ip }) => ip));
     for (const claim of claims) {
       const { ip, owner } = claim;
       // Fast path: skip a VIP whose ownership claim is the same object as before. Few claims change at a time.
-      if (this.#claims.get(ip) === claim) continue;
-      this.#claims.set(ip, claim);
+      if (this.#claimByVip.get(ip) === claim) continue;
+      this.#claimByVip.set(ip, claim);
       if (owner !== undefined) this.#queueOwners(ip, owner);
     }
-    if (this.#claims.size === claims.length) return;
+    if (this.#claimByVip.size === claims.length) return;
     const claimedVips = new Set(claims.map(({ ip }) => ip));
-    for (const ip of this.#claims.keys()) {
+    for (const ip of this.#claimByVip.keys()) {
       if (claimedVips.has(ip)) continue;
-      this.#claims.delete(ip);
-      this.#history.forget(ip);
+      this.#claimByVip.delete(ip);
+      this.#ownerHistory.forget(ip);
       this.#pendingOwners.delete(ip);
       this.#dirtyVips.add(ip);
     }
@@ -207,17 +208,17 @@ export class FormerHosts {
     this.#dirtyVips.add(ip);
   }
 
-  #invalidate(hosts: ReadonlySet<Ip>): void {
-    if (hosts.size > 0) for (const ip of this.#history.addressesOf(hosts)) this.#dirtyVips.add(ip);
+  #invalidateVipsOf(hosts: ReadonlySet<Ip>): void {
+    if (hosts.size > 0) for (const ip of this.#ownerHistory.vipsOwnedBy(hosts)) this.#dirtyVips.add(ip);
   }
 
   #recordOwner(ip: Ip, name: MemberName, now: Instant): void {
-    const host = this.#hostOf(ip, name);
+    const host = this.#ownerIpOf(ip, name);
     if (host === undefined) this.#unresolvedVips.add(ip);
-    else this.#history.recordOwner(ip, host, now);
+    else this.#ownerHistory.recordOwner(ip, host, now);
   }
 
-  #hostOf(ip: Ip, name: MemberName): OwnerHost | undefined {
+  #ownerIpOf(ip: Ip, name: MemberName): OwnerHost | undefined {
     if (name === this.#self) return 'here';
     const member = this.#members.get(name);
     return member && segmentsOf(member).find(({ subnet }) => prefixContains(subnet, ip))?.ip;
@@ -229,20 +230,20 @@ export class FormerHosts {
     else this.#vipCountByHost.delete(host);
   }
 
-  #recompute(ip: Ip, now: Instant): VipElements | undefined {
+  #recomputeVip(ip: Ip, now: Instant): VipElements | undefined {
     for (const owner of this.#pendingOwners.get(ip) ?? []) this.#recordOwner(ip, owner, now);
     this.#pendingOwners.delete(ip);
-    this.#history.markDown(ip, this.#unreachable);
-    const owners = this.#history.ownersOf(ip, now);
-    const targets = nextHopsOf(owners, (host) => !this.#unreachable.has(host));
+    this.#ownerHistory.markDown(ip, this.#unreachableHosts);
+    const owners = this.#ownerHistory.ownersOf(ip, now);
+    const targets = nextHopsOf(owners, (host) => !this.#unreachableHosts.has(host));
     // Look up the NIC even if the VIP needs no rule yet. The lookup starts the firewall test, which should run before the VIP moves.
     const ifIndex = owners.length === 0 ? undefined : this.#nicOf(ip);
     const needsRule = ifIndex !== undefined && targets.lastHost !== undefined;
     const programmed = needsRule ? { ...targets, ifIndex, isOwnVip: owners[0] === 'here' } : undefined;
     for (const host of targetHostsOf(programmed)) this.#adjustVipCount(host, 1);
-    for (const host of targetHostsOf(this.#programmed.get(ip))) this.#adjustVipCount(host, -1);
-    if (programmed === undefined) this.#programmed.delete(ip);
-    else this.#programmed.set(ip, programmed);
+    for (const host of targetHostsOf(this.#programmedByVip.get(ip))) this.#adjustVipCount(host, -1);
+    if (programmed === undefined) this.#programmedByVip.delete(ip);
+    else this.#programmedByVip.set(ip, programmed);
     return programmed;
   }
 }

@@ -28,7 +28,7 @@ export class OwnerHistory {
   }
 
   /** Extends the expiry of a previous owner that still serves connections to the VIP. */
-  recordUse(ip: Ip, host: OwnerHost, now: Instant): void {
+  extendExpiry(ip: Ip, host: OwnerHost, now: Instant): void {
     const owner = this.#owners.get(ip)?.find((entry) => entry.host === host);
     if (owner !== undefined && owner.expiresAt !== NEVER) owner.expiresAt = after(now, OWNER_EXPIRY_MS);
   }
@@ -53,7 +53,7 @@ export class OwnerHistory {
   }
 
   /** The VIPs that any of `hosts` owns or has owned. */
-  *addressesOf(hosts: ReadonlySet<OwnerHost>): Iterable<Ip> {
+  *vipsOwnedBy(hosts: ReadonlySet<OwnerHost>): Iterable<Ip> {
     for (const [ip, owners] of this.#owners) if (owners.some(({ host }) => hosts.has(host))) yield ip;
   }
 

@@ -36,16 +36,16 @@ export type FlowDeletionLevel = 'unanswered' | 'udp' | 'all';
 
 export function flowDeletionFilter(
   redirects: readonly Redirect[],
-  sweepLevelOf: (node: NodeName) => FlowDeletionLevel | undefined,
+  deletionLevelOf: (node: NodeName) => FlowDeletionLevel | undefined,
 ): (flow: Flow) => boolean {
-  const nodes = new Map<string, NodeName>();
+  const nodeByTarget = new Map<string, NodeName>();
   for (const { vip, protocol, port, deadPods } of redirects)
-    for (const { ip, node } of deadPods.flat()) nodes.set(`${vip} ${protocol} ${port} ${ip}`, node);
+    for (const { ip, node } of deadPods.flat()) nodeByTarget.set(`${vip} ${protocol} ${port} ${ip}`, node);
   return ({ vip, protocol, port, pod, hasReply }) => {
-    const node = nodes.get(`${vip} ${protocol} ${port} ${pod}`);
-    const sweep = node && sweepLevelOf(node);
-    if (sweep === undefined) return false;
-    return protocol === IPPROTO_TCP ? sweep === 'all' || !hasReply : sweep !== 'unanswered';
+    const node = nodeByTarget.get(`${vip} ${protocol} ${port} ${pod}`);
+    const level = node && deletionLevelOf(node);
+    if (level === undefined) return false;
+    return protocol === IPPROTO_TCP ? level === 'all' || !hasReply : level !== 'unanswered';
   };
 }
 

@@ -25,47 +25,47 @@ const PROBE_EVERY_MS = 1_000;
 
 type DeadNode = {
   readonly stateAtFailure: SuspectNode;
-  sweep: FlowDeletionLevel;
+  deletion: FlowDeletionLevel;
   /** When the node's kernel began to reply to probes again. */
   repliedAt?: Instant | undefined;
 };
 
 export class NodeStates {
   /** The nodes that lbd currently treats as dead. Bounded by the number of gossip members. */
-  readonly #dead = new Map<NodeName, DeadNode>();
+  readonly #deadNodes = new Map<NodeName, DeadNode>();
 
   get dead(): ReadonlySet<NodeName> {
-    return new Set(this.#dead.keys());
+    return new Set(this.#deadNodes.keys());
   }
 
   deletionLevelOf(node: NodeName): FlowDeletionLevel | undefined {
-    return this.#dead.get(node)?.sweep;
+    return this.#deadNodes.get(node)?.deletion;
   }
 
-  /** Decides from probe results (`stateOf`) which `suspects` are dead. `resetsEarly` is the setting `[dead_nodes] reset_early`. */
+  /** Decides from probe results (`probeResultOf`) which `suspects` are dead. `resetsEarly` is the setting `[dead_nodes] reset_early`. */
   update(
     suspects: ReadonlyMap<NodeName, SuspectNode>,
-    stateOf: (ip: Ip) => PathState,
+    probeResultOf: (ip: Ip) => PathState,
     resetsEarly: boolean,
     now: Instant,
   ): void {
-    for (const name of this.#dead.keys()) if (!suspects.has(name)) this.#dead.delete(name);
+    for (const name of this.#deadNodes.keys()) if (!suspects.has(name)) this.#deadNodes.delete(name);
     for (const [name, current] of suspects) {
-      const paths = current.stations.map(({ ip }) => stateOf(ip));
+      const paths = current.stations.map(({ ip }) => probeResultOf(ip));
       const unansweredMs = Math.min(...paths.map((path) => path.unansweredMs));
-      const dead = this.#dead.get(name) ?? { stateAtFailure: current, sweep: 'unanswered' };
+      const dead = this.#deadNodes.get(name) ?? { stateAtFailure: current, deletion: 'unanswered' };
       const isSilent = unansweredMs > 0 && paths.some(({ answer }) => answer === 'no');
       const silentMs = Math.min(unansweredMs, Math.max(...paths.map((path) => path.silentMs)));
       const outlastsStall = silentMs >= MAX_VM_FREEZE_MS;
-      const repliesAgain = dead.sweep !== 'unanswered' && paths.some(({ answer }) => answer === 'yes');
+      const repliesAgain = dead.deletion !== 'unanswered' && paths.some(({ answer }) => answer === 'yes');
       dead.repliedAt = repliesAgain ? (dead.repliedAt ?? now) : undefined;
       if (isSilent || (dead.repliedAt !== undefined && now < after(dead.repliedAt, BOOT_GRACE_MS)))
-        this.#dead.set(name, dead);
-      else this.#dead.delete(name);
+        this.#deadNodes.set(name, dead);
+      else this.#deadNodes.delete(name);
       const isLost = !isReady(current) && (isReady(dead.stateAtFailure) || silentMs >= NODE_GRACE_MS);
       const isConfirmed = resetsEarly || isLost;
-      if ((outlastsStall && isConfirmed) || hasRebooted(dead.stateAtFailure, current)) dead.sweep = 'all';
-      else if (outlastsStall && dead.sweep === 'unanswered') dead.sweep = 'udp';
+      if ((outlastsStall && isConfirmed) || hasRebooted(dead.stateAtFailure, current)) dead.deletion = 'all';
+      else if (outlastsStall && dead.deletion === 'unanswered') dead.deletion = 'udp';
     }
   }
 }

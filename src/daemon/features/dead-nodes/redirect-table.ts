@@ -81,7 +81,7 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
     chains.set(key, chain);
     yield table.chain(chain);
     const conditions = redirect.sources?.map((range) => matchSource(family, range)) ?? [[]];
-    if (redirect.allowsVip) conditions.push(matchVipAsSource(family));
+    if (redirect.allowsVipSource) conditions.push(matchVipAsSource(family));
     for (const condition of conditions)
       yield table.rule(chain, undefined, [...condition, ...choosePod(family, targetCount(redirect))]);
   }
@@ -103,7 +103,9 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
 
   const vips = new Set(redirects.map(({ vip }) => vip)).values().map((vip) => ({ key: ipToBytes(vip) }));
   yield* table.add('vips', vips);
-  const ownSources = new Set(redirects.flatMap(({ vip, allowsVip }) => (allowsVip ? [vip] : []))).values();
+  const ownSources = new Set(
+    redirects.flatMap(({ vip, allowsVipSource }) => (allowsVipSource ? [vip] : [])),
+  ).values();
   yield* table.add(
     'own-source',
     ownSources.map((vip) => ({ key: Uint8Array.of(...ipToBytes(vip), ...ipToBytes(vip)) })),

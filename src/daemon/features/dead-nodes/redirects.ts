@@ -14,7 +14,7 @@ import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 export const MAX_TARGETS = 32_768;
 export const MAX_RULES = 256;
 /** Maximum number of (VIP, port, dead pod) combinations whose conntrack entries lbd deletes. Namespaces share this limit fairly. */
-export const MAX_DEAD_PODS = 32_768;
+export const MAX_DEAD_TARGETS = 32_768;
 
 const PROTOCOLS: Readonly<Record<string, number>> = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP };
 
@@ -28,7 +28,7 @@ export type Redirect = {
   /** The Service's `loadBalancerSourceRanges`, or undefined if any client may connect. kube-proxy drops the other clients. */
   readonly sources: readonly Prefix[] | undefined;
   /** Set if the VIP itself is an allowed source IP, because its owner connects from it. kube-proxy allows it if the node's IP is allowed. */
-  readonly allowsVip?: true;
+  readonly allowsVipSource?: true;
   /** The live pods, grouped by EndpointSlice, because a named port can have a different number in each. */
   readonly targets: readonly { readonly ips: readonly Ip[]; readonly port: number }[];
   readonly deadPods: readonly (readonly Pod[])[];
@@ -102,8 +102,8 @@ type TableUsage = {
   readonly service: Service;
   readonly nodes: readonly NodeName[];
   readonly redirects: readonly Redirect[];
-  readonly livePodCount: number;
-  readonly deadPodCount: number;
+  readonly liveTargetCount: number;
+  readonly deadTargetCount: number;
   /** The number of rules in each nftables chain that the Service needs, by `chainKey()`. Other Services may share these chains. */
   readonly ruleCountByChain: ReadonlyMap<string, number>;
 };
@@ -118,31 +118,31 @@ export function* planRedirects(
   nodeIps: readonly Ip[] = [],
 ): Steps<RedirectPlan> {
   const outcomes = new Map<ServiceKey, ServiceOutcome>();
-  const demands: TableUsage[] = [];
+  const usages: TableUsage[] = [];
   const usedKeys = new Set<string>();
   for (const candidate of candidates) {
     const { service } = candidate;
     const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes, nodeIps);
-    const demand = yield* tableUsageOf(service, nodes, redirects);
+    const usage = yield* tableUsageOf(service, nodes, redirects);
     const isTooLarge =
-      fractionOfLimits(demand, new Set()) > 1 || (nodes.length > 0 && service.sourceRanges?.length === 0);
+      fractionOfLimits(usage, new Set()) > 1 || (nodes.length > 0 && service.sourceRanges?.length === 0);
     if (isTooLarge) outcomes.set(service.key, { nodes, blocker: 'too-large' });
-    else if (redirects.length > 0) demands.push(demand);
+    else if (redirects.length > 0) usages.push(usage);
     else if (nodes.length > 0) outcomes.set(service.key, { nodes, blocker: 'no-other-pods' });
   }
   const accepted: Redirect[] = [];
   const chains = new Set<string>();
   const used = { targets: 0, deadPods: 0, rules: 0 };
-  yield* eachInSteps(inFairOrder(demands), (demand) => {
-    const { service, nodes, redirects } = demand;
-    const targets = used.targets + demand.livePodCount;
-    const deadPods = used.deadPods + demand.deadPodCount;
-    const rules = used.rules + newRules(demand, chains);
-    const fits = targets <= MAX_TARGETS && deadPods <= MAX_DEAD_PODS && rules <= MAX_RULES;
+  yield* eachInSteps(inFairOrder(usages), (usage) => {
+    const { service, nodes, redirects } = usage;
+    const targets = used.targets + usage.liveTargetCount;
+    const deadPods = used.deadPods + usage.deadTargetCount;
+    const rules = used.rules + newRuleCount(usage, chains);
+    const fits = targets <= MAX_TARGETS && deadPods <= MAX_DEAD_TARGETS && rules <= MAX_RULES;
     outcomes.set(service.key, fits ? { nodes } : { nodes, blocker: 'too-large' });
     if (!fits) return;
     Object.assign(used, { targets, deadPods, rules });
-    for (const chain of demand.ruleCountByChain.keys()) chains.add(chain);
+    for (const chain of usage.ruleCountByChain.keys()) chains.add(chain);
     for (const redirect of redirects) {
       // Skip a duplicate VIP and port, which Services that share a VIP may list: the kernel would reject the whole table.
       const key = `${redirect.vip} ${redirect.protocol} ${redirect.port}`;
@@ -159,44 +159,47 @@ function* tableUsageOf(
   redirects: readonly Redirect[],
 ): Steps<TableUsage> {
   const ruleCountByChain = new Map<string, number>();
-  let [livePodCount, deadPodCount] = [0, 0];
+  let [liveTargetCount, deadTargetCount] = [0, 0];
   yield* eachInSteps(redirects, (redirect) => {
-    livePodCount += targetCount(redirect);
-    deadPodCount += redirect.deadPods.reduce((sum, pods) => sum + pods.length, 0);
-    ruleCountByChain.set(chainKey(redirect), (redirect.sources?.length ?? 1) + (redirect.allowsVip ? 1 : 0));
+    liveTargetCount += targetCount(redirect);
+    deadTargetCount += redirect.deadPods.reduce((sum, pods) => sum + pods.length, 0);
+    ruleCountByChain.set(
+      chainKey(redirect),
+      (redirect.sources?.length ?? 1) + (redirect.allowsVipSource ? 1 : 0),
+    );
   });
-  return { service, nodes, redirects, livePodCount, deadPodCount, ruleCountByChain };
+  return { service, nodes, redirects, liveTargetCount, deadTargetCount, ruleCountByChain };
 }
 
 /** Orders Services for table space. Namespaces take turns, smallest Service first. A shared chain counts once per namespace. */
-function inFairOrder(demands: readonly TableUsage[]): readonly TableUsage[] {
+function inFairOrder(usages: readonly TableUsage[]): readonly TableUsage[] {
   const none = new Set<string>();
-  const sized = demands.map((demand) => ({ demand, size: fractionOfLimits(demand, none) }));
-  const sorted = sized.sort((left, right) => left.size - right.size).map(({ demand }) => demand);
+  const sized = usages.map((usage) => ({ usage, size: fractionOfLimits(usage, none) }));
+  const sorted = sized.sort((left, right) => left.size - right.size).map(({ usage }) => usage);
   const chargedChains = new Map<string, Set<string>>();
   return fairOrder(
     sorted,
     ({ service }) => service.namespace,
-    (demand) => {
-      const chains = chargedChains.get(demand.service.namespace) ?? new Set();
-      chargedChains.set(demand.service.namespace, chains);
-      const share = fractionOfLimits(demand, chains);
-      for (const chain of demand.ruleCountByChain.keys()) chains.add(chain);
+    (usage) => {
+      const chains = chargedChains.get(usage.service.namespace) ?? new Set();
+      chargedChains.set(usage.service.namespace, chains);
+      const share = fractionOfLimits(usage, chains);
+      for (const chain of usage.ruleCountByChain.keys()) chains.add(chain);
       return share;
     },
   );
 }
 
 /** The share of the redirect table that a Service needs: the largest of its fractions of the three limits. Existing chains are free. */
-function fractionOfLimits(demand: TableUsage, existingChains: ReadonlySet<string>): number {
+function fractionOfLimits(usage: TableUsage, existingChains: ReadonlySet<string>): number {
   return Math.max(
-    demand.livePodCount / MAX_TARGETS,
-    demand.deadPodCount / MAX_DEAD_PODS,
-    newRules(demand, existingChains) / MAX_RULES,
+    usage.liveTargetCount / MAX_TARGETS,
+    usage.deadTargetCount / MAX_DEAD_TARGETS,
+    newRuleCount(usage, existingChains) / MAX_RULES,
   );
 }
 
-function newRules({ ruleCountByChain }: TableUsage, existingChains: ReadonlySet<string>): number {
+function newRuleCount({ ruleCountByChain }: TableUsage, existingChains: ReadonlySet<string>): number {
   return ruleCountByChain
     .entries()
     .reduce((sum, [chain, rules]) => sum + (existingChains.has(chain) ? 0 : rules), 0);
@@ -209,13 +212,13 @@ export function targetCount({ targets }: Redirect): number {
 /** Identifies the nftables chain that a redirect needs. Redirects with the same family, pod count and allowed sources share one. */
 export function chainKey(redirect: Redirect): string {
   const { vip, sources } = redirect;
-  if (sources !== undefined && !sourceTexts.has(sources))
-    sourceTexts.set(sources, sources.map(formatPrefix).join());
-  return `${familyOf(vip)} ${targetCount(redirect)} ${redirect.allowsVip} ${sources && sourceTexts.get(sources)}`;
+  if (sources !== undefined && !sourceRangeTexts.has(sources))
+    sourceRangeTexts.set(sources, sources.map(formatPrefix).join());
+  return `${familyOf(vip)} ${targetCount(redirect)} ${redirect.allowsVipSource} ${sources && sourceRangeTexts.get(sources)}`;
 }
 
 /** Caches formatted source ranges, because all ports of a VIP share one list, which may be long. */
-const sourceTexts = new WeakMap<readonly Prefix[], string>();
+const sourceRangeTexts = new WeakMap<readonly Prefix[], string>();
 
 function* redirectsOf(
   { service, vips, slices }: AffectedService,
@@ -246,7 +249,7 @@ function* redirectsOf(
     // kube-proxy has no rules for a VIP with `ipMode: Proxy`.
     if (!service.ingress.some(({ ip = '', ipMode }) => parseIp(ip) === vip && ipMode !== 'Proxy')) continue;
     const family = familyOf(vip);
-    const clients = clientsOf(service, vip, nodeIps);
+    const clients = allowedClientsOf(service, vip, nodeIps);
     yield* eachInSteps(service.ports, ({ name = '', protocol: protocolName, port }) => {
       const [protocol, backends] = [PROTOCOLS[protocolName], ports.get(`${family} ${protocolName} ${name}`)];
       if (protocol === undefined || backends === undefined) return;
@@ -258,15 +261,15 @@ function* redirectsOf(
 }
 
 /** The clients that kube-proxy allows for a VIP: the Service's source ranges of that IP family, or all clients if it has none. */
-function clientsOf(
+function allowedClientsOf(
   { sourceRanges = [] }: Service,
   vip: Ip,
   nodeIps: readonly Ip[],
-): Pick<Redirect, 'sources' | 'allowsVip'> {
+): Pick<Redirect, 'sources' | 'allowsVipSource'> {
   const sources = sourceRanges.filter(({ network }) => familyOf(network) === familyOf(vip));
   if (sources.length === 0) return { sources: undefined };
   const allows = (ip: Ip | undefined) =>
     ip !== undefined && sources.some((range) => prefixContains(range, ip));
   const nodeIp = nodeIps.find((ip) => familyOf(ip) === familyOf(vip));
-  return allows(nodeIp) && !allows(vip) ? { sources, allowsVip: true } : { sources };
+  return allows(nodeIp) && !allows(vip) ? { sources, allowsVipSource: true } : { sources };
 }

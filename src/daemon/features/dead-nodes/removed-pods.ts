@@ -9,14 +9,14 @@ type DeadPod = { readonly node: NodeName; readonly slice: EndpointSlice; removed
 
 export class RemovedPods {
   /** The dead pods, keyed by EndpointSlice and pod IP, because Kubernetes removes pods and updates slices one at a time. */
-  readonly #entries = new Map<string, DeadPod>();
+  readonly #deadPods = new Map<string, DeadPod>();
 
   get nodes(): ReadonlySet<NodeName> {
-    return new Set(this.#entries.values().map(({ node }) => node));
+    return new Set(this.#deadPods.values().map(({ node }) => node));
   }
 
   get hasNoRemovedPods(): boolean {
-    return this.#entries.values().every(({ removedAtMs }) => removedAtMs === undefined);
+    return this.#deadPods.values().every(({ removedAtMs }) => removedAtMs === undefined);
   }
 
   /** Returns EndpointSlices for the dead pods that Kubernetes has removed but kube-proxy may still use. `isApplied`: kube-proxy synced. */
@@ -33,15 +33,15 @@ export class RemovedPods {
         if (node === undefined || !dead.has(node)) continue;
         const key = `${slice.namespace}/${slice.name} ${ip}`;
         const endpoint = { node, ready: true, serving: true, terminating: false };
-        this.#entries.set(key, { node, slice: { ...slice, endpoints: [endpoint], ready: [{ ip, node }] } });
+        this.#deadPods.set(key, { node, slice: { ...slice, endpoints: [endpoint], ready: [{ ip, node }] } });
         listedKeys.add(key);
       }
     });
     const removed: EndpointSlice[] = [];
-    yield* eachInSteps(this.#entries, ([key, entry]) => {
+    yield* eachInSteps(this.#deadPods, ([key, entry]) => {
       if (listedKeys.has(key)) return;
       entry.removedAtMs ??= nowMs;
-      if (isApplied(entry.removedAtMs) || !dead.has(entry.node)) this.#entries.delete(key);
+      if (isApplied(entry.removedAtMs) || !dead.has(entry.node)) this.#deadPods.delete(key);
       else removed.push(entry.slice);
     });
     return removed;

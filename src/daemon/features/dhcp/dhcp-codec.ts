@@ -23,7 +23,7 @@ const HTYPE_ETHERNET = 1;
 const BROADCAST_FLAG = 0x8000;
 const MAGIC_COOKIE = 0x6382_5363;
 /** Field lengths in bytes: `chaddr`, and `sname` (64) plus `file` (128). */
-const [CHADDR_LENGTH, NAMES_LENGTH] = [16, 192];
+const [CHADDR_LENGTH, SNAME_AND_FILE_LENGTH] = [16, 192];
 /** BOOTP relays drop shorter messages (RFC 1542 2.1). */
 const MIN_MESSAGE_BYTES = 300;
 
@@ -34,9 +34,9 @@ const OPTION_HOST_NAME = 12;
 const OPTION_REQUESTED_ADDRESS = 50;
 const OPTION_LEASE_TIME = 51;
 const OPTION_MESSAGE_TYPE = 53;
-const OPTION_SERVER = 54;
+const OPTION_SERVER_ID = 54;
 const OPTION_PARAMETERS = 55;
-const OPTION_CLIENT = 61;
+const OPTION_CLIENT_ID = 61;
 const OPTION_END = 255;
 
 const REQUEST_TYPES = { discover: 1, request: 3, decline: 4, release: 7 } as const;
@@ -46,7 +46,7 @@ const REPLY_TYPES: ReadonlyMap<number, DhcpReply['type']> = new Map([
   [6, 'nak'],
 ]);
 /** The lease time that means "never expires". */
-const INFINITE_S = 0xffff_ffff;
+const INFINITE_LEASE_S = 0xffff_ffff;
 
 /** How a DHCP server identifies a client. */
 export type DhcpIdentity = {
@@ -123,7 +123,7 @@ function decodeMessage(reader: ByteReader, ethernetSource: Mac, start: number): 
   const ip = ipFromBytes(reader.bytes(4));
   reader.skip(8);
   const clientMac = macFromBytes(reader.bytes(CHADDR_LENGTH).subarray(0, MAC_LENGTH));
-  reader.skip(NAMES_LENGTH);
+  reader.skip(SNAME_AND_FILE_LENGTH);
   const cookie = reader.u32();
   if (reader.overrun || ip === undefined || clientMac === undefined)
     return problem('truncated', start + reader.offset, 'expected at least 240 bytes');
@@ -134,7 +134,7 @@ function decodeMessage(reader: ByteReader, ethernetSource: Mac, start: number): 
   const optionsOffset = start + reader.offset;
   const options = readOptions(reader);
   const type = REPLY_TYPES.get(options?.get(OPTION_MESSAGE_TYPE)?.[0] ?? 0);
-  const server = ipFromBytes(options?.get(OPTION_SERVER) ?? new Uint8Array(0));
+  const server = ipFromBytes(options?.get(OPTION_SERVER_ID) ?? new Uint8Array(0));
   if (type === undefined || server?.includes('.') !== true)
     return problem('bad-option', optionsOffset, 'missing message type or server identifier');
   const reply = { type, ethernetSource, xid, clientMac, server };
@@ -142,7 +142,11 @@ function decodeMessage(reader: ByteReader, ethernetSource: Mac, start: number): 
   const leaseS = new ByteReader(options?.get(OPTION_LEASE_TIME) ?? new Uint8Array(0)).u32();
   if (leaseS === 0 || ip === V4_UNSPECIFIED)
     return problem('no-lease', optionsOffset, `${ip} for ${leaseS} s`);
-  return ok({ ...reply, ip, leaseMs: leaseS === INFINITE_S ? Number.POSITIVE_INFINITY : leaseS * 1_000 });
+  return ok({
+    ...reply,
+    ip,
+    leaseMs: leaseS === INFINITE_LEASE_S ? Number.POSITIVE_INFINITY : leaseS * 1_000,
+  });
 }
 
 /** Returns the first value of each option, or undefined if an option is truncated. The one-byte code bounds the map to 255 entries. */
@@ -177,16 +181,16 @@ export function encodeDhcp(
   const message = new ByteWriter(MIN_MESSAGE_BYTES);
   message.u8(BOOTREQUEST).u8(HTYPE_ETHERNET).u8(MAC_LENGTH).u8(0).u32(xid).u16(0).u16(BROADCAST_FLAG);
   message.bytes(ipToBytes(isRelease && ip !== undefined ? ip : V4_UNSPECIFIED)).zeros(12);
-  message.bytes(macToBytes(mac)).zeros(CHADDR_LENGTH - MAC_LENGTH + NAMES_LENGTH);
+  message.bytes(macToBytes(mac)).zeros(CHADDR_LENGTH - MAC_LENGTH + SNAME_AND_FILE_LENGTH);
   message.u32(MAGIC_COOKIE);
   const option = (code: number, value: Uint8Array) => message.u8(code).u8(value.length).bytes(value);
   option(OPTION_MESSAGE_TYPE, Uint8Array.of(REQUEST_TYPES[type]));
-  option(OPTION_CLIENT, Uint8Array.of(HTYPE_ETHERNET, ...macToBytes(mac)));
+  option(OPTION_CLIENT_ID, Uint8Array.of(HTYPE_ETHERNET, ...macToBytes(mac)));
   if (ip !== undefined && !isRelease) option(OPTION_REQUESTED_ADDRESS, ipToBytes(ip));
-  if (server !== undefined) option(OPTION_SERVER, ipToBytes(server));
+  if (server !== undefined) option(OPTION_SERVER_ID, ipToBytes(server));
   if (type === 'discover' || type === 'request') {
     option(OPTION_HOST_NAME, new TextEncoder().encode(hostName));
-    const requestedOptions = [OPTION_SUBNET_MASK, OPTION_ROUTER, OPTION_LEASE_TIME, OPTION_SERVER];
+    const requestedOptions = [OPTION_SUBNET_MASK, OPTION_ROUTER, OPTION_LEASE_TIME, OPTION_SERVER_ID];
     option(OPTION_PARAMETERS, Uint8Array.from(requestedOptions));
   }
   message.u8(OPTION_END).zeros(Math.max(0, MIN_MESSAGE_BYTES - message.length));

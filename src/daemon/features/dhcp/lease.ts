@@ -37,7 +37,7 @@ const MIN_RENEW_MS = 5_000;
 /** Maximum renewal interval, so that a home router that lost its leases in a reboot relearns them within an hour. */
 const MAX_RENEW_MS = 3_600_000;
 /** A Service accepts a different address after DHCP servers have refused its VIP in this many attempts. */
-export const DENIALS_BEFORE_CHANGE = 2;
+export const REFUSALS_BEFORE_NEW_IP = 2;
 
 /** The address for which a Service needs a DHCP lease. */
 export type LeaseRequest = {
@@ -167,7 +167,7 @@ function onTimer(lease: Lease, context: StepContext): Step {
       : discover(lease, context);
   if (status === 'requesting' && sentCount < MAX_REQUESTS && chosenOffer !== undefined)
     return sendRequest(lease, chosenOffer, context);
-  return beginRound(lease, context);
+  return beginAttempt(lease, context);
 }
 
 /** The address to request from the DHCP server: the leased one, else the Service's VIP. Undefined means any address. */
@@ -175,7 +175,7 @@ function requestedIpOf({ granted }: Lease, { request }: Pick<StepContext, 'reque
   return granted?.ip ?? request.ip;
 }
 
-function beginRound(previous: Lease, context: StepContext): Step {
+function beginAttempt(previous: Lease, context: StepContext): Step {
   const { status, hasReply, timeoutCount, refusalCount, granted } = previous;
   const isFailed = status !== 'bound';
   const lease: Lease = {
@@ -205,12 +205,12 @@ function sendRequest(
 
 function discover(lease: Lease, context: StepContext): Step {
   return {
-    lease: { ...lease, status: 'selecting', dueAt: nextRoundAt(lease, context) },
+    lease: { ...lease, status: 'selecting', dueAt: nextAttemptAt(lease, context) },
     send: { type: 'discover', xid: lease.xid, ip: requestedIpOf(lease, context), server: undefined },
   };
 }
 
-function nextRoundAt({ timeoutCount, refusalCount }: Lease, { now, random }: StepContext): Instant {
+function nextAttemptAt({ timeoutCount, refusalCount }: Lease, { now, random }: StepContext): Instant {
   const backoffMs = exponentialBackoffMs(timeoutCount + refusalCount + 1, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
   return after(now, backoffMs + JITTER_MS * (2 * random() - 1));
 }
@@ -233,12 +233,12 @@ function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step 
   const lease = { ...previous, hasReply: true, timeoutCount: 0 };
   const { status, chosenOffer } = lease;
   if (status === 'bound') return { lease: previous };
-  const isForTarget = reply.type !== 'nak' && reply.ip === requestedIpOf(previous, context);
+  const isForWantedIp = reply.type !== 'nak' && reply.ip === requestedIpOf(previous, context);
   const grantor = grantingServerOf(previous, context);
-  if (grantor !== undefined && reply.server !== grantor && !isForTarget)
+  if (grantor !== undefined && reply.server !== grantor && !isForWantedIp)
     return { lease: { ...previous, ignoredServer: reply.server } };
   // An offer of the address that is already leased does not count as a reply. Otherwise a timeout after it would count as a refusal.
-  if (grantor !== undefined && isForTarget && reply.type === 'offer')
+  if (grantor !== undefined && isForWantedIp && reply.type === 'offer')
     return status === 'selecting' ? onOffer(previous, reply, context) : { lease: previous };
   switch (reply.type) {
     case 'offer':
@@ -249,7 +249,7 @@ function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step 
     case 'ack':
       // Accept an ACK for the chosen offer. Also accept a late ACK for the requested address after choosing a faster server's offer.
       return reply.ip === chosenOffer?.ip ||
-        (isForTarget && (chosenOffer === undefined || context.request.isInStatus))
+        (isForWantedIp && (chosenOffer === undefined || context.request.isInStatus))
         ? bind(reply, context)
         : { lease };
     default:
@@ -258,15 +258,17 @@ function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step 
 }
 
 function onOffer(lease: Lease, { ip, server }: DhcpReply, context: StepContext): Step {
-  const target = requestedIpOf(lease, context);
+  const wantedIp = requestedIpOf(lease, context);
   const { request, isUsable } = context;
-  const mayDiffer =
-    target === undefined ||
+  const acceptsOtherIp =
+    wantedIp === undefined ||
     request.acceptsOther === 'now' ||
-    (request.acceptsOther === 'late' && lease.refusalCount >= DENIALS_BEFORE_CHANGE);
+    (request.acceptsOther === 'late' && lease.refusalCount >= REFUSALS_BEFORE_NEW_IP);
   // Ignore an offer of the wrong address, because another server may offer the right one. A server is up, so shorten the backoff.
-  if (ip !== target && !(mayDiffer && isUsable(ip)))
-    return { lease: { ...lease, offeredIp: ip, dueAt: earliest(lease.dueAt, nextRoundAt(lease, context)) } };
+  if (ip !== wantedIp && !(acceptsOtherIp && isUsable(ip)))
+    return {
+      lease: { ...lease, offeredIp: ip, dueAt: earliest(lease.dueAt, nextAttemptAt(lease, context)) },
+    };
   const chosenOffer = { ip, server };
   return sendRequest({ ...lease, status: 'requesting', chosenOffer, sentCount: 0 }, chosenOffer, context);
 }

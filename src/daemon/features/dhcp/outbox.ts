@@ -13,7 +13,7 @@ export class Outbox<Frame> {
   /** The unsent frames, oldest first. Bounded by the number of leases, because a lease's timer adds a frame only to an empty queue. */
   readonly #queue: Frame[] = [];
   /** The send times of the last `MAX_FRAMES_PER_SECOND` frames, oldest first. */
-  readonly #sentAt: Instant[] = [];
+  readonly #sendTimes: Instant[] = [];
 
   get queued(): readonly Frame[] {
     return this.#queue;
@@ -21,7 +21,7 @@ export class Outbox<Frame> {
 
   /** The earliest time at which the next frame may be sent. */
   get readyAt(): Instant {
-    const oldest = this.#sentAt.at(-MAX_FRAMES_PER_SECOND);
+    const oldest = this.#sendTimes.at(-MAX_FRAMES_PER_SECOND);
     return oldest === undefined ? instant(0) : after(oldest, WINDOW_MS);
   }
 
@@ -39,7 +39,7 @@ export class Outbox<Frame> {
     const due: Frame[] = [];
     while (this.#queue.length > 0 && this.readyAt <= now) {
       due.push(...this.#queue.splice(0, 1));
-      if (this.#sentAt.push(now) > MAX_FRAMES_PER_SECOND) this.#sentAt.shift();
+      if (this.#sendTimes.push(now) > MAX_FRAMES_PER_SECOND) this.#sendTimes.shift();
     }
     return due;
   }

@@ -15,25 +15,28 @@ import { collapseByNamespace } from './namespaces.ts';
  * namespaces, largest first. Their pods then use none of that host's VIPs. All pods stop using its VIPs if too many namespaces are
  * affected, and so do pods on hosts with an older lbd.
  */
-const MAX_CONFLICTS = 4;
+const MAX_GOSSIPED_CONFLICTS = 4;
 const MANY_CONFLICTS = 'many taken';
-const BY_NAMESPACE = 'taken by namespace';
+const CONFLICTS_BY_NAMESPACE = 'taken by namespace';
 
-type VipUsers = Pick<PlannedVip, 'ip' | 'services'>;
+type VipWithServices = Pick<PlannedVip, 'ip' | 'services'>;
 
 /** The strings that a VIP's owner gossips, as hashes, to report that another machine is using these egress IPs. */
-export function conflictTexts(addresses: readonly VipUsers[]): readonly string[] {
-  const short = collapseByNamespace(addresses, ({ services }) => services[0], MAX_CONFLICTS);
+export function conflictTexts(addresses: readonly VipWithServices[]): readonly string[] {
+  const short = collapseByNamespace(addresses, ({ services }) => services[0], MAX_GOSSIPED_CONFLICTS);
   if (short === undefined) return [MANY_CONFLICTS];
   const texts = [...short.items.map(({ ip }) => ip), ...short.namespaces].map(conflictText);
-  return short.namespaces.length === 0 ? texts : [MANY_CONFLICTS, BY_NAMESPACE, ...texts];
+  return short.namespaces.length === 0 ? texts : [MANY_CONFLICTS, CONFLICTS_BY_NAMESPACE, ...texts];
 }
 
-export function reportsConflict({ ip, services }: VipUsers, hasAcked: (text: string) => boolean): boolean {
-  if (hasAcked(conflictText(ip))) return true;
+export function reportsConflict(
+  { ip, services }: VipWithServices,
+  isGossiped: (text: string) => boolean,
+): boolean {
+  if (isGossiped(conflictText(ip))) return true;
   return (
-    hasAcked(MANY_CONFLICTS) &&
-    (!hasAcked(BY_NAMESPACE) || hasAcked(conflictText(namespaceOf(services[0] ?? ''))))
+    isGossiped(MANY_CONFLICTS) &&
+    (!isGossiped(CONFLICTS_BY_NAMESPACE) || isGossiped(conflictText(namespaceOf(services[0] ?? ''))))
   );
 }
 
@@ -54,15 +57,15 @@ function addressesOf(services: readonly EgressService[]): readonly Ip[] {
 
 /**
  * The egress IPs that their namespace no longer has. That includes VIPs that went to another namespace, which could capture replies
- * to old connections by listening on their ports. `served` lists each VIP's former Services. An empty list means unknown.
+ * to old connections by listening on their ports. `formerServices` lists each VIP's former Services. An empty list means unknown.
  */
 export function lostVips(
-  served: EgressAddresses['servicesByVip'],
-  planned: readonly VipUsers[],
+  formerServices: EgressAddresses['servicesByVip'],
+  planned: readonly VipWithServices[],
 ): ReadonlySet<Ip> {
-  const lost = new Set(served.keys());
+  const lost = new Set(formerServices.keys());
   for (const { ip, services } of planned) {
-    const oldNamespaces = served.get(ip)?.map(namespaceOf);
+    const oldNamespaces = formerServices.get(ip)?.map(namespaceOf);
     if (oldNamespaces?.length === 0 || services.some((key) => oldNamespaces?.includes(namespaceOf(key))))
       lost.delete(ip);
   }
@@ -74,7 +77,7 @@ export const FAILOVER_GRACE_MS = 3_000;
 
 export class EgressAddresses {
   readonly #retentionMs: number;
-  readonly #tracked = new Map<Ip, { readonly address: PlannedVip; readonly until: Instant }>();
+  readonly #trackedVips = new Map<Ip, { readonly address: PlannedVip; readonly until: Instant }>();
   /** When pods must stop using each egress IP. `NEVER` while replies to it arrive, and otherwise the end of a short grace period. */
   readonly #usableUntil = new Map<Ip, Instant>();
 
@@ -84,11 +87,11 @@ export class EgressAddresses {
   }
 
   get size(): number {
-    return this.#tracked.size;
+    return this.#trackedVips.size;
   }
 
   get ips(): Iterable<Ip> {
-    return this.#tracked.keys();
+    return this.#trackedVips.keys();
   }
 
   /** The current and recent egress IPs that still belong to a Service, each with the keys of its Services. */
@@ -97,28 +100,28 @@ export class EgressAddresses {
   }
 
   get all(): readonly PlannedVip[] {
-    return [...this.#tracked.values()].map(({ address }) => address);
+    return [...this.#trackedVips.values()].map(({ address }) => address);
   }
 
   get(ip: Ip): PlannedVip | undefined {
-    return this.#tracked.get(ip)?.address;
+    return this.#trackedVips.get(ip)?.address;
   }
 
   /** Updates the tracked VIPs from `planned`, the VIPs of all Services. Returns the current egress IPs, sorted. */
   track(planned: readonly PlannedVip[], services: readonly EgressService[], now: Instant): readonly Ip[] {
     const keys = new Set<string>(services.map(({ key }) => key));
     // Track all VIPs of a Service, not only the first: connections may use one that was its egress IP before lbd started.
-    const used = new Set(planned.filter(({ services }) => services.some((key) => keys.has(key))));
-    for (const address of used)
-      this.#tracked.set(address.ip, { address, until: after(now, this.#retentionMs) });
-    for (const [ip, { address, until }] of this.#tracked) {
+    const egressVips = new Set(planned.filter(({ services }) => services.some((key) => keys.has(key))));
+    for (const address of egressVips)
+      this.#trackedVips.set(address.ip, { address, until: after(now, this.#retentionMs) });
+    for (const [ip, { address, until }] of this.#trackedVips) {
       if (until <= now) {
-        this.#tracked.delete(ip);
+        this.#trackedVips.delete(ip);
         this.#usableUntil.delete(ip);
-      } else if (!used.has(address)) {
+      } else if (!egressVips.has(address)) {
         // The VIP is no longer an egress IP but may still have connections. Look up which Services, if any, have it now.
         const other = planned.find((each) => each.ip === ip) ?? { ...address, services: [] };
-        this.#tracked.set(ip, { address: other, until });
+        this.#trackedVips.set(ip, { address: other, until });
       }
     }
     return addressesOf(services);

@@ -24,9 +24,9 @@ import type { EgressRefusal } from './messages.ts';
 import type { PortBlockInputs, PortBlocks } from './port-blocks.ts';
 
 /** The number of source ports that connectivity tests use in turn. They are the last ports of one of this host's SNAT port ranges. */
-const TEST_PORTS = 8;
+const TEST_PORT_COUNT = 8;
 /** Avoid a SNAT port range once it has this many connections to one server, because the kernel then often fails to find a free port. */
-const NEARLY_FULL = (PORTS_PER_BLOCK * 15) / 16;
+const NEARLY_FULL_CONNECTIONS = (PORTS_PER_BLOCK * 15) / 16;
 /**
  * Maximum number of SNAT port ranges that a host avoids because they contain one namespace's Service ports. A namespace with ports in
  * more ranges is ignored, so that it cannot rule out all of them.
@@ -40,7 +40,7 @@ export type EgressInputs = {
   readonly blocks: Pick<PortBlocks, 'openBlocks' | 'isAcked' | 'unackedBy'>;
   /** Whether pods used this egress IP before lbd restarted. If so, they keep it without waiting for other hosts' acknowledgements. */
   readonly wasUsedBeforeRestart: (ip: Ip) => boolean;
-  readonly excludedBlocks: EgressRules['excluded'];
+  readonly excludedBlocks: EgressRules['excludedBlocks'];
   /** Why replies to the VIP are not known to reach this host, or undefined if they are. */
   readonly pathRefusal: (address: PlannedVip) => EgressRefusal | undefined;
 };
@@ -62,7 +62,7 @@ export function portBlockInputs(
   );
   const local = excludedBlocks.filter(({ ip }) => namespaces.has(ip));
   const byNamespace = Map.groupBy(local, ({ ip }) => namespaces.get(ip));
-  const avoided = byNamespace.values().map((own) => new Set(own.map(({ block }) => block)));
+  const avoidedSets = byNamespace.values().map((own) => new Set(own.map(({ block }) => block)));
   return {
     hosts: new Map(
       neighbours.flatMap(({ name, egressState }) =>
@@ -72,7 +72,7 @@ export function portBlockInputs(
     isOwnerDown: (name) => !liveHosts.has(name),
     hasEgressPods: proxy === undefined && hasEgressPods,
     excluded: new Set(
-      avoided.filter(({ size }) => size <= MAX_AVOIDED_BLOCKS).flatMap((own) => own.values()),
+      avoidedSets.filter(({ size }) => size <= MAX_AVOIDED_BLOCKS).flatMap((own) => own.values()),
     ),
   };
 }
@@ -147,7 +147,7 @@ function blockRefusal(
 
 /** The SNAT port ranges that are not nearly full for any server. If all are, returns them all. */
 function blocksWithRoom(blocks: readonly number[], portUsage: VipPortUsage | undefined): readonly number[] {
-  const withRoom = blocks.filter((block) => (portUsage?.blocks.get(block) ?? 0) < NEARLY_FULL);
+  const withRoom = blocks.filter((block) => (portUsage?.blocks.get(block) ?? 0) < NEARLY_FULL_CONNECTIONS);
   return withRoom.length > 0 ? withRoom : blocks;
 }
 
@@ -183,11 +183,11 @@ export function mayKeepSourceIp(
   { pod, address, server }: Pick<EgressFlow, 'pod' | 'address' | 'server'>,
   pods: EgressDecision['pods'],
   paths: ReadonlyMap<Ip, EgressPath>,
-  served: ReadonlySet<Ip>,
+  serviceVips: ReadonlySet<Ip>,
   networks: readonly Prefix[],
   { nics, ownAddresses }: Pick<HostView, 'nics' | 'ownAddresses'>,
 ): boolean {
-  if (served.has(address) || networks.some((network) => prefixContains(network, server))) return true;
+  if (serviceVips.has(address) || networks.some((network) => prefixContains(network, server))) return true;
   // A connection may use the node's IP if it leaves through a NIC on which the egress IP does not apply.
   const exits = paths.get(pods.get(pod) as Ip)?.exitNics ?? [];
   const nicName = ownAddresses.get(address);
@@ -233,7 +233,7 @@ export function ownersToTest(
     const inputs = { blocks, excludedBlocks, wasUsedBeforeRestart: () => false };
     const block = blocks.openBlocks.find((each) => blockRefusal(vip, each, inputs) === undefined);
     if (block === undefined) continue;
-    const ports = Array.from({ length: TEST_PORTS }, (_, index) => block + PORTS_PER_BLOCK - 1 - index);
+    const ports = Array.from({ length: TEST_PORT_COUNT }, (_, index) => block + PORTS_PER_BLOCK - 1 - index);
     const members = neighbours
       .filter((each) => each.isRunning && each.name !== name)
       .flatMap(({ nextHops, port }) => nextHops.map(({ ip }) => ({ ip, port })));

@@ -73,7 +73,7 @@ export function egressNeighbours(
 export function withInheritedHosts(
   neighbours: readonly EgressNeighbour[],
   owners: ReadonlyMap<number, MemberName>,
-  inherited: EgressRules['hosts'],
+  inherited: EgressRules['replyHops'],
 ): readonly EgressNeighbour[] {
   const knownNames = new Set(neighbours.map(({ name }) => name));
   const others = [...owners].flatMap(([block, name]): readonly EgressNeighbour[] => {
@@ -153,7 +153,7 @@ function refusalBy(why: EgressRefusalCode, hosts: readonly EgressNeighbour[]): E
 export function hostsOfBlocks(
   owners: ReadonlyMap<number, MemberName>,
   neighbours: readonly EgressNeighbour[],
-): EgressRules['hosts'] {
+): EgressRules['replyHops'] {
   const nextHops = new Map(neighbours.map((each) => [each.name, each.nextHops]));
   return [...owners].flatMap(([block, owner]) => {
     const seen = new Set<string>();
@@ -170,7 +170,7 @@ export function hostsOfBlocks(
 export function blocksOfServices(
   addresses: readonly Pick<PlannedVip, 'ip' | 'services'>[],
   services: ReadonlyMap<ServiceKey, Service>,
-): EgressRules['excluded'] {
+): EgressRules['excludedBlocks'] {
   return addresses.flatMap(({ ip, services: keys }) => {
     const ports = keys.flatMap((key) => services.get(key as ServiceKey)?.ports ?? []);
     const blocks = new Set(ports.map(({ port }) => port - (port % PORTS_PER_BLOCK)));

@@ -152,7 +152,7 @@ export function egressPods(
   services: readonly EgressService[],
   slices: Iterable<EndpointSlice>,
   podNetwork: PodNetwork,
-  proofs: PodVerification,
+  verification: PodVerification,
 ): EgressPods {
   const podIps = new Map<ServiceKey, Ip[]>(services.map(({ key }) => [key, []]));
   for (const { service, pods = [] } of slices) if (service !== undefined) podIps.get(service)?.push(...pods);
@@ -165,7 +165,7 @@ export function egressPods(
         const address = addresses.get(familyOf(ip));
         const refusal = podNetwork.isHostIp(ip)
           ? 'host-network'
-          : (verifyPod(ip, key, address, proofs) ?? refusalOf(ip, podNetwork));
+          : (verifyPod(ip, key, address, verification) ?? refusalOf(ip, podNetwork));
         const older = pods.get(ip);
         if (refusal !== undefined) refused.set(key, { why: refusal });
         else if (addresses.size === 0) refused.set(key, { why: 'no-address' });

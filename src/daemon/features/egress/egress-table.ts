@@ -103,9 +103,9 @@ export type EgressRules = {
   /** The egress IPs of all hosts, each with the NICs on which replies arrive. */
   readonly addresses: readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[];
   /** The next hops for replies to other hosts' pods: for each SNAT port range and incoming NIC, the IP of the host that owns the range. */
-  readonly hosts: readonly { readonly block: number; readonly ifIndex: IfIndex; readonly host: Ip }[];
+  readonly replyHops: readonly { readonly block: number; readonly ifIndex: IfIndex; readonly host: Ip }[];
   /** The SNAT port ranges that a VIP cannot use for egress, because they contain a port of its Service. */
-  readonly excluded: readonly { readonly ip: Ip; readonly block: number }[];
+  readonly excludedBlocks: readonly { readonly ip: Ip; readonly block: number }[];
 };
 
 /** A pod and its egress IP, which applies only to connections that leave through `ifIndex`. */
@@ -115,7 +115,7 @@ export type SnatPod = { readonly pod: Ip; readonly address: Ip; readonly ifIndex
 const BLOCK_MASK = Uint8Array.of((0x10000 - PORTS_PER_BLOCK) >> 8, 0);
 const ZERO_XOR = new Uint8Array(2);
 /** The size of the map from which a new connection picks its SNAT port range. A power of two, because the index is a bit mask. */
-const SLOTS = 32;
+const BLOCK_SLOT_COUNT = 32;
 
 const TABLE = 'lbd-egress';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
@@ -150,13 +150,13 @@ export function* replaceEgressTable(
   yield table.set('left-out', { id: 5, key: [type, NFT_TYPE.port], keyBytes: bytes + 4 });
   yield table.set('own', { id: 6, key: [NFT_TYPE.mark], keyBytes: 4 });
   yield table.set('from', { id: 7, key: [NFT_TYPE.mark], keyBytes: 4, value: 'verdict' });
-  for (const block of rules.ownBlocks) yield table.chain(chainOf(block));
-  yield* detourChains(table, family, rules.ownBlocks, chainOf);
+  for (const block of rules.ownBlocks) yield table.chain(snatChainOf(block));
+  yield* detourChains(table, family, rules.ownBlocks, snatChainOf);
   yield* elementsOf(family, rules);
   yield* addPods(family, pods, timeoutMs);
-  yield* outRules(family, rules.ownBlocks);
-  yield* backRules(family);
-  yield* strayRules(family);
+  yield* snatRules(family, rules.ownBlocks);
+  yield* replyForwardingRules(family);
+  yield* strayReplyRules(family);
 }
 
 /** Replaces the elements of all sets and maps except `pods`. The batch is atomic, so no connection sees empty sets. */
@@ -201,7 +201,7 @@ export function dumpHosts(family: Family): NetfilterRequest {
 }
 
 /** Decodes, from one message of an nftables dump, which host gets the replies for each SNAT port range. */
-export function decodeHosts(message: NetfilterMessage): EgressRules['hosts'] {
+export function decodeHosts(message: NetfilterMessage): EgressRules['replyHops'] {
   return elementsOfDump(message).flatMap(({ key, value, isLegacy }) => {
     // The key is the NIC followed by the port's high byte. Older lbd versions wrote the port first, then the plain interface index.
     const block = (key[isLegacy ? 0 : 4] ?? 0) << 8;
@@ -255,7 +255,7 @@ function* addPods(family: Family, pods: readonly SnatPod[], timeoutMs: number): 
 }
 
 function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
-  const { inside, addresses, hosts, excluded, ownBlocks, activeBlocks } = rules;
+  const { inside, addresses, replyHops, excludedBlocks, ownBlocks, activeBlocks } = rules;
   const table = TABLES[family];
   const hasFamily = ({ ip }: { readonly ip: Ip }): boolean => familyOf(ip) === family;
   yield* table.add('inside', intervalsOf(inside.filter(({ network: ip }) => hasFamily({ ip }))));
@@ -263,7 +263,7 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   yield* table.add('addresses', vipKeys);
   yield* table.add(
     'hosts',
-    hosts
+    replyHops
       .filter(({ host: ip }) => hasFamily({ ip }))
       .flatMap(({ block, ifIndex, host }) =>
         highBytesOf(block).map((high) => ({
@@ -274,7 +274,7 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   );
   yield* table.add(
     'left-out',
-    excluded
+    excludedBlocks
       .filter(hasFamily)
       .map(({ ip, block }) => ({ key: Uint8Array.of(...ipToBytes(ip), ...portBytes(block), 0, 0) })),
   );
@@ -282,7 +282,7 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
     'own',
     ownBlocks.flatMap(highBytesOf).map((high) => ({ key: Uint8Array.of(high, 0, 0, 0) })),
   );
-  const slots = Array.from({ length: SLOTS }, (_, slot) => ({
+  const slots = Array.from({ length: BLOCK_SLOT_COUNT }, (_, slot) => ({
     slot,
     block: activeBlocks[slot % activeBlocks.length],
   }));
@@ -292,10 +292,10 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
       block === undefined ? [] : [{ key: u32Host(slot), value: viaChain(block) }],
     ),
   );
-  yield* detourElements(table, family, rules.detours ?? [], chainOf);
+  yield* detourElements(table, family, rules.detours ?? [], snatChainOf);
 }
 
-function chainOf(block: number): string {
+function snatChainOf(block: number): string {
   return `from-${block}`;
 }
 
@@ -316,7 +316,7 @@ function intervalsOf(prefixes: readonly Prefix[]): readonly SetElement[] {
   return elements;
 }
 
-function* outRules(family: Family, blocks: readonly number[]): Iterable<NetfilterRequest> {
+function* snatRules(family: Family, blocks: readonly number[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   yield table.chain('out', BEFORE_SNAT);
   yield table.rule('out', 'stays in the cluster', [
@@ -324,18 +324,21 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
     lookup('inside', NFT_REG_1, undefined),
     verdict(NF_ACCEPT),
   ]);
-  const randomSlot = [meta(NFT_META_PRANDOM, NFT_REG_1), bitwise(NFT_REG_1, u32Host(SLOTS - 1), u32Host(0))];
+  const randomSlot = [
+    meta(NFT_META_PRANDOM, NFT_REG_1),
+    bitwise(NFT_REG_1, u32Host(BLOCK_SLOT_COUNT - 1), u32Host(0)),
+  ];
   for (const [protocol, slot] of [
     // TCP picks a random SNAT port range. If the range has no free port, the retransmitted SYN picks again.
     [IPPROTO_TCP, [...randomSlot, ...asMark(NFT_REG_1)]],
     // UDP picks the SNAT port range by source port. All servers then see a socket at the same port, as STUN needs (RFC 4787, 4.1).
-    [IPPROTO_UDP, byteAsMark(SOURCE_PORT_LOW_BYTE, NFT_REG_1, SLOTS - 1)],
+    [IPPROTO_UDP, byteAsMark(SOURCE_PORT_LOW_BYTE, NFT_REG_1, BLOCK_SLOT_COUNT - 1)],
   ] as const)
     yield table.rule('out', undefined, [...ofProtocol(protocol), ...slot, jumpByMap('from', NFT_REG_1)]);
   // Add one SNAT rule per port range and protocol, because nft accepts a port range only in a rule that names the protocol.
   for (const block of blocks)
     for (const protocol of PROTOCOLS)
-      yield table.rule(chainOf(block), undefined, [
+      yield table.rule(snatChainOf(block), undefined, [
         ...ofProtocol(protocol),
         ...nicKey(NFT_META_OIF, source(family)),
         lookup('pods', NFT_REG_1, NFT_REG_2),
@@ -345,7 +348,7 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
       ]);
 }
 
-function* backRules(family: Family): Iterable<NetfilterRequest> {
+function* replyForwardingRules(family: Family): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   yield table.chain('back', BEFORE_CONNTRACK);
   yield table.chain('answers');
@@ -368,7 +371,7 @@ function* backRules(family: Family): Iterable<NetfilterRequest> {
       ]);
 }
 
-function* strayRules(family: Family): Iterable<NetfilterRequest> {
+function* strayReplyRules(family: Family): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   yield table.chain('stray', AFTER_CONNTRACK);
   yield table.chain('strays');
@@ -398,26 +401,26 @@ function excludedBlockRules(family: Family, chain: string): readonly NetfilterRe
     TABLES[family].rule(chain, 'a Service has a port of this block', [
       ...ofProtocol(protocol),
       payload(destination(family), NFT_REG_1),
-      ...blockOf(PORT, keyRegister(family, 0)),
+      ...blockOf(DESTINATION_PORT, keyRegister(family, 0)),
       lookup('left-out', NFT_REG_1, undefined),
       verdict(NF_ACCEPT),
     ]),
   );
 }
 
-const PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
-const SOURCE_PORT_LOW_BYTE = { ...PORT, offset: 1, length: 1 };
+const DESTINATION_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
+const SOURCE_PORT_LOW_BYTE = { ...DESTINATION_PORT, offset: 1, length: 1 };
 
 /** Matchers for TCP replies, UDP replies and ICMP errors. `port` is the packet field that holds the egress connection's source port. */
 function replyMatchers(family: Family) {
   const { icmp } = FAMILIES[family];
   return [
-    ...PROTOCOLS.map((protocol) => ({ port: PORT, expressions: ofProtocol(protocol) })),
-    ...ERROR_TYPES[family].map((errorType) => ({
-      port: { ...PORT, offset: QUOTED_PORT_AT[family] },
+    ...PROTOCOLS.map((protocol) => ({ port: DESTINATION_PORT, expressions: ofProtocol(protocol) })),
+    ...ICMP_ERROR_TYPES[family].map((errorType) => ({
+      port: { ...DESTINATION_PORT, offset: QUOTED_PORT_AT[family] },
       expressions: [
         ...ofProtocol(icmp),
-        payload({ ...PORT, offset: 0, length: 1 }, NFT_REG_1),
+        payload({ ...DESTINATION_PORT, offset: 0, length: 1 }, NFT_REG_1),
         compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(errorType)),
       ],
     })),
@@ -425,10 +428,10 @@ function replyMatchers(family: Family) {
 }
 
 /** The ICMP types that count as replies: destination unreachable, time exceeded and IPv6's packet too big (RFC 792, RFC 4443). */
-const ERROR_TYPES = { v4: [3, 11], v6: [1, 2, 3] } as const;
+const ICMP_ERROR_TYPES = { v4: [3, 11], v6: [1, 2, 3] } as const;
 
 /** Loads a port from the packet into `register`, rounded down to the first port of its block. */
-function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
+function blockOf(port: typeof DESTINATION_PORT, register: number): readonly Attribute[] {
   return [payload(port, register), bitwise(register, BLOCK_MASK, ZERO_XOR)];
 }
 

@@ -17,7 +17,7 @@ export function egressFeature(core: FeatureHost, peers: Peers): Feature {
     submitBlockOrder: (order) => core.dispatch({ kind: 'port-block', ...order }),
     driver: new EgressDriver(core.socket('egress')),
     runTestConnection,
-    resetMisaddressed: resetWrongSourceFlows,
+    resetWrongSourceFlows,
     resetVipFlows,
     countEgressFlows,
   });

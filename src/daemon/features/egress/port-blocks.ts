@@ -30,7 +30,7 @@ const IDLE_RELEASE_MS = 600_000;
 /** Reassign a host's SNAT port ranges after it has been down this long. The delay lets a partition heal first. */
 const RECLAIM_AFTER_MS = 3_600_000;
 /** A host claims further SNAT port ranges only after membership has been stable this long, so that every starting host gets one first. */
-const STABLE_AFTER_MS = 10_000;
+const HOSTS_STABLE_AFTER_MS = 10_000;
 export const MAX_OWN_BLOCKS = 8;
 /** This many SNAT port ranges stay free for new hosts, because open connections can keep other hosts from releasing theirs. */
 export const SPARE_BLOCKS = 12;
@@ -67,10 +67,10 @@ export class PortBlocks {
   readonly #ownBlocks = new Map<number, OwnBlock>();
   #lastNeededAt: Instant | undefined;
   /** The hosts that share the SNAT port ranges: every host that owns a range and has not been down for an hour. */
-  #participants: ReadonlySet<MemberName> = new Set();
-  #participantsSince: Instant | undefined;
+  #sharingHosts: ReadonlySet<MemberName> = new Set();
+  #hostsStableSince: Instant | undefined;
   /** For each unreachable host that owns SNAT port ranges, when it was first found unreachable. */
-  readonly #goneSince = new Map<MemberName, Instant>();
+  readonly #downSince = new Map<MemberName, Instant>();
   /** The reachable hosts that own source ports, whether or not their lbd is running. */
   #liveOwners: ReadonlySet<MemberName> = new Set();
 
@@ -79,18 +79,20 @@ export class PortBlocks {
   }
 
   /** Returns the SNAT port ranges to claim or release now. Call it again whenever the election changes a range's owner. */
-  update(view: PortBlockInputs, now: Instant): readonly BlockCommand[] {
-    this.#syncOwnBlocks(view);
-    this.#trackOwners(view, now);
-    const { hasEgressPods, portUsage } = view;
+  update(inputs: PortBlockInputs, now: Instant): readonly BlockCommand[] {
+    this.#syncOwnBlocks(inputs);
+    this.#trackOwners(inputs, now);
+    const { hasEgressPods, portUsage } = inputs;
     if (hasEgressPods || portUsage.total > 0 || this.#ownBlocks.size === 0) this.#lastNeededAt = now;
     if (after(this.#lastNeededAt ?? now, IDLE_RELEASE_MS) <= now)
-      return ordersTo('release', this.#ownBlocks.keys());
-    this.#collectAcks(view);
-    const surplus = this.#ownBlocks.size - this.#wantedCount(view);
-    const idle = this.#closeSurplus(surplus, view, now);
-    if (idle.length > 0) return ordersTo('release', idle);
-    return hasEgressPods && surplus < 0 ? ordersTo('claim', this.#choose(-surplus, view, now)) : [];
+      return commandsTo('release', this.#ownBlocks.keys());
+    this.#collectAcks(inputs);
+    const surplus = this.#ownBlocks.size - this.#wantedBlockCount(inputs);
+    const idle = this.#closeSurplusBlocks(surplus, inputs, now);
+    if (idle.length > 0) return commandsTo('release', idle);
+    return hasEgressPods && surplus < 0
+      ? commandsTo('claim', this.#pickBlocksToClaim(-surplus, inputs, now))
+      : [];
   }
 
   /** All SNAT port ranges that this host owns, including those that it may not use yet. */
@@ -131,15 +133,15 @@ export class PortBlocks {
    * How many SNAT port ranges this host should own. Normally that is its equal share. If Service ports make that whole share
    * unusable, it needs one extra range until other hosts have acknowledged a usable one.
    */
-  #wantedCount({ excluded }: PortBlockInputs): number {
-    const share = blocksPerHost(this.#participants.size);
+  #wantedBlockCount({ excluded }: PortBlockInputs): number {
+    const share = blocksPerHost(this.#sharingHosts.size);
     const others = [...this.#ownBlocks].filter(([block]) => !excluded.has(block));
     if (others.some(([, { unackedBy }]) => unackedBy.values().some(({ size }) => size === 0))) return share;
     return Math.min(MAX_OWN_BLOCKS, this.#ownBlocks.size - others.length >= share ? share + 1 : share);
   }
 
   /** Closes `count` SNAT port ranges to new connections, unusable and least used first, and reopens the rest. Returns those to release. */
-  #closeSurplus(
+  #closeSurplusBlocks(
     count: number,
     { portUsage: { blocks, countedAt }, excluded }: PortBlockInputs,
     now: Instant,
@@ -168,10 +170,10 @@ export class PortBlocks {
     const pending = addresses.filter((ip) => own.some(({ unackedBy }) => unackedBy.get(ip)?.size !== 0));
     if (pending.length === 0) return;
     const [blocks, textsOf] = [blocksText(claims), ackTextsByVip(addresses, ipsByNamespace)];
-    const informed = [...hosts].filter(([, hasAcked]) => hasAcked(blocks));
+    const ackingHosts = [...hosts].filter(([, hasAcked]) => hasAcked(blocks));
     for (const ip of pending) {
       const acked = new Set(
-        informed.flatMap(([name, hasAcked]) => (textsOf(ip).some(hasAcked) ? [name] : [])),
+        ackingHosts.flatMap(([name, hasAcked]) => (textsOf(ip).some(hasAcked) ? [name] : [])),
       );
       const unacked = new Set(hosts.keys()).difference(acked);
       for (const { unackedBy } of own) unackedBy.set(ip, unackedBy.get(ip)?.intersection(unacked) ?? unacked);
@@ -182,24 +184,24 @@ export class PortBlocks {
     const owners = new Set(blockOwners(claims).values());
     const gone = new Set([...owners].filter(isOwnerDown));
     this.#liveOwners = owners.difference(gone);
-    for (const name of this.#goneSince.keys()) if (!gone.has(name)) this.#goneSince.delete(name);
-    for (const name of gone) if (!this.#goneSince.has(name)) this.#goneSince.set(name, now);
+    for (const name of this.#downSince.keys()) if (!gone.has(name)) this.#downSince.delete(name);
+    for (const name of gone) if (!this.#downSince.has(name)) this.#downSince.set(name, now);
     const participants = owners.difference(
-      new Set([...gone].filter((name) => this.#isGoneFor(name, RECLAIM_AFTER_MS, now))),
+      new Set([...gone].filter((name) => this.#isDownFor(name, RECLAIM_AFTER_MS, now))),
     );
-    if (participants.symmetricDifference(this.#participants).size > 0) this.#participantsSince = now;
-    this.#participants = participants;
+    if (participants.symmetricDifference(this.#sharingHosts).size > 0) this.#hostsStableSince = now;
+    this.#sharingHosts = participants;
   }
 
-  #isGoneFor(name: MemberName, ms: number, now: Instant): boolean {
-    return after(this.#goneSince.get(name) ?? now, ms) <= now;
+  #isDownFor(name: MemberName, ms: number, now: Instant): boolean {
+    return after(this.#downSince.get(name) ?? now, ms) <= now;
   }
 
   /** Picks SNAT port ranges to claim: free ones first, then those of dead hosts. Each host uses its own order, to avoid collisions. */
-  #choose(count: number, { claims, excluded }: PortBlockInputs, now: Instant): readonly number[] {
+  #pickBlocksToClaim(count: number, { claims, excluded }: PortBlockInputs, now: Instant): readonly number[] {
     const isFirst = this.#ownBlocks.size === 0;
     const lacksUsable = this.own.every((block) => excluded.has(block));
-    const isStable = after(this.#participantsSince ?? now, STABLE_AFTER_MS) <= now;
+    const isStable = after(this.#hostsStableSince ?? now, HOSTS_STABLE_AFTER_MS) <= now;
     if (!lacksUsable && !isStable) return [];
     const self = hashText(this.#self);
     const releasedBefore = after(now, -QUARANTINE_MS);
@@ -212,12 +214,12 @@ export class PortBlocks {
     };
     const isAbandoned = (block: number): boolean => {
       const owner = claims.get(claimIpOf(block))?.owner;
-      return owner !== undefined && this.#isGoneFor(owner, isFirst ? QUARANTINE_MS : RECLAIM_AFTER_MS, now);
+      return owner !== undefined && this.#isDownFor(owner, isFirst ? QUARANTINE_MS : RECLAIM_AFTER_MS, now);
     };
     const order = PORT_BLOCKS.toSorted(
       (left, right) =>
         // Prefer high ports, because Services mostly use low ones.
-        Number(right >= EPHEMERAL_START) - Number(left >= EPHEMERAL_START) ||
+        Number(right >= FIRST_EPHEMERAL_PORT) - Number(left >= FIRST_EPHEMERAL_PORT) ||
         rendezvousHash(hashText(String(right)), self) - rendezvousHash(hashText(String(left)), self),
     );
     const blocks = [...order.filter(isFree), ...order.filter(isAbandoned)];
@@ -226,24 +228,24 @@ export class PortBlocks {
     const preferred = [...usable, ...blocks.filter((block) => excluded.has(block))];
     if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE_BLOCKS / 2))
       return preferred.slice(0, 1);
-    const belowShare = blocksPerHost(this.#participants.size) - this.#ownBlocks.size;
-    const lacking = Math.min(count, belowShare, blocks.length - SPARE_BLOCKS);
-    return isStable ? preferred.slice(0, Math.max(0, lacking)) : [];
+    const belowShare = blocksPerHost(this.#sharingHosts.size) - this.#ownBlocks.size;
+    const claimCount = Math.min(count, belowShare, blocks.length - SPARE_BLOCKS);
+    return isStable ? preferred.slice(0, Math.max(0, claimCount)) : [];
   }
 }
 
 /** The number of SNAT port ranges that each host gets when that many `hosts` share them. */
-export function blocksPerHost(hosts: number): number {
-  const equalShare = Math.floor((PORT_BLOCKS.length - SPARE_BLOCKS) / Math.max(1, hosts));
+export function blocksPerHost(hostCount: number): number {
+  const equalShare = Math.floor((PORT_BLOCKS.length - SPARE_BLOCKS) / Math.max(1, hostCount));
   return Math.min(MAX_OWN_BLOCKS, Math.max(1, equalShare));
 }
 
-function ordersTo(command: BlockCommand['command'], blocks: Iterable<number>): readonly BlockCommand[] {
+function commandsTo(command: BlockCommand['command'], blocks: Iterable<number>): readonly BlockCommand[] {
   return Array.from(blocks, (block) => ({ command, block }));
 }
 
 /** The start of Linux's ephemeral port range (net.ipv4.ip_local_port_range). */
-const EPHEMERAL_START = 32_768;
+const FIRST_EPHEMERAL_PORT = 32_768;
 
 /** The owner of each claimed SNAT port range, keyed by the range's first port. */
 export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, MemberName> {

@@ -41,7 +41,7 @@ export function egressOf(inputs: EgressStatusInputs): (service: Service) => Serv
   const hosts = new Map(Iterator.from(members).map((member) => [member.meta.node, member]));
   const textsOf = ackTextsByVip(addresses, inputs.ipsByNamespace);
   /** Whether a host has set up egress for all of the Service's VIPs. Until then, a missing error does not mean that egress works. */
-  const hasDecided = ({ ingress }: Service, hasAcked: (text: string) => boolean): boolean => {
+  const hasSetUpEgress = ({ ingress }: Service, hasAcked: (text: string) => boolean): boolean => {
     const serviceVips = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
     return serviceVips.length > 0 && serviceVips.every((ip) => textsOf(ip).some(hasAcked));
   };
@@ -52,18 +52,18 @@ export function egressOf(inputs: EgressStatusInputs): (service: Service) => Serv
       if (!thisHost.isEnabled) return { reason: NOT_ENABLED };
       const refusal = thisHost.refused.get(key);
       if (refusal !== undefined) return { reason: egressReason(refusal) };
-      return hasDecided(service, (text) => thisHost.ackedTexts.includes(text)) ? {} : UNDECIDED;
+      return hasSetUpEgress(service, (text) => thisHost.ackedTexts.includes(text)) ? {} : NOT_SET_UP;
     }
     const host = hosts.get(node);
     if (host === undefined) return { reason: 'lbd is not running there' };
-    const tag = decodeEgressTags(host.meta);
-    if (tag === undefined) return { reason: `${NOT_ENABLED}, or its lbd is an older version` };
+    const egressState = decodeEgressTags(host.meta);
+    if (egressState === undefined) return { reason: `${NOT_ENABLED}, or its lbd is an older version` };
     if (hasSelector !== true) return { reason: egressReason({ why: 'no-selector' }) };
-    const isRefused = tag.refuses(key);
+    const isRefused = egressState.refuses(key);
     if (isRefused === undefined)
       return { reason: `run "lbctl explain ${key}" there to check`, isUnknown: true };
     if (isRefused) return { reason: `run "lbctl explain ${key}" there for the reason` };
-    return hasDecided(service, tag.hasAcked) ? {} : UNDECIDED;
+    return hasSetUpEgress(service, egressState.hasAcked) ? {} : NOT_SET_UP;
   };
   return (service) => {
     if (!requestedEgress(service, compat) || hasHostAddress(service, inputs.ownAddresses)) return undefined;
@@ -76,7 +76,7 @@ export function egressOf(inputs: EgressStatusInputs): (service: Service) => Serv
 /** Why the pods on a node do not use the egress IP. Empty if they do. */
 type NodeReason = Pick<ServiceEgress['nodes'][number], 'reason' | 'isUnknown'>;
 
-const UNDECIDED: NodeReason = { reason: 'its lbd has not set up egress yet' };
+const NOT_SET_UP: NodeReason = { reason: 'its lbd has not set up egress yet' };
 const NOT_ENABLED = '[egress] is not enabled there';
 
 function podCounts(slices: Iterable<EndpointSlice>): ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> {

@@ -17,13 +17,13 @@ export type EgressState = {
 };
 
 /** Maximum number of Services that a host gossips as not using their egress IP. If there are more, it gossips only a summary. */
-const MAX_REFUSED = 16;
+const MAX_LISTED_REFUSALS = 16;
 
 const ENABLED_TAG = hashText('egress');
-const ALL_REFUSED = hashText('egress not for many');
-const SOME_REFUSED = hashText('egress not for some');
-/** Gossip flag: the list of refusals is complete, but names whole namespaces. Older versions see only `SOME_REFUSED`, sent with it. */
-const BY_NAMESPACE = hashText('egress not for some by namespace');
+const ALL_REFUSED_TAG = hashText('egress not for many');
+const SOME_REFUSED_TAG = hashText('egress not for some');
+/** Gossip flag: the list of refusals is complete, but names whole namespaces. Older versions see only `SOME_REFUSED_TAG`, sent with it. */
+const BY_NAMESPACE_TAG = hashText('egress not for some by namespace');
 const ackTag = (text: string): number => hashText(`egress knows ${text}`);
 const refusedTag = (service: string): number => hashText(`egress not for ${service}`);
 const namespaceTag = (namespace: string): number => hashText(`egress not for some in ${namespace}`);
@@ -31,20 +31,20 @@ const namespaceTag = (namespace: string): number => hashText(`egress not for som
 export function egressTags(egress: EgressState | undefined): EgressTags | undefined {
   if (egress === undefined) return undefined;
   const { ackedTexts, refused, hasEgressPods } = egress;
-  const overflow = hasEgressPods ? SOME_REFUSED : ALL_REFUSED;
+  const overflow = hasEgressPods ? SOME_REFUSED_TAG : ALL_REFUSED_TAG;
   return {
     always: [ENABLED_TAG, ...ackedTexts.map(ackTag)],
     refused:
-      refused.length > MAX_REFUSED
-        ? (hasEgressPods && byNamespace(refused)) || [overflow]
+      refused.length > MAX_LISTED_REFUSALS
+        ? (hasEgressPods && tagsByNamespace(refused)) || [overflow]
         : refused.map(refusedTag),
     overflow,
   };
 }
 
-function byNamespace(refused: readonly string[]): readonly number[] | undefined {
-  const marks = [SOME_REFUSED, BY_NAMESPACE];
-  const short = collapseByNamespace(refused, (service) => service, MAX_REFUSED - marks.length);
+function tagsByNamespace(refused: readonly string[]): readonly number[] | undefined {
+  const marks = [SOME_REFUSED_TAG, BY_NAMESPACE_TAG];
+  const short = collapseByNamespace(refused, (service) => service, MAX_LISTED_REFUSALS - marks.length);
   return short && [...marks, ...short.items.map(refusedTag), ...short.namespaces.map(namespaceTag)];
 }
 
@@ -61,10 +61,10 @@ export function decodeEgressTags(meta: Pick<MemberMeta, 'unready'>):
   return {
     hasAcked: (text) => hasTag(meta, ackTag(text)),
     refuses: (service) => {
-      const unnamed = hasTag(meta, BY_NAMESPACE) ? namespaceTag(namespaceOf(service)) : SOME_REFUSED;
+      const unnamed = hasTag(meta, BY_NAMESPACE_TAG) ? namespaceTag(namespaceOf(service)) : SOME_REFUSED_TAG;
       return hasTag(meta, unnamed)
         ? undefined
-        : hasTag(meta, refusedTag(service)) || hasTag(meta, ALL_REFUSED);
+        : hasTag(meta, refusedTag(service)) || hasTag(meta, ALL_REFUSED_TAG);
     },
   };
 }

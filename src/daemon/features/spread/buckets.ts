@@ -71,14 +71,14 @@ function topRankedHost<Host extends BucketHost>(
   bucket: number,
   previous?: Hashed<Host>,
 ): Hashed<Host> | undefined {
-  const previousDraw = previous === undefined ? 0 : rendezvousHash(bucket, previous.hash);
-  let [first, firstDraw]: [Hashed<Host> | undefined, number] = [undefined, 0];
+  const previousScore = previous === undefined ? 0 : rendezvousHash(bucket, previous.hash);
+  let [bestHost, bestScore]: [Hashed<Host> | undefined, number] = [undefined, 0];
   for (const host of hosts) {
-    const drawn = rendezvousHash(bucket, host.hash);
-    if (previous !== undefined && !ranksBefore(previous, previousDraw, host, drawn)) continue;
-    if (first !== undefined && !ranksBefore(host, drawn, first, firstDraw)) continue;
-    first = host;
-    firstDraw = drawn;
+    const score = rendezvousHash(bucket, host.hash);
+    if (previous !== undefined && !ranksBefore(previous, previousScore, host, score)) continue;
+    if (bestHost !== undefined && !ranksBefore(host, score, bestHost, bestScore)) continue;
+    bestHost = host;
+    bestScore = score;
   }
-  return first;
+  return bestHost;
 }

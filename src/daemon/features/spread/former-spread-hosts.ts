@@ -6,28 +6,28 @@ import { MAX_VISITED_HOSTS } from './spread-plan.ts';
 import type { SubnetMember } from './subnet-hosts.ts';
 
 /** Maximum number of subnets and VIPs for which past serving hosts are remembered. For further ones, only current hosts are known. */
-const MAX_SCOPES = 65_536;
+const MAX_HISTORIES = 65_536;
 
 /** Remembers which hosts have served a VIP. In a large subnet, packets without a conntrack entry are forwarded only to these hosts. */
 export class FormerSpreadHosts {
-  readonly #expiryByScope = new Map<string, Map<MemberName, Instant>>();
+  readonly #hostExpiries = new Map<string, Map<MemberName, Instant>>();
   /** For each active-active VIP, the last host that served all its connections alone. */
   readonly #lastSoleHosts = new Map<Ip, MemberName>();
   /** For each VIP, the best match that its current owner has had with the preferred node selectors. A lower rank is better. */
   readonly #ownerRanks = new Map<Ip, { readonly owner: MemberName; readonly rank: number }>();
 
-  /** The hosts to try for a packet without a conntrack entry. `scope` is the key of the history to use: a subnet, or a single VIP. */
+  /** The hosts to try for a packet without a conntrack entry. `historyKey` is the key of the history to use: a subnet, or a single VIP. */
   hostsToSearch(
-    scope: string,
+    historyKey: string,
     hosts: readonly SubnetMember[],
     spreadHosts: ReadonlySet<MemberName>,
     now: Instant,
   ): readonly SubnetMember[] {
-    const expiries = this.#expiryByScope.get(scope) ?? new Map<MemberName, Instant>();
+    const expiries = this.#hostExpiries.get(historyKey) ?? new Map<MemberName, Instant>();
     for (const [name, until] of expiries) if (until <= now) expiries.delete(name);
     for (const name of spreadHosts) expiries.set(name, after(now, OWNER_EXPIRY_MS));
-    if (this.#expiryByScope.size < MAX_SCOPES || this.#expiryByScope.has(scope))
-      this.#expiryByScope.set(scope, expiries);
+    if (this.#hostExpiries.size < MAX_HISTORIES || this.#hostExpiries.has(historyKey))
+      this.#hostExpiries.set(historyKey, expiries);
     if (hosts.length <= MAX_VISITED_HOSTS) return hosts;
     // Include drained hosts, which keep their connections until these close or the host is stopped, however long that takes.
     return hosts.filter(({ ip, name, isDrained }) => ip === undefined || isDrained || expiries.has(name));
@@ -35,9 +35,9 @@ export class FormerSpreadHosts {
 
   /** Starts a separate history of serving hosts for a VIP, and returns its key. It begins as a copy of the subnet's history. */
   separateHistoryOf(ip: Ip, subnet: string): string {
-    const wasInSubnet = this.#lastSoleHosts.has(ip) && !this.#expiryByScope.has(ip);
-    if (wasInSubnet && this.#expiryByScope.size < MAX_SCOPES)
-      this.#expiryByScope.set(ip, new Map(this.#expiryByScope.get(subnet)));
+    const wasInSubnet = this.#lastSoleHosts.has(ip) && !this.#hostExpiries.has(ip);
+    if (wasInSubnet && this.#hostExpiries.size < MAX_HISTORIES)
+      this.#hostExpiries.set(ip, new Map(this.#hostExpiries.get(subnet)));
     return ip;
   }
 
@@ -61,7 +61,7 @@ export class FormerSpreadHosts {
   }
 
   forget(ip: Ip): void {
-    this.#expiryByScope.delete(ip);
+    this.#hostExpiries.delete(ip);
     this.#lastSoleHosts.delete(ip);
     this.#ownerRanks.delete(ip);
   }

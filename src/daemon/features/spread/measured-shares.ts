@@ -17,25 +17,25 @@ export type ConnectionCount = { readonly ip: Ip; readonly host: string; readonly
 type Period = { forMs: number; readonly counts: Map<Ip, Map<string, number>> };
 
 export class MeasuredShares {
-  #previous: Period | undefined;
-  #current: Period = { forMs: 0, counts: new Map() };
+  #previousPeriod: Period | undefined;
+  #currentPeriod: Period = { forMs: 0, counts: new Map() };
 
   /** Adds the connections that were counted since the last call, which was `forMs` ago. */
   add(counts: Iterable<ConnectionCount>, forMs: number): void {
     for (const { ip, host, connections } of counts) {
-      const byHost = this.#current.counts.get(ip) ?? new Map<string, number>();
-      this.#current.counts.set(ip, byHost.set(host, (byHost.get(host) ?? 0) + connections));
+      const byHost = this.#currentPeriod.counts.get(ip) ?? new Map<string, number>();
+      this.#currentPeriod.counts.set(ip, byHost.set(host, (byHost.get(host) ?? 0) + connections));
     }
-    this.#current.forMs += forMs;
-    if (this.#current.forMs < PERIOD_MS) return;
-    this.#previous = this.#current;
-    this.#current = { forMs: 0, counts: new Map() };
+    this.#currentPeriod.forMs += forMs;
+    if (this.#currentPeriod.forMs < PERIOD_MS) return;
+    this.#previousPeriod = this.#currentPeriod;
+    this.#currentPeriod = { forMs: 0, counts: new Map() };
   }
 
   of(ip: Ip): MeasuredConnections {
-    const byHost = new Map(this.#previous?.counts.get(ip));
-    for (const [host, count] of this.#current.counts.get(ip) ?? [])
+    const byHost = new Map(this.#previousPeriod?.counts.get(ip));
+    for (const [host, count] of this.#currentPeriod.counts.get(ip) ?? [])
       byHost.set(host, count + (byHost.get(host) ?? 0));
-    return { byHost, forMs: (this.#previous?.forMs ?? 0) + this.#current.forMs };
+    return { byHost, forMs: (this.#previousPeriod?.forMs ?? 0) + this.#currentPeriod.forMs };
   }
 }

@@ -21,7 +21,7 @@ import { after, type Instant } from '../../../lib/time.ts';
 /** How long to wait for kube-proxy's port to open on a node that answers ARP again. It may never open, so the node then counts as up. */
 const MAX_PROXY_WAIT_MS = 120_000;
 /** A node is down once ARP probes have failed for this long, or at once if a TCP connection to it has also timed out. */
-const SILENT_AFTER_MS = 300;
+const DOWN_AFTER_MS = 300;
 /** The interval between ARP probes, over all nodes together. It is shorter for nodes whose TCP health port does not respond. */
 const PROBE_EVERY_MS = { withPort: 1_000, withoutPort: 300 };
 /** Minimum interval between ARP probes of a node whose TCP health port responds. These probes only keep its MAC current. */
@@ -46,7 +46,7 @@ export class PlainNodeStates {
   /** Sets the IPs of the nodes to watch, and forgets all others. */
   update(ips: ReadonlySet<Ip>, now: Instant): void {
     for (const ip of this.#nodes.keys()) if (!ips.has(ip)) this.#nodes.delete(ip);
-    const state = this.#hasProxy ? 'silent' : 'new';
+    const state = this.#anyNodeHasProxy ? 'silent' : 'new';
     for (const ip of ips.difference(this.#nodes))
       this.#nodes.set(ip, {
         state,
@@ -91,17 +91,17 @@ export class PlainNodeStates {
   }
 
   /** Applies the results of ARP or NDP probes. Returns whether any node went up or down, or changed its MAC. */
-  applyProbes(stateOf: (ip: Ip) => PathState, now: Instant): boolean {
-    const hasProxy = this.#hasProxy;
+  applyProbes(probeResultOf: (ip: Ip) => PathState, now: Instant): boolean {
+    const hasProxy = this.#anyNodeHasProxy;
     let isChanged = false;
     for (const [ip, node] of this.#nodes) {
       const [mac, isUp] = [this.macOf(ip), this.isUp(ip)];
-      const path = stateOf(ip);
+      const path = probeResultOf(ip);
       const isSilent =
         path.answer === 'no' &&
         !node.portResponds &&
-        (node.portEverResponded || path.silentMs >= SILENT_AFTER_MS);
-      if (isSilent || (node.state === 'new' && path.unansweredMs >= SILENT_AFTER_MS)) {
+        (node.portEverResponded || path.silentMs >= DOWN_AFTER_MS);
+      if (isSilent || (node.state === 'new' && path.unansweredMs >= DOWN_AFTER_MS)) {
         node.state = 'silent';
         node.portResponds = false;
       } else if (path.answer === 'yes') {
@@ -128,7 +128,7 @@ export class PlainNodeStates {
   }
 
   /** Whether kube-proxy's health port has been open on any node. Only then does a closed port mean that a node is not ready. */
-  get #hasProxy(): boolean {
+  get #anyNodeHasProxy(): boolean {
     return this.#nodes.values().some(({ hasProxy }) => hasProxy);
   }
 }

@@ -78,8 +78,8 @@ export function spreadHostsOf(
   isEligibilityKnown: boolean,
 ): ReadonlySet<MemberName> {
   const ownerBlocker = blockers.get(owner);
-  const areAgreed = !blockers.values().some((blocker) => blocker === 'other-settings');
-  if (isEligibilityKnown && areAgreed && !isEbpfProxy(ownerBlocker)) {
+  const settingsMatch = !blockers.values().some((blocker) => blocker === 'other-settings');
+  if (isEligibilityKnown && settingsMatch && !isEbpfProxy(ownerBlocker)) {
     const spreadHosts = eligible.difference(blockers);
     if (spreadHosts.size > 0) return spreadHosts;
   }
@@ -133,7 +133,7 @@ export function bucketHostsOf(
 export type SpreadPlan = { readonly spread: SpreadRules; readonly search: SearchRules };
 
 /** Maximum number of distinct lists of hosts to try for packets without a conntrack entry. Further VIPs try all hosts in the subnet. */
-const MAX_ORDERS = 32;
+const MAX_SEARCH_LISTS = 32;
 /** Maximum number of distinct sets of serving hosts among the VIPs of one owner in one IP family. */
 const MAX_HOST_SETS = 64;
 
@@ -145,10 +145,10 @@ export function limitHostSets(
   all: readonly SpreadAddress[],
   limit = MAX_HOST_SETS,
 ): readonly SpreadAddress[] {
-  const ownSets = all.filter(
+  const restrictedVips = all.filter(
     ({ placement, spreadHosts }) => hasRestrictedHosts(placement) && spreadHosts.size > 1,
   );
-  const byOwner = Map.groupBy(ownSets, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
+  const byOwner = Map.groupBy(restrictedVips, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
   const limited = new Set(
     byOwner.flatMap((own) => vipsOverSetLimit(own, limit, ({ spreadHosts }) => spreadHosts)),
   );
@@ -163,25 +163,27 @@ export function limitHostSets(
 }
 
 /**
- * Limits the size of this host's nftables tables. A VIP over `MAX_ORDERS` tries all hosts for packets without a conntrack entry.
+ * Limits the size of this host's nftables tables. A VIP over `MAX_SEARCH_LISTS` tries all hosts for packets without a conntrack entry.
  * Another owner's VIP over `MAX_HOST_SETS` gets standby rules with one host. These apply from a failover until the next update.
  */
 export function limitRules(all: readonly SpreadAddress[], self: MemberName): readonly SpreadAddress[] {
   const narrowed = all.filter(({ searchedHosts, hosts }) => searchedHosts.length < hosts.length);
-  const searchAll = vipsOverSetLimit(narrowed, MAX_ORDERS, ({ searchedHosts }) =>
+  const searchAll = vipsOverSetLimit(narrowed, MAX_SEARCH_LISTS, ({ searchedHosts }) =>
     searchedHosts.map(({ name }) => name),
   );
   const prepared = all.filter((address) => {
     const { isDistributedHere, placement, owner, spreadHosts } = address;
     const isCounted = owner === self && spreadHosts.size > 0;
-    return isDistributedHere && hasRestrictedHosts(placement) && !isCounted && targetsOf(address).size > 1;
+    return (
+      isDistributedHere && hasRestrictedHosts(placement) && !isCounted && forwardTargetsOf(address).size > 1
+    );
   });
-  const toOneHost = vipsOverSetLimit(prepared, MAX_HOST_SETS, targetsOf);
+  const toOneHost = vipsOverSetLimit(prepared, MAX_HOST_SETS, forwardTargetsOf);
   if (searchAll.size + toOneHost.size === 0) return all;
   return all.map((address) => ({
     ...address,
     ...(searchAll.has(address) && { searchedHosts: address.hosts }),
-    ...(toOneHost.has(address) && { spreadHosts: pickOneHost(targetsOf(address), address.ip) }),
+    ...(toOneHost.has(address) && { spreadHosts: pickOneHost(forwardTargetsOf(address), address.ip) }),
   }));
 }
 
@@ -214,46 +216,54 @@ const SEARCH_SEED = 0;
 /** Builds one `SpreadPlan`. Call `add()` for each VIP that `limitRules()` returns, then `finish()`. */
 export class SpreadPlanner {
   /** The distinct mappings from hash buckets to hosts. Deduplicated, because most VIPs have the same hosts. */
-  readonly shares: Interned<BucketAssignment>;
-  readonly orders: Interned<Omit<SearchOrder, 'seed'> & { readonly hasManyHosts: boolean }>;
+  readonly bucketMappings: InternTable<BucketAssignment>;
+  readonly searchOrders: InternTable<Omit<SearchOrder, 'seed'> & { readonly hasManyHosts: boolean }>;
   readonly #ports: SpreadPortEntry[] = [];
-  readonly #searched: SearchedAddress[] = [];
+  readonly #searchedVips: SearchedAddress[] = [];
   readonly #nics = new Map<IfIndex, string>();
   readonly #macs = new Set<Mac>();
 
   /** Reuses the bucket mappings that the `previous` planner computed, because few of them change between plans. */
   constructor(previous?: SpreadPlanner) {
-    this.shares = new Interned(previous?.shares);
-    this.orders = new Interned(previous?.orders);
+    this.bucketMappings = new InternTable(previous?.bucketMappings);
+    this.searchOrders = new InternTable(previous?.searchOrders);
   }
 
   add(address: SpreadAddress): void {
     const { ip, nic, hosts, searchedHosts } = address;
     const family = familyOf(ip);
-    const keyOf = (hostSet: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(hostSet)}`;
-    const by = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
+    const keyOf = (hostSet: readonly BucketHost[]): string =>
+      `${family} ${nic.ifIndex} ${cacheKeyOf(hostSet)}`;
+    const hashBy = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
     // Look for connections on other hosts only if one has active-active rules. Until then, packets go to the VIP's previous owner.
     if (searchedHosts.some((host) => host.ip !== undefined && host.searchRole !== 'never')) {
       const hasManyHosts = hosts.length > MAX_VISITED_HOSTS;
-      const order = this.orders.indexOf(keyOf(searchedHosts), () => ({
+      const orderIndex = this.searchOrders.indexOf(keyOf(searchedHosts), () => ({
         family,
         hasManyHosts,
         ...searchHopsOf(searchedHosts),
       }));
-      this.#searched.push({ ip, ifIndex: nic.ifIndex, by, order, loneHost: lastSoleHostOf(address) });
+      this.#searchedVips.push({
+        ip,
+        ifIndex: nic.ifIndex,
+        hashBy,
+        orderIndex,
+        loneHost: lastSoleHostOf(address),
+      });
     }
     for (const { ip: other, mac } of hosts) if (other !== undefined) this.#macs.add(mac);
     if (!address.isDistributedHere) return;
     for (const { mac } of address.nodes) if (mac !== undefined) this.#macs.add(mac);
     this.#nics.set(nic.ifIndex, nic.name);
-    const spreadHosts = bucketHostsOf({ ...address, spreadHosts: targetsOf(address) });
+    const spreadHosts = bucketHostsOf({ ...address, spreadHosts: forwardTargetsOf(address) });
     if (spreadHosts.every((host) => host.ip === undefined)) return;
-    const shares = this.shares.indexOf(keyOf(spreadHosts), () => ({
+    const bucketMappings = this.bucketMappings.indexOf(keyOf(spreadHosts), () => ({
       family,
       ifIndex: nic.ifIndex,
       buckets: hostByBucketOf(spreadHosts),
     }));
-    for (const { protocol, port, by } of address.ports) this.#ports.push({ ip, protocol, port, by, shares });
+    for (const { protocol, port, by } of address.ports)
+      this.#ports.push({ ip, protocol, port, hashBy: by, mappingIndex: bucketMappings });
   }
 
   /** Returns the rules for all added VIPs. The hash `seed` must be the same on all hosts. */
@@ -264,16 +274,16 @@ export class SpreadPlanner {
         seed,
         nics: [...this.#nics].map(([ifIndex, name]) => ({ ifIndex, name })),
         macs: [...this.#macs].sort(),
-        shares: this.shares.values,
+        bucketMappings: this.bucketMappings.values,
         ports: this.#ports,
         testPorts: testVips.flatMap(testPortsOf),
       },
       search: {
-        orders: this.orders.values.map(({ hasManyHosts, ...order }) => ({
+        orders: this.searchOrders.values.map(({ hasManyHosts, ...order }) => ({
           ...order,
           seed: hasManyHosts ? seed : SEARCH_SEED,
         })),
-        addresses: this.#searched,
+        addresses: this.#searchedVips,
       },
     };
   }
@@ -283,7 +293,7 @@ export class SpreadPlanner {
  * The hosts to which this host would forward the VIP's new connections as its owner. A host that is not a node always needs targets.
  * It may take over the VIP before its rules are next updated, and would otherwise refuse all connections.
  */
-function targetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
+function forwardTargetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
   const { spreadHosts, eligible, blockers, hosts, isLimitedToOneHost } = address;
   const self = hosts.find(({ ip }) => ip === undefined)?.name;
   if (spreadHosts.size > 0 || isLimitedToOneHost === true || self === undefined) return spreadHosts;
@@ -313,15 +323,15 @@ function testPortsOf({ ip, nic, hosts, servicePorts }: OwnTestVip): readonly Tes
 }
 
 /** Deduplicates values that several VIPs share, and computes each only once. */
-class Interned<Value> {
+class InternTable<Value> {
   readonly #values = new Map<string, Value>();
   readonly #indexes = new Map<string, number>();
-  #previous: ReadonlyMap<string, Value>;
+  #previousValues: ReadonlyMap<string, Value>;
 
-  constructor(previous: Interned<Value> | undefined) {
-    this.#previous = previous === undefined ? new Map() : previous.#values;
+  constructor(previous: InternTable<Value> | undefined) {
+    this.#previousValues = previous === undefined ? new Map() : previous.#values;
     // Drop the previous instance's own cache, so that the values of older plans can be garbage collected.
-    if (previous !== undefined) previous.#previous = new Map();
+    if (previous !== undefined) previous.#previousValues = new Map();
   }
 
   get values(): readonly Value[] {
@@ -331,7 +341,7 @@ class Interned<Value> {
   indexOf(key: string, make: () => Value): number {
     const index = this.#indexes.get(key);
     if (index !== undefined) return index;
-    this.#values.set(key, this.#previous.get(key) ?? make());
+    this.#values.set(key, this.#previousValues.get(key) ?? make());
     this.#indexes.set(key, this.#indexes.size);
     return this.#indexes.size - 1;
   }
@@ -340,17 +350,17 @@ class Interned<Value> {
 type NamedHost = BucketHost & Partial<SearchedHost>;
 
 /** Caches the string that identifies each host in a cache key, because thousands of VIPs have the same hosts. */
-const keyTexts = new WeakMap<NamedHost, string>();
+const hostKeyCache = new WeakMap<NamedHost, string>();
 
-function namesOf(hosts: readonly NamedHost[]): string {
-  return hosts.map(textOf).sort().join();
+function cacheKeyOf(hosts: readonly NamedHost[]): string {
+  return hosts.map(hostKeyOf).sort().join();
 }
 
-function textOf(host: NamedHost): string {
-  const cached = keyTexts.get(host);
+function hostKeyOf(host: NamedHost): string {
+  const cached = hostKeyCache.get(host);
   if (cached !== undefined) return cached;
   const { name, weight, ip, searchRole } = host;
   const text = `${name}=${weight}@${ip} ${searchRole}`;
-  keyTexts.set(host, text);
+  hostKeyCache.set(host, text);
   return text;
 }

@@ -31,7 +31,7 @@ export type SubnetMember = SubnetHost & {
   /** Whether the host gossips that it cannot reach `node`, a Kubernetes node on which lbd does not run. */
   readonly cannotReachNode: (node: Ip) => boolean;
   /** Whether the host can serve the VIPs of `owner` (`able`), or why not. Undefined if its lbd is neither running nor restarting. */
-  readonly abilityFor: (owner: MemberName, terms: SpreadRequirements) => SpreadAbility | undefined;
+  readonly abilityFor: (owner: MemberName, requirements: SpreadRequirements) => SpreadAbility | undefined;
 };
 
 /** A snapshot of the live hosts in each subnet, including this host, from gossip. */
@@ -42,7 +42,7 @@ export class SubnetHosts {
   readonly #now: Instant;
   readonly #hostsBySubnet = new Map<SegmentKey, readonly SubnetMember[]>();
   /** The hosts that cannot serve an owner's VIPs, with the reasons. Cached, because most VIPs of one owner have the same result. */
-  readonly #blockers = new Map<string, ReadonlyMap<MemberName, SpreadBlocker>>();
+  readonly #blockerCache = new Map<string, ReadonlyMap<MemberName, SpreadBlocker>>();
 
   /** `isReachable` tells whether a host whose gossip has stopped still answers ARP or NDP probes. */
   constructor(election: Election, self: MemberName, isReachable: (host: Ip) => boolean, now: Instant) {
@@ -54,7 +54,7 @@ export class SubnetHosts {
 
   inSubnet(subnet: Prefix): readonly SubnetMember[] {
     const key = segmentKey(subnet);
-    const hosts = this.#hostsBySubnet.get(key) ?? this.#find(subnet.network);
+    const hosts = this.#hostsBySubnet.get(key) ?? this.#findHostsIn(subnet.network);
     this.#hostsBySubnet.set(key, hosts);
     return hosts;
   }
@@ -63,26 +63,26 @@ export class SubnetHosts {
   blockers(
     subnet: Prefix,
     owner: MemberName,
-    terms: SpreadRequirements,
+    requirements: SpreadRequirements,
   ): ReadonlyMap<MemberName, SpreadBlocker> {
-    const key = `${segmentKey(subnet)} ${terms.needsNode} ${terms.settings} ${owner}`;
-    const cached = this.#blockers.get(key);
+    const key = `${segmentKey(subnet)} ${requirements.needsNode} ${requirements.settings} ${owner}`;
+    const cached = this.#blockerCache.get(key);
     if (cached !== undefined) return cached;
     const blockers = new Map<MemberName, SpreadBlocker>();
     for (const host of this.inSubnet(subnet)) {
-      const tag = host.abilityFor(owner, terms);
-      if (tag !== undefined && tag !== 'able') blockers.set(host.name, tag);
+      const ability = host.abilityFor(owner, requirements);
+      if (ability !== undefined && ability !== 'able') blockers.set(host.name, ability);
     }
     // No host has run a connectivity test with a new owner yet. Accept hosts that passed with an owner that the new owner passed with too.
-    for (const former of blockers.size === 0 ? [] : this.#ownersVerifiedBy(owner))
+    for (const testedOwner of blockers.size === 0 ? [] : this.#ownersVerifiedBy(owner))
       for (const host of this.inSubnet(subnet))
         if (
-          host.name !== former &&
+          host.name !== testedOwner &&
           blockers.get(host.name) === 'untried' &&
-          host.abilityFor(former, terms) === 'able'
+          host.abilityFor(testedOwner, requirements) === 'able'
         )
           blockers.delete(host.name);
-    this.#blockers.set(key, blockers);
+    this.#blockerCache.set(key, blockers);
     return blockers;
   }
 
@@ -93,16 +93,16 @@ export class SubnetHosts {
     return meta === undefined ? [] : [...members.keys()].filter((owner) => isVerifiedWith(meta, owner));
   }
 
-  #find(network: Ip): readonly SubnetMember[] {
+  #findHostsIn(network: Ip): readonly SubnetMember[] {
     const hosts: SubnetMember[] = [];
     for (const member of this.#election.swim.members().values()) {
       const segment = segmentsOf(member).find(({ subnet }) => prefixContains(subnet, network));
       if (segment === undefined) continue;
       const { name, meta } = member;
       const isSelf = name === this.#self;
-      const silence = this.#election.swim.failure(name);
-      const life = isSelf ? 'runs' : livenessOf(member, silence);
-      if (!isSelf && !isRunningAt(member, silence, segment.ip) && !this.#isReachable(segment.ip)) continue;
+      const failure = this.#election.swim.failure(name);
+      const life = isSelf ? 'runs' : livenessOf(member, failure);
+      if (!isSelf && !isRunningAt(member, failure, segment.ip) && !this.#isReachable(segment.ip)) continue;
       const restartsUntil = life === 'ended' ? this.#restartsUntil(member) : undefined;
       hosts.push({
         name,
@@ -116,13 +116,18 @@ export class SubnetHosts {
         searchRole: isSelf ? 'passes-on' : searchRoleOf(meta),
         predatesSpread: meta.version.startsWith(PRE_SPREAD_VERSION),
         cannotReachNode: (node) => cannotReachNode(meta, node),
-        abilityFor: (owner, terms) => {
-          const tag =
-            life === 'runs' || restartsUntil !== undefined ? spreadAbilityOf(meta, terms, owner) : undefined;
+        abilityFor: (owner, requirements) => {
+          const ability =
+            life === 'runs' || restartsUntil !== undefined
+              ? spreadAbilityOf(meta, requirements, owner)
+              : undefined;
           // The owner needs no connectivity test for its own VIPs, but its settings must still match.
           const isAble =
-            name === owner && !isEbpfProxy(tag) && tag !== 'no-node' && (isSelf || tag !== 'other-settings');
-          return isAble ? 'able' : tag;
+            name === owner &&
+            !isEbpfProxy(ability) &&
+            ability !== 'no-node' &&
+            (isSelf || ability !== 'other-settings');
+          return isAble ? 'able' : ability;
         },
       });
     }
@@ -130,9 +135,9 @@ export class SubnetHosts {
   }
 
   #restartsUntil({ name, state, meta }: Member): Instant | undefined {
-    const silence = this.#election.swim.failure(name);
-    if (state === 'left' || silence === undefined) return undefined;
-    const until = after(silence.lastSeenAt, Math.min(meta.lifetimeMs || MAX_RESTART_MS, MAX_RESTART_MS));
+    const failure = this.#election.swim.failure(name);
+    if (state === 'left' || failure === undefined) return undefined;
+    const until = after(failure.lastSeenAt, Math.min(meta.lifetimeMs || MAX_RESTART_MS, MAX_RESTART_MS));
     return until > this.#now ? until : undefined;
   }
 

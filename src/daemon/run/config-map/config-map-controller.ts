@@ -45,27 +45,27 @@ export type ConfigMapControllerOptions = Omit<LockoutGuardOptions, 'cluster'> & 
  */
 export class ConfigMapController implements Controller {
   readonly #options: ConfigMapControllerOptions;
-  readonly #file: StateFileWriter;
-  readonly #guard: LockoutGuard;
+  readonly #stateFile: StateFileWriter;
+  readonly #lockoutGuard: LockoutGuard;
   #stopTicks: (() => void) | undefined;
   /** The Kubernetes Event that reports a rolled-back ConfigMap, held until the API server is reachable. */
   #rollbackEvent: AnyEventNote | undefined;
   /** Whether to check the ConfigMap again on the next tick. Set on a reload: new files may make a rolled-back revision safe. */
   #isCheckDue = false;
   #isClosed = false;
-  #loggedText: string | undefined;
+  #lastLoggedText: string | undefined;
   /** The ConfigMap text whose rejection was last reported. Null if none. */
   #rejectedText: Refusal['text'] | null = null;
-  #isMissing = false;
+  #isConfigMapMissing = false;
   /** The unsent Kubernetes Event about a rejected ConfigMap. This host writes it if it later acquires the allocator Lease. */
   #pendingRejectionEvent: AnyEventNote | undefined;
 
   constructor(options: ConfigMapControllerOptions) {
     this.#options = options;
     const { name, source, stateDirectory, cluster, logger } = options;
-    this.#guard = new LockoutGuard(options);
-    const stateToSave = () => ({ name, text: source.loaded.configMap?.text, ...this.#guard.state });
-    this.#file = configMapWriter(stateDirectory, stateToSave, () => cluster().identity(), logger);
+    this.#lockoutGuard = new LockoutGuard(options);
+    const stateToSave = () => ({ name, text: source.loaded.configMap?.text, ...this.#lockoutGuard.state });
+    this.#stateFile = configMapWriter(stateDirectory, stateToSave, () => cluster().identity(), logger);
   }
 
   /** After a restart, resumes checking whether the ConfigMap revision must be rolled back. Does not wait for the API server. */
@@ -78,12 +78,12 @@ export class ConfigMapController implements Controller {
     const { name, source, cluster, logger } = this.#options;
     const watched = cluster().configMap();
     const isMissing = watched?.kind === 'missing';
-    if (isMissing && !this.#isMissing) logger.warn({ name }, 'config-map.missing');
-    this.#isMissing = isMissing;
+    if (isMissing && !this.#isConfigMapMissing) logger.warn({ name }, 'config-map.missing');
+    this.#isConfigMapMissing = isMissing;
     if (watched?.kind !== 'there') return;
     const { text } = watched.configMap;
     const isCurrent = text !== undefined && text === source.loaded.configMap?.text;
-    const isSkipped = this.#guard.shouldSkip(text);
+    const isSkipped = this.#lockoutGuard.shouldSkip(text);
     if (!isSkipped && (!isCurrent || source.refusal !== undefined)) this.#tryApply(watched.configMap);
     this.#saveState();
   }
@@ -110,7 +110,7 @@ export class ConfigMapController implements Controller {
   status(): ConfigMapStatus {
     const { name, source } = this.#options;
     const { revision, refusal } = source;
-    const { skipped } = this.#guard.state;
+    const { skipped } = this.#lockoutGuard.state;
     return {
       name,
       ...(revision === undefined ? {} : { revision }),
@@ -121,17 +121,17 @@ export class ConfigMapController implements Controller {
 
   /** Whether the latest revision is not in use, because it is invalid or was rolled back. */
   get isRefused(): boolean {
-    return this.#options.source.refusal !== undefined || this.#guard.state.skipped !== undefined;
+    return this.#options.source.refusal !== undefined || this.#lockoutGuard.state.skipped !== undefined;
   }
 
   configProblems(): readonly Problem[] {
-    return [...this.#lockoutProblems(), ...this.#readProblems(), ...this.#entryProblems()];
+    return [...this.#lockoutProblems(), ...this.#loadProblems(), ...this.#entryProblems()];
   }
 
   close(): Promise<void> {
     this.#isClosed = true;
     this.#stopTicks?.();
-    return this.#file.close();
+    return this.#stateFile.close();
   }
 
   get #sourceInUse(): string {
@@ -142,7 +142,7 @@ export class ConfigMapController implements Controller {
   #lockoutProblems(): readonly Problem[] {
     const { name, source } = this.#options;
     const [namespace = '', shortName = ''] = name.split('/');
-    const { state, unconfirmedRisk } = this.#guard;
+    const { state, unconfirmedRisk } = this.#lockoutGuard;
     const subjects = { namespace, name: shortName };
     const retireHint = `To retire ${state.vip}, first point the kubeconfig of every host elsewhere`;
     if (state.skipped !== undefined)
@@ -159,12 +159,12 @@ export class ConfigMapController implements Controller {
   }
 
   get #rollbackText(): string {
-    const { vip, skipped } = this.#guard.state;
+    const { vip, skipped } = this.#lockoutGuard.state;
     const cause = `it changed ${vip}, the VIP in this host's kubeconfig, and the API server was then unreachable for ${ROLLBACK_AFTER_S} s`;
     return `revision ${skipped} of the ConfigMap was rolled back, and lbd uses ${this.#sourceInUse}: ${cause}`;
   }
 
-  #readProblems(): readonly Problem[] {
+  #loadProblems(): readonly Problem[] {
     const { name, source, cluster } = this.#options;
     const [namespace = '', shortName = ''] = name.split('/');
     const watched = cluster().configMap();
@@ -197,7 +197,7 @@ export class ConfigMapController implements Controller {
   }
 
   #tick(): void {
-    const outcome = this.#guard.tick();
+    const outcome = this.#lockoutGuard.tick();
     if (outcome === 'rolled-back') this.#onRollback();
     else if (outcome === 'changed' || this.#isCheckDue) {
       this.#isCheckDue = false;
@@ -209,7 +209,7 @@ export class ConfigMapController implements Controller {
 
   #onRollback(): void {
     const { name, source, cluster, applyConfig, hostName, logger } = this.#options;
-    const { vip, skipped: revision } = this.#guard.state;
+    const { vip, skipped: revision } = this.#lockoutGuard.state;
     logger.error({ name, revision, ip: vip }, 'config-map.rolled-back');
     const watched = cluster().configMap();
     if (watched?.kind === 'there')
@@ -231,8 +231,8 @@ export class ConfigMapController implements Controller {
   }
 
   #updateGuard(): void {
-    this.#guard.review();
-    const isGuarding = this.#guard.state.vip !== undefined && !this.#isClosed;
+    this.#lockoutGuard.review();
+    const isGuarding = this.#lockoutGuard.state.vip !== undefined && !this.#isClosed;
     if (isGuarding) this.#stopTicks ??= this.#options.everySecond(() => this.#tick());
     else {
       this.#stopTicks?.();
@@ -300,9 +300,9 @@ export class ConfigMapController implements Controller {
     const text = source.loaded.configMap?.text;
     this.#updateGuard();
     // Save the ConfigMap text and rollback state to disk. The writer skips the write if nothing has changed.
-    if (text !== undefined || this.#guard.state.vip !== undefined) this.#file.changed();
-    if (text === this.#loggedText) return;
-    this.#loggedText = text;
+    if (text !== undefined || this.#lockoutGuard.state.vip !== undefined) this.#stateFile.changed();
+    if (text === this.#lastLoggedText) return;
+    this.#lastLoggedText = text;
     if (text === undefined) return;
     logger.info({ name, revision: source.revision }, 'config-map.taken');
   }

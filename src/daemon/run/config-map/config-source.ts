@@ -68,18 +68,18 @@ export class ConfigSource {
   readonly configMap: string | undefined;
   /** The ConfigMap state that the previous run saved to disk. */
   readonly saved: SavedState;
-  readonly #file: string;
-  #files: ParsedFiles;
+  readonly #configPath: string;
+  #parsedFiles: ParsedFiles;
   #loaded: ParsedFiles;
   /** The configuration before the latest revision, cached so that `preview()` need not parse it again. */
-  #previous: ParsedFiles | undefined;
+  #previousConfig: ParsedFiles | undefined;
   #refusal: Refusal | undefined;
 
   /** `files` is the parsed content of `file` and its drop-ins. */
   constructor(file: string, files: ParsedFiles, saved: SavedState = {}) {
     this.saved = saved;
-    this.#file = file;
-    this.#files = files;
+    this.#configPath = file;
+    this.#parsedFiles = files;
     this.#loaded = files;
     this.configMap = files.config.kubernetes.configMap;
   }
@@ -100,7 +100,7 @@ export class ConfigSource {
 
   /** Reads the files again. On failure, the current configuration stays in use. */
   reload(): LoadResult {
-    const files = loadConfig(this.#file);
+    const files = loadConfig(this.#configPath);
     if (!files.ok) return files;
     const rejectedText = this.#refusal?.text;
     const retried = rejectedText === undefined ? undefined : this.#merge(files.value, rejectedText);
@@ -108,8 +108,8 @@ export class ConfigSource {
     if (!merged.ok) return merged;
     if (retried?.ok === true) this.#refusal = undefined;
     else if (retried !== undefined) this.#refusal = { text: rejectedText, problems: retried.error };
-    this.#files = files.value;
-    this.#previous = undefined;
+    this.#parsedFiles = files.value;
+    this.#previousConfig = undefined;
     this.#loaded = merged.value;
     return merged;
   }
@@ -117,22 +117,22 @@ export class ConfigSource {
   /** Applies the ConfigMap's `lbd.toml` (`text`) if it is valid together with the files. `ignored` names the ConfigMap's other entries. */
   tryApply(text: string | undefined, ignored: readonly string[] = []): LoadResult {
     const merged =
-      text === undefined ? fail([this.#missingEntryProblem(ignored)]) : this.#merge(this.#files, text);
+      text === undefined ? fail([this.#missingEntryProblem(ignored)]) : this.#merge(this.#parsedFiles, text);
     this.#refusal = merged.ok ? undefined : { text, problems: merged.error };
-    if (merged.ok) [this.#previous, this.#loaded] = [this.#loaded, merged.value];
+    if (merged.ok) [this.#previousConfig, this.#loaded] = [this.#loaded, merged.value];
     return merged;
   }
 
   /** Returns the configuration that a ConfigMap text would produce, without applying it. Pass undefined for the local files alone. */
   preview(text: string | undefined): LoadResult {
-    const cached = [this.#loaded, this.#previous].find((one) => one && one.configMap?.text === text);
-    return cached === undefined ? this.#merge(this.#files, text) : ok(cached);
+    const cached = [this.#loaded, this.#previousConfig].find((one) => one && one.configMap?.text === text);
+    return cached === undefined ? this.#merge(this.#parsedFiles, text) : ok(cached);
   }
 
   /** Reverts to an earlier ConfigMap text, unless it is invalid with the current files. */
   revert(text: string | undefined): void {
     const earlier = this.preview(text);
-    if (earlier.ok) [this.#previous, this.#loaded] = [this.#loaded, earlier.value];
+    if (earlier.ok) [this.#previousConfig, this.#loaded] = [this.#loaded, earlier.value];
   }
 
   #missingEntryProblem(ignored: readonly string[]): ConfigProblem {

@@ -52,7 +52,7 @@ export class LockoutGuard {
   /** The routed VIP settings (`[virtual]`) that are in effect. They date from startup, because a change requires a restart. */
   readonly #routedConfigInUse: RoutedConfig;
   /** The last ConfigMap text with which this host could reach the API server. Undefined means the local files alone. */
-  #goodText: string | undefined;
+  #lastGoodText: string | undefined;
   #probation: Probation | undefined;
   #state: SavedLockout;
   #apiServerIps: readonly Ip[] = [];
@@ -62,7 +62,7 @@ export class LockoutGuard {
     const { saved, loaded } = options.source;
     const { vip, fallback, skipped } = saved;
     this.#routedConfigInUse = loaded.config.virtual;
-    this.#goodText = fallback === undefined ? saved.text : fallback.text;
+    this.#lastGoodText = fallback === undefined ? saved.text : fallback.text;
     this.#state = { vip, fallback, skipped };
   }
 
@@ -93,20 +93,20 @@ export class LockoutGuard {
   review(): void {
     const { source, cluster } = this.#options;
     const text = source.loaded.configMap?.text;
-    const risk = text === this.#goodText ? undefined : this.#riskOf(text);
+    const risk = text === this.#lastGoodText ? undefined : this.#riskOf(text);
     if (risk === undefined) return this.#accept(text);
     const confirmAfterS = ROLLBACK_AFTER_S + Math.ceil((risk.table?.timeoutMs ?? 0) / 1_000);
     const fresh = { text, elapsedS: 0, noResponseS: 0, lastResponseSeenAt: cluster().lastResponseAt };
     const running = this.#probation?.text === text ? this.#probation : undefined;
     this.#probation = { ...fresh, ...running, ...risk, confirmAfterS };
-    this.#state = { vip: risk.vip, fallback: { text: this.#goodText } };
+    this.#state = { vip: risk.vip, fallback: { text: this.#lastGoodText } };
   }
 
   /** Accepts or rolls back a risky revision, depending on whether the API server responds. Call every second while `state.vip` is set. */
   tick(): TickOutcome {
     const cluster = this.#options.cluster();
     const previousIps = this.#apiServerIps;
-    if (!isDeepStrictEqual(this.#refreshIps(), previousIps)) return 'changed';
+    if (!isDeepStrictEqual(this.#refreshServerIps(), previousIps)) return 'changed';
     const probation = this.#probation;
     if (probation === undefined) return 'nothing';
     probation.elapsedS += 1;
@@ -128,7 +128,7 @@ export class LockoutGuard {
   }
 
   #accept(text: string | undefined): void {
-    this.#goodText = text;
+    this.#lastGoodText = text;
     this.#probation = undefined;
     if (this.#state.skipped === undefined) this.#state = {};
   }
@@ -136,7 +136,7 @@ export class LockoutGuard {
   #rollBack({ vip }: Probation): TickOutcome {
     const { source } = this.#options;
     const skipped = source.revision;
-    source.revert(this.#goodText);
+    source.revert(this.#lastGoodText);
     this.#probation = undefined;
     this.#state = { vip, skipped };
     return 'rolled-back';
@@ -149,21 +149,21 @@ export class LockoutGuard {
     if (isRouted(vip) && !isDeepStrictEqual(source.loaded.config.virtual, this.#routedConfigInUse))
       return false;
     const revisions = healthyRevisions(table);
-    const good = this.#goodText === undefined ? undefined : revisionOf({ text: this.#goodText });
+    const good = this.#lastGoodText === undefined ? undefined : revisionOf({ text: this.#lastGoodText });
     return revisions.length > 0 && !revisions.includes(good);
   }
 
   /** The control plane VIP that the ConfigMap text endangers. Undefined if there is none, or if no rollback is possible. */
   #riskOf(text: string | undefined): LockoutRisk | undefined {
     const { source, isRouted } = this.#options;
-    const [good, next] = [source.preview(this.#goodText), source.preview(text)];
+    const [good, next] = [source.preview(this.#lastGoodText), source.preview(text)];
     if (!good.ok || !next.ok) return undefined;
     // Right after a restart, the control plane VIP may not be classified yet. Assume that it is routed, which is the stricter case.
     const mayBeRouted = (ip: Ip) => ip === this.#state.vip || isRouted(ip);
-    return riskOf(good.value.config, next.value.config, this.#refreshIps(), mayBeRouted);
+    return riskOf(good.value.config, next.value.config, this.#refreshServerIps(), mayBeRouted);
   }
 
-  #refreshIps(): readonly Ip[] {
+  #refreshServerIps(): readonly Ip[] {
     this.#apiServerIps = apiServerIps(this.#options.cluster().contact, this.#state.vip);
     return this.#apiServerIps;
   }

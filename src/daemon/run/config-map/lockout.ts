@@ -15,12 +15,12 @@ export type LockoutRisk = {
 /** The API server's IPs. For a DNS name, this is the IP that lbd connected to. Until it connects, the last run's IP is used. */
 export function apiServerIps(
   { server, proxyUrl, address }: ApiContact,
-  remembered: Ip | undefined,
+  lastRunIp: Ip | undefined,
 ): readonly Ip[] {
   const literalIps = [server, proxyUrl].flatMap((url) =>
     hostOfUrl(url, '').flatMap(({ host }) => parseIp(host) ?? []),
   );
-  const connectedIp = address ?? (literalIps.length === 0 ? remembered : undefined);
+  const connectedIp = address ?? (literalIps.length === 0 ? lastRunIp : undefined);
   return connectedIp === undefined ? literalIps : [...new Set([...literalIps, connectedIp])];
 }
 
@@ -33,19 +33,19 @@ export function riskOf(
 ): LockoutRisk | undefined {
   const vip = ips.find(
     (ip) =>
-      tableOf(good, ip) !== undefined &&
+      addressTableOf(good, ip) !== undefined &&
       !isDeepStrictEqual(settingsOf(good, ip, isRouted(ip)), settingsOf(next, ip, isRouted(ip))),
   );
-  return vip && { vip, table: tableOf(next, vip) };
+  return vip && { vip, table: addressTableOf(next, vip) };
 }
 
-function tableOf({ addresses }: Config, vip: Ip): StaticAddressConfig | undefined {
+function addressTableOf({ addresses }: Config, vip: Ip): StaticAddressConfig | undefined {
   return addresses?.find(({ ips }) => ips.includes(vip));
 }
 
 /** The settings that decide whether a host has the VIP and whether clients can reach it. */
 function settingsOf(config: Config, vip: Ip, isRouted: boolean): readonly unknown[] {
-  const table = tableOf(config, vip);
+  const table = addressTableOf(config, vip);
   const { local, virtual, bgp } = config;
   return [
     table && [table.name, table.hosts, table.check, table.spread],

@@ -54,7 +54,7 @@ export type ControlHandlers = {
 };
 
 export function controlApi(host: ControlHandlers): ControlApi {
-  const command = async (name: 'drain' | 'undrain' | 'rebalance'): Promise<DrainStatus> => {
+  const runCommand = async (name: 'drain' | 'undrain' | 'rebalance'): Promise<DrainStatus> => {
     if (name === 'rebalance') gossipOf(host).rebalance();
     else await host.drain(name);
     const status = host.drainStatus();
@@ -100,9 +100,9 @@ export function controlApi(host: ControlHandlers): ControlApi {
       },
     },
     commands: {
-      '/v1/drain': () => command('drain'),
-      '/v1/undrain': () => command('undrain'),
-      '/v1/rebalance': () => command('rebalance'),
+      '/v1/drain': () => runCommand('drain'),
+      '/v1/undrain': () => runCommand('undrain'),
+      '/v1/rebalance': () => runCommand('rebalance'),
       '/v1/reload': () => host.reload(),
       '/v1/reassign': (query) => host.reassign(query),
       '/v1/forget': (query): ForgetStatus => {
@@ -127,8 +127,8 @@ function parseClient(query: URLSearchParams): Client | undefined {
 }
 
 function gossipOf({ gossip }: ControlHandlers): GossipController {
-  const service = gossip();
-  if (service !== undefined) return service;
+  const controller = gossip();
+  if (controller !== undefined) return controller;
   throw new ControlRefusal(
     409,
     'gossip is not configured on this host, so it knows no other hosts: add a [gossip] table to its configuration and restart lbd',

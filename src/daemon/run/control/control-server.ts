@@ -28,7 +28,7 @@ export type ControlLimits = {
   readonly idleTimeoutMs: number;
 };
 
-const LIMITS: ControlLimits = { maxConnections: 64, requestTimeoutMs: 5_000, idleTimeoutMs: 10_000 };
+const DEFAULT_LIMITS: ControlLimits = { maxConnections: 64, requestTimeoutMs: 5_000, idleTimeoutMs: 10_000 };
 
 /** No command takes a body. lbd reads at most this much of one before it rejects the request. */
 const MAX_BODY_BYTES = 1_024;
@@ -48,7 +48,7 @@ export class ControlServer {
   readonly #logger: Logger;
   readonly #queue = new ResponseQueue();
 
-  constructor(path: string, api: ControlApi, logger: Logger, limits: ControlLimits = LIMITS) {
+  constructor(path: string, api: ControlApi, logger: Logger, limits: ControlLimits = DEFAULT_LIMITS) {
     this.#path = path;
     this.#logger = logger;
     const requestTimeout = limits.requestTimeoutMs;
@@ -177,7 +177,7 @@ function requireEmptyBody(request: IncomingMessage): Promise<void> {
 
 /** Calls the handler and serializes its result as JSON. A large result takes several event loop turns, and delays later requests. */
 function buildJson(handler: Handler, query: string | undefined, queue: ResponseQueue): Promise<Buffer> {
-  function* make(body: unknown): Generator<unknown, Buffer> {
+  function* jsonSteps(body: unknown): Generator<unknown, Buffer> {
     const chunks: Buffer[] = [];
     for (const part of jsonParts(body instanceof Iterator ? yield* body : body)) {
       chunks.push(Buffer.from(part));
@@ -185,7 +185,7 @@ function buildJson(handler: Handler, query: string | undefined, queue: ResponseQ
     }
     return Buffer.concat([...chunks, Buffer.from('\n')]);
   }
-  const serialize = (body: unknown) => runInSlices(make(body), (tookMs) => queue.chargeCpu(tookMs));
+  const serialize = (body: unknown) => runInSlices(jsonSteps(body), (tookMs) => queue.chargeCpu(tookMs));
   const body = handler(new URLSearchParams(query));
   return body instanceof Promise ? body.then(serialize) : serialize(body);
 }

@@ -26,8 +26,8 @@ export class ResponseQueue {
   /** The waiting requests, oldest first. Bounded by the connection limit, because each connection has one request. */
   #requests: readonly QueuedRequest[] = [];
   /** The earliest time at which the rate limit allows the next response. */
-  #readyAtMs = 0;
-  #timer: NodeJS.Timeout | undefined;
+  #nextReplyAtMs = 0;
+  #responseTimer: NodeJS.Timeout | undefined;
 
   /** `cpuMs` returns this thread's CPU time. On a busy host, wall time would include other processes. */
   constructor(nowMs: () => number = () => performance.now(), cpuMs: () => number = threadCpuMs) {
@@ -46,19 +46,19 @@ export class ResponseQueue {
 
   #armTimer(): void {
     const [first] = this.#requests;
-    if (first === undefined || this.#timer !== undefined) return;
-    const next = () => {
-      this.#timer = undefined;
+    if (first === undefined || this.#responseTimer !== undefined) return;
+    const onTimer = () => {
+      this.#responseTimer = undefined;
       // Check the rate limit again, because `chargeCpu()` may have extended the delay since the timer was set.
       if (this.#delayMs(first) <= 0) this.#serveNext();
       this.#armTimer();
     };
     // Wait at least 1 ms, so that the event loop can do other work. `unref()` lets a stopped lbd exit.
-    this.#timer = setTimeout(next, Math.max(1, this.#delayMs(first))).unref();
+    this.#responseTimer = setTimeout(onTimer, Math.max(1, this.#delayMs(first))).unref();
   }
 
   #delayMs({ queuedAtMs }: QueuedRequest): number {
-    return Math.min(this.#readyAtMs, queuedAtMs + MAX_WAIT_MS) - this.#nowMs();
+    return Math.min(this.#nextReplyAtMs, queuedAtMs + MAX_WAIT_MS) - this.#nowMs();
   }
 
   #serveNext(): void {
@@ -68,14 +68,14 @@ export class ResponseQueue {
     const startedMs = this.#cpuMs();
     const response = Promise.try(first.build);
     const tookMs = this.#cpuMs() - startedMs;
-    this.#readyAtMs = this.#nowMs() + Math.max(MIN_DELAY_MS, tookMs / MAX_CPU_SHARE - tookMs);
+    this.#nextReplyAtMs = this.#nowMs() + Math.max(MIN_DELAY_MS, tookMs / MAX_CPU_SHARE - tookMs);
     for (const { key, resolve } of this.#requests) if (key === first.key) resolve(response);
     this.#requests = this.#requests.filter(({ key }) => key !== first.key);
   }
 
   /** Delays the next response further, to account for CPU time that a response used after its `build` had returned. */
   chargeCpu(tookMs: number): void {
-    this.#readyAtMs = Math.max(this.#readyAtMs, this.#nowMs()) + tookMs / MAX_CPU_SHARE - tookMs;
+    this.#nextReplyAtMs = Math.max(this.#nextReplyAtMs, this.#nowMs()) + tookMs / MAX_CPU_SHARE - tookMs;
   }
 
   #dropAborted(): void {

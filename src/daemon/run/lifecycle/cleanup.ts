@@ -88,9 +88,9 @@ async function removeLinks(
   for (const link of links) {
     const { name, index, kind } = link;
     const addresses = [...observed.addresses.values()].filter(({ ifIndex }) => ifIndex === index);
-    const occupant = foreignUseOf({ index }, { observed, isOurs });
-    if (occupant !== undefined) {
-      process.stdout.write(`kept ${name}: ${occupant} is on it and was not added by lbd\n`);
+    const foreignUse = foreignUseOf({ index }, { observed, isOurs });
+    if (foreignUse !== undefined) {
+      process.stdout.write(`kept ${name}: ${foreignUse} is on it and was not added by lbd\n`);
       failures += await removeRoutes(link);
       continue;
     }
@@ -175,10 +175,10 @@ async function removeAddresses(
   const vips = all.filter((address) => !isAnchor(address));
   const nameOf = ({ ifIndex }: KernelAddress) => observed.links.get(ifIndex)?.name ?? `interface ${ifIndex}`;
   const promotions = allowPromotions(vips, nameOf);
-  const ours = vips.filter((address) => promotions.get(nameOf(address))?.ok !== false);
+  const removable = vips.filter((address) => promotions.get(nameOf(address))?.ok !== false);
   // Remove the VIPs before lbd's link-local primary addresses. Removing a primary address may also remove its secondaries.
-  const outcomes = await rtnetlink.apply([...ours, ...anchors].map(toRemoval));
-  let failures = vips.length - ours.length;
+  const outcomes = await rtnetlink.apply([...removable, ...anchors].map(toRemoval));
+  let failures = vips.length - removable.length;
   for (const [nic, promotion] of promotions) {
     if (promotion.ok) promotion.restore();
     else
@@ -186,7 +186,7 @@ async function removeAddresses(
         `kept the VIPs on ${nic}, because removing them might also remove the host's own address: ${promotion.error}\n`,
       );
   }
-  for (const [index, address] of ours.entries()) {
+  for (const [index, address] of removable.entries()) {
     const outcome = outcomes[index];
     const what = `${address.ip}/${address.prefixLength} from ${nameOf(address)}`;
     // EADDRNOTAVAIL means that the address has expired meanwhile.
@@ -197,7 +197,7 @@ async function removeAddresses(
     failures += 1;
     process.stderr.write(`cannot remove ${what}: ${outcome?.message ?? 'no response from the kernel'}\n`);
   }
-  ownership.onRemoved([...ours, ...anchors].filter((_, index) => outcomes[index]?.ok === true));
+  ownership.onRemoved([...removable, ...anchors].filter((_, index) => outcomes[index]?.ok === true));
   return { found: vips.length, failures };
 }
 

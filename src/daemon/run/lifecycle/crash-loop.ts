@@ -20,7 +20,7 @@ const IMMEDIATE_STARTS = 4;
 const MIN_BACKOFF_MS = 1_000;
 const MAX_BACKOFF_MS = 10_000;
 /** The most start times kept in the file. More would not lengthen the backoff. */
-const MAX_RECORDS = 10;
+const MAX_SAVED_STARTS = 10;
 
 export type CrashLoopOptions = {
   /** Configuration files and directories. A change to any of them ends the backoff. */
@@ -46,7 +46,7 @@ export async function backOffAfterCrashes(
   );
   const delayMs = crashBackoffMs(crashTimes.length, lifetimeMs);
   // Ignore a failed write: a full disk must not delay the restart after a kill.
-  writeRuntimeFile(file, [...crashTimes, nowMs].slice(-MAX_RECORDS));
+  writeRuntimeFile(file, [...crashTimes, nowMs].slice(-MAX_SAVED_STARTS));
   if (delayMs === 0) return 'start';
   options.onBackoff(crashTimes.length, delayMs);
   const status = `crashed ${crashTimes.length} times within a minute; starting in ${delayMs / 1_000} s, or when the configuration changes`;

@@ -41,8 +41,8 @@ const MAX_REPLY_LENGTH = 16;
 export type HostLock = { release(): Promise<void> };
 
 /** The process that listens on the lock socket. `pid` is 0 if it is in another PID namespace. */
-type Process = { readonly pid: number; readonly uid: number };
-type Holder = { readonly process: Process; readonly reply: string };
+type ListenerProcess = { readonly pid: number; readonly uid: number };
+type ListenerReply = { readonly process: ListenerProcess; readonly reply: string };
 
 /** Acquires the lock. Throws `LbdError` `host-lock.held` with the holder's pid if another lbd has it. Tests override `paths`. */
 export async function acquireHostLock(logger: Logger, paths = DEFAULT_PATHS): Promise<HostLock> {
@@ -140,16 +140,16 @@ function lockHeldError(pid: number): LbdError {
 }
 
 /** Queries the process that listens on an abstract socket. Returns undefined if there is none. */
-async function socketHolder(name: string): Promise<Holder | undefined> {
+async function socketHolder(name: string): Promise<ListenerReply | undefined> {
   const address = sockaddrUnix(`@${name}`);
   assert(address !== undefined, 'the name of a socket fits into its address');
   const deadline = performance.now() + REPLY_TIMEOUT_MS;
-  let holder: Holder | undefined;
+  let holder: ListenerReply | undefined;
   do {
     const socket = new RawSocket(AF_UNIX, SOCK_STREAM);
     try {
       socket.connect(address);
-      const process = credentials(socket.option(SOL_SOCKET, SO_PEERCRED, 12));
+      const process = decodeUcred(socket.option(SOL_SOCKET, SO_PEERCRED, 12));
       holder = { process, reply: await readReply(socket.release(), deadline - performance.now()) };
     } catch (error) {
       // EAGAIN means that the listen backlog is full, so retry.
@@ -183,13 +183,13 @@ function readReply(fd: number, timeoutMs: number): Promise<string> {
 }
 
 /** Decodes struct ucred (unix(7)). */
-function credentials(bytes: Uint8Array): Process {
+function decodeUcred(bytes: Uint8Array): ListenerProcess {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   return { pid: view.getInt32(0, true), uid: view.getUint32(4, true) };
 }
 
 /** Whether the socket's listener is an lbd. It must reply with its pid, and run as root, this user or the lock directory's owner. */
-function isLbd({ process: { pid, uid }, reply }: Holder, file: string): boolean {
+function isLbd({ process: { pid, uid }, reply }: ListenerReply, file: string): boolean {
   const [, digits] = /^(\d+)\n$/.exec(reply) ?? [];
   if (digits === undefined || (pid > 0 && !pidsOf(pid).includes(digits))) return false;
   const owner = statSync(dirname(file), { throwIfNoEntry: false })?.uid;

@@ -53,7 +53,7 @@ export class JournalWriter {
   readonly #address: Uint8Array | undefined;
   #socket: RawSocket | undefined;
   #queue: JournalEntry[] = [];
-  #immediate: NodeJS.Immediate | undefined;
+  #sendHandle: NodeJS.Immediate | undefined;
   #isExiting = false;
 
   constructor(stderr: Stderr, path = JOURNAL_SOCKET) {
@@ -64,12 +64,12 @@ export class JournalWriter {
   write(entry: JournalEntry): void {
     if (this.#isExiting || this.#queue.length >= MAX_QUEUED) return this.#writeToStderr(entry);
     this.#queue.push(entry);
-    this.#immediate ??= setImmediate(() => this.#send());
+    this.#sendHandle ??= setImmediate(() => this.#sendBatch());
   }
 
   flush(): void {
-    clearImmediate(this.#immediate);
-    this.#immediate = undefined;
+    clearImmediate(this.#sendHandle);
+    this.#sendHandle = undefined;
     for (const entry of this.#queue.splice(0)) this.#writeToStderr(entry);
   }
 
@@ -79,9 +79,9 @@ export class JournalWriter {
     this.flush();
   }
 
-  #send(): void {
+  #sendBatch(): void {
     const entries = this.#queue.splice(0, ENTRIES_PER_TURN);
-    this.#immediate = this.#queue.length > 0 ? setImmediate(() => this.#send()) : undefined;
+    this.#sendHandle = this.#queue.length > 0 ? setImmediate(() => this.#sendBatch()) : undefined;
     const datagrams = entries.map((entry) => ({ bytes: datagramOf(entry), address: this.#address }));
     for (let next = 0; next < entries.length; ) {
       const { sent, failure } = this.#trySend(datagrams.slice(next));

@@ -65,14 +65,14 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
   };
   const repeats = new RepeatSuppressor();
   const pauses = new RecentPauses();
-  let timer: NodeJS.Timeout | undefined;
-  const summariseLater = (): void => {
+  let summaryTimer: NodeJS.Timeout | undefined;
+  const scheduleSummary = (): void => {
     const at = repeats.deadline();
-    timer = at === NEVER ? undefined : setTimeout(summarise, Math.max(0, at - bootTimeMs())).unref();
+    summaryTimer = at === NEVER ? undefined : setTimeout(summarise, Math.max(0, at - bootTimeMs())).unref();
   };
   const summarise = (): void => {
     repeats.advance(bootTimeMs()).forEach(write);
-    summariseLater();
+    scheduleSummary();
   };
   const at =
     (level: LogLevel): Logger[LogLevel] =>
@@ -84,7 +84,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
       const allFields = pausedMs === undefined ? fields : { ...fields, pausedMs };
       const line = { level, event, subjects, fields: allFields };
       repeats.record(line, now).forEach(write);
-      if (timer === undefined) summariseLater();
+      if (summaryTimer === undefined) scheduleSummary();
     };
   return {
     debug: at('debug'),

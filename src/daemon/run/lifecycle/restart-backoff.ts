@@ -39,19 +39,19 @@ function notifyServiceManager(status: string, environment: Environment): Service
 }
 
 function waitForChange(watched: readonly string[], delayMs: number): Promise<'over' | 'stopped'> {
-  const before = fingerprint(watched);
+  const initialFingerprint = fingerprint(watched);
   return new Promise((resolve) => {
     const done = (outcome: 'over' | 'stopped') => {
-      clearInterval(poll);
-      clearTimeout(end);
+      clearInterval(pollTimer);
+      clearTimeout(timeout);
       process.off('SIGTERM', stop);
       resolve(outcome);
     };
     const stop = () => done('stopped');
-    const poll = setInterval(() => {
-      if (fingerprint(watched) !== before) done('over');
+    const pollTimer = setInterval(() => {
+      if (fingerprint(watched) !== initialFingerprint) done('over');
     }, POLL_EVERY_MS);
-    const end = setTimeout(() => done('over'), delayMs);
+    const timeout = setTimeout(() => done('over'), delayMs);
     process.once('SIGTERM', stop);
   });
 }

@@ -87,13 +87,13 @@ async function serve(
     notify = new ServiceNotifier(process.env, (error) => {
       logger.warn({ error: errorText(error) }, 'systemd.notify-failed');
     });
-    const unverified = {
+    const rawFdStore = {
       descriptors,
       keep: (name: string, fd: number) => notify.keepDescriptor(name, fd),
       drop: (name: string) => notify.dropDescriptor(name),
     };
     const fdStore = new VerifiedStore(
-      unverified,
+      rawFdStore,
       process.env['NOTIFY_SOCKET'] ? () => queryStoreUsage(UNIT) : undefined,
       logger,
     );
@@ -149,11 +149,11 @@ function reload(source: ConfigSource, daemon: Daemon, notify: ServiceNotifier): 
 
 /** Feeds systemd's status line and watchdog from the event loop, so that a hung loop causes a restart. Returns a stop function. */
 function startSystemdUpdates(daemon: Daemon, notify: ServiceNotifier): () => void {
-  let last: string | undefined;
+  let lastStatusText: string | undefined;
   const sendStatus = () => {
     const text = daemon.summary();
-    if (text !== last) notify.status(text);
-    last = text;
+    if (text !== lastStatusText) notify.status(text);
+    lastStatusText = text;
   };
   sendStatus();
   /** The timers are unref'd, so that they do not keep a stopped process alive. */

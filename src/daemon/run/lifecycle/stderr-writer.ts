@@ -7,18 +7,18 @@ const FLUSH_RETRIES = 20;
 
 /** Writes lines to stderr without blocking. Buffers up to a limit for a slow reader, and drops lines beyond it. Write errors are ignored. */
 export class StderrWriter {
-  readonly #limitBytes: number;
-  #buffered: string[] = [];
+  readonly #maxBufferBytes: number;
+  #bufferedLines: string[] = [];
   #bufferedBytes = 0;
   #isWriting = false;
 
   constructor(limitBytes: number) {
-    this.#limitBytes = limitBytes;
+    this.#maxBufferBytes = limitBytes;
   }
 
   write(line: string): void {
-    if (this.#bufferedBytes + line.length > this.#limitBytes) return;
-    this.#buffered.push(line);
+    if (this.#bufferedBytes + line.length > this.#maxBufferBytes) return;
+    this.#bufferedLines.push(line);
     this.#bufferedBytes += line.length;
     if (!this.#isWriting) this.#writeNext();
   }
@@ -56,8 +56,8 @@ export class StderrWriter {
   }
 
   #drainBuffer(): Buffer {
-    const chunk = Buffer.from(this.#buffered.join(''));
-    this.#buffered = [];
+    const chunk = Buffer.from(this.#bufferedLines.join(''));
+    this.#bufferedLines = [];
     this.#bufferedBytes = 0;
     return chunk;
   }

@@ -12,18 +12,18 @@ type Connection = { readonly socket: Socket; readonly client: string; response?:
  */
 export function limitConnections(server: Server, maxConnections: number): void {
   // The open connections, oldest first.
-  const open = new Map<Socket, Connection>();
+  const connections = new Map<Socket, Connection>();
   server.on('connection', (socket: Socket) => {
-    if (open.size >= maxConnections) {
-      const victim = chooseVictim([...open.values()]);
-      open.delete(victim.socket);
+    if (connections.size >= maxConnections) {
+      const victim = chooseVictim([...connections.values()]);
+      connections.delete(victim.socket);
       victim.socket.destroy();
     }
-    open.set(socket, { socket, client: socket.remoteAddress ?? '' });
-    socket.once('close', () => open.delete(socket));
+    connections.set(socket, { socket, client: socket.remoteAddress ?? '' });
+    socket.once('close', () => connections.delete(socket));
   });
   server.on('request', ({ socket }, response) => {
-    const connection = open.get(socket);
+    const connection = connections.get(socket);
     if (connection === undefined) return;
     connection.response = response;
     response.once('close', () => {
@@ -32,11 +32,11 @@ export function limitConnections(server: Server, maxConnections: number): void {
   });
 }
 
-function chooseVictim(open: readonly Connection[]): Connection {
+function chooseVictim(connections: readonly Connection[]): Connection {
   const counts = new Map<string, number>();
-  for (const { client } of open) counts.set(client, (counts.get(client) ?? 0) + 1);
+  for (const { client } of connections) counts.set(client, (counts.get(client) ?? 0) + 1);
   const highestCount = Math.max(...counts.values());
-  const ofBusiestClient = open.filter(({ client }) => counts.get(client) === highestCount);
+  const ofBusiestClient = connections.filter(({ client }) => counts.get(client) === highestCount);
   const victim =
     ofBusiestClient.find(({ response }) => response === undefined) ??
     ofBusiestClient.find(({ response }) => response?.headersSent) ??

@@ -30,9 +30,9 @@ export type MetricsControllerOptions = {
 /** Serves `/metrics`, `/healthz` and `/readyz`. Also owns the event loop monitor and the counters that only metrics use. */
 export class MetricsController {
   readonly problemCode = 'metrics-port';
-  readonly #runtime = new RuntimeMonitor();
+  readonly #runtimeMonitor = new RuntimeMonitor();
   readonly #server: MetricsServer;
-  readonly #addressEvents = new Map<string, number>();
+  readonly #vipEventCounts = new Map<string, number>();
   readonly #announcements = new AnnouncementCounter();
 
   constructor(options: MetricsControllerOptions) {
@@ -44,8 +44,8 @@ export class MetricsController {
       const all = collectMetrics({
         ...snapshot,
         problems: currentProblems,
-        runtime: this.#runtime.figures(),
-        addressEvents: this.#addressEvents,
+        runtime: this.#runtimeMonitor.figures(),
+        addressEvents: this.#vipEventCounts,
         announcements: this.#announcements.total(snapshot.addresses),
       });
       return { status: 200, type: METRICS_CONTENT_TYPE, body: formatMetrics(all) };
@@ -55,7 +55,7 @@ export class MetricsController {
       logger,
       paths: {
         '/metrics': cacheFor(CACHE_MS, metrics),
-        '/healthz': () => OK,
+        '/healthz': () => OK_RESPONSE,
         '/readyz': cacheFor(CACHE_MS, () => readyzResponse(readiness())),
         ...paths,
       },
@@ -72,21 +72,23 @@ export class MetricsController {
 
   /** Counts a VIP event. `event` becomes a label, so it must come from a small fixed set. */
   count(event: string): void {
-    this.#addressEvents.set(event, (this.#addressEvents.get(event) ?? 0) + 1);
+    this.#vipEventCounts.set(event, (this.#vipEventCounts.get(event) ?? 0) + 1);
   }
 
   async close(): Promise<void> {
-    this.#runtime.close();
+    this.#runtimeMonitor.close();
     await this.#server.close();
   }
 }
 
-const OK: HttpResponse = { status: 200, type: PLAIN_TEXT, body: 'ok\n' };
+const OK_RESPONSE: HttpResponse = { status: 200, type: PLAIN_TEXT, body: 'ok\n' };
 
 /** The response to `GET /readyz`: 200, or 503 with one line per reason why this host is not ready. */
 export function readyzResponse(sources: ReadinessSources): HttpResponse {
   const reasons = unreadyReasons(sources);
-  return reasons.length === 0 ? OK : { ...OK, status: 503, body: `${reasons.join('\n')}\n` };
+  return reasons.length === 0
+    ? OK_RESPONSE
+    : { ...OK_RESPONSE, status: 503, body: `${reasons.join('\n')}\n` };
 }
 
 /** Sums the gratuitous ARP and NDP announcements of all VIPs into a counter that does not drop when a VIP is removed. */

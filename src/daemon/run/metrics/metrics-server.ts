@@ -25,7 +25,7 @@ export type MetricsLimits = {
   readonly idleTimeoutMs: number;
 };
 
-const LIMITS: MetricsLimits = { maxConnections: 16, requestTimeoutMs: 5_000, idleTimeoutMs: 30_000 };
+const DEFAULT_LIMITS: MetricsLimits = { maxConnections: 16, requestTimeoutMs: 5_000, idleTimeoutMs: 30_000 };
 
 const RETRY_MS = 5_000;
 export const PLAIN_TEXT = 'text/plain; charset=utf-8';
@@ -42,13 +42,13 @@ export type MetricsServerOptions = {
 export class MetricsServer {
   readonly #options: MetricsServerOptions;
   readonly #server: Server;
-  #problem: string | undefined;
+  #listenError: string | undefined;
   #retryTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
   constructor(options: MetricsServerOptions) {
     this.#options = options;
-    const { requestTimeoutMs, maxConnections, idleTimeoutMs } = options.limits ?? LIMITS;
+    const { requestTimeoutMs, maxConnections, idleTimeoutMs } = options.limits ?? DEFAULT_LIMITS;
     const serverOptions = {
       requestTimeout: requestTimeoutMs,
       connectionsCheckingInterval: requestTimeoutMs / 5,
@@ -67,12 +67,12 @@ export class MetricsServer {
   start(): void {
     this.listen().then(
       () => {
-        this.#problem = undefined;
+        this.#listenError = undefined;
       },
       (error: unknown) => {
         const problem = errorText(error);
-        if (problem !== this.#problem) this.#options.logger.error({ problem }, 'metrics.listen-failed');
-        this.#problem = problem;
+        if (problem !== this.#listenError) this.#options.logger.error({ problem }, 'metrics.listen-failed');
+        this.#listenError = problem;
         if (!this.#isClosed) this.#retryTimer = setTimeout(() => this.start(), RETRY_MS);
       },
     );
@@ -80,7 +80,7 @@ export class MetricsServer {
 
   /** Why lbd cannot listen on the metrics port, or undefined if it is listening. */
   get problem(): string | undefined {
-    return this.#problem;
+    return this.#listenError;
   }
 
   /** Resolves with the bound port. Rejects with `LbdError` if lbd cannot listen on it. */

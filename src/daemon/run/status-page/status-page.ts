@@ -48,41 +48,45 @@ export class StatusPage {
     const page: HttpResponse = {
       status: 200,
       type: 'text/html; charset=utf-8',
-      headers: { ...HEADERS, 'cache-control': 'no-cache', 'content-security-policy': securityPolicy(html) },
+      headers: {
+        ...SECURITY_HEADERS,
+        'cache-control': 'no-cache',
+        'content-security-policy': securityPolicy(html),
+      },
       body: html,
     };
-    const guarded =
+    const withHostCheck =
       (handle: Handler): Handler =>
       (request) =>
-        isHostHeaderAllowed(request.headers.host, options.names) ? handle(request) : MISDIRECTED;
+        isHostHeaderAllowed(request.headers.host, options.names) ? handle(request) : WRONG_HOST_RESPONSE;
     this.paths = {
-      '/': guarded(() => page),
-      '/status.json': guarded(({ url = '' }) => this.#document(filterOf(url))),
+      '/': withHostCheck(() => page),
+      '/status.json': withHostCheck(({ url = '' }) => this.#jsonResponse(filterOf(url))),
     };
   }
 
-  async #document(terms: readonly string[]): Promise<HttpResponse> {
+  async #jsonResponse(terms: readonly string[]): Promise<HttpResponse> {
     const cache = this.#cacheFor(await this.#options.status());
     return {
       status: 200,
       type: 'application/json',
       headers: {
-        ...HEADERS,
+        ...SECURITY_HEADERS,
         'cache-control': 'no-store',
         'content-security-policy': "default-src 'none'",
         // The HTTP `Age` header: how many seconds ago the status was built.
         age: String(Math.floor((this.#nowMs() - cache.atMs) / 1000)),
       },
-      body: this.#body(cache, terms),
+      body: this.#jsonBody(cache, terms),
     };
   }
 
-  #body(cache: ResponseCache, terms: readonly string[]): Buffer {
+  #jsonBody(cache: ResponseCache, terms: readonly string[]): Buffer {
     const key = terms.join(' ');
     const cached = cache.bodies.get(key);
     if (cached !== undefined) return cached;
     const isOverBudget = cache.filterCount >= MAX_FILTERS || cache.filteringMs >= MAX_FILTERING_MS;
-    if (terms.length > 0 && isOverBudget) return this.#body(cache, []);
+    if (terms.length > 0 && isOverBudget) return this.#jsonBody(cache, []);
     const startedAtMs = this.#nowMs();
     const body = Buffer.from(`${JSON.stringify(cache.content.document(terms))}\n`);
     if (terms.length > 0) {
@@ -103,13 +107,13 @@ export class StatusPage {
   }
 }
 
-const HEADERS = {
+const SECURITY_HEADERS = {
   'x-content-type-options': 'nosniff',
   'referrer-policy': 'no-referrer',
   'cross-origin-resource-policy': 'same-origin',
 };
 
-const MISDIRECTED: HttpResponse = {
+const WRONG_HOST_RESPONSE: HttpResponse = {
   status: 421,
   type: PLAIN_TEXT,
   body: 'open this page by an IP address of this host, as localhost, or by its host name in lbd\n',

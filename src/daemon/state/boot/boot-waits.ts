@@ -50,9 +50,9 @@ export type BootWait = {
 export function waitsOf(bootState: BootState): readonly BootWait[] {
   const { proxyRules, targets, reachedTargets } = bootState;
   if (proxyRules === undefined || proxyRules === 'unwritten') return [KUBE_PROXY_WAIT];
-  if (targets === undefined) return [...inferredWaits(bootState), API_SERVER_WAIT];
+  if (targets === undefined) return [...fallbackWaits(bootState), API_SERVER_WAIT];
   const isProxyProven = reachedTargets.some(({ kind }) => kind === 'node-port');
-  const nodePortMs = proxyRules === 'written' ? NODE_PORT_TIMEOUT_MS : undefined;
+  const nodePortWaitMs = proxyRules === 'written' ? NODE_PORT_TIMEOUT_MS : undefined;
   const ciliumMs = isProxyProven || proxyRules === 'written' ? CILIUM_TIMEOUT_MS : undefined;
   const reachedNodes = new Set(reachedTargets.map(nodeKey));
   const unreached = targets.filter(
@@ -61,8 +61,8 @@ export function waitsOf(bootState: BootState): readonly BootWait[] {
   const ofKind = (kind: ProbeTarget['kind']) => unreached.filter((target) => target.kind === kind);
   return [
     ...oneOfEachFamily('pod', targets, reachedTargets, 'a pod on another node'),
-    ...oneOfEachFamily('node-port', targets, reachedTargets, 'a NodePort of this host', nodePortMs),
-    ...(isProxyProven ? [] : inferredWaits(bootState)),
+    ...oneOfEachFamily('node-port', targets, reachedTargets, 'a NodePort of this host', nodePortWaitMs),
+    ...(isProxyProven ? [] : fallbackWaits(bootState)),
     ...[
       {
         text: 'connections to pods on all other nodes',
@@ -83,7 +83,7 @@ const API_SERVER_WAIT: BootWait = {
 };
 
 /** The boot conditions while no NodePort test has passed. They are kube-proxy's rules, or a ready Node if there is no kube-proxy. */
-function inferredWaits({ proxyRules, hasProxy, isNodeReady }: BootState): readonly BootWait[] {
+function fallbackWaits({ proxyRules, hasProxy, isNodeReady }: BootState): readonly BootWait[] {
   if (proxyRules === 'written') return [];
   if (hasProxy) return [KUBE_PROXY_WAIT];
   return isNodeReady ? [] : [NODE_READY_WAIT];
@@ -91,14 +91,14 @@ function inferredWaits({ proxyRules, hasProxy, isNodeReady }: BootState): readon
 
 function oneOfEachFamily(
   kind: ProbeTarget['kind'],
-  all: readonly ProbeTarget[],
+  allTargets: readonly ProbeTarget[],
   reachedTargets: readonly ProbeTarget[],
   description: string,
   graceMs?: number,
 ): readonly BootWait[] {
   return (['v4', 'v6'] as const).flatMap((family) => {
     const matches = (target: ProbeTarget) => target.kind === kind && familyOf(target.ip) === family;
-    const targets = all.filter(matches);
+    const targets = allTargets.filter(matches);
     if (targets.length === 0 || reachedTargets.some(matches)) return [];
     return [{ text: `an ${FAMILY_NAMES[family]} connection to ${description}`, targets, graceMs }];
   });

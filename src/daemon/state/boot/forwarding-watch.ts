@@ -54,12 +54,12 @@ export class ForwardingWatch {
   #startedAt: Instant;
   /** When kube-proxy last responded, or when polling started. */
   #proxySeenAt: Instant;
-  #rules: ProxyRules | undefined;
+  #proxyRules: ProxyRules | undefined;
   /** The pods and ports that accepted a test connection. Bounded by the number of probes within `MAX_BOOT_WAIT_MS`. */
-  readonly #reached: ProbeTarget[] = [];
-  #wait: BootWait | undefined;
+  readonly #reachedTargets: ProbeTarget[] = [];
+  #currentWait: BootWait | undefined;
   /** When the timeouts of the remaining boot conditions began to run. NEVER while a condition without a timeout remains. */
-  #graceFrom = NEVER;
+  #timeoutsFrom = NEVER;
   #isPolling = false;
   #stopPolling: () => void = () => {};
   #isClosed = false;
@@ -99,16 +99,16 @@ export class ForwardingWatch {
 
   /** What the host is waiting for, for the status; undefined once it can forward traffic. */
   get waitsFor(): string | undefined {
-    return this.#canForward ? undefined : this.#wait?.text;
+    return this.#canForward ? undefined : this.#currentWait?.text;
   }
 
   /** Whether the host has a replacement for kube-proxy, such as Cilium. False until that is known. */
   get lacksProxy(): boolean {
-    return this.#rules === 'absent' && !this.#hasProxy;
+    return this.#proxyRules === 'absent' && !this.#hasProxy;
   }
 
   codedProblems(): readonly Problem[] {
-    if (this.#canForward || !indicatesFault(this.#wait)) return [];
+    if (this.#canForward || !indicatesFault(this.#currentWait)) return [];
     const text = `this host has booted and cannot forward traffic yet: waiting for ${this.waitsFor}`;
     return [problem('host-booting', text)];
   }
@@ -141,9 +141,9 @@ export class ForwardingWatch {
   async #queryProxy(): Promise<void> {
     const rules = await this.#options.queryRules(this.#canForward);
     const { lacksProxy } = this;
-    this.#rules = rules;
+    this.#proxyRules = rules;
     const now = this.#options.now();
-    if (this.#rules !== 'absent') {
+    if (this.#proxyRules !== 'absent') {
       this.#hasProxy = true;
       this.#proxySeenAt = now;
     } else if (now >= after(this.#proxySeenAt, FORGET_PROXY_MS)) this.#hasProxy = false;
@@ -157,34 +157,34 @@ export class ForwardingWatch {
     // If test connections satisfy one boot condition, test the next one immediately instead of in the next poll.
     for (let probed: string | undefined; wait !== undefined && wait.text !== probed && !this.#isClosed; ) {
       probed = wait.text;
-      this.#reached.push(...(await probe(wait.targets, connect)));
+      this.#reachedTargets.push(...(await probe(wait.targets, connect)));
       wait = this.#nextWait(targets);
     }
-    this.#wait = wait;
+    this.#currentWait = wait;
     // A host that is not a Kubernetes node has no CNI to wait for, so its timeout runs from the boot, not from lbd's start.
-    const limitFrom = targets === undefined || isNode() ? this.#startedAt : instant(0);
-    if (!this.#isClosed && (wait === undefined || now() >= after(limitFrom, MAX_BOOT_WAIT_MS)))
-      this.#finish();
+    const timeoutFrom = targets === undefined || isNode() ? this.#startedAt : instant(0);
+    if (!this.#isClosed && (wait === undefined || now() >= after(timeoutFrom, MAX_BOOT_WAIT_MS)))
+      this.#markForwarding();
   }
 
   #nextWait(targets: readonly ProbeTarget[] | undefined): BootWait | undefined {
     const { boot, now } = this.#options;
     const node = this.#options.node();
     const isNodeReady = node?.ready === true && node.bootId === boot;
-    const bootState = { proxyRules: this.#rules, hasProxy: this.#hasProxy, isNodeReady, targets };
-    const waits = waitsOf({ ...bootState, reachedTargets: this.#reached });
-    const isInGrace = waits.every(({ graceMs }) => graceMs !== undefined);
-    this.#graceFrom = isInGrace ? earliest(this.#graceFrom, now()) : NEVER;
-    return waits.find(({ graceMs = 0 }) => now() < after(this.#graceFrom, graceMs));
+    const bootState = { proxyRules: this.#proxyRules, hasProxy: this.#hasProxy, isNodeReady, targets };
+    const waits = waitsOf({ ...bootState, reachedTargets: this.#reachedTargets });
+    const allHaveTimeouts = waits.every(({ graceMs }) => graceMs !== undefined);
+    this.#timeoutsFrom = allHaveTimeouts ? earliest(this.#timeoutsFrom, now()) : NEVER;
+    return waits.find(({ graceMs = 0 }) => now() < after(this.#timeoutsFrom, graceMs));
   }
 
-  #finish(): void {
+  #markForwarding(): void {
     const { now, logger, onChange } = this.#options;
-    const [wait, uptimeMs] = [this.#wait, Math.round(now())];
+    const [wait, uptimeMs] = [this.#currentWait, Math.round(now())];
     this.#canForward = true;
     this.#setPollInterval(IDLE_POLL_EVERY_S);
     if (indicatesFault(wait)) logger.warn({ waitedFor: wait.text }, 'host.forwarding-unproven');
-    const unproven = this.#reached.length === 0 ? 'no connection has tested it' : undefined;
+    const unproven = this.#reachedTargets.length === 0 ? 'no connection has tested it' : undefined;
     const note = wait === undefined ? unproven : `the limit ended the wait for ${wait.text}`;
     logger.info({ uptimeMs, ...(note !== undefined && { note }) }, 'host.forwards');
     onChange();

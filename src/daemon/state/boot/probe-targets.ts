@@ -35,7 +35,7 @@ export type ClusterView = {
 export function* findTargets(view: ClusterView): Steps<readonly ProbeTarget[]> {
   const { ownNode, nodes, services, slices } = view;
   const targetsByGroup = new Map<string, ProbeTarget[]>();
-  const add = (target: ProbeTarget): void => {
+  const addTarget = (target: ProbeTarget): void => {
     const key = `${target.kind} ${familyOf(target.ip)} ${target.namespace}`;
     const list = targetsByGroup.get(key) ?? [];
     if (list.length < MAX_TARGETS_PER_NAMESPACE) list.push(target);
@@ -57,12 +57,12 @@ export function* findTargets(view: ClusterView): Steps<readonly ProbeTarget[]> {
       if (service?.externalTrafficPolicy === 'Cluster') requiredFamilies.add(family);
       // A pod may not listen on every port of its Service. Try all ports of the first pod, and only the first port of the others.
       for (const { port } of index === 0 ? tcpPorts : tcpPorts.slice(0, 1))
-        add({ kind: 'pod', ip, port, namespace, node: node.name });
+        addTarget({ kind: 'pod', ip, port, namespace, node: node.name });
     }
     const ip = ownNode.internalIps.find((each) => familyOf(each) === family);
     for (const { nodePort: port } of service?.ports.filter(isTcp) ?? [])
       if (ip !== undefined && port !== undefined)
-        add({ kind: 'node-port', ip, port, namespace, node: ownNode.name });
+        addTarget({ kind: 'node-port', ip, port, namespace, node: ownNode.name });
   }
   const maxPerGroup = Math.max(1, Math.floor(MAX_TARGETS / targetsByGroup.size));
   const all = [...targetsByGroup.values()].flatMap((list) => list.slice(0, maxPerGroup));

@@ -24,27 +24,27 @@ const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 const WRITE_BACK_TIMEOUT_MS = 15 * 60_000;
 
 export class FormerAddressFile {
-  readonly #record: StateRecord<readonly FormerVips[]>;
+  readonly #stateFile: StateRecord<readonly FormerVips[]>;
   /** Each Service's last VIPs. Loaded on first use, so that startup does not wait for the file. */
-  #addresses: FormerAddresses | undefined;
+  #formerVips: FormerAddresses | undefined;
   #writtenGeneration = 0;
   /** True if there was no file, so this host does not know which VIPs Services had before it joined. */
   #wasFileMissing = false;
   /** The Services that had no VIP when this host joined the cluster, by UID. */
-  #pendingAtJoin: ReadonlyMap<string, ServiceKey> | undefined;
+  #withoutVipAtJoin: ReadonlyMap<string, ServiceKey> | undefined;
   #writeBackDeadline: Instant = NEVER;
   readonly #now: () => Instant;
 
-  readonly #times: StoredTimes;
+  readonly #storedTimes: StoredTimes;
 
   constructor(directory: string, logger: Logger, now: () => Instant = bootTimeMs, times = new StoredTimes()) {
     this.#now = now;
-    this.#times = times;
-    this.#record = new StateRecord({
+    this.#storedTimes = times;
+    this.#stateFile = new StateRecord({
       directory,
       name: 'former-addresses',
       maxBytes: MAX_FILE_BYTES,
-      read: (document) => toAllFormer(document, times.reader(document['clock'], now())),
+      read: (document) => parseFormerList(document, times.reader(document['clock'], now())),
       text: () => serializeFormer(this.addresses.all(), times.writer(now())),
       logger,
     });
@@ -52,19 +52,19 @@ export class FormerAddressFile {
 
   /** Each Service's last VIPs. Returns the same mutable object for the life of the process. */
   get addresses(): FormerAddresses {
-    if (this.#addresses !== undefined) return this.#addresses;
-    const saved = this.#record.load();
+    if (this.#formerVips !== undefined) return this.#formerVips;
+    const saved = this.#stateFile.load();
     this.#wasFileMissing = saved === undefined;
-    this.#addresses = new FormerAddresses(saved);
-    return this.#addresses;
+    this.#formerVips = new FormerAddresses(saved);
+    return this.#formerVips;
   }
 
   /** Whether the file may lack a Service's former VIP. That happens if the Service's status was cleared before this host joined. */
   mayBeIncomplete(services: ReadonlyMap<ServiceKey, Service>): boolean {
     const { addresses } = this;
-    if (!this.#wasFileMissing || this.#pendingAtJoin === undefined) return this.#wasFileMissing;
+    if (!this.#wasFileMissing || this.#withoutVipAtJoin === undefined) return this.#wasFileMissing;
     if (this.#now() >= this.#writeBackDeadline) return false;
-    return this.#pendingAtJoin
+    return this.#withoutVipAtJoin
       .entries()
       .some(([uid, key]) => services.get(key)?.uid === uid && addresses.of(key)?.uid !== uid);
   }
@@ -75,14 +75,14 @@ export class FormerAddressFile {
     services: ReadonlyMap<ServiceKey, Service>,
   ): Steps<void> {
     yield* this.addresses.learnInSteps(allocations, services, this.#now());
-    if (this.#pendingAtJoin === undefined) {
-      this.#pendingAtJoin = servicesWithoutVip(allocations, services);
+    if (this.#withoutVipAtJoin === undefined) {
+      this.#withoutVipAtJoin = servicesWithoutVip(allocations, services);
       this.#writeBackDeadline = after(this.#now(), WRITE_BACK_TIMEOUT_MS);
     }
     const { generation } = this.addresses;
-    if (generation === this.#writtenGeneration && !this.#times.hasClockJumped(this.#now())) return;
+    if (generation === this.#writtenGeneration && !this.#storedTimes.hasClockJumped(this.#now())) return;
     this.#writtenGeneration = generation;
-    this.#record.changed();
+    this.#stateFile.changed();
   }
 
   /** The functions with which `allocate()` looks up the VIPs that Services had before. */
@@ -104,12 +104,12 @@ export class FormerAddressFile {
   markComplete(): void {
     if (!this.#wasFileMissing) return;
     this.#wasFileMissing = false;
-    this.#record.changed();
+    this.#stateFile.changed();
   }
 
   /** Writes pending changes and closes the file. Never rejects. */
   close(): Promise<void> {
-    return this.#record.close();
+    return this.#stateFile.close();
   }
 }
 
@@ -148,15 +148,15 @@ export function serializeFormer(
 
 /** Parses the file, skipping invalid entries. Throws if the text is not a state file. */
 export function parseFormer(text: string): readonly FormerVips[] {
-  return toAllFormer(readRecord(text));
+  return parseFormerList(readRecord(text));
 }
 
-function toAllFormer({ services }: StateDocument, instantOf: InstantOf = instant): readonly FormerVips[] {
+function parseFormerList({ services }: StateDocument, instantOf: InstantOf = instant): readonly FormerVips[] {
   const entries: readonly unknown[] = Array.isArray(services) ? services.slice(-MAX_FORMER_ENTRIES) : [];
-  return entries.flatMap((entry) => toFormer(entry, instantOf) ?? []);
+  return entries.flatMap((entry) => parseFormerEntry(entry, instantOf) ?? []);
 }
 
-function toFormer(entry: unknown, instantOf: InstantOf): FormerVips | undefined {
+function parseFormerEntry(entry: unknown, instantOf: InstantOf): FormerVips | undefined {
   if (!Array.isArray(entry)) return undefined;
   const [service, uid, ...rest] = entry as readonly unknown[];
   if (typeof service !== 'string' || (uid !== null && typeof uid !== 'string')) return undefined;

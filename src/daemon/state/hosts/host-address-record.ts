@@ -56,8 +56,8 @@ function serialize(
   return recordText({ clock, nodesAnswered, addresses: entries });
 }
 
-const NAME = z.string().check(z.regex(new RegExp(`^[^]{0,${MAX_NAME_LENGTH}}$`)));
-const IS_TRUE = lenientField((stored) => stored === true);
+const NAME_SCHEMA = z.string().check(z.regex(new RegExp(`^[^]{0,${MAX_NAME_LENGTH}}$`)));
+const FLAG_SCHEMA = lenientField((stored) => stored === true);
 
 function schemaOf(instantOf: ReturnType<StoredTimes['reader']>): z.ZodMiniType<KnownAddress> {
   const timeOf = (wallClockMs: unknown) =>
@@ -65,13 +65,13 @@ function schemaOf(instantOf: ReturnType<StoredTimes['reader']>): z.ZodMiniType<K
   return z.object({
     ip: ipSchema,
     kind: z.enum(['node', 'member']),
-    name: NAME,
-    node: NAME,
-    nic: NAME,
+    name: NAME_SCHEMA,
+    node: NAME_SCHEMA,
+    nic: NAME_SCHEMA,
     since: withConversion(z.unknown(), timeOf),
     goneAt: lenientField(timeOf),
-    isMain: IS_TRUE,
-    isLate: IS_TRUE,
-    isForgotten: IS_TRUE,
+    isMain: FLAG_SCHEMA,
+    isLate: FLAG_SCHEMA,
+    isForgotten: FLAG_SCHEMA,
   });
 }

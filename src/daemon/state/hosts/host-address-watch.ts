@@ -59,8 +59,8 @@ type BlockedAddress = PoolUsage['blocked'][number];
 /** Collects the hosts' own IP addresses from the API server, gossip and the kernel, so that none is used as a VIP. */
 export class HostAddressWatch {
   readonly #options: HostAddressWatchOptions;
-  readonly #record: StateRecord<SavedHostAddresses>;
-  readonly #times = new StoredTimes();
+  readonly #stateFile: StateRecord<SavedHostAddresses>;
+  readonly #storedTimes = new StoredTimes();
   readonly #addresses: HostAddresses;
   readonly #nodeCache = new WeakMap<Node, readonly ReportedAddress[]>();
   readonly #memberCache = new WeakMap<MemberMeta, readonly ReportedAddress[]>();
@@ -68,7 +68,7 @@ export class HostAddressWatch {
   #knowsNodes: boolean;
   #nodesAnswered: boolean;
   #allocations: readonly Allocation[] = [];
-  #swimVersion: number | undefined;
+  #lastMembersVersion: number | undefined;
   readonly #stopPolling: () => void;
   /** Cache of the hosts' own addresses that lie in each pool. Valid until `HostAddresses.generation` changes. */
   #poolCache: { readonly generation: number; readonly byPool: Map<PoolConfig, readonly BlockedAddress[]> } = {
@@ -76,18 +76,18 @@ export class HostAddressWatch {
     byPool: new Map(),
   };
   /** Cache of the hosts' own addresses that lie in an aggregate route. Valid until the pools or those addresses change. */
-  #inAggregates: {
+  #aggregateCache: {
     readonly generation: number;
     readonly pools: readonly PoolConfig[];
     readonly addresses: readonly ProtectedAddress[];
   } = { generation: -1, pools: [], addresses: [] };
   /** Keys of the Kubernetes Events that were written and still apply. */
-  #writtenEvents: ReadonlySet<string> = new Set();
+  #writtenEventKeys: ReadonlySet<string> = new Set();
 
   constructor(options: HostAddressWatchOptions) {
     this.#options = options;
     const { state } = options.config();
-    this.#record = hostAddressRecord({
+    this.#stateFile = hostAddressRecord({
       directory: state.directory,
       logger: options.logger,
       stateToSave: () => ({
@@ -95,9 +95,9 @@ export class HostAddressWatch {
         nodesAnswered: this.#nodesAnswered,
       }),
       now: bootTimeMs,
-      times: this.#times,
+      times: this.#storedTimes,
     });
-    const { addresses, nodesAnswered } = this.#record.load() ?? { addresses: [], nodesAnswered: false };
+    const { addresses, nodesAnswered } = this.#stateFile.load() ?? { addresses: [], nodesAnswered: false };
     this.#nodesAnswered = nodesAnswered;
     this.#knowsNodes = addresses.some(({ kind }) => kind === 'node');
     this.#addresses = new HostAddresses(addresses);
@@ -112,15 +112,15 @@ export class HostAddressWatch {
   /** Rereads the hosts' addresses from Nodes, gossip and the kernel. Call before each reconciliation, with the last allocations. */
   update(allocations: readonly Allocation[]): void {
     this.#allocations = allocations;
-    this.#swimVersion = this.#options.election()?.swim.version;
+    this.#lastMembersVersion = this.#options.election()?.swim.version;
     const nodes = this.#options.nodes();
     const previous = this.#addresses.generation;
     const sources = { nodes: nodes && this.#nodeSources(nodes), members: this.#memberSources() };
-    this.#addresses.update({ ...sources, wasVip: this.#wasVip(allocations) }, bootTimeMs());
+    this.#addresses.update({ ...sources, wasVip: this.#wasVipLookup(allocations) }, bootTimeMs());
     this.#knowsNodes ||= nodes !== undefined;
     const isFirstAnswer = !this.#nodesAnswered && this.#options.nodesAnswered();
     this.#nodesAnswered ||= isFirstAnswer;
-    if (isFirstAnswer || this.#addresses.generation !== previous) this.#record.changed();
+    if (isFirstAnswer || this.#addresses.generation !== previous) this.#stateFile.changed();
   }
 
   /** Returns a message that names the host if `ip` is certainly a host's own address. No Service may keep such a VIP. */
@@ -176,14 +176,14 @@ export class HostAddressWatch {
   inAggregates(): readonly ProtectedAddress[] {
     const pools = servingPools(this.#options.config());
     const { generation } = this.#addresses;
-    if (this.#inAggregates.generation !== generation || this.#inAggregates.pools !== pools) {
+    if (this.#aggregateCache.generation !== generation || this.#aggregateCache.pools !== pools) {
       const aggregates = pools.flatMap(aggregatesOf);
       const isInside = ({ ip }: HostAddress) => aggregates.some((range) => rangeContains(range, ip));
       const inside = aggregates.length === 0 ? [] : [...this.#addresses.all()].filter(isInside);
       const addresses = inside.map(({ ip, name }) => protectHostAddress(ip, name));
-      this.#inAggregates = { generation, pools, addresses };
+      this.#aggregateCache = { generation, pools, addresses };
     }
-    return this.#inAggregates.addresses;
+    return this.#aggregateCache.addresses;
   }
 
   /** Adds the hosts' own addresses to each pool's list of blocked addresses in the status. */
@@ -191,9 +191,12 @@ export class HostAddressWatch {
     const { pools } = this.#options.config();
     return usage.map((pool) => {
       const config = pools.find(({ name }) => name === pool.name);
-      const covered = config === undefined ? [] : this.#hostAddressesIn(config);
+      const hostAddresses = config === undefined ? [] : this.#hostAddressesIn(config);
       const blockedIps = new Set(pool.blocked.map(({ ip }) => ip));
-      return { ...pool, blocked: [...pool.blocked, ...covered.filter(({ ip }) => !blockedIps.has(ip))] };
+      return {
+        ...pool,
+        blocked: [...pool.blocked, ...hostAddresses.filter(({ ip }) => !blockedIps.has(ip))],
+      };
     });
   }
 
@@ -203,7 +206,7 @@ export class HostAddressWatch {
         (each) => 'addresses' in each && each.addresses.includes(address.ip),
       );
       const vipText = `the VIP of ${allocation?.service ?? 'a Service'}`;
-      const text = `Node ${address.node} lists ${address.ip} as its own address, but it is ${vipText}: ${this.#remedy(address)}`;
+      const text = `Node ${address.node} lists ${address.ip} as its own address, but it is ${vipText}: ${this.#remedyText(address)}`;
       return problem('node-lists-address', text, { address: address.ip, host: address.node });
     });
     const hostOwnedVips = allocations.flatMap((each) =>
@@ -221,13 +224,13 @@ export class HostAddressWatch {
   /** Kubernetes Events for Nodes that list a VIP as their own address. Each is returned once while the conflict lasts. */
   events(): readonly NodeEventNote[] {
     const notes = this.#addresses.vipsListedByNodes().map((address): NodeEventNote => {
-      const note = `${address.ip} is listed as an address of this Node, but belongs to a Service: ${this.#remedy(address)}`;
+      const note = `${address.ip} is listed as an address of this Node, but belongs to a Service: ${this.#remedyText(address)}`;
       const node = address.node as NodeName;
       return { node, type: 'Warning', reason: 'AddressConflict', action: 'Announce', note };
     });
     const keyOf = ({ node, note }: NodeEventNote): string => `${node} ${note}`;
-    const previous = this.#writtenEvents;
-    this.#writtenEvents = new Set(notes.map(keyOf));
+    const previous = this.#writtenEventKeys;
+    this.#writtenEventKeys = new Set(notes.map(keyOf));
     return notes.filter((note) => !previous.has(keyOf(note)));
   }
 
@@ -238,7 +241,7 @@ export class HostAddressWatch {
   /** Forgets the matching addresses that their host no longer has. Returns whether there were any. */
   forget(matches: (address: KnownAddress) => boolean): boolean {
     const hasChanged = this.#addresses.forget(matches);
-    if (hasChanged) this.#record.changed();
+    if (hasChanged) this.#stateFile.changed();
     return hasChanged;
   }
 
@@ -254,18 +257,18 @@ export class HostAddressWatch {
   /** Writes pending changes and stops polling. Never rejects. */
   close(): Promise<void> {
     this.#stopPolling();
-    return this.#record.close();
+    return this.#stateFile.close();
   }
 
   #poll(): void {
-    if (this.#times.hasClockJumped(bootTimeMs())) this.#record.changed();
-    if (this.#options.election()?.swim.version === this.#swimVersion) return;
+    if (this.#storedTimes.hasClockJumped(bootTimeMs())) this.#stateFile.changed();
+    if (this.#options.election()?.swim.version === this.#lastMembersVersion) return;
     const previous = this.#addresses.generation;
     this.update(this.#allocations);
     if (this.#addresses.generation !== previous) this.#options.onChange();
   }
 
-  #wasVip(allocations: readonly Allocation[]): (ip: Ip) => boolean {
+  #wasVipLookup(allocations: readonly Allocation[]): (ip: Ip) => boolean {
     const { pools } = this.#options.config();
     const claims = this.#options.election()?.ownership.claims();
     let assignedVips: ReadonlySet<Ip> | undefined;
@@ -324,16 +327,16 @@ export class HostAddressWatch {
   }
 
   #findHostAddressesIn(pool: PoolConfig): readonly BlockedAddress[] {
-    const covered: BlockedAddress[] = [];
+    const hostAddresses: BlockedAddress[] = [];
     for (const owner of this.#addresses.all()) {
       if (!poolContains(pool, owner.ip)) continue;
-      covered.push({ ip: owner.ip, reason: describeOwner(owner) });
-      if (covered.length === MAX_LISTED_PER_POOL) break;
+      hostAddresses.push({ ip: owner.ip, reason: describeOwner(owner) });
+      if (hostAddresses.length === MAX_LISTED_PER_POOL) break;
     }
-    return covered;
+    return hostAddresses;
   }
 
-  #remedy({ ip, node }: KnownAddress): string {
+  #remedyText({ ip, node }: KnownAddress): string {
     const family = familyOf(ip);
     const mainAddress = [...this.#addresses.all()].find(
       (each) => each.node === node && each.isMain && familyOf(each.ip) === family,

@@ -17,7 +17,7 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
 /** How long an address stays blocked for VIPs after neither a Node nor a gossip member reports it. */
 export const FORGET_ADDRESS_AFTER_MS = 7 * 24 * 3_600_000;
 /** How often to look for expired addresses while nothing changes. */
-const CHECK_EVERY_MS = 60_000;
+const EXPIRY_CHECK_EVERY_MS = 60_000;
 /** The most host addresses tracked in total. On overflow, lbd drops those that vanished first, then the newest ones. */
 export const MAX_HOST_ADDRESSES = 32_768;
 
@@ -83,15 +83,15 @@ export class HostAddresses {
   #updateCount = 0;
   /** When expired addresses were last removed, and the version of the address list at that time. */
   #lastExpiryCheck = { at: instant(0), generation: -1 };
-  #isFull = false;
-  #owners: ReadonlyMap<Ip, HostAddress> = new Map();
+  #hasOverflowed = false;
+  #ownerByIp: ReadonlyMap<Ip, HostAddress> = new Map();
   #vipsListedByNodes: readonly KnownAddress[] = [];
   /** The version of the address list for which the lookup tables were last built. */
   #indexedGeneration = 0;
 
   constructor(savedAddresses: readonly KnownAddress[] = []) {
     for (const address of savedAddresses.slice(0, MAX_HOST_ADDRESSES))
-      this.#put(this.#ensureSource(address.kind, address.name, address.node), address);
+      this.#setAddress(this.#ensureSource(address.kind, address.name, address.node), address);
   }
 
   /** A version number that increases whenever a host address is added, changed or removed. */
@@ -101,18 +101,18 @@ export class HostAddresses {
 
   /** Whether addresses were dropped because of `MAX_HOST_ADDRESSES`. */
   get isFull(): boolean {
-    return this.#isFull;
+    return this.#hasOverflowed;
   }
 
   /** The host that has the address, or may come back with it; undefined when it belongs to no host. */
   ownerOf(ip: Ip): HostAddress | undefined {
     this.#updateIndex();
-    return this.#owners.get(ip);
+    return this.#ownerByIp.get(ip);
   }
 
   all(): Iterable<HostAddress> {
     this.#updateIndex();
-    return this.#owners.values();
+    return this.#ownerByIp.values();
   }
 
   /** The VIPs that Nodes list as their own addresses. */
@@ -130,8 +130,8 @@ export class HostAddresses {
     this.#updateSources('member', members, wasVip, now);
     this.#markVipsListedByNodes(wasVip);
     const { at, generation } = this.#lastExpiryCheck;
-    if (generation === this.#generation && now < after(at, CHECK_EVERY_MS)) return;
-    this.#expire(now);
+    if (generation === this.#generation && now < after(at, EXPIRY_CHECK_EVERY_MS)) return;
+    this.#removeExpired(now);
     this.#lastExpiryCheck = { at: now, generation: this.#generation };
   }
 
@@ -141,7 +141,7 @@ export class HostAddresses {
     for (const source of this.#allSources())
       for (const entry of source.addresses.values())
         if (entry.goneAt !== undefined && !entry.isForgotten && matches(entry))
-          this.#put(source, { ...entry, isForgotten: true });
+          this.#setAddress(source, { ...entry, isForgotten: true });
     return this.#generation > previousGeneration;
   }
 
@@ -184,26 +184,26 @@ export class HostAddresses {
   ): void {
     const { addresses, node } = source;
     // The NICs that gained a new address, which replaces their vanished ones. A known address does not: it may be another VLAN's.
-    const replaced = new Set<string>();
+    const nicsWithNewIp = new Set<string>();
     for (const address of reported) {
       const entry = addresses.get(address.ip);
       if (entry !== undefined && isSame(entry, address, node)) continue;
       // A main address stays the main one. While it is briefly missing, another address comes first on the NIC.
       const { since = now, isLate = wasVip(address.ip), isMain = address.isMain } = entry ?? {};
       const state = { since, goneAt: undefined, isLate, isMain, isForgotten: false };
-      this.#put(source, { ...address, kind, name, node, ...state });
-      if (entry === undefined && !isLate) replaced.add(nicKeyOf(address));
+      this.#setAddress(source, { ...address, kind, name, node, ...state });
+      if (entry === undefined && !isLate) nicsWithNewIp.add(nicKeyOf(address));
     }
     const present = new Set(reported.map(({ ip }) => ip));
     for (const [ip, entry] of addresses)
-      if (!present.has(ip) && replaced.has(nicKeyOf(entry))) this.#drop(source, ip);
+      if (!present.has(ip) && nicsWithNewIp.has(nicKeyOf(entry))) this.#drop(source, ip);
     for (const [ip, entry] of addresses) {
       if (present.has(ip)) continue;
       const wasPresent = entry.goneAt === undefined;
       const wasForService = entry.isLate || (wasPresent && isSecondary(entry) && wasVip(ip));
       if ((wasForService && nicHasMainAddress(entry, reported)) || this.#isManualVip(entry, reported))
         this.#drop(source, ip);
-      else if (wasPresent) this.#put(source, { ...entry, goneAt: now });
+      else if (wasPresent) this.#setAddress(source, { ...entry, goneAt: now });
     }
   }
 
@@ -221,7 +221,7 @@ export class HostAddresses {
 
   #markGone(source: TrackedSource, now: Instant): void {
     for (const entry of source.addresses.values())
-      if (entry.goneAt === undefined) this.#put(source, { ...entry, goneAt: now });
+      if (entry.goneAt === undefined) this.#setAddress(source, { ...entry, goneAt: now });
   }
 
   /** Finds the VIPs that kubelet mistook for a Node's address: a Service has the IP, and lbd on that Node sees it on no NIC. */
@@ -234,11 +234,11 @@ export class HostAddresses {
       if (nicAddresses === undefined) continue;
       for (const entry of source.addresses.values())
         if (!entry.isLate && !nicAddresses.has(entry.ip) && wasVip(entry.ip))
-          this.#put(source, { ...entry, isLate: true });
+          this.#setAddress(source, { ...entry, isLate: true });
     }
   }
 
-  #expire(now: Instant): void {
+  #removeExpired(now: Instant): void {
     let count = 0;
     for (const source of this.#allSources()) {
       for (const [ip, { goneAt }] of source.addresses)
@@ -246,8 +246,8 @@ export class HostAddresses {
       count += source.addresses.size;
     }
     if (count > MAX_HOST_ADDRESSES) this.#makeRoom(count - MAX_HOST_ADDRESSES);
-    if (!this.#isFull || count >= MAX_HOST_ADDRESSES) return;
-    this.#isFull = false;
+    if (!this.#hasOverflowed || count >= MAX_HOST_ADDRESSES) return;
+    this.#hasOverflowed = false;
     // The address count is below the limit again, so reread all Nodes and members to recover the dropped addresses.
     for (const source of this.#allSources()) source.reported = undefined;
   }
@@ -260,10 +260,10 @@ export class HostAddresses {
     present.sort((left, right) => right.since - left.since);
     for (const { kind, name, node, ip } of [...gone, ...present].slice(0, excess))
       this.#drop(this.#ensureSource(kind, name, node), ip);
-    this.#isFull ||= excess > gone.length;
+    this.#hasOverflowed ||= excess > gone.length;
   }
 
-  #put(source: TrackedSource, address: KnownAddress): void {
+  #setAddress(source: TrackedSource, address: KnownAddress): void {
     source.addresses.set(address.ip, address);
     this.#generation += 1;
   }
@@ -307,7 +307,7 @@ export class HostAddresses {
       if (owner !== undefined) owners.set(ip, owner);
       else vipsListedByNodes.push(...reported.filter(({ goneAt }) => goneAt === undefined));
     }
-    this.#owners = owners;
+    this.#ownerByIp = owners;
     this.#vipsListedByNodes = vipsListedByNodes;
   }
 }

@@ -34,50 +34,50 @@ export type NodeWatchOptions = {
 /** Tracks which Nodes are deleted or not ready. Adds a timer, logging and a state file to the pure `UnhealthyNodes`. */
 export class NodeWatch {
   readonly #options: NodeWatchOptions;
-  readonly #record: StateRecord<SavedNodes>;
+  readonly #stateFile: StateRecord<SavedNodes>;
   #nodes: UnhealthyNodes;
   /** The Nodes saved by an earlier run of lbd. Kept until the cluster's UID shows whether they are from the same cluster. */
-  #saved: SavedNodes | undefined;
-  readonly #timer: DeadlineTimer;
-  #unhealthy: ReadonlyMap<string, string> = new Map();
-  #logged: ReadonlyMap<string, string> = new Map();
+  #savedNodes: SavedNodes | undefined;
+  readonly #confirmTimer: DeadlineTimer;
+  #unhealthyReasons: ReadonlyMap<string, string> = new Map();
+  #loggedReasons: ReadonlyMap<string, string> = new Map();
   /** The revision of the Node list that was last saved. Undefined forces a write, because the file is from another cluster. */
   #savedRevision: number | undefined = 0;
 
   constructor(options: NodeWatchOptions) {
     this.#options = options;
     const { stateDirectory: directory, cluster, logger } = options;
-    this.#record = nodeRecord({ directory, cluster, nodes: () => this.#nodes.remembered(), logger });
-    this.#saved = this.#record.load() ?? { nodes: [], cluster: NO_CLUSTER };
-    this.#nodes = restoreNodes(this.#saved, cluster());
-    this.#timer = new DeadlineTimer(options.onChange);
+    this.#stateFile = nodeRecord({ directory, cluster, nodes: () => this.#nodes.remembered(), logger });
+    this.#savedNodes = this.#stateFile.load() ?? { nodes: [], cluster: NO_CLUSTER };
+    this.#nodes = restoreNodes(this.#savedNodes, cluster());
+    this.#confirmTimer = new DeadlineTimer(options.onChange);
   }
 
   /** Returns the reason for each unhealthy Node, by name. The hosts of these Nodes hand their VIPs over. */
   update(view: NodeView): ReadonlyMap<string, string> {
     this.#compareClusters();
     this.#nodes.update(view, bootTimeMs());
-    this.#unhealthy = this.#nodes.confirmed();
-    return this.#unhealthy;
+    this.#unhealthyReasons = this.#nodes.confirmed();
+    return this.#unhealthyReasons;
   }
 
   /** Saves the list of unhealthy Nodes, and logs its changes. Call after `update()`. */
   apply(): void {
-    this.#timer.set(this.#nodes.deadline());
+    this.#confirmTimer.set(this.#nodes.deadline());
     const { revision } = this.#nodes;
-    if (revision !== this.#savedRevision) this.#record.changed();
+    if (revision !== this.#savedRevision) this.#stateFile.changed();
     this.#savedRevision = revision;
-    this.#log();
+    this.#logChanges();
   }
 
   /** Once the cluster's UID is known, keeps the Nodes from the state file only if they were saved for the same cluster. */
   #compareClusters(): void {
-    const saved = this.#saved;
+    const saved = this.#savedNodes;
     if (saved === undefined) return;
     const { cluster: clusterNow } = this.#options;
     const cluster = clusterNow();
     if (cluster.uid === undefined) return;
-    this.#saved = undefined;
+    this.#savedNodes = undefined;
     const wasRestored = isSameCluster(saved.cluster, { ...cluster, uid: undefined });
     if (isSameCluster(saved.cluster, cluster) !== wasRestored) this.#nodes = restoreNodes(saved, cluster);
     const [previous, now] = [saved.cluster, cluster].map((each) => JSON.stringify(identityFields(each)));
@@ -86,12 +86,12 @@ export class NodeWatch {
 
   /** Why this host's Node counts as unhealthy; undefined if it does not. */
   get ownReason(): string | undefined {
-    return this.#unhealthy.get(this.#options.node);
+    return this.#unhealthyReasons.get(this.#options.node);
   }
 
   /** Whether the Node once existed and has been missing from the API server for `UNHEALTHY_AFTER_MS`. */
   isDeleted(node: string): boolean {
-    return this.#unhealthy.get(node) === DELETED;
+    return this.#unhealthyReasons.get(node) === DELETED;
   }
 
   /** Whether lbd ever saw this host's Node. */
@@ -101,17 +101,17 @@ export class NodeWatch {
 
   /** Writes pending changes and stops the timer. Never rejects. */
   close(): Promise<void> {
-    this.#timer.close();
-    return this.#record.close();
+    this.#confirmTimer.close();
+    return this.#stateFile.close();
   }
 
-  #log(): void {
+  #logChanges(): void {
     const { logger } = this.#options;
-    const [previous, unhealthy] = [this.#logged, this.#unhealthy];
+    const [previous, unhealthy] = [this.#loggedReasons, this.#unhealthyReasons];
     for (const [node, reason] of unhealthy)
       if (!previous.has(node)) logger.warn({ node, reason }, 'node.yielding');
     for (const node of previous.keys()) if (!unhealthy.has(node)) logger.info({ node }, 'node.well');
-    this.#logged = unhealthy;
+    this.#loggedReasons = unhealthy;
   }
 }
 

@@ -29,7 +29,7 @@ export type ClusterObjects = {
 
 /** Finds the addresses that the cluster depends on: clusterIP ranges, pod networks, API servers and externalIPs. */
 export class ClusterAddresses {
-  #inputs: readonly unknown[] = [];
+  #lastInputs: readonly unknown[] = [];
   #addresses: readonly ProtectedAddress[] = [];
   readonly #podNetworks = new PodNetworks();
 
@@ -42,20 +42,20 @@ export class ClusterAddresses {
     for (const service of services) if (service.externalIps !== undefined) withExternalIps.push(service);
     const rules = [served.loadBalancerClass, served.compat, pools, namespaces];
     const inputs = [clusterIps, podNetworks, endpoints, ...rules, ...withExternalIps];
-    if (isSameList(inputs, this.#inputs)) return this.#addresses;
-    this.#inputs = inputs;
+    if (isSameList(inputs, this.#lastInputs)) return this.#addresses;
+    this.#lastInputs = inputs;
     this.#addresses = [
       ...clusterIps.map((prefix) => ({ prefix, why: 'the clusterIP range' })),
       ...podNetworks.map((prefix) => ({ prefix, why: 'a pod network (spec.podCIDRs of Nodes)' })),
       ...apiServerAddresses(endpoints ?? []),
-      ...externalIpAddresses(withinLimit(withExternalIps), served, poolRules(objects)),
+      ...externalIpAddresses(capExternalIps(withExternalIps), served, reservationCheckOf(objects)),
     ];
     return this.#addresses;
   }
 }
 
 /** Selects Services, fairly across namespaces and oldest first, until their externalIPs reach `MAX_EXTERNAL_IPS`. */
-function withinLimit(withExternalIps: readonly Service[]): readonly Service[] {
+function capExternalIps(withExternalIps: readonly Service[]): readonly Service[] {
   const byAge = withExternalIps.toSorted(
     (left, right) => left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1),
   );
@@ -73,7 +73,7 @@ type MayReserve = (service: Service, ip: Ip) => boolean;
  * Returns a function that decides whether a Service's externalIP may block a pool address. The pool's access rules and quota apply.
  * Otherwise one namespace could block the pools of all others (safety rule 14).
  */
-function poolRules({ pools: configured = NO_POOLS, namespaces }: ClusterObjects): MayReserve {
+function reservationCheckOf({ pools: configured = NO_POOLS, namespaces }: ClusterObjects): MayReserve {
   const pools = compilePools(configured);
   const reservedByQuota = new Map<string, Set<Ip>>();
   return (service, ip) => {

@@ -12,15 +12,15 @@ type GossipedAddress = { readonly host: string; readonly until: Instant };
 
 /** Collects the addresses that other hosts depend on, such as their routers and DNS servers, from gossip. */
 export class MemberDependencies {
-  readonly #self: string;
-  #version: number | undefined;
-  #advertised: ReadonlyMap<Ip, GossipedAddress> = new Map();
+  readonly #ownHostName: string;
+  #membersVersion: number | undefined;
+  #gossiped: ReadonlyMap<Ip, GossipedAddress> = new Map();
   /** When the cached list expires: the earliest expiry of an address that no host gossips any more. */
-  #validUntil: Instant = NEVER;
+  #cacheExpiry: Instant = NEVER;
   #addresses: readonly ProtectedAddress[] = [];
 
   constructor(self: string) {
-    this.#self = self;
+    this.#ownHostName = self;
   }
 
   /**
@@ -35,32 +35,31 @@ export class MemberDependencies {
     const { swim, ownership } = election;
     const members = swim.members();
     if (members.size < 2 && !ownership.inspect().holdDown.isStartupOver) return undefined;
-    if (swim.version === this.#version && now < this.#validUntil) return this.#addresses;
-    this.#version = swim.version;
-    const advertised = new Map<Ip, GossipedAddress>();
+    if (swim.version === this.#membersVersion && now < this.#cacheExpiry) return this.#addresses;
+    this.#membersVersion = swim.version;
+    const gossiped = new Map<Ip, GossipedAddress>();
     for (const { name, meta } of members.values()) {
-      if (name === this.#self) continue;
+      if (name === this.#ownHostName) continue;
       // Most hosts depend on the same addresses. Attribute each to the host with the lowest name, so that the text is stable.
       for (const ip of meta.needed ?? [])
-        if (name < (advertised.get(ip)?.host ?? '\u{10ffff}'))
-          advertised.set(ip, { host: name, until: NEVER });
+        if (name < (gossiped.get(ip)?.host ?? '\u{10ffff}')) gossiped.set(ip, { host: name, until: NEVER });
     }
-    this.#keepWithdrawn(advertised, now);
+    this.#keepWithdrawn(gossiped, now);
     const isSame =
-      advertised.size === this.#advertised.size &&
-      advertised.entries().every(([ip, { host }]) => this.#advertised.get(ip)?.host === host);
-    if (!isSame) this.#addresses = Array.from(advertised, ([ip, { host }]) => toProtectedAddress(ip, host));
-    this.#advertised = advertised;
+      gossiped.size === this.#gossiped.size &&
+      gossiped.entries().every(([ip, { host }]) => this.#gossiped.get(ip)?.host === host);
+    if (!isSame) this.#addresses = Array.from(gossiped, ([ip, { host }]) => toProtectedAddress(ip, host));
+    this.#gossiped = gossiped;
     return this.#addresses;
   }
 
-  #keepWithdrawn(advertised: Map<Ip, GossipedAddress>, now: Instant): void {
-    this.#validUntil = NEVER;
-    for (const [ip, previous] of this.#advertised) {
+  #keepWithdrawn(gossiped: Map<Ip, GossipedAddress>, now: Instant): void {
+    this.#cacheExpiry = NEVER;
+    for (const [ip, previous] of this.#gossiped) {
       const until = earliest(previous.until, after(now, RETENTION_MS));
-      if (advertised.has(ip) || until <= now) continue;
-      advertised.set(ip, { host: previous.host, until });
-      this.#validUntil = earliest(this.#validUntil, until);
+      if (gossiped.has(ip) || until <= now) continue;
+      gossiped.set(ip, { host: previous.host, until });
+      this.#cacheExpiry = earliest(this.#cacheExpiry, until);
     }
   }
 }

@@ -4,18 +4,18 @@ import { compareIps, isSamePrefix, type Prefix, prefixContains, prefixOf } from 
 
 /** Computes the cluster's pod networks by merging the Nodes' podCIDRs, of which there may be 1,000. */
 export class PodNetworks {
-  #podCidrs: readonly Prefix[] = [];
-  #networks: readonly Prefix[] = [];
+  #lastPodCidrs: readonly Prefix[] = [];
+  #mergedCidrs: readonly Prefix[] = [];
 
   /** The merged podCIDRs of `nodes`. Returns the same array while nothing changes. */
   of(nodes: Iterable<Pick<Node, 'podNetworks'>>): readonly Prefix[] {
     const podCidrs: Prefix[] = [];
     for (const { podNetworks = [] } of nodes) podCidrs.push(...podNetworks);
-    if (isSameList(podCidrs, this.#podCidrs, isSamePrefix)) return this.#networks;
-    this.#podCidrs = podCidrs;
+    if (isSameList(podCidrs, this.#lastPodCidrs, isSamePrefix)) return this.#mergedCidrs;
+    this.#lastPodCidrs = podCidrs;
     const networks = mergePrefixes(podCidrs);
-    if (!isSameList(networks, this.#networks, isSamePrefix)) this.#networks = networks;
-    return this.#networks;
+    if (!isSameList(networks, this.#mergedCidrs, isSamePrefix)) this.#mergedCidrs = networks;
+    return this.#mergedCidrs;
   }
 }
 

@@ -53,40 +53,40 @@ export type ProtectedAddressWatchOptions = {
 /** Collects the addresses that the cluster and its hosts depend on. DNS names and system files are read in the background. */
 export class ProtectedAddressWatch {
   readonly #options: ProtectedAddressWatchOptions;
-  readonly #names: NameLookups;
+  readonly #dnsCache: NameLookups;
   #hostsFromFiles: readonly ProtectedHost[] = [];
-  #refreshing: Promise<void> | undefined;
+  #runningRefresh: Promise<void> | undefined;
   /** True once the first read of system files and DNS names has finished or timed out. Allocation waits until then. */
-  #isReady = false;
+  #isFirstReadDone = false;
   #list = new ProtectedAddresses();
   /** Cache of the addresses that this host depends on, with the inputs that it was computed from. */
   #ownCache: { readonly inputs: readonly unknown[]; readonly addresses: readonly ProtectedAddress[] } = {
     inputs: [],
     addresses: [],
   };
-  readonly #cluster = new ClusterAddresses();
+  readonly #clusterAddresses = new ClusterAddresses();
   /** The addresses that this host depended on when the merged list was last built. */
-  #lastOwn: readonly ProtectedAddress[] = [];
-  #lastOthers: readonly ProtectedAddress[] | undefined;
-  #lastCluster: readonly ProtectedAddress[] = [];
+  #lastOwnList: readonly ProtectedAddress[] = [];
+  #lastMemberList: readonly ProtectedAddress[] | undefined;
+  #lastClusterList: readonly ProtectedAddress[] = [];
   /** The addresses that this host and the other hosts depended on when `onChange()` was last called. */
   #lastReportedLists: readonly unknown[] = [];
-  #stop: () => void = () => {};
+  #stopTimers: () => void = () => {};
 
   constructor(options: ProtectedAddressWatchOptions) {
     this.#options = options;
-    this.#names = new NameLookups(options.resolve);
+    this.#dnsCache = new NameLookups(options.resolve);
   }
 
   start(): void {
     const startupTimer = setTimeout(() => this.#markReady(), STARTUP_TIMEOUT_MS);
     const stopPolling = pollEvery(REFRESH_EVERY_S, () => void this.refresh());
     const stopFastRetries = pollEvery(1, () => {
-      if (this.#names.isIncomplete) void this.refresh();
+      if (this.#dnsCache.isIncomplete) void this.refresh();
     });
     const stopChecking = pollEvery(POLL_EVERY_S, () => this.#poll());
     const fastRetryTimer = setTimeout(stopFastRetries, FAST_RETRY_PERIOD_MS).unref();
-    this.#stop = () => {
+    this.#stopTimers = () => {
       clearTimeout(startupTimer);
       clearTimeout(fastRetryTimer);
       stopPolling();
@@ -97,23 +97,23 @@ export class ProtectedAddressWatch {
   }
 
   close(): void {
-    this.#stop();
+    this.#stopTimers();
   }
 
   /** All addresses that the cluster and its hosts depend on. Returns the same object while nothing changes. */
   list(): ProtectedAddresses {
     const ownAddresses = this.#ownAddresses();
     const memberAddresses = this.#options.memberAddresses();
-    const clusterAddresses = this.#cluster.of(this.#options.cluster());
+    const clusterAddresses = this.#clusterAddresses.of(this.#options.cluster());
     if (
-      ownAddresses !== this.#lastOwn ||
-      memberAddresses !== this.#lastOthers ||
-      clusterAddresses !== this.#lastCluster
+      ownAddresses !== this.#lastOwnList ||
+      memberAddresses !== this.#lastMemberList ||
+      clusterAddresses !== this.#lastClusterList
     )
       this.#list = new ProtectedAddresses([...ownAddresses, ...(memberAddresses ?? []), ...clusterAddresses]);
-    this.#lastOwn = ownAddresses;
-    this.#lastOthers = memberAddresses;
-    this.#lastCluster = clusterAddresses;
+    this.#lastOwnList = ownAddresses;
+    this.#lastMemberList = memberAddresses;
+    this.#lastClusterList = clusterAddresses;
     return this.#list;
   }
 
@@ -136,28 +136,28 @@ export class ProtectedAddressWatch {
 
   /** Whether the first read of the system files and DNS names is still running. It times out after 3 s. */
   get isStarting(): boolean {
-    return !this.#isReady;
+    return !this.#isFirstReadDone;
   }
 
   /** Reports a `usable` address as `unknown` while lbd is still finding the addresses that the cluster depends on. */
   gateAvailability(availability: AddressAvailability): AddressAvailability {
     const { memberAddresses, clusterIpsAnswered } = this.#options;
-    const isReady = this.#isReady && memberAddresses() !== undefined && clusterIpsAnswered();
+    const isReady = this.#isFirstReadDone && memberAddresses() !== undefined && clusterIpsAnswered();
     return availability.kind === 'usable' && !isReady ? { kind: 'unknown' } : availability;
   }
 
   /** Rereads the host's system files and resolves the DNS names. Never rejects. */
   refresh(): Promise<void> {
-    this.#refreshing ??= this.#refresh().finally(() => {
-      this.#refreshing = undefined;
+    this.#runningRefresh ??= this.#refresh().finally(() => {
+      this.#runningRefresh = undefined;
     });
-    return this.#refreshing;
+    return this.#runningRefresh;
   }
 
   async #refresh(): Promise<void> {
     this.#hostsFromFiles = await (this.#options.readFiles ?? readHostFiles)();
-    const names = this.#hosts().flatMap(({ host }) => (parseIp(host) === undefined ? [host] : []));
-    await this.#names.lookUp(new Set(names));
+    const names = this.#requiredHosts().flatMap(({ host }) => (parseIp(host) === undefined ? [host] : []));
+    await this.#dnsCache.lookUp(new Set(names));
     this.#poll();
   }
 
@@ -175,14 +175,14 @@ export class ProtectedAddressWatch {
     const { server, proxyUrl, address } = contact();
     const { gateways, others } = routers();
     const machines = [...gateways, '', ...others, '', ...dhcpServers()];
-    const background = [this.#hostsFromFiles, this.#names.revision];
+    const background = [this.#hostsFromFiles, this.#dnsCache.revision];
     const inputs = [config(), server, proxyUrl, address, ...background, ...machines];
     const { inputs: previousInputs } = this.#ownCache;
     if (isSameList(inputs, previousInputs)) return this.#ownCache.addresses;
-    const hosts = this.#hosts();
+    const hosts = this.#requiredHosts();
     const hasNewName = hosts.some(({ host }) => this.#isNewName(host));
     if (hasNewName) void this.refresh();
-    const resolved = protectedAddressesOf(hosts, (name) => this.#names.of(name));
+    const resolved = protectedAddressesOf(hosts, (name) => this.#dnsCache.of(name));
     const addresses = isDeepStrictEqual(resolved, this.#ownCache.addresses)
       ? this.#ownCache.addresses
       : resolved;
@@ -190,7 +190,7 @@ export class ProtectedAddressWatch {
     return addresses;
   }
 
-  #hosts(): readonly ProtectedHost[] {
+  #requiredHosts(): readonly ProtectedHost[] {
     const { config, contact, routers, dhcpServers } = this.#options;
     return [
       ...apiServerHosts(contact()),
@@ -202,12 +202,12 @@ export class ProtectedAddressWatch {
   }
 
   #isNewName(host: string): boolean {
-    return parseIp(host) === undefined && !this.#names.hasLookedUp(host);
+    return parseIp(host) === undefined && !this.#dnsCache.hasLookedUp(host);
   }
 
   #markReady(): void {
-    if (this.#isReady) return;
-    this.#isReady = true;
+    if (this.#isFirstReadDone) return;
+    this.#isFirstReadDone = true;
     this.#options.onChange();
   }
 }

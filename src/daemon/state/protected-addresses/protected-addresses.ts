@@ -23,27 +23,27 @@ export class ProtectedAddresses {
   /** All entries, ranges first. An address may appear several times, for different reasons. */
   readonly all: readonly ProtectedAddress[];
   readonly #ranges: readonly ProtectedAddress[];
-  readonly #byIp: ReadonlyMap<Ip, readonly ProtectedAddress[]>;
+  readonly #entriesByIp: ReadonlyMap<Ip, readonly ProtectedAddress[]>;
   /** Cache of the ranges that contain an address. Each reconciliation looks up the same free addresses. */
   readonly #rangeCache = new Map<Ip, readonly ProtectedAddress[]>();
   /** The entries for single addresses (not ranges), sorted for binary search. Built by the first call of `within()`. */
-  #sorted: Readonly<Record<Family, readonly NumericEntry[]>> | undefined;
+  #sortedSingles: Readonly<Record<Family, readonly NumericEntry[]>> | undefined;
 
   constructor(entries: Iterable<ProtectedAddress> = []) {
     const { ranges = [], single = [] } = Object.groupBy(entries, ({ prefix }) =>
       isSingle(prefix) ? 'single' : 'ranges',
     );
     this.#ranges = ranges;
-    this.#byIp = Map.groupBy(single, ({ prefix }) => prefix.network);
+    this.#entriesByIp = Map.groupBy(single, ({ prefix }) => prefix.network);
     this.all = [...ranges, ...single];
   }
 
   /** The entry that keeps `ip` from being allocated, skipping entries for which `isExempt` is true; undefined if there is none. */
   of(ip: Ip, isExempt: (entry: ProtectedAddress) => boolean = () => false): ProtectedAddress | undefined {
-    return this.#rangesWith(ip).find((each) => !isExempt(each)) ?? this.exactMatchOf(ip, isExempt);
+    return this.#rangesContaining(ip).find((each) => !isExempt(each)) ?? this.exactMatchOf(ip, isExempt);
   }
 
-  #rangesWith(ip: Ip): readonly ProtectedAddress[] {
+  #rangesContaining(ip: Ip): readonly ProtectedAddress[] {
     const cached = this.#rangeCache.get(ip);
     if (cached !== undefined) return cached;
     const entries = this.#ranges.filter(({ prefix }) => prefixContains(prefix, ip));
@@ -54,15 +54,15 @@ export class ProtectedAddresses {
 
   /** Finds why the single address `ip` must not be allocated. Ignores protected ranges, such as pod networks. */
   exactMatchOf(ip: Ip, isExempt: (entry: ProtectedAddress) => boolean): ProtectedAddress | undefined {
-    return this.#byIp.get(ip)?.find((each) => !isExempt(each));
+    return this.#entriesByIp.get(ip)?.find((each) => !isExempt(each));
   }
 
   /** A protected address in `prefix`, or a protected range that overlaps it; undefined if there is none. */
   within(prefix: Prefix): ProtectedAddress | undefined {
     const range = this.#ranges.find((each) => prefixesOverlap(each.prefix, prefix));
     if (range !== undefined) return range;
-    this.#sorted ??= { v4: this.#sortedEntries('v4'), v6: this.#sortedEntries('v6') };
-    const sorted = this.#sorted[familyOf(prefix.network)];
+    this.#sortedSingles ??= { v4: this.#sortedEntries('v4'), v6: this.#sortedEntries('v6') };
+    const sorted = this.#sortedSingles[familyOf(prefix.network)];
     const { first, last } = prefixRange(prefix);
     const from = ipToNumber(first);
     let [low, high] = [0, sorted.length];
@@ -76,7 +76,7 @@ export class ProtectedAddresses {
   }
 
   #sortedEntries(family: Family): readonly NumericEntry[] {
-    const entries = [...this.#byIp.values()].flatMap((each) => each[0] ?? []);
+    const entries = [...this.#entriesByIp.values()].flatMap((each) => each[0] ?? []);
     const numbered = entries
       .filter(({ prefix }) => familyOf(prefix.network) === family)
       .map((entry) => ({ value: ipToNumber(entry.prefix.network), entry }));

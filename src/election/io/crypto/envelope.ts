@@ -37,7 +37,7 @@ const FORMAT_PLAINTEXT = 0x20;
 /** The type of a gossip packet. `pulse` is a small liveness packet with its own header and signature (native/pulse.c). */
 export type PacketKind = 'data' | 'challenge' | 'echo' | 'stream' | 'pulse';
 /** Packet kinds, indexed by the low nibble of the first byte. Append only. Index 4 is unused; no release has sent it. */
-const KINDS: readonly (PacketKind | undefined)[] = [
+const PACKET_KINDS: readonly (PacketKind | undefined)[] = [
   'data',
   'challenge',
   'echo',
@@ -98,7 +98,7 @@ export class Envelope {
   }
 
   firstByte(kind: PacketKind): number {
-    return (this.#isEncrypted ? FORMAT_ENCRYPTED : FORMAT_PLAINTEXT) | KINDS.indexOf(kind);
+    return (this.#isEncrypted ? FORMAT_ENCRYPTED : FORMAT_PLAINTEXT) | PACKET_KINDS.indexOf(kind);
   }
 
   /** The first four bytes of every packet of this kind: the kind and the hash of the cluster label. */
@@ -128,7 +128,7 @@ export class Envelope {
   readHeader(packet: Buffer): Header | RejectReason {
     if (packet.length < HEADER_BYTES) return 'size';
     const first = packet[0] ?? 0;
-    const kind = KINDS[first & 0x0f];
+    const kind = PACKET_KINDS[first & 0x0f];
     const format = first & 0xf0;
     if (kind === undefined || (format !== FORMAT_ENCRYPTED && format !== FORMAT_PLAINTEXT)) return 'version';
     if (format !== (this.#isEncrypted ? FORMAT_ENCRYPTED : FORMAT_PLAINTEXT)) return 'sealing';

@@ -34,9 +34,9 @@ export class SealedStream {
   #input: Buffer[] = [];
   #inputBytes = 0;
   /** The length of the record being received, once its length field has arrived. */
-  #recordBytes: number | undefined;
+  #nextRecordBytes: number | undefined;
   #parts: Buffer[] = [];
-  #partBytes = 0;
+  #messageBytes = 0;
 
   constructor(envelope: Envelope) {
     this.#envelope = envelope;
@@ -65,10 +65,10 @@ export class SealedStream {
     assert(this.#peerSession !== undefined, 'a record before the preamble of the peer');
     const additionalData = additionalDataFor(this.#session, this.#peerSession);
     const out: Uint8Array[] = [];
-    const chunk = MAX_RECORD_BYTES - 1 - this.#envelope.tagBytes;
-    for (let at = 0; at === 0 || at < message.length; at += chunk) {
-      const part = message.subarray(at, at + chunk);
-      const flag = Buffer.of(at + chunk < message.length ? MORE_RECORDS : LAST_RECORD);
+    const maxPartBytes = MAX_RECORD_BYTES - 1 - this.#envelope.tagBytes;
+    for (let at = 0; at === 0 || at < message.length; at += maxPartBytes) {
+      const part = message.subarray(at, at + maxPartBytes);
+      const flag = Buffer.of(at + maxPartBytes < message.length ? MORE_RECORDS : LAST_RECORD);
       const nonce = nonceFor(this.#session, ++this.#sentRecords);
       const sealed = this.#envelope.encrypt(nonce, additionalData, [flag, part]);
       const length = Buffer.allocUnsafe(LENGTH_BYTES);
@@ -103,7 +103,7 @@ export class SealedStream {
 
   #readPreamble(): RejectReason | undefined {
     if (this.#inputBytes < HEADER_BYTES) return undefined;
-    const preamble = this.#take(HEADER_BYTES);
+    const preamble = this.#takeInput(HEADER_BYTES);
     const header = this.#envelope.readHeader(preamble);
     if (typeof header === 'string') return header;
     if (header.kind !== 'stream') return 'version';
@@ -118,15 +118,15 @@ export class SealedStream {
 
   /** Removes the next encrypted record from the receive buffer; undefined until all of it has arrived. */
   #nextRecord(): Buffer | StreamFailure | undefined {
-    if (this.#recordBytes === undefined) {
+    if (this.#nextRecordBytes === undefined) {
       if (this.#inputBytes < LENGTH_BYTES) return undefined;
-      const length = this.#take(LENGTH_BYTES).readUInt32BE(0);
+      const length = this.#takeInput(LENGTH_BYTES).readUInt32BE(0);
       if (length > MAX_RECORD_BYTES || length < 1 + this.#envelope.tagBytes) return 'length';
-      this.#recordBytes = length;
+      this.#nextRecordBytes = length;
     }
-    if (this.#inputBytes < this.#recordBytes) return undefined;
-    const record = this.#take(this.#recordBytes);
-    this.#recordBytes = undefined;
+    if (this.#inputBytes < this.#nextRecordBytes) return undefined;
+    const record = this.#takeInput(this.#nextRecordBytes);
+    this.#nextRecordBytes = undefined;
     return record;
   }
 
@@ -136,14 +136,14 @@ export class SealedStream {
     const flag = plain[0];
     if (flag !== LAST_RECORD && flag !== MORE_RECORDS) return 'version';
     this.#parts.push(plain.subarray(1));
-    this.#partBytes += plain.length - 1;
-    if (this.#partBytes > MAX_STATE_BYTES) return 'length';
+    this.#messageBytes += plain.length - 1;
+    if (this.#messageBytes > MAX_STATE_BYTES) return 'length';
     if (flag === MORE_RECORDS) return undefined;
     const [firstChunk] = this.#parts;
     const message =
       this.#parts.length === 1 && firstChunk !== undefined ? firstChunk : Buffer.concat(this.#parts);
     this.#parts = [];
-    this.#partBytes = 0;
+    this.#messageBytes = 0;
     return message;
   }
 
@@ -170,7 +170,7 @@ export class SealedStream {
     return joined;
   }
 
-  #take(length: number): Buffer {
+  #takeInput(length: number): Buffer {
     const joined = this.#joinInput();
     const rest = joined.subarray(length);
     this.#input = rest.length > 0 ? [rest] : [];

@@ -62,13 +62,13 @@ export class Sealer<Context> {
   readonly #nowMs: () => number;
   readonly #sessions = new Sessions<QueuedMessage<Context>>(() => randomBytes(ECHO_BYTES));
   #session = randomBytes(SESSION_BYTES);
-  #sessionId = idOf(this.#session, 0);
+  #sessionId = sessionIdOf(this.#session, 0);
   #sessionStartMs: number;
   #packetNumber = 0;
   /** Recently received anti-replay challenges, by session ID and packet number, so that each gets only one reply. */
-  readonly #challenges = new RecentSet<string>(MAX_CACHED_CHALLENGES);
-  #echoesSinceMs = 0;
-  #echoCount = 0;
+  readonly #seenChallenges = new RecentSet<string>(MAX_CACHED_CHALLENGES);
+  #echoWindowStartMs = 0;
+  #echoesInWindow = 0;
 
   /** `nowMs` must be a monotonic clock. */
   constructor(envelope: Envelope, nowMs: () => number) {
@@ -82,8 +82,8 @@ export class Sealer<Context> {
   }
 
   /** The number of authentic packets that were dropped as too old. */
-  get lateCount(): number {
-    return this.#sessions.lateCount;
+  get droppedCount(): number {
+    return this.#sessions.droppedCount;
   }
 
   seal(body: Uint8Array): Uint8Array {
@@ -96,7 +96,7 @@ export class Sealer<Context> {
     const header = this.#envelope.readHeader(packet);
     if (typeof header === 'string') return REFUSED[header];
     if (header.kind === 'stream' || header.kind === 'pulse') return REFUSED.version;
-    const id = idOf(packet, SESSION_OFFSET);
+    const id = sessionIdOf(packet, SESSION_OFFSET);
     if (id === this.#sessionId) return REFUSED.own;
     const { kind, number } = header;
     const rejectReason = this.#checkBeforeDecrypting(kind, id, number);
@@ -121,7 +121,7 @@ export class Sealer<Context> {
     if (kind === 'challenge') {
       // A replayed challenge may have dropped out of the cache, so also reject packet numbers that are older than the replay window.
       const isReplay =
-        this.#challenges.has(challengeKey(id, number)) || this.#sessions.isOutdated(id, number);
+        this.#seenChallenges.has(challengeKey(id, number)) || this.#sessions.isOutdated(id, number);
       return isReplay ? 'replayed' : undefined;
     }
     if (this.#sessions.isReplay(id, number)) return 'replayed';
@@ -129,14 +129,14 @@ export class Sealer<Context> {
   }
 
   #openData(id: string, number: number, sentAtMs: number, item: QueuedMessage<Context>): OpenResult<Context> {
-    const arrival = this.#sessions.recordPacket(id, number, sentAtMs, item, this.#nowMs());
-    switch (arrival.kind) {
+    const freshness = this.#sessions.recordPacket(id, number, sentAtMs, item, this.#nowMs());
+    switch (freshness.kind) {
       case 'fresh':
         return { kind: 'fresh', body: item.body };
       case 'replayed':
         return REFUSED.replayed;
       case 'queued': {
-        const { challenge } = arrival;
+        const { challenge } = freshness;
         if (challenge === undefined) return { kind: 'queued', reply: undefined };
         const session = Buffer.from(id, 'latin1');
         return { kind: 'queued', reply: this.#seal('challenge', Buffer.concat([challenge, session])) };
@@ -147,15 +147,15 @@ export class Sealer<Context> {
   /** Echoes an anti-replay challenge for this host's current session. Remembers the challenge, so that a replay gets no second echo. */
   #echoChallenge(key: string, body: Buffer): OpenResult<Context> {
     if (body.length !== ECHO_BYTES + SESSION_BYTES) return REFUSED.size;
-    this.#challenges.add(key);
-    if (idOf(body, ECHO_BYTES) !== this.#sessionId) return REFUSED.replayed;
+    this.#seenChallenges.add(key);
+    if (sessionIdOf(body, ECHO_BYTES) !== this.#sessionId) return REFUSED.replayed;
     const nowMs = this.#nowMs();
-    if (nowMs - this.#echoesSinceMs >= 1_000) {
-      this.#echoesSinceMs = nowMs;
-      this.#echoCount = 0;
+    if (nowMs - this.#echoWindowStartMs >= 1_000) {
+      this.#echoWindowStartMs = nowMs;
+      this.#echoesInWindow = 0;
     }
-    if (this.#echoCount >= MAX_ECHOES_PER_SECOND) return REFUSED.flood;
-    this.#echoCount++;
+    if (this.#echoesInWindow >= MAX_ECHOES_PER_SECOND) return REFUSED.flood;
+    this.#echoesInWindow++;
     return { kind: 'challenged', reply: this.#seal('echo', body.subarray(0, ECHO_BYTES)) };
   }
 
@@ -177,13 +177,13 @@ export class Sealer<Context> {
 
   #renewSession(nowMs: number): void {
     this.#session = randomBytes(SESSION_BYTES);
-    this.#sessionId = idOf(this.#session, 0);
+    this.#sessionId = sessionIdOf(this.#session, 0);
     this.#sessionStartMs = nowMs;
     this.#packetNumber = 0;
   }
 }
 
-function idOf(bytes: Buffer, at: number): string {
+function sessionIdOf(bytes: Buffer, at: number): string {
   return bytes.toString('latin1', at, at + SESSION_BYTES);
 }
 

@@ -58,7 +58,7 @@ export class Sessions<Item> {
   readonly #proven = new Map<string, Session<Item>>();
   readonly #unproven = new Map<string, Session<Item>>();
   #queuedCount = 0;
-  #lateCount = 0;
+  #droppedFromQueueCount = 0;
 
   /** `randomBytes` must be unpredictable. */
   constructor(randomBytes: () => Uint8Array) {
@@ -70,31 +70,31 @@ export class Sessions<Item> {
   }
 
   /** The number of packets dropped while their sender's anti-replay challenge was pending: too old, or the queue was full. */
-  get lateCount(): number {
-    return this.#lateCount;
+  get droppedCount(): number {
+    return this.#droppedFromQueueCount;
   }
 
   /** Whether this packet number has already been received. Check this before decrypting. */
   isReplay(id: string, number: number): boolean {
-    const session = this.#find(id);
+    const session = this.#findSession(id);
     return session !== undefined && isSeen(session, number);
   }
 
   /** Whether the packet number is older than the replay window. Such a packet may or may not be a replay. */
   isOutdated(id: string, number: number): boolean {
-    const session = this.#find(id);
+    const session = this.#findSession(id);
     return session !== undefined && number <= session.highestNumber - REPLAY_WINDOW;
   }
 
   /** Whether this host has sent the session an anti-replay challenge, and so expects an echo. Duplicate echoes are expected too. */
   isChallenged(id: string): boolean {
-    const session = this.#find(id);
+    const session = this.#findSession(id);
     return session?.challenge !== undefined || session?.lastEchoed !== undefined;
   }
 
   /** Records an authentic packet's number, and decides whether the packet is fresh, a replay, or must wait for a challenge. */
   recordPacket(id: string, number: number, sentAtMs: number, item: Item, nowMs: number): PacketFreshness {
-    const session = this.#find(id) ?? this.#add(id, number);
+    const session = this.#findSession(id) ?? this.#addSession(id, number);
     if (isSeen(session, number)) return REPLAYED;
     markSeen(session, number);
     session.lastSeenMs = nowMs;
@@ -102,7 +102,7 @@ export class Sessions<Item> {
     if (isProven && maxAgeMs(session, sentAtMs, nowMs) <= MAX_PACKET_AGE_MS) return FRESH;
     session.proven = false;
     this.#enqueue(session, sentAtMs, item);
-    return { kind: 'queued', challenge: this.#challenge(session, nowMs) };
+    return { kind: 'queued', challenge: this.#challengeToSend(session, nowMs) };
   }
 
   /** Handles the echo of a challenge. Returns the session's queued packets that are still recent; undefined if the echo is invalid. */
@@ -113,7 +113,7 @@ export class Sessions<Item> {
     echo: Uint8Array,
     nowMs: number,
   ): Item[] | undefined {
-    const session = this.#find(id);
+    const session = this.#findSession(id);
     if (session === undefined || isSeen(session, number)) return undefined;
     markSeen(session, number);
     if (nowMs - session.challengedAtMs > CHALLENGE_VALID_MS) return undefined;
@@ -130,11 +130,11 @@ export class Sessions<Item> {
     return this.#releaseQueued(session, nowMs);
   }
 
-  #find(id: string): Session<Item> | undefined {
+  #findSession(id: string): Session<Item> | undefined {
     return this.#proven.get(id) ?? this.#unproven.get(id);
   }
 
-  #add(id: string, number: number): Session<Item> {
+  #addSession(id: string, number: number): Session<Item> {
     if (this.#unproven.size >= MAX_UNPROVEN_SESSIONS) this.#evictOldestUnproven();
     const session: Session<Item> = {
       proven: false,
@@ -183,7 +183,7 @@ export class Sessions<Item> {
 
   #dropQueued(session: Session<Item>): void {
     this.#queuedCount -= session.held.length;
-    this.#lateCount += session.held.length;
+    this.#droppedFromQueueCount += session.held.length;
     session.held = [];
   }
 
@@ -191,10 +191,10 @@ export class Sessions<Item> {
     if (session.held.length >= MAX_QUEUED_PER_SESSION) {
       session.held.shift();
       this.#queuedCount--;
-      this.#lateCount++;
+      this.#droppedFromQueueCount++;
     }
     if (this.#queuedCount >= MAX_QUEUED_PACKETS) {
-      this.#lateCount++;
+      this.#droppedFromQueueCount++;
       return;
     }
     session.held.push({ sentAtMs, item });
@@ -202,7 +202,7 @@ export class Sessions<Item> {
   }
 
   /** Returns the anti-replay challenge to send now, if any. Retries reuse it until it expires, so that a slow echo still counts. */
-  #challenge(session: Session<Item>, nowMs: number): Uint8Array | undefined {
+  #challengeToSend(session: Session<Item>, nowMs: number): Uint8Array | undefined {
     if (session.challenge === undefined || nowMs - session.challengedAtMs > CHALLENGE_VALID_MS) {
       session.challenge = this.#randomBytes();
       session.challengedAtMs = nowMs;
@@ -216,7 +216,7 @@ export class Sessions<Item> {
     session.held = [];
     this.#queuedCount -= held.length;
     const released = held.filter(({ sentAtMs }) => maxAgeMs(session, sentAtMs, nowMs) <= MAX_PACKET_AGE_MS);
-    this.#lateCount += held.length - released.length;
+    this.#droppedFromQueueCount += held.length - released.length;
     return released.map(({ item }) => item);
   }
 }

@@ -28,11 +28,11 @@ export class GossipConnection {
   readonly #stream: SealedStream;
   readonly #events: ConnectionEvents;
   readonly #queuedMessages: Uint8Array[] = [];
-  #timer: NodeJS.Timeout | undefined;
-  #end: ConnectionEnd | undefined;
-  #failure: string | undefined;
+  #timeoutTimer: NodeJS.Timeout | undefined;
+  #endKind: ConnectionEnd | undefined;
+  #errorText: string | undefined;
   #rejectReason: StreamFailure | undefined;
-  #isDone = false;
+  #isClosed = false;
 
   constructor(id: number, remoteIp: Ip, socket: Socket, envelope: Envelope, events: ConnectionEvents) {
     this.id = id;
@@ -42,15 +42,15 @@ export class GossipConnection {
     this.#events = events;
     socket.setNoDelay(true);
     socket.write(this.#stream.preamble());
-    socket.on('data', (data: Buffer) => this.#read(data));
+    socket.on('data', (data: Buffer) => this.#onData(data));
     socket.on('end', () => {
-      this.#end ??= 'fin';
+      this.#endKind ??= 'fin';
     });
     socket.on('error', (error: NodeJS.ErrnoException) => {
-      this.#end ??= endOf(error);
-      this.#failure ??= error.code ?? error.message;
+      this.#endKind ??= endOf(error);
+      this.#errorText ??= error.code ?? error.message;
     });
-    socket.on('close', () => this.#finish());
+    socket.on('close', () => this.#onSocketClosed());
   }
 
   /** Why this host rejected the peer's data; undefined if it has not. */
@@ -70,7 +70,7 @@ export class GossipConnection {
 
   /** Sends a message, or queues it until the peer's handshake arrives. Returns false if the peer is too slow or the connection has ended. */
   send(message: Uint8Array): boolean {
-    if (this.#isDone) return false;
+    if (this.#isClosed) return false;
     if (!this.#stream.isOpen) {
       if (this.#queuedMessages.length >= MAX_QUEUED_MESSAGES) return false;
       this.#queuedMessages.push(message);
@@ -86,8 +86,8 @@ export class GossipConnection {
 
   /** Fails the connection after `ms`, replacing any earlier timeout; undefined cancels it. The error says "no `expected`". */
   setTimeoutFor(ms: number | undefined, expected: string): void {
-    clearTimeout(this.#timer);
-    if (ms !== undefined) this.#timer = setTimeout(() => this.#fail(`no ${expected} in ${ms} ms`), ms);
+    clearTimeout(this.#timeoutTimer);
+    if (ms !== undefined) this.#timeoutTimer = setTimeout(() => this.#fail(`no ${expected} in ${ms} ms`), ms);
   }
 
   /** Enables TCP keep-alive, so that the kernel eventually notices a dead peer. */
@@ -97,9 +97,9 @@ export class GossipConnection {
 
   /** Flushes and closes the connection, without calling `onEnd`. */
   close(): void {
-    if (this.#isDone) return;
-    this.#isDone = true;
-    clearTimeout(this.#timer);
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    clearTimeout(this.#timeoutTimer);
     // Abort a connection attempt at once. If the host is dead, it would otherwise linger until the kernel times out.
     if (this.#socket.connecting) this.#socket.destroy();
     else this.#socket.destroySoon();
@@ -110,8 +110,8 @@ export class GossipConnection {
     this.#fail(failure);
   }
 
-  #read(data: Buffer): void {
-    if (this.#isDone) return;
+  #onData(data: Buffer): void {
+    if (this.#isClosed) return;
     const wasOpen = this.#stream.isOpen;
     const messages = this.#stream.push(data);
     if (!wasOpen && this.#stream.isOpen) {
@@ -120,25 +120,25 @@ export class GossipConnection {
     }
     if (typeof messages === 'string') {
       this.#rejectReason = messages;
-      return this.#fail(describe(messages));
+      return this.#fail(rejectionText(messages));
     }
     for (const message of messages) {
-      if (this.#isDone) return;
+      if (this.#isClosed) return;
       this.#events.onBytes(message);
     }
   }
 
   #fail(failure: string): void {
-    this.#end ??= 'timeout';
-    this.#failure ??= failure;
+    this.#endKind ??= 'timeout';
+    this.#errorText ??= failure;
     this.#socket.destroy();
   }
 
-  #finish(): void {
-    clearTimeout(this.#timer);
-    if (this.#isDone) return;
-    this.#isDone = true;
-    this.#events.onEnd(this.#end ?? 'timeout', this.#failure);
+  #onSocketClosed(): void {
+    clearTimeout(this.#timeoutTimer);
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#events.onEnd(this.#endKind ?? 'timeout', this.#errorText);
   }
 }
 
@@ -146,6 +146,6 @@ function endOf(error: NodeJS.ErrnoException): ConnectionEnd {
   return ['ECONNREFUSED', 'ECONNRESET', 'EPIPE'].includes(error.code ?? '') ? 'rst' : 'timeout';
 }
 
-function describe(failure: StreamFailure): string {
+function rejectionText(failure: StreamFailure): string {
   return `refused: ${failure}`;
 }

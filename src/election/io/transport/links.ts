@@ -21,7 +21,7 @@ const HANDSHAKE_TIMEOUT_MS = 2_000;
 const EXCHANGE_TIMEOUT_MS = 10_000;
 /** The TCP keep-alive delay, which cleans up idle inbound connections from neighbours that have died. */
 const KEEP_ALIVE_MS = 60_000;
-const BACKLOG = 256;
+const LISTEN_BACKLOG = 256;
 
 export type GossipConnectionsOptions = {
   readonly port: number;
@@ -54,10 +54,10 @@ type Watch = {
 export class GossipConnections {
   readonly #options: GossipConnectionsOptions;
   readonly #listeners: Listeners<Server>;
-  #addresses: readonly Ip[];
-  readonly #links = new Map<number, GossipConnection>();
-  readonly #accepted = new Set<GossipConnection>();
-  readonly #acceptedPerIp = new Map<string, number>();
+  #sourceIps: readonly Ip[];
+  readonly #connections = new Map<number, GossipConnection>();
+  readonly #inbound = new Set<GossipConnection>();
+  readonly #inboundPerIp = new Map<string, number>();
   /** Inbound connections without an authenticated message yet, oldest first. A handshake proves nothing, because it can be replayed. */
   readonly #unauthenticated = new Set<GossipConnection>();
   /** Idle connections that neighbours keep open to notice this host's exit. The key is the neighbour's name and our IP. */
@@ -70,7 +70,7 @@ export class GossipConnections {
   constructor(options: GossipConnectionsOptions) {
     const { port, bind, logger } = options;
     this.#options = options;
-    this.#addresses = bind;
+    this.#sourceIps = bind;
     this.#listeners = new Listeners({
       protocol: 'TCP',
       port,
@@ -83,7 +83,7 @@ export class GossipConnections {
   get counters(): Readonly<
     Record<'accepted' | 'turnedAway' | 'failed' | 'malformed' | 'undelivered', number>
   > & { readonly open: number } {
-    return { ...this.#counters, open: this.#links.size };
+    return { ...this.#counters, open: this.#connections.size };
   }
 
   /** Starts listening for TCP. Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host lacks. */
@@ -95,7 +95,7 @@ export class GossipConnections {
   /** Sets the IPs to listen on. Does nothing if this host listens on all addresses. */
   setAddresses(addresses: readonly Ip[]): void {
     if (this.#options.bind.length === 0) return;
-    this.#addresses = addresses;
+    this.#sourceIps = addresses;
     this.#listeners.set(new Set(addresses));
   }
 
@@ -124,7 +124,7 @@ export class GossipConnections {
 
   #closeExchange(key: string, link: GossipConnection): void {
     if (this.#exchanges.get(key) === link) this.#exchanges.delete(key);
-    this.#links.delete(link.id);
+    this.#connections.delete(link.id);
     link.close();
   }
 
@@ -159,7 +159,7 @@ export class GossipConnections {
     const watch = this.#outboundWatches.get(key);
     if (watch === undefined) return;
     this.#outboundWatches.delete(key);
-    this.#links.delete(watch.link.id);
+    this.#connections.delete(watch.link.id);
     watch.link.close();
   }
 
@@ -171,15 +171,15 @@ export class GossipConnections {
   }
 
   /** Replies on the connection on which a message arrived, or drops the reply if that connection has ended. */
-  reply(connection: number, message: Message): void {
-    const sent = this.#links.get(connection)?.send(encodeMessage(message)) ?? false;
+  reply(connectionId: number, message: Message): void {
+    const sent = this.#connections.get(connectionId)?.send(encodeMessage(message)) ?? false;
     if (!sent) this.#counters.undelivered++;
   }
 
   close(): void {
     this.#listeners.close();
-    for (const link of this.#links.values()) link.close();
-    this.#links.clear();
+    for (const link of this.#connections.values()) link.close();
+    this.#connections.clear();
     this.#outboundWatches.clear();
     this.#exchanges.clear();
     this.#inboundWatches.clear();
@@ -200,13 +200,13 @@ export class GossipConnections {
     let isOpen = false;
     let hasReply = false;
     // Connect from an IP that the other hosts know and allow.
-    const sourceIp = [from, ...this.#addresses].find((ip) => ip !== undefined && familyOf(ip) === family);
+    const sourceIp = [from, ...this.#sourceIps].find((ip) => ip !== undefined && familyOf(ip) === family);
     const socket = connect({
       host: to.ip,
       port: to.port,
       ...(sourceIp === undefined ? {} : { localAddress: sourceIp }),
     });
-    const link = this.#add(to.ip, socket, {
+    const link = this.#addConnection(to.ip, socket, {
       onMessage: (message) => {
         if (!hasReply) onKeyResult(to.ip, false);
         hasReply = true;
@@ -233,7 +233,7 @@ export class GossipConnections {
     const server = createServer((socket) => this.#accept(socket));
     return new Promise((resolve, reject) => {
       server.once('error', reject);
-      server.listen({ host: ip, port: this.#options.port, ipv6Only: true, backlog: BACKLOG }, () => {
+      server.listen({ host: ip, port: this.#options.port, ipv6Only: true, backlog: LISTEN_BACKLOG }, () => {
         server.removeListener('error', reject);
         server.on('error', (error) =>
           this.#options.logger.warn({ ip, error: error.message }, 'gossip.listen.failed'),
@@ -245,77 +245,77 @@ export class GossipConnections {
 
   #accept(socket: Socket): void {
     const remoteIp = parseIp(socket.remoteAddress ?? '');
-    if (remoteIp === undefined || !this.#admit(remoteIp)) {
+    if (remoteIp === undefined || !this.#mayAccept(remoteIp)) {
       this.#counters.turnedAway++;
       socket.destroy();
       return;
     }
-    let watcher: string | undefined;
-    const link = this.#add(remoteIp, socket, {
+    let inboundKey: string | undefined;
+    const link = this.#addConnection(remoteIp, socket, {
       onOpen: () => {},
       onMessage: (message) => {
         if (this.#unauthenticated.delete(link)) link.setTimeoutFor(EXCHANGE_TIMEOUT_MS, 'end');
-        if (message.kind === 'hello') watcher = this.#acceptWatch(message, link);
+        if (message.kind === 'hello') inboundKey = this.#acceptWatch(message, link);
         this.#options.onMessage(message, link);
       },
       onEnd: (how, failure) => {
-        this.#untrack(link);
-        if (watcher !== undefined && this.#inboundWatches.get(watcher) === link)
-          this.#inboundWatches.delete(watcher);
+        this.#untrackInbound(link);
+        if (inboundKey !== undefined && this.#inboundWatches.get(inboundKey) === link)
+          this.#inboundWatches.delete(inboundKey);
         if (failure === undefined) return;
         this.#counters.failed++;
         this.#options.logger.debug({ from: remoteIp, how, failure }, 'gossip.connection.failed');
       },
     });
-    this.#accepted.add(link);
+    this.#inbound.add(link);
     this.#unauthenticated.add(link);
-    this.#acceptedPerIp.set(remoteIp, (this.#acceptedPerIp.get(remoteIp) ?? 0) + 1);
+    this.#inboundPerIp.set(remoteIp, (this.#inboundPerIp.get(remoteIp) ?? 0) + 1);
     this.#counters.accepted++;
     link.setTimeoutFor(HANDSHAKE_TIMEOUT_MS, 'message');
   }
 
   /** Whether to accept a connection. At the limit, the oldest unauthenticated one is closed, so that outsiders cannot block members. */
-  #admit(remoteIp: Ip): boolean {
+  #mayAccept(remoteIp: Ip): boolean {
     if (!this.#options.filter.allows(remoteIp)) {
       this.#options.onRefused('source', remoteIp);
       return false;
     }
-    const isAddressFull = (this.#acceptedPerIp.get(remoteIp) ?? 0) >= MAX_INBOUND_PER_IP;
-    if (!isAddressFull && this.#accepted.size < MAX_INBOUND) return true;
+    const isAddressFull = (this.#inboundPerIp.get(remoteIp) ?? 0) >= MAX_INBOUND_PER_IP;
+    if (!isAddressFull && this.#inbound.size < MAX_INBOUND) return true;
     const oldest = this.#unauthenticated
       .values()
       .find((link) => !isAddressFull || link.remoteIp === remoteIp);
     if (oldest === undefined) return false;
     oldest.refuse('closed to make room for another connection');
-    this.#untrack(oldest);
+    this.#untrackInbound(oldest);
     return true;
   }
 
-  #untrack(link: GossipConnection): void {
+  #untrackInbound(link: GossipConnection): void {
     this.#unauthenticated.delete(link);
-    if (!this.#accepted.delete(link)) return;
-    const count = (this.#acceptedPerIp.get(link.remoteIp) ?? 1) - 1;
-    if (count > 0) this.#acceptedPerIp.set(link.remoteIp, count);
-    else this.#acceptedPerIp.delete(link.remoteIp);
+    if (!this.#inbound.delete(link)) return;
+    const count = (this.#inboundPerIp.get(link.remoteIp) ?? 1) - 1;
+    if (count > 0) this.#inboundPerIp.set(link.remoteIp, count);
+    else this.#inboundPerIp.delete(link.remoteIp);
   }
 
   /** Accepts a neighbour's idle connection: replies with this host's name, and closes an older one from the same neighbour. */
   #acceptWatch(message: Hello, link: GossipConnection): string {
-    const watcher = `${message.from} ${link.localIp ?? ''}`;
-    const olderLink = this.#inboundWatches.get(watcher);
+    const inboundKey = `${message.from} ${link.localIp ?? ''}`;
+    const olderLink = this.#inboundWatches.get(inboundKey);
     if (olderLink !== undefined && olderLink !== link) {
-      this.#untrack(olderLink);
-      this.#links.delete(olderLink.id);
+      this.#untrackInbound(olderLink);
+      this.#connections.delete(olderLink.id);
       olderLink.close();
     }
-    this.#inboundWatches.set(watcher, link);
+    this.#inboundWatches.set(inboundKey, link);
     link.setTimeoutFor(undefined, '');
     link.keepAlive(KEEP_ALIVE_MS);
     link.send(encodeMessage(this.#options.hello()));
-    return watcher;
+    return inboundKey;
   }
 
-  #add(
+  #addConnection(
     remoteIp: Ip,
     socket: Socket,
     events: {
@@ -334,12 +334,12 @@ export class GossipConnections {
         link.refuse(`${decoded.error.code}: ${decoded.error.detail}`);
       },
       onEnd: (how, failure) => {
-        this.#links.delete(id);
+        this.#connections.delete(id);
         if (link.rejectReason !== undefined) this.#options.onRefused(link.rejectReason, remoteIp);
         events.onEnd(how, failure);
       },
     });
-    this.#links.set(id, link);
+    this.#connections.set(id, link);
     return link;
   }
 }

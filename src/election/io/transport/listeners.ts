@@ -6,7 +6,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 const NO_FAMILY_ERRORS: ReadonlySet<unknown> = new Set(['EAFNOSUPPORT', 'EADDRNOTAVAIL']);
 
 /** The delay before retrying a bind. An address that is missing or still tentative can usually be bound soon. */
-const RETRY_MS = 200;
+const BIND_RETRY_MS = 200;
 
 export const WILDCARD_ADDRESSES: readonly Ip[] = ['0.0.0.0' as Ip, '::' as Ip];
 
@@ -20,10 +20,10 @@ export type ListenersOptions<Socket> = {
   readonly onOpened?: () => void;
 };
 
-type Slot<Socket> = {
+type Listener<Socket> = {
   readonly ip: Ip;
   socket: Socket | undefined;
-  retry: NodeJS.Timeout | undefined;
+  retryTimer: NodeJS.Timeout | undefined;
   /** The last bind error that was logged for this IP, so that retries do not log it again. */
   failure: string | undefined;
 };
@@ -31,30 +31,30 @@ type Slot<Socket> = {
 /** Keeps a socket bound to one port on each of a set of IPs, and retries failed binds until they succeed. */
 export class Listeners<Socket> {
   readonly #options: ListenersOptions<Socket>;
-  readonly #slots = new Map<Ip, Slot<Socket>>();
+  readonly #listeners = new Map<Ip, Listener<Socket>>();
 
   constructor(options: ListenersOptions<Socket>) {
     this.#options = options;
   }
 
   get(ip: Ip): Socket | undefined {
-    return this.#slots.get(ip)?.socket;
+    return this.#listeners.get(ip)?.socket;
   }
 
   *open(): Iterable<readonly [Ip, Socket]> {
-    for (const { ip, socket } of this.#slots.values()) if (socket !== undefined) yield [ip, socket];
+    for (const { ip, socket } of this.#listeners.values()) if (socket !== undefined) yield [ip, socket];
   }
 
   /** Listens on the given IPs, and retries those that the host does not have yet. Rejects with an `LbdError` on any other bind error. */
   async start(addresses: Iterable<Ip>): Promise<void> {
     for (const ip of addresses) {
-      const slot = this.#add(ip);
+      const listener = this.#addListener(ip);
       try {
-        slot.socket = await this.#options.open(ip);
+        listener.socket = await this.#options.open(ip);
         this.#options.onOpened?.();
       } catch (thrown) {
         if ((thrown as NodeJS.ErrnoException).code !== 'EADDRNOTAVAIL') throw this.#bindError(ip, thrown);
-        this.#retry(slot, thrown);
+        this.#retryBind(listener, thrown);
       }
     }
   }
@@ -63,76 +63,76 @@ export class Listeners<Socket> {
   async startOnWildcards(): Promise<void> {
     let failure: unknown;
     for (const ip of WILDCARD_ADDRESSES) {
-      const slot = this.#add(ip);
+      const listener = this.#addListener(ip);
       try {
-        slot.socket = await this.#options.open(ip);
+        listener.socket = await this.#options.open(ip);
       } catch (thrown) {
         failure = this.#bindError(ip, thrown);
         if (!NO_FAMILY_ERRORS.has((thrown as NodeJS.ErrnoException).code)) throw failure;
-        this.#slots.delete(ip);
+        this.#listeners.delete(ip);
       }
     }
-    if (this.#slots.size === 0) throw failure;
+    if (this.#listeners.size === 0) throw failure;
   }
 
   /** Sets the IPs to listen on. Any wildcard sockets stay open. */
   set(addresses: ReadonlySet<Ip>): void {
-    for (const [ip, slot] of this.#slots) {
+    for (const [ip, listener] of this.#listeners) {
       if (addresses.has(ip) || WILDCARD_ADDRESSES.includes(ip)) continue;
-      this.#slots.delete(ip);
-      this.#close(slot);
+      this.#listeners.delete(ip);
+      this.#close(listener);
     }
-    for (const ip of addresses) if (!this.#slots.has(ip)) this.#open(this.#add(ip));
+    for (const ip of addresses) if (!this.#listeners.has(ip)) this.#open(this.#addListener(ip));
   }
 
   /** Replaces a socket that has failed permanently. */
   reopen(ip: Ip, thrown: unknown): void {
-    const slot = this.#slots.get(ip);
-    if (slot === undefined) return;
-    this.#close(slot);
-    this.#retry(slot, thrown);
+    const listener = this.#listeners.get(ip);
+    if (listener === undefined) return;
+    this.#close(listener);
+    this.#retryBind(listener, thrown);
   }
 
   close(): void {
-    const slots = [...this.#slots.values()];
-    this.#slots.clear();
-    for (const slot of slots) this.#close(slot);
+    const listeners = [...this.#listeners.values()];
+    this.#listeners.clear();
+    for (const listener of listeners) this.#close(listener);
   }
 
-  #add(ip: Ip): Slot<Socket> {
-    const slot: Slot<Socket> = { ip, socket: undefined, retry: undefined, failure: undefined };
-    this.#slots.set(ip, slot);
-    return slot;
+  #addListener(ip: Ip): Listener<Socket> {
+    const listener: Listener<Socket> = { ip, socket: undefined, retryTimer: undefined, failure: undefined };
+    this.#listeners.set(ip, listener);
+    return listener;
   }
 
-  #open(slot: Slot<Socket>): void {
-    slot.retry = undefined;
-    this.#options.open(slot.ip).then(
+  #open(listener: Listener<Socket>): void {
+    listener.retryTimer = undefined;
+    this.#options.open(listener.ip).then(
       (socket) => {
-        if (this.#slots.get(slot.ip) !== slot) return this.#options.close(socket);
-        slot.socket = socket;
-        slot.failure = undefined;
+        if (this.#listeners.get(listener.ip) !== listener) return this.#options.close(socket);
+        listener.socket = socket;
+        listener.failure = undefined;
         this.#options.onOpened?.();
       },
-      (thrown) => this.#retry(slot, thrown),
+      (thrown) => this.#retryBind(listener, thrown),
     );
   }
 
-  #close(slot: Slot<Socket>): void {
-    clearTimeout(slot.retry);
-    const { socket } = slot;
-    slot.socket = undefined;
+  #close(listener: Listener<Socket>): void {
+    clearTimeout(listener.retryTimer);
+    const { socket } = listener;
+    listener.socket = undefined;
     if (socket !== undefined) this.#options.close(socket);
   }
 
-  #retry(slot: Slot<Socket>, thrown: unknown): void {
-    if (this.#slots.get(slot.ip) !== slot) return;
+  #retryBind(listener: Listener<Socket>, thrown: unknown): void {
+    if (this.#listeners.get(listener.ip) !== listener) return;
     const failure = errorText(thrown);
-    if (failure !== slot.failure) {
-      this.#options.logger.debug({ ip: slot.ip, error: failure }, 'gossip.bind.waits');
-      slot.failure = failure;
+    if (failure !== listener.failure) {
+      this.#options.logger.debug({ ip: listener.ip, error: failure }, 'gossip.bind.waits');
+      listener.failure = failure;
     }
-    slot.retry = setTimeout(() => this.#open(slot), RETRY_MS);
+    listener.retryTimer = setTimeout(() => this.#open(listener), BIND_RETRY_MS);
   }
 
   /** Builds the bind error for the operator, with a hint at the program that most likely holds the port. */

@@ -33,9 +33,9 @@ type MonitoredNeighbour = Pick<PulseUpdate, 'name' | 'segment'> & {
 /** Exchanges pulse packets (small liveness packets, sent by the native addon) with the neighbours, and reports to the election. */
 export class Pulses {
   readonly #options: PulsesOptions;
-  readonly #pulse: Pulse;
+  readonly #addon: Pulse;
   #neighbours: ReadonlyMap<SegmentKey, readonly PulseNeighbour[]> = new Map();
-  /** The monitored neighbours, at the same indices as in the native addon (`#pulse`). */
+  /** The monitored neighbours, at the same indices as in the native addon (`#addon`). */
   #monitored: readonly MonitoredNeighbour[] = [];
   /** Neighbours that can no longer be monitored because their socket was closed. The next `poll()` reports them as lost. */
   #unmonitored: readonly MonitoredNeighbour[] = [];
@@ -45,7 +45,7 @@ export class Pulses {
   constructor(options: PulsesOptions) {
     this.#options = options;
     const { header, key, everyMs, silentMs, lateMs, onChange } = options;
-    this.#pulse = new Pulse({
+    this.#addon = new Pulse({
       header,
       key: Buffer.from(key, 'hex'),
       everyMs,
@@ -80,7 +80,7 @@ export class Pulses {
         monitored.push({ name, segment, heardAt: undefined, isLost: false });
       }
     }
-    this.#pulse.setPeers(peers);
+    this.#addon.setPeers(peers);
     this.#unmonitored = [...this.#unmonitored, ...this.#monitored].filter(
       (one) => this.#isNeighbour(one) && !monitored.some((other) => isSameNeighbour(one, other)),
     );
@@ -100,14 +100,14 @@ export class Pulses {
   poll():
     | { readonly readAt: Instant; readonly dueAt: Instant; readonly updates: readonly PulseUpdate[] }
     | undefined {
-    this.#pulse.read();
+    this.#addon.read();
     const readAt = bootTimeMs();
     const updates: PulseUpdate[] = this.#unmonitored.map(({ name, segment }) => {
       return { name, segment, at: undefined, gapMs: 0, isLost: true };
     });
     this.#unmonitored = [];
     for (const [peerIndex, monitored] of this.#monitored.entries()) {
-      const reading = this.#pulse.peer(peerIndex);
+      const reading = this.#addon.peer(peerIndex);
       if (reading === undefined) continue;
       const { lastReceivedAt, gapMs, isSilent } = reading;
       if (lastReceivedAt === monitored.heardAt && isSilent === monitored.isLost) continue;
@@ -121,7 +121,7 @@ export class Pulses {
         isLost: isSilent,
       });
     }
-    const { dueAt } = this.#pulse;
+    const { dueAt } = this.#addon;
     const isLate = readAt - dueAt > this.#options.lateMs;
     if (updates.length === 0 && dueAt === this.#reportedDueAt && !isLate) return undefined;
     this.#reportedDueAt = dueAt;
@@ -130,12 +130,12 @@ export class Pulses {
 
   /** The counts of sent, received and rejected pulse (liveness) packets, as of the last `poll()`. */
   get counters(): Pulse['counters'] {
-    return this.#pulse.counters;
+    return this.#addon.counters;
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#pulse.stop();
+    this.#addon.stop();
   }
 }
 

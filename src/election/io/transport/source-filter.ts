@@ -7,7 +7,7 @@ const MAX_CACHE_ENTRIES = 4_096;
 /** Filters gossip by source IP. An empty allow list accepts every sender that has the key. */
 export class SourceFilter {
   readonly #allowList: BlockList | undefined;
-  readonly #cache = new Map<string, boolean>();
+  readonly #isAllowedByIp = new Map<string, boolean>();
 
   constructor(allow: readonly Prefix[]) {
     if (allow.length === 0) return;
@@ -18,11 +18,11 @@ export class SourceFilter {
   /** Whether the allow list accepts this source IP, which must not have an IPv6 zone suffix. */
   allows(address: string): boolean {
     if (this.#allowList === undefined) return true;
-    const cached = this.#cache.get(address);
+    const cached = this.#isAllowedByIp.get(address);
     if (cached !== undefined) return cached;
-    if (this.#cache.size >= MAX_CACHE_ENTRIES) this.#cache.clear();
+    if (this.#isAllowedByIp.size >= MAX_CACHE_ENTRIES) this.#isAllowedByIp.clear();
     const allowed = this.#allowList.check(address, familyName(address));
-    this.#cache.set(address, allowed);
+    this.#isAllowedByIp.set(address, allowed);
     return allowed;
   }
 }

@@ -22,7 +22,7 @@ import { type PacketSource, UdpSockets } from './udp-sockets.ts';
 /** Rejected packets are logged at most once per reason in this time. The counters include all of them. */
 const REJECT_LOG_INTERVAL_MS = 60_000;
 /** The limit on senders that are recorded for each reject reason. The least recently rejected sender is evicted. */
-const MAX_REFUSED_SENDERS = 64;
+const MAX_REJECTED_SENDERS = 64;
 /** The most hosts that are remembered as rejecting this host's gossip key, equal to the maximum number of members. */
 const MAX_KEY_REJECTERS = 4_096;
 
@@ -61,7 +61,7 @@ export type Arrival = {
   /** This host's subnet that contains the message's destination IP, if there is one. */
   readonly segment: SegmentKey | undefined;
   /** The ID of the TCP connection, for a reply; undefined for UDP. */
-  readonly connection: number | undefined;
+  readonly connectionId: number | undefined;
 };
 
 /** The I/O requests of the election that `Transport` performs. */
@@ -85,21 +85,21 @@ export class Transport {
   readonly #sealer: Sealer<Origin>;
   readonly #filter: SourceFilter;
   readonly #udp: UdpSockets;
-  readonly #links: GossipConnections;
+  readonly #tcp: GossipConnections;
   readonly #pulses: Pulses | undefined;
   readonly #nowMs: () => Instant;
-  #addresses: ReadonlyMap<SegmentKey, Ip> = new Map();
-  #segmentOf: ReadonlyMap<Ip, SegmentKey> = new Map();
+  #ipBySegment: ReadonlyMap<SegmentKey, Ip> = new Map();
+  #segmentByIp: ReadonlyMap<Ip, SegmentKey> = new Map();
   readonly #rejectCounts = new Map<string, number>();
   /** For each reject reason, when a packet or connection from each source IP was last rejected. */
   readonly #rejectedSenders = new Map<string, Map<string, number>>();
   /** The IPs of hosts that rejected this host's gossip key on its last connection to them. */
   readonly #keyRejecters = new Set<Ip>();
-  readonly #refusalLoggedAtMs = new Map<string, number>();
-  #sent = 0;
+  readonly #rejectLoggedAtMs = new Map<string, number>();
+  #sentPackets = 0;
   #sentBytes = 0;
-  #oversized = 0;
-  #received = 0;
+  #oversizedPackets = 0;
+  #receivedPackets = 0;
   #receivedBytes = 0;
 
   constructor(options: TransportOptions) {
@@ -121,17 +121,17 @@ export class Transport {
       this.#pulses = new Pulses({
         ...options.pulse,
         header: this.#envelope.headerPrefix('pulse'),
-        addressIn: (segment) => this.#addresses.get(segment),
+        addressIn: (segment) => this.#ipBySegment.get(segment),
         socketOf: (ip) => this.#udp.pulseSocket(ip),
         addressOf: (to) => this.#udp.addressOf(to),
       });
-    this.#links = new GossipConnections({
+    this.#tcp = new GossipConnections({
       ...options,
       envelope: this.#envelope,
       filter: this.#filter,
       nowMs: this.#nowMs,
-      onMessage: (message, link) => this.#deliverFromLink(message, link),
-      onRefused: (why, from) => this.#refuse(why, from),
+      onMessage: (message, link) => this.#deliverFromTcp(message, link),
+      onRefused: (why, from) => this.#reject(why, from),
       onKeyResult: (by, isRefused) => this.#recordKeyResult(by, isRefused),
     });
   }
@@ -140,7 +140,7 @@ export class Transport {
   async start(): Promise<void> {
     try {
       await this.#udp.start();
-      await this.#links.start();
+      await this.#tcp.start();
     } catch (thrown) {
       this.close();
       throw thrown;
@@ -151,10 +151,10 @@ export class Transport {
   setSegments(segments: readonly Segment[], listenOn?: readonly Ip[]): void {
     const segmentIps = segments.map(({ ip }) => ip);
     const listenIps = listenOn ?? [...this.#options.bind, ...segmentIps];
-    this.#addresses = new Map(segments.map((segment) => [segmentKey(segment.subnet), segment.ip]));
-    this.#segmentOf = new Map(segments.map((segment) => [segment.ip, segmentKey(segment.subnet)]));
+    this.#ipBySegment = new Map(segments.map((segment) => [segmentKey(segment.subnet), segment.ip]));
+    this.#segmentByIp = new Map(segments.map((segment) => [segment.ip, segmentKey(segment.subnet)]));
     this.#udp.setAddresses(listenIps);
-    this.#links.setAddresses(listenIps);
+    this.#tcp.setAddresses(listenIps);
     this.#pulses?.refresh();
   }
 
@@ -177,17 +177,17 @@ export class Transport {
       case 'pulse':
         return this.#pulses?.set(effect.segment, effect.neighbours);
       case 'exchange':
-        return this.#links.exchange(effect.with);
+        return this.#tcp.exchange(effect.with);
       case 'reply':
-        return this.#links.reply(effect.connection, effect.message);
+        return this.#tcp.reply(effect.connectionId, effect.message);
       case 'watch-open': {
         const { peer, segment, to } = effect;
-        return this.#links.openWatch(peer, segment, to, this.#addressIn(segment));
+        return this.#tcp.openWatch(peer, segment, to, this.#addressIn(segment));
       }
       case 'watch-close':
-        return this.#links.closeWatch(effect.peer, effect.segment);
+        return this.#tcp.closeWatch(effect.peer, effect.segment);
       case 'watch-send':
-        return this.#links.sendOnWatch(effect.peer, effect.segment, effect.message);
+        return this.#tcp.sendOnWatch(effect.peer, effect.segment, effect.message);
     }
   }
 
@@ -209,20 +209,20 @@ export class Transport {
     const { send, overflow } = this.#udp.failures;
     const pulses = this.#pulses?.counters ?? { sent: 0, received: 0, refused: 0, late: 0 };
     return {
-      sent: this.#sent + pulses.sent,
+      sent: this.#sentPackets + pulses.sent,
       sentBytes: this.#sentBytes + PULSE_BYTES * pulses.sent,
-      oversized: this.#oversized,
-      received: this.#received + pulses.received,
+      oversized: this.#oversizedPackets,
+      received: this.#receivedPackets + pulses.received,
       receivedBytes: this.#receivedBytes + PULSE_BYTES * pulses.received,
       sendFailures: send,
       sendOverflows: overflow,
-      late: this.#sealer.lateCount + pulses.late,
+      late: this.#sealer.droppedCount + pulses.late,
       refused: {
         ...Object.fromEntries(this.#rejectCounts),
         ...(pulses.refused > 0 ? { pulse: pulses.refused } : {}),
       },
       sessions: this.#sealer.sessions,
-      connections: this.#links.counters,
+      connections: this.#tcp.counters,
     };
   }
 
@@ -230,31 +230,31 @@ export class Transport {
   close(): void {
     this.#pulses?.close();
     this.#udp.close();
-    this.#links.close();
+    this.#tcp.close();
   }
 
   #addressIn(segment: SegmentKey | undefined): Ip | undefined {
-    return segment === undefined ? undefined : this.#addresses.get(segment);
+    return segment === undefined ? undefined : this.#ipBySegment.get(segment);
   }
 
   #sendPacket(packet: Uint8Array, to: Endpoint, from: Ip | undefined): void {
-    this.#sent++;
+    this.#sentPackets++;
     this.#sentBytes += packet.length;
-    if (packet.length > MAX_PACKET_BYTES) this.#oversized++;
+    if (packet.length > MAX_PACKET_BYTES) this.#oversizedPackets++;
     this.#udp.send(packet, to, from);
   }
 
   #receive(packet: Buffer, { address, port, localIp, at }: PacketSource): void {
-    this.#received++;
+    this.#receivedPackets++;
     this.#receivedBytes += packet.length;
     // Drop link-local senders, as gossip cannot carry IPv6 zones. Do not log it: a member sends from one while its IP is tentative.
     if (address.includes('%')) return void this.#countRejection('source');
-    if (!this.#filter.allows(address)) return this.#refuse('source', address);
+    if (!this.#filter.allows(address)) return this.#reject('source', address);
     const origin = { ip: address as Ip, port, localIp, at };
     const opened = this.#sealer.open(packet, origin);
     switch (opened.kind) {
       case 'refused':
-        return this.#refuse(opened.why, address);
+        return this.#reject(opened.why, address);
       case 'fresh':
         return this.#deliver(opened.body, origin);
       case 'queued':
@@ -269,19 +269,19 @@ export class Transport {
 
   #deliver(body: Uint8Array, { ip, port, localIp, at }: Origin): void {
     const decoded = decodeMessage(body);
-    if (!decoded.ok) return this.#refuse(`malformed-${decoded.error.code}`, ip);
+    if (!decoded.ok) return this.#reject(`malformed-${decoded.error.code}`, ip);
     // The sender now has a valid key. Clear the wrong-key warning for all its IPs, because it rarely sends from some of them.
     const refused = this.#rejectedSenders.get('key');
     if (refused?.delete(ip)) for (const other of this.#options.memberIpsOf?.(ip) ?? []) refused.delete(other);
-    const segment = localIp === undefined ? undefined : this.#segmentOf.get(localIp);
-    this.#options.onMessage(decoded.value, { from: { ip, port }, segment, connection: undefined }, at);
+    const segment = localIp === undefined ? undefined : this.#segmentByIp.get(localIp);
+    this.#options.onMessage(decoded.value, { from: { ip, port }, segment, connectionId: undefined }, at);
   }
 
-  #deliverFromLink(message: Message, link: GossipConnection): void {
+  #deliverFromTcp(message: Message, link: GossipConnection): void {
     const { localIp } = link;
     const from = { ip: link.remoteIp, port: this.#options.port };
-    const segment = localIp === undefined ? undefined : this.#segmentOf.get(localIp);
-    this.#options.onMessage(message, { from, segment, connection: link.id }, this.#nowMs());
+    const segment = localIp === undefined ? undefined : this.#segmentByIp.get(localIp);
+    this.#options.onMessage(message, { from, segment, connectionId: link.id }, this.#nowMs());
   }
 
   #countRejection(why: string): number {
@@ -290,15 +290,15 @@ export class Transport {
     return count;
   }
 
-  #refuse(why: StreamFailure | 'source' | `malformed-${string}`, address: string): void {
+  #reject(why: StreamFailure | 'source' | `malformed-${string}`, address: string): void {
     const count = this.#countRejection(why);
     // Do not log these harmless reasons: duplicates, our own packets, and replies to challenges that an outage or stall delayed.
     if (why === 'replayed' || why === 'own' || why === 'unasked') return;
     const nowMs = this.#nowMs();
     this.#recordRejection(why, address, nowMs);
-    const loggedAtMs = this.#refusalLoggedAtMs.get(why);
+    const loggedAtMs = this.#rejectLoggedAtMs.get(why);
     if (loggedAtMs !== undefined && nowMs - loggedAtMs < REJECT_LOG_INTERVAL_MS) return;
-    this.#refusalLoggedAtMs.set(why, nowMs);
+    this.#rejectLoggedAtMs.set(why, nowMs);
     this.#options.logger.warn({ why, from: address, count }, 'gossip.packet.refused');
   }
 
@@ -317,7 +317,7 @@ export class Transport {
     senders.delete(address);
     senders.set(address, nowMs);
     const [oldest] = senders.keys();
-    if (senders.size > MAX_REFUSED_SENDERS && oldest !== undefined) senders.delete(oldest);
+    if (senders.size > MAX_REJECTED_SENDERS && oldest !== undefined) senders.delete(oldest);
   }
 }
 

@@ -33,7 +33,7 @@ const MAX_CACHE_ENTRIES = 2_048;
  * An accept-all filter, which makes the kernel verify UDP checksums on arrival instead of on read. Otherwise bad checksums cause
  * wake-ups without data, and too many of those make lbd treat the socket as broken.
  */
-const VERIFY_CHECKSUMS = assemble([[RETURN, 0, 0, KEEP_ALL]]);
+const ACCEPT_ALL_FILTER = assemble([[RETURN, 0, 0, KEEP_ALL]]);
 /** Offsets of the port, the address and the scope ID in struct sockaddr_in and sockaddr_in6. */
 const PORT_OFFSET = 2;
 const V4_OFFSET = 4;
@@ -76,7 +76,7 @@ export class UdpSockets {
   readonly #sockaddrCache = new Map<Ip, { readonly port: number; readonly bytes: Uint8Array }>();
   readonly #senderTextCache = new Map<string | number, string>();
   #sendFailures = 0;
-  #overflows = 0;
+  #sendOverflows = 0;
 
   constructor(options: UdpOptions) {
     const { port, logger } = options;
@@ -93,7 +93,7 @@ export class UdpSockets {
   }
 
   get failures(): { readonly send: number; readonly overflow: number } {
-    return { send: this.#sendFailures, overflow: this.#overflows };
+    return { send: this.#sendFailures, overflow: this.#sendOverflows };
   }
 
   /** Binds the UDP sockets. Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host lacks. */
@@ -121,7 +121,7 @@ export class UdpSockets {
     }
     const outcome = pair.main.send(packet, this.addressOf(to));
     // If the send buffer is full, drop the packet, as the network would.
-    if (outcome === 'blocked') this.#overflows++;
+    if (outcome === 'blocked') this.#sendOverflows++;
     else if (outcome !== 'sent') this.#sendFailures++;
   }
 
@@ -160,7 +160,7 @@ export class UdpSockets {
       socket.setOption(SOL_SOCKET, SO_REUSEPORT, 1);
       socket.setOption(SOL_SOCKET, SO_RCVBUF, receiveBufferBytes);
       socket.setOption(SOL_SOCKET, SO_SNDBUF, SEND_BUFFER_BYTES);
-      socket.attachFilter(VERIFY_CHECKSUMS);
+      socket.attachFilter(ACCEPT_ALL_FILTER);
       socket.bind(sockaddrOf(ip, this.#options.port));
       return socket;
     } catch (thrown) {
@@ -205,7 +205,7 @@ export class UdpSockets {
     const key = sender.length > SCOPE_OFFSET ? v6Key(sender) : v4Key(sender);
     const cached = this.#senderTextCache.get(key);
     if (cached !== undefined) return cached;
-    const source = sourceOf(sender);
+    const source = formatSender(sender);
     if (this.#senderTextCache.size >= MAX_CACHE_ENTRIES) this.#senderTextCache.clear();
     this.#senderTextCache.set(key, source);
     return source;
@@ -258,7 +258,7 @@ function v6Key(sender: Uint8Array): string {
   );
 }
 
-function sourceOf(sender: Uint8Array): string {
+function formatSender(sender: Uint8Array): string {
   if (sender.length <= SCOPE_OFFSET) return ipFromBytes(sender.subarray(V4_OFFSET, V4_OFFSET + 4)) ?? '';
   const ip = ipFromBytes(sender.subarray(V6_OFFSET, V6_OFFSET + 16)) ?? '';
   const scope = new DataView(sender.buffer, sender.byteOffset + SCOPE_OFFSET, 4).getUint32(0, true);

@@ -28,8 +28,8 @@ const YIELD_AFTER_BYTES = 4_096;
 /** The send buffer must hold a whole nftables transaction, including all elements of all maps. */
 const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
 
-const writeFile = promisify(write);
-const readFile = promisify(read);
+const writeFd = promisify(write);
+const readFd = promisify(read);
 
 /**
  * A netlink socket for netfilter. Its system calls block while kube-proxy writes the rules for thousands of Services, so they run in
@@ -45,7 +45,7 @@ export class NetfilterSocket {
   /** Discards unread responses first, because `fd` may be inherited from a process that exited before reading them. */
   constructor(fd: number) {
     this.fd = fd;
-    this.#lastRequest = this.#drain().catch(() => {});
+    this.#lastRequest = this.#discardResponses().catch(() => {});
   }
 
   /** Opens a netfilter netlink socket. Throws `SystemError` if the kernel has no netfilter support. */
@@ -94,9 +94,9 @@ export class NetfilterSocket {
   }
 
   /** Reads and discards all unread responses. The socket is non-blocking, so this ends by rejecting with EAGAIN. */
-  async #drain(): Promise<never> {
+  async #discardResponses(): Promise<never> {
     const buffer = new Uint8Array(DATAGRAM_BYTES);
-    for (;;) await readFile(this.fd, buffer, 0, buffer.length, null);
+    for (;;) await readFd(this.fd, buffer, 0, buffer.length, null);
   }
 
   async #exchange(
@@ -110,11 +110,11 @@ export class NetfilterSocket {
       // Yield to the event loop, because encoding thousands of elements takes a long time.
       if (part.length >= YIELD_AFTER_BYTES) await nextTurn();
     }
-    await writeFile(this.fd, Buffer.concat(parts));
+    await writeFd(this.fd, Buffer.concat(parts));
     const buffer = new Uint8Array(DATAGRAM_BYTES);
     let failure: string | undefined;
     for (;;) {
-      const { bytesRead } = await readFile(this.fd, buffer, 0, buffer.length, null);
+      const { bytesRead } = await readFd(this.fd, buffer, 0, buffer.length, null);
       const messages = decodeMessages(buffer.subarray(0, bytesRead));
       if (messages === undefined) return 'EPROTO';
       for (const message of messages) {

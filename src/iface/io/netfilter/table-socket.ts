@@ -22,14 +22,14 @@ export type SocketStore = {
  * behind however lbd exits. While systemd holds a copy, the rules survive a restart or a kill.
  */
 export class TableSocket {
-  readonly #store: SocketStore;
+  readonly #fdStore: SocketStore;
   #socket: NetfilterSocket | undefined;
   #legacyTables: LegacyTables = new Set();
   /** Resolves once lbd has listed the nftables tables that an older version left. Requests and `close()` wait for it, to stay in order. */
-  readonly #ready: Promise<unknown> | undefined;
+  readonly #legacyTablesListed: Promise<unknown> | undefined;
 
   constructor(store: SocketStore) {
-    this.#store = store;
+    this.#fdStore = store;
     if (store.descriptor === undefined) return;
     this.#socket = new NetfilterSocket(store.descriptor);
     const onMessage = (message: NetfilterMessage): void => {
@@ -37,12 +37,12 @@ export class TableSocket {
       if (table !== undefined) this.#legacyTables.add(table);
     };
     // Ignore errors from listing the tables: the first nftables change will fail too, and report them.
-    this.#ready = this.#socket.query(DUMP_TABLES, onMessage).catch(() => {});
+    this.#legacyTablesListed = this.#socket.query(DUMP_TABLES, onMessage).catch(() => {});
   }
 
   /** Whether the kernel still has nftables tables from the previous lbd process. */
   get hasEarlierTables(): boolean {
-    return this.#store.descriptor !== undefined;
+    return this.#fdStore.descriptor !== undefined;
   }
 
   /** Whether the netlink socket that owns lbd's nftables tables is open. */
@@ -56,7 +56,7 @@ export class TableSocket {
     onMessage: (message: NetfilterMessage) => void,
   ): Promise<string | undefined> {
     const socket = this.#socket;
-    await this.#ready;
+    await this.#legacyTablesListed;
     return socket?.query(toLegacyTable(request, this.#legacyTables), onMessage);
   }
 
@@ -65,10 +65,10 @@ export class TableSocket {
     try {
       if (this.#socket === undefined) {
         this.#socket = NetfilterSocket.open();
-        this.#store.keep(this.#socket.fd);
+        this.#fdStore.keep(this.#socket.fd);
       }
       const socket = this.#socket;
-      await this.#ready;
+      await this.#legacyTablesListed;
       const remainingLegacy = new Set(this.#legacyTables);
       const failure = await socket.change(
         remainingLegacy.size === 0 ? requests : replacingLegacyTables(requests, remainingLegacy),
@@ -84,7 +84,7 @@ export class TableSocket {
   async remove(requests: Iterable<NetfilterRequest>): Promise<void> {
     if (this.#socket === undefined) return;
     await this.change(requests);
-    this.#store.drop();
+    this.#fdStore.drop();
     await this.close();
   }
 
@@ -92,7 +92,7 @@ export class TableSocket {
   async close(): Promise<void> {
     const socket = this.#socket;
     this.#socket = undefined;
-    await this.#ready;
+    await this.#legacyTablesListed;
     this.#legacyTables = new Set();
     await socket?.close();
   }

@@ -37,8 +37,8 @@ export type Exchange =
     };
 
 type PendingExchange = {
-  readonly first: number;
-  readonly last: number;
+  readonly firstSequence: number;
+  readonly lastSequence: number;
   readonly messages: NetlinkMessage[];
   readonly isWanted: (message: NetlinkMessage) => boolean;
   readonly resolve: (exchange: Exchange) => void;
@@ -48,59 +48,59 @@ type PendingExchange = {
 /** A netlink socket that runs one request-response exchange at a time. It opens on first use, and reopens after any failure. */
 export class RequestSocket {
   #socket: RawSocket | undefined;
-  #pending: PendingExchange | undefined;
-  #limitByBuffer = MAX_IN_FLIGHT;
-  #limitByTime = MAX_IN_FLIGHT;
+  #pendingExchange: PendingExchange | undefined;
+  #maxBatchByBuffer = MAX_IN_FLIGHT;
+  #maxBatchByTime = MAX_IN_FLIGHT;
   #lastSequence = 0;
   #isClosed = false;
   /** True if `readNow()` has already run in this event loop turn. */
   #hasReadThisTurn = false;
   /** The netlink ports of the current and the previous socket, whose requests may still cause notifications. */
-  #ports: readonly number[] = [];
+  #ownPortIds: readonly number[] = [];
 
   /** Whether a notification with this port ID was caused by one of this socket's requests. */
   isOwnPort(portId: number): boolean {
-    return this.#ports.includes(portId);
+    return this.#ownPortIds.includes(portId);
   }
 
   /** The most requests per send. Their responses must fit in the receive buffer, and the send must not block for long. */
   get inFlightLimit(): number {
-    return Math.min(this.#limitByBuffer, this.#limitByTime);
+    return Math.min(this.#maxBatchByBuffer, this.#maxBatchByTime);
   }
 
   /** Reserves `count` consecutive sequence numbers, and returns the first. */
   takeSequences(count: number): number {
     if (this.#lastSequence + count > 0xffff_ffff) this.#lastSequence = 0;
-    const first = this.#lastSequence + 1;
+    const firstSequence = this.#lastSequence + 1;
     this.#lastSequence += count;
-    return first;
+    return firstSequence;
   }
 
   /**
-   * Sends the requests numbered `first` to `last` in one datagram, unless `deadline` has passed. The response to the last one ends
+   * Sends the requests numbered `firstSequence` to `lastSequence` in one datagram, unless `deadline` has passed. The response to the last one ends
    * the exchange, because the kernel responds in order. `isWanted` filters responses, as a dump may have a million. Never rejects.
    */
   exchange(
     bytes: Uint8Array,
-    first: number,
-    last: number,
+    firstSequence: number,
+    lastSequence: number,
     options: {
       readonly deadline?: Instant | undefined;
       readonly isWanted?: ((message: NetlinkMessage) => boolean) | undefined;
     } = {},
   ): Promise<Exchange> {
-    assert(this.#pending === undefined, 'one exchange at a time');
+    assert(this.#pendingExchange === undefined, 'one exchange at a time');
     const startedMs = performance.now();
     const sendFailure = this.#send(bytes, options.deadline);
     if (sendFailure !== undefined) return Promise.resolve(sendFailure);
-    this.#adaptBatchSize(last - first + 1, performance.now() - startedMs);
+    this.#adaptBatchSize(lastSequence - firstSequence + 1, performance.now() - startedMs);
     return new Promise((resolve) => {
       const timer = setTimeout(
         () => this.#failExchange('ETIMEDOUT', `no response within ${EXCHANGE_TIMEOUT_MS} ms`),
         EXCHANGE_TIMEOUT_MS,
       );
       const isWanted = options.isWanted ?? (() => true);
-      this.#pending = { first, last, messages: [], isWanted, resolve, timer };
+      this.#pendingExchange = { firstSequence, lastSequence, messages: [], isWanted, resolve, timer };
     });
   }
 
@@ -120,8 +120,8 @@ export class RequestSocket {
   #adaptBatchSize(count: number, durationMs: number): void {
     const maxByDuration = Math.floor((count * MAX_SEND_MS) / durationMs);
     // If this send was too slow, shrink the batch size at once. Otherwise grow it gradually, because a small batch's timing is unreliable.
-    if (maxByDuration < count) this.#limitByTime = Math.max(MIN_IN_FLIGHT, maxByDuration);
-    else this.#limitByTime = Math.min(MAX_IN_FLIGHT, Math.max(this.#limitByTime, count * 2));
+    if (maxByDuration < count) this.#maxBatchByTime = Math.max(MIN_IN_FLIGHT, maxByDuration);
+    else this.#maxBatchByTime = Math.min(MAX_IN_FLIGHT, Math.max(this.#maxBatchByTime, count * 2));
   }
 
   #send(bytes: Uint8Array, deadline: Instant | undefined): Exchange | undefined {
@@ -138,7 +138,7 @@ export class RequestSocket {
       return { kind: 'not-sent', errno: 'EAGAIN', text: "the netlink socket's send buffer is full" };
     } catch (thrown) {
       if (!isSystemError(thrown)) throw thrown;
-      this.#reset();
+      this.#closeSocket();
       return { kind: 'not-sent', errno: thrown.code, text: errorText(thrown) };
     }
   }
@@ -148,9 +148,9 @@ export class RequestSocket {
     const socket = openRequestSocket(RECEIVE_BUFFER_BYTES);
     this.#socket = socket;
     const port = parseSockaddrNetlink(socket.localAddress())?.pid;
-    this.#ports = [...(port === undefined ? [] : [port]), ...this.#ports].slice(0, 2);
+    this.#ownPortIds = [...(port === undefined ? [] : [port]), ...this.#ownPortIds].slice(0, 2);
     const bufferBytes = socket.numberOption(SOL_SOCKET, SO_RCVBUF);
-    this.#limitByBuffer = Math.max(1, Math.floor(bufferBytes / RESPONSE_COST_BYTES));
+    this.#maxBatchByBuffer = Math.max(1, Math.floor(bufferBytes / RESPONSE_COST_BYTES));
     socket.startPolling({
       onDatagrams: (datagrams) => this.#receive(datagrams),
       onError: (error) => this.#failExchange(error.code, errorText(error)),
@@ -176,30 +176,30 @@ export class RequestSocket {
   }
 
   #onMessage(message: NetlinkMessage): void {
-    const pending = this.#pending;
+    const pending = this.#pendingExchange;
     if (pending === undefined) return;
-    if (message.sequence < pending.first || message.sequence > pending.last) return;
+    if (message.sequence < pending.firstSequence || message.sequence > pending.lastSequence) return;
     if (message.kind === 'overrun') return this.#failExchange('ENOBUFS', 'NLMSG_OVERRUN');
     // Keep a message with the `interrupted` flag even if the caller does not want it, because the kernel sets the flag only once per dump.
     const isFinal = message.kind === 'ack' || message.kind === 'done';
     if (isFinal || message.interrupted || pending.isWanted(message)) pending.messages.push(message);
-    if (!isFinal || message.sequence !== pending.last) return;
-    this.#pending = undefined;
+    if (!isFinal || message.sequence !== pending.lastSequence) return;
+    this.#pendingExchange = undefined;
     clearTimeout(pending.timer);
     pending.resolve({ kind: 'answered', messages: pending.messages });
   }
 
   /** Fails the pending requests because responses were lost. Closes the socket, so that no late response reaches later requests. */
   #failExchange(errno: string, text: string): void {
-    this.#reset();
-    const pending = this.#pending;
+    this.#closeSocket();
+    const pending = this.#pendingExchange;
     if (pending === undefined) return;
-    this.#pending = undefined;
+    this.#pendingExchange = undefined;
     clearTimeout(pending.timer);
     pending.resolve({ kind: 'lost', errno, text, messages: pending.messages });
   }
 
-  #reset(): void {
+  #closeSocket(): void {
     this.#socket?.close();
     this.#socket = undefined;
   }

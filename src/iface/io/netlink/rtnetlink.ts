@@ -46,7 +46,7 @@ const NOTIFICATION_BUFFER_BYTES = 16 * 1024 * 1024;
 const MAX_SEND_BYTES = 32 * 1024;
 /** For batches up to this size, lbd reads the kernel's responses at once, because a VIP's announcement may be waiting for them. */
 const MAX_READ_NOW_REQUESTS = 16;
-const DUMP_ATTEMPTS = 5;
+const MAX_DUMP_ATTEMPTS = 5;
 /** The minimum time between two dumps of the kernel's state or routes, to bound their CPU use. */
 const RESYNC_INTERVAL_MS = 200;
 /** The longest delay before retrying a failed dump of the kernel's state. The delay doubles after each failure. */
@@ -56,7 +56,7 @@ const COMPARE_INTERVAL_MS = 60_000;
 /** If a dump shows an unreported change, lbd waits this long for its notification. After that, the notification counts as missed. */
 const LATE_NOTIFICATION_MS = 50;
 /** Routes change in bursts, so lbd waits this long and then reads them all in one dump. */
-const ROUTES_DELAY_MS = 20;
+const ROUTE_DUMP_DELAY_MS = 20;
 /** The minimum time between route dumps after one of lbd's routes was deleted. It can be short, because repairs have their own backoff. */
 const LOST_ROUTE_INTERVAL_MS = 50;
 /** The maximum number of notifications to buffer during a dump. Above it, lbd repeats the dump. */
@@ -100,16 +100,16 @@ export class Rtnetlink {
   readonly #logger: Logger;
   readonly #onChange: (changes: KernelChanges) => void;
   readonly #notificationBufferBytes: number;
-  readonly #requests = new RequestSocket();
-  readonly #ownRoutes: RouteFilter | undefined;
-  readonly #state: KernelStateCache;
-  readonly #unreported = new UnreportedAddresses();
-  #notifications: RawSocket | undefined;
+  readonly #requestSocket = new RequestSocket();
+  readonly #ownRouteFilter: RouteFilter | undefined;
+  readonly #cache: KernelStateCache;
+  readonly #unreportedAddresses = new UnreportedAddresses();
+  #notificationSocket: RawSocket | undefined;
   #bufferedNotifications: NetlinkMessage[] | undefined;
   /** Resolves when the last queued request or dump is done. They run one at a time. */
   #lastJob: Promise<unknown> = Promise.resolve();
   #jobCount = 0;
-  #emitImmediate: NodeJS.Immediate | undefined;
+  #reportImmediate: NodeJS.Immediate | undefined;
   readonly #openNotifications: typeof openNotificationSocket;
   /** The links, addresses and routes that the kernel sent notifications for. Collected only while lbd compares its cache with a dump. */
   #notifiedSubjects: Set<ChangeSubject> | undefined;
@@ -117,7 +117,7 @@ export class Rtnetlink {
   readonly #compareIntervalMs: number;
   #resyncTimer: NodeJS.Timeout | undefined;
   #routesTimer: NodeJS.Timeout | undefined;
-  #routesDueAtMs = 0;
+  #routeDumpDueAtMs = 0;
   #dumpedAtMs = Number.NEGATIVE_INFINITY;
   #resyncIntervalMs = RESYNC_INTERVAL_MS;
   #isClosed = false;
@@ -134,8 +134,8 @@ export class Rtnetlink {
     this.#logger = options.logger;
     this.#onChange = options.onChange;
     this.#notificationBufferBytes = options.notificationBufferBytes ?? NOTIFICATION_BUFFER_BYTES;
-    this.#ownRoutes = options.ownRoutes;
-    this.#state = new KernelStateCache(options.ownRoutes, (portId) => this.#requests.isOwnPort(portId));
+    this.#ownRouteFilter = options.ownRoutes;
+    this.#cache = new KernelStateCache(options.ownRoutes, (portId) => this.#requestSocket.isOwnPort(portId));
     this.#openNotifications = options.openNotifications ?? openNotificationSocket;
     this.#compareIntervalMs = options.compareIntervalMs ?? COMPARE_INTERVAL_MS;
   }
@@ -149,11 +149,11 @@ export class Rtnetlink {
         cause,
       });
     }
-    const failure = await this.#serialised(() => this.#dumpEverything());
-    this.#state.takeChanges();
+    const failure = await this.#enqueue(() => this.#dumpEverything());
+    this.#cache.takeChanges();
     if (failure === undefined) {
       this.#compareLater();
-      return this.#state;
+      return this.#cache;
     }
     this.close();
     throw new LbdError('netlink.unavailable', `cannot read the kernel's links and addresses: ${failure}`);
@@ -161,7 +161,7 @@ export class Rtnetlink {
 
   /** The live cache of the kernel's state, not a snapshot. */
   observed(): KernelState {
-    return this.#state;
+    return this.#cache;
   }
 
   counters(): RtnetlinkCounters {
@@ -176,15 +176,15 @@ export class Rtnetlink {
     requests: readonly Request[],
     options: { readonly deadline?: Instant } = {},
   ): Promise<readonly RequestOutcome<Request>[]> {
-    return this.#serialised(async () => {
+    return this.#enqueue(async () => {
       const outcomes: RequestOutcome<Request>[] = [];
-      this.#unreported.begin();
+      this.#unreportedAddresses.begin();
       while (outcomes.length < requests.length) {
         outcomes.push(...(await this.#applyChunk(requests, outcomes.length, options.deadline)));
       }
       // Read the notifications that these requests caused, which arrive on the other socket, so that the cache is current on return.
-      this.#notifications?.deliverNow();
-      if (this.#state.assumePresent(this.#unreported.end(outcomes, this.#state.addresses)))
+      this.#notificationSocket?.deliverNow();
+      if (this.#cache.assumePresent(this.#unreportedAddresses.end(outcomes, this.#cache.addresses)))
         this.#reportChangesSoon();
       return outcomes;
     });
@@ -192,31 +192,31 @@ export class Rtnetlink {
 
   /** Starts caching the routes that cover these aggregate prefixes. Resolves once they are read; undefined if nothing changed. */
   trackAggregates(aggregates: Iterable<Prefix>): Promise<void> | undefined {
-    if (!this.#state.trackAggregates(aggregates)) return undefined;
-    return this.#serialised(() => this.#refreshRoutes());
+    if (!this.#cache.trackAggregates(aggregates)) return undefined;
+    return this.#enqueue(() => this.#refreshRoutes());
   }
 
   /** Reads the routes that match `filter` from the kernel, for tables that are not cached. */
   async readRoutes(family: Family, filter: RouteFilter): Promise<Result<readonly KernelRoute[], string>> {
     const encode = (sequence: number) => encodeDumpRoutes(sequence, family, filter);
-    const dump = await this.#serialised(() => this.#dump('routes', encode));
+    const dump = await this.#enqueue(() => this.#dump('routes', encode));
     return dump.ok ? ok(dump.value.flatMap((each) => (each.kind === 'route' ? each.routes : []))) : dump;
   }
 
   /** Closes both sockets. Pending and later requests fail with `ECANCELED`. */
   close(): void {
     this.#isClosed = true;
-    this.#notifications?.close();
-    this.#notifications = undefined;
-    this.#requests.close();
-    clearImmediate(this.#emitImmediate);
+    this.#notificationSocket?.close();
+    this.#notificationSocket = undefined;
+    this.#requestSocket.close();
+    clearImmediate(this.#reportImmediate);
     clearTimeout(this.#compareTimer);
     clearTimeout(this.#resyncTimer);
     clearTimeout(this.#routesTimer);
   }
 
   /** Runs jobs one at a time. If the queue is empty, the job starts synchronously, so its request reaches the kernel at once. */
-  #serialised<Value>(job: () => Promise<Value>): Promise<Value> {
+  #enqueue<Value>(job: () => Promise<Value>): Promise<Value> {
     const isQueueEmpty = this.#jobCount === 0;
     this.#jobCount += 1;
     const result = isQueueEmpty ? job() : this.#lastJob.then(job);
@@ -232,14 +232,14 @@ export class Rtnetlink {
     from: number,
     deadline: Instant | undefined,
   ): Promise<readonly RequestOutcome<Request>[]> {
-    const limit = Math.min(requests.length, from + this.#requests.inFlightLimit);
-    const first = this.#requests.takeSequences(limit - from);
+    const limit = Math.min(requests.length, from + this.#requestSocket.inFlightLimit);
+    const first = this.#requestSocket.takeSequences(limit - from);
     const writer = new ByteWriter(MAX_SEND_BYTES);
     const count = writeRequests(writer, first, requests.slice(from, limit), MAX_SEND_BYTES);
     const chunk = requests.slice(from, from + count);
     const last = first + count - 1;
-    const exchanging = this.#requests.exchange(writer.finish(), first, last, { deadline });
-    if (requests.length <= MAX_READ_NOW_REQUESTS) this.#requests.readNow();
+    const exchanging = this.#requestSocket.exchange(writer.finish(), first, last, { deadline });
+    if (requests.length <= MAX_READ_NOW_REQUESTS) this.#requestSocket.readNow();
     const exchange = await exchanging;
     const responses = exchange.kind === 'not-sent' ? [] : exchange.messages;
     const outcomes = new Map<number, RequestOutcome<Request>>();
@@ -269,7 +269,7 @@ export class Rtnetlink {
     errno: string,
     text: string,
   ): RequestOutcome<Request> {
-    const action = describeRequest(request, this.#state.links);
+    const action = describeRequest(request, this.#cache.links);
     const hint = errno === 'EPERM' ? 'Operation not permitted: lbd needs CAP_NET_ADMIN' : text;
     return {
       ok: false,
@@ -287,15 +287,15 @@ export class Rtnetlink {
     if (exchange.kind === 'answered') return { ok: true, request };
     if (exchange.kind === 'not-sent') return this.#failureOutcome(request, exchange.errno, exchange.text);
     // The kernel processed the request, but the response was lost, so infer the outcome from the current state.
-    if (this.#isFulfilled(request)) return { ok: true, request };
+    if (this.#hasTakenEffect(request)) return { ok: true, request };
     const text = `the kernel's response was lost (${exchange.text}), and the request had no visible effect`;
     return this.#failureOutcome(request, exchange.errno, text);
   }
 
-  #isFulfilled(request: KernelRequest): boolean {
+  #hasTakenEffect(request: KernelRequest): boolean {
     // Only address requests can be checked against the cache. Link and route requests count as failed, and the caller retries them.
     if (!isAddressRequest(request)) return false;
-    const address = this.#state.addresses.get(addressKey(request));
+    const address = this.#cache.addresses.get(addressKey(request));
     if (request.kind === 'delete') return address === undefined;
     if (address === undefined || address.protocol !== request.protocol) return false;
     // Compare lifetimes to see whether the request took effect. Allow 2 s for the time since the request and for the kernel's rounding.
@@ -310,8 +310,8 @@ export class Rtnetlink {
   }
 
   #subscribe(): void {
-    const socket = this.#openNotifications(this.#notificationBufferBytes, this.#ownRoutes?.protocol);
-    this.#notifications = socket;
+    const socket = this.#openNotifications(this.#notificationBufferBytes, this.#ownRouteFilter?.protocol);
+    this.#notificationSocket = socket;
     socket.startPolling({
       onDatagrams: (datagrams) => this.#onDatagrams(datagrams),
       onError: (error) => {
@@ -325,8 +325,8 @@ export class Rtnetlink {
   }
 
   #unsubscribe(): void {
-    this.#notifications?.close();
-    this.#notifications = undefined;
+    this.#notificationSocket?.close();
+    this.#notificationSocket = undefined;
   }
 
   #onDatagrams(datagrams: readonly Datagram[]): void {
@@ -348,11 +348,11 @@ export class Rtnetlink {
   }
 
   #onNotification(message: NetlinkMessage): void {
-    this.#unreported.onNotification(message);
+    this.#unreportedAddresses.onNotification(message);
     if (this.#notifiedSubjects !== undefined)
       for (const subject of subjectsOf(message)) this.#notifiedSubjects.add(subject);
     if (message.kind === 'overrun') this.#resyncSoon('NLMSG_OVERRUN');
-    else if (this.#bufferedNotifications === undefined) this.#state.apply(message);
+    else if (this.#bufferedNotifications === undefined) this.#cache.apply(message);
     else if (this.#bufferedNotifications.length < MAX_BUFFERED_MESSAGES)
       this.#bufferedNotifications.push(message);
     else this.#resyncSoon('too many notifications during a dump');
@@ -360,11 +360,11 @@ export class Rtnetlink {
 
   #reportChangesSoon(): void {
     if (this.#isClosed) return;
-    this.#emitImmediate ??= setImmediate(() => {
-      this.#emitImmediate = undefined;
+    this.#reportImmediate ??= setImmediate(() => {
+      this.#reportImmediate = undefined;
       // Report nothing during a full dump. The changes are reported when it ends.
       if (this.#bufferedNotifications !== undefined) return;
-      const changes = this.#state.takeChanges();
+      const changes = this.#cache.takeChanges();
       if (changes !== undefined) this.#onChange(changes);
     });
   }
@@ -374,7 +374,7 @@ export class Rtnetlink {
     this.#logger.warn({ reason }, 'netlink.resync');
     this.#counters.resynchronisations += 1;
     const delayMs = Math.max(0, this.#dumpedAtMs + this.#resyncIntervalMs - performance.now());
-    this.#resyncTimer = setTimeout(() => void this.#serialised(() => this.#resync()), delayMs);
+    this.#resyncTimer = setTimeout(() => void this.#enqueue(() => this.#resync()), delayMs);
   }
 
   async #resync(): Promise<void> {
@@ -395,7 +395,7 @@ export class Rtnetlink {
 
   #resubscribe(): string | undefined {
     try {
-      if (this.#notifications === undefined) this.#subscribe();
+      if (this.#notificationSocket === undefined) this.#subscribe();
       return undefined;
     } catch (thrown) {
       if (!isSystemError(thrown)) throw thrown;
@@ -406,17 +406,17 @@ export class Rtnetlink {
   #compareLater(): void {
     if (this.#isClosed) return;
     this.#compareTimer = setTimeout(
-      () => void this.#compare().then(() => this.#compareLater()),
+      () => void this.#compareWithDump().then(() => this.#compareLater()),
       this.#compareIntervalMs,
     ).unref();
   }
 
   /** Compares the cache with a full dump. If a change had no notification, reopens the notification socket. */
-  async #compare(): Promise<void> {
+  async #compareWithDump(): Promise<void> {
     const notifiedSubjects = new Set<ChangeSubject>();
     this.#notifiedSubjects = notifiedSubjects;
     let differing: ReadonlySet<ChangeSubject> = new Set();
-    const failure = await this.#serialised(() => this.#dumpEverything((found) => (differing = found)));
+    const failure = await this.#enqueue(() => this.#dumpEverything((found) => (differing = found)));
     this.#reportChangesSoon();
     if (failure !== undefined) this.#resyncSoon(failure);
     await new Promise((resolve) => setTimeout(resolve, LATE_NOTIFICATION_MS).unref());
@@ -429,7 +429,7 @@ export class Rtnetlink {
     this.#resyncSoon('the kernel did not report some changes');
   }
 
-  /** Replaces the cache with a full dump, and returns any error. Call only inside `#serialised()`, as it uses the request socket. */
+  /** Replaces the cache with a full dump, and returns any error. Call only inside `#enqueue()`, as it uses the request socket. */
   async #dumpEverything(
     onCompared?: (differing: ReadonlySet<ChangeSubject>) => void,
   ): Promise<string | undefined> {
@@ -446,38 +446,38 @@ export class Rtnetlink {
       if (failed?.ok === false) return failed.error;
       const messages = dumps.flatMap((result) => (result.ok ? result.value : []));
       const dump = groupDump(messages, routes.ok ? routes.value : []);
-      this.#unreported.onFullDump();
-      const differing = this.#state.replaceAll(dump, onCompared !== undefined);
+      this.#unreportedAddresses.onFullDump();
+      const differing = this.#cache.replaceAll(dump, onCompared !== undefined);
       onCompared?.(differing);
       return undefined;
     } finally {
       // Replay the notifications that arrived during the dump. Some may predate it, but the last one for each object is current.
       this.#bufferedNotifications = undefined;
-      for (const message of buffer) this.#state.apply(message);
+      for (const message of buffer) this.#cache.apply(message);
       this.#dumpedAtMs = performance.now();
       this.#scheduleRouteDump();
     }
   }
 
   #scheduleRouteDump(): void {
-    if (this.#isClosed || !this.#state.routesStale || this.#bufferedNotifications !== undefined) return;
+    if (this.#isClosed || !this.#cache.routesStale || this.#bufferedNotifications !== undefined) return;
     const nowMs = performance.now();
-    const intervalMs = this.#state.hasLostRoute ? LOST_ROUTE_INTERVAL_MS : RESYNC_INTERVAL_MS;
-    const dueAtMs = Math.max(nowMs + ROUTES_DELAY_MS, this.#dumpedAtMs + intervalMs);
-    if (this.#routesTimer !== undefined && this.#routesDueAtMs <= dueAtMs) return;
+    const intervalMs = this.#cache.hasLostRoute ? LOST_ROUTE_INTERVAL_MS : RESYNC_INTERVAL_MS;
+    const dueAtMs = Math.max(nowMs + ROUTE_DUMP_DELAY_MS, this.#dumpedAtMs + intervalMs);
+    if (this.#routesTimer !== undefined && this.#routeDumpDueAtMs <= dueAtMs) return;
     clearTimeout(this.#routesTimer);
-    this.#routesDueAtMs = dueAtMs;
-    this.#routesTimer = setTimeout(() => void this.#serialised(() => this.#refreshRoutes()), dueAtMs - nowMs);
+    this.#routeDumpDueAtMs = dueAtMs;
+    this.#routesTimer = setTimeout(() => void this.#enqueue(() => this.#refreshRoutes()), dueAtMs - nowMs);
   }
 
   async #refreshRoutes(): Promise<void> {
     clearTimeout(this.#routesTimer);
     this.#routesTimer = undefined;
     if (this.#isClosed) return;
-    this.#state.beginRouteDump();
+    this.#cache.beginRouteDump();
     const routes = await this.#dumpRoutes();
     this.#dumpedAtMs = performance.now();
-    if (routes.ok) this.#state.replaceRoutes(routes.value);
+    if (routes.ok) this.#cache.replaceRoutes(routes.value);
     else this.#resyncSoon(routes.error);
     this.#scheduleRouteDump();
     this.#reportChangesSoon();
@@ -485,9 +485,9 @@ export class Rtnetlink {
 
   async #dumpRoutes(): Promise<Result<readonly KernelRoute[], string>> {
     const routes: KernelRoute[] = [];
-    const ownRoutes = this.#ownRoutes;
-    const beginFilter = () => {
-      const isWanted = this.#state.routeDumpFilter();
+    const ownRoutes = this.#ownRouteFilter;
+    const createFilter = () => {
+      const isWanted = this.#cache.routeDumpFilter();
       return (message: NetlinkMessage) => message.kind !== 'route' || message.routes.some(isWanted);
     };
     const filters =
@@ -497,7 +497,7 @@ export class Rtnetlink {
     for (const filter of filters) {
       for (const family of ['v4', 'v6'] as const) {
         const encode = (sequence: number) => encodeDumpRoutes(sequence, family, filter);
-        const dump = await this.#dump('routes', encode, beginFilter);
+        const dump = await this.#dump('routes', encode, createFilter);
         if (!dump.ok) return dump;
         for (const message of dump.value) if (message.kind === 'route') routes.push(...message.routes);
       }
@@ -505,24 +505,24 @@ export class Rtnetlink {
     return ok(routes);
   }
 
-  /** Reads one dump, and retries while the kernel flags it as interrupted. After `DUMP_ATTEMPTS`, uses the result and schedules a resync. */
+  /** Reads one dump, and retries while the kernel flags it as interrupted. After `MAX_DUMP_ATTEMPTS`, uses the result and schedules a resync. */
   async #dump(
     dumpName: string,
     encode: (sequence: number) => Uint8Array,
-    beginFilter?: () => (message: NetlinkMessage) => boolean,
+    createFilter?: () => (message: NetlinkMessage) => boolean,
   ): Promise<Result<readonly NetlinkMessage[], string>> {
     let result: Result<readonly NetlinkMessage[], string> = fail(`no dump of ${dumpName}`);
-    for (let attempt = 1; attempt <= DUMP_ATTEMPTS && !this.#isClosed; attempt++) {
-      const sequence = this.#requests.takeSequences(1);
-      const exchange = await this.#requests.exchange(encode(sequence), sequence, sequence, {
-        isWanted: beginFilter?.(),
+    for (let attempt = 1; attempt <= MAX_DUMP_ATTEMPTS && !this.#isClosed; attempt++) {
+      const sequence = this.#requestSocket.takeSequences(1);
+      const exchange = await this.#requestSocket.exchange(encode(sequence), sequence, sequence, {
+        isWanted: createFilter?.(),
       });
       result = readDump(dumpName, exchange);
       if (!result.ok) continue;
       if (!result.value.some((message) => message.interrupted)) return result;
       this.#counters.interruptedDumps += 1;
     }
-    if (result.ok) this.#resyncSoon(`${dumpName} changed during each of ${DUMP_ATTEMPTS} dumps`);
+    if (result.ok) this.#resyncSoon(`${dumpName} changed during each of ${MAX_DUMP_ATTEMPTS} dumps`);
     return result;
   }
 }

@@ -51,31 +51,31 @@ export type CredentialsOptions = {
 
 export class Credentials {
   readonly #options: CredentialsOptions;
-  #loaded: LoadedKubeconfig;
+  #kubeconfig: LoadedKubeconfig;
   #connection: Connection | undefined;
   #checkedAt = Number.NEGATIVE_INFINITY;
   /** The kubeconfig's modification time at the last reported change, so that each change is reported once. */
   #reportedMtimeMs: number | undefined;
-  #refreshing: Promise<Connection> | undefined;
+  #pendingRefresh: Promise<Connection> | undefined;
   #agentDigest = '';
   /** The cached HTTP agent for requests to an API server on this host. */
   #localAgent: { readonly digest: string; readonly agent: Agent } | undefined;
   /** The last client certificate and key from an exec plugin. */
-  #pluginOptions: RequestOptions = {};
-  #certificate: string | undefined;
+  #pluginTls: RequestOptions = {};
+  #clientCertPem: string | undefined;
   #problem = '';
   #renewedToken: string | undefined;
-  #filter: { readonly header: string; readonly filter: SecretFilter } | undefined;
+  #cachedFilter: { readonly header: string; readonly filter: SecretFilter } | undefined;
 
   /** Throws an LbdError if the kubeconfig is unusable, unless `mayBeMissing` is set. */
   constructor(options: CredentialsOptions) {
     this.#options = options;
     this.#renewedToken = options.renewedToken;
     try {
-      this.#loaded = this.#load();
+      this.#kubeconfig = this.#load();
     } catch (error) {
       if (!(error instanceof LbdError) || options.mayBeMissing !== true) throw error;
-      this.#loaded = noKubeconfig();
+      this.#kubeconfig = noKubeconfig();
       const isMissing =
         error.cause instanceof Error && 'code' in error.cause && error.cause.code === 'ENOENT';
       if (!isMissing) this.#reportProblem(errorText(error));
@@ -84,7 +84,7 @@ export class Credentials {
 
   /** Whether a kubeconfig is loaded. False only with `mayBeMissing`, until `pollKubeconfig()` finds a usable one. */
   get isLoaded(): boolean {
-    return this.#loaded.server !== '';
+    return this.#kubeconfig.server !== '';
   }
 
   get problem(): string | undefined {
@@ -97,18 +97,18 @@ export class Credentials {
   }
 
   get server(): string {
-    return this.#loaded.server;
+    return this.#kubeconfig.server;
   }
 
   /** The URL of the proxy to the API server. It may contain a password. */
   get proxyUrl(): string | undefined {
-    return this.#loaded.proxyUrl;
+    return this.#kubeconfig.proxyUrl;
   }
 
   /** Redacts the request credentials from responses that echo them. */
   get filter(): SecretFilter {
     const header = this.#connection?.headers['authorization'] ?? '';
-    if (this.#filter?.header !== header) {
+    if (this.#cachedFilter?.header !== header) {
       const value = header.replace(/^\S+\s+/, '');
       // Basic authentication encodes the password in base64, so redact the decoded password too.
       const isBasic = /^basic /i.test(header);
@@ -116,30 +116,30 @@ export class Credentials {
         ? (/:(.*)$/s.exec(Buffer.from(value, 'base64').toString()) ?? [])
         : [];
       const secrets = [value, password].map((secret) => Buffer.from(secret));
-      this.#filter = { header, filter: new SecretFilter(secrets) };
+      this.#cachedFilter = { header, filter: new SecretFilter(secrets) };
     }
-    return this.#filter.filter;
+    return this.#cachedFilter.filter;
   }
 
   /** Returns a digest of each CA certificate in the kubeconfig. */
   authorities(): readonly string[] {
-    return authorityDigests(this.#loaded.tls);
+    return authorityDigests(this.#kubeconfig.tls);
   }
 
   /** Why requests would be anonymous. Undefined if there are credentials. */
   get anonymousReason(): string | undefined {
-    return this.#loaded.anonymousReason;
+    return this.#kubeconfig.anonymousReason;
   }
 
   /** Checks the kubeconfig's files and exec plugin without sending a request. Throws an LbdError `kube.credentials` if one is bad. */
   async checkFiles(): Promise<void> {
-    const { tokenFile, kubeConfig, exec } = this.#loaded;
-    const options = agentOptions(this.#loaded, {});
+    const { tokenFile, kubeConfig, exec } = this.#kubeconfig;
+    const options = agentOptions(this.#kubeconfig, {});
     // Skip the client certificate check if there is a token. The API server then accepts requests even with an invalid certificate.
     const hasToken = tokenFile !== undefined || Boolean(kubeConfig.getCurrentUser()?.token);
     if (options.tls !== undefined && !hasToken) {
       checkClientCertificate(options.tls);
-      this.#certificate = options.tls.cert;
+      this.#clientCertPem = options.tls.cert;
     }
     (await makeAgent(options)).destroy();
     if (tokenFile !== undefined) readToken(tokenFile);
@@ -148,8 +148,8 @@ export class Credentials {
 
   /** Returns the connection settings for the next request. Rejects with an LbdError `kube.credentials`, as when a plugin fails. */
   async current(): Promise<Connection> {
-    const fresh = this.#options.now() - this.#checkedAt < RECHECK_MS;
-    if (this.#connection !== undefined && fresh) return this.#connection;
+    const isFresh = this.#options.now() - this.#checkedAt < RECHECK_MS;
+    if (this.#connection !== undefined && isFresh) return this.#connection;
     return this.#refresh();
   }
 
@@ -161,7 +161,7 @@ export class Credentials {
     if (!this.isLoaded) return fail(this.problem ?? 'there is no kubeconfig');
     try {
       const { headers } = await this.current();
-      const options = agentOptions(this.#loaded, this.#pluginOptions);
+      const options = agentOptions(this.#kubeconfig, this.#pluginTls);
       if (options.tls === undefined || options.skipsVerification)
         return fail('the kubeconfig does not verify the certificate of the API server');
       const serverName = options.serverName ?? new URL(options.server).hostname.replace(/^\[|\]$/g, '');
@@ -188,14 +188,14 @@ export class Credentials {
   /** Returns the client certificate's validity. Undefined if lbd has a token, or a plugin that renews its own certificate. */
   certificate(wallNowMs: number): CertificateStatus | undefined {
     const isCertificateOnly =
-      this.#loaded.exec === undefined && this.#connection?.headers['authorization'] === undefined;
-    return this.#certificate === undefined || !isCertificateOnly
+      this.#kubeconfig.exec === undefined && this.#connection?.headers['authorization'] === undefined;
+    return this.#clientCertPem === undefined || !isCertificateOnly
       ? undefined
-      : certificateStatus(this.#certificate, wallNowMs);
+      : certificateStatus(this.#clientCertPem, wallNowMs);
   }
 
   #configuredToken(): string | undefined {
-    const { kubeConfig, tokenFile } = this.#loaded;
+    const { kubeConfig, tokenFile } = this.#kubeconfig;
     const user = kubeConfig.getCurrentUser();
     const isOnlyToken = tokenFile === undefined && user?.exec == null && user?.authProvider == null;
     return isOnlyToken && typeof user?.token === 'string' ? user.token.trim() : undefined;
@@ -234,21 +234,21 @@ export class Credentials {
   }
 
   close(): void {
-    this.#loaded.exec?.close();
+    this.#kubeconfig.exec?.close();
     this.#connection?.agent.destroy();
     this.#localAgent?.agent.destroy();
   }
 
   #refresh(): Promise<Connection> {
-    this.#refreshing ??= this.#build().finally(() => {
-      this.#refreshing = undefined;
+    this.#pendingRefresh ??= this.#buildConnection().finally(() => {
+      this.#pendingRefresh = undefined;
     });
-    return this.#refreshing;
+    return this.#pendingRefresh;
   }
 
-  async #build(): Promise<Connection> {
+  async #buildConnection(): Promise<Connection> {
     if (this.#changedMtimeMs() !== undefined) this.#reload();
-    const loaded = this.#loaded;
+    const loaded = this.#kubeconfig;
     const options: RequestOptions = { headers: {} };
     try {
       await withTimeout(loaded.kubeConfig.applyToHTTPSOptions(options));
@@ -259,9 +259,9 @@ export class Credentials {
         `cannot get credentials from the kubeconfig: ${problemOf(error)}`,
       );
     }
-    this.#pluginOptions = options;
-    const headers = this.#headers(options, loaded.tokenFile);
-    const agent = await this.#agent(loaded, options);
+    this.#pluginTls = options;
+    const headers = this.#buildHeaders(options, loaded.tokenFile);
+    const agent = await this.#currentAgent(loaded, options);
     const previous = this.#connection;
     const same = previous?.agent === agent && previous.headers['authorization'] === headers['authorization'];
     if (previous === undefined || !same || previous.server.href !== new URL(loaded.server).href) {
@@ -272,7 +272,7 @@ export class Credentials {
     return this.#connection ?? { server: new URL(loaded.server), headers, agent };
   }
 
-  #headers(options: RequestOptions, tokenFile: NamedFile | undefined): Readonly<Record<string, string>> {
+  #buildHeaders(options: RequestOptions, tokenFile: NamedFile | undefined): Readonly<Record<string, string>> {
     const headers: Record<string, string> = {};
     for (const [name, value] of Object.entries(options.headers ?? {})) {
       if (typeof value === 'string') headers[name.toLowerCase()] = value.trim();
@@ -280,24 +280,24 @@ export class Credentials {
     if (typeof options.auth === 'string') {
       headers['authorization'] = `Basic ${Buffer.from(options.auth).toString('base64')}`;
     }
-    const token = tokenFile === undefined ? this.accountToken() : this.#token(tokenFile);
+    const token = tokenFile === undefined ? this.accountToken() : this.#readTokenFile(tokenFile);
     if (token !== undefined) headers['authorization'] = `Bearer ${token}`;
     return headers;
   }
 
   /** Reads the token file. If that fails, returns the last good token. Without one, returns the token in the kubeconfig itself. */
-  #token(file: NamedFile): string | undefined {
+  #readTokenFile(file: NamedFile): string | undefined {
     try {
       return readToken(file);
     } catch (error) {
       this.#reportProblem(errorText(error));
     }
     const last = this.#connection?.headers['authorization']?.replace(/^Bearer /, '');
-    return last ?? this.#loaded.kubeConfig.getCurrentUser()?.token;
+    return last ?? this.#kubeconfig.kubeConfig.getCurrentUser()?.token;
   }
 
   /** Returns the HTTP agent, recreated if its TLS or proxy settings changed. Keeps the last good one while files are being replaced. */
-  async #agent(loaded: LoadedKubeconfig, options: RequestOptions): Promise<Agent> {
+  async #currentAgent(loaded: LoadedKubeconfig, options: RequestOptions): Promise<Agent> {
     const previous = this.#connection?.agent;
     try {
       const wanted = agentOptions(loaded, options);
@@ -305,7 +305,7 @@ export class Credentials {
       if (previous !== undefined && digest === this.#agentDigest) return previous;
       const agent = await makeAgent(wanted);
       this.#agentDigest = digest;
-      this.#certificate = wanted.tls?.cert;
+      this.#clientCertPem = wanted.tls?.cert;
       return agent;
     } catch (error) {
       if (previous === undefined) throw error;
@@ -333,7 +333,7 @@ export class Credentials {
   #changedMtimeMs(): number | undefined {
     try {
       const { mtimeMs } = statSync(this.#options.path);
-      return mtimeMs === this.#loaded.modifiedMs ? undefined : mtimeMs;
+      return mtimeMs === this.#kubeconfig.modifiedMs ? undefined : mtimeMs;
     } catch {
       return undefined;
     }
@@ -342,7 +342,7 @@ export class Credentials {
   /** Reloads the kubeconfig. If it has become unusable, logs that and keeps the last good one. */
   #reload(): void {
     try {
-      this.#loaded = this.#load();
+      this.#kubeconfig = this.#load();
       this.#problem = '';
     } catch (error) {
       this.#reportProblem(errorText(error));

@@ -51,19 +51,19 @@ export type ExecSource = {
 
 type CachedCredential = { readonly credential: ExecCredential; readonly expiresAtMs: number };
 
-const TIMEOUT_MS = 30_000;
+const PLUGIN_TIMEOUT_MS = 30_000;
 const MAX_OUTPUT_BYTES = 1 << 20;
 /** How many characters to keep from the end of the plugin's stderr, where the error message usually is. */
 const MAX_STDERR_LENGTH = 2_048;
 
 /** As in client-go, the plugin is not used if the user entry has one of these keys. */
-const OTHER_CREDENTIALS = ['token', 'tokenFile', 'client-certificate', 'client-certificate-data', 'username'];
+const OVERRIDING_KEYS = ['token', 'tokenFile', 'client-certificate', 'client-certificate-data', 'username'];
 const MAX_ARGUMENTS = 1_000;
 
 /** Returns the user entry's exec plugin, if it is used. Throws an LbdError `kube.credentials` if its settings are invalid. */
 export function execPluginOf(source: ExecSource): ExecPlugin | undefined {
   const { user, directory } = source;
-  if (!user['exec'] || OTHER_CREDENTIALS.some((key) => Boolean(user[key]))) return undefined;
+  if (!user['exec'] || OVERRIDING_KEYS.some((key) => Boolean(user[key]))) return undefined;
   const exec = recordOf(user['exec']);
   const command = shortTextOf(exec['command'], 4_096);
   if (command === undefined) throw failure('has no command in the kubeconfig');
@@ -97,8 +97,8 @@ function execClusterOf({ cluster, server, authority: { data, file } }: ExecSourc
 
 export class ExecPlugin {
   readonly #options: ExecPluginOptions;
-  #cached: CachedCredential | undefined;
-  #running: ChildProcess | undefined;
+  #lastResult: CachedCredential | undefined;
+  #child: ChildProcess | undefined;
 
   constructor(options: ExecPluginOptions) {
     this.#options = options;
@@ -106,9 +106,9 @@ export class ExecPlugin {
 
   /** Returns the cached credential, or runs the plugin if that has expired. Rejects with an LbdError `kube.credentials`. */
   async credential(): Promise<ExecCredential> {
-    if (this.#cached === undefined || this.#cached.expiresAtMs <= Date.now())
-      this.#cached = parseCredential(await this.#run());
-    return this.#cached.credential;
+    if (this.#lastResult === undefined || this.#lastResult.expiresAtMs <= Date.now())
+      this.#lastResult = parseCredential(await this.#run());
+    return this.#lastResult.credential;
   }
 
   /** Resolves the plugin's command in `searchPath` without running it. Throws an LbdError if it is not executable. */
@@ -123,16 +123,16 @@ export class ExecPlugin {
   }
 
   close(): void {
-    if (this.#running !== undefined) killGroup(this.#running);
+    if (this.#child !== undefined) killGroup(this.#child);
   }
 
   /** Runs the plugin and resolves with its stdout. */
   #run(): Promise<string> {
-    const { command, args, env, apiVersion, cluster, timeoutMs = TIMEOUT_MS } = this.#options;
+    const { command, args, env, apiVersion, cluster, timeoutMs = PLUGIN_TIMEOUT_MS } = this.#options;
     const spec = { interactive: false, ...(cluster === undefined ? {} : { cluster: cluster() }) };
     const info = JSON.stringify({ kind: 'ExecCredential', apiVersion, spec });
     const child = startPlugin(command, args, { ...process.env, ...env, KUBERNETES_EXEC_INFO: info });
-    this.#running = child;
+    this.#child = child;
     return new Promise((resolve, reject) => {
       const abort = (problem: string): void => {
         killGroup(child);
@@ -160,7 +160,7 @@ export class ExecPlugin {
       });
       child.on('close', (status, signal) => {
         clearTimeout(timer);
-        this.#running = undefined;
+        this.#child = undefined;
         if (status === 0) return resolve(Buffer.concat(stdoutChunks).toString('utf8'));
         // If stderr was truncated, drop its partial first line, because a partial secret in it might not be recognised and redacted.
         const completeLines = isTruncated ? stderr.replace(/^[^\n]*/, '') : stderr;

@@ -51,7 +51,7 @@ export function loadKubeconfig(
   context: string | undefined,
   mayBeExposed = false,
 ): LoadedKubeconfig {
-  const { text, modifiedMs } = readChecked(path, mayBeExposed);
+  const { text, modifiedMs } = readKubeconfigFile(path, mayBeExposed);
   const directory = dirname(resolve(path));
   const document = parseDocument(path, text);
   const clusters = listOf(document['clusters'], MAX_ENTRIES);
@@ -73,12 +73,12 @@ export function loadKubeconfig(
   const userName = kubeConfig.getCurrentUser()?.name;
   const user = recordOf(entryNamed(users, userName)['user']);
   const tokenFile = tokenFileOf(user);
-  const removed = tokenFile === undefined ? removedProvider(user) : undefined;
-  if (removed !== undefined)
+  const providerProblem = tokenFile === undefined ? removedProviderProblem(user) : undefined;
+  if (providerProblem !== undefined)
     throw kubeconfigError(
       'invalid',
       path,
-      `gives user ${JSON.stringify(userName)} the auth-provider ${removed}`,
+      `gives user ${JSON.stringify(userName)} the auth-provider ${providerProblem}`,
     );
   const source = (record: RawRecord, key: TlsKey) => sourceOf(record, key, directory);
   const tls = {
@@ -111,14 +111,14 @@ const PROVIDER_REPLACEMENTS: Readonly<Record<string, string>> = {
 };
 
 /** Returns an error text if the user entry has an auth-provider other than `oidc`. Kubernetes no longer supports those. */
-function removedProvider(user: RawRecord): string | undefined {
+function removedProviderProblem(user: RawRecord): string | undefined {
   const provider = user['auth-provider'];
   const name = shortTextOf(recordOf(provider)['name'], 64) ?? '';
   if (!provider || name === 'oidc') return undefined;
-  const successor = Object.hasOwn(PROVIDER_REPLACEMENTS, name)
+  const replacement = Object.hasOwn(PROVIDER_REPLACEMENTS, name)
     ? PROVIDER_REPLACEMENTS[name]
     : 'an exec plugin';
-  return `${JSON.stringify(name)}, which Kubernetes no longer supports: use ${successor}, a token or a client certificate instead ("lbctl kubeconfig" creates a kubeconfig with a token for lbd)`;
+  return `${JSON.stringify(name)}, which Kubernetes no longer supports: use ${replacement}, a token or a client certificate instead ("lbctl kubeconfig" creates a kubeconfig with a token for lbd)`;
 }
 
 /** Returns why the raw user entry provides no usable credentials, or undefined if it does. */
@@ -167,7 +167,7 @@ function sourceOf(record: RawRecord, key: TlsKey, directory: string): TlsSource 
   };
 }
 
-function readChecked(path: string, mayBeExposed: boolean): { text: string; modifiedMs: number } {
+function readKubeconfigFile(path: string, mayBeExposed: boolean): { text: string; modifiedMs: number } {
   let stat: ReturnType<typeof statSync>;
   try {
     stat = statSync(path);

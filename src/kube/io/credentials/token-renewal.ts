@@ -39,22 +39,22 @@ export type TokenRenewalOptions = {
 /** Returns the renewed token that an earlier run saved, if any. Never throws. */
 export function readRenewedToken(stateDirectory: string): string | undefined {
   try {
-    const text = readStateFile(fileIn(stateDirectory), MAX_FILE_BYTES).trim();
+    const text = readStateFile(tokenPathIn(stateDirectory), MAX_FILE_BYTES).trim();
     return parseAccountToken(text) === undefined ? undefined : text;
   } catch {
     return undefined;
   }
 }
 
-function fileIn(stateDirectory: string): string {
+function tokenPathIn(stateDirectory: string): string {
   return join(stateDirectory, 'token');
 }
 
 export class TokenRenewal {
   readonly #options: TokenRenewalOptions;
   #timer: NodeJS.Timeout | undefined;
-  #attempt: Promise<void> | undefined;
-  readonly #stopping = new AbortController();
+  #pendingAttempt: Promise<void> | undefined;
+  readonly #abortOnStop = new AbortController();
   #failures = 0;
   #backoffUntilMs = 0;
   /** A renewed token that is in use but not yet saved in the state directory. */
@@ -66,60 +66,60 @@ export class TokenRenewal {
   }
 
   start(): void {
-    this.#check();
-    this.#timer = setInterval(() => this.#check(), this.#options.checkIntervalMs ?? CHECK_INTERVAL_MS);
+    this.#renewIfDue();
+    this.#timer = setInterval(() => this.#renewIfDue(), this.#options.checkIntervalMs ?? CHECK_INTERVAL_MS);
     this.#timer.unref();
   }
 
   /** Aborts any renewal in progress, and resolves when it has ended. */
   async stop(): Promise<void> {
     clearInterval(this.#timer);
-    this.#stopping.abort();
-    await this.#attempt;
+    this.#abortOnStop.abort();
+    await this.#pendingAttempt;
   }
 
   /** Returns the token's expiry and renewal state. Undefined if the kubeconfig has no expiring token. */
   status(): TokenStatus | undefined {
-    const token = this.#token();
+    const token = this.#currentToken();
     return token && tokenStatus(token, this.#options.wallNow(), this.#error);
   }
 
-  #token(): AccountToken | undefined {
+  #currentToken(): AccountToken | undefined {
     const text = this.#options.credentials.accountToken();
     return text === undefined ? undefined : parseAccountToken(text);
   }
 
-  #check(): void {
+  #renewIfDue(): void {
     const now = this.#options.wallNow();
     // If the clock was set back, end the backoff instead of extending it.
     const isBackingOff = now < this.#backoffUntilMs && now > this.#backoffUntilMs - MAX_RETRY_MS;
-    const token = this.#token();
-    if (isBackingOff || this.#attempt !== undefined || token === undefined) return;
-    if (isRenewalDue(token, now)) this.#run(() => this.#renew(token));
-    else if (this.#unsavedToken !== undefined) this.#run(() => this.#save());
+    const token = this.#currentToken();
+    if (isBackingOff || this.#pendingAttempt !== undefined || token === undefined) return;
+    if (isRenewalDue(token, now)) this.#startAttempt(() => this.#renew(token));
+    else if (this.#unsavedToken !== undefined) this.#startAttempt(() => this.#saveToken());
     else this.#error = undefined;
   }
 
-  #run(work: () => Promise<void>): void {
-    this.#attempt = work()
+  #startAttempt(work: () => Promise<void>): void {
+    this.#pendingAttempt = work()
       .then(
-        () => this.#succeeded(),
-        (error) => this.#failed(error),
+        () => this.#onSuccess(),
+        (error) => this.#onFailure(error),
       )
       .finally(() => {
-        this.#attempt = undefined;
+        this.#pendingAttempt = undefined;
       });
   }
 
-  #succeeded(): void {
+  #onSuccess(): void {
     this.#failures = 0;
     this.#error = undefined;
     // Back off even after a success: with a very wrong clock, a new token looks old and would be renewed in a loop.
     this.#backoffUntilMs = this.#options.wallNow() + MAX_RETRY_MS;
   }
 
-  #failed(error: unknown): void {
-    if (this.#stopping.signal.aborted) return;
+  #onFailure(error: unknown): void {
+    if (this.#abortOnStop.signal.aborted) return;
     this.#failures += 1;
     this.#backoffUntilMs =
       this.#options.wallNow() + exponentialBackoffMs(this.#failures, FIRST_RETRY_MS, MAX_RETRY_MS);
@@ -129,32 +129,32 @@ export class TokenRenewal {
 
   async #renew(old: AccountToken): Promise<void> {
     const { client, credentials, logger } = this.#options;
-    const granted = grantedToken(await this.#request(client, old), old);
+    const granted = grantedToken(await this.#requestToken(client, old), old);
     if (granted === undefined) {
       const failure = otherFailure('protocol', 'the response contains no token for this ServiceAccount');
       throw new ApiError(failure, 'create', 'serviceaccounts/token');
     }
     credentials.renewed(granted.text);
     this.#unsavedToken = granted.text;
-    await this.#save();
+    await this.#saveToken();
     const expires = new Date(granted.token.expiresAtMs).toISOString();
     logger.info({ account: `${old.namespace}/${old.name}`, expires }, 'kube.token.renewed');
   }
 
-  #request(client: ApiClient, old: AccountToken): Promise<unknown> {
+  #requestToken(client: ApiClient, old: AccountToken): Promise<unknown> {
     return client.request({
       verb: 'create',
       resource: 'serviceaccounts/token',
       method: 'POST',
       path: tokenRequestPath(old),
       body: tokenRequestBody(old.expiresAtMs - old.issuedAtMs, old.boundTo),
-      signal: this.#stopping.signal,
+      signal: this.#abortOnStop.signal,
     });
   }
 
-  async #save(): Promise<void> {
+  async #saveToken(): Promise<void> {
     const { stateDirectory } = this.#options;
-    const path = fileIn(stateDirectory);
+    const path = tokenPathIn(stateDirectory);
     try {
       makeDirectory(stateDirectory, 0o750);
       await replaceStateFile(path, `${this.#unsavedToken}\n`);

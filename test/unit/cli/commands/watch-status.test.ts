@@ -189,7 +189,7 @@ test('LineChanges marks a new line for ten seconds', () => {
   const changes = new LineChanges();
   const marked = (lines: readonly string[], nowMs: number) => {
     changes.update(lines, nowMs);
-    return lines.filter((line) => changes.isMarked(line, nowMs));
+    return lines.filter((line) => changes.isRecentlyChanged(line, nowMs));
   };
   assert.deepEqual(marked(['a', 'b 1s'], 0), []);
   assert.deepEqual(marked(['c', 'b 2s', ''], 1), ['c']);

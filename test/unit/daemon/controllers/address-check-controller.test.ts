@@ -29,7 +29,7 @@ test('a shorter timeout applies at once, even while the server hangs', async (t)
     config: config(60_000),
     isHeld: () => true,
     isRouted: () => false,
-    identify: async () => fail('there is no kubeconfig'),
+    getCredentials: async () => fail('there is no kubeconfig'),
     onChange: () => {
       if (service.advertised().get('dns') === 'late') changed.resolve();
     },
@@ -61,7 +61,7 @@ test("status warns about a certificate that the VIP's clients would reject", asy
     config: { addresses: [address], host: { name: 'one', node: 'one' } },
     isHeld: () => true,
     isRouted: () => false,
-    identify: async () => fail('there is no kubeconfig'),
+    getCredentials: async () => fail('there is no kubeconfig'),
     onChange: () => {},
     logger: SILENT_LOGGER,
   });
@@ -90,7 +90,7 @@ test('status and the log report a check that passes only on a 401, and its recov
     config: { addresses: [address], host: { name: 'one', node: 'one' } },
     isHeld: () => false,
     isRouted: () => false,
-    identify: async () => fail('there is no kubeconfig'),
+    getCredentials: async () => fail('there is no kubeconfig'),
     onChange: () => {},
     logger: { ...SILENT_LOGGER, info: log, warn: log },
   });
@@ -123,7 +123,7 @@ test('damperStatus() counts the passes that the check of a VIP still needs', asy
     config: { addresses: [address], host: { name: 'one', node: 'one' } },
     isHeld: () => false,
     isRouted: () => false,
-    identify: async () => fail('there is no kubeconfig'),
+    getCredentials: async () => fail('there is no kubeconfig'),
     onChange: () => {},
     logger: SILENT_LOGGER,
   });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { AWAIT_KERNEL } from '../../../../src/daemon/controllers/reconcile/scheduler.ts';
 import { Reconciler, type ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
-import { layer2VipsHere, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import { layer2VipsEligibleHere, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import type { AnyEventNote } from '../../../../src/kube/events.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
@@ -138,7 +138,7 @@ test('the first controllers get the plan before lbd looks for the next free addr
   reconciler.reconcile();
   for (const _ of rest()) if (plans.length > 0) break;
   assert.equal(wire.judged.size, 0);
-  assert.equal(plans[0]?.candidates()[0]?.ip, '192.0.2.0');
+  assert.equal(plans[0]?.ipsToProbe()[0]?.ip, '192.0.2.0');
 });
 
 test('a reconciliation for endpoints reuses the last allocation, if that was applied, and keeps its expiry', (t) => {
@@ -159,7 +159,7 @@ test('a reconciliation for endpoints reuses the last allocation, if that was app
   reconciler.triggers.clusterChanged('endpoints');
   follow();
   assert.deepEqual(
-    plans.map((plan) => layer2VipsHere(plan).length),
+    plans.map((plan) => layer2VipsEligibleHere(plan).length),
     [0, 1],
   );
   assert.deepEqual(counts, { allocations: 1, timers: 1 });

@@ -126,7 +126,7 @@ function setUp(
         others: undefined,
         services: new Map(),
         hasGossip,
-        candidates: () => [],
+        ipsToProbe: () => [],
         isAllocator: true,
         ...known,
         ...vipModes.classify(known),

@@ -187,8 +187,8 @@ test('planAllocation() reports why a Service has no address, or not the one it r
 });
 
 test('vipSourceOf() allows no new VIPs while Nodes are unknown', () => {
-  const basis = (hasServices: boolean, hasCachedServices: boolean, hasNodes: boolean) =>
-    vipSourceOf({ hasServices, hasCachedServices, hasNodes });
+  const basis = (areServicesListed: boolean, hasCachedServices: boolean, areNodesKnown: boolean) =>
+    vipSourceOf({ areServicesListed, hasCachedServices, areNodesKnown });
   assert.equal(basis(true, true, false), 'none');
   assert.equal(basis(true, true, true), 'list');
   assert.equal(basis(true, false, true), 'list', 'the last Service was deleted');

@@ -299,7 +299,7 @@ function input(more: Partial<EligibilityInput>): EligibilityInput {
     endpointSlices: new Map(),
     nodes: new Map(),
     endpointsSynced: true,
-    fresh: true,
+    isFresh: true,
     excludeLabelled: true,
     excludeNetworkUnavailable: true,
     unhealthyNodes: new Map(),

@@ -31,7 +31,7 @@ function placed(found: EndpointSlice, ciliumNodes: readonly string[], ip = V4): 
       nodes: new Map(),
       ciliumNodes: new Set(ciliumNodes),
       endpointsSynced: true,
-      fresh: true,
+      isFresh: true,
       excludeLabelled: false,
       excludeNetworkUnavailable: false,
       unhealthyNodes: new Map(),

@@ -83,7 +83,7 @@ function election(keyMismatchOf?: ElectionOptions['keyMismatchOf']): Election {
       message: { kind: 'state', from: 'h1' as MemberName, wantsReply: false, members, claims },
       from: meta(1).endpoint,
       segment: undefined,
-      connection: undefined,
+      connectionId: undefined,
     },
     NOW,
   );
@@ -146,7 +146,7 @@ test('electionOverview() gives a refused key as the reason why a member seems de
       },
       from: meta(2).endpoint,
       segment: undefined,
-      connection: undefined,
+      connectionId: undefined,
     },
     NOW,
   );
@@ -164,7 +164,7 @@ test('electionOverview() does not report that a host which has left refuses the 
       message: { kind: 'gossip', from: 'h1' as MemberName, updates: [{ ...update(1), state: 'left' }] },
       from: meta(1).endpoint,
       segment: undefined,
-      connection: undefined,
+      connectionId: undefined,
     },
     NOW,
   );
@@ -180,7 +180,7 @@ test('unusableSubnets() has the subnet of a NIC that is down, until a host is se
       message: { kind: 'gossip', from: 'h1' as MemberName, updates: [] },
       from: meta(1).endpoint,
       segment: '10.0.0.0/24' as SegmentKey,
-      connection: undefined,
+      connectionId: undefined,
     },
     NOW,
   );

@@ -6,7 +6,7 @@ import { Reconciler } from '../../../../src/daemon/controllers/reconciler.ts';
 import { unservedStatus } from '../../../../src/daemon/messages/unserved-status.ts';
 import {
   layer2PlanEventOf,
-  layer2VipsHere,
+  layer2VipsEligibleHere,
   routedVipsOf,
   type VipPlan,
 } from '../../../../src/daemon/plan/vip-plan.ts';
@@ -455,14 +455,14 @@ class ToldHost {
         claims,
       } as const;
       const from = metaOf(name, drained).endpoint;
-      election.step({ kind: 'message', message, from, segment: SEGMENT, connection: undefined }, now);
+      election.step({ kind: 'message', message, from, segment: SEGMENT, connectionId: undefined }, now);
     }
   }
 
   /** What the parts of the daemon would do: the kernel grants everything at once. */
   #carryOut(plan: VipPlan): void {
     const [election, now] = [this.#election, this.#now];
-    election.step({ kind: 'wanted-changed', wanted: layer2PlanEventOf(plan, election).wanted }, now);
+    election.step({ kind: 'wanted-changed', wanted: layer2PlanEventOf(plan, election).electionInput }, now);
     election.step({ kind: 'time-passed' }, now);
     this.#hear(election, now);
     election.step(
@@ -489,7 +489,7 @@ class ToldHost {
   #held(): readonly AddressStatus[] {
     const plan = this.reconciler?.vipPlan;
     const ips = this.#situation.isAlone
-      ? (plan ? layer2VipsHere(plan) : []).map(({ ip }) => ip)
+      ? (plan ? layer2VipsEligibleHere(plan) : []).map(({ ip }) => ip)
       : this.#election.grants().keys();
     return Array.from(ips, (ip) => held(ip, 3));
   }

@@ -415,14 +415,14 @@ test('a link of lbd is still recognised when its MAC changes, unless it was dele
   const other = '02:00:00:00:00:77' as Mac;
   state.apply(linkMessage('new', own));
   state.apply(linkMessage('new', { ...own, mac: other }));
-  assert.deepEqual([...state.links.values()], [{ ...own, hasLostMark: true }]);
+  assert.deepEqual([...state.links.values()], [{ ...own, hasLostMac: true }]);
   state.apply(linkMessage('new', own));
   assert.deepEqual([...state.links.values()], [own]);
   state.replaceAll({ links: [{ ...own, mac: other }], addresses: [], routes: [] });
-  assert.equal(state.links.get(own.index)?.hasLostMark, true, 'also when only a dump tells');
+  assert.equal(state.links.get(own.index)?.hasLostMac, true, 'also when only a dump tells');
   state.apply(linkMessage('del', own));
   state.apply(linkMessage('new', { ...own, mac: other }));
-  assert.equal(state.links.get(own.index)?.hasLostMark, undefined);
+  assert.equal(state.links.get(own.index)?.hasLostMac, undefined);
 });
 
 test('an address of lbd is still recognised when another program changes it in place and removes its tag', () => {
@@ -492,7 +492,7 @@ test('a dump shows that an address has lost its tag, unless the address was dele
     const addresses = [{ ...untagged, protocol: undefined, ...change }];
     const differing = state.replaceAll({ links: [], addresses, routes: [] });
     const [known] = state.addresses.values();
-    return [known?.protocol, known?.hasLostTag, differing.size, state.takeChanges() !== undefined];
+    return [known?.protocol, known?.hasLostProtocolTag, differing.size, state.takeChanges() !== undefined];
   };
   assert.deepEqual(dumped({}), [108, true, 1, true]);
   assert.deepEqual(dumped({ validSeconds: Number.POSITIVE_INFINITY }), [108, true, 1, true]);

@@ -408,13 +408,13 @@ for (const order of [
       if (who === 'owner')
         host.deliver({
           ...heard,
-          claim: { ip, mac: '02:00:00:00:00:77' as Mac, kind: 'has' },
+          sender: { ip, mac: '02:00:00:00:00:77' as Mac, kind: 'has' },
           member: 'runs',
         });
       else {
         host.deliver({
           ...heard,
-          claim: { ip, mac: NEIGHBOUR, kind: 'has', isReply: true },
+          sender: { ip, mac: NEIGHBOUR, kind: 'has', isReply: true },
           member: undefined,
         });
         assert.ok(host.evidenceChanges > before, 'the allocator decides again');

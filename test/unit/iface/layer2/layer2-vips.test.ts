@@ -351,8 +351,8 @@ test("a member's claim on a held address is reported, not defended against, and 
   host.advance(50);
   host.frames.length = 0;
   // As in a hand-over: the new owner announces the address while this host still has it.
-  const claim = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
-  host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member: 'runs' });
+  const sender = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
+  host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender, member: 'runs' });
   const announced = () => host.frames.filter(({ frame }) => frame === 'announce').length;
   host.advance(20_000);
   assert.equal(announced(), 0);
@@ -367,18 +367,18 @@ test("a member's claim is reported even while renewals are forbidden, and again 
   const host = held(VIP);
   host.advance(5_000);
   host.deliver({ kind: 'renewals', allowed: false, ifIndex: undefined });
-  const claim = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
+  const sender = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
   for (const pauseMs of [0, 20, 230, 750]) {
     host.advance(pauseMs);
-    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member: 'runs' });
+    host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender, member: 'runs' });
   }
   assert.equal(host.reports.filter((report) => report.kind === 'rival-heard').length, 3);
 });
 
 test('an address stays held when a member claims it; status shows the claim only while it continues', () => {
   const host = held(VIP);
-  const claim = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
-  const hear = () => host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member: 'runs' });
+  const sender = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
+  const hear = () => host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender, member: 'runs' });
   const shown = () => addressStatuses(host.machine, host.now)[0];
   hear();
   host.advance(10);

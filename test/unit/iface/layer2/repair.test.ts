@@ -49,7 +49,7 @@ const CHANGES: readonly (readonly [string, string, Partial<KernelAddress>])[] = 
     VIP,
     { validSeconds: 2, preferredSeconds: 2 },
   ],
-  ['an address without its tag', VIP, { hasLostTag: true }],
+  ['an address without its tag', VIP, { hasLostProtocolTag: true }],
   ['an IPv6 address made preferred', VIP6, { preferredSeconds: 20 }],
   ['an IPv6 address given a route of its own', VIP6, { flags: 2 }],
   ['an IPv6 address made permanent', VIP6, { validSeconds: FOREVER }],

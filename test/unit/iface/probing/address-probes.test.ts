@@ -44,7 +44,7 @@ function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<I
     while ((answers[0]?.at ?? NEVER) <= now) {
       const { ip } = answers.shift() ?? { ip: PREVIOUS_OWNER.ip };
       const claim = { kind: 'has', ip, mac: OLD, isReply: true } as const;
-      if (questions.onWireClaim(claim, ETH0, OWN, true, now)) ask(ip, now);
+      if (questions.onArpNdpSender(claim, ETH0, OWN, true, now)) ask(ip, now);
     }
     const { frames, concluded } = questions.advance(now);
     for (const { ip } of frames) {

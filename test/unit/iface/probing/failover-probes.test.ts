@@ -13,7 +13,7 @@ import {
 } from '../../../../src/iface/probing/failover-probes.ts';
 import type { ProbeFrame } from '../../../../src/iface/probing/probing.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { RecentWireClaims } from '../../../../src/iface/wire/recent-claims.ts';
+import { RecentArpNdpSenders } from '../../../../src/iface/wire/recent-claims.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
@@ -54,13 +54,13 @@ class Bench {
   /** Whether this host expects peers on the segment. */
   isExpected = false;
   roundTripMs = 0.5;
-  readonly overheard = new RecentWireClaims();
+  readonly overheard = new RecentArpNdpSenders();
   readonly takeOvers = new FailoverProbes(undefined, {
     connectivityOf: () => {
       const { answeredUntil: until, isExpected } = this;
       return until === undefined ? undefined : { until, isExpected };
     },
-    recentClaims: this.overheard,
+    recentSenders: this.overheard,
   });
   /** Times are relative to T0. */
   readonly frames: Frame[] = [];
@@ -101,7 +101,7 @@ class Bench {
       while ((this.#answers[0]?.at ?? NEVER) <= this.now) {
         const answer = this.#answers.shift();
         if (answer !== undefined)
-          this.takeOvers.onWireClaim({ ...answer, kind: 'has', isReply: true }, ETH0, this.now);
+          this.takeOvers.onArpNdpSender({ ...answer, kind: 'has', isReply: true }, ETH0, this.now);
       }
       this.#advance();
       if (this.now >= until && this.takeOvers.deadline() > this.now) return this;
@@ -406,8 +406,8 @@ test('silent samples do not free an address that another host claimed a moment a
   assert.equal(bench.concluded.length, ips.length);
 });
 
-test('RecentWireClaims is bounded and keeps the latest claims', () => {
-  const recentClaims = new RecentWireClaims();
+test('RecentArpNdpSenders is bounded and keeps the latest claims', () => {
+  const recentClaims = new RecentArpNdpSenders();
   const ips = Array.from({ length: 40_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   for (const ip of ips) recentClaims.record({ ip, mac: STRANGER, kind: 'has' }, ETH0, T0);
   const known = ips.filter((ip) => recentClaims.isUsedByOther(ip, ETH0, OLD, T0));
@@ -498,7 +498,7 @@ test('a host that receives from the previous owner but cannot reach it does not 
     bench.answeredUntil = bench.now;
     bench.lossy = () => true;
     bench.run(200);
-    bench.takeOvers.onWireClaim({ ip: announced, mac: OLD, kind: 'has' }, ETH0, bench.now);
+    bench.takeOvers.onArpNdpSender({ ip: announced, mac: OLD, kind: 'has' }, ETH0, bench.now);
     bench.run(1_000);
     assert.deepEqual(bench.concluded, []);
   }
@@ -589,7 +589,10 @@ test('a permanent VIP behind a proxying switch is freed only by silence', () => 
 
 test('an address that a third MAC answers for leaves the group, and the others are probed individually', () => {
   const bench = new Bench().join(X, Y);
-  assert.equal(bench.takeOvers.onWireClaim({ ip: X, mac: STRANGER, kind: 'has' }, ETH0, bench.now), 'other');
+  assert.equal(
+    bench.takeOvers.onArpNdpSender({ ip: X, mac: STRANGER, kind: 'has' }, ETH0, bench.now),
+    'other',
+  );
   bench.run(1_000);
   assert.deepEqual(bench.concluded, [{ at: 50, ip: Y, how: 'unverified' }]);
   assert.equal(bench.takeOvers.isFree(Y, bench.now), false);
@@ -635,7 +638,7 @@ test('only one of two standbys acquires a VIP when both believe that they should
         for (const other of standbys) {
           if (other === standby || round.frames.length === 0) continue;
           const own = macs[1 - index] ?? OWN;
-          if (added.includes(own)) standby.onWireClaim({ ip: X, mac: own, kind: 'has' }, ETH0, now);
+          if (added.includes(own)) standby.onArpNdpSender({ ip: X, mac: own, kind: 'has' }, ETH0, now);
           else other.onCompetingProbe(X, macs[index] ?? OWN, own, ETH0, now);
         }
       });
@@ -719,7 +722,7 @@ test('join() with another previous owner moves the address to that group', () =>
 
 test('a claim on another NIC is ignored', () => {
   const { takeOvers, now } = new Bench().join(X);
-  assert.equal(takeOvers.onWireClaim({ ip: X, mac: OLD, kind: 'has' }, ETH1, now), 'irrelevant');
+  assert.equal(takeOvers.onArpNdpSender({ ip: X, mac: OLD, kind: 'has' }, ETH1, now), 'irrelevant');
   assert.equal(takeOvers.isInterestedIn(X, ETH1), false);
   assert.equal(takeOvers.isInterestedIn(X, ETH0), true);
   assert.equal(takeOvers.isInterestedIn(PREVIOUS_OWNER.ip, ETH0), true);

@@ -53,7 +53,7 @@ test('only one of several due candidates is probed at a time', () => {
   candidates.advance(T0, NOBODY);
   assert.deepEqual([probing.isProbing(X), probing.isProbing(Y)], [true, false]);
   assert.equal(candidates.deadline(), NEVER);
-  probing.onWireClaim(X, NEIGHBOUR, T0);
+  probing.onArpNdpSender(X, NEIGHBOUR, T0);
   assert.ok(candidates.deadline() <= T0);
   candidates.advance(T0, NOBODY);
   assert.equal(probing.isProbing(Y), true);
@@ -96,7 +96,7 @@ test('an address that a machine answered for is probed until it is free, even wh
   const { probing, candidates } = setUp();
   candidates.replace(later(X));
   candidates.advance(T0, NOBODY);
-  probing.onWireClaim(X, NEIGHBOUR, T0);
+  probing.onArpNdpSender(X, NEIGHBOUR, T0);
   candidates.replace([]);
   candidates.advance(T0, NOBODY);
   assert.equal(candidates.has(X), false);

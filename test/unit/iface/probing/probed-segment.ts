@@ -58,6 +58,6 @@ export class ProbedSegment {
     const mac = this.macs.get(ip) ?? (to === undefined ? this.suppressed.get(ip) : undefined);
     if (isLost || mac === undefined || (to ?? mac) !== mac) return;
     this.#heard.set(ip, mac);
-    this.reachability.onWireClaim({ ip, mac, kind: 'has', isReply: true }, NIC, this.now);
+    this.reachability.onArpNdpSender({ ip, mac, kind: 'has', isReply: true }, NIC, this.now);
   }
 }

@@ -81,7 +81,7 @@ test('probes are closer together while a Service waits, and its status may name 
 
 test('an address is no longer presumed free after a reply, an unsent probe or a restart of the probes', () => {
   for (const end of [
-    (probing: Probing) => probing.onWireClaim(X, NEIGHBOUR, after(T0, 31)),
+    (probing: Probing) => probing.onArpNdpSender(X, NEIGHBOUR, after(T0, 31)),
     (probing: Probing) => probing.onUnsent(X),
     (probing: Probing) => probing.restart(X, after(T0, 31)),
   ]) {
@@ -124,7 +124,7 @@ test('a reply ends the probes at once, and counts until the next ones', () => {
   const probing = new Probing();
   probing.request(X, ETH0, T0);
   probing.advance(T0);
-  assert.equal(probing.onWireClaim(X, NEIGHBOUR, after(T0, 1)), true);
+  assert.equal(probing.onArpNdpSender(X, NEIGHBOUR, after(T0, 1)), true);
   assert.equal(probing.isProbing(X), false);
   assert.equal(probing.deadline(), NEVER);
   const retryAt = after(T0, 1 + CONFLICT_RETRY_MS);
@@ -139,17 +139,17 @@ test('a reply ends the probes at once, and counts until the next ones', () => {
 
 test('a reply after silence counts; a reply for an address that was never probed does not', () => {
   const probing = silent();
-  assert.equal(probing.onWireClaim(X, NEIGHBOUR, after(SILENT_AT, 5_000)), true);
+  assert.equal(probing.onArpNdpSender(X, NEIGHBOUR, after(SILENT_AT, 5_000)), true);
   assert.equal(probing.resultOf(X, after(SILENT_AT, 5_000))?.kind, 'answered');
-  assert.equal(probing.onWireClaim(Y, NEIGHBOUR, T0), false);
+  assert.equal(probing.onArpNdpSender(Y, NEIGHBOUR, T0), false);
   assert.equal(probing.resultOf(Y, T0), undefined);
 });
 
 test('a later reply from another MAC replaces the first and postpones the next probes', () => {
   const probing = silent();
-  probing.onWireClaim(X, NEIGHBOUR, SILENT_AT);
+  probing.onArpNdpSender(X, NEIGHBOUR, SILENT_AT);
   const other = '02:00:00:00:00:98' as Mac;
-  probing.onWireClaim(X, other, after(SILENT_AT, 1_000));
+  probing.onArpNdpSender(X, other, after(SILENT_AT, 1_000));
   const evidence = probing.resultOf(X, after(SILENT_AT, 1_000));
   assert.ok(evidence?.kind === 'answered');
   assert.equal(evidence.mac, other);
@@ -158,7 +158,7 @@ test('a later reply from another MAC replaces the first and postpones the next p
 
 test('silence after a reply ends the conflict', () => {
   const probing = silent();
-  probing.onWireClaim(X, NEIGHBOUR, SILENT_AT);
+  probing.onArpNdpSender(X, NEIGHBOUR, SILENT_AT);
   const again = probing.dueAt(X);
   probing.request(X, ETH0, again);
   drain(probing, again);
@@ -187,7 +187,7 @@ test('an address that was never probed is due at once; one that is being probed 
 
 test('an address that a machine answered for is due at its retry time', () => {
   const probing = silent();
-  probing.onWireClaim(X, NEIGHBOUR, T0);
+  probing.onArpNdpSender(X, NEIGHBOUR, T0);
   assert.equal(probing.isDue(X, after(T0, CONFLICT_RETRY_MS - 1)), false);
   assert.equal(probing.isDue(X, after(T0, CONFLICT_RETRY_MS)), true);
 });
@@ -233,7 +233,7 @@ test('keepOnly() drops probes and results from any NIC other than the current on
     assert.equal(probing.resultOf(X, SILENT_AT) !== undefined, kept);
     assert.equal(probing.isProbing(Y), kept);
     const answered = silent();
-    answered.onWireClaim(X, NEIGHBOUR, SILENT_AT);
+    answered.onArpNdpSender(X, NEIGHBOUR, SILENT_AT);
     answered.keepOnly(nicOf(nic));
     assert.equal([...answered.conflicts()].length, kept ? 1 : 0);
   }

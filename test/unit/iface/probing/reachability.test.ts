@@ -68,7 +68,11 @@ test('a reply on another NIC does not count as a witness, and an address outside
   const far = '192.0.2.1' as Ip;
   segment.watch([{ ip: far, everyMs: 1_000 }], 'far');
   segment.run(10_000, () =>
-    segment.reachability.onWireClaim({ ...WITNESS, kind: 'has', isReply: true }, 3 as IfIndex, segment.now),
+    segment.reachability.onArpNdpSender(
+      { ...WITNESS, kind: 'has', isReply: true },
+      3 as IfIndex,
+      segment.now,
+    ),
   );
   assert.deepEqual([state().answer, segment.reachability.of(far).answer], ['unknown', 'unknown']);
   assert.ok(!segment.frames.some(({ ip }) => ip === far));
@@ -85,8 +89,8 @@ test('announcements do not count as replies', () => {
   const { segment, state } = watching();
   for (const claim of [{}, { isReply: true, isUnsolicited: true }] as const) {
     segment.run(2_000);
-    segment.reachability.onWireClaim({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
-    segment.reachability.onWireClaim({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
+    segment.reachability.onArpNdpSender({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
+    segment.reachability.onArpNdpSender({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
     assert.equal(state().answer, 'no');
   }
 });
@@ -139,7 +143,10 @@ test('a long-dead host is probed rarely, until it sends a frame', () => {
   segment.run(100_500);
   assert.ok(segment.frames.length - before <= 16);
   segment.macs.set(HOST, MAC);
-  assert.equal(segment.reachability.onWireClaim({ ip: HOST, mac: MAC, kind: 'has' }, NIC, segment.now), true);
+  assert.equal(
+    segment.reachability.onArpNdpSender({ ip: HOST, mac: MAC, kind: 'has' }, NIC, segment.now),
+    true,
+  );
   assert.equal(state().answer, 'no', 'expected only a reply to count');
   segment.run(300);
   assert.equal(state().answer, 'yes');

@@ -47,8 +47,8 @@ function probed(host: FakeHost): string[] {
 }
 
 function hearMember(host: FakeHost, ip: string): void {
-  const claim = { ip: ip as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
-  host.deliver({ kind: 'sender-seen', ifIndex: ETH0, claim, member: 'runs' });
+  const sender = { ip: ip as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
+  host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender, member: 'runs' });
 }
 
 test('a few samples are probed several times before all addresses are renewed', () => {

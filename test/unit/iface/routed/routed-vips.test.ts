@@ -626,7 +626,7 @@ test('losses while other requests are in progress are counted too', () => {
     host.kernel.lostRoutes.add('2001:db8::/64');
     host.kernel.ownRoutes = host.kernel.ownRoutes.filter(({ family }) => family === 'v4');
     const own = host.kernel.links.get(host.link) ?? assert.fail();
-    host.kernel.links.set(own.index, { ...own, hasLostMark: true });
+    host.kernel.links.set(own.index, { ...own, hasLostMac: true });
     host.reports();
     host.machine.onResponses(host.kernel.apply(requests), host.now);
     host.settle();
@@ -654,7 +654,7 @@ test("the MAC of lbd's link is restored when another program changes it, as one 
   host.want(A, B);
   host.reports();
   const own = host.kernel.links.get(host.link) ?? assert.fail();
-  host.kernel.links.set(own.index, { ...own, hasLostMark: true });
+  host.kernel.links.set(own.index, { ...own, hasLostMac: true });
   assert.deepEqual(host.settle(), [{ kind: 'mark-link', ifIndex: own.index, mac: '02:6c:62:64:00:00' }]);
   assert.deepEqual(host.reports(), [
     { kind: 'repaired', link: true, addresses: 0, routes: 0, example: undefined, route: undefined },

@@ -9,7 +9,7 @@ import {
   encodeArpProbe,
   encodeArpRequest,
 } from '../../../../src/iface/wire/arp-codec.ts';
-import { wireClaimOf } from '../../../../src/iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { fc, runs } from '../../fast-check.ts';
@@ -76,21 +76,25 @@ test('encodeArpAnnouncement() broadcasts a claim on the address in both forms', 
   }
 });
 
-test('wireClaimOf() distinguishes a machine that has the address from one that probes for it', () => {
-  assert.deepEqual(wireClaimOf(decoded(vectors.arpReply)), {
+test('arpNdpSenderOf() distinguishes a machine that has the address from one that probes for it', () => {
+  assert.deepEqual(arpNdpSenderOf(decoded(vectors.arpReply)), {
     ip: IP_TWO,
     mac: TWO,
     kind: 'has',
     isReply: true,
   });
-  assert.deepEqual(wireClaimOf(decoded(vectors.arpWhoHas)), {
+  assert.deepEqual(arpNdpSenderOf(decoded(vectors.arpWhoHas)), {
     ip: IP_ONE,
     mac: ONE,
     kind: 'has',
     isSenderAddress: true,
   });
-  assert.deepEqual(wireClaimOf(decoded(vectors.arpGratuitousReply)), { ip: IP_ONE, mac: ONE, kind: 'has' });
-  assert.deepEqual(wireClaimOf(decoded(vectors.arpProbe)), { ip: IP_TWO, mac: ONE, kind: 'wants' });
+  assert.deepEqual(arpNdpSenderOf(decoded(vectors.arpGratuitousReply)), {
+    ip: IP_ONE,
+    mac: ONE,
+    kind: 'has',
+  });
+  assert.deepEqual(arpNdpSenderOf(decoded(vectors.arpProbe)), { ip: IP_TWO, mac: ONE, kind: 'wants' });
 });
 
 test('decodeArp() gives the reason when it refuses a frame', () => {

@@ -9,7 +9,7 @@ import {
   unicastProbeFrame,
 } from '../../../../src/iface/wire/frames.ts';
 import { decodeNd, type NdMessage } from '../../../../src/iface/wire/nd-codec.ts';
-import { wireClaimOf } from '../../../../src/iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 
@@ -77,12 +77,12 @@ test('a v6 announcement is one unsolicited NA that overrides, to all nodes (RFC 
 });
 
 test('a probe is a claim of kind "wants" and an announcement one of kind "has", with this MAC and address', () => {
-  assert.deepEqual(wireClaimOf(arp(probeFrame(MINE, V4))), { ip: V4, mac: MINE, kind: 'wants' });
-  assert.deepEqual(wireClaimOf(nd(probeFrame(MINE, V6))), { ip: V6, mac: MINE, kind: 'wants' });
+  assert.deepEqual(arpNdpSenderOf(arp(probeFrame(MINE, V4))), { ip: V4, mac: MINE, kind: 'wants' });
+  assert.deepEqual(arpNdpSenderOf(nd(probeFrame(MINE, V6))), { ip: V6, mac: MINE, kind: 'wants' });
   for (const frame of announcementFrames(MINE, V4)) {
-    assert.deepEqual(wireClaimOf(arp(frame)), { ip: V4, mac: MINE, kind: 'has' });
+    assert.deepEqual(arpNdpSenderOf(arp(frame)), { ip: V4, mac: MINE, kind: 'has' });
   }
-  assert.deepEqual(wireClaimOf(nd(announcementFrames(MINE, V6)[0])), {
+  assert.deepEqual(arpNdpSenderOf(nd(announcementFrames(MINE, V6)[0])), {
     ip: V6,
     mac: MINE,
     kind: 'has',

@@ -9,7 +9,7 @@ import {
   type NdMessage,
   solicitedNodeAddress,
 } from '../../../../src/iface/wire/nd-codec.ts';
-import { wireClaimOf } from '../../../../src/iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { fc, runs } from '../../fast-check.ts';
@@ -70,20 +70,20 @@ test('encodeNsProbe() writes the probe that Linux writes, without its nonce', ()
   assert.deepEqual(probe, decoded(vectors.nsProbe));
 });
 
-test('wireClaimOf() distinguishes a machine that has the address from one that probes for it', () => {
-  assert.deepEqual(wireClaimOf(decoded(vectors.naReply)), {
+test('arpNdpSenderOf() distinguishes a machine that has the address from one that probes for it', () => {
+  assert.deepEqual(arpNdpSenderOf(decoded(vectors.naReply)), {
     ip: IP_TWO,
     mac: TWO,
     kind: 'has',
     isReply: true,
   });
-  assert.deepEqual(wireClaimOf(decoded(vectors.nsRequest)), {
+  assert.deepEqual(arpNdpSenderOf(decoded(vectors.nsRequest)), {
     ip: IP_ONE,
     mac: ONE,
     kind: 'has',
     isSenderAddress: true,
   });
-  assert.deepEqual(wireClaimOf(decoded(vectors.nsProbe)), { ip: '2001:db8::99', mac: TWO, kind: 'wants' });
+  assert.deepEqual(arpNdpSenderOf(decoded(vectors.nsProbe)), { ip: '2001:db8::99', mac: TWO, kind: 'wants' });
 });
 
 test('solicitedNodeAddress() keeps the last three bytes', () => {

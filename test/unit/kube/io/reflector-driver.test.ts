@@ -21,7 +21,7 @@ test("an error within a watch is reported without lbd's token", async (t) => {
   };
   const shell = new ReflectorDriver({
     client: client as unknown as ApiClient,
-    config: { resource: 'namespaces', suspect: 'most' },
+    config: { resource: 'namespaces', relistIfMissing: 'most' },
     path: '/api/v1/namespaces',
     query: '',
     convert: namespaceItem,

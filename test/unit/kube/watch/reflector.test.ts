@@ -37,8 +37,8 @@ class Driver {
   constructor(options: { doubts?: ConfirmDeletionsRule; cached?: readonly Item<Value>[] } = {}) {
     const config = {
       resource: 'services',
-      suspect: options.doubts ?? 'most',
-      exclusiveKeysOf: ({ text }: Value) => [text],
+      relistIfMissing: options.doubts ?? 'most',
+      ownedIpsOf: ({ text }: Value) => [text],
     } as const;
     this.state = initialReflector(config, options.cached);
     this.send({ kind: 'started' });
@@ -288,7 +288,7 @@ describe('stepReflector()', () => {
   });
 
   it('begins with the page size of its configuration', () => {
-    const state = initialReflector({ resource: 'nodes', suspect: 'each', pageLimit: 40 });
+    const state = initialReflector({ resource: 'nodes', relistIfMissing: 'each', pageLimit: 40 });
     const { effects } = stepReflector(state, { kind: 'started' }, instant(0), () => 0.5);
     assert.partialDeepStrictEqual(effects, [{ kind: 'cancel' }, { kind: 'list', limit: 40 }]);
   });

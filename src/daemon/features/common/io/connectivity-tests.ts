@@ -20,21 +20,21 @@ const MIN_BACKOFF_MS = 250;
 const MAX_BACKOFF_MS = 30_000;
 const MAX_FAILURES = 3;
 /** Minimum time between a test and an early retest. Every VIP move may request a retest, and thousands of VIPs can move at once. */
-const MIN_RETRY_GAP_MS = 2_000;
+const MIN_RETEST_GAP_MS = 2_000;
 /** Maximum number of stored test results. Above it, the results for hosts that no longer own a VIP to test are evicted. */
-const MAX_PATHS = 4_096;
+const MAX_STORED_RESULTS = 4_096;
 
 /** The result of one test. `failure` is undefined if it passed. `isConclusive`: the target is known to listen, so blame the network. */
 type TestResult = { readonly failure: string | undefined; readonly isConclusive: boolean };
 
-type TestedPath = {
+type PathStatus = {
   readonly owner: MemberName;
   state: ConnectivityState;
   failureCount: number;
   testCount: number;
-  nextAt: Instant;
+  nextTestAt: Instant;
   /** The earliest time at which the test may be repeated ahead of schedule. */
-  retryAt: Instant;
+  minRetestAt: Instant;
 };
 
 export type ConnectivityTestsOptions = {
@@ -49,89 +49,100 @@ export type ConnectivityTestsOptions = {
 
 export class ConnectivityTests {
   readonly #options: ConnectivityTestsOptions;
-  #owners: ReadonlyMap<string, TestedOwner> = new Map();
+  #ownersToTest: ReadonlyMap<string, TestedOwner> = new Map();
   /** The test result and schedule for each subnet and VIP owner (`pathKey()`). Bounded by the number of owners. */
-  readonly #paths = new Map<string, TestedPath>();
-  readonly #verifiedBefore: Set<MemberName>;
-  #isRunning = false;
-  readonly #timer = new DeadlineTimer(() => void this.#runNext());
+  readonly #statusByPath = new Map<string, PathStatus>();
+  readonly #verifiedBeforeRestart: Set<MemberName>;
+  #isTestRunning = false;
+  readonly #nextTestTimer = new DeadlineTimer(() => void this.#runNextTest());
 
   constructor(options: ConnectivityTestsOptions) {
     this.#options = options;
-    this.#verifiedBefore = new Set(options.verifiedBefore);
+    this.#verifiedBeforeRestart = new Set(options.verifiedBefore);
   }
 
   /** The VIP owners for which this host's connectivity test passed. Includes previous owners, because they may get a VIP back. */
   get verifiedOwners(): readonly MemberName[] {
-    const paths = this.#paths.values().filter(({ state }) => state === 'works');
-    return [...new Set(paths.map(({ owner }) => owner)).union(this.#verifiedBefore)].sort();
+    const paths = this.#statusByPath.values().filter(({ state }) => state === 'works');
+    return [...new Set(paths.map(({ owner }) => owner)).union(this.#verifiedBeforeRestart)].sort();
   }
 
   get blockedOwners(): readonly MemberName[] {
-    const blocked = [...this.#owners].filter(([key]) => this.#paths.get(key)?.state === 'blocked');
+    const blocked = [...this.#ownersToTest].filter(
+      ([key]) => this.#statusByPath.get(key)?.state === 'blocked',
+    );
     return [...new Set(blocked.map(([, { name }]) => name))].sort();
   }
 
   /** Whether the tests for some owner keep failing inconclusively: the only target is a gateway, and it does not respond. */
   get isInconclusive(): boolean {
-    const paths = this.#owners.keys().map((key) => this.#paths.get(key));
+    const paths = this.#ownersToTest.keys().map((key) => this.#statusByPath.get(key));
     return paths.some((path) => path?.state === 'untried' && path.failureCount >= MAX_FAILURES);
   }
 
   stateOf(key: string): ConnectivityState {
-    return this.#paths.get(key)?.state ?? 'untried';
+    return this.#statusByPath.get(key)?.state ?? 'untried';
   }
 
   /** Sets the VIP owners to run connectivity tests with. This host must not be among them. */
   update(owners: ReadonlyMap<string, TestedOwner>): void {
-    this.#owners = owners;
+    this.#ownersToTest = owners;
     const now = this.#options.now();
-    if (this.#paths.size > MAX_PATHS)
-      for (const key of this.#paths.keys()) if (!owners.has(key)) this.#paths.delete(key);
-    const initial = { state: 'untried', failureCount: 0, testCount: 0, nextAt: now, retryAt: now } as const;
+    if (this.#statusByPath.size > MAX_STORED_RESULTS)
+      for (const key of this.#statusByPath.keys()) if (!owners.has(key)) this.#statusByPath.delete(key);
+    const initial = {
+      state: 'untried',
+      failureCount: 0,
+      testCount: 0,
+      nextTestAt: now,
+      minRetestAt: now,
+    } as const;
     for (const [key, { name: owner }] of owners)
-      if (!this.#paths.has(key)) this.#paths.set(key, { owner, ...initial });
+      if (!this.#statusByPath.has(key)) this.#statusByPath.set(key, { owner, ...initial });
     this.#armTimer();
   }
 
   /** Repeats all connectivity tests soon, because traffic is about to depend on their results. */
   retry(): void {
-    for (const path of this.#paths.values()) path.nextAt = earliest(path.nextAt, path.retryAt);
+    for (const path of this.#statusByPath.values())
+      path.nextTestAt = earliest(path.nextTestAt, path.minRetestAt);
     this.#armTimer();
   }
 
   close(): void {
-    this.#owners = new Map();
-    this.#timer.close();
+    this.#ownersToTest = new Map();
+    this.#nextTestTimer.close();
   }
 
   #armTimer(): void {
-    if (this.#isRunning) return;
+    if (this.#isTestRunning) return;
     let next = NEVER;
-    for (const owner of this.#owners.keys()) {
-      const { nextAt = NEVER } = this.#paths.get(owner) ?? {};
-      if (nextAt < next) next = nextAt;
+    for (const owner of this.#ownersToTest.keys()) {
+      const { nextTestAt = NEVER } = this.#statusByPath.get(owner) ?? {};
+      if (nextTestAt < next) next = nextTestAt;
     }
-    this.#timer.set(next);
+    this.#nextTestTimer.set(next);
   }
 
-  async #runNext(): Promise<void> {
+  async #runNextTest(): Promise<void> {
     const now = this.#options.now();
-    const due = [...this.#owners].find(([owner]) => (this.#paths.get(owner)?.nextAt ?? NEVER) <= now);
-    if (due === undefined || this.#isRunning) return this.#armTimer();
+    const due = [...this.#ownersToTest].find(
+      ([owner]) => (this.#statusByPath.get(owner)?.nextTestAt ?? NEVER) <= now,
+    );
+    if (due === undefined || this.#isTestRunning) return this.#armTimer();
     const [key, owner] = due;
-    this.#isRunning = true;
+    this.#isTestRunning = true;
     try {
-      this.#recordResult(key, owner.name, await this.#run(key, owner));
+      this.#recordResult(key, owner.name, await this.#runTest(key, owner));
     } finally {
-      this.#isRunning = false;
+      this.#isTestRunning = false;
       this.#armTimer();
     }
   }
 
-  async #run(key: string, owner: TestedOwner): Promise<TestResult> {
+  async #runTest(key: string, owner: TestedOwner): Promise<TestResult> {
     const { localIp, ports, targets } = owner;
-    const { testCount = 0, failureCount = 0 } = this.#paths.get(key) ?? {};
+    const { testCount = 0, failureCount = 0 } = this.#statusByPath.get(key) ?? {};
     const [port, target] = [ports[testCount % ports.length], targets[testCount % targets.length]];
     if (port === undefined) return { failure: 'there are too many hosts', isConclusive: true };
     if (target === undefined)
@@ -144,7 +155,7 @@ export class ConnectivityTests {
   }
 
   #recordResult(key: string, name: MemberName, { failure, isConclusive }: TestResult): void {
-    const path = this.#paths.get(key);
+    const path = this.#statusByPath.get(key);
     if (path === undefined) return;
     const oldState = path.state;
     path.testCount += 1;
@@ -157,10 +168,10 @@ export class ConnectivityTests {
         ? RETEST_INTERVAL_MS
         : Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** path.failureCount);
     const now = this.#options.now();
-    path.nextAt = after(now, delayMs);
-    path.retryAt = after(now, MIN_RETRY_GAP_MS);
+    path.nextTestAt = after(now, delayMs);
+    path.minRetestAt = after(now, MIN_RETEST_GAP_MS);
     if (path.state === oldState) return;
-    this.#verifiedBefore.delete(name);
+    this.#verifiedBeforeRestart.delete(name);
     if (failure !== undefined) this.#options.onFailure(name, failure);
     this.#options.onChange();
   }

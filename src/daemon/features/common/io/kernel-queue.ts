@@ -3,7 +3,7 @@ import { errorText } from '../../../../lib/errors.ts';
 /** Minimum delay between two rule updates. Gossip changes come in bursts: the first is applied at once, and the rest are batched. */
 const MIN_SYNC_GAP_MS = 50;
 /** After a sync, wait this many times its duration. Otherwise membership churn could use all CPU time of a busy host. */
-const DELAY_FACTOR = 3;
+const SYNC_DELAY_FACTOR = 3;
 
 /** Serializes and rate-limits a feature's changes to kernel rules. */
 export class KernelQueue {
@@ -14,7 +14,7 @@ export class KernelQueue {
   /** True from when a rate-limited sync is queued until the delay after it ends. Requests made meanwhile are merged into one later sync. */
   #isThrottled = false;
   #isUrgentSyncQueued = false;
-  #delayTimer: NodeJS.Timeout | undefined;
+  #throttleTimer: NodeJS.Timeout | undefined;
   /** Resolves when all queued work is done. */
   #queueTail: Promise<void> = Promise.resolve();
 
@@ -53,8 +53,8 @@ export class KernelQueue {
     try {
       await this.#sync();
     } finally {
-      const delayMs = Math.max(MIN_SYNC_GAP_MS, DELAY_FACTOR * (performance.now() - startedAt));
-      this.#delayTimer = setTimeout(() => {
+      const delayMs = Math.max(MIN_SYNC_GAP_MS, SYNC_DELAY_FACTOR * (performance.now() - startedAt));
+      this.#throttleTimer = setTimeout(() => {
         this.#isThrottled = false;
         if (this.#isSyncDue) this.schedule();
       }, delayMs).unref();
@@ -71,7 +71,7 @@ export class KernelQueue {
 
   close(): Promise<void> {
     this.#isOpen = false;
-    clearTimeout(this.#delayTimer);
+    clearTimeout(this.#throttleTimer);
     return this.#queueTail;
   }
 }

@@ -54,16 +54,16 @@ export class ConnectionForwarding implements Controller {
   readonly #options: ConnectionForwardingOptions;
   readonly #driver: ConnectionForwardingOptions['driver'];
   readonly #formerHosts: FormerHosts;
-  readonly #paths: ForwardingPaths;
-  #hostView: HostView | undefined;
+  readonly #firewallPaths: ForwardingPaths;
+  #lastHostView: HostView | undefined;
   #isEnabled: boolean;
   #staticVips: StaticAddresses;
   readonly #queue = new KernelQueue(
     () => this.#syncUnlessFailed(),
     (reason) => this.#recordFailure(reason),
   );
-  #problem: string | undefined;
-  #pendingCount: Promise<FlowCounts | undefined> | undefined;
+  #rulesError: string | undefined;
+  #countInProgress: Promise<FlowCounts | undefined> | undefined;
   #forwardedPackets = 0;
   /** Whether active-active is in use. It forwards packets too, so the firewall is tested even with `keep_connections = false`. */
   isSpreading = false;
@@ -76,7 +76,7 @@ export class ConnectionForwarding implements Controller {
     this.#staticVips = staticAddresses(config.addresses);
     this.#driver = driver;
     this.#formerHosts = new FormerHosts(config.host.name as MemberName, (ip) => this.#nicOf(ip));
-    this.#paths = new ForwardingPaths({
+    this.#firewallPaths = new ForwardingPaths({
       ...options,
       onChange: () => {
         this.#formerHosts.invalidateAll();
@@ -99,7 +99,7 @@ export class ConnectionForwarding implements Controller {
   reconfigure(config: Config): void {
     this.#isEnabled = isEnabled(config);
     this.#staticVips = staticAddresses(config.addresses);
-    this.#hostView = undefined;
+    this.#lastHostView = undefined;
     void this.#queue.enqueue(() => this.#sync());
   }
 
@@ -111,7 +111,7 @@ export class ConnectionForwarding implements Controller {
     this.#formerHosts.recordMoves(moves);
     const self = this.#options.config.host.name;
     // A VIP moved to or from this host. Repeat the packet forwarding test, because the firewall may have changed.
-    if (moves.some(({ from, to }) => from === self || to === self)) this.#paths.retry();
+    if (moves.some(({ from, to }) => from === self || to === self)) this.#firewallPaths.retry();
     this.schedule();
   }
 
@@ -129,15 +129,15 @@ export class ConnectionForwarding implements Controller {
   mayForward(vip: Ip): boolean {
     // Schedule a sync, which starts the firewall test if the VIP's subnet has not had one yet.
     this.schedule();
-    return this.#paths.nicOf(vip) !== undefined;
+    return this.#firewallPaths.nicOf(vip) !== undefined;
   }
 
   problems(): readonly string[] {
-    return this.#problem === undefined ? [] : [this.#problem];
+    return this.#rulesError === undefined ? [] : [this.#rulesError];
   }
 
   codedProblems(): readonly Problem[] {
-    const { blockedReason } = this.#paths;
+    const { blockedReason } = this.#firewallPaths;
     return blockedReason === undefined ? [] : [problem('connections-blocked', blockedReason)];
   }
 
@@ -146,10 +146,12 @@ export class ConnectionForwarding implements Controller {
     const election = this.#options.election();
     if (election === undefined || election.swim.members().size < 2) return undefined;
     if (election.ownership.claims().size === 0) return undefined;
-    if (this.#problem !== undefined) return this.#problem;
+    if (this.#rulesError !== undefined) return this.#rulesError;
     const proxy = this.#options.ebpfProxy();
     if (proxy !== undefined) return `${RESET_TEXT}: ${EBPF_RESET_TEXT[proxy]}`;
-    return this.#isEnabled ? this.#paths.blockedReason : `${RESET_TEXT}: [local] keep_connections is false`;
+    return this.#isEnabled
+      ? this.#firewallPaths.blockedReason
+      : `${RESET_TEXT}: [local] keep_connections is false`;
   }
 
   /** The host that serves the connections to `ip` that began before the VIP moved here: its name, or its IP if it is no longer a member. */
@@ -159,17 +161,17 @@ export class ConnectionForwarding implements Controller {
 
   /** Counts the connections that this host serves for other hosts' VIPs, or undefined if unknown. Concurrent calls share one count. */
   connections(): Promise<FlowCounts | undefined> {
-    this.#pendingCount ??= this.#countConnections().finally(() => {
-      this.#pendingCount = undefined;
+    this.#countInProgress ??= this.#countConnections().finally(() => {
+      this.#countInProgress = undefined;
     });
-    return this.#pendingCount;
+    return this.#countInProgress;
   }
 
   async #countConnections(): Promise<FlowCounts | undefined> {
     const servedVips = this.#options.servedVips();
-    if (this.#problem !== undefined || this.#options.ebpfProxy() !== undefined) return undefined;
+    if (this.#rulesError !== undefined || this.#options.ebpfProxy() !== undefined) return undefined;
     // Without working forwarding, conntrack still lists connections that were reset. Assume that other hosts have the same firewall.
-    if ((!this.#isEnabled || this.#paths.blockedReason !== undefined) && servedVips.size === 0)
+    if ((!this.#isEnabled || this.#firewallPaths.blockedReason !== undefined) && servedVips.size === 0)
       return undefined;
     // Sync before counting, so that a VIP that has just moved away, as at the end of a drain, is included.
     await this.#queue.enqueue(() => this.#syncUnlessFailed());
@@ -187,13 +189,13 @@ export class ConnectionForwarding implements Controller {
   async close(): Promise<void> {
     this.#stopPolling();
     await this.#queue.close();
-    this.#paths.close();
+    this.#firewallPaths.close();
     await this.#driver.close();
   }
 
   /** Updates the rules, but not after the kernel rejected them. A retry resends the whole table, so it waits for a timer or reload. */
   async #syncUnlessFailed(): Promise<void> {
-    if (this.#problem === undefined) await this.#sync();
+    if (this.#rulesError === undefined) await this.#sync();
   }
 
   async #sync(): Promise<void> {
@@ -201,14 +203,14 @@ export class ConnectionForwarding implements Controller {
     const election = electionOf();
     if (!this.#isEnabled) {
       this.#formerHosts.forgetProgrammed();
-      this.#problem = undefined;
+      this.#rulesError = undefined;
       await this.#driver.remove();
     }
     // Keep the rules of the previous lbd process until gossip has started.
     if (election === undefined) return;
-    if (host() !== this.#hostView) {
-      this.#hostView = host();
-      this.#paths.hostChanged();
+    if (host() !== this.#lastHostView) {
+      this.#lastHostView = host();
+      this.#firewallPaths.refreshNics();
       this.#formerHosts.invalidateAll();
     }
     const { swim, ownership } = election;
@@ -219,7 +221,7 @@ export class ConnectionForwarding implements Controller {
     const isForwarding =
       (this.#isEnabled || this.isSpreading) && claims.length > 0 && this.#options.ebpfProxy() === undefined;
     const others = [...swim.members().values()].filter(({ name }) => name !== this.#options.config.host.name);
-    this.#paths.update(isForwarding ? others : []);
+    this.#firewallPaths.update(isForwarding ? others : []);
   }
 
   async #applyChanges(): Promise<void> {
@@ -238,19 +240,19 @@ export class ConnectionForwarding implements Controller {
       await nextTurn();
     }
     const failure = await this.#driver.change(removed, [...added.values()]);
-    if (failure === undefined) this.#problem = undefined;
+    if (failure === undefined) this.#rulesError = undefined;
     else this.#recordFailure(failure);
   }
 
   /** Reports that the kernel rejected the forwarding rules. They are sent again within a minute. */
   #recordFailure(reason: string): void {
     this.#formerHosts.forgetProgrammed();
-    if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'connections.not-kept');
-    this.#problem = `${RESET_TEXT}: the kernel rejected the rules that keep them (${reason})`;
+    if (this.#rulesError === undefined) this.#options.logger.warn({ reason }, 'connections.not-kept');
+    this.#rulesError = `${RESET_TEXT}: the kernel rejected the rules that keep them (${reason})`;
   }
 
   async #readCounters(): Promise<void> {
-    if (this.#problem !== undefined) return this.#sync();
+    if (this.#rulesError !== undefined) return this.#sync();
     if (!this.#isEnabled || !this.#formerHosts.isForwarding) return;
     const elements = await this.#driver.elements();
     this.#forwardedPackets += this.#formerHosts.recordCounters(elements, this.#options.now());
@@ -264,7 +266,7 @@ export class ConnectionForwarding implements Controller {
    */
   #nicOf(ip: Ip): IfIndex | undefined {
     if (this.#staticVips.has(ip)) return undefined;
-    return this.#paths.nicOf(ip);
+    return this.#firewallPaths.nicOf(ip);
   }
 }
 

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import type { Config } from '../../../../config/types.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 
-const TCP_LOOSE = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
+const TCP_LOOSE_SYSCTL = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
 
 /**
  * Reports a problem if `nf_conntrack_tcp_loose` is 0. Conntrack then ignores mid-stream TCP packets, so neither lbd nor kube-proxy
@@ -10,12 +10,12 @@ const TCP_LOOSE = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
  */
 export class ConntrackWatch implements Controller {
   readonly problemCode = 'conntrack-strict';
-  readonly #file: string;
+  readonly #sysctlPath: string;
   #canVipsMove: boolean;
 
   /** Tests pass a `file` to replace the sysctl. */
-  constructor(config: Config, file = TCP_LOOSE) {
-    this.#file = file;
+  constructor(config: Config, file = TCP_LOOSE_SYSCTL) {
+    this.#sysctlPath = file;
     this.#canVipsMove = canVipsMove(config);
   }
 
@@ -24,16 +24,16 @@ export class ConntrackWatch implements Controller {
   }
 
   problems(): readonly string[] {
-    if (!this.#canVipsMove || !this.#isStrict()) return [];
+    if (!this.#canVipsMove || !this.#isConntrackStrict()) return [];
     return [
       'connections hang when a layer 2 VIP moves: conntrack does not pick up connections that began on ' +
         'another host (nf_conntrack_tcp_loose is 0)',
     ];
   }
 
-  #isStrict(): boolean {
+  #isConntrackStrict(): boolean {
     try {
-      return readFileSync(this.#file, 'utf8').trim() === '0';
+      return readFileSync(this.#sysctlPath, 'utf8').trim() === '0';
     } catch {
       // The sysctl cannot be read, because the conntrack module is not loaded.
       return false;

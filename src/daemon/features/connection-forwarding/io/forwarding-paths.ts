@@ -29,7 +29,7 @@ type NicSubnet = { readonly key: string; readonly nic: Nic; readonly subnet: Pre
 /** Verifies, for each subnet with layer 2 VIPs, that this host's firewall lets forwarded packets out to other hosts. */
 export class ForwardingPaths {
   readonly #options: ForwardingPathsOptions;
-  readonly #tests: ConnectivityTests;
+  readonly #firewallTests: ConnectivityTests;
   /** The NIC and subnet of each VIP, or undefined if this host has none for it. Cached until the host's NICs change. */
   readonly #subnetByVip = new Map<Ip, NicSubnet | undefined>();
   /** The distinct subnets with layer 2 VIPs, keyed by subnet and NIC name. */
@@ -39,8 +39,8 @@ export class ForwardingPaths {
 
   constructor(options: ForwardingPathsOptions) {
     this.#options = options;
-    this.#tests = new ConnectivityTests({
-      run: (test) => this.#run(test),
+    this.#firewallTests = new ConnectivityTests({
+      run: (test) => this.#runFirewallTest(test),
       onChange: options.onChange,
       onFailure: () => options.logger.warn({ nics: this.#blockedNics() }, 'connections.blocked'),
       now: options.now,
@@ -49,17 +49,17 @@ export class ForwardingPaths {
 
   /** The NIC on which to forward the VIP's packets. Undefined if there is none or the firewall blocks it. A new subnet gets tested. */
   nicOf(vip: Ip): IfIndex | undefined {
-    if (!this.#subnetByVip.has(vip)) this.#locate(vip);
+    if (!this.#subnetByVip.has(vip)) this.#findSubnetOf(vip);
     const nicSubnet = this.#subnetByVip.get(vip);
     return nicSubnet === undefined || this.#isBlocked(nicSubnet) ? undefined : nicSubnet.nic.ifIndex;
   }
 
   /** Looks up the NIC of each subnet again. Call it when this host's NICs may have changed. */
-  hostChanged(): void {
+  refreshNics(): void {
     const subnets = [...this.#subnets.values()];
     this.#subnetByVip.clear();
     this.#subnets.clear();
-    for (const { vip } of subnets) this.#locate(vip);
+    for (const { vip } of subnets) this.#findSubnetOf(vip);
   }
 
   /** Picks one of the other gossip members per subnet as the destination of firewall test packets. An empty list stops the tests. */
@@ -75,12 +75,12 @@ export class ForwardingPaths {
       paths.set(key, { name: host.name, vip, localIp: host.ip, ports: [TEST_PORT], targets });
     }
     this.#testedSubnets = [...this.#subnets].flatMap(([key, tested]) => (paths.has(key) ? [tested] : []));
-    this.#tests.update(paths);
+    this.#firewallTests.update(paths);
   }
 
   /** Repeats the firewall tests soon. Call it when a VIP moves to or from this host. */
   retry(): void {
-    this.#tests.retry();
+    this.#firewallTests.retry();
   }
 
   /** The status message that names the NICs on which the firewall drops forwarded packets. Undefined if there are none. */
@@ -94,10 +94,10 @@ export class ForwardingPaths {
   }
 
   close(): void {
-    this.#tests.close();
+    this.#firewallTests.close();
   }
 
-  #locate(vip: Ip): void {
+  #findSubnetOf(vip: Ip): void {
     const selection = selectNic(vip, this.#options.host());
     const nicSubnet =
       selection.kind === 'nic'
@@ -110,7 +110,7 @@ export class ForwardingPaths {
 
   /** Whether the firewall drops forwarded packets in the subnet. False before the first test, so that existing forwarding continues. */
   #isBlocked({ key }: NicSubnet): boolean {
-    return this.#tests.stateOf(key) === 'blocked';
+    return this.#firewallTests.stateOf(key) === 'blocked';
   }
 
   #blockedNics(): string {
@@ -119,7 +119,7 @@ export class ForwardingPaths {
   }
 
   /** Runs one firewall test, and resolves with the reason if it fails. If the test cannot run, repeats the previous result. */
-  async #run({ vip, target: host, port }: TestConnection): Promise<string | undefined> {
+  async #runFirewallTest({ vip, target: host, port }: TestConnection): Promise<string | undefined> {
     const tested = this.#testedSubnets.find((each) => each.vip === vip);
     if (tested === undefined) return undefined;
     const test = { vip, host, port, nic: tested.nic.name };

@@ -19,7 +19,7 @@ export async function testForwarding(test: PacketTest): Promise<TestOutcome> {
   const netfilter = NetfilterSocket.open();
   try {
     if ((await netfilter.change(packetTestTable(test))) !== undefined) return 'unknown';
-    send(test);
+    sendTestPacket(test);
     const counts: number[] = [];
     await netfilter.query(dumpTestRules(test), (rule) => counts.push(counterOfRule(rule)?.packets ?? 0));
     const [forwarded = 0, passed] = counts;
@@ -31,7 +31,7 @@ export async function testForwarding(test: PacketTest): Promise<TestOutcome> {
 }
 
 /** Sends the test packet. The kernel runs all chains before the call returns. EPERM is expected: the test table drops the packet. */
-function send(test: PacketTest): void {
+function sendTestPacket(test: PacketTest): void {
   const family = familyOf(test.host);
   const socket = new RawSocket(FAMILIES[family].family, SOCK_RAW, IPPROTO_RAW);
   try {

@@ -25,7 +25,7 @@ import { hasProxyApplied, isCacheStale } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
 
 /** Interval for checking the API watches, and for retrying rules that the kernel rejected. */
-const CHECK_EVERY_S = 5;
+const WATCH_CHECK_EVERY_S = 5;
 
 export type DeadNodesOptions = Pick<
   FeatureHost,
@@ -54,7 +54,7 @@ type AvoidedNode = { deletedLevel?: FlowDeletionLevel };
 export class DeadNodes implements Controller {
   readonly problemCode = 'dead-nodes';
   readonly #options: DeadNodesOptions;
-  readonly #states = new NodeStates();
+  readonly #nodeStates = new NodeStates();
   readonly #removedPods = new RemovedPods();
   readonly #ruleQueue = new KernelQueue(
     () => this.#sync(),
@@ -68,11 +68,11 @@ export class DeadNodes implements Controller {
   #stopChecking: () => void = () => {};
   #vips: VipPlan['addresses'] = [];
   /** The nodes whose gossip has stopped and that lbd therefore probes. */
-  #suspects: ReadonlyMap<NodeName, SuspectNode> = new Map();
-  #plan = NO_REDIRECTS;
+  #suspectNodes: ReadonlyMap<NodeName, SuspectNode> = new Map();
+  #redirectPlan = NO_REDIRECTS;
   readonly #avoidedNodes = new Map<NodeName, AvoidedNode>();
   #kernelError: string | undefined;
-  #mayRetry = false;
+  #mayRetryRules = false;
   /** The wall-clock time at which the Service and EndpointSlice watches were last healthy. Undefined before their first lists. */
   #watchesOkAtMs: number | undefined;
   #isCacheOutdated = false;
@@ -85,10 +85,10 @@ export class DeadNodes implements Controller {
   start(): void {
     this.#ruleQueue.open();
     this.#flowDeletionQueue.open();
-    this.#stopChecking = pollEvery(CHECK_EVERY_S, () => {
-      this.#mayRetry = true;
+    this.#stopChecking = pollEvery(WATCH_CHECK_EVERY_S, () => {
+      this.#mayRetryRules = true;
       this.#checkWatches();
-      if (this.#suspects.size > 0) this.schedule();
+      if (this.#suspectNodes.size > 0) this.schedule();
     });
   }
 
@@ -112,7 +112,7 @@ export class DeadNodes implements Controller {
   }
 
   onReachabilityChange(): void {
-    if (this.#suspects.size > 0) this.scheduleNow();
+    if (this.#suspectNodes.size > 0) this.scheduleNow();
   }
 
   isAvoided(node: string | undefined): boolean {
@@ -126,11 +126,15 @@ export class DeadNodes implements Controller {
       : this.#kernelError === undefined
         ? undefined
         : 'refused';
-    return explainDeadNodes(service, this.#blocker ?? failure, this.#plan.outcomes.get(service.key));
+    return explainDeadNodes(
+      service,
+      this.#hostBlocker ?? failure,
+      this.#redirectPlan.outcomes.get(service.key),
+    );
   }
 
   get counts(): DeadNodeCounts {
-    const services = [...this.#plan.outcomes.values()].filter(({ blocker }) => blocker === undefined);
+    const services = [...this.#redirectPlan.outcomes.values()].filter(({ blocker }) => blocker === undefined);
     return {
       nodeCount: this.#avoidedNodes.size,
       serviceCount: services.length,
@@ -164,7 +168,7 @@ export class DeadNodes implements Controller {
     return node === undefined ? [] : [...node.internalIps, ...node.externalIps];
   }
 
-  get #blocker(): HostBlocker | undefined {
+  get #hostBlocker(): HostBlocker | undefined {
     const { currentConfig, observed, ebpfProxy } = this.#options;
     if (currentConfig().ignoresDeadNodes) return 'disabled';
     const links = observed().links.values();
@@ -172,45 +176,45 @@ export class DeadNodes implements Controller {
   }
 
   async #sync(): Promise<void> {
-    const isCurrent = this.#checkWatches();
-    const candidates = await this.#findCandidates();
-    const deadNodes = this.#states.dead;
-    this.#isCacheOutdated = deadNodes.size > 0 && !isCurrent && (await this.#isBehindProxy());
+    const areWatchesOk = this.#checkWatches();
+    const candidates = await this.#findAffectedServices();
+    const deadNodes = this.#nodeStates.dead;
+    this.#isCacheOutdated = deadNodes.size > 0 && !areWatchesOk && (await this.#isCacheBehindProxy());
     const isIdle = deadNodes.size === 0 || this.#isCacheOutdated;
     const plan = isIdle
       ? NO_REDIRECTS
       : await runInSlices(planRedirects(candidates, deadNodes, this.#nodeIps));
-    if (plan.redirects.length > 0 && this.#kernelError !== undefined && !this.#mayRetry) return;
-    const isProgrammed = await areRedirectsEqual(plan.redirects, this.#plan.redirects);
+    if (plan.redirects.length > 0 && this.#kernelError !== undefined && !this.#mayRetryRules) return;
+    const isProgrammed = await areRedirectsEqual(plan.redirects, this.#redirectPlan.redirects);
     const failure = isProgrammed ? undefined : await this.#options.driver.replace(plan.redirects);
     if (failure === undefined) this.#kernelError = undefined;
     else this.#recordFailure(failure);
-    this.#plan = failure === undefined ? plan : NO_REDIRECTS;
-    this.#updateAvoided(deadNodes);
+    this.#redirectPlan = failure === undefined ? plan : NO_REDIRECTS;
+    this.#updateAvoidedNodes(deadNodes);
   }
 
   /** Returns whether the API watches of Services and EndpointSlices are healthy, and records the time if so. */
   #checkWatches(): boolean {
-    const isCurrent = this.#options
+    const areWatchesOk = this.#options
       .watches()
       .filter(({ resource }) => resource === 'services' || resource === 'endpointslices')
       .every(({ synced, error, doubt }) => synced && error === undefined && doubt === undefined);
-    if (isCurrent) this.#watchesOkAtMs = Date.now();
-    return isCurrent;
+    if (areWatchesOk) this.#watchesOkAtMs = Date.now();
+    return areWatchesOk;
   }
 
-  async #isBehindProxy(): Promise<boolean> {
+  async #isCacheBehindProxy(): Promise<boolean> {
     if (this.#watchesOkAtMs === undefined) return true;
     return isCacheStale(this.#watchesOkAtMs, await this.#options.readProxyChangeTime(), Date.now());
   }
 
   /** Finds the Services with pods on nodes whose gossip has stopped. Also starts and stops the probes of those nodes. */
-  async #findCandidates(): Promise<readonly AffectedService[]> {
+  async #findAffectedServices(): Promise<readonly AffectedService[]> {
     const { election, host, nodes, services, endpointSlices, reachability, currentConfig, now } =
       this.#options;
-    const swim = this.#isInCluster && this.#blocker === undefined ? election()?.swim : undefined;
+    const swim = this.#isInCluster && this.#hostBlocker === undefined ? election()?.swim : undefined;
     const suspects = swim
-      ? findSuspectNodes(swim, host(), nodes() ?? new Map(), this.#states.dead)
+      ? findSuspectNodes(swim, host(), nodes() ?? new Map(), this.#nodeStates.dead)
       : new Map();
     const find = (removed: readonly EndpointSlice[]) => {
       const slices = [...endpointSlices().values(), ...removed];
@@ -219,22 +223,22 @@ export class DeadNodes implements Controller {
     };
     const { candidates = [], nodes: withPods = new Set() } = suspects.size === 0 ? {} : await find([]);
     const relevant = this.#removedPods.nodes.union(withPods);
-    this.#suspects = new Map([...suspects].filter(([node]) => relevant.has(node)));
-    reachability.watch('dead nodes', probeTargets(this.#suspects));
-    this.#states.update(this.#suspects, reachability.of, currentConfig().resetsEarly === true, now());
+    this.#suspectNodes = new Map([...suspects].filter(([node]) => relevant.has(node)));
+    reachability.watch('dead nodes', probeTargets(this.#suspectNodes));
+    this.#nodeStates.update(this.#suspectNodes, reachability.of, currentConfig().resetsEarly === true, now());
     const proxyChangedAtMs = this.#removedPods.hasNoRemovedPods
       ? undefined
       : await this.#options.readProxyChangeTime();
     const isGone = (removedAtMs: number) => hasProxyApplied(removedAtMs, proxyChangedAtMs, Date.now());
     const removed = await runInSlices(
-      this.#removedPods.update(candidates, this.#states.dead, isGone, Date.now()),
+      this.#removedPods.update(candidates, this.#nodeStates.dead, isGone, Date.now()),
     );
     return removed.length === 0 ? candidates : (await find(removed)).candidates;
   }
 
-  #updateAvoided(deadNodes: ReadonlySet<NodeName>): void {
+  #updateAvoidedNodes(deadNodes: ReadonlySet<NodeName>): void {
     const { logger } = this.#options;
-    const outcomes = this.#plan.outcomes.values().filter(({ blocker }) => blocker === undefined);
+    const outcomes = this.#redirectPlan.outcomes.values().filter(({ blocker }) => blocker === undefined);
     const avoided = outcomes.flatMap(({ nodes }) => nodes);
     const byNode = Map.groupBy(avoided, (node) => node);
     for (const node of this.#avoidedNodes.keys()) {
@@ -253,24 +257,25 @@ export class DeadNodes implements Controller {
 
   async #deleteDeadFlows(): Promise<void> {
     const { driver, logger } = this.#options;
-    const sweeps = new Map<NodeName, { readonly state: AvoidedNode; readonly sweep: FlowDeletionLevel }>();
+    const deletions = new Map<NodeName, { readonly state: AvoidedNode; readonly level: FlowDeletionLevel }>();
     for (const [node, state] of this.#avoidedNodes) {
-      const sweep = this.#states.deletionLevelOf(node);
-      if (sweep !== undefined && sweep !== state.deletedLevel) sweeps.set(node, { state, sweep });
+      const level = this.#nodeStates.deletionLevelOf(node);
+      if (level !== undefined && level !== state.deletedLevel) deletions.set(node, { state, level });
     }
-    if (sweeps.size === 0) return;
+    if (deletions.size === 0) return;
     // Check again for each flow that its node is still dead, because the node may recover during the conntrack dump.
-    const sweepOf = (node: NodeName) => (this.#avoidedNodes.has(node) ? sweeps.get(node)?.sweep : undefined);
-    const flows = await driver.deleteFlows(flowDeletionFilter(this.#plan.redirects, sweepOf));
-    for (const { state, sweep } of sweeps.values()) state.deletedLevel = sweep;
+    const levelOf = (node: NodeName) =>
+      this.#avoidedNodes.has(node) ? deletions.get(node)?.level : undefined;
+    const flows = await driver.deleteFlows(flowDeletionFilter(this.#redirectPlan.redirects, levelOf));
+    for (const { state, level } of deletions.values()) state.deletedLevel = level;
     this.#deletedFlowCount += flows;
-    if (flows > 0) logger.info({ nodes: [...sweeps.keys()].join(', '), flows }, 'dead-nodes.reset');
+    if (flows > 0) logger.info({ nodes: [...deletions.keys()].join(', '), flows }, 'dead-nodes.reset');
   }
 
   #recordFailure(reason: string): void {
     if (this.#kernelError === undefined) this.#options.logger.warn({ reason }, 'dead-nodes.refused');
     this.#kernelError = reason;
-    this.#mayRetry = false;
+    this.#mayRetryRules = false;
   }
 }
 

@@ -9,7 +9,7 @@ import type { Redirect } from '../redirects.ts';
 import { SynAckSender } from './client-prompter.ts';
 
 /** Maximum number of flows to collect for deletion from one conntrack dump. If there are more, lbd dumps conntrack again. */
-const MAX_FLOWS = 16_384;
+const MAX_FLOWS_PER_DUMP = 16_384;
 
 /** Programs the nftables tables that redirect connections away from dead pods, and deletes the conntrack entries of those pods. */
 export class RedirectDriver {
@@ -31,13 +31,14 @@ export class RedirectDriver {
         const matches: Flow[] = [];
         const failure = await socket.query(DUMP_ALL_ENTRIES, (message) => {
           const flow = decodeFlow(message);
-          if (flow !== undefined && matches.length < MAX_FLOWS && shouldDelete(flow)) matches.push(flow);
+          if (flow !== undefined && matches.length < MAX_FLOWS_PER_DUMP && shouldDelete(flow))
+            matches.push(flow);
         });
         if (failure !== undefined) throw new Error(`conntrack: ${failure}`);
         const deletedBefore = deleted;
         for (const [vip, flows] of Map.groupBy(matches, (flow) => flow.vip))
           deleted += await deleteVipFlows(socket, vip, flows.values().filter(shouldDelete));
-        if (matches.length < MAX_FLOWS || deleted === deletedBefore) return deleted;
+        if (matches.length < MAX_FLOWS_PER_DUMP || deleted === deletedBefore) return deleted;
       }
     } finally {
       await socket.close();
@@ -47,16 +48,16 @@ export class RedirectDriver {
 
 /** Deletes one VIP's flows from conntrack. The next packet then reaches a live pod, which continues a UDP flow and resets TCP. */
 async function deleteVipFlows(socket: NetfilterSocket, vip: Ip, flows: Iterable<Flow>): Promise<number> {
-  const prompter = new SynAckSender(vip);
+  const synAckSender = new SynAckSender(vip);
   let deleted = 0;
   try {
     for (const flow of flows) {
       if ((await socket.query(deleteEntry(familyOf(vip), flow.key), () => {})) !== undefined) continue;
       deleted += 1;
-      if (flow.protocol === IPPROTO_TCP && flow.hasReply) prompter.sendSynAck(flow);
+      if (flow.protocol === IPPROTO_TCP && flow.hasReply) synAckSender.sendSynAck(flow);
     }
     return deleted;
   } finally {
-    prompter.close();
+    synAckSender.close();
   }
 }

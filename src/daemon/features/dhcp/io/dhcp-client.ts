@@ -70,12 +70,12 @@ type LeaseEntry = {
   wanted: WantedLease;
   lease: Lease;
   /** The lease's state as a string, as of the last step of its state machine. It is compared to detect changes. */
-  summary: string;
+  fingerprint: string;
 };
 
 const FRAGMENT_OFFSET = 0x1fff;
 /** Matches IPv4 UDP packets to port 68. Offsets start at the Ethernet header. */
-const DHCP: FrameProtocol<DhcpReply> = {
+const DHCP_PROTOCOL: FrameProtocol<DhcpReply> = {
   name: 'dhcp',
   etherType: ETH_P_IP,
   filter: assemble([
@@ -98,7 +98,7 @@ export class DhcpClient {
   readonly #sockets: Sockets;
   readonly #outbox = new Outbox<Frame>();
   /** The DHCP leases, keyed by client MAC (`chaddr`). Bounded by what `setLeases()` receives. */
-  readonly #entries = new Map<Mac, LeaseEntry>();
+  readonly #leasesByMac = new Map<Mac, LeaseEntry>();
   #watchedNics: ReadonlySet<IfIndex> = new Set();
   readonly #timer = new DeadlineTimer(() => this.#onTimer());
 
@@ -108,7 +108,7 @@ export class DhcpClient {
       options.sockets ??
       new FrameSockets({
         logger: options.logger,
-        protocols: [DHCP],
+        protocols: [DHCP_PROTOCOL],
         onFrame: (ifIndex, reply) => this.#onReply(ifIndex, reply),
       });
   }
@@ -117,19 +117,19 @@ export class DhcpClient {
   setLeases(all: readonly WantedLease[], isUnused: (name: string, ip: Ip) => boolean): void {
     const wanted = new Map(all.map((each) => [each.identity.mac, each]));
     // Release old leases before requesting new ones, because another Service may now have the same address.
-    for (const [mac, entry] of this.#entries) {
+    for (const [mac, entry] of this.#leasesByMac) {
       if (wanted.has(mac)) continue;
-      this.#entries.delete(mac);
+      this.#leasesByMac.delete(mac);
       const { granted } = entry.lease;
       if (granted !== undefined && isUnused(entry.wanted.serviceKey, granted.ip))
         this.#release(entry, granted);
     }
     const now = bootTimeMs();
     for (const [mac, each] of wanted) {
-      const existing = this.#entries.get(mac);
+      const existing = this.#leasesByMac.get(mac);
       if (existing === undefined || isObsolete(existing.lease, existing.wanted.request, each.request)) {
         const lease = initialLease(now);
-        this.#entries.set(mac, { wanted: each, lease, summary: summaryOf(lease, now) });
+        this.#leasesByMac.set(mac, { wanted: each, lease, fingerprint: fingerprintOf(lease, now) });
       } else existing.wanted = each;
     }
     this.#updateSockets();
@@ -137,31 +137,31 @@ export class DhcpClient {
   }
 
   leaseOf(mac: Mac): Lease | undefined {
-    return this.#entries.get(mac)?.lease;
+    return this.#leasesByMac.get(mac)?.lease;
   }
 
   /** Renews a DHCP lease as soon as the rate limit allows, even if it is not due. Call it when the lease's VIP moves to this host. */
-  confirm(mac: Mac): void {
-    const entry = this.#entries.get(mac);
-    if (entry !== undefined) this.#dispatch([entry], { kind: 'moved-here' });
+  renewNow(mac: Mac): void {
+    const entry = this.#leasesByMac.get(mac);
+    if (entry !== undefined) this.#dispatchEvent([entry], { kind: 'moved-here' });
   }
 
   /** Declines the leased address because another machine uses it, and requests a new one. */
   decline(mac: Mac): void {
-    const entry = this.#entries.get(mac);
-    if (entry !== undefined) this.#step(entry, { kind: 'found-taken' });
+    const entry = this.#leasesByMac.get(mac);
+    if (entry !== undefined) this.#stepLease(entry, { kind: 'found-taken' });
     this.#setTimer();
   }
 
   close(): void {
     this.#timer.close();
-    this.#entries.clear();
+    this.#leasesByMac.clear();
     this.#sockets.close();
   }
 
   /** Opens sockets on the NICs of all leases, and on NICs that still have queued releases. */
   #updateSockets(): void {
-    const all = [...this.#outbox.queued, ...this.#entries.values().map(({ wanted }) => wanted)];
+    const all = [...this.#outbox.queued, ...this.#leasesByMac.values().map(({ wanted }) => wanted)];
     const nics = new Map(all.flatMap(({ nic }) => (nic === undefined ? [] : [[nic.ifIndex, nic.mac]])));
     for (const ifIndex of this.#watchedNics) if (!nics.has(ifIndex)) this.#sockets.unwatch(ifIndex);
     for (const [ifIndex, mac] of nics) this.#sockets.watch(ifIndex, mac);
@@ -169,27 +169,29 @@ export class DhcpClient {
   }
 
   #onReply(ifIndex: IfIndex, reply: DhcpReply): void {
-    const entry = this.#entries.get(reply.clientMac);
+    const entry = this.#leasesByMac.get(reply.clientMac);
     if (entry?.lease.xid !== reply.xid || entry.wanted.nic?.ifIndex !== ifIndex) return;
-    this.#dispatch([entry], { kind: 'answered', reply });
+    this.#dispatchEvent([entry], { kind: 'answered', reply });
   }
 
   #onTimer(): void {
     const isWaiting = this.#outbox.queued.length > 0;
-    this.#flush();
+    this.#sendQueued();
     if (isWaiting) this.#updateSockets();
-    const dueFirst = [...this.#entries.values()].sort((left, right) => left.lease.dueAt - right.lease.dueAt);
-    this.#dispatch(dueFirst, { kind: 'time-passed' });
+    const dueFirst = [...this.#leasesByMac.values()].sort(
+      (left, right) => left.lease.dueAt - right.lease.dueAt,
+    );
+    this.#dispatchEvent(dueFirst, { kind: 'time-passed' });
   }
 
-  #dispatch(entries: readonly LeaseEntry[], event: LeaseEvent): void {
-    const changed = entries.filter((entry) => this.#step(entry, event));
+  #dispatchEvent(entries: readonly LeaseEntry[], event: LeaseEvent): void {
+    const changed = entries.filter((entry) => this.#stepLease(entry, event));
     this.#setTimer();
     if (changed.length > 0) this.#options.onChange();
   }
 
   /** Feeds an event to one lease's state machine. Returns true if that changed anything that status or allocation depends on. */
-  #step(entry: LeaseEntry, event: LeaseEvent): boolean {
+  #stepLease(entry: LeaseEntry, event: LeaseEvent): boolean {
     const { request, isUsable, recordedLease } = entry.wanted;
     const now = bootTimeMs();
     const context = { now, random: this.#options.random, request, isUsable, recordedLease };
@@ -197,21 +199,21 @@ export class DhcpClient {
     const isRateLimited = event.kind === 'time-passed' && !this.#outbox.hasRoom(now);
     const { lease, send } = isRateLimited ? { lease: entry.lease } : stepLease(entry.lease, event, context);
     if (send !== undefined) this.#send(entry, send);
-    this.#log(entry.wanted, entry.lease, lease);
+    this.#logLeaseChange(entry.wanted, entry.lease, lease);
     entry.lease = lease;
-    const summary = summaryOf(lease, now);
-    const hasChanged = summary !== entry.summary;
-    entry.summary = summary;
+    const fingerprint = fingerprintOf(lease, now);
+    const hasChanged = fingerprint !== entry.fingerprint;
+    entry.fingerprint = fingerprint;
     return hasChanged;
   }
 
   #send({ wanted: { nic, identity } }: LeaseEntry, message: DhcpRequest): void {
     if (nic !== undefined) this.#outbox.add({ nic, bytes: encodeDhcp(nic.mac, identity, message) });
-    this.#flush();
+    this.#sendQueued();
   }
 
   /** Sends as many queued frames as the rate limit allows. A frame that fails to send is dropped, because DHCP retransmits. */
-  #flush(): void {
+  #sendQueued(): void {
     for (const { nic, bytes } of this.#outbox.takeDue(bootTimeMs())) this.#sockets.send(nic.ifIndex, [bytes]);
   }
 
@@ -220,7 +222,7 @@ export class DhcpClient {
     this.#options.logger.info({ service: entry.wanted.serviceKey, address: ip, server }, 'dhcp.released');
   }
 
-  #log(
+  #logLeaseChange(
     { serviceKey: service, request }: WantedLease,
     previous: Lease,
     { granted, refusalCount, timeoutCount, offeredIp }: Lease,
@@ -241,7 +243,7 @@ export class DhcpClient {
     const now = bootTimeMs();
     const { readyAt, queued } = this.#outbox;
     let deadline = queued.length > 0 ? readyAt : NEVER;
-    for (const { lease } of this.#entries.values()) {
+    for (const { lease } of this.#leasesByMac.values()) {
       const until = lease.granted?.expiresAt ?? NEVER;
       deadline = earliest(deadline, latest(lease.dueAt, readyAt), until > now ? until : NEVER);
     }
@@ -249,7 +251,7 @@ export class DhcpClient {
   }
 }
 
-function summaryOf({ granted, refusalCount, timeoutCount, offeredIp }: Lease, now: Instant): string {
+function fingerprintOf({ granted, refusalCount, timeoutCount, offeredIp }: Lease, now: Instant): string {
   const isExpired = granted !== undefined && granted.expiresAt <= now;
   return [granted?.ip, granted?.server, isExpired, refusalCount > 0, timeoutCount > 0, offeredIp].join();
 }

@@ -50,7 +50,7 @@ export class LeaseController implements Controller {
   #config: PoolsConfig;
   #plan: LeasePlan | undefined;
   /** Each Service's DHCP MAC and host name. Covers all leases, so that all hosts choose the same names. Needs the cluster UID. */
-  #identities: ReadonlyMap<ServiceKey, DhcpIdentity> = new Map();
+  #dhcpIdentities: ReadonlyMap<ServiceKey, DhcpIdentity> = new Map();
   /** The DHCP leases that this host requests and renews, by Service. */
   #activeLeases: ReadonlyMap<ServiceKey, ActiveLease> = new Map();
 
@@ -78,7 +78,7 @@ export class LeaseController implements Controller {
     this.#plan = plan;
     const uid = cluster.clusterUid();
     const services = plan.leases.map(({ service }) => service);
-    this.#identities = uid === undefined ? new Map() : leaseIdentities(uid, services);
+    this.#dhcpIdentities = uid === undefined ? new Map() : leaseIdentities(uid, services);
     this.#maintainLeases(plan);
     for (const active of this.#activeLeases.values())
       if (this.#isLeasedIpInUse(active)) this.#client.decline(active.identity.mac);
@@ -90,14 +90,14 @@ export class LeaseController implements Controller {
     if (this.#plan === undefined || lease === undefined) return;
     this.#maintainLeases(this.#plan);
     const active = this.#activeLeases.get(lease.service);
-    if (active !== undefined && this.#options.isHeld(ip)) this.#client.confirm(active.identity.mac);
+    if (active !== undefined && this.#options.isHeld(ip)) this.#client.renewNow(active.identity.mac);
   }
 
   #maintainLeases(plan: LeasePlan): void {
     const { cluster, isHeld } = this.#options;
     const isAllocator = cluster.mayAllocate();
     const active = plan.leases.flatMap((lease): readonly ActiveLease[] => {
-      const identity = this.#identities.get(lease.service);
+      const identity = this.#dhcpIdentities.get(lease.service);
       if (identity === undefined) return [];
       const { ip } = lease.request;
       if (!isAllocator && (ip === undefined || !isHeld(ip))) return [];
@@ -113,7 +113,7 @@ export class LeaseController implements Controller {
         ...lease,
         serviceKey: lease.service,
         recordedLease: () => recordedSource(cluster.services().get(lease.service)).lease,
-        isUsable: (ip) => this.#isUsable(ip, lease),
+        isUsable: (ip) => this.#isOfferUsable(ip, lease),
       })),
       (service, ip) => mayRelease && !this.#serviceHasVip(service, ip),
     );
@@ -122,18 +122,18 @@ export class LeaseController implements Controller {
   /** The DHCP servers that granted the leases which this host maintains. */
   servers(): ReadonlySet<Ip> {
     return new Set(
-      [...this.#activeLeases.keys()].flatMap((service) => this.#stateOf(service)?.granted?.server ?? []),
+      [...this.#activeLeases.keys()].flatMap((service) => this.#leaseStateOf(service)?.granted?.server ?? []),
     );
   }
 
   /** The DHCP lease that a server last confirmed to this host. Returns the same object until the next renewal. */
   leaseOf(service: ServiceKey): RecordedLease | undefined {
-    return this.#stateOf(service)?.granted;
+    return this.#leaseStateOf(service)?.granted;
   }
 
   /** The address that a server granted to the Service, unless another machine turned out to use it. */
   grantedIpsOf(service: ServiceKey): readonly Ip[] {
-    const grantedIp = this.#stateOf(service)?.granted?.ip;
+    const grantedIp = this.#leaseStateOf(service)?.granted?.ip;
     const active = this.#activeLeases.get(service);
     return grantedIp === undefined || active === undefined || this.#isLeasedIpInUse(active)
       ? []
@@ -144,7 +144,7 @@ export class LeaseController implements Controller {
   renumberings(): Renumberings {
     return new Map(
       [...this.#activeLeases.values()].flatMap((active) => {
-        const renumbering = renumberingOf(active, this.#stateOf(active.service)?.granted?.ip);
+        const renumbering = renumberingOf(active, this.#leaseStateOf(active.service)?.granted?.ip);
         return renumbering === undefined ? [] : [[active.service, renumbering] as const];
       }),
     );
@@ -155,7 +155,7 @@ export class LeaseController implements Controller {
     const lostVips = new Set(this.#plan?.formerVips);
     const now = bootTimeMs();
     for (const { service, request } of this.#activeLeases.values()) {
-      const lease = this.#stateOf(service);
+      const lease = this.#leaseStateOf(service);
       if (request.ip !== undefined && lease !== undefined && isLeaseLost(lease, request.ip, now))
         lostVips.add(request.ip);
     }
@@ -173,10 +173,10 @@ export class LeaseController implements Controller {
 
   /** The Service's DHCP identity, lease and problem, for `lbctl explain`. Undefined for a Service that does not use DHCP. */
   explain(service: ServiceKey): ServiceLease | undefined {
-    const identity = this.#identities.get(service);
+    const identity = this.#dhcpIdentities.get(service);
     if (identity === undefined) return undefined;
     const active = this.#activeLeases.get(service);
-    const granted = this.#stateOf(service)?.granted;
+    const granted = this.#leaseStateOf(service)?.granted;
     const problemText = active && this.#problemOf(active);
     return {
       ...identity,
@@ -207,7 +207,7 @@ export class LeaseController implements Controller {
     this.#client.close();
   }
 
-  #stateOf(service: ServiceKey): Lease | undefined {
+  #leaseStateOf(service: ServiceKey): Lease | undefined {
     const active = this.#activeLeases.get(service);
     return active && this.#client.leaseOf(active.identity.mac);
   }
@@ -221,13 +221,13 @@ export class LeaseController implements Controller {
   }
 
   #isLeasedIpInUse(active: ActiveLease): boolean {
-    const grantedIp = this.#stateOf(active.service)?.granted?.ip;
+    const grantedIp = this.#leaseStateOf(active.service)?.granted?.ip;
     return grantedIp !== undefined && this.#isUsedElsewhere(grantedIp, active);
   }
 
   #problemOf({ service, pool, nic, request }: ActiveLease): string | undefined {
     if (nic === undefined) return `no NIC of this host is up in the subnet of pool "${pool}"`;
-    const lease = this.#stateOf(service);
+    const lease = this.#leaseStateOf(service);
     if (lease === undefined) return undefined;
     const { granted, timeoutCount, refusalCount, offeredIp, ignoredServer } = lease;
     const ip = granted?.ip ?? request.ip;
@@ -248,7 +248,7 @@ export class LeaseController implements Controller {
     return nicOfPool(this.#config.pools.find(({ name }) => name === pool)?.ranges ?? [], host);
   }
 
-  #isUsable(ip: Ip, lease: PlannedLease): boolean {
+  #isOfferUsable(ip: Ip, lease: PlannedLease): boolean {
     const leasePool = this.#config.pools.find(({ name }) => name === lease.pool);
     return leasePool !== undefined && poolContains(leasePool, ip) && !this.#isUsedElsewhere(ip, lease);
   }

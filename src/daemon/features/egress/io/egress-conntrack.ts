@@ -111,19 +111,19 @@ export function portUsageOf(servers: ReadonlyMap<Ip, CountsByServer>): PortUsage
   const addresses = new Map<Ip, VipPortUsage>();
   let total = 0;
   for (const [address, byServer] of servers) {
-    const use = { peak: 0, server: '', blocks: new Map<number, number>() };
+    const usage = { peak: 0, server: '', blocks: new Map<number, number>() };
     for (const [key, counts] of byServer) {
       const sum = Iterator.from(counts.values()).reduce((left, right) => left + right, 0);
       total += sum;
-      if (sum > use.peak) [use.peak, use.server] = [sum, key.split(' ', 1).join()];
+      if (sum > usage.peak) [usage.peak, usage.server] = [sum, key.split(' ', 1).join()];
       for (const [block, count] of counts) {
         blocks.set(block, { total: (blocks.get(block)?.total ?? 0) + count });
-        use.blocks.set(block, Math.max(use.blocks.get(block) ?? 0, count));
+        usage.blocks.set(block, Math.max(usage.blocks.get(block) ?? 0, count));
       }
     }
-    if (use.peak > 0) addresses.set(address, use);
+    if (usage.peak > 0) addresses.set(address, usage);
   }
-  const peak = addresses.values().reduce((highest, use) => Math.max(highest, use.peak), 0);
+  const peak = addresses.values().reduce((highest, usage) => Math.max(highest, usage.peak), 0);
   return { total, peak, blocks, addresses };
 }
 

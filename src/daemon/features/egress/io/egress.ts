@@ -97,7 +97,7 @@ const COUNT_EVERY_S = 10;
 /** Warn when the connections to one server use this fraction of the available ports. */
 const PORT_WARNING_RATIO = 3 / 4;
 
-const NO_USE: PortUsage = { total: 0, peak: 0, blocks: new Map(), addresses: new Map() };
+const NO_PORT_USAGE: PortUsage = { total: 0, peak: 0, blocks: new Map(), addresses: new Map() };
 const NO_BLOCKS = { activeBlocks: [], blocksByVip: new Map() };
 
 export type EgressOptions = {
@@ -116,12 +116,12 @@ export type EgressOptions = {
   readonly ebpfProxy: () => EbpfProxy | undefined;
   readonly peers: Pick<Peers, 'watchHosts' | 'isReachable'>;
   /** Claims or releases a SNAT port range. Hosts agree on the owners of these ranges with the same election as for VIPs. */
-  readonly submitBlockOrder: (submitBlockOrder: BlockCommand) => void;
+  readonly submitBlockOrder: (command: BlockCommand) => void;
   /** Gossips this host's metadata again. Called when the egress state in it (`advertised`) changes. */
   readonly gossipMeta: () => void;
   readonly runTestConnection: ConnectivityTestsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'readInherited' | 'update' | 'remove' | 'close'>;
-  readonly resetMisaddressed: typeof resetWrongSourceFlows;
+  readonly resetWrongSourceFlows: typeof resetWrongSourceFlows;
   readonly resetVipFlows: typeof resetVipFlows;
   readonly countEgressFlows: typeof countEgressFlows;
   readonly event: (note: EventNote) => void;
@@ -132,13 +132,13 @@ export type EgressOptions = {
 /** The egress controller: programs the kernel so that pods use their Service's VIP as source IP, and replies reach their host. */
 export class Egress implements Controller {
   readonly #options: EgressOptions;
-  readonly #blocks: PortBlocks;
-  readonly #tests: ConnectivityTests;
+  readonly #portBlocks: PortBlocks;
+  readonly #connectivityTests: ConnectivityTests;
   readonly #queue = new KernelQueue(
     () => this.#sync(),
     (reason) => this.#recordFailure(reason),
   );
-  readonly #timer = new DeadlineTimer(() => this.schedule());
+  readonly #syncTimer = new DeadlineTimer(() => this.schedule());
   #stopCounting: () => void = () => {};
   #config: Config;
   #plan: VipPlan | undefined;
@@ -149,33 +149,33 @@ export class Egress implements Controller {
   /** The pairs of egress IP and outgoing NIC for which the kernel has SNAT entries. */
   #egressIpNics: ReadonlySet<string> = new Set();
   /** When the pods' nftables entries were last renewed. The kernel expires them after `POD_TIMEOUT_MS`. */
-  #renewedAt: Instant = NEVER;
-  #graceEndsAt: Instant = NEVER;
+  #podsRenewedAt: Instant = NEVER;
+  #restartGraceEndsAt: Instant = NEVER;
   readonly #addresses = new EgressAddresses(OWNER_EXPIRY_MS);
-  #refused: ReadonlyMap<ServiceKey, EgressRefusal> = new Map();
+  #refusals: ReadonlyMap<ServiceKey, EgressRefusal> = new Map();
   /** The pods, cluster networks and next hops that the previous lbd process left in the kernel's egress tables. */
-  #inherited: InheritedEgress = { pods: [], inside: [], hosts: [] };
-  #networks: readonly Prefix[] | undefined;
+  #inheritedRules: InheritedEgress = { pods: [], inside: [], replyHops: [] };
+  #cachedNetworks: readonly Prefix[] | undefined;
   /** True while this host may still have egress rules or own SNAT port ranges. Both must be removed if `[egress]` is disabled. */
   #needsCleanup = true;
   /** The egress IPs of the whole cluster, as last programmed. */
   #egressIps: Pick<PortBlockInputs, 'addresses' | 'ipsByNamespace'> = { addresses: [] };
   #nodePods: NodePods = 'unknown';
-  #hasRules = false;
+  #hasProgrammedRules = false;
   /** The SNAT port range owners and egress IPs in this host's rules, as strings. Their hashes are gossiped to acknowledge them. */
   #ackTexts: readonly string[] = [];
-  #lastAdvertised = '';
-  #portUse: PortUsage & { readonly countedAt?: Instant } = NO_USE;
+  #lastGossipedJson = '';
+  #portUsage: PortUsage & { readonly countedAt?: Instant } = NO_PORT_USAGE;
   /** The SNAT port ranges that this host's pods currently use, overall and per egress IP. */
-  #decision: Pick<EgressDecision, 'activeBlocks' | 'blocksByVip'> = NO_BLOCKS;
-  #shortages: readonly PortShortage[] = [];
-  #problem: string | undefined;
+  #blocksInUse: Pick<EgressDecision, 'activeBlocks' | 'blocksByVip'> = NO_BLOCKS;
+  #portShortages: readonly PortShortage[] = [];
+  #kernelError: string | undefined;
 
   constructor(options: EgressOptions) {
     this.#options = options;
     this.#config = options.config;
-    this.#blocks = new PortBlocks(this.#self);
-    this.#tests = new ConnectivityTests({
+    this.#portBlocks = new PortBlocks(this.#self);
+    this.#connectivityTests = new ConnectivityTests({
       run: options.runTestConnection,
       onChange: () => this.schedule(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'egress.blocked'),
@@ -187,7 +187,7 @@ export class Egress implements Controller {
   get advertised(): EgressState | undefined {
     if (this.#config.egress === undefined) return undefined;
     // Omit Services that are refused for lack of a selector, because every host can see that for itself.
-    const refused = [...this.#refused].flatMap(([service, { why }]) =>
+    const refused = [...this.#refusals].flatMap(([service, { why }]) =>
       why === 'no-selector' ? [] : [service],
     );
     return { ackedTexts: this.#ackTexts, refused: refused.sort(), hasEgressPods: this.podCount > 0 };
@@ -195,30 +195,32 @@ export class Egress implements Controller {
 
   /** For each Service whose pods on this host do not use its egress IP, the reason. */
   get refused(): ReadonlyMap<ServiceKey, EgressRefusal> {
-    return this.#refused;
+    return this.#refusals;
   }
 
   /** Whether to keep a dead member in the member list. Its pods' connections continue without lbd, so their replies still need forwarding. */
   mustKeepMember(host: MemberName): boolean {
-    return this.#config.egress !== undefined && this.#addresses.size > 0 && this.#blocks.isLiveOwner(host);
+    return (
+      this.#config.egress !== undefined && this.#addresses.size > 0 && this.#portBlocks.isLiveOwner(host)
+    );
   }
 
   /** The number of local pods that use an egress IP. */
   get podCount(): number {
-    return this.#problem === undefined ? this.#podVips.size : 0;
+    return this.#kernelError === undefined ? this.#podVips.size : 0;
   }
 
   get portUse(): PortUsage {
-    return this.#portUse;
+    return this.#portUsage;
   }
 
   /** The number of source ports for new connections, which is the connection limit per destination IP and port. */
   get portCount(): number {
-    return this.#decision.activeBlocks.length * PORTS_PER_BLOCK;
+    return this.#blocksInUse.activeBlocks.length * PORTS_PER_BLOCK;
   }
 
   get portShortages(): readonly PortShortage[] {
-    return this.#shortages;
+    return this.#portShortages;
   }
 
   /** Whether `ip` is an egress IP and this host has had no egress rules since boot. If it owned the VIP, it would reset pods' connections. */
@@ -226,9 +228,9 @@ export class Egress implements Controller {
     const { driver, services } = this.#options;
     if (
       this.#config.egress === undefined ||
-      this.#hasRules ||
+      this.#hasProgrammedRules ||
       driver.hasEarlierRules ||
-      this.#problem !== undefined
+      this.#kernelError !== undefined
     )
       return false;
     const users = this.#plan?.addresses.find((address) => address.ip === ip)?.services;
@@ -256,7 +258,7 @@ export class Egress implements Controller {
       compat: kubernetes.compat,
       slices: this.#options.endpointSlices().values(),
       members: election === undefined ? [] : liveMembers(election),
-      thisHost: { node: host.node, isEnabled, refused: this.#refused, ackedTexts: this.#ackTexts },
+      thisHost: { node: host.node, isEnabled, refused: this.#refusals, ackedTexts: this.#ackTexts },
       ownAddresses: this.#options.host().ownAddresses,
       isAllowed: allowedNamespaces(egress),
       ...this.#egressIps,
@@ -266,25 +268,28 @@ export class Egress implements Controller {
   /** Adopts the rules of the previous lbd process, or removes them if `[egress]` is now disabled. */
   async start(): Promise<void> {
     const { driver, now } = this.#options;
-    this.#inherited = await driver.readInherited().catch(() => this.#inherited);
-    this.#podVips = new Map(this.#inherited.pods.map(({ pod, address }) => [pod, address]));
+    this.#inheritedRules = await driver.readInherited().catch(() => this.#inheritedRules);
+    this.#podVips = new Map(this.#inheritedRules.pods.map(({ pod, address }) => [pod, address]));
     this.#servicesByVip = new Map(this.#podVips.values().map((ip) => [ip, []]));
-    this.#graceEndsAt = after(now(), RESTART_GRACE_MS);
-    this.#addresses.allowUntil(this.#podVips.values(), this.#graceEndsAt);
+    this.#restartGraceEndsAt = after(now(), RESTART_GRACE_MS);
+    this.#addresses.allowUntil(this.#podVips.values(), this.#restartGraceEndsAt);
     this.#queue.open();
     this.schedule();
-    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#queue.enqueue(() => this.#countPortUse()));
+    this.#stopCounting = pollEvery(
+      COUNT_EVERY_S,
+      () => void this.#queue.enqueue(() => this.#countPortUsage()),
+    );
   }
 
   reconfigure(config: Config): void {
     this.#config = config;
-    this.#networks = undefined;
+    this.#cachedNetworks = undefined;
     this.schedule();
   }
 
   apply(plan: VipPlan): void {
     this.#plan = plan;
-    this.#networks = undefined;
+    this.#cachedNetworks = undefined;
     this.schedule();
   }
 
@@ -298,8 +303,8 @@ export class Egress implements Controller {
   }
 
   async close(): Promise<void> {
-    this.#tests.close();
-    this.#timer.close();
+    this.#connectivityTests.close();
+    this.#syncTimer.close();
     this.#stopCounting();
     await this.#queue.close();
     await this.#options.driver.close();
@@ -323,7 +328,7 @@ export class Egress implements Controller {
       allowedNamespaces(egress),
     );
     if (gossip === undefined) {
-      this.#refuse(this.#findPods(plan, requesting, [], []).pods, { why: 'no-gossip' });
+      this.#refusePods(this.#findPods(plan, requesting, [], []).pods, { why: 'no-gossip' });
       this.#podVips = new Map();
       return;
     }
@@ -334,10 +339,11 @@ export class Egress implements Controller {
       // Right after boot, program the forwarding of replies early, because this host may acquire a VIP as soon as the startup wait ends.
       if (!driver.hasEarlierRules && this.#ackTexts.length === 0)
         await this.#forwardRepliesOnly(election, plan, requesting);
-      return this.#timer.set(after(now(), STARTUP_POLL_MS));
+      return this.#syncTimer.set(after(now(), STARTUP_POLL_MS));
     }
-    if (!plan.areServicesListed || !endpointsSynced()) this.#graceEndsAt = after(now(), RESTART_GRACE_MS);
-    await this.#apply(election, plan, requesting);
+    if (!plan.areServicesListed || !endpointsSynced())
+      this.#restartGraceEndsAt = after(now(), RESTART_GRACE_MS);
+    await this.#updateRules(election, plan, requesting);
   }
 
   /** Programs only the forwarding of replies to other hosts' pods. Local pods still use the node's IP. */
@@ -356,14 +362,14 @@ export class Egress implements Controller {
       [],
       POD_TIMEOUT_MS,
     );
-    if (failure === undefined) this.#hasRules = true;
+    if (failure === undefined) this.#hasProgrammedRules = true;
     else this.#recordFailure(failure);
   }
 
   #neighbours({ swim, ownership }: Election): readonly EgressNeighbour[] {
     const host = this.#options.host();
     const neighbours = egressNeighbours(swim.members().values(), this.#self, host, segmentsOf);
-    return withInheritedHosts(neighbours, blockOwners(ownership.claims()), this.#inherited.hosts);
+    return withInheritedHosts(neighbours, blockOwners(ownership.claims()), this.#inheritedRules.replyHops);
   }
 
   #pathsOf(neighbours: readonly EgressNeighbour[]): ReadonlyMap<Ip, EgressPath> {
@@ -377,15 +383,15 @@ export class Egress implements Controller {
     election: Election,
     neighbours: readonly EgressNeighbour[],
     paths: ReadonlyMap<Ip, EgressPath>,
-  ): Pick<EgressRules, 'addresses' | 'hosts' | 'excluded'> {
+  ): Pick<EgressRules, 'addresses' | 'replyHops' | 'excludedBlocks'> {
     return {
       addresses: [...paths].flatMap(([ip, { replyNics }]) => replyNics.map((ifIndex) => ({ ip, ifIndex }))),
-      hosts: hostsOfBlocks(blockOwners(election.ownership.claims()), neighbours),
-      excluded: blocksOfServices(this.#addresses.all, this.#options.services()),
+      replyHops: hostsOfBlocks(blockOwners(election.ownership.claims()), neighbours),
+      excludedBlocks: blocksOfServices(this.#addresses.all, this.#options.services()),
     };
   }
 
-  async #apply(election: Election, plan: VipPlan, requesting: readonly EgressService[]): Promise<void> {
+  async #updateRules(election: Election, plan: VipPlan, requesting: readonly EgressService[]): Promise<void> {
     const { host, driver, now, ebpfProxy } = this.#options;
     const claims = election.ownership.claims();
     const neighbours = this.#neighbours(election);
@@ -393,35 +399,35 @@ export class Egress implements Controller {
     const egressIps = { addresses, ipsByNamespace: egressIpsByNamespace(requesting) };
     // No egress IP is known, but the Services have not been listed yet. Keep the previous process's rules.
     if (this.#addresses.size === 0 && !plan.areServicesListed) return;
-    if (this.#networks === undefined && this.#addresses.size > 0)
-      this.#networks = this.#clusterNetworks(plan, neighbours);
-    const networks = this.#networks ?? [];
+    if (this.#cachedNetworks === undefined && this.#addresses.size > 0)
+      this.#cachedNetworks = this.#clusterNetworks(plan, neighbours);
+    const networks = this.#cachedNetworks ?? [];
     const candidates = this.#findPods(plan, requesting, networks, neighbours);
     const paths = this.#pathsOf(neighbours);
     const replyRules = this.#replyRules(election, neighbours, paths);
-    const { excluded } = replyRules;
-    this.#updateBlocks(election, egressIps, neighbours, candidates, { paths, excludedBlocks: excluded });
+    const { excludedBlocks } = replyRules;
+    this.#updateBlocks(election, egressIps, neighbours, candidates, { paths, excludedBlocks });
     const ownerOf = (ip: Ip): MemberName | undefined => {
       const owner = claims.get(ip)?.owner;
       return owner === this.#self ? undefined : owner;
     };
-    const testInputs = { paths, blocks: this.#blocks, excludedBlocks: excluded };
+    const testInputs = { paths, blocks: this.#portBlocks, excludedBlocks };
     const toTest = ownersToTest(candidates, testInputs, ownerOf, neighbours, host());
-    this.#tests.update(toTest);
+    this.#connectivityTests.update(toTest);
     const { ownClaims } = election.ownership.inspect();
     const ownVips = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
     const conflicted = new Set(ownVips.filter((ip) => ownClaims.stateOnHost(ip) === 'conflict'));
     const ownerReportsConflict = (address: PlannedVip): boolean => {
-      const tag = neighbours.find(({ name }) => name === ownerOf(address.ip))?.egressState;
-      return tag !== undefined && reportsConflict(address, tag.hasAcked);
+      const ownerState = neighbours.find(({ name }) => name === ownerOf(address.ip))?.egressState;
+      return ownerState !== undefined && reportsConflict(address, ownerState.hasAcked);
     };
     const decision = decideEgress(candidates, {
       paths,
       proxy: ebpfProxy(),
-      blocks: this.#blocks,
+      blocks: this.#portBlocks,
       wasUsedBeforeRestart: (ip) =>
-        now() < this.#graceEndsAt && this.#podVips.values().some((each) => each === ip),
-      excludedBlocks: excluded,
+        now() < this.#restartGraceEndsAt && this.#podVips.values().some((each) => each === ip),
+      excludedBlocks,
       pathRefusal: (address) => {
         if (conflicted.has(address.ip) || ownerReportsConflict(address)) return { why: 'taken' };
         if (isUnowned(address, election)) return this.#addresses.unownedRefusal(address.ip, now());
@@ -436,11 +442,11 @@ export class Egress implements Controller {
       ...ackTexts(claims, addresses, egressIps.ipsByNamespace),
       ...conflictTexts(conflictedVips),
     ];
-    const detours = detoursOf(decision, this.#portUse.addresses);
-    const rules = { ownBlocks: this.#blocks.own, activeBlocks, detours, inside: networks, ...replyRules };
+    const detours = detoursOf(decision, this.#portUsage.addresses);
+    const rules = { ownBlocks: this.#portBlocks.own, activeBlocks, detours, inside: networks, ...replyRules };
     const snatPods = snatPodsOf(pods, paths);
     // Before the first update, read the pod entries again: those of the previous lbd process may have expired since startup.
-    if (this.#renewedAt === NEVER && snatPods.length > 0)
+    if (this.#podsRenewedAt === NEVER && snatPods.length > 0)
       this.#egressIpNics = new Set(
         (await driver.readInherited().catch(() => undefined))?.pods.map(egressIpNicKey),
       );
@@ -452,17 +458,17 @@ export class Egress implements Controller {
         : await driver.update(rules, snatPods, POD_TIMEOUT_MS);
     if (failure !== undefined) {
       this.#recordFailure(failure);
-      return this.#refuse(candidates.pods, { why: 'kernel' });
+      return this.#refusePods(candidates.pods, { why: 'kernel' });
     }
-    this.#problem = undefined;
-    this.#hasRules = true;
+    this.#kernelError = undefined;
+    this.#hasProgrammedRules = true;
     this.#egressIps = egressIps;
     this.#ackTexts = ackedTexts;
-    this.#refused = refused;
-    this.#decision = decision;
+    this.#refusals = refused;
+    this.#blocksInUse = decision;
     // If the kernel expired the pod entries, pods may have opened connections with the node's IP.
-    const haveExpired = after(this.#renewedAt, POD_TIMEOUT_MS) <= renewedAt;
-    this.#renewedAt = renewedAt;
+    const haveExpired = after(this.#podsRenewedAt, POD_TIMEOUT_MS) <= renewedAt;
+    this.#podsRenewedAt = renewedAt;
     const isNew = (entry: SnatPod): boolean =>
       haveExpired ||
       this.#podVips.get(entry.pod) !== entry.address ||
@@ -470,18 +476,18 @@ export class Egress implements Controller {
     const added = new Map(snatPods.filter(isNew).map(({ pod, address }) => [pod, address]));
     this.#podVips = pods;
     this.#egressIpNics = new Set(snatPods.map(egressIpNicKey));
-    this.#advertise();
+    this.#gossipIfChanged();
     // Also set the timer if this host has no egress pods but owns SNAT port ranges, so that unused ranges get released.
-    const isDue = pods.size > 0 || this.#blocks.own.length > 0 || conflicted.size > 0;
+    const isDue = pods.size > 0 || this.#portBlocks.own.length > 0 || conflicted.size > 0;
     const renewal = isDue ? after(now(), POD_TIMEOUT_MS / RENEWALS_PER_TIMEOUT) : NEVER;
-    this.#timer.set(earliest(renewal, this.#addresses.deadline(now())));
+    this.#syncTimer.set(earliest(renewal, this.#addresses.deadline(now())));
     if (plan.areServicesListed) await this.#resetLostVips(plan);
     if (added.size === 0) return;
     // Do not reset connections whose source is any Service's VIP, even if that Service stopped requesting egress before lbd started.
-    const served = new Set(plan.addresses.map(({ ip }) => ip));
+    const serviceVips = new Set(plan.addresses.map(({ ip }) => ip));
     // Reset the connections that a pod opened before its SNAT entry existed. They would otherwise keep the node's IP forever.
-    const resetCount = await this.#options.resetMisaddressed(added, (connection) =>
-      mayKeepSourceIp(connection, added, paths, served, networks, host()),
+    const resetCount = await this.#options.resetWrongSourceFlows(added, (connection) =>
+      mayKeepSourceIp(connection, added, paths, serviceVips, networks, host()),
     );
     if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
   }
@@ -491,7 +497,7 @@ export class Egress implements Controller {
     // A VIP whose Service merely stopped requesting egress is not lost, so its connections continue.
     const lost = lostVips(this.#servicesByVip, addresses);
     this.#servicesByVip = this.#addresses.servicesByVip;
-    const { own } = this.#blocks;
+    const { own } = this.#portBlocks;
     if (lost.size === 0 || own.length === 0) return;
     const resetCount = await this.#options.resetVipFlows(lost, new Set(own));
     if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
@@ -505,7 +511,7 @@ export class Egress implements Controller {
     const selection = selectNic(address.ip, this.#options.host());
     if (owner === undefined || selection.kind !== 'nic') return 'untried';
     return pathStateOf(pathKey(selection.subnet, owner), address, testKeys, (key) =>
-      this.#tests.stateOf(key),
+      this.#connectivityTests.stateOf(key),
     );
   }
 
@@ -520,8 +526,8 @@ export class Egress implements Controller {
     if (!plan.areServicesListed || !endpointsSynced())
       return { pods: podsOfKernel(this.#podVips, plan.addresses), refused: new Map() };
     const inputs = podNetworkOf(observed(), host(), neighbours, networks, ebpfProxy());
-    const proofs = { pods: this.#nodePods, podVips: this.#podVips };
-    return egressPods(requesting, endpointSlices().values(), inputs, proofs);
+    const verification = { pods: this.#nodePods, podVips: this.#podVips };
+    return egressPods(requesting, endpointSlices().values(), inputs, verification);
   }
 
   #clusterNetworks(plan: VipPlan, neighbours: readonly EgressNeighbour[]): readonly Prefix[] {
@@ -532,7 +538,7 @@ export class Egress implements Controller {
       neighbours,
       ownIps: host().ownAddresses.keys(),
       inside: this.#config.egress?.inside ?? [],
-      inherited: this.#inherited.inside,
+      inherited: this.#inheritedRules.inside,
     });
   }
 
@@ -553,62 +559,65 @@ export class Egress implements Controller {
       ...inputs,
       proxy: ebpfProxy(),
     });
-    const portUsage = { countedAt: undefined, ...this.#portUse };
-    for (const next of this.#blocks.update({ claims, ...egressIps, ...view, portUsage }, now()))
+    const portUsage = { countedAt: undefined, ...this.#portUsage };
+    for (const next of this.#portBlocks.update({ claims, ...egressIps, ...view, portUsage }, now()))
       submitBlockOrder(next);
   }
 
-  #advertise(): void {
+  #gossipIfChanged(): void {
     const advertised = JSON.stringify(this.advertised);
-    if (advertised === this.#lastAdvertised) return;
-    this.#lastAdvertised = advertised;
+    if (advertised === this.#lastGossipedJson) return;
+    this.#lastGossipedJson = advertised;
     this.#options.gossipMeta();
   }
 
-  #refuse(pods: EgressPods['pods'], refusal: EgressRefusal): void {
-    this.#refused = new Map(pods.values().map(({ service }) => [service, refusal]));
-    this.#advertise();
+  #refusePods(pods: EgressPods['pods'], refusal: EgressRefusal): void {
+    this.#refusals = new Map(pods.values().map(({ service }) => [service, refusal]));
+    this.#gossipIfChanged();
   }
 
   /** Counts the connections that use this host's egress source ports, and warns if the ports are running out. */
-  async #countPortUse(): Promise<void> {
+  async #countPortUsage(): Promise<void> {
     if (this.#config.egress === undefined) return this.schedule();
-    const { own } = this.#blocks;
+    const { own } = this.#portBlocks;
     const { services, countEgressFlows, now } = this.#options;
     // Do not count while the kernel rejects updates. A port range could look idle and be released while the old rules still use it.
-    if (own.length === 0 || this.#problem !== undefined) return;
+    if (own.length === 0 || this.#kernelError !== undefined) return;
     const countedAt = now();
-    const use = await countEgressFlows(this.#addresses.ips, new Set(own));
-    if (use === undefined) return;
-    this.#portUse = { ...use, countedAt };
-    const warned = new Set(this.#shortages.map(({ service }) => service));
-    this.#shortages = [...use.addresses].flatMap(([ip, { peak, server }]) => {
+    const usage = await countEgressFlows(this.#addresses.ips, new Set(own));
+    if (usage === undefined) return;
+    this.#portUsage = { ...usage, countedAt };
+    const warned = new Set(this.#portShortages.map(({ service }) => service));
+    this.#portShortages = [...usage.addresses].flatMap(([ip, { peak, server }]) => {
       const service = services().get(this.#addresses.get(ip)?.services[0] as ServiceKey);
       const portLimit =
-        (this.#decision.blocksByVip.get(ip) ?? this.#decision.activeBlocks).length * PORTS_PER_BLOCK;
+        (this.#blocksInUse.blocksByVip.get(ip) ?? this.#blocksInUse.activeBlocks).length * PORTS_PER_BLOCK;
       if (service === undefined || portLimit === 0 || peak < PORT_WARNING_RATIO * portLimit) return [];
       if (!warned.has(service.key)) this.#warnOfShortage(service, { peak, server, portLimit });
       return [{ service: service.key, peak, server, portLimit }];
     });
   }
 
-  #warnOfShortage({ namespace, name, uid }: Service, use: Omit<PortShortage, 'service'>): void {
+  #warnOfShortage({ namespace, name, uid }: Service, usage: Omit<PortShortage, 'service'>): void {
     const { event, logger } = this.#options;
-    logger.warn({ connections: use.peak, server: use.server, possible: use.portLimit }, 'egress.few-ports');
-    const note = `Pods on ${this.#config.host.name} ${shortageText(use)}`;
+    logger.warn(
+      { connections: usage.peak, server: usage.server, possible: usage.portLimit },
+      'egress.few-ports',
+    );
+    const note = `Pods on ${this.#config.host.name} ${shortageText(usage)}`;
     event({ service: { namespace, name, uid }, type: 'Warning', reason: 'FewPorts', action: 'Egress', note });
   }
 
   async #disable(): Promise<void> {
-    this.#tests.update(new Map());
+    this.#connectivityTests.update(new Map());
     this.#options.peers.watchHosts('egress', new Set());
     this.#podVips = new Map();
-    this.#refused = new Map();
+    this.#refusals = new Map();
     this.#ackTexts = [];
-    this.#advertise();
-    this.#portUse = NO_USE;
-    this.#decision = NO_BLOCKS;
-    this.#shortages = [];
+    this.#gossipIfChanged();
+    this.#portUsage = NO_PORT_USAGE;
+    this.#blocksInUse = NO_BLOCKS;
+    this.#portShortages = [];
     await this.#options.driver.remove();
     this.#needsCleanup = await this.#releaseIdleBlocks();
   }
@@ -624,16 +633,16 @@ export class Egress implements Controller {
     // Release nothing until the Services have been listed, because connections may use a VIP that lbd does not know yet.
     if (own.length === 0 || this.#plan?.areServicesListed !== true) return own.length > 0;
     const addresses = new Set([...this.#addresses.ips, ...this.#plan.addresses.map(({ ip }) => ip)]);
-    const use = await countEgressFlows(addresses, new Set(own));
+    const usage = await countEgressFlows(addresses, new Set(own));
     for (const block of own)
-      if (use?.blocks.has(block) === false) submitBlockOrder({ command: 'release', block });
+      if (usage?.blocks.has(block) === false) submitBlockOrder({ command: 'release', block });
     return true;
   }
 
   #recordFailure(reason: string): void {
-    this.#timer.set(after(this.#options.now(), POD_TIMEOUT_MS / RENEWALS_PER_TIMEOUT));
-    if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'egress.refused');
-    this.#problem = reason;
+    this.#syncTimer.set(after(this.#options.now(), POD_TIMEOUT_MS / RENEWALS_PER_TIMEOUT));
+    if (this.#kernelError === undefined) this.#options.logger.warn({ reason }, 'egress.refused');
+    this.#kernelError = reason;
   }
 }
 

@@ -21,23 +21,23 @@ type Batch = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
 export class FilterDriver {
   readonly #socket: TableSocket;
   /** The VIPs and ports in the kernel, by IP family. A family is absent while that is unknown: at startup and after a rejection. */
-  readonly #programmed = new Map<Family, Filters>();
+  readonly #programmedFilters = new Map<Family, Filters>();
   #hasKubeProxy = false;
-  #isInherited: boolean;
+  #hasEarlierRules: boolean;
 
   constructor(store: SocketStore) {
-    this.#isInherited = store.descriptor !== undefined;
+    this.#hasEarlierRules = store.descriptor !== undefined;
     this.#socket = new TableSocket(store);
   }
 
-  get isInherited(): boolean {
-    return this.#isInherited;
+  get hasEarlierRules(): boolean {
+    return this.#hasEarlierRules;
   }
 
   /** Programs each VIP's allowed ports, comparing lists by reference. Resolves with the reason on failure. Calls must not overlap. */
   async update(wanted: Filters, hasKubeProxy = false): Promise<string | undefined> {
-    this.#isInherited = false;
-    if (hasKubeProxy !== this.#hasKubeProxy) this.#programmed.clear();
+    this.#hasEarlierRules = false;
+    if (hasKubeProxy !== this.#hasKubeProxy) this.#programmedFilters.clear();
     this.#hasKubeProxy = hasKubeProxy;
     if (wanted.size === 0) {
       await this.remove();
@@ -47,28 +47,28 @@ export class FilterDriver {
     for (const family of FAMILIES) {
       const ofFamily = new Map(wanted.entries().filter(([ip]) => familyOf(ip) === family));
       const error = await this.#updateFamily(family, ofFamily);
-      if (error === undefined) this.#programmed.set(family, ofFamily);
-      else this.#programmed.delete(family);
+      if (error === undefined) this.#programmedFilters.set(family, ofFamily);
+      else this.#programmedFilters.delete(family);
       failure ??= error;
     }
     return failure;
   }
 
   async remove(): Promise<void> {
-    this.#isInherited = false;
-    this.#programmed.clear();
+    this.#hasEarlierRules = false;
+    this.#programmedFilters.clear();
     await this.#socket.remove(FAMILIES.flatMap(removeFilterTable));
   }
 
   /** Closes the netlink socket. The nftables tables that it owns stay in the kernel as long as systemd keeps a copy of it. */
   async close(): Promise<void> {
-    this.#programmed.clear();
+    this.#programmedFilters.clear();
     await this.#socket.close();
   }
 
   /** Updates the table of one IP family, or removes it if the family has no VIPs. */
   async #updateFamily(family: Family, wanted: Filters): Promise<string | undefined> {
-    const programmed = this.#programmed.get(family);
+    const programmed = this.#programmedFilters.get(family);
     if (wanted.size === 0)
       return programmed?.size === 0 ? undefined : this.#socket.change(removeFilterTable(family));
     let setup =

@@ -19,7 +19,7 @@ import type { FilterDriver } from './filter-driver.ts';
 const RETRY_MS = 5_000;
 /** At startup, wait this long for the API server to list the Services before reporting the port filter as stale. */
 export const FIRST_LIST_GRACE_MS = 5_000;
-const CHECK_EVERY_S = 1;
+const STALE_CHECK_EVERY_S = 1;
 
 const STALE_TEXT =
   'the service_ports_only filter is stale: it drops ports that were added since lbd last read the Services';
@@ -29,7 +29,7 @@ export type PortFilterOptions = {
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly watches: () => readonly Pick<ReflectorStatus, 'resource' | 'synced' | 'error'>[];
   readonly lacksKubeProxy: () => boolean;
-  readonly driver: Pick<FilterDriver, 'isInherited' | 'update' | 'remove' | 'close'>;
+  readonly driver: Pick<FilterDriver, 'hasEarlierRules' | 'update' | 'remove' | 'close'>;
   readonly logger: Logger;
   readonly now: () => Instant;
 };
@@ -43,9 +43,9 @@ export class PortFilter implements Controller {
   );
   readonly #retryTimer = new DeadlineTimer(() => this.#queue.schedule());
   #vips: VipPlan['addresses'] | undefined;
-  #filtered: ReadonlyMap<Ip, FilteredVip> = new Map();
+  #filteredVips: ReadonlyMap<Ip, FilteredVip> = new Map();
   #kernelError: string | undefined;
-  #listDueAt: Instant = NEVER;
+  #firstListDueAt: Instant = NEVER;
   #isLoggedAsStale = false;
   #stopChecking: () => void = () => {};
 
@@ -54,8 +54,8 @@ export class PortFilter implements Controller {
   }
 
   start(): void {
-    this.#listDueAt = after(this.#options.now(), FIRST_LIST_GRACE_MS);
-    this.#stopChecking = pollEvery(CHECK_EVERY_S, () => this.#logStaleness());
+    this.#firstListDueAt = after(this.#options.now(), FIRST_LIST_GRACE_MS);
+    this.#stopChecking = pollEvery(STALE_CHECK_EVERY_S, () => this.#logStaleness());
     this.#queue.open();
     this.#queue.schedule();
   }
@@ -92,7 +92,7 @@ export class PortFilter implements Controller {
     if (currentConfig().servicePortsOnly !== true) return false;
     const watch = this.#serviceWatch;
     if (watch === undefined) return false;
-    return watch.error !== undefined || (!watch.synced && now() >= this.#listDueAt);
+    return watch.error !== undefined || (!watch.synced && now() >= this.#firstListDueAt);
   }
 
   #logStaleness(): void {
@@ -106,21 +106,21 @@ export class PortFilter implements Controller {
     const { currentConfig, services, lacksKubeProxy, driver } = this.#options;
     const config = currentConfig();
     if (config.servicePortsOnly !== true) {
-      this.#filtered = new Map();
+      this.#filteredVips = new Map();
       this.#kernelError = undefined;
       return driver.remove();
     }
     // Keep the previous process's rules until the Services are listed: the cache may lack Services whose VIPs this host has.
-    if (this.#vips === undefined || (driver.isInherited && this.#serviceWatch?.synced === false)) return;
-    this.#filtered = await runInSlices(
+    if (this.#vips === undefined || (driver.hasEarlierRules && this.#serviceWatch?.synced === false)) return;
+    this.#filteredVips = await runInSlices(
       filteredVips({
         addresses: this.#vips,
         services: services(),
         statics: staticAddresses(config.addresses),
-        previous: this.#filtered,
+        previous: this.#filteredVips,
       }),
     );
-    const error = await driver.update(this.#filtered, !lacksKubeProxy());
+    const error = await driver.update(this.#filteredVips, !lacksKubeProxy());
     if (error === undefined) this.#kernelError = undefined;
     else this.#recordFailure(error);
   }

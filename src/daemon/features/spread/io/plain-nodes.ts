@@ -33,8 +33,8 @@ export type PlainNodesOptions = {
 /** Detects which nodes without lbd in this host's subnets are up, with ARP or NDP probes and TCP connections to kube-proxy. */
 export class PlainNodes {
   readonly #options: PlainNodesOptions;
-  readonly #states = new PlainNodeStates();
-  readonly #timer = new DeadlineTimer(() => this.#poll());
+  readonly #nodeStates = new PlainNodeStates();
+  readonly #pollTimer = new DeadlineTimer(() => this.#poll());
   #nextPollAt: Instant | undefined;
   #nodes: readonly NodeWithoutLbd[] = [];
   #probedIps: ReadonlySet<Ip> = new Set();
@@ -49,11 +49,11 @@ export class PlainNodes {
     const { listNodes: all, host } = this.#options;
     this.#nodes = all();
     const subnets = mayForwardToNodes ? host().nics.flatMap((nic) => nic.subnets) : [];
-    const probedIps = this.#usable.flatMap((node) =>
+    const probedIps = this.#includedNodes.flatMap((node) =>
       subnets.flatMap((subnet) => addressIn(node, subnet) ?? []),
     );
     if (probedIps.length > 0) this.#healthPort = this.#findHealthPort();
-    this.#watch(new Set(probedIps));
+    this.#setProbedIps(new Set(probedIps));
   }
 
   /** The TCP port to poll on nodes. Prefers a `healthCheckNodePort`, which kube-proxy opens only after writing its first rules. */
@@ -68,27 +68,27 @@ export class PlainNodes {
     return this.#nodes;
   }
 
-  get #usable(): readonly NodeWithoutLbd[] {
+  get #includedNodes(): readonly NodeWithoutLbd[] {
     return this.#nodes.filter(({ isExcluded }) => !isExcluded);
   }
 
   /** Whether the first probes have shown, for every node without lbd, if it is reachable. */
   get isProbingComplete(): boolean {
-    return this.#states.isProbingComplete;
+    return this.#nodeStates.isProbingComplete;
   }
 
   /** The IPs of the nodes without lbd that do not answer this host's probes. */
   get unreachableIps(): readonly Ip[] {
-    return [...this.#probedIps].filter((ip) => !this.#states.isUp(ip)).sort();
+    return [...this.#probedIps].filter((ip) => !this.#nodeStates.isUp(ip)).sort();
   }
 
-  /** The nodes without lbd in a subnet. If `isSilent` is given, it decides which nodes are down. Otherwise this host's probes do. */
-  inSubnet(subnet: Prefix, isSilent?: (ip: Ip) => boolean): readonly PlainNode[] {
-    return this.#usable.flatMap((node) => {
+  /** The nodes without lbd in a subnet. If `isUnreachable` is given, it decides which nodes are down. Otherwise this host's probes do. */
+  inSubnet(subnet: Prefix, isUnreachable?: (ip: Ip) => boolean): readonly PlainNode[] {
+    return this.#includedNodes.flatMap((node) => {
       const ip = addressIn(node, subnet);
-      const mac = ip && this.#states.macOf(ip);
+      const mac = ip && this.#nodeStates.macOf(ip);
       if (ip === undefined) return [];
-      const isUp = isSilent === undefined ? this.#states.isUp(ip) : !isSilent(ip);
+      const isUp = isUnreachable === undefined ? this.#nodeStates.isUp(ip) : !isUnreachable(ip);
       const name = node.name as MemberName;
       return [{ name, weight: DEFAULT_WEIGHT, ip, mac, isUp, isLastResort: node.isLastResort }];
     });
@@ -96,36 +96,36 @@ export class PlainNodes {
 
   applyProbes(): void {
     const { reachability, onChange, now } = this.#options;
-    const isChanged = this.#states.applyProbes((ip) => reachability.of(ip), now());
-    reachability.watch('nodes without lbd', this.#states.targets());
+    const isChanged = this.#nodeStates.applyProbes((ip) => reachability.of(ip), now());
+    reachability.watch('nodes without lbd', this.#nodeStates.targets());
     if (isChanged) onChange();
   }
 
   /** Stops probing until the next `update()`. */
   close(): void {
     this.#nodes = [];
-    this.#watch(new Set());
+    this.#setProbedIps(new Set());
   }
 
-  #watch(probedIps: ReadonlySet<Ip>): void {
+  #setProbedIps(probedIps: ReadonlySet<Ip>): void {
     const now = this.#options.now();
     this.#probedIps = probedIps;
-    this.#states.update(probedIps, now);
+    this.#nodeStates.update(probedIps, now);
     this.applyProbes();
     this.#nextPollAt = probedIps.size === 0 ? undefined : (this.#nextPollAt ?? now);
-    this.#timer.set(this.#nextPollAt ?? NEVER);
+    this.#pollTimer.set(this.#nextPollAt ?? NEVER);
   }
 
   #poll(): void {
     const everyMs = Math.max(POLL_EVERY_MS, (this.#probedIps.size * 1_000) / POLLS_PER_SECOND);
     this.#nextPollAt = after(this.#options.now(), everyMs);
-    this.#watch(this.#probedIps);
-    for (const ip of this.#states.ipsToPoll) void this.#connect(ip);
+    this.#setProbedIps(this.#probedIps);
+    for (const ip of this.#nodeStates.ipsToPoll) void this.#checkHealthPort(ip);
   }
 
-  async #connect(ip: Ip): Promise<void> {
+  async #checkHealthPort(ip: Ip): Promise<void> {
     const result = await this.#options.connect(ip, this.#healthPort);
-    if (this.#states.recordConnect(ip, result)) this.#options.onChange();
+    if (this.#nodeStates.recordConnect(ip, result)) this.#options.onChange();
     if (result === undefined) this.applyProbes();
   }
 }

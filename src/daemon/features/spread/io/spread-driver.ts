@@ -34,19 +34,19 @@ const BOTH_FAMILIES = ['v4', 'v6'] as const;
 export class SpreadDriver {
   readonly #socket: TableSocket;
   /** A fingerprint of the rules in the kernel. Undefined while their state is unknown. */
-  #programmed: { readonly spread: string; readonly search: string } | undefined;
+  #rulesFingerprint: { readonly spread: string; readonly search: string } | undefined;
   /** Whether this process, rather than an earlier one, created the `netdev lbd` table. Only then are its counters read. */
-  #isOwnTable = false;
+  #hasCreatedTable = false;
   readonly #trafficByHost = new TrafficSum();
   /** New connections per serving host and VIP. The key is the host's nftables chain and the VIP, separated by a space. */
   readonly #trafficByVip = new TrafficSum();
   #servedFamilies: readonly Family[] = [];
   /** A fingerprint of the `lbd-servers` elements, for each family whose table this process created. */
-  readonly #servers = new Map<Family, string>();
+  readonly #serverFingerprints = new Map<Family, string>();
   /** A fingerprint of the `lbd-node-ports` elements, for each family whose table this process created. */
-  readonly #nodePorts = new Map<Family, string>();
+  readonly #nodePortFingerprints = new Map<Family, string>();
   /** The kinds of table whose leftovers from an earlier lbd process have been removed. A kind is identified by its fingerprint map. */
-  readonly #cleanedUpKinds = new Set<Map<Family, string>>();
+  readonly #cleanedUpTableKinds = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
@@ -63,23 +63,23 @@ export class SpreadDriver {
     addresses: readonly SpreadAddressEntry[],
   ): Promise<string | undefined> {
     const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
-    const isNew = wanted.spread !== this.#programmed?.spread;
+    const isSpreadNew = wanted.spread !== this.#rulesFingerprint?.spread;
     // Replace the tables that locate existing connections only if they changed, which a drain does not do. During a replacement, a
     // packet may miss both the old and the new table.
-    const isSearchNew = wanted.search !== this.#programmed?.search;
-    this.#programmed = undefined;
+    const isSearchNew = wanted.search !== this.#rulesFingerprint?.search;
+    this.#rulesFingerprint = undefined;
     // Read the counters before they vanish with the table. Only traffic until the replacement goes uncounted.
-    if (isNew) await this.#readCounters();
-    const spreadRequests = isNew
+    if (isSpreadNew) await this.#readCounters();
+    const spreadRequests = isSpreadNew
       ? concatRequests(replaceSpreadTable(spread, addresses), replaceServedTables(spread.ports))
       : renewAddresses(addresses);
     const failure = await this.#socket.change(
       isSearchNew ? concatRequests(spreadRequests, replaceSearchTables(search)) : spreadRequests,
     );
     if (failure !== undefined) return failure;
-    this.#programmed = wanted;
-    if (isNew) this.#restartCounts(servedFamilies(spread.ports));
-    this.#isOwnTable = true;
+    this.#rulesFingerprint = wanted;
+    if (isSpreadNew) this.#restartCounts(servedFamilies(spread.ports));
+    this.#hasCreatedTable = true;
     return undefined;
   }
 
@@ -90,12 +90,24 @@ export class SpreadDriver {
 
   /** Programs the DNAT from `[[address]]` VIPs to the server that handles their connections. Resolves with the reason on failure. */
   async updateServers(addresses: readonly ServedAddress[]): Promise<string | undefined> {
-    return this.#syncTables(this.#servers, addresses, replaceServers, changeServers, removeServerTables);
+    return this.#syncTables(
+      this.#serverFingerprints,
+      addresses,
+      replaceServers,
+      changeServers,
+      removeServerTables,
+    );
   }
 
   /** Programs the DNAT of this host's own connections, from an active-active VIP to a NodePort. Resolves with the reason on failure. */
   async updateNodePorts(ports: readonly NodePort[]): Promise<string | undefined> {
-    return this.#syncTables(this.#nodePorts, ports, replaceNodePorts, changeNodePorts, removeNodePorts);
+    return this.#syncTables(
+      this.#nodePortFingerprints,
+      ports,
+      replaceNodePorts,
+      changeNodePorts,
+      removeNodePorts,
+    );
   }
 
   /** Syncs one kind of nftables table with `wanted`: creates it per IP family when first needed, and later changes only elements. */
@@ -106,22 +118,22 @@ export class SpreadDriver {
     change: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
     remove: (families: readonly Family[]) => Iterable<NetfilterRequest>,
   ): Promise<string | undefined> {
-    if (this.hasEarlierRules && this.#socket.isOpen && !this.#cleanedUpKinds.has(programmed)) {
+    if (this.hasEarlierRules && this.#socket.isOpen && !this.#cleanedUpTableKinds.has(programmed)) {
       // Remove an earlier process's tables that this one does not need, because nothing else would replace them.
       const unused = BOTH_FAMILIES.filter((family) => !wanted.some(({ ip }) => familyOf(ip) === family));
       const failure = unused.length === 0 ? undefined : await this.#socket.change(remove(unused));
       if (failure !== undefined) return failure;
     }
-    this.#cleanedUpKinds.add(programmed);
+    this.#cleanedUpTableKinds.add(programmed);
     for (const family of BOTH_FAMILIES) {
       const entries = wanted.filter(({ ip }) => familyOf(ip) === family);
-      const text = JSON.stringify(entries);
-      const oldText = programmed.get(family);
-      if (text === oldText || (oldText === undefined && entries.length === 0)) continue;
-      const changes = oldText === undefined ? replace : change;
+      const fingerprint = JSON.stringify(entries);
+      const oldFingerprint = programmed.get(family);
+      if (fingerprint === oldFingerprint || (oldFingerprint === undefined && entries.length === 0)) continue;
+      const changes = oldFingerprint === undefined ? replace : change;
       const failure = await this.#socket.change(changes(family, entries));
       if (failure !== undefined) return failure;
-      programmed.set(family, text);
+      programmed.set(family, fingerprint);
     }
     return undefined;
   }
@@ -159,10 +171,10 @@ export class SpreadDriver {
   }
 
   #resetState(): void {
-    this.#programmed = undefined;
-    this.#isOwnTable = false;
-    this.#servers.clear();
-    this.#nodePorts.clear();
+    this.#rulesFingerprint = undefined;
+    this.#hasCreatedTable = false;
+    this.#serverFingerprints.clear();
+    this.#nodePortFingerprints.clear();
     this.#restartCounts([]);
   }
 
@@ -173,7 +185,7 @@ export class SpreadDriver {
   }
 
   async #readCounters(): Promise<void> {
-    if (!this.#isOwnTable) return;
+    if (!this.#hasCreatedTable) return;
     // Ignore errors: a failure to read statistics must not block rule updates.
     const dump = (request: NetfilterRequest, onMessage: (message: NetfilterMessage) => void) =>
       this.#socket.query(request, onMessage).catch(() => {});

@@ -68,7 +68,7 @@ const OLD_OWNER_LINGER_MS = 5_000;
  * The wait after each of two gossip messages at shutdown: "about to stop forwarding" and "stopped". Other hosts update their rules
  * and clients follow during this time.
  */
-const LEAVING_STEP_MS = 1_000;
+const SHUTDOWN_STEP_MS = 1_000;
 /** The timeout of a VIP's nftables entry if VIPs are permanent. Otherwise the timeout follows the VIPs' kernel lifetime. */
 const DEFAULT_TIMEOUT_MS = 60_000;
 const RENEWALS_PER_TIMEOUT = 3;
@@ -136,12 +136,12 @@ export class Spreading implements Controller {
   readonly problemCode = 'not-spread';
   readonly #options: SpreadingOptions;
   #planner = new SpreadPlanner();
-  readonly #history = new FormerSpreadHosts();
+  readonly #servingHistory = new FormerSpreadHosts();
   readonly #queue = new KernelQueue(
     () => this.#sync(),
     (reason) => this.#recordFailure(reason),
   );
-  readonly #timer = new DeadlineTimer(() => this.schedule());
+  readonly #syncTimer = new DeadlineTimer(() => this.schedule());
   readonly #traffic: TrafficByHost;
   #stopCounting: () => void = () => {};
   #config: Config;
@@ -150,33 +150,33 @@ export class Spreading implements Controller {
   #servesStaticVips = false;
   #plan: VipPlan | undefined;
   #proxy: EbpfProxy | undefined;
-  #ports: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
+  #portsByVip: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
   /** The active-active VIPs that this host has no rules for yet. Filled only at startup, on a host that is not a Kubernetes node. */
   #pendingVips: ReadonlyMap<Ip, unknown> = new Map();
   #spreadAddresses: ReadonlyMap<Ip, SpreadAddress> = new Map();
-  #refused: ReadonlyMap<Ip, SpreadRefusal> = new Map();
+  #refusals: ReadonlyMap<Ip, SpreadRefusal> = new Map();
   #loggedRefusals: ReadonlySet<SpreadRefusal> = new Set();
   /** The VIPs that are active-active, or were within the last day. */
   readonly #recentVips = new Map<Ip, RecentVip>();
   /** For each VIP that this host owns or has just released, when this host stops distributing its traffic among the hosts. */
   readonly #distributeUntil = new Map<Ip, Instant>();
   readonly #tests: ConnectivityTests;
-  #lastAdvertised: string | undefined;
-  #searchRole: SearchRole;
+  #lastGossipedJson: string | undefined;
+  #forwardingRole: SearchRole;
   /** Whether this host is not a node but can own active-active VIPs, by forwarding their traffic to nodes. Undefined until known. */
-  #ownsForNodes: boolean | undefined;
+  #canOwnAsNonNode: boolean | undefined;
   #hasEarlierRules: boolean;
-  #problem: string | undefined;
+  #rulesError: string | undefined;
 
   constructor(options: SpreadingOptions) {
     this.#options = options;
     this.#config = options.config;
     this.#hasEarlierRules = options.driver.hasEarlierRules;
-    this.#searchRole = this.#hasEarlierRules ? 'passes-on' : 'never';
+    this.#forwardingRole = this.#hasEarlierRules ? 'passes-on' : 'never';
     this.#requirements = spreadRequirements(options.config);
     this.#tests = new ConnectivityTests({
       run: options.runTestConnection,
-      onChange: () => this.#advertise(),
+      onChange: () => this.#gossipIfChanged(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'spread.blocked'),
       now: options.now,
       // Trust the saved connectivity test results only if just lbd restarted. After a boot, the host may be on another switch port.
@@ -188,12 +188,13 @@ export class Spreading implements Controller {
   /** What this host gossips about active-active. Undefined if this host does not use the feature. */
   get advertised(): SpreadState | undefined {
     const { services, statics } = this.#requirements;
-    const isRequested = isSpreadConfigured(this.#config) || this.#ports.size > 0 || this.#hasEarlierRules;
+    const isRequested =
+      isSpreadConfigured(this.#config) || this.#portsByVip.size > 0 || this.#hasEarlierRules;
     const settings = [
       ...(isRequested ? [services.settings] : []),
       ...(this.#servesStaticVips ? [statics.settings] : []),
     ];
-    const search = this.#searchRole;
+    const search = this.#forwardingRole;
     if (settings.length === 0 && search === 'never') return undefined;
     const { verifiedOwners, blockedOwners } = this.#tests;
     return {
@@ -204,15 +205,16 @@ export class Spreading implements Controller {
       verifiedOwners,
       blockedOwners,
       // Just after a restart, assume that this host can still forward to nodes, so that the restart alone does not move its VIPs.
-      ownsForNodes: this.#ownsForNodes ?? (this.#hasEarlierRules && !this.#options.isNode()),
+      ownsForNodes: this.#canOwnAsNonNode ?? (this.#hasEarlierRules && !this.#options.isNode()),
       silentNodes: this.#options.nodes.unreachableIps,
     };
   }
 
   /** Whether this host has neither kube-proxy nor active-active rules for the VIP. If it owned the VIP, it would reset all connections. */
   lacksRules(ip: Ip): boolean {
-    if (this.#searchRole !== 'never' || this.#problem !== undefined || this.#options.isNode()) return false;
-    return this.#termsOf(ip).needsNode && (this.#plan === undefined || this.#pendingVips.has(ip));
+    if (this.#forwardingRole !== 'never' || this.#rulesError !== undefined || this.#options.isNode())
+      return false;
+    return this.#requirementsOf(ip).needsNode && (this.#plan === undefined || this.#pendingVips.has(ip));
   }
 
   get #self(): MemberName {
@@ -234,9 +236,9 @@ export class Spreading implements Controller {
   apply(plan: VipPlan): void {
     this.#plan = plan;
     const { services, isNode } = this.#options;
-    this.#refused = spreadRefusals(plan.addresses, services(), this.#config);
-    const isWaiting = this.#searchRole === 'never' && !isNode();
-    this.#pendingVips = isWaiting ? spreadPorts(plan.addresses, services(), this.#config) : new Map();
+    this.#refusals = spreadRefusals(plan.addresses, services(), this.#config);
+    const awaitsFirstRules = this.#forwardingRole === 'never' && !isNode();
+    this.#pendingVips = awaitsFirstRules ? spreadPorts(plan.addresses, services(), this.#config) : new Map();
     this.#logRefusals();
     this.schedule();
   }
@@ -257,7 +259,7 @@ export class Spreading implements Controller {
   }
 
   problems(): readonly string[] {
-    return this.#problem === undefined ? [] : [this.#problem];
+    return this.#rulesError === undefined ? [] : [this.#rulesError];
   }
 
   get spreadAddresses(): ReadonlyMap<Ip, SpreadAddress> {
@@ -271,7 +273,7 @@ export class Spreading implements Controller {
 
   /** The VIPs whose Services request active-active but cannot have it, each with the reason. */
   get refused(): ReadonlyMap<Ip, SpreadRefusal> {
-    return this.#refused;
+    return this.#refusals;
   }
 
   /** The VIPs of other owners for which this host may be serving connections. */
@@ -296,18 +298,22 @@ export class Spreading implements Controller {
   /** Announces that this host will stop forwarding packets. Call it before gossip stops, if the rules will vanish with this process. */
   async leave(): Promise<void> {
     const election = this.#options.election();
-    if (this.#searchRole !== 'passes-on' || election === undefined || this.#neighbourIps(election).size === 0)
+    if (
+      this.#forwardingRole !== 'passes-on' ||
+      election === undefined ||
+      this.#neighbourIps(election).size === 0
+    )
       return;
     for (const role of ['leaving', 'ended'] as const) {
-      this.#searchRole = role;
-      this.#advertise();
-      await sleep(LEAVING_STEP_MS);
+      this.#forwardingRole = role;
+      this.#gossipIfChanged();
+      await sleep(SHUTDOWN_STEP_MS);
     }
   }
 
   async close(): Promise<void> {
     this.#tests.close();
-    this.#timer.close();
+    this.#syncTimer.close();
     this.#stopCounting();
     await this.#queue.close();
     this.#options.nodes.close();
@@ -318,8 +324,8 @@ export class Spreading implements Controller {
 
   /** Logs each reason that prevents active-active, once, when it first appears. */
   #logRefusals(): void {
-    const reasons = new Set(this.#refused.values());
-    if (this.#proxy !== undefined && this.#ports.size > 0) reasons.add(this.#proxy);
+    const reasons = new Set(this.#refusals.values());
+    if (this.#proxy !== undefined && this.#portsByVip.size > 0) reasons.add(this.#proxy);
     for (const reason of reasons.difference(this.#loggedRefusals))
       this.#options.logger.warn({ reason: SPREAD_REFUSALS[reason] }, 'spread.unavailable');
     this.#loggedRefusals = reasons;
@@ -333,19 +339,19 @@ export class Spreading implements Controller {
   async #sync(): Promise<void> {
     const { election: electionOf, services, clusterSeed, peers, nodes, isNode, driver, now } = this.#options;
     // Program the DNAT for `[[address]]` VIPs first: before this host acquires one, and before other hosts forward connections here.
-    await this.#syncServers();
+    await this.#syncStaticVipDnat();
     const election = electionOf();
     // Keep the previous process's rules until gossip has started and the desired VIPs are known.
     if (election === undefined || this.#plan === undefined) return;
     // Gossip early whether this host is a Kubernetes node, because other hosts need that for their first rules.
-    this.#advertise();
+    this.#gossipIfChanged();
     if (!election.ownership.inspect().holdDown.isStartupOver)
-      return this.#timer.set(after(now(), STARTUP_POLL_MS));
-    this.#ports = spreadPorts(this.#plan.addresses, services(), this.#config);
+      return this.#syncTimer.set(after(now(), STARTUP_POLL_MS));
+    this.#portsByVip = spreadPorts(this.#plan.addresses, services(), this.#config);
     const vips = testVipsOf(this.#plan.addresses, services(), this.#config);
     this.#proxy = this.#options.ebpfProxy();
     this.#logRefusals();
-    this.#advertise();
+    this.#gossipIfChanged();
     this.#updateRecentVips(vips, now());
     if (this.#recentVips.size === 0) {
       this.#tests.update(new Map());
@@ -353,12 +359,12 @@ export class Spreading implements Controller {
       nodes.close();
       // Keep the rules until the Services have been listed, because some of their VIPs may turn out to be active-active.
       if (!this.#plan.areServicesListed) return;
-      this.#problem = undefined;
+      this.#rulesError = undefined;
       this.#spreadAddresses = new Map();
-      this.#searchRole = 'never';
+      this.#forwardingRole = 'never';
       this.#hasEarlierRules = false;
-      this.#ownsForNodes = undefined;
-      this.#advertise();
+      this.#canOwnAsNonNode = undefined;
+      this.#gossipIfChanged();
       return driver.remove();
     }
     const entries = this.#renewEntries(now());
@@ -372,10 +378,10 @@ export class Spreading implements Controller {
     // This host is not a node and has just restarted. Keep the old rules until it knows which nodes it can forward connections to.
     if (this.#hasEarlierRules && !isNode() && !(knowsNodes && nodes.isProbingComplete)) {
       await driver.renew(entries);
-      return this.#timer.set(after(now(), STARTUP_POLL_MS));
+      return this.#syncTimer.set(after(now(), STARTUP_POLL_MS));
     }
     this.#hasEarlierRules = false;
-    this.#ownsForNodes =
+    this.#canOwnAsNonNode =
       knowsNodes && !isNode() && this.#proxy === undefined && this.#allPeersSupportSpread(subnetHosts);
     // Until the API server has listed them, take the endpoints of `Local` Services and the health of Nodes from the state file.
     const localPolicy = addressesOfLocalPolicy(this.#plan.addresses, services());
@@ -393,7 +399,7 @@ export class Spreading implements Controller {
       const { wanted } = this.#plan;
       // Interleave the namespaces, because the state file drops the last entries when it is full.
       const localVips = fairOrder(
-        this.#ports.keys().filter((ip) => localPolicy.has(ip)),
+        this.#portsByVip.keys().filter((ip) => localPolicy.has(ip)),
         (ip) => vips.get(ip)?.tenant ?? '',
         (ip) => (wanted.addresses.get(ip)?.nodes?.size ?? 0) + 1,
       );
@@ -403,23 +409,24 @@ export class Spreading implements Controller {
       });
     }
     const spreadAddresses = new Map<Ip, SpreadAddress>();
-    const reconcilerSubsystem = new SpreadPlanner(this.#planner);
+    const planner = new SpreadPlanner(this.#planner);
     const limited = limitHostSets(planned);
-    for (const address of limited) if (this.#ports.has(address.ip)) spreadAddresses.set(address.ip, address);
+    for (const address of limited)
+      if (this.#portsByVip.has(address.ip)) spreadAddresses.set(address.ip, address);
     for (const [index, address] of limitRules(limited, this.#self).entries()) {
-      reconcilerSubsystem.add(address);
+      planner.add(address);
       if (index % VIPS_PER_BATCH === 0) await nextTurn();
     }
-    this.#planner = reconcilerSubsystem;
+    this.#planner = planner;
     this.#spreadAddresses = spreadAddresses;
-    const refusal = await this.#syncServers();
+    const refusal = await this.#syncStaticVipDnat();
     const testGroups = this.#groupTestVips(vips, election, subnetHosts);
     this.#tests.update(this.#proxy === undefined ? this.#ownersToTest(testGroups, subnetHosts) : new Map());
     const ownGroups = [...testGroups.values()].filter(({ owner }) => owner === this.#self);
     const targets = ownGroups.flatMap(({ nic, hosts, vips: chosen }) =>
       chosen.map((vip) => ({ ...vip, nic, hosts })),
     );
-    const { spread, search: wanted } = reconcilerSubsystem.finish(clusterSeed(), targets);
+    const { spread, search: wanted } = planner.finish(clusterSeed(), targets);
     // Do not forward packets of unknown connections if the firewall would drop them: a reset is better than a hanging connection.
     const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => peers.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
@@ -427,19 +434,19 @@ export class Spreading implements Controller {
     const failure =
       (await driver.update(rules, search, entries)) ?? (await driver.updateNodePorts(ports)) ?? refusal;
     if (failure !== undefined) return this.#recordFailure(failure);
-    this.#problem = undefined;
-    if (this.#searchRole === 'never') this.#searchRole = 'passes-on';
-    this.#advertise();
-    this.#timer.set(
+    this.#rulesError = undefined;
+    if (this.#forwardingRole === 'never') this.#forwardingRole = 'passes-on';
+    this.#gossipIfChanged();
+    this.#syncTimer.set(
       earliest(
         subnetHosts.deadline,
-        entries.length > 0 ? after(now(), this.#timeoutMs / RENEWALS_PER_TIMEOUT) : NEVER,
+        entries.length > 0 ? after(now(), this.#entryTimeoutMs / RENEWALS_PER_TIMEOUT) : NEVER,
       ),
     );
   }
 
   /** Programs the DNAT from active-active `[[address]]` VIPs to their servers. Resolves with the reason if the kernel rejects it. */
-  async #syncServers(): Promise<string | undefined> {
+  async #syncStaticVipDnat(): Promise<string | undefined> {
     const { host, checkStates, driver } = this.#options;
     const servers = serversOf(this.#config, this.#self, host(), checkStates(), this.#spreadAddresses);
     const refusal = await driver.updateServers(servers);
@@ -458,27 +465,27 @@ export class Spreading implements Controller {
   /** Remembers VIPs after they stop being active-active, because other hosts still have connections to them. */
   #updateRecentVips(vips: ReadonlyMap<Ip, TestVip>, now: Instant): void {
     const expiresAt = after(now, OWNER_EXPIRY_MS);
-    for (const [ip, ports] of this.#ports)
+    for (const [ip, ports] of this.#portsByVip)
       this.#recentVips.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: expiresAt });
     for (const [ip, recent] of this.#recentVips) {
       const { ports, until } = recent;
       // Keep at most one port of a VIP that is no longer active-active. It only needs to record whether source ports were hashed.
-      if (ports.length > 1 && !this.#ports.has(ip))
+      if (ports.length > 1 && !this.#portsByVip.has(ip))
         this.#recentVips.set(ip, {
           ...recent,
           ports: ports.filter(({ by }) => by === 'connection').slice(0, 1),
         });
-      const isFull = this.#recentVips.size > this.#ports.size + MAX_FORMER_VIPS;
+      const isFull = this.#recentVips.size > this.#portsByVip.size + MAX_FORMER_VIPS;
       if (until > now && !(isFull && this.#plan?.wanted.addresses.has(ip) === false)) continue;
       this.#recentVips.delete(ip);
-      this.#history.forget(ip);
+      this.#servingHistory.forget(ip);
     }
   }
 
-  #advertise(): void {
+  #gossipIfChanged(): void {
     const advertised = JSON.stringify([this.advertised]);
-    if (advertised === this.#lastAdvertised) return;
-    this.#lastAdvertised = advertised;
+    if (advertised === this.#lastGossipedJson) return;
+    this.#lastGossipedJson = advertised;
     this.#options.testRecord.save(this.#tests.verifiedOwners);
     this.#options.gossipMeta();
   }
@@ -525,11 +532,11 @@ export class Spreading implements Controller {
       const localIp = selection.kind === 'nic' ? sourceAddressFor(host, selection.nic, vip) : undefined;
       if (selection.kind !== 'nic' || localIp === undefined) continue;
       const hosts = subnetHosts.inSubnet(selection.subnet);
-      const tag = hosts
+      const ability = hosts
         .find((each) => each.name === name && each.isRunning)
-        ?.abilityFor(self, this.#termsOf(vip));
+        ?.abilityFor(self, this.#requirementsOf(vip));
       // Skip an owner that would not forward the test's replies to this host: it has no rule for them, or eBPF bypasses the rule.
-      if (tag === undefined || tag === 'other-settings' || isEbpfProxy(tag)) continue;
+      if (ability === undefined || ability === 'other-settings' || isEbpfProxy(ability)) continue;
       const ports = assignTestPorts(hosts.map((each) => each.name)).get(self) ?? [];
       const members = hosts.flatMap(({ ip, name: other, port, isRunning }) =>
         ip === undefined || other === name || !isRunning ? [] : [{ ip, port }],
@@ -555,14 +562,14 @@ export class Spreading implements Controller {
   ): SpreadAddress | undefined {
     const selection = selectNic(ip, this.#options.host());
     const { vipStates, eligibility } = election.ownership.inspect();
-    const elected = vipStates.get(ip)?.vip;
-    if (selection.kind !== 'nic' || elected === undefined) return undefined;
+    const electedPlacement = vipStates.get(ip)?.vip;
+    if (selection.kind !== 'nic' || electedPlacement === undefined) return undefined;
     const savedNodes = this.#options.endpoints.lastKnown?.endpoints;
-    const placement = isUnlisted ? { ...elected, nodes: savedNodes?.get(ip) } : elected;
+    const placement = isUnlisted ? { ...electedPlacement, nodes: savedNodes?.get(ip) } : electedPlacement;
     const lacksEndpoints = isUnlisted && savedNodes?.has(ip) !== true;
     const hosts = subnetHosts.inSubnet(selection.subnet);
     const owner = this.#ownerOf(ip, election, hosts);
-    const blockers = subnetHosts.blockers(selection.subnet, owner, this.#termsOf(ip));
+    const blockers = subnetHosts.blockers(selection.subnet, owner, this.#requirementsOf(ip));
     const serves = (host: MemberName) => blockers.get(host) !== 'no-node';
     const members = election.swim.members();
     const isUnhealthy = (host: MemberName) =>
@@ -572,26 +579,26 @@ export class Spreading implements Controller {
       placement.rule === undefined
         ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
         : [];
-    const isFit = (host: MemberName) => serves(host) && !isUnhealthy(host);
-    const healthy = eligibility.spreadHosts(placement, isFit, restarting);
+    const isHealthyServer = (host: MemberName) => serves(host) && !isUnhealthy(host);
+    const healthy = eligibility.spreadHosts(placement, isHealthyServer, restarting);
     const eligible = healthy.size > 0 ? healthy : eligibility.spreadHosts(placement, serves, restarting);
     const labelsOf = (host: MemberName) =>
       eligibility.rules.labels?.get(members.get(host)?.meta.node ?? host);
-    const plainNodes = serves(owner) ? [] : this.#nodesFor(placement, selection.subnet, owner, hosts);
+    const plainNodes = serves(owner) ? [] : this.#plainNodesFor(placement, selection.subnet, owner, hosts);
     const nodes = plainNodes.filter(
       ({ name }) => excludingSelector(placement.choice, labelsOf(name)) === undefined,
     );
     const allowed = withPlainNodes(spreadHostsOf(eligible, blockers, owner, !lacksEndpoints), nodes);
     const rankOf = (host: MemberName) => preferenceRank(placement.choice, labelsOf(host));
     const ownerRank =
-      placement.choice && serves(owner) ? this.#history.bestRank(ip, owner, rankOf(owner)) : 0;
+      placement.choice && serves(owner) ? this.#servingHistory.bestRank(ip, owner, rankOf(owner)) : 0;
     const preferred = (all: typeof eligible) =>
       placement.choice ? mostPreferred(all, rankOf, ownerRank) : all;
     const spreadHosts = preferred(allowed);
     const subnet = segmentKey(selection.subnet);
-    const scope = hasRestrictedHosts(placement) ? this.#history.separateHistoryOf(ip, subnet) : subnet;
+    const scope = hasRestrictedHosts(placement) ? this.#servingHistory.separateHistoryOf(ip, subnet) : subnet;
     const candidates = placement.choice ? preferred(eligible).union(spreadHosts) : eligible;
-    const searchedHosts = this.#history.hostsToSearch(scope, hosts, candidates, this.#options.now());
+    const searchedHosts = this.#servingHistory.hostsToSearch(scope, hosts, candidates, this.#options.now());
     const { ifIndex, name } = selection.nic;
     return {
       ip,
@@ -610,7 +617,7 @@ export class Spreading implements Controller {
       blockers,
       hosts,
       searchedHosts,
-      lastSoleHost: this.#history.lastSoleHost(ip, owner, spreadHosts),
+      lastSoleHost: this.#servingHistory.lastSoleHost(ip, owner, spreadHosts),
       nodes,
     };
   }
@@ -631,7 +638,7 @@ export class Spreading implements Controller {
   }
 
   /** The nodes without lbd that may serve a VIP. A node counts as up if the VIP's owner, which forwards to it, can reach it. */
-  #nodesFor(
+  #plainNodesFor(
     placement: VipPlacement,
     subnet: Prefix,
     owner: MemberName,
@@ -642,11 +649,11 @@ export class Spreading implements Controller {
     return subnetHosts.filter(({ name }) => placement.nodes === undefined || placement.nodes.has(name));
   }
 
-  #termsOf(ip: Ip): SpreadRequirements {
+  #requirementsOf(ip: Ip): SpreadRequirements {
     return this.#requirements[staticAddresses(this.#config.addresses).has(ip) ? 'statics' : 'services'];
   }
 
-  get #timeoutMs(): number {
+  get #entryTimeoutMs(): number {
     return (this.#options.lifetimeMs() || DEFAULT_TIMEOUT_MS) + OLD_OWNER_LINGER_MS;
   }
 
@@ -655,19 +662,19 @@ export class Spreading implements Controller {
     // A host without kube-proxy programs all VIPs in advance. Otherwise it would refuse connections to one that it has just acquired.
     const needsAll = !isNode();
     const isSpread = (ip: Ip): boolean => needsAll || isHeld(ip);
-    for (const ip of this.#ports.keys())
-      if (isSpread(ip)) this.#distributeUntil.set(ip, after(now, this.#timeoutMs));
+    for (const ip of this.#portsByVip.keys())
+      if (isSpread(ip)) this.#distributeUntil.set(ip, after(now, this.#entryTimeoutMs));
     for (const [ip, until] of this.#distributeUntil) {
       const last = after(now, OLD_OWNER_LINGER_MS);
-      if (until <= now || !this.#ports.has(ip)) this.#distributeUntil.delete(ip);
+      if (until <= now || !this.#portsByVip.has(ip)) this.#distributeUntil.delete(ip);
       else if (until > last && !isSpread(ip)) this.#distributeUntil.set(ip, last);
     }
     return [...this.#distributeUntil].map(([ip, until]) => ({ ip, timeoutMs: Math.round(until - now) }));
   }
 
   #recordFailure(reason: string): void {
-    this.#timer.set(after(this.#options.now(), RETRY_MS));
-    if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'spread.refused');
-    this.#problem = `active-active is not in effect, so each owner serves all connections: the kernel rejected the rules (${reason})`;
+    this.#syncTimer.set(after(this.#options.now(), RETRY_MS));
+    if (this.#rulesError === undefined) this.#options.logger.warn({ reason }, 'spread.refused');
+    this.#rulesError = `active-active is not in effect, so each owner serves all connections: the kernel rejected the rules (${reason})`;
   }
 }

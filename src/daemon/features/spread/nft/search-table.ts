@@ -38,7 +38,7 @@ import {
 import type { IfIndex } from '../../../../iface/types.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { bucketChains, chainBy } from './spread-table.ts';
+import { bucketChainName, bucketChains } from './spread-table.ts';
 
 export type SearchOrder = {
   readonly family: Family;
@@ -53,9 +53,9 @@ export type SearchOrder = {
 export type SearchedAddress = {
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
-  readonly by: 'connection' | 'client';
+  readonly hashBy: 'connection' | 'client';
   /** The order in which hosts are tried for this VIP's unknown connections, as an index into `SearchRules.orders`. */
-  readonly order: number;
+  readonly orderIndex: number;
   /** The host that last served the VIP alone, if any. Packets without a conntrack entry are forwarded there first. */
   readonly loneHost: Ip | undefined;
 };
@@ -124,7 +124,7 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
     (where: 'header' | 'quoted') =>
     (address: SearchedAddress): SetElement => ({
       key: addressOnNic(address),
-      value: chainBy(address.by, where, address.order),
+      value: bucketChainName(address.hashBy, where, address.orderIndex),
     });
   const keys = Iterator.from(addresses).map((address) => ({ key: addressOnNic(address) }));
   yield* table.add('addresses', keys);

@@ -77,9 +77,9 @@ export type SpreadPortEntry = {
   readonly protocol: number;
   readonly port: number;
   /** What is hashed to choose the host. `connection`: the client's IP and port. `client`: only its IP, so it always gets one host. */
-  readonly by: 'connection' | 'client';
+  readonly hashBy: 'connection' | 'client';
   /** The mapping from hash buckets to hosts that this port uses, as an index into `SpreadRules.shares`. */
-  readonly shares: number;
+  readonly mappingIndex: number;
 };
 
 export type SpreadAddressEntry = {
@@ -108,7 +108,7 @@ export type SpreadRules = {
   readonly nics: readonly SpreadNic[];
   /** The MACs of the other hosts. Frames from them have already been forwarded once, and are not distributed again. */
   readonly macs: readonly Mac[];
-  readonly shares: readonly BucketAssignment[];
+  readonly bucketMappings: readonly BucketAssignment[];
   readonly ports: readonly SpreadPortEntry[];
   readonly testPorts: readonly TestPort[];
 };
@@ -120,7 +120,7 @@ const MAC_BYTES = 6;
 const SOURCE_MAC_AT = 6;
 const PACKET_HOST = 0;
 /** ARPHRD_ETHER, 16 bits in host order. */
-const ETHERNET = new Uint8Array(Uint16Array.of(1).buffer);
+const ARPHRD_ETHER_BYTES = new Uint8Array(Uint16Array.of(1).buffer);
 const ICMP_BYTES = 8;
 const BOTH_FAMILIES = ['v4', 'v6'] as const;
 
@@ -153,7 +153,7 @@ export function* replaceSpreadTable(
   rules: SpreadRules,
   addresses: readonly SpreadAddressEntry[],
 ): Iterable<NetfilterRequest> {
-  const { macs, nics, shares, ports, testPorts, seed } = rules;
+  const { macs, nics, bucketMappings, ports, testPorts, seed } = rules;
   yield* TABLE.replace();
   let id = 1;
   yield TABLE.set('hosts', { id: id++, key: [NFT_TYPE.mac], keyBytes: MAC_BYTES });
@@ -180,13 +180,13 @@ export function* replaceSpreadTable(
   yield* hostChains(
     () => id++,
     [
-      ...shares.flatMap(({ family, ifIndex, buckets }) =>
+      ...bucketMappings.flatMap(({ family, ifIndex, buckets }) =>
         [...new Set(buckets)].map((host) => ({ family, ifIndex, host })),
       ),
       ...testPorts.map(({ ip, ifIndex, host }) => ({ family: familyOf(ip), ifIndex, host })),
     ],
   );
-  for (const [index, { family, buckets }] of shares.entries()) {
+  for (const [index, { family, buckets }] of bucketMappings.entries()) {
     const [only, ...others] = new Set(buckets);
     if (others.length === 0) {
       for (const { chain } of bucketChains(family, index, seed)) {
@@ -201,7 +201,7 @@ export function* replaceSpreadTable(
     yield* TABLE.add(map, elements);
     for (const { chain, bucket } of bucketChains(family, index, seed)) {
       yield TABLE.chain(chain);
-      yield TABLE.rule(chain, undefined, [...isFamily(family), ...bucket, jumpByMap(map, NFT_REG_1)]);
+      yield TABLE.rule(chain, undefined, [...matchFamily(family), ...bucket, jumpByMap(map, NFT_REG_1)]);
     }
   }
   for (const family of BOTH_FAMILIES) {
@@ -214,12 +214,14 @@ export function* replaceSpreadTable(
     );
     yield* TABLE.add(
       `errors-${family}`,
-      toProtocolElements(ofFamily, ({ by: hashBy, shares }) => chainBy(hashBy, 'quoted', shares)),
+      toProtocolElements(ofFamily, ({ hashBy, mappingIndex }) =>
+        bucketChainName(hashBy, 'quoted', mappingIndex),
+      ),
     );
     // Hash fragments by client IP, because they have no port. A wrong host reassembles a TCP packet and forwards it to the right one.
     yield* TABLE.add(
       `fragments-${family}`,
-      toProtocolElements(ofFamily, ({ shares }) => chainBy('client', 'header', shares)),
+      toProtocolElements(ofFamily, ({ mappingIndex }) => bucketChainName('client', 'header', mappingIndex)),
     );
   }
   for (const nic of nics) yield* nicChain(nic);
@@ -273,7 +275,7 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
     ...nicHooks(name, nic),
     ...BOTH_FAMILIES.map((family) =>
       TABLE.rule(name, 'a host tries whether its answers to clients arrive', [
-        ...isFamily(family),
+        ...matchFamily(family),
         ...ofProtocol(IPPROTO_TCP),
         payload(destination(family), NFT_REG_1),
         payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 0)),
@@ -288,7 +290,7 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
     ]),
     ...BOTH_FAMILIES.map((family) =>
       TABLE.rule(name, undefined, [
-        ...isFamily(family),
+        ...matchFamily(family),
         payload(destination(family), NFT_REG_1),
         lookup(`addresses-${family}`, NFT_REG_1, undefined),
         verdict(NFT_GOTO, family),
@@ -304,7 +306,7 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
   const protocolField = { header: NFT_PAYLOAD_NETWORK_HEADER, offset: fragmentedAt, length: 1 };
   return [
     TABLE.rule(family, 'fragments, of which only the first has a port', [
-      ...isFamily(family),
+      ...matchFamily(family),
       ...matchFragment(family),
       payload(destination(family), NFT_REG_1),
       ...(family === 'v4'
@@ -313,14 +315,14 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
       jumpByMap(`fragments-${family}`, NFT_REG_1),
     ]),
     TABLE.rule(family, undefined, [
-      ...isFamily(family),
+      ...matchFamily(family),
       payload(destination(family), NFT_REG_1),
       meta(NFT_META_L4PROTO, keyRegister(family, 0)),
       payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 1)),
       jumpByMap(`ports-${family}`, NFT_REG_1),
     ]),
     TABLE.rule(family, 'a router says that packets to a client are too big', [
-      ...isFamily(family),
+      ...matchFamily(family),
       ...ofProtocol(icmp),
       payload(quoted, NFT_REG_1),
       compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(icmpType)),
@@ -343,7 +345,7 @@ export function bucketChains(
 ): readonly { readonly chain: string; readonly bucket: readonly Attribute[] }[] {
   return (['connection', 'client'] as const).flatMap((hashBy) =>
     (['header', 'quoted'] as const).map((packetPart) => ({
-      chain: chainBy(hashBy, packetPart, index),
+      chain: bucketChainName(hashBy, packetPart, index),
       bucket: bucketOf(family, hashBy, packetPart, seed),
     })),
   );
@@ -399,7 +401,7 @@ function* hostChains(nextId: () => number, hops: readonly NextHop[]): Iterable<N
     createdChains.add(chain);
     yield TABLE.chain(chain);
     if (host !== undefined) yield countingSet(TABLE, chain, nextId(), family);
-    const byVip = host === undefined ? [] : [...isFamily(family), ...countByVip(chain, family)];
+    const byVip = host === undefined ? [] : [...matchFamily(family), ...countByVip(chain, family)];
     yield TABLE.rule(chain, 'new connections', [...matchSyn(), counter(), ...byVip]);
     const action = host === undefined ? [verdict(NF_ACCEPT)] : forwardTo(host, family, ifIndex);
     yield TABLE.rule(chain, undefined, [counter(), ...action]);
@@ -419,16 +421,16 @@ export function chainTo(host: Ip | undefined): string {
   return host === undefined ? 'here' : `to-${host.replaceAll(':', '-')}`;
 }
 
-export function chainBy(
+export function bucketChainName(
   hashBy: 'connection' | 'client',
   packetPart: 'header' | 'quoted',
-  shares: number,
+  mappingIndex: number,
 ): string {
-  return packetPart === 'header' ? `${hashBy}s-${shares}` : `${hashBy}-errors-${shares}`;
+  return packetPart === 'header' ? `${hashBy}s-${mappingIndex}` : `${hashBy}-errors-${mappingIndex}`;
 }
 
-function toPortElement({ ip, protocol, port, by: hashBy, shares }: SpreadPortEntry): SetElement {
-  return { key: portKey(ip, protocol, port), value: chainBy(hashBy, 'header', shares) };
+function toPortElement({ ip, protocol, port, hashBy, mappingIndex }: SpreadPortEntry): SetElement {
+  return { key: portKey(ip, protocol, port), value: bucketChainName(hashBy, 'header', mappingIndex) };
 }
 
 /** Builds one map element per VIP and protocol, for packets without a port. If several ports have that protocol, the first wins. */
@@ -448,10 +450,10 @@ function toProtocolElements(
 
 /** Matches Ethernet NICs. Without this match, nft does not recognise a field as a MAC, and cannot parse its own output. */
 function matchEthernet(): readonly Attribute[] {
-  return [meta(NFT_META_IIFTYPE, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ETHERNET)];
+  return [meta(NFT_META_IIFTYPE, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ARPHRD_ETHER_BYTES)];
 }
 
-function isFamily(family: Family): readonly Attribute[] {
+function matchFamily(family: Family): readonly Attribute[] {
   const { etherType } = HEADERS[family];
   return [
     meta(NFT_META_PROTOCOL, NFT_REG_1),

@@ -10,7 +10,7 @@ export type Resolve = (name: string) => Promise<readonly string[]>;
 export class NameLookups {
   readonly #resolve: Resolve;
   /** The addresses of each name; empty if the name has not resolved yet. */
-  readonly #cache = new Map<string, readonly Ip[]>();
+  readonly #addressesByName = new Map<string, readonly Ip[]>();
   #revision = 0;
 
   constructor(resolve: Resolve = resolveBySystem) {
@@ -18,7 +18,7 @@ export class NameLookups {
   }
 
   of(name: string): readonly Ip[] {
-    return this.#cache.get(name) ?? [];
+    return this.#addressesByName.get(name) ?? [];
   }
 
   /** Increases after each DNS lookup. */
@@ -28,21 +28,21 @@ export class NameLookups {
 
   /** Whether any DNS name has not resolved yet. */
   get isIncomplete(): boolean {
-    return this.#cache.values().some((addresses) => addresses.length === 0);
+    return this.#addressesByName.values().some((addresses) => addresses.length === 0);
   }
 
   /** Whether a lookup of the name has completed, successfully or not. */
   hasLookedUp(name: string): boolean {
-    return this.#cache.has(name);
+    return this.#addressesByName.has(name);
   }
 
   /** Resolves `names` one at a time, because a lookup blocks one of Node.js's four threads. A failed lookup keeps the old result. */
   async lookUp(names: ReadonlySet<string>): Promise<void> {
-    for (const name of this.#cache.keys()) if (!names.has(name)) this.#cache.delete(name);
+    for (const name of this.#addressesByName.keys()) if (!names.has(name)) this.#addressesByName.delete(name);
     for (const name of names) {
       const results = await this.#resolve(name).catch(() => []);
       const addresses = results.flatMap((text) => parseIp(text) ?? []).slice(0, MAX_ADDRESSES_PER_NAME);
-      this.#cache.set(name, addresses.length === 0 ? this.of(name) : addresses.sort(compareIps));
+      this.#addressesByName.set(name, addresses.length === 0 ? this.of(name) : addresses.sort(compareIps));
       this.#revision += 1;
     }
   }

@@ -3,7 +3,7 @@ import { open, readdir } from 'node:fs/promises';
 import type { ProtectedHost } from '../configured-hosts.ts';
 import { HOST_FILES } from '../host-files.ts';
 
-const MAX_FILE_BYTES = 64 * 1024;
+const MAX_BYTES_READ = 64 * 1024;
 /** Limit on the files that one wildcard path matches. Further files are not read. */
 const MAX_FILES_PER_PATTERN = 64;
 
@@ -35,7 +35,7 @@ async function pathsOf(pattern: string, root: string): Promise<readonly string[]
 async function readBeginning(path: string): Promise<string> {
   // Without O_NONBLOCK, opening a named pipe waits for a writer.
   await using file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
-  const bytes = Buffer.alloc(MAX_FILE_BYTES);
-  const { bytesRead } = await file.read(bytes, 0, MAX_FILE_BYTES, 0);
+  const bytes = Buffer.alloc(MAX_BYTES_READ);
+  const { bytesRead } = await file.read(bytes, 0, MAX_BYTES_READ, 0);
   return bytes.toString('utf8', 0, bytesRead);
 }

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import {
   ApiServerBypass,
   BYPASS_MS,
-  RETRY_MS,
+  BYPASS_RETRY_MS,
 } from '../../../../../src/daemon/controllers/allocation/api-server-bypass.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 
@@ -71,9 +71,9 @@ test('ApiServerBypass removes its rules when a firewall drops untracked packets,
   const bench = new Bench();
   await bench.poll();
   bench.accepts = false;
-  assert.deepEqual([await bench.poll(), await bench.poll(RETRY_MS)], [false, false]);
+  assert.deepEqual([await bench.poll(), await bench.poll(BYPASS_RETRY_MS)], [false, false]);
   bench.accepts = true;
-  assert.deepEqual([await bench.poll(RETRY_MS - 1), await bench.poll(1)], [false, true]);
+  assert.deepEqual([await bench.poll(BYPASS_RETRY_MS - 1), await bench.poll(1)], [false, true]);
   assert.deepEqual(bench.logged, ['api-path.bypassing', 'api-path.blocked', 'api-path.bypassing']);
 });
 

@@ -36,7 +36,7 @@ test('lbd reads and compares the records of a large IPAM in time slices', async 
     config,
     client: connectExternalIpam(config, { owner: 'edge', cluster: '3f2a91c0' }),
     pools: () => parsed.value.config.pools,
-    wanted: () => new Map<never, WantedRecord>(),
+    wantedRecords: () => new Map<never, WantedRecord>(),
     serviceExists: () => false,
     keepMs: () => undefined,
     mayWrite: () => true,

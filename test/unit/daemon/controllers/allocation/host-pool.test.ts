@@ -35,7 +35,7 @@ class Bench {
     host: 'h1',
     view: () => buildHostView(this.#facts(), { interfaces: [] }, hasLbdTag),
     kernelState: () => this.#facts(),
-    others: () => this.others,
+    otherHostNames: () => this.others,
     hostWith: (ip) => (this.addresses.some((each) => each.ip === ip) ? 'h1' : undefined),
     services: () => new Map(this.services.map((each) => [each.key, each])),
     ports: {

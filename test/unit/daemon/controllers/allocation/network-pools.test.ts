@@ -47,7 +47,8 @@ class PrefixHost {
         hasLbdTag,
       ),
     addresses: () => this.#addresses,
-    others: () => this.#others?.map(({ prefix }) => ({ host: 'h2', network: networkOf(prefix as Ip) })),
+    otherPrefixes: () =>
+      this.#others?.map(({ prefix }) => ({ host: 'h2', network: networkOf(prefix as Ip) })),
     onChange: () => {},
   });
 

@@ -40,7 +40,7 @@ class Bench {
       return buildHostView(facts, { interfaces: [] }, hasLbdTag);
     },
     addresses: () => this.addresses,
-    others: () => this.others?.map((ip) => ({ host: 'h2', network: networkOf(ip as Ip) })),
+    otherPrefixes: () => this.others?.map((ip) => ({ host: 'h2', network: networkOf(ip as Ip) })),
     onChange: () => {
       this.changes += 1;
     },

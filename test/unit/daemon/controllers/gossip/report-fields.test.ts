@@ -26,7 +26,7 @@ function sentences(refusal: KeyMismatch | undefined): readonly string[] {
   const members = [{ kind: 'member', ...h2, by: undefined, failure: undefined }] as const;
   const message = { kind: 'gossip', from: h2.name, updates: members } as const;
   election.step(
-    { kind: 'message', message, from: META.endpoint, segment: undefined, connection: undefined },
+    { kind: 'message', message, from: META.endpoint, segment: undefined, connectionId: undefined },
     NOW,
   );
   const silence = { why: 'process-gone', lastSeenAt: instant(991), lifetimeEndsAt: NOW } as const;
@@ -59,7 +59,7 @@ test('the silence of a member that restarts is no warning until it counts as dea
     const updates = [{ kind: 'member', ...h2, by: 'h3' as MemberName, failure }] as const;
     const message = { kind: 'gossip', from: 'h3' as MemberName, updates } as const;
     election.step(
-      { kind: 'message', message, from: META.endpoint, segment: undefined, connection: undefined },
+      { kind: 'message', message, from: META.endpoint, segment: undefined, connectionId: undefined },
       NOW,
     );
     const member = { ...h2, since: NOW };

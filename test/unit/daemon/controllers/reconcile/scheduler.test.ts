@@ -69,7 +69,7 @@ test('a reconciliation is for endpoints only if nothing else has changed since t
   assert.deepEqual(await planAfter('soon', 'soonForEndpoints'), [false]);
   assert.deepEqual(await planAfter('later', 'soonForEndpoints'), [false]);
   assert.deepEqual(await planAfter('soonForEndpoints'), [true]);
-  schedule.now();
+  schedule.runNow();
   assert.deepEqual(kinds, [false]);
 });
 
@@ -106,7 +106,7 @@ test('in a flood, later() waits half a second after the last reconciliation, and
     return plans;
   };
   for (let change = 0; change <= 100; change++) schedule.serviceChanged();
-  schedule.now();
+  schedule.runNow();
   schedule.later();
   assert.deepEqual([await plansAfter(499), await plansAfter(1)], [1, 2]);
   schedule.later();
@@ -121,13 +121,13 @@ test('single reconciliations cause no backoff, and a burst uses an eighth of the
     () => now,
   );
   for (let change = 0; change < 2; change++) {
-    schedule.now();
+    schedule.runNow();
     assert.equal(schedule.backoffMs, 0);
   }
   let [plans, from] = [0, now];
   for (; now < after(from, 10_000); plans += 1) {
     now = after(now, schedule.backoffMs);
-    schedule.now();
+    schedule.runNow();
   }
   assert.ok(Math.abs(plans * 8 - 1_250) < 30, `${plans * 8} of 10,000 ms`);
   now = after(now, 90);
@@ -141,7 +141,7 @@ test('CPU time of other processes causes no backoff', () => {
     () => now,
     () => 0,
   );
-  schedule.now();
+  schedule.runNow();
   assert.equal(schedule.backoffMs, 0);
 });
 
@@ -158,9 +158,9 @@ test('a reconciliation that sent API requests leaves its remaining stages to the
     },
     () => instant(0),
   );
-  schedule.now();
+  schedule.runNow();
   hasSent = false;
-  schedule.now();
+  schedule.runNow();
   assert.deepEqual(done, ['plan', 'plan', 'rest of 2']);
 });
 
@@ -178,9 +178,9 @@ test('without responses, or while each reconciliation sends more requests, the r
     },
     () => instant(0),
   );
-  schedule.now();
+  schedule.runNow();
   t.mock.timers.tick(15);
-  schedule.now();
+  schedule.runNow();
   assert.deepEqual(rests, []);
   t.mock.timers.tick(5);
   assert.deepEqual(rests, [2]);
@@ -246,7 +246,7 @@ test('after a long allocate stage, the remaining stages get their own event loop
     },
     () => instant(now),
   );
-  schedule.now();
+  schedule.runNow();
   assert.deepEqual(done, ['plan']);
   await turn();
   assert.deepEqual(done, ['plan', 'rest']);
@@ -268,7 +268,7 @@ test('long steps get their own event loop turns, and the next reconciliation wai
     },
     () => instant(now),
   );
-  schedule.now();
+  schedule.runNow();
   assert.deepEqual(done, ['plan', 'decision']);
   schedule.soon();
   for (turns = 1; done.length < 8; turns++) {
@@ -306,7 +306,7 @@ test('a long allocate stage spans several event loop turns, and the next reconci
     },
     () => instant(now),
   );
-  schedule.now();
+  schedule.runNow();
   assert.deepEqual(done, ['plan']);
   schedule.soon();
   for (turns = 1; done.length < 6; turns++) {
@@ -329,8 +329,8 @@ test('now() restarts a reconciliation whose allocate stage is unfinished', async
     },
     () => instant(now),
   );
-  schedule.now();
-  schedule.now();
+  schedule.runNow();
+  schedule.runNow();
   while (done.length === 0) await turn();
   await turn();
   assert.deepEqual(done, [2]);
@@ -353,7 +353,7 @@ test("the kernel's replies are handled before a reconciliation continues", async
   );
   // Work of earlier tests has its turn first.
   await ownLoopTurn();
-  schedule.now();
+  schedule.runNow();
   while (done.length < 3) await turn();
   socket.close();
   assert.deepEqual(done, ['addresses', 'answer', 'rest']);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   findAffectedServices,
-  MAX_DEAD_PODS,
+  MAX_DEAD_TARGETS,
   MAX_RULES,
   MAX_TARGETS,
   planRedirects,
@@ -100,11 +100,11 @@ for (const [name, loadBalancerSourceRanges, expected] of [
   ['with the node and the VIP need no further rule', ['0.0.0.0/0'], ['0.0.0.0/0']],
 ] as const)
   test(`source ranges ${name}`, () => {
-    const [{ sources, allowsVip } = assert.fail()] = plan(
+    const [{ sources, allowsVipSource } = assert.fail()] = plan(
       [service('web', { loadBalancerSourceRanges })],
       [slice('web', PODS)],
     ).redirects;
-    assert.deepEqual(sources?.map(formatPrefix).concat(allowsVip ? ['VIP'] : []), expected);
+    assert.deepEqual(sources?.map(formatPrefix).concat(allowsVipSource ? ['VIP'] : []), expected);
   });
 
 test('source ranges beyond the limit do not open their family to all clients', () => {
@@ -176,7 +176,10 @@ test('pods on dead nodes count against a limit, too', () => {
       [service('web', { ports })],
       [slice('web', { ...podsOn('dead', count), '10.1.0.1': 'alive' }, ports)],
     ).obstacles['default/web'];
-  assert.deepEqual([MAX_DEAD_PODS / 64, MAX_DEAD_PODS / 64 + 1].map(obstacleWith), [undefined, 'too-large']);
+  assert.deepEqual([MAX_DEAD_TARGETS / 64, MAX_DEAD_TARGETS / 64 + 1].map(obstacleWith), [
+    undefined,
+    'too-large',
+  ]);
 });
 
 test('a port that two Services on one VIP both list is redirected once', () => {

@@ -144,11 +144,11 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     submitBlockOrder: (order: BlockCommand) => orders.push(order),
     gossipMeta() {},
     driver: {
-      readInherited: async () => ({ pods: [], inside: [], hosts: [] }),
+      readInherited: async () => ({ pods: [], inside: [], replyHops: [] }),
       update: async (rules: EgressRules, pods: readonly SnatPod[]) => updated.resolve({ rules, pods }),
       close: async () => {},
     },
-    resetMisaddressed: async (pods: ReadonlyMap<Ip, Ip>) => reset.push(...pods.keys()),
+    resetWrongSourceFlows: async (pods: ReadonlyMap<Ip, Ip>) => reset.push(...pods.keys()),
     logger: SILENT_LOGGER,
     now: bootTimeMs,
   } as unknown as EgressOptions);
@@ -167,7 +167,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
       inside: rules.inside.some((network) => prefixContains(network, SERVER)),
       detours: rules.detours?.filter((each) => PODS.includes(each.pod)),
       addresses: rules.addresses.filter(({ ip }) => VIPS.includes(ip)),
-      excluded: rules.excluded.filter(({ ip }) => VIPS.includes(ip)),
+      excludedBlocks: rules.excludedBlocks.filter(({ ip }) => VIPS.includes(ip)),
     },
     orders,
     reset: reset.filter((ip) => PODS.includes(ip)),

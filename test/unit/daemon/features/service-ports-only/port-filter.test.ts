@@ -16,7 +16,7 @@ test('rules that the kernel rejects are reported, and retried without another pl
     watches: () => [],
     lacksKubeProxy: () => false,
     driver: {
-      isInherited: false,
+      hasEarlierRules: false,
       update: async () => refusal,
       remove: async () => {},
       close: async () => {},
@@ -46,7 +46,7 @@ test('the filter is stale while the watch of Services fails, or its first list i
     ],
     lacksKubeProxy: () => false,
     driver: {
-      isInherited: false,
+      hasEarlierRules: false,
       update: async () => undefined,
       remove: async () => {},
       close: async () => {},

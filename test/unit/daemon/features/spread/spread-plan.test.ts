@@ -69,7 +69,7 @@ test('the owner forwards the test ports that no Service uses, even at a VIP that
 
 test('a VIP that one host serves alone is searched for connections, but not distributed', () => {
   const { spread, search } = planOf(address(1, 20, { isDistributedHere: false, spreadHosts: new Set() }));
-  assert.deepEqual([spread.ports, spread.shares, spread.testPorts], [[], [], []]);
+  assert.deepEqual([spread.ports, spread.bucketMappings, spread.testPorts], [[], [], []]);
   assert.equal(search.addresses.length, 1);
 });
 
@@ -77,7 +77,9 @@ test('a host that is not a node has the rules for a VIP that another owner serve
   const [h1, h2] = ['h1', 'h2'] as [MemberName, MemberName];
   const alone = { owner: h2, eligible: new Set([h2]), spreadHosts: new Set<MemberName>() };
   const targets = (blockers: SpreadAddress['blockers']) =>
-    planOf(address(1, 20, { ...alone, blockers })).spread.shares.map(({ buckets }) => [...new Set(buckets)]);
+    planOf(address(1, 20, { ...alone, blockers })).spread.bucketMappings.map(({ buckets }) => [
+      ...new Set(buckets),
+    ]);
   assert.deepEqual(targets(new Map([[h1, 'no-node']])), [['10.0.1.2']]);
   assert.deepEqual(targets(new Map()), []);
 });

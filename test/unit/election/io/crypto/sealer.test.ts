@@ -192,7 +192,7 @@ test('open() sends a new challenge when packets were delayed, and drops the late
   const opened = bob.open(answerOf(alice.open(challenge)));
   assert.ok(opened.kind === 'proven');
   assert.deepEqual(opened.queued, []);
-  assert.equal(bob.sealer.lateCount, 1);
+  assert.equal(bob.sealer.droppedCount, 1);
   assert.equal(refusal(bob.open(alice.seal('at once'))), 'fresh');
 });
 

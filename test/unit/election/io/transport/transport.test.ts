@@ -171,7 +171,7 @@ for (const keys of [KEYS, undefined]) {
     alice.send(nack(alice, 1), bob);
     const { message, arrival } = await bob.message('nack');
     assert.deepEqual(message, nack(alice, 1));
-    assert.deepEqual(arrival, { from: alice.endpoint, segment: undefined, connection: undefined });
+    assert.deepEqual(arrival, { from: alice.endpoint, segment: undefined, connectionId: undefined });
     assert.equal(bob.transport.counters().sessions.proven, 1);
   });
 }
@@ -330,10 +330,10 @@ test('exchange sends the state, and delivers the reply as a message', async () =
   const { message, arrival } = await bob.message('state');
   assert.deepEqual(message, stateOf(alice.name, true));
   assert.deepEqual(arrival.from, alice.endpoint);
-  assert.ok(arrival.connection !== undefined);
+  assert.ok(arrival.connectionId !== undefined);
   bob.transport.perform({
     kind: 'reply',
-    connection: arrival.connection,
+    connectionId: arrival.connectionId,
     message: stateOf(bob.name, false),
   });
   assert.deepEqual((await alice.message('state')).message, stateOf(bob.name, false));
@@ -373,8 +373,8 @@ test('watch-open names the watching host, and carries messages both ways', async
     message: nack(alice, 5),
   });
   const { arrival } = await bob.message('nack');
-  assert.ok(arrival.connection !== undefined);
-  bob.transport.perform({ kind: 'reply', connection: arrival.connection, message: nack(bob, 6) });
+  assert.ok(arrival.connectionId !== undefined);
+  bob.transport.perform({ kind: 'reply', connectionId: arrival.connectionId, message: nack(bob, 6) });
   assert.deepEqual((await alice.message('nack')).message, nack(bob, 6));
 });
 
@@ -712,9 +712,9 @@ test('a peer that does not read is disconnected before it uses more memory than 
     epoch: 1,
   }));
   const large: StateMessage = { ...stateOf(bob.name, false), claims };
-  const connection = arrival.connection ?? 0;
+  const connectionId = arrival.connectionId ?? 0;
   for (let count = 0; count < 24; count++) {
-    bob.transport.perform({ kind: 'reply', connection, message: large });
+    bob.transport.perform({ kind: 'reply', connectionId, message: large });
   }
   await waitFor(() => bob.transport.counters().connections.open === 0, { describe: 'the slow peer to go' });
   assert.ok(bob.transport.counters().connections.undelivered > 0);

@@ -33,7 +33,7 @@ test('after a restart or a failover, lease requests are rate-limited, and their 
   t.after(() => client.close());
   const startedAt = bootTimeMs();
   client.setLeases(wanted, () => false);
-  for (const { identity } of wanted) client.confirm(identity.mac);
+  for (const { identity } of wanted) client.renewNow(identity.mac);
   await done.promise;
   assert.ok(frames.slice(MAX_FRAMES_PER_SECOND).every(({ at }) => at >= startedAt + 1_000));
   assert.deepEqual(

@@ -120,7 +120,7 @@ class Host {
         readInherited: async () => ({
           pods: this.pods,
           inside: [prefix('10.244.0.0/16')],
-          hosts: [{ block: 1_024, ifIndex: NIC, host: '10.0.0.2' as Ip }],
+          replyHops: [{ block: 1_024, ifIndex: NIC, host: '10.0.0.2' as Ip }],
         }),
         update: async (rules: EgressRules, pods: readonly SnatPod[]) => {
           this.rules = rules;
@@ -132,7 +132,7 @@ class Host {
         remove: async () => this.#note('remove'),
         close: async () => {},
       },
-      resetMisaddressed: async (pods: ReadonlyMap<Ip, Ip>, isRight: Host['isRight']) => {
+      resetWrongSourceFlows: async (pods: ReadonlyMap<Ip, Ip>, isRight: Host['isRight']) => {
         this.isRight = isRight;
         this.#note(`end connections of ${[...pods.keys()].join()}`);
         return 0;
@@ -493,7 +493,7 @@ test('a booting host forwards replies before the election lets it own a VIP', as
     host.plan();
     await host.looked();
     const rules = { block: 1_024, ifIndex: NIC, host: ip };
-    assert.deepEqual(host.rules?.hosts, hasBooted ? [rules] : undefined);
+    assert.deepEqual(host.rules?.replyHops, hasBooted ? [rules] : undefined);
     assert.deepEqual(host.rules?.addresses, hasBooted ? [{ ip: ADDRESS, ifIndex: NIC }] : undefined);
   }
 });
@@ -526,7 +526,7 @@ test('a host without lbd keeps its block and still gets its replies while it ans
     host.isAnswered = isAnswered;
     host.plan();
     await host.called();
-    assert.deepEqual(host.rules?.hosts, [{ block: 1_024, ifIndex: NIC, host: ip }]);
+    assert.deepEqual(host.rules?.replyHops, [{ block: 1_024, ifIndex: NIC, host: ip }]);
     assert.equal(host.egress.mustKeepMember(other), isAnswered);
   }
   assert.equal(host.egress.mustKeepMember('h3' as MemberName), false);
@@ -534,7 +534,7 @@ test('a host without lbd keeps its block and still gets its replies while it ans
   host.members = new Map();
   host.plan();
   await host.called();
-  assert.deepEqual(host.rules?.hosts, [{ block: 1_024, ifIndex: NIC, host: ip }]);
+  assert.deepEqual(host.rules?.replyHops, [{ block: 1_024, ifIndex: NIC, host: ip }]);
 });
 
 test('a host without [egress] releases its block when no connection uses it', async (t) => {
