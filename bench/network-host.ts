@@ -6,7 +6,7 @@ import { RoutedDriver } from '../src/iface/io/routed-driver.ts';
 import { Wire } from '../src/iface/io/wire.ts';
 import { peerOf, toRemoval } from '../src/iface/programming/anchor.ts';
 import type { AddressRequest, DesiredAddress, IfIndex, ProbeCandidate } from '../src/iface/types.ts';
-import { arpNdpSenderOf } from '../src/iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../src/iface/wire/arp-ndp-sender.ts';
 import { FAMILY_BITS, type Ip, ipFromNumber, ipToNumber } from '../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../src/lib/log/logger.ts';
 import { median } from './harness.ts';

@@ -3,7 +3,7 @@
  *
  * - The queue is fair among namespaces. When it is full, the namespace with the most Events loses its oldest.
  * - A repeat within DEDUPLICATE_MS only increments the Event's `series` count, which is written at most every SERIES_UPDATE_MS.
- * - A Service's newest Event must show its state. So a repeat that follows a different Event is written anew, at most every REWRITE_MS.
+ * - A Service's newest Event must show its state. So a repeat that follows a different Event is written anew, at most every REWRITE_AFTER_MS.
  */
 
 import { FairQueue } from '../lib/fair-share.ts';

@@ -25,7 +25,7 @@ import {
   type MemberDaemonState,
   type ProbeCandidate,
 } from '../../src/iface/types.ts';
-import type { ArpNdpSender } from '../../src/iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../src/iface/wire/arp-ndp-sender.ts';
 import { familyOf, type Ip } from '../../src/lib/ip.ts';
 import type { Mac } from '../../src/lib/mac.ts';
 import { after, type Instant, instant, NEVER } from '../../src/lib/time.ts';

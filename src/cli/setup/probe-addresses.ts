@@ -1,8 +1,8 @@
 import type { Nic } from '../../iface/host/nic-selection.ts';
 import { Wire } from '../../iface/io/wire.ts';
 import { type ProbeTiming, Probing } from '../../iface/probing/probing.ts';
+import { arpNdpSenderOf } from '../../iface/wire/arp-ndp-sender.ts';
 import { probeFrame } from '../../iface/wire/frames.ts';
-import { arpNdpSenderOf } from '../../iface/wire/wire-claims.ts';
 import { assert } from '../../lib/assert.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';

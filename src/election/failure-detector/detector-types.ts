@@ -65,7 +65,7 @@ export type DetectorEvent =
       readonly incarnation: number;
       readonly segment: SegmentKey;
     }
-  /** Packets arrive from a neighbour that SWIM suspects, so it is alive. Emitted at most once per VOUCH_INTERVAL_MS. */
+  /** Packets arrive from a neighbour that SWIM suspects, so it is alive. Emitted at most once per ALIVE_REPORT_MS. */
   | { readonly kind: 'vouched'; readonly name: MemberName; readonly segment: SegmentKey }
   /** This host receives nothing in the subnet. Unless it is configured to hold its VIPs, it releases them at once. */
   | { readonly kind: 'isolated'; readonly segment: SegmentKey }

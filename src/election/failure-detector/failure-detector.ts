@@ -232,7 +232,7 @@ export class FailureDetector {
     this.#lastTickAt = after(due, heartbeatMs) > now ? due : now;
   }
 
-  /** When the next heartbeats are due: every interval, or every IDLE_INTERVALS intervals while `isIdle`. */
+  /** When the next heartbeats are due: every interval, or every IDLE_SLOWDOWN_FACTOR intervals while `isIdle`. */
   #nextTickAt(): Instant {
     const intervals = this.isIdle ? IDLE_SLOWDOWN_FACTOR : 1;
     return after(this.#lastTickAt, intervals * this.#settings.heartbeatMs);

@@ -2,7 +2,7 @@
  * The receiving side of a planned hand-over. An accepted VIP is granted at once. When it has been added and announced, this host
  * repeats `taken` until the previous owner replies `released`.
  *
- *   accepted ──held──► taken ──"released", or TAKEN_TRIES──► (nothing)
+ *   accepted ──held──► taken ──"released", or MAX_TAKEN_SENDS──► (nothing)
  *      └──timeout, conflict or kernel error──► declined
  *
  * A decline is final for that offer. The owner tries the next standby at once, while copies of the offer may still be queued in our

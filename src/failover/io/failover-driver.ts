@@ -4,7 +4,7 @@ import { Layer2Driver, type Layer2DriverOptions, type NamedReport } from '../../
 import type { Layer2Settings } from '../../iface/layer2/layer2-types.ts';
 import type { Reachability, Target } from '../../iface/probing/reachability.ts';
 import type { IfIndex } from '../../iface/types.ts';
-import type { ArpNdpSender } from '../../iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../iface/wire/arp-ndp-sender.ts';
 import type { Mac } from '../../lib/mac.ts';
 import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
@@ -116,7 +116,7 @@ export class FailoverDriver {
     this.#deadlineTimer.set(this.#eventQueue.length > 0 ? bootTimeMs() : this.#failover.deadline());
   }
 
-  /** Handles a received ARP or NDP packet. `sender` is its sender's IP and MAC, and has nothing to do with the election's claims. */
+  /** Handles a received ARP or NDP packet. `sender` is its sender's IP and MAC. */
   frameReceived(ifIndex: IfIndex, sender: ArpNdpSender, at: Instant, wasQueued: boolean): void {
     // A frame that waited in the socket does not prove that the NIC still receives. Trusting it would delay the release of an
     // isolated host's VIPs (safety rule 1).

@@ -7,7 +7,7 @@ import type { Instant } from '../../lib/time.ts';
 import type { HostView } from '../host/nic-selection.ts';
 import type { RenewalScope } from '../probing/resume-checks.ts';
 import type { DesiredAddress, IfIndex, KernelAddress, MemberDaemonState, ProbeCandidate } from '../types.ts';
-import type { ArpNdpSender } from '../wire/wire-claims.ts';
+import type { ArpNdpSender } from '../wire/arp-ndp-sender.ts';
 import type { Announcement } from './announcing.ts';
 import type { LastRepair } from './repair-backoff.ts';
 
@@ -123,7 +123,7 @@ export type Effect =
       readonly form?: Announcement['form'];
     }
   | { readonly kind: 'state-changed'; readonly ip: Ip; readonly state: VipStateOnHost }
-  /** Allocation must run again, because a free IP has a new probe result. `isSilence` is set if the probes got no reply. */
+  /** Allocation must run again, because a free IP has a new probe result. `isFree` is set if the probes got no reply. */
   | { readonly kind: 'probe-result-changed'; readonly isFree?: true }
   | { readonly kind: 'report'; readonly report: Report };
 

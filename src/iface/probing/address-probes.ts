@@ -15,8 +15,8 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, exponentialBackoffMs, type Instant } from '../../lib/time.ts';
 import type { IfIndex, ProbeResult } from '../types.ts';
+import type { ArpNdpSender } from '../wire/arp-ndp-sender.ts';
 import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
-import type { ArpNdpSender } from '../wire/wire-claims.ts';
 import {
   COMPETING_PROBE_WAIT_MS,
   FailoverProbes,

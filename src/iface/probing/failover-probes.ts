@@ -25,8 +25,8 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex, MemberDaemonState } from '../types.ts';
-import type { RecentArpNdpSenders } from '../wire/recent-claims.ts';
-import type { ArpNdpSender } from '../wire/wire-claims.ts';
+import type { ArpNdpSender } from '../wire/arp-ndp-sender.ts';
+import type { RecentArpNdpSenders } from '../wire/recent-senders.ts';
 import {
   dueAt,
   EXPIRY_SAMPLE_COUNT,

@@ -17,8 +17,8 @@ import { TokenBucket } from '../../lib/token-bucket.ts';
 import { allowedNicsFor, type HostView, longestMatch } from '../host/nic-selection.ts';
 import type { Frame } from '../layer2/layer2-types.ts';
 import type { IfIndex } from '../types.ts';
+import type { ArpNdpSender } from '../wire/arp-ndp-sender.ts';
 import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
-import type { ArpNdpSender } from '../wire/wire-claims.ts';
 import { PathCheck, type PathState, REPLY_TIMEOUT_MS, UNKNOWN } from './path-check.ts';
 
 /** For this long after an address stops replying, lbd notifies its watchers of every missed probe. Later it reports only state changes. */

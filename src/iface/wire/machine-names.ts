@@ -1,6 +1,6 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
-import type { ArpNdpSender } from './wire-claims.ts';
+import type { ArpNdpSender } from './arp-ndp-sender.ts';
 
 /** The most machines whose IP lbd remembers, which is more than most subnets have. Messages show an evicted machine by its MAC only. */
 const MAX_MACHINES = 4_096;

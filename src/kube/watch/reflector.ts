@@ -16,7 +16,7 @@
  *                failed: 410, 400, 504, garbage → listing       list; backoff when it happens again
  *                failed: anything else          → backing-off   – (then watch from the last version seen)
  *                deadline: overdue              → watching      cancel; watch from the last version seen
- *                a second watch saw a change    → watching      – (this watch has VERIFY_GRACE_MS to deliver it)
+ *                a second watch saw a change    → watching      – (this watch has MAX_WATCH_LAG_MS to deliver it)
  *                deadline: it did not arrive    → watching      cancel; watch from the last version seen
  *                deadline: confirm deletions    → listing       cancel; list
  *                bookmark or version check is   → listing       cancel; list (the server's data was restored)

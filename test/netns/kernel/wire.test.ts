@@ -10,9 +10,9 @@ import {
   encodeArpProbe,
   encodeArpRequest,
 } from '../../../src/iface/wire/arp-codec.ts';
+import { arpNdpSenderOf } from '../../../src/iface/wire/arp-ndp-sender.ts';
 import { requestFrame, routineProbeFrame, unicastProbeFrame } from '../../../src/iface/wire/frames.ts';
 import { encodeNaAnnouncement, encodeNsProbe, type NdMessage } from '../../../src/iface/wire/nd-codec.ts';
-import { arpNdpSenderOf } from '../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../src/lib/mac.ts';

@@ -1,6 +1,6 @@
 import type { Endpoint, PersistentState, PulseKey } from '../../../src/election/types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
-import type { ArpNdpSender } from '../../../src/iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../../src/iface/wire/arp-ndp-sender.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { ipFromNumber } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';

@@ -26,7 +26,7 @@ import type {
 } from '../../../src/iface/layer2/layer2-types.ts';
 import type { Target } from '../../../src/iface/probing/reachability.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
-import type { ArpNdpSender } from '../../../src/iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../../src/iface/wire/arp-ndp-sender.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { earliest, type Instant, NEVER } from '../../../src/lib/time.ts';

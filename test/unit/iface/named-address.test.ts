@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import { availabilityOf } from '../../../src/iface/layer2/layer2-status.ts';
 import { AddressProbes } from '../../../src/iface/probing/address-probes.ts';
 import { FAST_TIMING, LATE_REPLY_MS, SLOW_TIMING } from '../../../src/iface/probing/probing.ts';
-import { RecentArpNdpSenders, SENDER_RETENTION_MS } from '../../../src/iface/wire/recent-claims.ts';
+import { RecentArpNdpSenders, SENDER_RETENTION_MS } from '../../../src/iface/wire/recent-senders.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, instant } from '../../../src/lib/time.ts';

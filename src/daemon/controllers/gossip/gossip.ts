@@ -21,7 +21,7 @@ import type { MemberEffect } from '../../../failover/types.ts';
 import { LINK_LOCAL } from '../../../iface/host/host-subnets.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { IfIndex } from '../../../iface/types.ts';
-import type { ArpNdpSender } from '../../../iface/wire/wire-claims.ts';
+import type { ArpNdpSender } from '../../../iface/wire/arp-ndp-sender.ts';
 import { LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';

@@ -4,7 +4,7 @@ import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
 import { Wire } from '../../../iface/io/wire.ts';
-import { arpNdpSenderOf } from '../../../iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../../../iface/wire/arp-ndp-sender.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { staticAddresses } from '../../plan/static-addresses.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';

@@ -13,7 +13,7 @@ import {
 } from '../../../../src/iface/probing/failover-probes.ts';
 import type { ProbeFrame } from '../../../../src/iface/probing/probing.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { RecentArpNdpSenders } from '../../../../src/iface/wire/recent-claims.ts';
+import { RecentArpNdpSenders } from '../../../../src/iface/wire/recent-senders.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
@@ -406,7 +406,7 @@ test('silent samples do not free an address that another host claimed a moment a
   assert.equal(bench.concluded.length, ips.length);
 });
 
-test('RecentArpNdpSenders is bounded and keeps the latest claims', () => {
+test('RecentArpNdpSenders is bounded and keeps the latest senders', () => {
   const recentClaims = new RecentArpNdpSenders();
   const ips = Array.from({ length: 40_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   for (const ip of ips) recentClaims.record({ ip, mac: STRANGER, kind: 'has' }, ETH0, T0);

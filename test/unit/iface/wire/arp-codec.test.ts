@@ -9,7 +9,7 @@ import {
   encodeArpProbe,
   encodeArpRequest,
 } from '../../../../src/iface/wire/arp-codec.ts';
-import { arpNdpSenderOf } from '../../../../src/iface/wire/wire-claims.ts';
+import { arpNdpSenderOf } from '../../../../src/iface/wire/arp-ndp-sender.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { fc, runs } from '../../fast-check.ts';

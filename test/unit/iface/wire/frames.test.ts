@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MAC_BROADCAST, MAC_ZERO } from '../../../../src/iface/mac.ts';
 import { type ArpMessage, decodeArp } from '../../../../src/iface/wire/arp-codec.ts';
+import { arpNdpSenderOf } from '../../../../src/iface/wire/arp-ndp-sender.ts';
 import {
   announcementFrames,
   probeFrame,
@@ -9,7 +10,6 @@ import {
   unicastProbeFrame,
 } from '../../../../src/iface/wire/frames.ts';
 import { decodeNd, type NdMessage } from '../../../../src/iface/wire/nd-codec.ts';
-import { arpNdpSenderOf } from '../../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { arpNdpSenderOf } from '../../../../src/iface/wire/arp-ndp-sender.ts';
 import {
   decodeNd,
   encodeNaAnnouncement,
@@ -9,7 +10,6 @@ import {
   type NdMessage,
   solicitedNodeAddress,
 } from '../../../../src/iface/wire/nd-codec.ts';
-import { arpNdpSenderOf } from '../../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { fc, runs } from '../../fast-check.ts';

@@ -2,7 +2,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
 import type { IfIndex } from '../types.ts';
-import type { ArpNdpSender } from './wire-claims.ts';
+import type { ArpNdpSender } from './arp-ndp-sender.ts';
 
 /** How long an overheard ARP or NDP frame shows that another host has acquired a VIP. After that, gossip has reported the new owner. */
 const SENDER_VALID_MS = 1_000;
