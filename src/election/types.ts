@@ -182,7 +182,7 @@ export type Wanted = {
 
 /** How this host acquires a VIP that the election has granted to it. The `kind` values appear in logs, so do not rename them. */
 export type Acquisition =
-  /** First use: the VIP has no known previous owner, so send the full series of ARP or NDP probes before adding it. */
+  /** First use: the VIP has no known previous owner, so add it once a full series of ARP or NDP probes, usually sent ahead, got no reply. */
   | { readonly kind: 'first' }
   /** Re-adding: this host removed the VIP, as in an isolation, but still owns it. Probe briefly, and ignore older results. */
   | { readonly kind: 'return' }

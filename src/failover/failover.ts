@@ -1,5 +1,5 @@
 /**
- * Despite its name, `Failover` is the normal path of every layer 2 VIP, from its first owner on, and not only for failures. It joins
+ * `Layer2Coordinator` handles every layer 2 VIP, from its first owner through each hand-over and failover. It joins
  * the election and `Layer2Vips` into one state machine, which both the daemon and the simulation run. Without an election, the host
  * holds every VIP in the plan. `daemon/controllers/layer2-controller.ts` follows a new VIP through it.
  *

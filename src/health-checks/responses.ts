@@ -18,7 +18,7 @@ const MAX_FAILED_CHECKS = 5;
 /** The line in an API server's `/readyz` response during its shutdown delay, while it still serves requests. */
 const SHUTDOWN_MARKER = '[-]shutdown';
 
-/** Turns an HTTP response other than 401 into a check result. 403 fails too: an API server returns it in its first seconds. */
+/** Turns an HTTP response into a check result. A 403 fails, as from a starting API server. `resultOfUnauthorized()` handles 401. */
 export function resultOfResponse({ request, status, body }: CheckResponse): CheckResult {
   if (status >= 200 && status < 400) return PASSED;
   const failedChecks = body.match(FAILED_CHECK_PATTERN) ?? [];

@@ -40,8 +40,9 @@ import {
 } from './vip-requester.ts';
 
 /**
- * Assigns VIPs to Services. This is a pure function of the Services and their statuses, so every host and every run gets the same
- * result. The saved VIP history (`former`) is used only if a status has no VIP to keep, or to break a tie in a conflict.
+ * Assigns VIPs to Services. This is a pure function, so all hosts agree on existing VIPs. A new VIP also depends on this host's probe
+ * results, so only the allocator's choice counts.
+ * The saved VIP history (`former`) is used only if a status has no VIP to keep, or to break a tie in a conflict.
  *
  * 1. Each Service is parsed (vip-requester.ts) into a `Demand`: which VIPs it keeps and which it lacks (service-request.ts).
  * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).

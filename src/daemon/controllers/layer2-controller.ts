@@ -1,11 +1,13 @@
 /**
- * How a layer 2 VIP gets from the `VipPlan` onto a NIC. Despite its name, `Failover` is the normal path of every layer 2 VIP.
+ * How a layer 2 VIP gets from the `VipPlan` onto a NIC.
  *
- *   1. `Layer2Controller.apply()` passes the plan's layer 2 VIPs to `FailoverDriver.dispatch()`, which calls `Failover.step()`.
+ *   1. `Layer2Controller.apply()` passes the plan's layer 2 VIPs to `FailoverDriver.dispatch()`, which calls `Layer2Coordinator.step()`.
  *   2. The election gets them in `Ownership.wantedChanged()`. `AddressRules` decides which host owns each (election/ownership/).
  *   3. `GrantedVips` passes the VIPs that this host has won on to `Layer2Vips` (iface/layer2/layer2-vips.ts).
- *   4. `Layer2Vips` picks the NIC, and checks with ARP or NDP probes that no other machine uses the IP.
- *   5. `Layer2Driver` adds the VIP over netlink. When the kernel confirms, `startHolding()` runs (iface/layer2/held-addresses.ts).
+ *   4. `Layer2Vips` picks the NIC, and checks with ARP or NDP probes that no other machine uses the IP. For a new VIP, the result
+ *      is usually cached from probing ahead (iface/probing/probe-ahead.ts).
+ *   5. `Layer2Driver` adds the VIP over netlink (iface/io/address-writer.ts), with a lifetime that lbd renews (iface/layer2/lifetime.ts).
+ *      When the kernel confirms, `startHolding()` runs (iface/layer2/held-addresses.ts).
  *   6. iface/layer2/announcing.ts schedules the gratuitous ARP or unsolicited NA.
  *   7. `Layer2Driver.send()` sends the frames, which iface/wire/frames.ts encodes.
  *

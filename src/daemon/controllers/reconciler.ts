@@ -5,8 +5,10 @@
  *
  *   1. The Service watch calls `triggers.clusterChanged()`. The allocator (the host with the Lease) chooses a free IP from a
  *      pool and writes it to the Service's status. No host serves the IP yet, because the API server may reject the write.
+ *      If the IP was not probed ahead with ARP or NDP, the Service waits for that, and `addressFoundFree()` starts another run.
  *   2. The allocator takes the new status from the PATCH response, and the other hosts get it from their watches.
- *      Each host puts the VIP into its `VipPlan` and passes that to its controllers.
+ *      Each host puts the VIP into its `VipPlan` and passes that to its controllers. A VIP in a subnet of some host is layer 2,
+ *      and any other is routed (`state/vip-modes.ts`).
  *      Layer 2 VIP: one host is elected, adds it to a NIC and announces it. `layer2-controller.ts` lists the steps.
  *      Routed VIP: `routed-controller.ts` adds it to `kube-lb0` on each eligible host, and `bgp-controller.ts` advertises it.
  */

@@ -266,7 +266,7 @@ function toLayer2Vip({ ip, services }: DesiredAddress): PlannedVip {
   return { ip, services, kind: 'local', route, placement: 'here', reason: undefined };
 }
 
-/** The layer 2 VIPs that this host may serve. With gossip, it holds only those that it then wins in the election. */
+/** The layer 2 VIPs for this host. With gossip, that is all of them, and the election then decides which ones it holds. */
 export function layer2VipsEligibleHere({ addresses }: VipPlan): readonly DesiredAddress[] {
   return addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here');
 }

@@ -52,7 +52,7 @@ export type VipModesOptions = {
   readonly onChange: () => void;
 };
 
-/** The inputs for planning routed VIPs. */
+/** The result of `classify()`: which VIPs are routed, and whether this host is drained, stopping or booting. */
 export type VipClassification = {
   readonly isDrained: boolean;
   readonly isStopping?: boolean;

@@ -353,7 +353,7 @@ export class FailureDetector {
 const NO_EVENTS: readonly DetectorEvent[] = [];
 /** The round-trip time to the neighbours is measured once in this many heartbeat intervals. */
 const HEARTBEATS_PER_RTT_SAMPLE = 64;
-/** While all is healthy and pulse packets prove liveness (`isIdle`), only one heartbeat is sent in this many intervals. */
+/** While nothing changes, the cheaper pulse packets prove liveness, so full heartbeats are sent this many times less often. */
 const IDLE_SLOWDOWN_FACTOR = 200;
 /** The most subnets that are remembered after their NIC went down, in case a host's subnets keep changing. */
 const MAX_LOST_SEGMENTS = 64;

@@ -105,7 +105,7 @@ export class SegmentHealth {
     // A confirmation of our VIP ownership is already pending. Do not restart it: hosts that share a CPU stall often, and would never
     // finish. A reply from before the stall is safe, because ARP or NDP probes follow every stall.
     if (this.#confirmation.isPending) {
-      // Probe the gateways now. A host that keeps stalling may never run long enough for the regular isolation probes.
+      // Probe the gateways now: on a host that keeps stalling, the timer that normally does so may never fire.
       const { key, heartbeatSender } = this.#options;
       if (!this.#hasSeenGateway) heartbeatSender.emit({ kind: 'ask-reference', segment: key });
       this.advance(now);
@@ -125,7 +125,7 @@ export class SegmentHealth {
     this.startConfirmation(beat.gapMs, now);
   }
 
-  /** Handles the ack in a heartbeat from a member that is not a neighbour, which may also confirm this host's claims. */
+  /** Handles a heartbeat ack from a member that this host does not monitor. After a stall, it can confirm that this host still owns its VIPs. */
   acknowledgedByNonNeighbour(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     const { ackSeq } = beat;
     if (

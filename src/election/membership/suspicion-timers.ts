@@ -12,9 +12,8 @@ export type SuspicionStep =
   | { readonly kind: 'over'; readonly name: MemberName; readonly suspicion: Suspicion };
 
 /**
- * The timers of all suspect members.
- *
- *   waiting ──endsAt - lastChanceMs──► last-chance ping, again after half of it ──endsAt, at least lastChanceMs later──► over
+ * The timers of all suspect members. A suspect is pinged `lastChanceMs` before its timeout, and again halfway to the timeout. It is
+ * declared dead no sooner than `lastChanceMs` after the first of these pings.
  */
 export class SuspicionTimers {
   readonly #suspicions = new Map<MemberName, Suspicion>();

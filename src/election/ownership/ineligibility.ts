@@ -27,7 +27,7 @@ export type Ineligibility =
   | 'drained'
   /** The host has just booted and cannot forward traffic yet. Another eligible host can, possibly a drained one. */
   | 'booting'
-  /** The host's Node is deleted, not ready or labelled out of load balancing, and a host with a healthy Node is eligible. */
+  /** The host's Node is unhealthy (deleted, NotReady or excluded by label), while another eligible host has a healthy Node. */
   | 'yields'
   /** The VIP's health check fails on this host, and passes on another eligible host. */
   | 'check-fails'

@@ -42,8 +42,7 @@ export const MAX_FOLLOW_UP_EVENTS = 64;
 type QueuedEvent = { readonly event: Event; readonly arrivedAt: Instant | undefined };
 
 /**
- * Runs the `Failover` state machine with the real clock, kernel, ARP/NDP sockets and, after `join()`, gossip. Every layer 2 VIP goes
- * through this class, whether or not it ever fails over.
+ * Runs the `Layer2Coordinator` state machine with the real clock, kernel, ARP/NDP sockets and, after `join()`, gossip.
  */
 export class FailoverDriver {
   readonly layer2Driver: Layer2Driver;
@@ -87,7 +86,7 @@ export class FailoverDriver {
     return this.#failover.join(options, bootTimeMs());
   }
 
-  /** Runs an event through `Failover` and performs the effects. Queues the event during a step. `arrivedAt` is for gossip messages. */
+  /** Runs an event through `Layer2Coordinator` and performs the effects. Queues the event during a step. `arrivedAt` is for gossip messages. */
   dispatch(event: Event, arrivedAt?: Instant): void {
     if (this.#isClosed) return;
     this.#eventQueue.push({ event, arrivedAt });

@@ -315,7 +315,7 @@ export class Layer2Driver {
       this.#dispatch({ kind: 'announcements-unsent', frames: unsent.announcements });
   }
 
-  /** Sends an ARP or NDP request that tests if a host is reachable. A send error is harmless: lbd concludes nothing while nothing replies. */
+  /** Sends an ARP or NDP request to a host. Send errors are harmless: a host counts as unreachable only while other hosts do reply. */
   #sendRequest({ ifIndex, ip, to }: Frame): void {
     const { wire } = this.#options;
     const host = this.#vips.host();

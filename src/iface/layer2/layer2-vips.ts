@@ -104,7 +104,7 @@ export class Layer2Vips {
       this.#effects.push({ kind: 'state-changed', ip, state });
     }
     const kernelEffects = this.#kernel.take();
-    // Kernel requests go first: lbd adds an address before it announces it.
+    // Kernel requests go before frames. A new VIP is announced only after the kernel's response (`#onKernelResponses()`).
     return kernelEffects.length === 0 ? this.#effects : [...kernelEffects, ...this.#effects];
   }
 

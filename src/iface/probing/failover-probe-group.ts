@@ -21,8 +21,8 @@ export const EXPIRY_MARGIN_MS = 100;
 export const POLL_TIMEOUT_MS = 10;
 const EXPIRY_POLL_TIMEOUT_MS = 5;
 /**
- * How long to wait for a reply to two broadcast probes before concluding that the previous owner has dropped a VIP. Applies after an
- * unanswered unicast probe, around the time that the VIP's kernel lifetime ends.
+ * Near the end of a VIP's kernel lifetime, an unanswered unicast probe is followed by two broadcast probes. No reply within this time
+ * means that the previous owner has dropped the VIP.
  */
 const EXPIRY_RECHECK_MS = 16;
 const EXPIRY_RECHECK_PROBE_COUNT = 2;
@@ -124,7 +124,7 @@ export function pollTimeoutAt(group: FailoverGroup, now: Instant): Instant {
   return after(now, isNearExpiry(group, now) ? EXPIRY_POLL_TIMEOUT_MS : POLL_TIMEOUT_MS);
 }
 
-/** Delays the last failover probes until just before `failoverAt`, because a stalled owner may resume and answer by then. */
+/** Returns a probing phase that is timed to end at `failoverAt`, so that a stalled owner has until then to resume and answer. */
 export function probeUntil(
   failoverAt: Instant,
   now: Instant,

@@ -419,7 +419,7 @@ export class FailoverProbes {
     const { startedAt: firstProbeAt = now } = group.phase.status === 'probing' ? group.phase : {};
     for (const [ip, joinedAt] of group.waitingVips) {
       this.#groupByVip.delete(ip);
-      // A VIP that joined this failover after the first probe needs its own probes, because another standby may have acquired it.
+      // Earlier probes do not cover a VIP that was added to the group later: another standby may hold that VIP by now.
       const isCovered = joinedAt <= firstProbeAt && (samplesCoverAll || group.sampledVips.has(ip));
       const isFree = !group.needsProbesPerVip && isCovered;
       if (isFree) this.#foundFreeAt.set(ip, now);

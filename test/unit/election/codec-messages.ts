@@ -105,7 +105,7 @@ export const meta: fc.Arbitrary<MemberMeta> = fc
     fc.option(digits, { nil: undefined }),
     fc.constantFrom(undefined, ['default'], ['a-1.b', 'six']),
   )
-  .map(([known, cutOff, unready, others, isBooting, wished, configMap, pools]) => {
+  .map(([known, isolated, unready, others, isBooting, wished, configMap, pools]) => {
     // A member has an address of the same family to reach them.
     const isReached = (each: Ip) => known.segments.some((own) => familyOf(own.ip) === familyOf(each));
     const needed = wished.filter((each) => isReached(each) && known.segments.every((own) => own.ip !== each));
@@ -120,8 +120,8 @@ export const meta: fc.Arbitrary<MemberMeta> = fc
     };
     const whole = { ...known, ...more };
     const { segments } = whole;
-    const parts = { segments: segments.slice(cutOff), cutOff: segments.slice(0, cutOff) };
-    return parts.cutOff.length === 0 ? whole : { ...whole, ...parts };
+    const parts = { segments: segments.slice(isolated), isolatedSegments: segments.slice(0, isolated) };
+    return parts.isolatedSegments.length === 0 ? whole : { ...whole, ...parts };
   });
 
 const silence: fc.Arbitrary<FailureUpdate> = fc.record({

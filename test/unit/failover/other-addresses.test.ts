@@ -99,7 +99,7 @@ test('an lbd 0.1.0 tries the same path to a member first, with or without its ot
   const segments = [SEGMENT, { ...SEGMENT, segment: second }];
   const meta = { ...META, segments: segments.map(({ segment }) => segment) };
   const others = withOthers(meta, otherAddresses(HOST, segments)).others ?? [];
-  // lbd 0.1.0 reads the other addresses as `cutOff` segments.
+  // lbd 0.1.0 reads the other addresses as isolated segments.
   const isolatedSegments = others.map(({ ip, mac: address }) => ({
     subnet: prefix(`${ip}/32`),
     ip,

@@ -148,7 +148,7 @@ export class EgressAddresses {
     return this.#isInGrace(ip, now) ? undefined : { why: 'untried', hosts: [owner] };
   }
 
-  /** Why pods may not use a VIP that no host owns: its replies would be lost. Undefined during the grace period for a failover. */
+  /** Refuses an unowned VIP as an egress IP, because replies would be lost. Returns undefined during the grace period for a failover. */
   unownedRefusal(ip: Ip, now: Instant): EgressRefusal | undefined {
     return this.#isInGrace(ip, now) ? undefined : { why: 'no-owner' };
   }

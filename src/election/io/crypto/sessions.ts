@@ -86,7 +86,7 @@ export class Sessions<Item> {
     return session !== undefined && number <= session.highestNumber - REPLAY_WINDOW;
   }
 
-  /** Whether this host has sent the session an anti-replay challenge, and so expects an echo. Duplicate echoes are expected too. */
+  /** Whether this host has sent the session an anti-replay challenge. Stays true after the echo, because duplicates may follow. */
   isChallenged(id: string): boolean {
     const session = this.#findSession(id);
     return session?.challenge !== undefined || session?.lastEchoed !== undefined;

@@ -23,7 +23,7 @@ export type ForwardingPathsOptions = {
   readonly now: () => Instant;
 };
 
-/** A subnet on a NIC, with one of its VIPs to use in tests. */
+/** A subnet on a NIC, and one of its VIPs for the packet that checks whether the firewall allows forwarding. */
 type NicSubnet = { readonly key: string; readonly nic: Nic; readonly subnet: Prefix; readonly vip: Ip };
 
 /** Verifies, for each subnet with layer 2 VIPs, that this host's firewall lets forwarded packets out to other hosts. */

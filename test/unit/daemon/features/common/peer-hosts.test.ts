@@ -33,7 +33,7 @@ test('a host that gossips in the subnet is probed only for callers that watch al
 });
 
 test('a host is probed at once if it is dead, unknown, or gossips only in another subnet', () => {
-  const isolated = { state: 'alive', meta: { segments: [{ ip: '10.1.0.2' }], cutOff: SEGMENTS } };
+  const isolated = { state: 'alive', meta: { segments: [{ ip: '10.1.0.2' }], isolatedSegments: SEGMENTS } };
   for (const members of [[{ ...HEARD, state: 'dead' }], [], [isolated]])
     assert.equal(probing(members, 'missed'), 'urgent', JSON.stringify(members));
 });

@@ -230,7 +230,7 @@ test('spreadProblems() names each host that prevents active-active or gets no sh
     return spreadProblems(new Map([[address.ip, address]]), () => 'h1', unanswered).map((each) => each.text);
   };
   assert.match(
-    problems({ isLimited: true }).join(),
+    problems({ isLimitedToOneHost: true }).join(),
     /^only one host serves 192\.0\.2\.10: .* too many different sets/,
   );
   const untried = { blockers: new Map([['h2', 'untried']]) };
