@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { FailoverDriver } from '../src/failover/io/failover-driver.ts';
+import { CoordinatorDriver } from '../src/failover/io/coordinator-driver.ts';
 import { ManagedAddresses } from '../src/iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../src/iface/io/netlink/rtnetlink.ts';
 import { RoutedDriver } from '../src/iface/io/routed-driver.ts';
@@ -65,7 +65,7 @@ const lifetimeMs = command === 'program' ? ADDED_LIFETIME_MS : LIFETIME_MS;
 const settings = { prefix: 'host', lifetimeMs } as const;
 /** Number of local addresses held since `program` began. */
 let heldLocal = 0;
-const failover = new FailoverDriver({
+const failover = new CoordinatorDriver({
   rtnetlink,
   wire,
   managedAddresses,

@@ -198,7 +198,7 @@ function localPrefOverEbgp(
   rule: RuleDocument,
   index: number,
   { asn, peer: peers }: BgpDocument,
-  filters: readonly HostFilter[],
+  poolMatchers: readonly HostFilter[],
   { locationOf }: KeyLocator,
 ): readonly Problem[] {
   if (rule.local_pref === undefined) return [];
@@ -206,7 +206,8 @@ function localPrefOverEbgp(
   const filter = hostFilter(rule);
   return peers.flatMap((peer, position) => {
     const isEbgp = peer.asn !== undefined && peer.asn !== (peer.local_asn ?? asn);
-    if (!isEbgp || !matches(peerName(peer)) || !matchSameHost(filter, filters[position] ?? filter)) return [];
+    if (!isEbgp || !matches(peerName(peer)) || !matchSameHost(filter, poolMatchers[position] ?? filter))
+      return [];
     const name = quote(peerName(peer) ?? 'the default gateway');
     const location = locationOf(['bgp', 'peer', position, 'asn']);
     const message = `expected peers of the same ASN, got ${name} of AS ${peer.asn} on ${location}, and LOCAL_PREF is not sent over eBGP: use med or prepend`;
@@ -220,9 +221,9 @@ function sharedAggregateWarnings(
   pools: readonly PoolDocument[],
   { locationOf }: KeyLocator,
 ): readonly Problem[] {
-  const filters = rules.map((rule) => nameFilter(rule.pools));
+  const poolMatchers = rules.map((rule) => nameFilter(rule.pools));
   return sharedAggregates(pools).flatMap(({ earlier, later, inner }) => {
-    const rule = filters.findIndex((matches) => matches(earlier.name) !== matches(later.name));
+    const rule = poolMatchers.findIndex((matches) => matches(earlier.name) !== matches(later.name));
     if (rule < 0) return [];
     const [first, second] = [earlier, later].map(
       ({ name, pool }) => `${quote(name)} on ${locationOf(['pool', pool])}`,
@@ -238,12 +239,12 @@ function splitAggregateWarnings(
   pools: readonly PoolDocument[],
   { locationOf }: KeyLocator,
 ): readonly Problem[] {
-  const filters = rules.map((rule) => rule.service_selector !== undefined && nameFilter(rule.pools));
-  if (!filters.some(Boolean)) return [];
+  const poolMatchers = rules.map((rule) => rule.service_selector !== undefined && nameFilter(rule.pools));
+  if (!poolMatchers.some(Boolean)) return [];
   const poolsByAggregate = poolsUnderAggregates(pools);
   return pools.flatMap(({ name }, index) => {
     const coveredPools = poolsByAggregate[index] ?? [];
-    const rule = filters.findIndex((matches) => matches !== false && coveredPools.some(matches));
+    const rule = poolMatchers.findIndex((matches) => matches !== false && coveredPools.some(matches));
     if (rule < 0) return [];
     const message =
       `expected pools without an aggregate, got ${quote(name)} on ${locationOf(['pool', index])}: the peers of this rule get a host route for each VIP ` +

@@ -1,4 +1,4 @@
-/** The events and effects of `Failover`. */
+/** The events and effects of `Layer2Coordinator`. */
 
 import type { Effect as ElectionEffect, Report as ElectionReport } from '../election/effects.ts';
 import type { ElectionEvent, ElectionOptions } from '../election/election-types.ts';
@@ -32,7 +32,7 @@ export type MemberEvent = Extract<
   }
 >;
 
-/** An ARP or NDP packet about one of this host's VIPs; see `Failover.recordFrame()`. */
+/** An ARP or NDP packet about one of this host's VIPs; see `Layer2Coordinator.recordFrame()`. */
 export type SenderEvent = Omit<Extract<Layer2Event, { kind: 'sender-seen' }>, 'member'>;
 
 export type Event =
@@ -64,7 +64,7 @@ export type StepContext = {
   readonly pulses?: Pulses | undefined;
 };
 
-/** The I/O that `Failover.step()` requests from its driver. Netlink and ARP/NDP come first, then gossip, disk and log. */
+/** The I/O that `Layer2Coordinator.step()` requests from its driver. Netlink and ARP/NDP come first, then gossip, disk and log. */
 export type Effect =
   /** A batch of netlink requests that expires at `deadline`. The next batch waits until the driver has replied with `programmed`. */
   | {

@@ -87,11 +87,11 @@ export class CheckState {
    * `checkDeadline()`.
    */
   setHeldCount(count: number, now: Instant): boolean {
-    const hasLost = count === 0 && this.#heldVipCount > 0 && this.#state === 'late';
+    const hasLostLastVip = count === 0 && this.#heldVipCount > 0 && this.#state === 'late';
     if (count > this.#heldVipCount) this.#timeoutStartedAt = now;
     this.#heldVipCount = count;
     if (count === 0 && this.#state === 'keeps') this.#markTimedOut(now);
-    return hasLost;
+    return hasLostLastVip;
   }
 
   recordResult({ outcome, reason }: CheckResult, now: Instant): void {

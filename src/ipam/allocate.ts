@@ -44,7 +44,7 @@ import {
  * results, so only the allocator's choice counts.
  * The saved VIP history (`former`) is used only if a status has no VIP to keep, or to break a tie in a conflict.
  *
- * 1. Each Service is parsed (vip-requester.ts) into a `Demand`: which VIPs it keeps and which it lacks (service-request.ts).
+ * 1. Each Service is parsed (vip-requester.ts) into a `VipDemand`: which VIPs it keeps and which it lacks (service-request.ts).
  * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).
  * 3. A Service whose status another controller emptied gets its former VIPs back (`restoreFormerVips()`).
  * 4. Services that lack a VIP get one, ordered by `byPrecedence()` (decide.ts, choose.ts): the requested address, else a former

@@ -21,7 +21,7 @@ import {
   withheldReason,
 } from './pools.ts';
 import type { Quotas } from './quotas.ts';
-import { type Demand, type ExactAddress, isMulti } from './service-request.ts';
+import { type ExactAddress, isMulti, type VipDemand } from './service-request.ts';
 import { sharingRuleRefusal } from './sharing.ts';
 import type {
   AddressAvailability,
@@ -32,7 +32,7 @@ import type {
 } from './types.ts';
 import type { VipRequester } from './vip-requester.ts';
 
-export type PossibleDemand = Extract<Demand, { kind: 'possible' }>;
+export type PossibleDemand = Extract<VipDemand, { kind: 'possible' }>;
 
 /** A VIP chosen for a Service, with the reason for `lbctl explain`. */
 export type VipPick = { readonly vip: PoolVip; readonly isUnprobed: boolean; readonly why: string };

@@ -7,7 +7,7 @@ import type { FormerLookup } from './former-addresses.ts';
 import type { FormerRangeSharing } from './former-range-sharing.ts';
 import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
-import { type Demand, demandOf } from './service-request.ts';
+import { demandOf, type VipDemand } from './service-request.ts';
 import { hasJoined } from './sharing-record.ts';
 import type { Allocation, HostIpReasons, Refusal } from './types.ts';
 import { byAge, settledAllocation, sharingRecordFor, type VipRequester } from './vip-requester.ts';
@@ -18,7 +18,7 @@ export type PendingService = {
   /** The VIPs in the Service's status that it did not lose in a conflict. */
   readonly current: readonly LocatedVip[];
   readonly lost: ReadonlyMap<Ip, Refusal>;
-  readonly demand: Demand;
+  readonly demand: VipDemand;
   /** For each VIP of this Service: another Service that has the same IP in its status, but that lbd does not manage. */
   readonly unmanaged: ReadonlyMap<Ip, VipRequester>;
   /** Another controller overwrote the Service's status, and `current` has the VIPs that the Service had before. */

@@ -1,7 +1,7 @@
 import type { ServiceKey } from '../kube/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { isInPool, type LocatedVip } from './pools.ts';
-import { type Demand, demandOf, isMulti } from './service-request.ts';
+import { demandOf, isMulti, type VipDemand } from './service-request.ts';
 import type { Renumbering, VipRequester } from './vip-requester.ts';
 
 /** The Services whose VIPs are being replaced, as at an operator's request (`lbctl reassign`). */
@@ -79,7 +79,7 @@ export function withRenumbering(requester: VipRequester, renumbering: Renumberin
   };
 }
 
-function keepingOldVips(demand: Demand, { current }: VipRequester, { old }: Renumbering): Demand {
+function keepingOldVips(demand: VipDemand, { current }: VipRequester, { old }: Renumbering): VipDemand {
   if (demand.kind === 'impossible') return demand;
   return { ...demand, keep: [...demand.keep, ...current.filter(({ ip }) => old.has(ip))] };
 }

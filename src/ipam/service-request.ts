@@ -24,7 +24,7 @@ import {
 import type { Refusal, RefusalCode } from './types.ts';
 
 /** Which VIPs a Service keeps and which it lacks. It depends only on the Service and the pools. */
-export type Demand =
+export type VipDemand =
   | { readonly kind: 'impossible'; readonly refusal: Refusal }
   | {
       readonly kind: 'possible';
@@ -68,7 +68,11 @@ export function effectiveRequests(
  * (safety rule 6). A configuration change never takes a VIP away. So a VIP outside all pools always stays, and `keepsAnyPool` keeps a
  * VIP whose range moved to another pool.
  */
-export function demandOf(requester: RequestingService, current: readonly LocatedVip[], pools: Pools): Demand {
+export function demandOf(
+  requester: RequestingService,
+  current: readonly LocatedVip[],
+  pools: Pools,
+): VipDemand {
   const { addressRequest, poolRequest } = effectiveRequests(current, requester);
   if (addressRequest.kind === 'invalid') return { kind: 'impossible', refusal: addressRequest.refusal };
   const namedPools = poolRequest?.names.flatMap((name) => pools.byName.get(name) ?? []);
@@ -152,7 +156,7 @@ function checkRequestedVip(
   requester: RequestingService,
   namedPools: readonly Pool[] | undefined,
   pools: Pools,
-): { readonly kind: 'exact'; readonly exact: ExactAddress } | Extract<Demand, { kind: 'impossible' }> {
+): { readonly kind: 'exact'; readonly exact: ExactAddress } | Extract<VipDemand, { kind: 'impossible' }> {
   const source =
     requester.addressRequest.kind === 'exact' ? requester.addressRequest.source : ANNOTATIONS.addresses.name;
   const families = requester.families.families;
@@ -192,15 +196,15 @@ function checkRequestedVip(
   return { kind: 'exact', exact: { vip, source } };
 }
 
-type DemandDraft = Omit<Extract<Demand, { kind: 'possible' }>, 'kind' | 'candidatePools'>;
+type VipDemandWithoutPools = Omit<Extract<VipDemand, { kind: 'possible' }>, 'kind' | 'candidatePools'>;
 
 /** Adds the pools that may supply the Service's missing VIPs. A Service that already has a VIP must use that VIP's pool. */
 function withCandidatePools(
-  draft: DemandDraft,
+  draft: VipDemandWithoutPools,
   namedPools: readonly Pool[] | undefined,
   requester: RequestingService,
   pools: Pools,
-): Demand {
+): VipDemand {
   const { keep, exact, missingFamilies, familyMode } = draft;
   if (missingFamilies.length === 0) return { kind: 'possible', ...draft, candidatePools: [] };
   const currentPool = currentPoolOf(keep, exact, namedPools);
@@ -254,7 +258,7 @@ function currentPoolOf(
   return vips.find(({ range }) => namedPools?.includes(range.pool) !== false)?.range.pool;
 }
 
-function impossible(code: RefusalCode, reason: string): Extract<Demand, { kind: 'impossible' }> {
+function impossible(code: RefusalCode, reason: string): Extract<VipDemand, { kind: 'impossible' }> {
   return { kind: 'impossible', refusal: { code, reason } };
 }
 

@@ -26,7 +26,7 @@ import {
   type ServiceRequests,
   sharedWithoutKey,
 } from './requests.ts';
-import { type Demand, demandOf, effectiveRequests, unknownPoolWarning } from './service-request.ts';
+import { demandOf, effectiveRequests, unknownPoolWarning, type VipDemand } from './service-request.ts';
 import { formatSharingRecord, hasJoined, sharingRecordOf } from './sharing-record.ts';
 import type { Allocation, Refusal, SharingRecord } from './types.ts';
 
@@ -58,7 +58,7 @@ export type VipRequester = ServiceRequests & {
   /** A warning about ignored annotations. It does not block the allocation. */
   readonly warning: Refusal | undefined;
   /** Which VIPs the Service keeps and which it needs, unless it loses one in a conflict with another Service. */
-  readonly demand: Demand;
+  readonly demand: VipDemand;
   /** The precomputed allocation, if the Service needs no new VIP. It is not used if the Service conflicts with another Service. */
   readonly settledResult: Allocation | undefined;
   readonly pools: Pools;

@@ -17,7 +17,7 @@ const MIN_WEIGHT_INTERVAL_MS = 10_000;
 export class Advertiser {
   readonly #peerTable: PeerTable;
   readonly #vipsInKernel: () => ReadonlySet<Ip>;
-  readonly #ecmpWeights = new Map<string, { readonly endpoints: number; readonly at: Instant }>();
+  readonly #ecmpWeights = new Map<string, { readonly endpoints: number; readonly changedAt: Instant }>();
   readonly #weightChangeTimer = new DeadlineTimer(() => this.refresh());
   readonly #withdrawalTimer = new DeadlineTimer(() => this.refresh());
   readonly #shutdownAttributeCache = new WeakMap<RouteAttributes, RouteAttributes>();
@@ -68,7 +68,7 @@ export class Advertiser {
       peer.withdrawalTimes = this.#withdrawalTimesOf(peer, routes);
       nextWithdrawalAt = peer.withdrawalTimes
         .values()
-        .reduce((next, at) => (at > now ? earliest(next, at) : next), nextWithdrawalAt);
+        .reduce((next, changedAt) => (changedAt > now ? earliest(next, changedAt) : next), nextWithdrawalAt);
       peer.session.setDesired(routes, this.#attributesFor(peer));
     }
     this.#withdrawalTimer.set(nextWithdrawalAt);
@@ -190,8 +190,8 @@ export class Advertiser {
       weightedKeys.add(key);
       const previous = this.#ecmpWeights.get(key);
       if (previous?.endpoints === endpoints) continue;
-      const dueAt = previous === undefined ? now : after(previous.at, MIN_WEIGHT_INTERVAL_MS);
-      if (now >= dueAt) this.#ecmpWeights.set(key, { endpoints, at: now });
+      const dueAt = previous === undefined ? now : after(previous.changedAt, MIN_WEIGHT_INTERVAL_MS);
+      if (now >= dueAt) this.#ecmpWeights.set(key, { endpoints, changedAt: now });
       else nextChangeAt = earliest(nextChangeAt, dueAt);
     }
     for (const key of this.#ecmpWeights.keys()) if (!weightedKeys.has(key)) this.#ecmpWeights.delete(key);

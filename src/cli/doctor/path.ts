@@ -236,11 +236,11 @@ function staleEndpoints(
   const intro = `Kubernetes lists ${plural(ready, 'ready endpoint')} for ${name}, but`;
   if (dead.size > 0) {
     const isAllDead = countOf(unreachable) - countOf(unconfirmed) === ready;
-    const effect =
+    const consequence =
       deadNodes?.reason === undefined
         ? 'new connections through this host avoid those pods'
         : `connections still go there, because ${deadNodes.reason}`;
-    const text = `${intro} ${summarizeNames(dead)} ${dead.size === 1 ? 'is' : 'are'} dead: ${effect}`;
+    const text = `${intro} ${summarizeNames(dead)} ${dead.size === 1 ? 'is' : 'are'} dead: ${consequence}`;
     findings.push(finding(isAllDead ? 'error' : 'warning', text, 'lbctl members'));
   }
   if (unconfirmed.length > 0) {

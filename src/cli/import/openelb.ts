@@ -39,8 +39,8 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   const eips = objectsOf('Eip')
     .map((eip) => ({ ...eip, priority: priorityOf(eip) }))
     .toSorted((left, right) => left.priority - right.priority);
-  const pools = eips.flatMap(sourcePool);
-  const pool = pools.map(({ table }) => table);
+  const sourcePools = eips.flatMap(sourcePool);
+  const pool = sourcePools.map(({ table }) => table);
   if (pool.length > 0 && pool.every((table) => table.auto_assign === false)) {
     const text = `no Eip has the annotation ${DEFAULT_ANNOTATION}: lbd allocates VIPs only to Services that request a pool`;
     warnings.add('Eip', '', text);
@@ -51,7 +51,7 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   const peers = objectsOf('BgpPeer').flatMap((peer) => peerOf(peer, bgpConf, peerNames));
   const advertisement = {
     origin: 'Each Eip with protocol bgp',
-    pools: pools
+    pools: sourcePools
       .filter(({ source }) => (source.text('protocol') ?? 'bgp') === 'bgp')
       .map(({ table }) => table.name),
     peers: new Map(peers.map(({ neighbour, families }) => [neighbour.name, families])),
@@ -61,7 +61,10 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   };
   const neighbours = peers.map(({ neighbour }) => neighbour);
   const routing = routingOf(neighbours, [advertisement], pool, nodes, warnings);
-  return { pool: pools.map((each) => completePool(each, routing, resources, warnings)), bgp: routing.bgp };
+  return {
+    pool: sourcePools.map((each) => completePool(each, routing, resources, warnings)),
+    bgp: routing.bgp,
+  };
 }
 
 /** Returns the sort key of an Eip (OpenELB's pool): the lowest priority comes first. */

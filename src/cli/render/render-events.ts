@@ -43,7 +43,7 @@ export class EventLines {
   }
 
   #renderLine({ atMs, severity, text }: ShownEvent): string {
-    const { day, clock } = this.#formatSecond(atMs);
+    const { day, clock } = this.#dayAndClockOf(atMs);
     const date = day === this.#lastPrintedDay ? '' : `${this.#paint('bold', day)}\n`;
     this.#lastPrintedDay = day;
     const [label, style] = SEVERITY_LABELS[severity];
@@ -54,7 +54,7 @@ export class EventLines {
     return `${date}${clock}.${hundredths}  ${columns.join('  ')}\n`;
   }
 
-  #formatSecond(ms: number): { readonly day: string; readonly clock: string } {
+  #dayAndClockOf(ms: number): { readonly day: string; readonly clock: string } {
     const at = Math.floor(ms / 1_000);
     if (this.#lastSecond.at !== at) this.#lastSecond = { at, day: formatDay(ms), clock: formatClock(ms) };
     return this.#lastSecond;

@@ -155,7 +155,7 @@ export class BgpController implements Controller {
   readonly #pendingRemovals = new Map<Ip, PendingRemoval>();
   /** The previous process's BGP state was unusable, so lbd advertises no routes until Services and endpoints are listed. */
   #isHoldingBack: boolean;
-  #holdBackUntil: Instant | undefined;
+  #noRoutesUntil: Instant | undefined;
   #servicesKnownAt: Instant | undefined;
   /** When this drained host withdraws its routes; undefined if it is not drained. */
   #withdrawsAt: Instant | undefined;
@@ -522,9 +522,9 @@ export class BgpController implements Controller {
   /** Whether to advertise nothing yet after a restart. An incomplete table and its End-of-RIB would make routers drop valid routes. */
   #mustHoldBack({ areServicesListed, endpointsSynced, isDrained }: VipPlan): boolean {
     if (isDrained || (areServicesListed && endpointsSynced)) return false;
-    this.#holdBackUntil ??= after(bootTimeMs(), LOST_STATE_WAIT_MS);
-    this.#resumeTimer.set(this.#holdBackUntil);
-    return bootTimeMs() < this.#holdBackUntil;
+    this.#noRoutesUntil ??= after(bootTimeMs(), LOST_STATE_WAIT_MS);
+    this.#resumeTimer.set(this.#noRoutesUntil);
+    return bootTimeMs() < this.#noRoutesUntil;
   }
 
   #routingInputsOf({ addresses }: VipPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingInputs {

@@ -60,7 +60,7 @@ type Backoff = {
   /** This backoff must not end early when the API server recovers. Set by `Retry-After`, and after one early retry. */
   readonly forbidsEarlyRetry: boolean;
 };
-type RateLimit = 'now' | 'move' | 'message';
+type WriteUrgency = 'now' | 'move' | 'message';
 
 export class ConditionWriter {
   readonly #options: ConditionWriterOptions;
@@ -168,7 +168,11 @@ export class ConditionWriter {
   }
 
   /** When the Service's conditions may next be written, given its backoff and the rate limits. */
-  #dueAt(service: Service, limits: readonly (readonly [ConditionType, RateLimit])[], now: Instant): Instant {
+  #dueAt(
+    service: Service,
+    limits: readonly (readonly [ConditionType, WriteUrgency])[],
+    now: Instant,
+  ): Instant {
     const backoff = this.#backoffs.get(service.key);
     if (backoff !== undefined && backoff.until > now && (backoff.failures > 0 || backoff.service === service))
       return backoff.until;
@@ -230,8 +234,8 @@ export class ConditionWriter {
 function differencesOf(
   service: Service,
   wanted: ConditionChanges,
-): readonly (readonly [ConditionType, RateLimit])[] {
-  const limits: (readonly [ConditionType, RateLimit])[] = [];
+): readonly (readonly [ConditionType, WriteUrgency])[] {
+  const limits: (readonly [ConditionType, WriteUrgency])[] = [];
   for (const type in wanted) {
     const limit = rateLimitOf(
       type as ConditionType,
@@ -247,7 +251,7 @@ function rateLimitOf(
   type: ConditionType,
   current: Condition | undefined,
   wanted: Condition | null | undefined,
-): RateLimit | undefined {
+): WriteUrgency | undefined {
   if (wanted === undefined || wanted === null) return current === undefined ? undefined : 'now';
   if (current?.status === wanted.status && current.reason === wanted.reason) {
     if (current.message === wanted.message) return undefined;

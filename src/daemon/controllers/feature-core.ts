@@ -43,7 +43,7 @@ export function buildFeatureHost(
     isHeld: network.isHeld,
     lifetimeMs: () => network.layer2.lifetimeMs(),
     reachability: network.reachability,
-    dispatch: (event) => network.failover.dispatch(event),
+    dispatch: (event) => network.coordinator.dispatch(event),
     nodeAddresses: () => hostWatches.addresses.nodeAddresses(),
     forwardedSinceBoot: () => hostWatches.forwarding.couldForward,
     ebpfProxy: () => ebpfProxyOf(network.observed().links.values(), hostWatches.forwarding.lacksProxy),

@@ -1,5 +1,5 @@
 import type { EbpfProxy, MemberName } from '../../election/types.ts';
-import type { HostProbes } from '../../failover/io/failover-driver.ts';
+import type { HostProbes } from '../../failover/io/coordinator-driver.ts';
 import type { OwnMeta } from '../../failover/own-meta.ts';
 import type { Event } from '../../failover/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
@@ -42,7 +42,7 @@ export type FeatureHost = Pick<
     readonly ebpfProxy: () => EbpfProxy | undefined;
     /** Whether kube-proxy is absent from this host; false while lbd does not know yet. */
     readonly lacksKubeProxy: () => boolean;
-    /** Sends an event to `Failover`, the state machine that runs the election and this host's layer 2 VIPs. */
+    /** Sends an event to `Layer2Coordinator`, the state machine that runs the election and this host's layer 2 VIPs. */
     readonly dispatch: (event: Event) => void;
     /** Gossips this host's metadata. Call this when the result of the feature's `meta()` hook has changed. */
     readonly gossipMeta: () => void;

@@ -1,7 +1,7 @@
 /**
  * How a layer 2 VIP gets from the `VipPlan` onto a NIC.
  *
- *   1. `Layer2Controller.apply()` passes the plan's layer 2 VIPs to `FailoverDriver.dispatch()`, which calls `Layer2Coordinator.step()`.
+ *   1. `Layer2Controller.apply()` passes the plan's layer 2 VIPs to `CoordinatorDriver.dispatch()`, which calls `Layer2Coordinator.step()`.
  *   2. The election gets them in `Ownership.wantedChanged()`. `AddressRules` decides which host owns each (election/ownership/).
  *   3. `GrantedVips` passes the VIPs that this host has won on to `Layer2Vips` (iface/layer2/layer2-vips.ts).
  *   4. `Layer2Vips` picks the NIC, and checks with ARP or NDP probes that no other machine uses the IP. For a new VIP, the result
@@ -16,7 +16,7 @@
 
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
-import type { FailoverDriver } from '../../failover/io/failover-driver.ts';
+import type { CoordinatorDriver } from '../../failover/io/coordinator-driver.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { layer2PlanEventOf, type VipPlan } from '../plan/vip-plan.ts';
@@ -28,7 +28,7 @@ import { nicRules } from './network/nic-rules.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
 
 export type Layer2ControllerOptions = {
-  readonly failover: FailoverDriver;
+  readonly coordinator: CoordinatorDriver;
   /** The election of layer 2 VIP owners; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
   /** Returns the VIPs, with `isLeaseLost` set on those whose DHCP lease has expired. */
@@ -45,41 +45,41 @@ export class Layer2Controller implements Controller {
   }
 
   reconfigure(config: Config): void {
-    this.#options.failover.layer2Driver.reconfigure(config.local, nicRules(config));
+    this.#options.coordinator.layer2Driver.reconfigure(config.local, nicRules(config));
   }
 
   kernelChanged(changes: KernelChanges): void {
-    this.#options.failover.layer2Driver.kernelChanged(changes);
+    this.#options.coordinator.layer2Driver.kernelChanged(changes);
   }
 
   apply(plan: VipPlan): void {
     this.#unservedVips = plan.unserved;
-    const { failover, election, markExpiredLeases } = this.#options;
+    const { coordinator, election, markExpiredLeases } = this.#options;
     const event = layer2PlanEventOf(plan, election());
-    failover.dispatch({ ...event, plannedVips: markExpiredLeases(event.plannedVips) });
+    coordinator.dispatch({ ...event, plannedVips: markExpiredLeases(event.plannedVips) });
   }
 
   addresses(): readonly AddressStatus[] {
-    return [...this.#options.failover.layer2Driver.statuses(), ...this.#unservedVips];
+    return [...this.#options.coordinator.layer2Driver.statuses(), ...this.#unservedVips];
   }
 
   codedProblems(): readonly Problem[] {
-    const { failover } = this.#options;
+    const { coordinator } = this.#options;
     const election = this.#options.election();
     const inputs = {
-      ...failover.silentVipStatus(),
-      silent: failover.reachability.silent(),
-      nics: failover.layer2Driver.host().nics,
+      ...coordinator.silentVipStatus(),
+      silent: coordinator.reachability.silent(),
+      nics: coordinator.layer2Driver.host().nics,
     };
     return election === undefined ? [] : reachabilityProblems(election, inputs);
   }
 
   removeAll(): Promise<void> {
-    return this.#options.failover.layer2Driver.removeAll();
+    return this.#options.coordinator.layer2Driver.removeAll();
   }
 
   close(): void {
-    this.#options.failover.close();
+    this.#options.coordinator.close();
   }
 }
 
@@ -94,7 +94,7 @@ export function buildLayer2(
   },
 ): Layer2Controller {
   return new Layer2Controller({
-    failover: network.failover,
+    coordinator: network.coordinator,
     election,
     markExpiredLeases: (addresses) => dhcp.markExpiredLeases(addresses),
   });

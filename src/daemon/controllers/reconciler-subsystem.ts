@@ -86,7 +86,8 @@ export function buildReconciler(
   const reportLog = new ReportLog(logger);
   const report = (vipReport: NamedReport): void => {
     const { report: what, services } = vipReport;
-    const conflictingMember = what.kind === 'rival-heard' ? network.failover.memberWith(what.mac) : undefined;
+    const conflictingMember =
+      what.kind === 'rival-heard' ? network.coordinator.memberWith(what.mac) : undefined;
     reportLog.write(vipReport, conflictingMember);
     reconciler.conditions.schedule();
     // Emit no Event for a conflict with another lbd host. The election resolves it in milliseconds, and hand-overs overlap on purpose.

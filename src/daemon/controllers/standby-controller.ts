@@ -11,7 +11,7 @@ import {
   STARTING_TAG,
   waitTags,
 } from '../../election/wire/route-tags.ts';
-import type { HostProbes } from '../../failover/io/failover-driver.ts';
+import type { HostProbes } from '../../failover/io/coordinator-driver.ts';
 import type { Target } from '../../iface/probing/reachability.ts';
 import { isSameList } from '../../lib/comparison.ts';
 import { prefixContains } from '../../lib/ip.ts';

@@ -267,12 +267,12 @@ function toLayer2Vip({ ip, services }: DesiredAddress): PlannedVip {
 }
 
 /** The layer 2 VIPs for this host. With gossip, that is all of them, and the election then decides which ones it holds. */
-export function layer2VipsEligibleHere({ addresses }: VipPlan): readonly DesiredAddress[] {
+export function plannedLayer2Vips({ addresses }: VipPlan): readonly DesiredAddress[] {
   return addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here');
 }
 
 /**
- * Builds the event that passes the plan's layer 2 VIPs to `Failover`. The event also lists free IPs to probe in advance. The
+ * Builds the event that passes the plan's layer 2 VIPs to `Layer2Coordinator`. The event also lists free IPs to probe in advance. The
  * allocator probes all of them; any other host probes only those that it would own.
  */
 export function layer2PlanEventOf(plan: VipPlan, election: Election | undefined) {
@@ -283,7 +283,7 @@ export function layer2PlanEventOf(plan: VipPlan, election: Election | undefined)
   return {
     kind: 'planned',
     electionInput,
-    plannedVips: layer2VipsEligibleHere(plan),
+    plannedVips: plannedLayer2Vips(plan),
     ipsToProbe: isAllocator || ownership === undefined ? ipsToProbe : ipsToProbe.filter(wouldOwn),
   } as const;
 }

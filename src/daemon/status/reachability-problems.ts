@@ -2,7 +2,7 @@ import type { Election } from '../../election/election.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
 import { segmentsOf } from '../../election/member-segments.ts';
 import type { Member } from '../../election/types.ts';
-import type { Failover } from '../../failover/failover.ts';
+import type { Layer2Coordinator } from '../../failover/layer2-coordinator.ts';
 import type { Nic } from '../../iface/host/nic-selection.ts';
 import { MAX_VM_FREEZE_MS } from '../../iface/probing/path-check.ts';
 import type { SilentPath } from '../../iface/probing/reachability.ts';
@@ -18,7 +18,7 @@ const EFFECT_BY_FEATURE: Readonly<Record<string, string>> = {
   'nodes without lbd': 'it gets no connections to active-active VIPs',
 };
 
-export type ReachabilityState = ReturnType<Failover['silentVipStatus']> & {
+export type ReachabilityState = ReturnType<Layer2Coordinator['silentVipStatus']> & {
   readonly silent: readonly SilentPath[];
   readonly nics: readonly Pick<Nic, 'ifIndex' | 'name'>[];
 };

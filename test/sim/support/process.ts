@@ -12,7 +12,7 @@ import type {
   SegmentKey,
 } from '../../../src/election/types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
-import { Failover } from '../../../src/failover/failover.ts';
+import { Layer2Coordinator } from '../../../src/failover/layer2-coordinator.ts';
 import type { OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { OwnSegment } from '../../../src/failover/own-segments.ts';
 import type { Effect, Event } from '../../../src/failover/types.ts';
@@ -67,7 +67,7 @@ const TIMER_LATE_MS = 1.5;
 const DEFAULT_LIFETIME_MS = 30_000;
 const REPORTS_KEPT = 200;
 
-/** lbd on one host: the daemon's `Failover`, on the network, the kernel and the clock of the simulation. */
+/** lbd on one host: the daemon's `Layer2Coordinator`, on the network, the kernel and the clock of the simulation. */
 export class SimProcess {
   readonly settings: ElectionSettings;
   readonly reports: (ElectionReport | LocalReport)[] = [];
@@ -76,7 +76,7 @@ export class SimProcess {
   news = 0;
   readonly #host: SimHost;
   readonly #options: SimProcessOptions;
-  readonly #failover: Failover;
+  readonly #failover: Layer2Coordinator;
   readonly #restored: PersistentState | undefined;
   readonly #random: Random;
   /** How late the timer of the event loop fires. */
@@ -113,7 +113,7 @@ export class SimProcess {
         send: ({ to }, _segment, pulse) => this.#sendPulse(key, to, pulse),
         onNews: () => this.#step(TIME_PASSED),
       });
-    this.#failover = new Failover({
+    this.#failover = new Layer2Coordinator({
       prefix: 'host',
       lifetimeMs: options.lifetimeMs ?? DEFAULT_LIFETIME_MS,
       skipsVerification: options.skipsVerification?.(host.index) === true,
@@ -187,7 +187,7 @@ export class SimProcess {
       this.#step({ kind: 'targets-changed', user, targets }),
   };
 
-  silence(): ReturnType<Failover['silentVipStatus']> {
+  silence(): ReturnType<Layer2Coordinator['silentVipStatus']> {
     return this.#failover.silentVipStatus();
   }
 

@@ -6,7 +6,7 @@ import { SeedResolver } from '../../../election/io/seeds.ts';
 import { gossipStateFile } from '../../../election/io/state-file.ts';
 import { countBlocks } from '../../../election/ownership/port-blocks.ts';
 import type { Endpoint, MemberName } from '../../../election/types.ts';
-import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
+import type { CoordinatorDriver } from '../../../failover/io/coordinator-driver.ts';
 import type { Event } from '../../../failover/types.ts';
 import type { Node } from '../../../kube/types.ts';
 import { errorText } from '../../../lib/errors.ts';
@@ -54,7 +54,7 @@ export type GossipControllerOptions = {
   readonly shared: SharedConfig;
   /** Describes how a member's shared settings differ from this host's. */
   readonly drift: ElectionInputs['drift'];
-  readonly failover: FailoverDriver;
+  readonly coordinator: CoordinatorDriver;
   readonly drain: HostDrain;
   /** Whether this host has just booted and cannot forward traffic yet. */
   readonly isBooting: () => boolean;
@@ -100,7 +100,7 @@ export class GossipController {
   /** Throws `gossip.bad-keys` if the key file is unusable. */
   constructor(options: GossipControllerOptions) {
     this.#options = options;
-    const { config, logger, failover, servicesOf } = options;
+    const { config, logger, coordinator, servicesOf } = options;
     this.#moveLog = new MoveLog({
       logger,
       servicesOf,
@@ -127,10 +127,10 @@ export class GossipController {
       restored: this.#stateFile.load(),
       addresses: [
         ...firstIpsOf(options.daemonConfig.pools),
-        ...failover.layer2Driver.statuses().map(({ ip }) => ip),
+        ...coordinator.layer2Driver.statuses().map(({ ip }) => ip),
       ],
       transport: { ...configured.transport, keys: this.#loadKeys() },
-      failover,
+      coordinator,
       logger,
       onReport: (report) => this.#handleReport(report),
       onPersist: () => {
@@ -349,7 +349,7 @@ export class GossipController {
   }
 
   #dispatch(event: Event): void {
-    this.#options.failover.dispatch(event);
+    this.#options.coordinator.dispatch(event);
   }
 
   #loadKeys(): ReturnType<typeof loadKeys> | undefined {

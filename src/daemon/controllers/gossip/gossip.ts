@@ -13,7 +13,7 @@ import type {
   Segment,
   SegmentKey,
 } from '../../../election/types.ts';
-import type { ElectionIo, FailoverDriver } from '../../../failover/io/failover-driver.ts';
+import type { CoordinatorDriver, ElectionIo } from '../../../failover/io/coordinator-driver.ts';
 import { type OtherAddress, otherAddresses } from '../../../failover/other-addresses.ts';
 import type { OwnMeta } from '../../../failover/own-meta.ts';
 import { chooseSegments, type OmittedSegment, type OwnSegment } from '../../../failover/own-segments.ts';
@@ -61,7 +61,7 @@ export type GossipOptions = {
   readonly bind: readonly Prefix[];
   /** The VIPs and pool IPs known at startup, which decide whether IPv6 subnets are gossiped. */
   readonly addresses: Iterable<Ip>;
-  readonly failover: FailoverDriver;
+  readonly coordinator: CoordinatorDriver;
   readonly logger: Logger;
   readonly onReport: (report: Report) => void;
   /** Called when VIP owners or other election state have changed and must be saved to disk. */
@@ -73,7 +73,7 @@ export type GossipOptions = {
 /** How long status lists a sender after this host rejected its gossip packets. A misconfigured sender retries within seconds. */
 const SHOW_REJECTIONS_MS = 60_000;
 
-/** The election's network I/O: the gossip transport, and this host's subnets and IPs. The election itself runs in `FailoverDriver`. */
+/** The election's network I/O: the gossip transport, and this host's subnets and IPs. The election itself runs in `CoordinatorDriver`. */
 export class Gossip {
   readonly election: Election;
   readonly #options: GossipOptions;
@@ -99,8 +99,8 @@ export class Gossip {
 
   constructor(options: GossipOptions) {
     this.#options = options;
-    const { name, failover, logger, settings, isolation, random, restored } = options;
-    this.#layer2 = failover.layer2Driver;
+    const { name, coordinator, logger, settings, isolation, random, restored } = options;
+    this.#layer2 = coordinator.layer2Driver;
     const pulse = pulseTiming(settings);
     const pulseKey = pulse && newPulseKey();
     this.#sharedConfig = sharedOf(options.meta);
@@ -115,16 +115,21 @@ export class Gossip {
       state: () => this.election.state(true, bootTimeMs()),
       hello: () => ({ kind: 'hello', from: name, incarnation: this.election.swim.incarnation }),
       pulse: pulse &&
-        pulseKey && { ...pulse, key: pulseKey, onChange: () => failover.dispatch({ kind: 'time-passed' }) },
+        pulseKey && {
+          ...pulse,
+          key: pulseKey,
+          onChange: () => coordinator.dispatch({ kind: 'time-passed' }),
+        },
       memberIpsOf: (ip) =>
         this.election.swim
           .members()
           .values()
           .map(addressesOf)
           .find((ips) => ips.includes(ip)) ?? [],
-      onMessage: (message, arrival, at) => failover.dispatch({ kind: 'message', message, ...arrival }, at),
-      onWatchOpened: (peer, segment) => failover.dispatch({ kind: 'watch-opened', peer, segment }),
-      onWatchClosed: (peer, segment, how) => failover.dispatch({ kind: 'watch-closed', peer, segment, how }),
+      onMessage: (message, arrival, at) => coordinator.dispatch({ kind: 'message', message, ...arrival }, at),
+      onWatchOpened: (peer, segment) => coordinator.dispatch({ kind: 'watch-opened', peer, segment }),
+      onWatchClosed: (peer, segment, how) =>
+        coordinator.dispatch({ kind: 'watch-closed', peer, segment, how }),
     });
     const electionIo: ElectionIo = {
       takePulses: () => this.#transport.pollPulses(),
@@ -132,7 +137,7 @@ export class Gossip {
       report: options.onReport,
       frameReceived: (ifIndex, sender) => this.#onArpOrNdp(ifIndex, sender),
     };
-    this.election = failover.join(
+    this.election = coordinator.join(
       {
         name,
         own: this.#ownMeta(),
@@ -160,12 +165,12 @@ export class Gossip {
     }
     await this.#transport.start();
     this.#updateTransport();
-    this.#options.failover.dispatch({ kind: 'time-passed' });
+    this.#options.coordinator.dispatch({ kind: 'time-passed' });
   }
 
   /** Notifies the other members that this host is restarting or leaving, and closes the transport. */
   close(why: 'restarting' | 'leaving'): void {
-    this.#options.failover.dispatch({ kind: 'farewell', why });
+    this.#options.coordinator.dispatch({ kind: 'farewell', why });
     this.#transport.close();
   }
 
@@ -181,7 +186,7 @@ export class Gossip {
       if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(sender.ip)) continue;
       if (!this.#referenceIps(own).includes(sender.ip)) continue;
       const isReply = sender.isReply === true;
-      this.#options.failover.dispatch({ kind: 'reference-heard', segment: key, isReply });
+      this.#options.coordinator.dispatch({ kind: 'reference-heard', segment: key, isReply });
     }
   }
 
@@ -248,7 +253,7 @@ export class Gossip {
   }
 
   announce(): void {
-    this.#options.failover.dispatch({ kind: 'own-meta-changed', own: this.#ownMeta() });
+    this.#options.coordinator.dispatch({ kind: 'own-meta-changed', own: this.#ownMeta() });
   }
 
   #perform(effect: MemberEffect): void {

@@ -45,7 +45,7 @@ export function buildGossip(context: Context, sources: Sources): GossipSubsystem
   const removal = new HostRemoval({
     host: context.config.host,
     members: () => gossip?.election.swim.members(),
-    removeMember: (name) => network.failover.dispatch({ kind: 'remove-member', name }),
+    removeMember: (name) => network.coordinator.dispatch({ kind: 'remove-member', name }),
     addresses: hostWatches.addresses,
     whyProtected: (ip) => allocation.protectedAddresses.list().of(ip)?.why,
     isDeleted: (node) => cluster.nodeWatch.isDeleted(node),
@@ -92,7 +92,7 @@ function join(
     config: gossipConfig,
     shared: sharedOf(currentConfig()),
     drift: (theirs) => describeDrift(currentConfig(), theirs),
-    failover: network.failover,
+    coordinator: network.coordinator,
     drain: hostWatches.drain,
     isBooting: () => hostWatches.forwarding.isBooting,
     nodes: () => cluster.client.nodes().values(),

@@ -5,7 +5,7 @@
 
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import type { Election } from '../../../election/election.ts';
-import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
+import type { CoordinatorDriver } from '../../../failover/io/coordinator-driver.ts';
 import { type Nic, selectNic } from '../../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import type { Wire } from '../../../iface/io/wire.ts';
@@ -128,7 +128,7 @@ function replyIn(
 export function buildProbeRequests(
   host: string,
   wire: Pick<Wire, 'send'>,
-  failover: Pick<FailoverDriver, 'layer2Driver' | 'memberWith'>,
+  coordinator: Pick<CoordinatorDriver, 'layer2Driver' | 'memberWith'>,
   lookups: {
     readonly services: () => ReadonlyMap<ServiceKey, Service>;
     /** Whether the IP is in `[[address]]`. */
@@ -144,14 +144,14 @@ export function buildProbeRequests(
         .some(({ ingress }) => ingress.some((entry) => entry.ip !== undefined && parseIp(entry.ip) === ip));
       if (!isServiceVip && !lookups.isStatic(ip))
         throw new ControlRefusal(404, `no Service has ${ip}: lbd probes only VIPs`);
-      const view = failover.layer2Driver.host();
+      const view = coordinator.layer2Driver.host();
       const selection = selectNic(ip, view);
       if (selection.kind !== 'nic') throw new ControlRefusal(409, `cannot send a probe: ${selection.reason}`);
       const { nic, subnet } = selection;
       const source = sourceAddressFor(view, nic, ip);
       if (source === undefined)
         throw new ControlRefusal(409, `this host has no address of its own in ${formatPrefix(subnet)}`);
-      const isHere = failover.layer2Driver.state(ip) === 'held';
+      const isHere = coordinator.layer2Driver.state(ip) === 'held';
       return { nic, source, subnet: formatPrefix(subnet), isHere };
     },
     send: ({ ifIndex }, frame) => wire.send(ifIndex, [frame]).error,
@@ -170,7 +170,7 @@ export function buildProbeRequests(
         isHere,
         owner: election && ownerStatus(election, ip, bootTimeMs())?.owner,
         answers: macs.map((mac) => {
-          const member = failover.layer2Driver.host().macs.has(mac) ? host : failover.memberWith(mac);
+          const member = coordinator.layer2Driver.host().macs.has(mac) ? host : coordinator.memberWith(mac);
           return member === undefined ? { mac } : { mac, host: member };
         }),
         ...(other === undefined ? {} : { askFrom: other.name }),

@@ -1,4 +1,4 @@
-import { FailoverDriver } from '../../../failover/io/failover-driver.ts';
+import { CoordinatorDriver } from '../../../failover/io/coordinator-driver.ts';
 import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
 import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
@@ -28,12 +28,12 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   const wire: Wire = new Wire({
     logger,
     onFrame: (ifIndex, message, at, hasWaited) => {
-      if (probeRequests.handleReply(message)) failover.replyReceived(ifIndex, arpNdpSenderOf(message), at);
-      else failover.frameReceived(ifIndex, arpNdpSenderOf(message), at, hasWaited);
+      if (probeRequests.handleReply(message)) coordinator.replyReceived(ifIndex, arpNdpSenderOf(message), at);
+      else coordinator.frameReceived(ifIndex, arpNdpSenderOf(message), at, hasWaited);
     },
   });
-  const lifetimeMs = () => failover.layer2Driver.lifetimeMs();
-  const failover: FailoverDriver = new FailoverDriver({
+  const lifetimeMs = () => coordinator.layer2Driver.lifetimeMs();
+  const coordinator: CoordinatorDriver = new CoordinatorDriver({
     rtnetlink,
     wire,
     managedAddresses,
@@ -47,12 +47,12 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     onReachability: changes.emitter('host-answers'),
     onChange: changes.emitter('layer2-vips'),
   });
-  const probeRequests: ProbeRequests = buildProbeRequests(config.host.name, wire, failover, {
+  const probeRequests: ProbeRequests = buildProbeRequests(config.host.name, wire, coordinator, {
     services: () => cluster.client.services(),
     isStatic: (ip) => staticAddresses(context.currentConfig().addresses).has(ip),
     election: context.election,
   });
-  const { layer2Driver: layer2 } = failover;
+  const { layer2Driver: layer2 } = coordinator;
   const cilium = new CiliumRecord({
     directory: config.state.directory,
     links: () => rtnetlink.observed().links.values(),
@@ -64,10 +64,10 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     ownership: managedAddresses,
     rtnetlink,
     wire,
-    failover,
+    coordinator,
     layer2,
     probeRequests,
-    reachability: failover.reachability,
+    reachability: coordinator.reachability,
     host: () => layer2.host(),
     observed: () => rtnetlink.observed(),
     /** Whether this host holds the layer 2 VIP. */

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { AWAIT_KERNEL } from '../../../../src/daemon/controllers/reconcile/scheduler.ts';
 import { Reconciler, type ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
-import { layer2VipsEligibleHere, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import { plannedLayer2Vips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import type { AnyEventNote } from '../../../../src/kube/events.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
@@ -159,7 +159,7 @@ test('a reconciliation for endpoints reuses the last allocation, if that was app
   reconciler.triggers.clusterChanged('endpoints');
   follow();
   assert.deepEqual(
-    plans.map((plan) => layer2VipsEligibleHere(plan).length),
+    plans.map((plan) => plannedLayer2Vips(plan).length),
     [0, 1],
   );
   assert.deepEqual(counts, { allocations: 1, timers: 1 });

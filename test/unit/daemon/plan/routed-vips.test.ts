@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { membersOfRoutedVip } from '../../../../src/daemon/plan/routed-vips.ts';
 import {
-  layer2VipsEligibleHere,
+  plannedLayer2Vips,
   planVips,
   routedVipsOf,
   type VipPlan,
@@ -94,7 +94,7 @@ function on(...nodes: readonly string[]): Wanted['addresses'] {
 test('planVips() separates layer 2 VIPs, and puts routed VIPs on every host', () => {
   const split = input();
   assert.deepEqual(
-    layer2VipsEligibleHere(split).map(({ ip }) => ip),
+    plannedLayer2Vips(split).map(({ ip }) => ip),
     [LOCAL],
   );
   assert.equal(shown(split), 'here 203.0.113.0/24');

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { layer2VipsEligibleHere, planVips, type VipPlanInput } from '../../../../src/daemon/plan/vip-plan.ts';
+import { plannedLayer2Vips, planVips, type VipPlanInput } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
@@ -51,7 +51,7 @@ test('planVips() lists every VIP once, with its kind and placement', () => {
   assert.deepEqual(told(planOf({})), [`${VIRTUAL} virtual here`, `${LOCAL} local here`]);
   const elsewhere = planOf({ wanted: wantedOn('n2') });
   assert.deepEqual(told(elsewhere), [`${VIRTUAL} virtual elsewhere`, `${LOCAL} local nowhere`]);
-  assert.deepEqual(layer2VipsEligibleHere(elsewhere), []);
+  assert.deepEqual(plannedLayer2Vips(elsewhere), []);
   assert.deepEqual(
     elsewhere.unserved.map(({ ip, state }) => [ip, state]),
     [[LOCAL, 'unserved']],
@@ -61,7 +61,7 @@ test('planVips() lists every VIP once, with its kind and placement', () => {
 test('planVips() leaves layer 2 VIPs to the election when the host gossips, wherever the endpoints are', () => {
   const plan = planOf({ wanted: wantedOn('n2'), hasGossip: true });
   assert.deepEqual(
-    layer2VipsEligibleHere(plan).map(({ ip }) => ip),
+    plannedLayer2Vips(plan).map(({ ip }) => ip),
     [LOCAL],
   );
   assert.deepEqual(plan.unserved, []);

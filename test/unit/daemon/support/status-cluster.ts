@@ -6,7 +6,7 @@ import { Reconciler } from '../../../../src/daemon/controllers/reconciler.ts';
 import { unservedStatus } from '../../../../src/daemon/messages/unserved-status.ts';
 import {
   layer2PlanEventOf,
-  layer2VipsEligibleHere,
+  plannedLayer2Vips,
   routedVipsOf,
   type VipPlan,
 } from '../../../../src/daemon/plan/vip-plan.ts';
@@ -489,7 +489,7 @@ class ToldHost {
   #held(): readonly AddressStatus[] {
     const plan = this.reconciler?.vipPlan;
     const ips = this.#situation.isAlone
-      ? (plan ? layer2VipsEligibleHere(plan) : []).map(({ ip }) => ip)
+      ? (plan ? plannedLayer2Vips(plan) : []).map(({ ip }) => ip)
       : this.#election.grants().keys();
     return Array.from(ips, (ip) => held(ip, 3));
   }

@@ -37,7 +37,7 @@ export type NodePort = {
 const TABLE = 'lbd-node-ports';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 const NODE_PORTS = 'node-ports';
-const OWN_ADDRESS = 'own-address';
+const SNAT_IP_MAP = 'own-address';
 
 export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
@@ -51,7 +51,7 @@ export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): I
     keyBytes: bytes + 8,
     value: { type: [type, NFT_TYPE.port], bytes: bytes + 4 },
   });
-  yield table.set(OWN_ADDRESS, { id: 2, key: [type], keyBytes: bytes, value: { type: [type], bytes } });
+  yield table.set(SNAT_IP_MAP, { id: 2, key: [type], keyBytes: bytes, value: { type: [type], bytes } });
   yield* addNodePorts(family, ports);
   yield table.chain('output', OUTPUT_NAT);
   yield table.rule('output', undefined, [
@@ -64,7 +64,7 @@ export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): I
   yield table.chain('postrouting', BEFORE_SNAT);
   yield table.rule('postrouting', 'answers have to come back also when the address moves', [
     originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),
-    lookup(OWN_ADDRESS, NFT_REG_1, NFT_REG_3),
+    lookup(SNAT_IP_MAP, NFT_REG_1, NFT_REG_3),
     sourceNat(NFT_REG_3, nfFamily),
   ]);
 }
@@ -72,7 +72,7 @@ export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): I
 /** Replaces the elements of the NodePort maps. The batch is atomic, so no connection sees them empty. */
 export function* changeNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
   yield TABLES[family].empty(NODE_PORTS);
-  yield TABLES[family].empty(OWN_ADDRESS);
+  yield TABLES[family].empty(SNAT_IP_MAP);
   yield* addNodePorts(family, ports);
 }
 
@@ -89,7 +89,7 @@ function* addNodePorts(family: Family, ports: readonly NodePort[]): Iterable<Net
     })),
   );
   yield* TABLES[family].add(
-    OWN_ADDRESS,
+    SNAT_IP_MAP,
     new Map(ports.map(({ ip, localIp }) => [ip, localIp]))
       .entries()
       .map(([ip, localIp]) => ({ key: ipToBytes(ip), value: ipToBytes(localIp) })),

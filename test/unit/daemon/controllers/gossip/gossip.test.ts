@@ -5,7 +5,7 @@ import type { Election } from '../../../../../src/election/election.ts';
 import { segmentKey } from '../../../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../../../src/election/settings.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
-import type { ElectionIo, FailoverDriver } from '../../../../../src/failover/io/failover-driver.ts';
+import type { CoordinatorDriver, ElectionIo } from '../../../../../src/failover/io/coordinator-driver.ts';
 import type { Event } from '../../../../../src/failover/types.ts';
 import type { HostView, Nic } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -30,7 +30,7 @@ afterEach(() => {
   for (const gossip of open.splice(0)) gossip.close('leaving');
 });
 
-/** Gossip with a `FailoverDriver` that only records its events. */
+/** Gossip with a `CoordinatorDriver` that only records its events. */
 function gossipOn(nics: () => readonly Nic[]): {
   readonly gossip: Gossip;
   readonly shell: ElectionIo;
@@ -49,14 +49,14 @@ function gossipOn(nics: () => readonly Nic[]): {
     macs: new Set([ETH0.mac]),
     signature: '',
   });
-  const failover = {
+  const coordinator = {
     layer2Driver: { host, nics, gateways: () => [GATEWAY] },
     dispatch: (event: Event) => void told.push(event),
     join: (_: unknown, given: ElectionIo) => {
       shell = given;
       return {} as Election;
     },
-  } as unknown as FailoverDriver;
+  } as unknown as CoordinatorDriver;
   const gossip = new Gossip({
     name: 'h0' as MemberName,
     meta: { node: 'n0', version: '1.0.0', weight: 1, configDigest: '0123456789abcdef', port: 7946 },
@@ -72,7 +72,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     transport: { port: 7946, label: '', keys: undefined, allow: [] },
     bind: [],
     addresses: ['10.0.0.9' as Ip],
-    failover,
+    coordinator,
     logger: SILENT_LOGGER,
     onReport: () => {},
     onPersist: () => {},

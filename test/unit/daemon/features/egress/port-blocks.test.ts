@@ -41,7 +41,7 @@ class Bench {
 
   look(): ReturnType<PortBlocks['update']> {
     const counts = Object.entries(this.connections ?? {}).map(
-      ([block, total]) => [Number(block), { total, peak: total }] as const,
+      ([block, total]) => [Number(block), { total }] as const,
     );
     const total = counts.reduce((sum, [, each]) => sum + each.total, 0);
     const orders = this.blocks.update(

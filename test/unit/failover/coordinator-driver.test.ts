@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock, type TestContext, test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
-import { Failover } from '../../../src/failover/failover.ts';
-import { FailoverDriver, MAX_FOLLOW_UP_EVENTS } from '../../../src/failover/io/failover-driver.ts';
+import { CoordinatorDriver, MAX_FOLLOW_UP_EVENTS } from '../../../src/failover/io/coordinator-driver.ts';
+import { Layer2Coordinator } from '../../../src/failover/layer2-coordinator.ts';
 import type { JoinOptions } from '../../../src/failover/types.ts';
 import { type AddressKey, addressKey, type KernelState } from '../../../src/iface/host/observed.ts';
 import type { Layer2Driver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
@@ -46,7 +46,7 @@ class OldKernel {
   busy: Promise<void> | undefined;
   /** Delivers frames that the event loop has not read yet. */
   readBacklog = (): void => {};
-  failover: FailoverDriver;
+  failover: CoordinatorDriver;
   links: readonly Link[] = [link(ETH0, 'eth0')];
 
   constructor(t: TestContext) {
@@ -62,7 +62,7 @@ class OldKernel {
     return this.failover.layer2Driver;
   }
 
-  #open(): FailoverDriver {
+  #open(): CoordinatorDriver {
     const observed = (): KernelState => ({
       links: new Map(this.links.map((each) => [each.index, each])),
       addresses: this.addresses,
@@ -82,7 +82,7 @@ class OldKernel {
       return { sent: frames.length, unsent: [] };
     };
     const wire = { watch() {}, unwatch() {}, send, readBacklog: () => this.readBacklog() };
-    return new FailoverDriver({
+    return new CoordinatorDriver({
       // Only what the driver uses of both.
       rtnetlink: { observed, apply } as unknown as Rtnetlink,
       wire: wire as unknown as Wire,
@@ -425,7 +425,10 @@ test('an exception in a step ends the process, even when the caller catches it',
 
 test('events that cause each other endlessly do not block the event loop', async (t) => {
   const { failover } = new OldKernel(t);
-  const [events, steps] = [3 * MAX_FOLLOW_UP_EVENTS, t.mock.method(Failover.prototype, 'step', () => [])];
+  const [events, steps] = [
+    3 * MAX_FOLLOW_UP_EVENTS,
+    t.mock.method(Layer2Coordinator.prototype, 'step', () => []),
+  ];
   steps.mock.mockImplementation(() => {
     if (steps.mock.callCount() < events) failover.dispatch({ kind: 'time-passed' });
     return [];
@@ -437,7 +440,7 @@ test('events that cause each other endlessly do not block the event loop', async
 
 test('a frame that was queued in its socket does not prove to the election that the NIC receives', (t) => {
   const { failover } = new OldKernel(t);
-  t.mock.method(Failover.prototype, 'join', () => {});
+  t.mock.method(Layer2Coordinator.prototype, 'join', () => {});
   const heard: Ip[] = [];
   failover.join({} as JoinOptions, {
     takePulses: () => undefined,

@@ -72,7 +72,7 @@ type ElectionState = {
   hasLeft: boolean;
 };
 
-export class Failover {
+export class Layer2Coordinator {
   readonly layer2Vips: Layer2Vips;
   readonly reachability: Reachability;
   #verifiesVips: boolean;

@@ -9,7 +9,7 @@ import type { Mac } from '../../lib/mac.ts';
 import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
-import { Failover } from '../failover.ts';
+import { Layer2Coordinator } from '../layer2-coordinator.ts';
 import type { Effect, Event, JoinOptions, MemberEffect, Pulses } from '../types.ts';
 
 /** The network and disk I/O that the election needs. */
@@ -21,7 +21,7 @@ export type ElectionIo = {
   readonly frameReceived: (ifIndex: IfIndex, sender: ArpNdpSender) => void;
 };
 
-export type FailoverDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'dispatch'> & {
+export type CoordinatorDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'dispatch'> & {
   readonly settings: Layer2Settings;
   /** Called when the ARP or NDP probes for an unallocated IP got no reply, so that a Service may get it. */
   readonly onAddressFree: () => void;
@@ -44,13 +44,13 @@ type QueuedEvent = { readonly event: Event; readonly arrivedAt: Instant | undefi
 /**
  * Runs the `Layer2Coordinator` state machine with the real clock, kernel, ARP/NDP sockets and, after `join()`, gossip.
  */
-export class FailoverDriver {
+export class CoordinatorDriver {
   readonly layer2Driver: Layer2Driver;
   readonly reachability: HostProbes;
   /** The callers of `reachability.watch()` that currently have IPs to probe. */
   readonly #probeCallers = new Set<string>();
-  readonly #options: FailoverDriverOptions;
-  readonly #failover: Failover;
+  readonly #options: CoordinatorDriverOptions;
+  readonly #coordinator: Layer2Coordinator;
   #electionIo: ElectionIo | undefined;
   readonly #eventQueue: QueuedEvent[] = [];
   #isStepping = false;
@@ -60,15 +60,15 @@ export class FailoverDriver {
   });
   #isClosed = false;
 
-  constructor(options: FailoverDriverOptions) {
+  constructor(options: CoordinatorDriverOptions) {
     this.#options = options;
-    this.#failover = new Failover(options.settings);
+    this.#coordinator = new Layer2Coordinator(options.settings);
     this.layer2Driver = new Layer2Driver({
       ...options,
-      machine: this.#failover.layer2Vips,
+      machine: this.#coordinator.layer2Vips,
       dispatch: (event) => this.dispatch(event),
     });
-    const { reachability } = this.#failover;
+    const { reachability } = this.#coordinator;
     this.reachability = {
       of: (ip) => reachability.of(ip),
       silent: () => reachability.silent(),
@@ -83,7 +83,7 @@ export class FailoverDriver {
   /** Joins the election of layer 2 VIP owners, starting with the next event. */
   join(options: JoinOptions, electionIo: ElectionIo): Election {
     this.#electionIo = electionIo;
-    return this.#failover.join(options, bootTimeMs());
+    return this.#coordinator.join(options, bootTimeMs());
   }
 
   /** Runs an event through `Layer2Coordinator` and performs the effects. Queues the event during a step. `arrivedAt` is for gossip messages. */
@@ -102,7 +102,7 @@ export class FailoverDriver {
           arrivedAt: next.arrivedAt,
           pulses: this.#electionIo?.takePulses(),
         };
-        this.#perform(this.#failover.step(next.event, stepContext));
+        this.#perform(this.#coordinator.step(next.event, stepContext));
       }
     } catch (error) {
       // A half-finished step leaves inconsistent state. Crash the process, even if the caller catches the error.
@@ -112,7 +112,7 @@ export class FailoverDriver {
       throw error;
     }
     this.#isStepping = false;
-    this.#deadlineTimer.set(this.#eventQueue.length > 0 ? bootTimeMs() : this.#failover.deadline());
+    this.#deadlineTimer.set(this.#eventQueue.length > 0 ? bootTimeMs() : this.#coordinator.deadline());
   }
 
   /** Handles a received ARP or NDP packet. `sender` is its sender's IP and MAC. */
@@ -121,23 +121,23 @@ export class FailoverDriver {
     // isolated host's VIPs (safety rule 1).
     if (!wasQueued) this.#electionIo?.frameReceived(ifIndex, sender);
     this.layer2Driver.recordSender(sender);
-    if (this.#failover.recordFrame(sender, ifIndex, at))
+    if (this.#coordinator.recordFrame(sender, ifIndex, at))
       this.dispatch({ kind: 'sender-seen', ifIndex, sender });
   }
 
   /** Handles a reply to a `GET /v1/wire` probe. `Layer2Vips` must not see it, but it still shows that its sender is reachable. */
   replyReceived(ifIndex: IfIndex, sender: ArpNdpSender, at: Instant): void {
-    if (this.#failover.reachability.onArpNdpSender(sender, ifIndex, at))
+    if (this.#coordinator.reachability.onArpNdpSender(sender, ifIndex, at))
       this.dispatch({ kind: 'time-passed' });
   }
 
-  silentVipStatus(): ReturnType<Failover['silentVipStatus']> {
-    return this.#failover.silentVipStatus();
+  silentVipStatus(): ReturnType<Layer2Coordinator['silentVipStatus']> {
+    return this.#coordinator.silentVipStatus();
   }
 
   /** The name of the other lbd host that has a NIC with this MAC, if any. */
-  memberWith(mac: Mac): ReturnType<Failover['memberWith']> {
-    return this.#failover.memberWith(mac);
+  memberWith(mac: Mac): ReturnType<Layer2Coordinator['memberWith']> {
+    return this.#coordinator.memberWith(mac);
   }
 
   /** Stops renewing VIPs. They stay in the kernel until they expire. */

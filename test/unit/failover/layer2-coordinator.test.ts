@@ -6,7 +6,7 @@ import { segmentKey } from '../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey, Wanted } from '../../../src/election/types.ts';
 import { hasConflict, isDefending } from '../../../src/election/wire/member-tags.ts';
-import { Failover } from '../../../src/failover/failover.ts';
+import { Layer2Coordinator } from '../../../src/failover/layer2-coordinator.ts';
 import type { OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { Effect, Event, StepContext } from '../../../src/failover/types.ts';
 import { buildHostView } from '../../../src/iface/host/nic-selection.ts';
@@ -32,7 +32,7 @@ const SETTLED_MS = SETTINGS.settleMs + 1_000;
 /** One host on a quiet wire. The kernel answers each batch at once, or when `answer()` is called. */
 class Host {
   now: Instant = instant(1_000);
-  readonly failover = new Failover({ prefix: 'host', lifetimeMs: 30_000 });
+  readonly failover = new Layer2Coordinator({ prefix: 'host', lifetimeMs: 30_000 });
   readonly asked: string[] = [];
   readonly reports: Extract<Effect, { kind: 'report-address' }>[] = [];
   isKernelBusy = false;
