@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { MemberName } from '../../../src/election/types.ts';
+import type { MemberMeta, MemberName } from '../../../src/election/types.ts';
 import { encodeMessage } from '../../../src/election/wire/codec.ts';
 import type { Update } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -35,7 +35,9 @@ for (const [release, commit] of RELEASES)
 
 function ownAddresses(update: Update): readonly Ip[] {
   if (update.kind !== 'member' || update.meta === undefined) return [];
-  const { endpoint, segments, isolatedSegments = [], others = [] } = update.meta;
+  // The releases call `isolatedSegments` `cutOff`.
+  const meta: MemberMeta & { readonly cutOff?: MemberMeta['segments'] } = update.meta;
+  const { endpoint, segments, isolatedSegments = meta.cutOff ?? [], others = [] } = meta;
   const known = [endpoint, ...segments, ...isolatedSegments, ...others];
   return [...new Set(known.map(({ ip }) => ip))].sort();
 }
