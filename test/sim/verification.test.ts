@@ -112,8 +112,8 @@ test('a host without the API server confirms a report about a VIP that it does n
 test('a host that could not verify a VIP counts again when that VIP has moved away', () => {
   forSeeds(seeds(50, 4, 2), (seed) => {
     const { world, first, owner, other, third } = verified({ seed, hosts: 3, addresses: 1 });
-    const [heir] = owner.process?.election.ownership.standbysOf(owner.name as MemberName) ?? [];
-    const [standby, witness] = heir === other.name ? [other, third] : [third, other];
+    const [standbyName] = owner.process?.election.ownership.standbysOf(owner.name as MemberName) ?? [];
+    const [standby, witness] = standbyName === other.name ? [other, third] : [third, other];
     const transmit = world.transmit.bind(world);
     world.transmit = (from, frame) =>
       from === witness && frame.isRoutine ? undefined : transmit(from, frame);
