@@ -167,12 +167,14 @@ unpack_packages() {
 
 # Programs of Kubernetes that no Debian has, for the contract tests and the real cluster. Tests find them in .cache/kubernetes.
 install_kubernetes() {
-  local server=1.34.3 etcd=3.4.16 directory=.cache/kubernetes
-  if ! command -v micromamba >/dev/null || compgen -G "$directory/conda-meta/kubernetes-client-$server-*" >/dev/null; then return 0; fi
+  local server=1.34.3 etcd=3.4.16 helm=4.2.0 directory=.cache/kubernetes
+  if ! command -v micromamba >/dev/null || { compgen -G "$directory/conda-meta/kubernetes-client-$server-*" &&
+    compgen -G "$directory/conda-meta/kubernetes-helm-$helm-*"; } >/dev/null; then return 0; fi
   say "installing Kubernetes $server for tests"
   rm -rf "$directory"
   timeout 300 micromamba create --yes --quiet --prefix "$directory" --override-channels --channel conda-forge \
-    "kubernetes-server=$server" "kubernetes-client=$server" "etcd=$etcd" >&2 || say 'they could not be installed (above): tests that need them are skipped'
+    "kubernetes-server=$server" "kubernetes-client=$server" "etcd=$etcd" "kubernetes-helm=$helm" >&2 ||
+    say 'they could not be installed (above): tests that need them are skipped'
 }
 
 install_release_packages() {
