@@ -1,4 +1,4 @@
-/** The API paths of the kinds of objects that lbctl creates and removes. */
+/** The API paths of the kinds of objects that lbctl and the installer read, create and remove. */
 
 const CORE_API = '/api/v1';
 const RBAC_API = '/apis/rbac.authorization.k8s.io/v1';
@@ -6,6 +6,12 @@ const RBAC_API = '/apis/rbac.authorization.k8s.io/v1';
 const RESOURCES = {
   Service: [CORE_API, 'services'],
   ServiceAccount: [CORE_API, 'serviceaccounts'],
+  ConfigMap: [CORE_API, 'configmaps'],
+  Secret: [CORE_API, 'secrets'],
+  Node: [CORE_API, 'nodes'],
+  DaemonSet: ['/apis/apps/v1', 'daemonsets'],
+  Job: ['/apis/batch/v1', 'jobs'],
+  EndpointSlice: ['/apis/discovery.k8s.io/v1', 'endpointslices'],
   ClusterRole: [RBAC_API, 'clusterroles'],
   ClusterRoleBinding: [RBAC_API, 'clusterrolebindings'],
   Role: [RBAC_API, 'roles'],
