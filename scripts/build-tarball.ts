@@ -10,7 +10,7 @@ import { basename, join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { makeDirectories, putFiles } from './packages/file-tree.ts';
 import { withHostNeeds } from './packages/host-needs.ts';
-import { everythingIn, makePackage } from './packages/pack.ts';
+import { everythingIn, makePackage, REPRODUCIBLE_TAR } from './packages/pack.ts';
 import { ARCHITECTURE_NAMES, builtProduct, PRODUCT_OPTIONS, type Product } from './packages/product.ts';
 
 const SCRIPTS = [
@@ -39,9 +39,10 @@ function main(): void {
     parameters: [options.level],
     fill: (stage) => fill(join(stage, name), product, stage),
     pack: (stage, file) => {
-      const same = ['--sort=name', '--owner=0', '--group=0', '--numeric-owner', '--format=ustar'];
       const gzip = `gzip -n -${Number(options.level)}`;
-      execFileSync('tar', ['-c', '-f', file, '-I', gzip, ...same, '-C', stage, name], { stdio: 'inherit' });
+      execFileSync('tar', ['-c', '-f', file, '-I', gzip, ...REPRODUCIBLE_TAR, '-C', stage, name], {
+        stdio: 'inherit',
+      });
     },
   });
   console.log(output);

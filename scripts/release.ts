@@ -26,6 +26,7 @@ import {
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { git } from './git.ts';
+import { QUICK_ARGUMENTS } from './packages/pack.ts';
 import { builtProduct } from './packages/product.ts';
 import { releaseDirectory, releaseObstacle } from './packages/release-obstacle.ts';
 import { softwareList } from './packages/sbom.ts';
@@ -34,13 +35,6 @@ import { treeVersion } from './version.ts';
 
 const ROOT = join(import.meta.dirname, '..');
 const ARCHITECTURES = ['x64', 'arm64'];
-/** Each script that packs what was built, with its arguments for little effort. */
-const PACKERS: Readonly<Record<string, readonly string[]>> = {
-  'build-deb.ts': ['--compression', 'zstd', '--level', '1'],
-  'build-rpm.ts': ['--payload', 'w1.zstdio'],
-  'build-tarball.ts': ['--level', '1'],
-  'build-sysext.ts': ['--compression', 'lz4'],
-};
 
 process.chdir(ROOT);
 await main();
@@ -81,12 +75,14 @@ async function main(): Promise<void> {
       await run(script, '--architecture', architecture);
   // Each packer has one thread, and little memory beside the files.
   const packed = ARCHITECTURES.flatMap((architecture) =>
-    Object.entries(PACKERS).map(([script, littleEffort]) => {
+    Object.entries(QUICK_ARGUMENTS).map(([script, littleEffort]) => {
       const effort = options.trial ? littleEffort : [];
       return run(script, '--architecture', architecture, '--output', unfinished, ...effort);
     }),
   );
   await Promise.all(packed);
+  const platforms = ARCHITECTURES.flatMap((architecture) => ['--architecture', architecture]);
+  await run('build-image.ts', ...platforms, '--output', unfinished, ...(options.trial ? ['--quick'] : []));
   for (const stamp of globSync('.*.stamp', { cwd: unfinished })) rmSync(join(unfinished, stamp));
   const product = builtProduct({ architecture: process.arch });
   writeFileSync(join(unfinished, `lbd-${version}.cdx.json`), softwareList(ROOT, product));

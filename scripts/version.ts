@@ -15,6 +15,17 @@ export function treeVersion(env: NodeJS.ProcessEnv = process.env): string {
   return versionOf(version, readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8'), () => commitOf(env));
 }
 
+/**
+ * The version of the chart and the tag of the image, where `~` is not allowed: `0.2.0~20261222001500.gf07af1c` becomes the pre-release
+ * `0.2.0-20261222001500.gf07af1c`, which Helm orders as dpkg orders the original. Throws unless the result is both SemVer and a valid tag.
+ */
+export function semanticVersion(version: string): string {
+  const mapped = version.replace('~', '-');
+  if (!/^\d+\.\d+\.\d+(-[\dA-Za-z-]+(\.[\dA-Za-z-]+)*)?$/.test(mapped))
+    throw new Error(`expected a version such as 1.2.3 or 1.2.3~rc1, got "${version}"`);
+  return mapped;
+}
+
 export type Commit = { readonly hash: string; readonly epoch: number };
 
 export function versionOf(

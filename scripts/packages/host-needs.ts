@@ -5,7 +5,7 @@ import { ARCHITECTURE_NAMES, type Architecture } from './product.ts';
 export const OLDEST_SYSTEMD = 249;
 
 /** The dynamic loader of glibc, which other C libraries do not have. */
-const LOADERS: Readonly<Record<Architecture, string>> = {
+export const LOADERS: Readonly<Record<Architecture, string>> = {
   x64: '/lib64/ld-linux-x86-64.so.2',
   arm64: '/lib/ld-linux-aarch64.so.1',
 };

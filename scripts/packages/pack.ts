@@ -16,6 +16,23 @@ import {
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 
+/** Each script that packs the executable, with its arguments for little compression effort. */
+export const QUICK_ARGUMENTS = {
+  'build-deb.ts': ['--compression', 'zstd', '--level', '1'],
+  'build-rpm.ts': ['--payload', 'w1.zstdio'],
+  'build-tarball.ts': ['--level', '1'],
+  'build-sysext.ts': ['--compression', 'lz4'],
+} as const;
+
+/** The options with which tar's output does not depend on the user or the file system. */
+export const REPRODUCIBLE_TAR = [
+  '--sort=name',
+  '--owner=0',
+  '--group=0',
+  '--numeric-owner',
+  '--format=ustar',
+];
+
 export type Packing = {
   readonly output: string;
   /** The date of every file in the package, in seconds since 1970. */

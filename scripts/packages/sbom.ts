@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { bundledPackages, type PackageFile } from '../debian/copyright.ts';
-import { libraryComponent } from './debian-library.ts';
+import { libraryComponents } from './debian-library.ts';
 import type { Product } from './product.ts';
 
 /** Entries of `process.versions` that are no software: numbers of interfaces, and data. Libraries that are left out have no version. */
@@ -46,7 +46,7 @@ export function softwareList(
     },
     components: [
       ...packages,
-      ...brought.map(libraryComponent),
+      ...libraryComponents(brought),
       {
         type: 'platform',
         'bom-ref': 'node',

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
-import { type Commit, treeVersion, versionOf } from '../../../scripts/version.ts';
+import { type Commit, semanticVersion, treeVersion, versionOf } from '../../../scripts/version.ts';
 import { skipWithout } from '../../package/support/built.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 
@@ -54,3 +54,13 @@ if (IS_TEST_ALL)
       assert.equal(execFileSync('rpm', ['--eval', compared], { encoding: 'utf8' }).trim(), '-1', after);
     }
   });
+
+test('semanticVersion() gives a version that is both SemVer and an image tag, or throws', () => {
+  assert.deepEqual(['0.3.0', '0.3.0~0', '0.3.0~20261222001500.g0123456'].map(semanticVersion), [
+    '0.3.0',
+    '0.3.0-0',
+    '0.3.0-20261222001500.g0123456',
+  ]);
+  for (const version of ['0.3', '0.3.0+local', '1:0.3.0', '0.3.0~', '0.3.0~a~b'])
+    assert.throws(() => semanticVersion(version), /expected a version such as 1\.2\.3/);
+});
