@@ -3,6 +3,7 @@ import { configurationPage } from './configuration.ts';
 import { logEventsPage } from './log-events.ts';
 import { metricsPage } from './metrics.ts';
 import { problemsPage } from './problems.ts';
+import { reasonsPage } from './reasons.ts';
 
 const NOTICE = '<!-- Generated from the source by "make docs". Do not edit. -->\n\n';
 
@@ -12,6 +13,7 @@ const GENERATORS = {
   'log-events': logEventsPage,
   metrics: metricsPage,
   problems: problemsPage,
+  reasons: reasonsPage,
 };
 
 /** The text of each generated page, by its path from the root of the tree. */

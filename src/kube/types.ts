@@ -1,5 +1,6 @@
 import type { Ip, Prefix } from '../lib/ip.ts';
 import type { Labels, LabelsByName } from '../lib/label-selector.ts';
+import type { ConditionReason, EventReason } from './reasons.ts';
 
 /** A Service's `namespace/name`. */
 export type ServiceKey = string & { readonly __brand: 'ServiceKey' };
@@ -60,6 +61,7 @@ export const ANNOUNCED = 'lbd.io/Announced';
 export const EGRESS = 'lbd.io/Egress';
 export type ConditionType = typeof ALLOCATED | typeof ANNOUNCED | typeof EGRESS;
 
+/** A condition as read from a Service. Another version of lbd may have written it, so it can have any reason. */
 export type Condition = {
   readonly status: 'True' | 'False' | 'Unknown';
   /** A machine-readable code in CamelCase. */
@@ -69,8 +71,13 @@ export type Condition = {
 
 export type Conditions = Readonly<Partial<Record<ConditionType, Condition>>>;
 
+/** A condition to write, with a status and reason from `reasons.ts`. */
+export type WantedCondition<Type extends ConditionType> = ConditionReason<Type> & Pick<Condition, 'message'>;
+
+export type EgressCondition = WantedCondition<typeof EGRESS>;
+
 /** The conditions to write. Null removes a condition. */
-export type ConditionChanges = Readonly<Partial<Record<ConditionType, Condition | null>>>;
+export type ConditionChanges = { readonly [Type in ConditionType]?: WantedCondition<Type> | null };
 
 /** The `Allocated` reason for VIPs that another controller assigned and lbd adopted. */
 export const TAKEN_OVER = 'TakenOver';
@@ -216,19 +223,20 @@ export type ReflectorStatus = {
   readonly doubt: { readonly missing: number; readonly known: number } | undefined;
 };
 
-/** An Event to be written on a Service (events.k8s.io/v1). */
-export type EventNote = {
-  readonly service: { readonly namespace: string; readonly name: string; readonly uid: string };
-  readonly type: 'Normal' | 'Warning';
-  /** A stable code in CamelCase, such as `Allocated`, `AllocationFailed` or `AddressConflict`. */
-  readonly reason: string;
+/** What an Event (events.k8s.io/v1) says about an object of this kind. Its type and reason are from `reasons.ts`. */
+export type EventContent<Kind extends 'Service' | 'Node' | 'ConfigMap'> = EventReason<Kind> & {
   /** What lbd did: `Allocate`, `Release`, `Announce`. */
   readonly action: string;
   readonly note: string;
 };
 
-export type NodeEventNote = Omit<EventNote, 'service'> & { readonly node: NodeName };
+/** An Event to be written on a Service. */
+export type EventNote = EventContent<'Service'> & {
+  readonly service: { readonly namespace: string; readonly name: string; readonly uid: string };
+};
 
-export type ConfigMapEventNote = Omit<EventNote, 'service'> & {
+export type NodeEventNote = EventContent<'Node'> & { readonly node: NodeName };
+
+export type ConfigMapEventNote = EventContent<'ConfigMap'> & {
   readonly configMap: Pick<ConfigMap, 'namespace' | 'name' | 'uid'>;
 };

@@ -5,7 +5,13 @@ import { CONFLICT_ADVICE } from '../../iface/layer2/address-defence.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Allocation, IgnoredService } from '../../ipam/types.ts';
 import { MAX_NOTE_LENGTH, MAX_QUEUED_EVENTS } from '../../kube/events.ts';
-import { type EventNote, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
+import {
+  type EventContent,
+  type EventNote,
+  isReleased,
+  type Service,
+  type ServiceKey,
+} from '../../kube/types.ts';
 import type { ServedClasses } from '../../lib/compat.ts';
 import { itemsOverLimit } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -179,6 +185,8 @@ export class EventReporter {
   }
 }
 
+type WarningReason = Extract<EventNote, { type: 'Warning' }>['reason'];
+
 type Arrival = { readonly entry: Acquisition; readonly move: Move | undefined };
 
 /** An Event, with a key that identifies what it is about. It replaces an earlier Event with the same key. */
@@ -243,7 +251,7 @@ class EventDeduplicator {
   }
 }
 
-function* addressNotes(addresses: readonly UnservedVip[], reason: string): Iterable<KeyedNote> {
+function* addressNotes(addresses: readonly UnservedVip[], reason: WarningReason): Iterable<KeyedNote> {
   for (const { ip, note, services } of addresses) {
     for (const { namespace, name, uid } of services) {
       const service = { namespace, name, uid };
@@ -306,10 +314,10 @@ function eventFor(
   vipReport: NamedReport,
   host: string,
   arrival: Arrival | undefined,
-): Omit<EventNote, 'service'> | undefined {
+): EventContent<'Service'> | undefined {
   const { report } = vipReport;
   const where = `on ${vipReport.interface} of ${host}`;
-  const warning = (reason: string, note: string) => ({
+  const warning = (reason: WarningReason, note: string) => ({
     type: 'Warning' as const,
     reason,
     action: 'Announce',

@@ -5,7 +5,7 @@ import type { Event } from '../../failover/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelState } from '../../iface/host/observed.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
-import type { Condition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
+import type { EgressCondition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';
@@ -80,7 +80,7 @@ export type Features = {
   /** The feature's part of `lbctl explain` for a VIP. `client` has the same family as `ip`. */
   explainAddress(ip: Ip, owner: string | undefined, client: Client | undefined): AddressDetails;
   /** Returns a lookup of each Service's `lbd.io/Egress` condition (null for none). Call this once, and use it for all Services. */
-  egressConditions(): (service: Service) => Condition | null;
+  egressConditions(): (service: Service) => EgressCondition | null;
   /** Counts the TCP connections and UDP flows that this host still serves for VIPs that have moved; undefined if unknown. */
   countConnections(): Promise<FlowCounts | undefined>;
   /** Why connections are reset when their VIP moves; undefined if they survive. */

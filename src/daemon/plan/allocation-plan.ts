@@ -142,6 +142,6 @@ function hostAddressEvent(service: Service, reasons: HostIpReasons): EventNote {
   return { ...warningOn(service), reason: 'AddressConflict', note };
 }
 
-function warningOn({ namespace, name, uid }: Service): Pick<EventNote, 'service' | 'type' | 'action'> {
-  return { service: { namespace, name, uid }, type: 'Warning', action: 'Allocate' };
+function warningOn({ namespace, name, uid }: Service) {
+  return { service: { namespace, name, uid }, type: 'Warning', action: 'Allocate' } as const;
 }

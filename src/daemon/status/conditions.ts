@@ -1,5 +1,5 @@
 import { allocatedMessage } from '../../ipam/sharing-record.ts';
-import type { Allocation, Refusal } from '../../ipam/types.ts';
+import type { Allocation, Refusal, RefusalCode } from '../../ipam/types.ts';
 import { MAX_MESSAGE_LENGTH } from '../../kube/objects.ts';
 import { textOf } from '../../kube/raw.ts';
 import {
@@ -8,10 +8,12 @@ import {
   type Condition,
   type ConditionChanges,
   EGRESS,
+  type EgressCondition,
   type HOST_ADDRESS,
   type HOST_PART,
   type Service,
   TAKEN_OVER,
+  type WantedCondition,
 } from '../../kube/types.ts';
 import { isSameList } from '../../lib/comparison.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -47,7 +49,7 @@ export function wantedConditions(
   allocation: Allocation | undefined,
   whereOf: (ip: Ip, service: Service) => VipLocation,
   originOf: OriginOf = () => undefined,
-  egress: Condition | null = null,
+  egress: EgressCondition | null = null,
 ): ConditionChanges | undefined {
   if (service.type !== 'LoadBalancer' || allocation === undefined) return NO_CONDITIONS;
   if (allocation.kind === 'refused')
@@ -65,7 +67,7 @@ export function wantedConditions(
   return {
     [ALLOCATED]: allocatedCondition(allocation, origin),
     ...announcedCondition(locations, service.conditions?.[ANNOUNCED]),
-    [EGRESS]: egress && condition(egress.status, egress.reason, egress.message),
+    [EGRESS]: egress && { ...egress, message: messageOf(egress.message) },
   };
 }
 
@@ -114,7 +116,7 @@ export class WantedConditions {
     allocation: Allocation | undefined,
     whereOf: (ip: Ip, service: Service) => VipLocation,
     originOf?: OriginOf,
-    egress: Condition | null = null,
+    egress: EgressCondition | null = null,
   ): ConditionChanges | undefined {
     const addresses = allocation?.kind === 'settled' ? allocation.addresses : [];
     const locations = addresses.map((ip) => {
@@ -159,17 +161,31 @@ type RecordedAllocation = Pick<StatusWrite, 'addresses' | 'sharingRecord'> & {
 function allocatedCondition(
   { addresses, unmet, sharingRecord }: RecordedAllocation,
   origin?: VipOrigin,
-): Condition {
+): WantedCondition<typeof ALLOCATED> {
   const message = allocatedMessage(addresses, sharingRecord);
   if (unmet === undefined) return condition('True', origin ?? 'Allocated', message);
   return condition('True', origin ?? toReason(unmet), `${message}; ${unmet.reason}`);
 }
 
-function condition(status: Condition['status'], reason: string, message: string): Condition {
-  return { status, reason, message: textOf(message, MAX_MESSAGE_LENGTH) ?? '' };
+function condition<Status extends Condition['status'], Reason extends string>(
+  status: Status,
+  reason: Reason,
+  message: string,
+) {
+  return { status, reason, message: messageOf(message) };
 }
 
+function messageOf(text: string): string {
+  return textOf(text, MAX_MESSAGE_LENGTH) ?? '';
+}
+
+type CamelCase<Code extends string> = Code extends `${infer Word}-${infer Rest}`
+  ? `${Capitalize<Word>}${CamelCase<Rest>}`
+  : Capitalize<Code>;
+
 /** Converts a refusal code to a condition's reason: `pool-exhausted` becomes `PoolExhausted`. */
-function toReason({ code }: Pick<Refusal, 'code'>): string {
-  return code.replaceAll(/(?:^|-)([a-z])/g, (_, letter: string) => letter.toUpperCase());
+function toReason({ code }: Pick<Refusal, 'code'>): CamelCase<RefusalCode> {
+  return code.replaceAll(/(?:^|-)([a-z])/g, (_, letter: string) =>
+    letter.toUpperCase(),
+  ) as CamelCase<RefusalCode>;
 }

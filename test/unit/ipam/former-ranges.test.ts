@@ -14,7 +14,7 @@ import {
 } from '../../../src/ipam/former-ranges.ts';
 import { sharingRecordIn } from '../../../src/ipam/sharing-record.ts';
 import { recordedSource, sourceText, withSource } from '../../../src/ipam/source-record.ts';
-import { ALLOCATED, type Condition, type Service } from '../../../src/kube/types.ts';
+import { ALLOCATED, type Service } from '../../../src/kube/types.ts';
 import { formatRange } from '../../../src/lib/ip.ts';
 import { instant, NEVER } from '../../../src/lib/time.ts';
 import { ip, pool, range, run, type ServiceChange, service, summary } from './fixtures.ts';
@@ -24,7 +24,7 @@ const OLD = '192.0.2.1-192.0.2.9';
 const BEFORE = [pool('dmz', [OLD])];
 const MOVED = [pool('dmz', ['192.0.2.20-192.0.2.29'])];
 
-const allocated = (message: string): Condition => ({ status: 'True', reason: 'Allocated', message });
+const allocated = (message: string) => ({ status: 'True', reason: 'Allocated', message }) as const;
 
 /** A Service with `VIP`, whose condition has this record. */
 function web(source?: string): Service {

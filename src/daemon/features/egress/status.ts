@@ -2,7 +2,7 @@
 
 import type { MemberMeta } from '../../../election/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
-import type { Condition, EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
+import type { EgressCondition, EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Compat } from '../../../lib/compat.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { problem, problemList } from '../../messages/problem.ts';
@@ -101,7 +101,7 @@ function podCounts(slices: Iterable<EndpointSlice>): ReadonlyMap<ServiceKey, Rea
 }
 
 /** The Service's status condition `lbd.io/Egress`. Null if the Service does not use egress or has no pods. */
-export function egressCondition(service: Service, egress: ServiceEgress | undefined): Condition | null {
+export function egressCondition(service: Service, egress: ServiceEgress | undefined): EgressCondition | null {
   if (egress === undefined || egress.nodes.length === 0) return null;
   const others = egress.nodes.filter(({ reason }) => reason !== undefined);
   if (others.length === 0) {

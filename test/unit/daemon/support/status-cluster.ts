@@ -242,7 +242,8 @@ class ToldHost {
       now,
     );
     const services = new Map(situation.services.map((service) => [service.key, service]));
-    for (const { name, conditions } of services.values()) this.conditions[name] = { ...conditions };
+    for (const { name, conditions } of services.values())
+      this.conditions[name] = { ...conditions } as ConditionChanges;
     const slices = slicesOf(situation);
     const { drained = [], ofHosts = {} } = situation;
     const nodes = new Map(HOSTS.map((name) => [name as string as NodeName, nodeOf(name, situation)]));

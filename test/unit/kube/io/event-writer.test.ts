@@ -46,8 +46,8 @@ test('EventWriter sends waiting Events when lbd stops', (t) => {
   events.offer({
     service,
     type: 'Normal',
-    action: 'Withdraw',
-    reason: 'Withdrawn',
+    action: 'Release',
+    reason: 'Released',
     note: 'h1 gave up 192.0.2.10',
   });
   events.stop();
