@@ -12,6 +12,7 @@ import {
   type ForgetStatus,
   type MembersDocument,
   type PoolsDocument,
+  type ReadinessDocument,
   type ReassignDocument,
   type ReloadDocument,
   STATUS_VERSION,
@@ -49,6 +50,10 @@ export async function fetchConfig(
   const response = parseJson(await send(socket, 'GET', '/v1/config', timeoutMs));
   if (isConfigListing(response)) return response;
   throw incompatibleServerError(socket);
+}
+
+export async function fetchReadiness(socket: string): Promise<ReadinessDocument> {
+  return requestDocument(socket, 'GET', '/v1/ready', ({ reasons }) => Array.isArray(reasons));
 }
 
 /** Fetches the gossip members. Throws if gossip is off. */

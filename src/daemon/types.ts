@@ -212,6 +212,12 @@ export type MembersDocument = {
   readonly election: ElectionOverview;
 };
 
+/** `GET /v1/ready`: why this host does not serve all the VIPs that it should, as in `/readyz`. It is ready if the list is empty. */
+export type ReadinessDocument = {
+  readonly version: typeof STATUS_VERSION;
+  readonly reasons: readonly string[];
+};
+
 /** The response to `GET /v1/drain`, `POST /v1/drain` and `POST /v1/undrain`. */
 export type DrainStatus = {
   readonly drained: boolean;
