@@ -80,5 +80,20 @@ export function lbdProgram(io: CliIo): CliCommand {
       const { ownVersion, formatVersion } = await import('./commands/version.ts');
       io.out(`lbd ${formatVersion(ownVersion())}\n`);
     });
+  addInstallerCommands(program, io);
   return program;
+}
+
+/** The commands of the Helm chart's pods. They are hidden, because they work only in lbd's container image. */
+function addInstallerCommands(program: CliCommand, io: CliIo): void {
+  const installer = program.command('installer', { hidden: true });
+  const install = () => import('./installer/install.ts');
+  installer.command('install').action(async () => (await install()).installOnNode(io));
+  installer.command('remove').action(async () => (await install()).removeFromNode(io));
+  installer
+    .command('ready')
+    .action(async () => exitWith(await (await import('./installer/pod-state.ts')).probe(io)));
+  installer
+    .command('uninstall')
+    .action(async () => (await import('./installer/uninstall-job.ts')).runUninstallJob(io));
 }

@@ -116,7 +116,9 @@ async function refuseWhileRunning(
   const cause = holder.ok
     ? `lbd still runs on ${holder.value}, and possibly on other hosts; run "systemctl stop lbd" on each`
     : `cannot check whether lbd still runs: ${holder.error}`;
-  throw new LbdError('cli.still-running', `nothing was changed: ${cause}`);
+  throw new LbdError('cli.still-running', `nothing was changed: ${cause}`, {
+    fields: { holder: holder.ok ? holder.value : undefined },
+  });
 }
 
 /**

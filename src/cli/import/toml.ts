@@ -53,7 +53,7 @@ function indentLines(text: string, prefix: string): readonly string[] {
 type Table = Readonly<Record<string, unknown>> & { readonly origin?: string };
 
 /** Renders one table, followed by its nested tables. Renders nothing for a table without keys. */
-function renderTable(header: string, table: Table | undefined): readonly (readonly string[])[] {
+export function renderTable(header: string, table: Table | undefined): readonly (readonly string[])[] {
   // In `[pool.node_interfaces]`, "origin" may be the name of a Node.
   const origin = typeof table?.origin === 'string' ? table.origin : undefined;
   const setEntries = Object.entries(table ?? {}).filter(

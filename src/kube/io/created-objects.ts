@@ -143,7 +143,7 @@ function nameOf(kind: Kind, raw: RawRecord): ObjectName {
   return { kind, namespace: String(namespace), name: String(name) };
 }
 
-async function ignoreNotFound(request: Promise<unknown>): Promise<unknown> {
+export async function ignoreNotFound(request: Promise<unknown>): Promise<unknown> {
   try {
     return await request;
   } catch (error) {

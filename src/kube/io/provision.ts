@@ -41,14 +41,17 @@ export type Provisioned = {
 };
 
 /** Applies lbd's RBAC objects and returns a kubeconfig for lbd. Throws an LbdError whose `kube.…` code names the failed step. */
-export async function provision(options: ProvisionOptions): Promise<Provisioned> {
+export async function provision(
+  options: ProvisionOptions,
+  manifests = accessManifests(options.access),
+): Promise<Provisioned> {
   const { adminKubeconfig: path, adminContext: context } = options;
   const admin = { path, context, mayBeExposed: true };
   const cluster = clusterOf(options);
   const credentials = new Credentials({ ...admin, logger: SILENT_LOGGER, now });
   try {
     const client = new ApiClient(credentials, now);
-    for (const manifest of accessManifests(options.access)) {
+    for (const manifest of manifests) {
       await apply(client, manifest);
       options.onApplied(manifest);
     }

@@ -1,0 +1,191 @@
+#!/bin/sh
+# The host's part of the chart's installer (src/cli/installer). systemd runs it outside the pod, so it finishes even if the pod is deleted.
+#
+#   host.sh check                exits with 3 if this host has an lbd that the installer did not put there
+#   host.sh install [--restart]  installs or upgrades lbd. Changes nothing if the host is up to date
+#   host.sh remove               removes what the installer put on the host
+#
+# The pod copies this script to a new directory in /var/lib/lbd-installer, which is deleted at the end. Beside it are:
+#
+#   00-installer.toml, gossip.keys   for install
+#   kubeconfig                       for install, if the host needs a new one
+#   release/                         the image's /release, if the host has another version. For remove, only install.sh
+set -eu
+umask 022
+stage=$(cd "$(dirname "$0")" && pwd)
+state=${stage%/*}
+release=$stage/release
+drop_in=/etc/lbd.d/00-installer.toml
+library=/usr/lib/lbd/libatomic.so.1
+library_conf=/etc/ld.so.conf.d/zz-lbd.conf
+extension=/var/lib/extensions/lbd.raw
+extension_conf=/etc/systemd/system/systemd-sysext.service.d/lbd.conf
+
+die() {
+    printf '%s\n' "$1" >&2
+    exit "${2:-1}"
+}
+
+refuse_other_lbd() {
+    if dpkg-query --show --showformat '${db:Status-Status}' lbd 2>/dev/null | grep -qx installed; then
+        die 'a Debian package owns lbd on this host' 3
+    elif rpm --quiet -q lbd 2>/dev/null; then
+        die 'an RPM package owns lbd on this host' 3
+    elif [ ! -e "$state/method" ] && { [ -e /usr/bin/lbd ] || [ -e $extension ] || systemctl --quiet is-active lbd; }; then
+        die 'lbd was installed on this host by hand' 3
+    fi
+}
+
+is_same() {
+    [ -e "$2" ] && [ "$(sha256sum <"$1")" = "$(sha256sum <"$2")" ]
+}
+
+# Replaces the file $2 with the staged file $1, with the group $3 and the mode $4. A change requires a restart.
+put() {
+    [ -e "$stage/$1" ] && ! is_same "$stage/$1" "$2" || return 0
+    touch "$state/restart"
+    mkdir -p "${2%/*}"
+    install -o 0 -g "$3" -m "$4" "$stage/$1" "$2.tmp"
+    sync "$2.tmp"
+    mv -f "$2.tmp" "$2"
+    echo "wrote $2"
+}
+
+# --- the release -----------------------------------------------------------------------------------------------------
+
+put_tarball() {
+    # Small systems lack this library. A copy that a package installs later comes first in ld.so.conf.
+    if LD_TRACE_LOADED_OBJECTS=1 "$release/root/usr/bin/lbd" 2>&1 | grep -q 'libatomic.*not found'; then
+        install -D -m 644 "$release/lib/libatomic.so.1" $library
+        echo "${library%/*}" >$library_conf
+        ldconfig
+    fi
+    # Its output is advice for a manual setup. An upgrade restarts lbd.
+    "$release/install.sh" >/dev/null
+}
+
+put_sysext() {
+    version=$(systemctl --version | sed -n '1s/^systemd \([0-9]*\).*/\1/p')
+    [ "$version" -ge 252 ] || die "/usr is read-only, and lbd's sysext image needs systemd 252, but this host has $version"
+    [ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" != 1 ] || die "/usr is read-only, and lbd's sysext image does not work while SELinux is enforcing"
+    put release/lbd.raw $extension 0 644
+    # Before version 257, systemd may not load the image's units at boot.
+    mkdir -p "${extension_conf%/*}"
+    printf '[Service]\nExecStartPost=systemctl daemon-reload\n' >$extension_conf
+    if ! systemctl --quiet is-enabled systemd-sysext; then
+        touch "$state/enabled-sysext"
+        systemctl --quiet enable systemd-sysext
+    fi
+    systemd-sysext refresh
+    systemd-sysusers lbd.conf
+    systemd-tmpfiles --create lbd.conf
+    [ -e /etc/lbd.toml ] || cp /usr/share/lbd/lbd.toml /etc/lbd.toml
+    systemctl daemon-reload
+    systemctl try-restart lbd
+}
+
+put_release() {
+    [ -d "$release" ] || return 0
+    "put_$(cat "$state/method")"
+    cp "$release/files.sha256" "$state/files.sha256"
+    rm -rf "$release" "$state/restart"
+    echo "installed $(lbd version)"
+}
+
+# Runs the new version's check with the new drop-in, which only a private mount namespace sees.
+check_configuration() {
+    program=/usr/bin/lbd
+    [ ! -d "$release" ] || program=$release/root/usr/bin/lbd
+    mkdir -p /etc/lbd.d
+    cp -a /etc/lbd.d "$stage/lbd.d"
+    install -m 644 "$stage/${drop_in##*/}" "$stage/lbd.d"
+    # shellcheck disable=SC2016 # the inner shell expands them
+    report=$(unshare --mount sh -c 'mount --bind "$1" /etc/lbd.d && exec "$2" check' sh "$stage/lbd.d" "$program" 2>&1) ||
+        die "$report
+\"lbd check\" found errors, so lbd was not started or upgraded"
+}
+
+install_lbd() {
+    # Recorded once, because any /usr is read-only while an extension is merged.
+    [ -e "$state/method" ] || { [ -w /usr/bin ] && echo tarball || echo sysext; } >"$state/method"
+    [ "${1-}" != --restart ] || touch "$state/restart"
+    if [ ! -e /usr/bin/lbd ]; then
+        rm -f "$state/started"
+        # First, because the sysext image starts lbd as soon as /etc/lbd.toml exists.
+        put "${drop_in##*/}" $drop_in 0 644
+        put_release
+    fi
+    put kubeconfig /etc/lbd/kubeconfig lbd 640
+    put gossip.keys /etc/lbd/gossip.keys lbd 640
+    if [ -e "$state/started" ] && [ ! -e "$state/restart" ] && [ ! -d "$release" ] && is_same "$stage/${drop_in##*/}" $drop_in; then
+        return 0
+    fi
+    check_configuration
+    put "${drop_in##*/}" $drop_in 0 644
+    put_release
+    # An lbd that an administrator has stopped stays stopped.
+    [ ! -e "$state/restart" ] || systemctl try-restart lbd
+    [ -e "$state/started" ] || systemctl --quiet enable --now lbd
+    touch "$state/started"
+    rm -f "$state/restart"
+}
+
+# --- removal ---------------------------------------------------------------------------------------------------------
+
+remove_tarball() {
+    [ ! -e /usr/share/lbd/installer/files.sha256 ] || "$release/install.sh" --uninstall
+    [ -e $library_conf ] || return 0
+    rm -rf "${library%/*}" $library_conf
+    ldconfig
+}
+
+remove_sysext() {
+    if [ -e /usr/bin/lbd ]; then
+        # The image restarts an lbd that is only stopped.
+        systemctl --quiet mask --now lbd
+        lbd cleanup --sysctls
+        systemctl stop lbd.slice
+        /usr/share/lbd/keep-firewalld-service.sh
+    fi
+    rm -f $extension $extension_conf /etc/systemd/system/multi-user.target.wants/lbd.service
+    rmdir "${extension_conf%/*}" 2>/dev/null || true
+    [ ! -e /usr/bin/lbd ] || systemd-sysext refresh
+    [ ! -e "$state/enabled-sysext" ] || systemctl --quiet disable systemd-sysext
+    systemctl --quiet unmask lbd
+}
+
+remove_lbd() {
+    [ -e "$state/method" ] || return 0
+    "remove_$(cat "$state/method")"
+    rm -rf $drop_in /etc/lbd/kubeconfig /etc/lbd/gossip.keys /var/lib/lbd
+    # The default /etc/lbd.toml sets no key.
+    others=$(grep -ls '^[^#]*=' /etc/lbd.toml; find /etc/lbd/ /etc/lbd.d/ ! -type d 2>/dev/null) || true
+    if [ -z "$others" ]; then
+        "$release/install.sh" --purge
+    else
+        printf 'kept the user lbd, and these files that the installer did not write:\n%s\n' "$others"
+    fi
+}
+
+# --- main ------------------------------------------------------------------------------------------------------------
+
+if [ "${1-}" = --locked ]; then
+    shift
+    for other in "$state"/stage.*; do [ "$other" = "$stage" ] || rm -rf "$other"; done
+    refuse_other_lbd
+    case "${1-}" in
+        check) ;;
+        install) install_lbd "${2-}" ;;
+        remove) remove_lbd ;;
+        *) die "expected check, install or remove, got ${1-nothing}" ;;
+    esac
+    exit 0
+fi
+
+# The output is printed at the end, so that the work does not fail on the closed pipe of a deleted pod.
+status=0
+output=$(flock --close "$state" sh "$0" --locked "$@" 2>&1 </dev/null) || status=$?
+rm -rf "$stage"
+case "${1-} $status" in 'remove 0' | 'remove 3') rm -rf "$state" ;; esac
+[ -z "$output" ] || printf '%s\n' "$output"
+exit $status

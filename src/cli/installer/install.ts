@@ -1,0 +1,179 @@
+/**
+ * Implements `lbd installer install` and `lbd installer remove`, the commands of the chart's DaemonSet (ADR 24). Each retries until it has
+ * succeeded, and then only waits. The pod can be deleted at any point: a new one changes nothing on a host that is up to date.
+ */
+
+import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { DEFAULT_KEY_FILE, DEFAULT_KUBECONFIG } from '../../config/defaults.ts';
+import type { StatusDocument } from '../../daemon/types.ts';
+import { keyFileText } from '../../election/io/crypto/key-ring.ts';
+import { readRenewedToken } from '../../kube/io/credentials/token-renewal.ts';
+import { fetchLease } from '../../kube/io/fetch-lease.ts';
+import { provision } from '../../kube/io/provision.ts';
+import { DEFAULT_ACCESS } from '../../kube/permissions.ts';
+import { errorText, LbdError } from '../../lib/errors.ts';
+import { exponentialBackoffMs } from '../../lib/time.ts';
+import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
+import { replaceFile } from '../../sys/files/replace-file.ts';
+import { type CliIo, EXIT_OK } from '../cli-io.ts';
+import { asStatusDocument, fetchConfig, fetchReadiness, fetchStatus } from '../control-client.ts';
+import { printable } from '../render/text.ts';
+import { endpointServer, givenServer, serverIn } from './api-server.ts';
+import { chooseKeys } from './gossip-key.ts';
+import { hasRelease, hasSystemd, runOnHost, STATE_DIRECTORY } from './host-script.ts';
+import { type NodeRecord, updateRecord, writeRecord } from './node-records.ts';
+import { LBD_NAMESPACE } from './permissions.ts';
+import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
+import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-state.ts';
+import { type Baseline, baselineOf, rolloutObstacles } from './rollout-gate.ts';
+import { dropInText, existingSecretOf, requiredSetting } from './settings.ts';
+
+const TOKEN_LIFETIME_MS = 720 * 3_600_000;
+const FIRST_RETRY_MS = 1_000;
+const MAX_RETRY_MS = 60_000;
+const MAX_HEALTH_RETRY_MS = 5_000;
+/** Exists until the host is healthy again, so that a new pod compares with the state before the upgrade, too. */
+const BASELINE_FILE = join(STATE_DIRECTORY, 'baseline.json');
+
+export async function installOnNode(io: CliIo): Promise<void> {
+  const node = begin(io);
+  const baseline = await retry(io, MAX_RETRY_MS, async () => {
+    const server = await chooseServer(io);
+    return withPodApi(server, (api) => install(api, node, server, io));
+  });
+  await retry(io, MAX_HEALTH_RETRY_MS, () => requireHealth(baseline));
+  rmSync(BASELINE_FILE, { force: true });
+  finish('installed', 'lbd runs on this host', io);
+}
+
+export async function removeFromNode(io: CliIo): Promise<void> {
+  const node = begin(io);
+  const report = async (record: NodeRecord) =>
+    withPodApi(await chooseServer(io), (api) => updateRecord(api, node, record));
+  const record = await retry(io, MAX_RETRY_MS, () =>
+    remove(io).catch(async (error: unknown) => {
+      await report({ state: 'failed', reason: errorText(error) });
+      throw error;
+    }),
+  );
+  await retry(io, MAX_RETRY_MS, () => report(record));
+  finish('removed', 'the installer has nothing left on this host', io);
+}
+
+/** Returns the name of the Node. */
+function begin({ env }: CliIo): string {
+  const node = requiredSetting(env, 'NODE_NAME');
+  // The first process of a container ignores a signal that it does not handle.
+  process.once('SIGTERM', () => process.exit(EXIT_OK));
+  writePodState({ waitsFor: 'the installer is at work' });
+  return node;
+}
+
+function finish(state: PodState, message: string, io: CliIo): void {
+  writePodState(state);
+  io.out(`${message}\n`);
+  // Replace this process with a tiny one, to free its memory.
+  process.execve?.('/usr/bin/pause', ['pause']);
+}
+
+/** Repeats `work` until it succeeds. Each new error goes to the log and to the readiness probe. */
+async function retry<T>(io: CliIo, maxDelayMs: number, work: () => Promise<T>): Promise<T> {
+  let lastText: string | undefined;
+  for (let failures = 1; ; failures++) {
+    try {
+      return await work();
+    } catch (error) {
+      if (!(error instanceof LbdError)) throw error;
+      const text = error.message;
+      if (text !== lastText) printLines(text, io);
+      lastText = text;
+      writePodState({ waitsFor: text.split('\n').at(-1) ?? text });
+    }
+    await sleep(exponentialBackoffMs(failures, FIRST_RETRY_MS, maxDelayMs));
+  }
+}
+
+function printLines(text: string, io: CliIo): void {
+  if (text !== '') for (const line of text.split('\n')) io.out(`${printable(line)}\n`);
+}
+
+async function chooseServer({ env }: CliIo): Promise<string> {
+  const given = env['LBD_API_SERVER'];
+  const server = given ? givenServer(given, inClusterServer(env)) : serverIn(HOST_ROOT);
+  if (server !== undefined) return server;
+  const slice = await withPodApi(inClusterServer(env), (api) =>
+    api.get({ kind: 'EndpointSlice', namespace: 'default', name: 'kubernetes' }),
+  );
+  return endpointServer(slice, serverIn(HOST_ROOT, [DEFAULT_KUBECONFIG]));
+}
+
+/** Brings the host up to date. Returns what worked there before. */
+async function install(api: PodApi, node: string, server: string, io: CliIo): Promise<Baseline> {
+  const refusal = await refusalOfHost();
+  if (refusal !== undefined) {
+    await writeRecord(api, node, { state: 'refused', reason: refusal });
+    const remedy = "exclude this node with the chart's value nodeSelector or affinity";
+    throw new LbdError('installer.refused', `${refusal}, so the installer changes nothing: ${remedy}`);
+  }
+  if (!existsSync(join(STATE_DIRECTORY, 'method'))) await writeRecord(api, node, { state: 'pending' });
+  const dropIn = dropInText(io.env);
+  const baseline = baselineOf(await hostStatus().catch(() => undefined));
+  const keyFile = join(HOST_ROOT, DEFAULT_KEY_FILE);
+  const keys = await chooseKeys(api, {
+    existingSecret: existingSecretOf(io.env),
+    hostKeys: existsSync(keyFile) ? keyFileText(readFileSync(keyFile)) : undefined,
+    hasPeers: baseline.hasPeers,
+  });
+  const kubeconfig = (await hasWorkingKubeconfig(server)) ? undefined : await newKubeconfig();
+  // The ConfigMap may have changed a table that lbd reads only at startup.
+  const running = await fetchConfig(HOST_SOCKET).catch(() => undefined);
+  await writeRecord(api, node, { state: 'installed' });
+  if (!existsSync(BASELINE_FILE)) await replaceFile(BASELINE_FILE, JSON.stringify(baseline), 0o600);
+  const { output } = await runOnHost({
+    args: ['install', ...(running?.waiting.length ? ['--restart'] : [])],
+    release: hasRelease() ? undefined : '.',
+    files: { '00-installer.toml': dropIn, 'gossip.keys': keys, kubeconfig },
+  });
+  printLines(output, io);
+  return JSON.parse(readOrEmpty(BASELINE_FILE));
+}
+
+async function refusalOfHost(): Promise<string | undefined> {
+  if (!hasSystemd()) return 'this host does not run systemd, which lbd needs';
+  const { isOtherLbd, output } = await runOnHost({ args: ['check'] });
+  return isOtherLbd ? output : undefined;
+}
+
+async function hasWorkingKubeconfig(server: string): Promise<boolean> {
+  if (serverIn(HOST_ROOT, [DEFAULT_KUBECONFIG]) !== server) return false;
+  const renewedToken = readRenewedToken(join(HOST_ROOT, 'var/lib/lbd'));
+  const access = { path: join(HOST_ROOT, DEFAULT_KUBECONFIG), context: undefined, renewedToken };
+  return (await fetchLease(access, LBD_NAMESPACE)).ok;
+}
+
+/** Requests a token for lbd's ServiceAccount that is bound to no pod. The chart has created the account and its roles. */
+async function newKubeconfig(): Promise<string> {
+  const source = { adminKubeconfig: POD_KUBECONFIG, adminContext: undefined };
+  const target = { server: undefined, caFile: undefined, access: DEFAULT_ACCESS };
+  const options = { ...source, ...target, lifetimeMs: TOKEN_LIFETIME_MS, onApplied: () => {} };
+  return (await provision(options, [])).kubeconfig;
+}
+
+async function hostStatus(): Promise<StatusDocument> {
+  return asStatusDocument(await fetchStatus(HOST_SOCKET));
+}
+
+async function requireHealth(baseline: Baseline): Promise<void> {
+  const { reasons } = await fetchReadiness(HOST_SOCKET);
+  const obstacles = [...reasons, ...rolloutObstacles(await hostStatus(), baseline)];
+  if (obstacles.length > 0) throw new LbdError('installer.unhealthy', `not healthy: ${obstacles.join('; ')}`);
+}
+
+async function remove(io: CliIo): Promise<NodeRecord> {
+  if (!hasSystemd()) return { state: 'removed' };
+  const { isOtherLbd, output } = await runOnHost({ args: ['remove'], release: 'install.sh' });
+  printLines(output, io);
+  return { state: isOtherLbd ? 'kept' : 'removed', reason: output.replaceAll('\n', ' ') || undefined };
+}

@@ -1,0 +1,34 @@
+/** Implements the pod's readiness probe, `lbd installer ready`. It runs every few seconds, so it loads little. */
+
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { DEFAULT_SOCKET } from '../../config/defaults.ts';
+import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
+import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
+import { fetchReadiness } from '../control-client.ts';
+import { printable } from '../render/text.ts';
+
+/** The host's file system, read-only. */
+export const HOST_ROOT = '/host';
+export const HOST_SOCKET = join(HOST_ROOT, DEFAULT_SOCKET);
+const STATE_FILE = '/tmp/state';
+
+/** The installer has finished, or `waitsFor` says why not. */
+export type PodState = 'installed' | 'removed' | { readonly waitsFor: string };
+
+export function writePodState(state: PodState, file = STATE_FILE): void {
+  writeFileSync(file, typeof state === 'string' ? state : state.waitsFor);
+}
+
+/**
+ * Prints why the pod is not ready, which kubelet puts into an Event. Once the installer has finished, only this host's own health
+ * counts. A fault that all hosts share must not make all pods unready, because a DaemonSet replaces unready pods all at once.
+ */
+export async function probe(io: CliIo, file = STATE_FILE, socket = HOST_SOCKET): Promise<number> {
+  const state = readOrEmpty(file);
+  if (state === 'removed') return EXIT_OK;
+  const reasons =
+    state === 'installed' ? (await fetchReadiness(socket)).reasons : [state || 'the installer is starting'];
+  for (const reason of reasons) io.out(`${printable(reason)}\n`);
+  return reasons.length === 0 ? EXIT_OK : EXIT_FAILURE;
+}
