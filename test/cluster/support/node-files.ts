@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 
 /** The files that make a Debian system a node, before kubeadm runs. */
@@ -37,7 +38,11 @@ disable_apparmor = true
 disable_hugetlb_controller = true
 cni = { bin_dir = "/usr/lib/cni", conf_dir = "/etc/cni/net.d" }
 registry = { config_path = "/etc/containerd/registries" }
-containerd = { discard_unpacked_layers = true }
+
+[plugins."io.containerd.grpc.v1.cri".containerd]
+discard_unpacked_layers = true
+# Otherwise a privileged container may open every device of the machine.
+runtimes.runc = { runtime_type = "io.containerd.runc.v2", privileged_without_host_devices = true }
 `;
 
 /** For a node with eth1: that NIC is set up like the VLAN in docs/layer2.md. Debian's default for `rp_filter` is loose. */
@@ -71,6 +76,7 @@ export function nodeFiles(host: LabHost, registry: string): Readonly<Record<stri
     '/etc/systemd/system/masquerade.service': MASQUERADE_UNIT,
     // Without its modprobe, and with a score that needs no capability.
     '/etc/systemd/system/containerd.service.d/container.conf': '[Service]\nExecStartPre=\nOOMScoreAdjust=0\n',
+    '/usr/local/sbin/runc': readFileSync(new URL('runc.sh', import.meta.url), 'utf8'),
     '/etc/containerd/config.toml': CONTAINERD,
     '/etc/containerd/registries/_default/hosts.toml': `server = "${registry}"\n\n[host."${registry}"]\n`,
   };

@@ -35,7 +35,10 @@ mount --bind "$disk/console" dev/console
 mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount --bind /proc/sys/net proc/sys/net
-[[ ! -e proc/sysrq-trigger ]] || mount --bind -o ro proc/sysrq-trigger proc/sysrq-trigger
+# runc.sh passes these on to containers.
+for name in sysrq-trigger acpi bus fs irq mtrr; do
+  [[ ! -e proc/$name ]] || mount --bind -o ro "proc/$name" "proc/$name"
+done
 # Shows the node a value of its own for a sysctl of the whole machine.
 shadow() {
   local file=run/sysctl-${1##*/}

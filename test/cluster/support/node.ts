@@ -63,7 +63,7 @@ export class Node {
   ): Promise<Node> {
     const node = new Node(host, options);
     for (const [path, text] of Object.entries(files))
-      await host.writeFile(`${node.#disk}/files${path}`, text, 0o644);
+      await host.writeFile(`${node.#disk}/files${path}`, text, text.startsWith('#!') ? 0o755 : 0o644);
     await node.#boot();
     return node;
   }
