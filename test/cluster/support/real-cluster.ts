@@ -17,12 +17,16 @@ import { nodeFiles } from './node-files.ts';
  *                      router .1                            the gateway, with the image registry
  *                      remote .16                           outside: 192.0.2.0/24, 2001:db8:9::/64
  *
+ * With `hasSpare`, node4 (.17) is cabled but has no system until `addNode()`.
+ *
  * With `hasDmz`, eth1 of each node is on the VIP network of `VipNetworkLab`, where only the router has an address. The nodes and the
  * router then filter strictly by reverse path.
  */
 
 const NAMES = ['node1', 'node2', 'node3'] as const;
+const SPARE = 'node4';
 const GATEWAY = '10.0.0.1';
+export const REGISTRY_ADDRESS = `${GATEWAY}:5000`;
 const REGISTRY = join(import.meta.dirname, 'registry-program.ts');
 const KUBECONFIG = '/etc/kubernetes/admin.conf';
 const JOURNAL_LINES = 150;
@@ -46,7 +50,7 @@ export class RealCluster {
   }
 
   /** Boots the nodes. They have neither Kubernetes nor lbd yet. */
-  static async boot({ hasDmz = false } = {}): Promise<RealCluster> {
+  static async boot({ hasDmz = false, hasSpare = false } = {}): Promise<RealCluster> {
     const cache = filledCache();
     const nics = { eth0: {}, ...(hasDmz && { eth1: { segment: 'dmz' } }) };
     const lab = await createLab({
@@ -74,6 +78,7 @@ export class RealCluster {
         },
         client: {},
         remote: { nics: { eth0: { segment: 'outside' } } },
+        ...(hasSpare && { [SPARE]: { nics } }),
       },
     });
     const cluster = new RealCluster(lab, cache);
@@ -112,13 +117,17 @@ export class RealCluster {
     await first.writeFile('/root/kubeadm.yaml', initConfiguration(first, this.#cache.version, options));
     await first.type('kubeadm init --config kubeadm.yaml --upload-certs');
     // One after the other: etcd takes one new member at a time.
-    for (const node of this.others(first)) {
-      await node.writeFile('/root/kubeadm.yaml', joinConfiguration(node, first, options));
-      await node.type('kubeadm join --config kubeadm.yaml');
-    }
-    await this.#installPodNetwork();
-    await this.kubectl('wait --for=condition=Ready node --all --timeout=10m');
-    await this.kubectl('-n kube-system rollout status daemonset kube-proxy');
+    for (const node of this.others(first)) await this.#join(node, options);
+    await this.#becomeReady();
+  }
+
+  /** Boots the spare node and joins it to Kubernetes. Resolves when it is ready. */
+  async addNode(options: KubeadmOptions): Promise<Node> {
+    const node = await this.#install(SPARE);
+    this.#nodes.push(node);
+    await this.#join(node, options);
+    await this.#becomeReady();
+    return node;
   }
 
   /** Types `kubectl ARGUMENTS` as the administrator, and resolves with the output. */
@@ -156,13 +165,24 @@ export class RealCluster {
   async #installNodes(): Promise<void> {
     const registry = await this.router.spawn([process.execPath, REGISTRY, this.#cache.images]);
     await registry.waitForLine(/listening/);
+    this.#nodes.push(...(await Promise.all(NAMES.map((name) => this.#install(name)))));
+  }
+
+  #install(name: string): Promise<Node> {
+    const host = this.lab.host(name);
     const options = { lab: this.lab, cgroups: this.#cgroups, root: this.#cache.root };
-    const hosts = NAMES.map((name) => this.lab.host(name));
-    this.#nodes.push(
-      ...(await Promise.all(
-        hosts.map((host) => Node.install(host, nodeFiles(host, `http://${GATEWAY}:5000`), options)),
-      )),
-    );
+    return Node.install(host, nodeFiles(host, `http://${REGISTRY_ADDRESS}`), options);
+  }
+
+  async #join(node: Node, options: KubeadmOptions): Promise<void> {
+    await node.writeFile('/root/kubeadm.yaml', joinConfiguration(node, this.first, options));
+    await node.type('kubeadm join --config kubeadm.yaml');
+  }
+
+  async #becomeReady(): Promise<void> {
+    await this.#installPodNetwork();
+    await this.kubectl('wait --for=condition=Ready node --all --timeout=10m');
+    await this.kubectl('-n kube-system rollout status daemonset kube-proxy');
   }
 
   async #installPodNetwork(): Promise<void> {
