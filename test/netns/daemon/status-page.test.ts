@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { fetchReadiness } from '../../../src/cli/control-client.ts';
+import { DEFAULT_SOCKET } from '../../../src/config/defaults.ts';
 import type { PageDocument } from '../../../src/daemon/status/page-document.ts';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
@@ -23,6 +25,11 @@ describe('the metrics port', { skip: SKIP }, () => {
     await cluster.settled();
   });
   after(() => cluster?.close());
+
+  /** What the readiness probe of the chart's pod reads. */
+  async function reasonsOnSocket(host: LabHost): Promise<readonly string[]> {
+    return (await fetchReadiness(host.outside(DEFAULT_SOCKET))).reasons;
+  }
 
   /** Waits until the host answers this on its own port. The HTTP status is at the end. */
   async function answers(host: LabHost, path: string, expected: RegExp): Promise<void> {
@@ -48,11 +55,13 @@ describe('the metrics port', { skip: SKIP }, () => {
     assert.equal((await pageWithOwner(owner)).host, standby.name);
     await answers(owner, '/metrics', /^lbd_pool_allocated_addresses\{pool="default"\} 1$/m);
     await answers(owner, '/readyz', /^ok\n200$/);
+    assert.deepEqual(await reasonsOnSocket(owner), []);
   });
 
   test('the host without its NIC runs, and says that it does not serve what it should', async () => {
     await owner.linkDown();
     await answers(owner, '/readyz', /^this host is isolated on 10\.77\.0\.0\/24\n(.*\n)*503$/);
+    assert.match((await reasonsOnSocket(owner))[0] ?? '', /^this host is isolated/);
     await answers(owner, '/healthz', /^ok\n200$/);
   });
 

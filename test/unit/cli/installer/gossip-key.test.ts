@@ -1,0 +1,69 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { chooseKeys } from '../../../../src/cli/installer/gossip-key.ts';
+import { keyText, newKey, parseKeys } from '../../../../src/election/io/crypto/key-ring.ts';
+import { FakePodApi } from './fake-pod-api.ts';
+
+const SECRET = 'Secret kube-system/lbd-gossip';
+const LEASE = { 'Lease kube-system/lbd-allocator': {} };
+const NEW_HOST = { existingSecret: undefined, hostKeys: undefined, hasPeers: false };
+const [OLD = '', NEW = ''] = [newKey(), newKey()].map((key) => `${keyText(key)}\n`);
+
+const secretWith = (content: string | Buffer) => ({
+  data: { 'gossip.keys': Buffer.from(content).toString('base64') },
+});
+const recordsWith = (data: Record<string, string>) => ({ 'ConfigMap kube-system/lbd-installer': { data } });
+
+test('installers that start together end up with one generated key', async () => {
+  const api = new FakePodApi(recordsWith({ a: 'pending', b: 'refused: no systemd', c: 'removed' }));
+  const texts = new Set(await Promise.all([1, 2, 3].map(() => chooseKeys(api, NEW_HOST))));
+  const [text = ''] = texts;
+  assert.equal(texts.size, 1);
+  assert.ok(parseKeys(text).ok);
+  assert.deepEqual(api.objects.get(SECRET), secretWith(text));
+});
+
+for (const [evidence, objects] of [
+  ['the Lease', LEASE],
+  ['an installed node', recordsWith({ a: 'installed' })],
+  ['a node whose removal failed', recordsWith({ a: 'failed: disk full' })],
+] as const)
+  test(`no key is generated while ${evidence} shows that a host may have one`, async () => {
+    const api = new FakePodApi(objects);
+    await assert.rejects(chooseKeys(api, NEW_HOST), /other hosts may have a gossip key.*kubectl/);
+    await assert.rejects(chooseKeys(api, { ...NEW_HOST, hostKeys: '' }), /other hosts may have/);
+    assert.equal(api.objects.has(SECRET), false);
+  });
+
+test('a host with the key restores a deleted Secret for new hosts', async () => {
+  const api = new FakePodApi(LEASE);
+  assert.equal(await chooseKeys(api, { ...NEW_HOST, hostKeys: OLD, hasPeers: true }), OLD);
+  assert.equal(await chooseKeys(api, NEW_HOST), OLD);
+});
+
+test("the user's Secret is never created, and its mistakes are named without the key", async () => {
+  const sources = { ...NEW_HOST, existingSecret: { namespace: 'lbd', name: 'key' }, hostKeys: OLD };
+  const withSecret = (secret: Record<string, unknown>) =>
+    chooseKeys(new FakePodApi({ 'Secret lbd/key': secret }), sources);
+  const api = new FakePodApi();
+  await assert.rejects(chooseKeys(api, sources), { message: 'Secret lbd/key does not exist' });
+  assert.equal(api.objects.size, 0);
+  await assert.rejects(withSecret({ data: { key: '' } }), /has no entry gossip\.keys/);
+  await assert.rejects(withSecret(secretWith('hunter2')), {
+    message: /^Secret lbd\/key: gossip\.keys: line 1: expected a key(?!.*hunter2)/,
+  });
+  const fromPowerShell = Buffer.from(`\ufeff${NEW.trim()}\r\n`, 'utf16le');
+  assert.equal((await withSecret(secretWith(fromPowerShell))).trim(), NEW.trim());
+});
+
+test('a host with peers takes each step of a rotation, but no key that would cut it off', async () => {
+  const change = (hostKeys: string, keys: string, hasPeers = true) =>
+    chooseKeys(new FakePodApi({ [SECRET]: secretWith(keys) }), { ...NEW_HOST, hostKeys, hasPeers });
+  assert.equal(await change(OLD, OLD + NEW), OLD + NEW);
+  assert.equal(await change(OLD + NEW, NEW + OLD), NEW + OLD);
+  assert.equal(await change(NEW + OLD, NEW), NEW);
+  await assert.rejects(change(OLD, NEW), /would cut this host off/);
+  await assert.rejects(change(OLD, NEW + OLD), /would cut this host off/);
+  await assert.rejects(change(OLD + NEW, NEW), /would cut this host off/);
+  assert.equal(await change(OLD, NEW, false), NEW, 'a host that missed the rotation');
+});

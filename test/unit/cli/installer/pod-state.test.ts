@@ -1,0 +1,25 @@
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { type PodState, probe, writePodState } from '../../../../src/cli/installer/pod-state.ts';
+import { listen, temporaryDirectory } from '../support/fake-daemon.ts';
+import { testIo } from '../support/test-io.ts';
+
+test('the pod is ready when the installer has finished and lbd is ready', async (t) => {
+  const file = join(temporaryDirectory(t), 'state');
+  const probeWith = async (state: PodState | undefined, reasons: readonly string[]) => {
+    if (state !== undefined) writePodState(state, file);
+    const socket = await listen(t, (_request, response) =>
+      response.end(JSON.stringify({ version: 1, reasons })),
+    );
+    const io = testIo();
+    return [await probe(io, file, socket), io.stdout()];
+  };
+  assert.deepEqual(await probeWith(undefined, []), [1, 'the installer is starting\n']);
+  assert.deepEqual(await probeWith({ waitsFor: 'no systemd' }, []), [1, 'no systemd\n']);
+  assert.deepEqual(await probeWith('installed', []), [0, '']);
+  assert.deepEqual(await probeWith('installed', ['isolated']), [1, 'isolated\n']);
+  assert.deepEqual(await probeWith('removed', ['isolated']), [0, '']);
+  writePodState('installed', file);
+  await assert.rejects(probe(testIo(), file, `${file}.sock`), /lbd is not running/);
+});

@@ -1,0 +1,66 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { baselineOf, rolloutObstacles } from '../../../../src/cli/installer/rollout-gate.ts';
+import type { BgpPeerStatus, MemberStatus, StatusDocument } from '../../../../src/daemon/types.ts';
+import { electionStatus, member } from '../support/election-status.ts';
+import { statusDocument } from '../support/status-document.ts';
+
+type Host = {
+  readonly peer?: MemberStatus['state'];
+  readonly allocator?: string;
+  readonly reachable?: boolean;
+  readonly configMap?: { readonly revision?: string; readonly refused?: string };
+  readonly sessions?: Readonly<Record<string, BgpPeerStatus['state']>>;
+  readonly problems?: StatusDocument['problems'];
+};
+
+function statusOf(host: Host = {}): StatusDocument {
+  const { peer = 'alive', allocator = 'self', reachable = true, configMap = { revision: 'a' } } = host;
+  const { config, kubernetes } = statusDocument();
+  const peers = Object.entries(host.sessions ?? {}).map(
+    ([name, state]) => ({ name, state }) as BgpPeerStatus,
+  );
+  return statusDocument({
+    config: { ...config, configMap: { name: 'kube-system/lbd', ...configMap } },
+    kubernetes: {
+      ...kubernetes,
+      reachable,
+      allocator: { holder: allocator, self: allocator === 'self', error: undefined },
+    },
+    election: electionStatus({
+      members: [member('self', { isSelf: true }), member('peer', { state: peer })],
+    }),
+    bgp: { peers },
+    problems: host.problems ?? [],
+  });
+}
+
+const obstacles = (before: Host | undefined, after: Host) =>
+  rolloutObstacles(statusOf(after), baselineOf(before && statusOf(before))).join('\n');
+
+test('a host that works as before lets the rollout go on, even with old faults', () => {
+  assert.equal(obstacles({}, {}), '');
+  assert.equal(obstacles(undefined, { allocator: 'peer' }), '');
+  const faults: Host = { peer: 'dead', sessions: { tor: 'idle' } };
+  assert.equal(obstacles(faults, faults), '');
+  assert.equal(obstacles({ sessions: { removed: 'established' } }, {}), '');
+});
+
+test('a host that has lost its peers, a BGP session or the API server stops the rollout', () => {
+  assert.match(obstacles({}, { peer: 'dead' }), /lost contact with all other hosts/);
+  assert.match(obstacles({ sessions: { tor: 'established' } }, { sessions: { tor: 'idle' } }), /with tor/);
+  assert.match(obstacles({}, { reachable: false }), /cannot reach the API server/);
+});
+
+test('a new host is not healthy without gossip to the allocator', () => {
+  assert.match(
+    obstacles(undefined, { peer: 'dead', allocator: 'peer' }),
+    /no gossip with the allocator, peer/,
+  );
+});
+
+test('a rejected or missing ConfigMap stops the rollout, with its cause', () => {
+  const problems = [{ severity: 'error', code: 'config-map-refused', text: 'pools overlap' }] as const;
+  assert.equal(obstacles({}, { configMap: { revision: 'a', refused: 'b' }, problems }), 'pools overlap');
+  assert.match(obstacles(undefined, { configMap: {} }), /has not applied its ConfigMap/);
+});
