@@ -1,0 +1,115 @@
+{{- $rules := (include "lbd.generated" . | fromYaml).rules }}
+{{- $object := dict "root" . "name" "lbd-installer" "namespace" .Release.Namespace "component" "installer" }}
+{{- $hasAppArmorField := semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
+{{- $uninstall := .Values.uninstall | default false -}}
+apiVersion: v1
+kind: ServiceAccount
+{{ include "lbd.metadata" $object }}
+{{- include "lbd.roles" (set $object "rules" (ternary $rules.installer $rules.installerWithSecret (empty .Values.existingSecret))) }}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+{{ include "lbd.metadata" $object }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "lbd.selectorLabels" "installer" | nindent 6 }}
+  minReadySeconds: 10
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: {{ ternary "100%" .Values.maxUnavailable $uninstall | toJson }}
+  template:
+    metadata:
+      labels:
+        {{- include "lbd.selectorLabels" "installer" | nindent 8 }}
+      annotations:
+        # Some shared settings need a restart, and a rollout shows whether every host accepts them.
+        checksum/config: {{ include "lbd.sharedConfig" . | sha256sum | quote }}
+        {{- if not $hasAppArmorField }}
+        container.apparmor.security.beta.kubernetes.io/installer: unconfined
+        {{- end }}
+    spec:
+      serviceAccountName: lbd-installer
+      {{- include "lbd.podSpec" . | nindent 6 }}
+      {{- with .Values.tolerations }}
+      tolerations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: installer
+          {{- include "lbd.image" . | nindent 10 }}
+          command: [lbd]
+          args: [installer, {{ ternary "remove" "install" $uninstall }}]
+          env:
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: NODE_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.hostIP
+            - name: LBD_HOST_CONFIG
+              value: {{ include "lbd.hostConfig" . | quote }}
+            {{- with .Values.apiServer }}
+            - name: LBD_API_SERVER
+              value: {{ quote . }}
+            {{- end }}
+            {{- with include "lbd.keySecret" . }}
+            - name: LBD_KEY_SECRET
+              value: {{ quote . }}
+            {{- end }}
+          {{- if .Values.prometheus.podMonitor.enabled }}
+          # The host's lbd listens here. The pod has the host's IP, so Prometheus finds lbd through it.
+          ports:
+            - name: metrics
+              containerPort: {{ include "lbd.metricsPort" . }}
+              protocol: TCP
+          {{- end }}
+          readinessProbe:
+            exec:
+              command: [lbd, installer, ready]
+            periodSeconds: 10
+            timeoutSeconds: 9
+          {{- with .Values.resources }}
+          resources:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          securityContext:
+            runAsUser: 0
+            runAsGroup: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              add: [SYS_CHROOT, DAC_OVERRIDE]
+            seccompProfile:
+              type: RuntimeDefault
+            # The default profiles of AppArmor and SELinux deny access to systemd's D-Bus API.
+            seLinuxOptions:
+              type: spc_t
+            {{- if $hasAppArmorField }}
+            appArmorProfile:
+              type: Unconfined
+            {{- end }}
+          volumeMounts:
+            - name: host
+              mountPath: /host
+              readOnly: true
+              mountPropagation: HostToContainer
+            - name: state
+              mountPath: /var/lib/lbd-installer
+            - name: tmp
+              mountPath: /tmp
+      volumes:
+        - name: host
+          hostPath:
+            path: /
+            type: Directory
+        - name: state
+          hostPath:
+            path: /var/lib/lbd-installer
+            type: DirectoryOrCreate
+        - name: tmp
+          emptyDir: {}

@@ -1,0 +1,22 @@
+{{- /* lbd's own objects. The hosts need them for as long as they run, so only the uninstall Job deletes them. */ -}}
+{{- if not .Values.uninstall }}
+{{- include "lbd.checkValues" . }}
+{{- $generated := include "lbd.generated" . | fromYaml }}
+{{- $keep := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" }}
+{{- $object := dict "root" . "name" "lbd" "namespace" "kube-system" "component" "host" "annotations" $keep }}
+apiVersion: v1
+kind: ConfigMap
+{{ include "lbd.metadata" $object }}
+data:
+  lbd.toml: |
+    {{- include "lbd.sharedConfig" . | trim | nindent 4 }}
+---
+apiVersion: v1
+kind: ServiceAccount
+{{ include "lbd.metadata" $object }}
+automountServiceAccountToken: false
+{{- include "lbd.roles" (set $object "rules" $generated.rules.lbd) }}
+{{- if dig "egress" "enabled" false .Values.config }}
+{{- include "lbd.roles" (merge (dict "name" "lbd-egress" "account" "lbd" "rules" $generated.rules.egress) $object) }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,104 @@
+{{- /*
+The Job that removes lbd from the hosts and the cluster: a pre-delete hook, or an ordinary object with "uninstall: true".
+"helm template" prints hooks too. So the hook does nothing unless Helm created it and the guard at the end of this file is absent.
+*/ -}}
+{{- $isHook := not .Values.uninstall }}
+{{- $object := dict "root" . "name" "lbd-uninstall" "namespace" .Release.Namespace "component" "uninstall" }}
+{{- $hook := dict "helm.sh/hook" "pre-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "argocd.argoproj.io/hook" "Skip" }}
+{{- if $isHook }}{{ $_ := set $object "annotations" $hook }}{{ end -}}
+apiVersion: v1
+kind: ServiceAccount
+{{ include "lbd.metadata" $object }}
+{{- include "lbd.roles" (set $object "rules" (include "lbd.generated" . | fromYaml).rules.uninstall) }}
+{{- /* A Job's pod template is immutable, so a new template needs a new name. */}}
+{{- $template := include "lbd.uninstallPod" . }}
+{{- $job := set (omit $object "name") "name" (printf "lbd-uninstall-%s" (sha256sum $template | trunc 10)) }}
+{{- if $isHook }}
+{{- $_ := set $job "annotations" (merge (dict "helm.sh/hook-weight" "1" "helm.sh/hook-output-log-policy" "hook-succeeded,hook-failed") $hook) }}
+{{- end }}
+---
+apiVersion: batch/v1
+kind: Job
+{{ include "lbd.metadata" $job }}
+spec:
+  backoffLimit: 0
+  {{- if $isHook }}
+  # Less than Helm's default timeout, so that a pod that could not start does not uninstall after Helm has given up.
+  activeDeadlineSeconds: 280
+  ttlSecondsAfterFinished: 3600
+  {{- end }}
+  template:
+    {{- $template | nindent 4 }}
+{{- if $isHook }}
+---
+apiVersion: v1
+kind: ConfigMap
+{{ include "lbd.metadata" (merge (dict "name" "lbd-uninstall-guard" "annotations" (merge (dict "helm.sh/hook" "post-delete") $hook)) (omit $object "annotations")) }}
+data:
+  purpose: While this ConfigMap exists, the chart's pre-delete hook does not uninstall lbd.
+{{- end }}
+
+{{- define "lbd.uninstallPod" -}}
+metadata:
+  labels:
+    {{- include "lbd.selectorLabels" "uninstall" | nindent 4 }}
+spec:
+  serviceAccountName: lbd-uninstall
+  restartPolicy: Never
+  {{- include "lbd.podSpec" . | nindent 2 }}
+  # Not the installer's toleration of all taints: the scheduler could then choose a dead node.
+  tolerations:
+    - operator: Exists
+      effect: NoSchedule
+    - key: CriticalAddonsOnly
+      operator: Exists
+    # Matches no taint. It keeps the API server from adding its default toleration for unreachable nodes.
+    - key: node.kubernetes.io/unreachable
+      value: never
+      effect: NoExecute
+    {{- range .Values.tolerations }}
+    {{- if and .key (ne (.key | default "") "node.kubernetes.io/unreachable") }}
+    - {{ toJson . }}
+    {{- end }}
+    {{- end }}
+  containers:
+    - name: uninstall
+      {{- include "lbd.image" . | nindent 6 }}
+      command: [lbd]
+      args: [installer, uninstall]
+      env:
+        - name: POD_NAMESPACE
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.namespace
+        {{- with .Values.apiServer }}
+        - name: LBD_API_SERVER
+          value: {{ quote . }}
+        {{- end }}
+        {{- if not .Values.uninstall }}
+        - name: JOB_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.labels['job-name']
+        {{- end }}
+      {{- with .Values.resources }}
+      resources:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65534
+        runAsGroup: 65534
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities:
+          drop: [ALL]
+        seccompProfile:
+          type: RuntimeDefault
+      volumeMounts:
+        - name: tmp
+          mountPath: /tmp
+  volumes:
+    - name: tmp
+      emptyDir: {}
+{{- end }}
