@@ -91,6 +91,13 @@ rules:
     resources: [configmaps]
     verbs: [get, list, watch]
     resourceNames: [lbd]
+  # get: avoid overwriting the state that a newer allocator has published
+  # create: publish the cluster's state for kubectl
+  # patch: keep that state up to date
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [get, create, patch]
+    resourceNames: [lbd-status]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

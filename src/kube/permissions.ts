@@ -11,7 +11,7 @@ export type Permission = {
   readonly verb: 'get' | 'list' | 'watch' | 'create' | 'patch';
   /** Where the permission applies. `lease`: the Lease's namespace. `self`: the ServiceAccount's namespace. `config-map`: that object. */
   readonly scope: 'cluster' | 'lease' | 'self' | 'config-map';
-  /** The one object to which the permission is limited. Undefined if lbd needs several, or RBAC cannot name one (`create`). */
+  /** The one object to which the permission is limited. Undefined if lbd needs several, or RBAC cannot name one (a POST). */
   readonly name: string | undefined;
   readonly reason: string;
   /** False if lbd can serve Services without this permission. */
@@ -32,12 +32,21 @@ export type AccessOptions = {
 /** The name of the ServiceAccount, the roles and the bindings. */
 export const ACCOUNT_NAME = 'lbd';
 export const DEFAULT_CONFIG_MAP = 'kube-system/lbd';
+/** The ConfigMap in the Lease's namespace in which the allocator publishes the cluster's state. */
+export const STATUS_CONFIG_MAP = 'lbd-status';
 export const DEFAULT_ACCESS: AccessOptions = { namespace: 'kube-system', leaseNamespace: 'kube-system' };
 
 const COORDINATION = 'coordination.k8s.io';
 const DISCOVERY = 'discovery.k8s.io';
 const EVENTS = 'events.k8s.io';
 const NETWORKING = 'networking.k8s.io';
+
+/** Server-side apply needs `create` and `patch`. Unlike a POST, it lets RBAC limit `create` to one name. */
+export const STATUS_PERMISSIONS: readonly Permission[] = [
+  onStatusConfigMap('get', 'avoid overwriting the state that a newer allocator has published'),
+  onStatusConfigMap('create', "publish the cluster's state for kubectl"),
+  onStatusConfigMap('patch', 'keep that state up to date'),
+];
 
 export const PERMISSIONS: readonly Permission[] = [
   clusterWide('', 'services', 'list', 'find the Services of type LoadBalancer and their VIPs'),
@@ -76,6 +85,7 @@ export const PERMISSIONS: readonly Permission[] = [
   ),
   onConfigMap('list', 'read it while lbd runs'),
   onConfigMap('watch', 'notice when it changes'),
+  ...STATUS_PERMISSIONS,
 ];
 
 /** The permissions for egress IPs. They have a separate role, so that reapplying the main role does not revoke them. */
@@ -116,6 +126,10 @@ function onConfigMap(verb: Permission['verb'], reason: string): Permission {
     reason,
     isRequired: false,
   };
+}
+
+function onStatusConfigMap(verb: Permission['verb'], reason: string): Permission {
+  return { ...onConfigMap(verb, reason), scope: 'lease', name: STATUS_CONFIG_MAP };
 }
 
 /** An RBAC PolicyRule. Without a namespace, it applies to the whole cluster. */

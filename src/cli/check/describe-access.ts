@@ -7,7 +7,12 @@ import type { TokenStatus } from '../../kube/account-token.ts';
 import { loopbackHint } from '../../kube/api-failure.ts';
 import type { AccessReport, ApiReport, KubeconfigReport } from '../../kube/io/credentials/access-check.ts';
 import type { CertificateStatus } from '../../kube/io/credentials/tls-material.ts';
-import { EGRESS_PERMISSIONS, GRANT_EGRESS_COMMAND, type Permission } from '../../kube/permissions.ts';
+import {
+  EGRESS_PERMISSIONS,
+  GRANT_EGRESS_COMMAND,
+  type Permission,
+  STATUS_CONFIG_MAP,
+} from '../../kube/permissions.ts';
 import { type Compat, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { formatAge } from '../render/text.ts';
@@ -160,7 +165,9 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
   const { version, tookMs, checkedCount, missing } = report;
   const server = version === undefined ? 'The API server' : `The API server (Kubernetes ${version})`;
   const responseNote = note(`${server} responded in ${Math.max(1, Math.round(tookMs))} ms.`);
-  if (missing.length === 0) return [responseNote, note(`lbd has all ${checkedCount} required permissions.`)];
+  const statusHints = report.isStatusForbidden ? [note(statusHint(kubernetes))] : [];
+  if (missing.length === 0)
+    return [responseNote, note(`lbd has all ${checkedCount} required permissions.`), ...statusHints];
   const { basic = [], egress = [] } = Object.groupBy(missing, (permission) =>
     EGRESS_PERMISSIONS.includes(permission) ? 'egress' : 'basic',
   );
@@ -172,7 +179,12 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
     responseNote,
     ...describe(basic, 'To grant them, run "lbctl kubeconfig" or apply /usr/share/lbd/kubernetes/rbac.yaml.'),
     ...describe(egress, `To grant the egress IP permissions: ${GRANT_EGRESS_COMMAND}`),
+    ...statusHints,
   ];
+}
+
+function statusHint({ leaseNamespace }: KubernetesConfig): string {
+  return `Optional: apply /usr/share/lbd/kubernetes/rbac.yaml again, so that lbd can publish the cluster's state in the ConfigMap ${leaseNamespace}/${STATUS_CONFIG_MAP}.`;
 }
 
 function describeMissing(permission: Permission, { leaseNamespace, configMap }: KubernetesConfig): Remark {

@@ -125,7 +125,24 @@ export class Handler {
     }
     const resource = this.parts.cluster.resource(path.group, path.version, path.plural);
     if (resource === undefined) throw noSuchResource();
+    const creation = { ...attempt, verb: 'create' };
+    if (this.createsByApply(call, resource, path) && !this.parts.authorizer.allows(identity, creation))
+      throw refusal(identity, creation);
     await this.serveResource(call, resource, path);
+  }
+
+  /** An apply that creates its object also needs the verb `create`. Unlike in a POST, the name is known, so `resourceNames` limit it. */
+  private createsByApply(
+    call: Call,
+    resource: Resource,
+    { namespace, name, subresource }: ResourcePath,
+  ): boolean {
+    if (call.verb !== 'patch' || subresource !== '') return false;
+    if (mediaType(call.request) !== 'application/apply-patch+yaml') return false;
+    return (
+      this.parts.cluster.table(resource).get(resource.namespaced ? `${namespace}/${name}` : name) ===
+      undefined
+    );
   }
 
   /** `kubectl --as`: acts as another user, if the user may impersonate. */

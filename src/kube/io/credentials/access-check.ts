@@ -25,6 +25,7 @@ import {
   namespaceOf,
   PERMISSIONS,
   type Permission,
+  STATUS_PERMISSIONS,
 } from '../../permissions.ts';
 import { fullListOf, recordOf, shortTextOf } from '../../raw.ts';
 import type { EndpointSlice, NamespaceLabels, Node, Service } from '../../types.ts';
@@ -104,6 +105,8 @@ export type ApiReport =
       readonly responseInfo?: ResponseInfo;
       readonly checkedCount: number;
       readonly missing: readonly Permission[];
+      /** lbd may not write the status ConfigMap. Older roles lack that permission, so it is in neither `missing` nor `checkedCount`. */
+      readonly isStatusForbidden?: true;
       /** All Nodes of the cluster. Set only if no Node has this host's name. */
       readonly nodesIfHostUnknown?: readonly Node[] | undefined;
       /** All Nodes of the cluster. Undefined if they could not be listed in time. */
@@ -221,7 +224,8 @@ async function queryApi(
     const allowed = await Promise.all(
       permissions.map((permission) => isAllowed(client, permission, options.config, token, remainingMs)),
     );
-    const missing = permissions.filter((_, index) => allowed[index] === false);
+    const denied = permissions.filter((_, index) => allowed[index] === false);
+    const missing = denied.filter((permission) => !STATUS_PERMISSIONS.includes(permission));
     const mayList = !missing.some(({ verb, resource }) => verb === 'list' && resource === 'nodes');
     const clusterIps = new ClusterIps();
     const timeLeftMs = () => Math.max(1, startedAt + timeoutMs - performance.now());
@@ -241,7 +245,7 @@ async function queryApi(
     const nodes = listed?.ok ? listed.value : undefined;
     const isKnown = options.node === undefined || nodes?.some(({ name }) => name === options.node) === true;
     const nodesIfHostUnknown = isKnown ? undefined : nodes;
-    const checkedCount = permissions.length;
+    const checkedCount = permissions.length - STATUS_PERMISSIONS.length;
     return {
       kind: 'answers',
       version,
@@ -249,6 +253,7 @@ async function queryApi(
       ...(responseInfo && { responseInfo }),
       checkedCount,
       missing,
+      ...(denied.length > missing.length && { isStatusForbidden: true }),
       nodes,
       nodesIfHostUnknown,
       clusterIps: clusterIps.ranges,

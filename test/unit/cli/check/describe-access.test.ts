@@ -119,6 +119,13 @@ test("describeAccess() reports the API server's response", () => {
   );
 });
 
+test('describeAccess() gives one hint, and no warning, for roles without the status ConfigMap', () => {
+  assert.deepEqual(lines({ kubeconfig: USABLE, api: answers({ isStatusForbidden: true }) }).slice(-2), [
+    'note: lbd has all 13 required permissions.',
+    "note: Optional: apply /usr/share/lbd/kubernetes/rbac.yaml again, so that lbd can publish the cluster's state in the ConfigMap kube-system/lbd-status.",
+  ]);
+});
+
 test('describeAccess() lists each missing permission and what lbd needs it for', () => {
   const of = (verb: string, resource: string) =>
     PERMISSIONS.filter((permission) => permission.verb === verb && permission.resource === resource);

@@ -6,11 +6,18 @@ import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, it } from 'node:test';
 import { type AccessReport, checkAccess } from '../../../../../src/kube/io/credentials/access-check.ts';
-import { accessRules, DEFAULT_ACCESS, PERMISSIONS } from '../../../../../src/kube/permissions.ts';
+import {
+  accessRules,
+  DEFAULT_ACCESS,
+  PERMISSIONS,
+  STATUS_PERMISSIONS,
+} from '../../../../../src/kube/permissions.ts';
 import { Harness } from '../../harness.ts';
 
 /** The token never expires, so lbd does not ask for the permission to renew it. */
-const ASKED = PERMISSIONS.filter(({ scope }) => scope !== 'self' && scope !== 'config-map').length;
+const ASKED =
+  PERMISSIONS.filter(({ scope }) => scope !== 'self' && scope !== 'config-map').length -
+  STATUS_PERMISSIONS.length;
 
 let harness: Harness;
 beforeEach(async () => {
@@ -76,6 +83,15 @@ describe('checkAccess()', () => {
     const path = harness.kubeconfig('old');
     assert.deepEqual(missing(await checked(path)), []);
     assert.deepEqual(missing(await checked(path, { hasEgress: true })), ['list pods', 'watch pods']);
+  });
+
+  it('reports roles without the status ConfigMap apart from missing permissions', async () => {
+    const older = PERMISSIONS.filter((permission) => !STATUS_PERMISSIONS.includes(permission));
+    await harness.api.createUser('old', { rules: accessRules(DEFAULT_ACCESS, older) });
+    const { api } = await checked(harness.kubeconfig('old'));
+    assert.ok(api?.kind === 'answers');
+    assert.deepEqual([api.missing, api.isStatusForbidden], [[], true]);
+    assert.ok(!('isStatusForbidden' in ((await checked(harness.kubeconfig())).api ?? {})));
   });
 
   it('reports no missing permission for lbd itself', async () => {

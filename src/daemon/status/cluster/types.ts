@@ -1,0 +1,100 @@
+/** The entry `status.json` of the status ConfigMap. Its fields and values are a public API: never rename them. */
+
+import type { Family, Ip } from '../../../lib/ip.ts';
+import type { BgpPeerStatus, MemberStatus, Problem } from '../../types.ts';
+
+/** Increases when a field changes its meaning or is removed, not when one is added. */
+export const CLUSTER_STATUS_VERSION = 1;
+/** The names of the ConfigMap's entries. */
+export const TEXT_ENTRY = 'status';
+export const JSON_ENTRY = 'status.json';
+
+export type ClusterStatus = ClusterState & {
+  readonly version: typeof CLUSTER_STATUS_VERSION;
+  /** When the allocator wrote this document, by its own clock (RFC 3339). */
+  readonly updatedAt: string;
+  /** If this time has passed, no host updates the document any more. */
+  readonly staleAt: string;
+  /** How many entries were left out of each list to fit the ConfigMap. Absent if the document is complete. */
+  readonly omitted?: Readonly<Partial<Record<ClusterList | 'problems', number>>>;
+};
+
+/** The cluster as the allocator sees it. It has no ages or counters, so two states are equal unless something happened. */
+export type ClusterState = {
+  /** The host that holds the Lease and wrote this document. */
+  readonly allocator: string;
+  readonly hosts: readonly ClusterHost[];
+  /** The Nodes that no gossip member claims. Nodes of which lbd cannot tell are in `hosts`, with the state `unknown`. */
+  readonly nodesWithoutLbd: readonly string[];
+  readonly rejectedConfigs: readonly RejectedConfig[];
+  readonly pools: readonly ClusterPool[];
+  readonly bgpSessions: readonly ClusterBgpSession[];
+  readonly vips: readonly ClusterVip[];
+};
+
+export type ClusterList = Exclude<keyof ClusterState, 'allocator'>;
+
+export type ClusterHost = {
+  readonly name: string;
+  /** The name of the host's Node. Absent if the cluster has no such Node. */
+  readonly node?: string;
+  /** `unknown`: a Node that may run lbd. The allocator has no gossip, or has only just started. */
+  readonly state: MemberStatus['state'] | 'unknown';
+  readonly drained?: true;
+  readonly version?: string;
+  /** The digest of the settings that all hosts must share. */
+  readonly configDigest?: string;
+  /** The revision of the configuration's ConfigMap that the host uses, if any. */
+  readonly configMapRevision?: string;
+  /** The worst severity of `problems`. `unknown`: the host sends no report, because it is down or runs an older lbd. */
+  readonly health: 'ok' | Problem['severity'] | 'unknown';
+  readonly problems: readonly ClusterProblem[];
+};
+
+export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remedy'>;
+
+/** A configuration that `hosts` did not apply. They keep running with their previous one. */
+export type RejectedConfig = {
+  readonly hosts: readonly string[];
+  /** The revision of the configuration's ConfigMap. Absent if the hosts rejected a change of their files. */
+  readonly configMapRevision?: string;
+  readonly errors: readonly string[];
+};
+
+export type ClusterPool = {
+  readonly name: string;
+  readonly addresses: readonly string[];
+  /** `size` and `free` are decimal strings, because an IPv6 pool's size exceeds the exact range of a float. */
+  readonly families: readonly {
+    readonly family: Family;
+    readonly size: string;
+    readonly used: number;
+    readonly free: string;
+  }[];
+};
+
+export type ClusterBgpSession = {
+  readonly host: string;
+  readonly peer: string;
+  readonly address?: Ip;
+  readonly asn?: number;
+  /** `down` includes all attempts to connect. */
+  readonly state: 'established' | 'down';
+  /** The number of routes advertised to the peer. */
+  readonly routes: number;
+  readonly bfd?: NonNullable<BgpPeerStatus['bfd']>['state'];
+  readonly reason?: string;
+};
+
+export type ClusterVip = {
+  readonly ip: Ip;
+  /** The Services that use the VIP, as `namespace/name`. */
+  readonly services: readonly string[];
+  readonly mode: 'layer2' | 'routed' | 'unknown';
+  /** The state as in `lbctl status`, such as `announced`. */
+  readonly state: string;
+  /** The host that answers for a layer 2 VIP, and the one that would take it over. Absent if there is none, or lbd does not know. */
+  readonly owner?: string;
+  readonly standby?: string;
+  readonly reason?: string;
+};
