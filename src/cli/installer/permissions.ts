@@ -1,7 +1,13 @@
 /** The names of the chart's objects, and the Kubernetes permissions of its pods. The chart's roles are generated from these lists. */
 
 import { LEASE_NAME } from '../../kube/lease.ts';
-import { ACCOUNT_NAME, type AccessRule, DEFAULT_ACCESS, EGRESS_ROLE } from '../../kube/permissions.ts';
+import {
+  ACCOUNT_NAME,
+  type AccessRule,
+  DEFAULT_ACCESS,
+  EGRESS_ROLE,
+  STATUS_CONFIG_MAP,
+} from '../../kube/permissions.ts';
 
 /** The namespace of lbd's own objects, whichever namespace the release is in. */
 export const LBD_NAMESPACE = DEFAULT_ACCESS.namespace;
@@ -47,7 +53,7 @@ export function uninstallRules(releaseNamespace: string): readonly AccessRule[] 
     rule(RBAC, 'rolebindings', remove, LBD_NAMESPACE, [ACCOUNT_NAME]),
     rule('', 'serviceaccounts', remove, LBD_NAMESPACE, [ACCOUNT_NAME]),
     rule(COORDINATION, 'leases', remove, LBD_NAMESPACE, [LEASE_NAME]),
-    rule('', 'configmaps', remove, LBD_NAMESPACE, ['lbd', 'lbd-status', INSTALLER_NAME]),
+    rule('', 'configmaps', remove, LBD_NAMESPACE, ['lbd', STATUS_CONFIG_MAP, INSTALLER_NAME]),
     rule('', 'secrets', ['delete'], LBD_NAMESPACE, [GENERATED_SECRET]),
   ];
 }

@@ -1,7 +1,9 @@
 /** Implements `lbd installer uninstall`, the chart's Job: has the DaemonSet clean the hosts, and then cleans the cluster (ADR 24). */
 
 import { setTimeout as sleep } from 'node:timers/promises';
+import { JSON_ENTRY } from '../../daemon/status/cluster/types.ts';
 import type { ObjectName } from '../../kube/io/created-objects.ts';
+import { STATUS_CONFIG_MAP } from '../../kube/permissions.ts';
 import { fullListOf, recordOf } from '../../kube/raw.ts';
 import { objectText } from '../../kube/resource-paths.ts';
 import { LbdError } from '../../lib/errors.ts';
@@ -18,7 +20,7 @@ import { requiredSetting } from './settings.ts';
 /** The wait for the hosts leaves time for the rest within Helm's default timeout of five minutes. */
 const HOST_POLLING = { timeoutMs: 150_000, everyMs: 1_000 };
 const CONFIG_MAP: ObjectName = { kind: 'ConfigMap', namespace: LBD_NAMESPACE, name: 'lbd' };
-const STATUS: ObjectName = { kind: 'ConfigMap', namespace: LBD_NAMESPACE, name: 'lbd-status' };
+const STATUS: ObjectName = { kind: 'ConfigMap', namespace: LBD_NAMESPACE, name: STATUS_CONFIG_MAP };
 
 export type UninstallJob = {
   readonly api: PodApi;
@@ -80,9 +82,9 @@ async function doubtAboutHook({ api, namespace, hookName }: UninstallJob): Promi
   return `${objectText('ConfigMap', guard)} exists, so the chart's hooks were applied as ordinary objects`;
 }
 
-/** Returns the Nodes of all hosts in the status ConfigMap that have not left. A host that is off still needs lbd's objects. */
+/** Returns the Nodes of the gossip members in the status ConfigMap that have not left. A host that is off still needs lbd's objects. */
 async function publishedHosts(api: PodApi): Promise<readonly string[]> {
-  const text = recordOf((await api.get(STATUS))?.['data'])['status.json'];
+  const text = recordOf((await api.get(STATUS))?.['data'])[JSON_ENTRY];
   let hosts: readonly unknown[];
   try {
     hosts = fullListOf(recordOf(JSON.parse(String(text)))['hosts']);
@@ -91,7 +93,9 @@ async function publishedHosts(api: PodApi): Promise<readonly string[]> {
   }
   return hosts
     .map(recordOf)
-    .flatMap(({ name, node, state }) => (state === 'left' ? [] : String(node ?? name)));
+    .flatMap(({ name, node, state }) =>
+      state === 'left' || state === 'unknown' ? [] : String(node ?? name),
+    );
 }
 
 /** Has the installer pods remove lbd, and returns their final records. Throws if lbd may be left on a Node. */

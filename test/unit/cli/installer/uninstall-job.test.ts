@@ -45,6 +45,7 @@ test('Helm uninstalls the hosts first, then the cluster', async () => {
     statusWith([
       { node: 'a', state: 'alive' },
       { node: 'gone', state: 'left' },
+      { node: 'unselected', state: 'unknown' },
     ]),
   );
   assert.match(await run(), /^a: removed\nb: removed\nlbctl uninstall\nremoved /);
