@@ -22,6 +22,7 @@ const ADDITIONS: Readonly<Record<string, Schema>> = {
   'pool.0': { required: ['addresses'] },
   'address.0': { anyOf: [{ required: ['v4'] }, { required: ['v6'] }] },
   'local.reply_mark_mask': { type: ['integer', 'string'], minimum: 0, maximum: 0xffff_ffff },
+  'virtual.table': { not: { const: 255 } },
   gossip: {
     description: 'The gossip protocol, which elects one owner for each layer 2 VIP and detects failed hosts.',
   },

@@ -22,6 +22,7 @@ const DASH = String.raw`\s*[^\s!-,.-~]\s*`;
 const RANGE = `${V4}(?:${DASH}${V4})?|${V6}(?:${DASH}${V6})?|${PREFIX}`;
 const PORT = `0*${numbersFrom(1, 65_535)}`;
 const U16 = `0*${numbersFrom(0, 65_535)}`;
+const LOOPBACK = String.raw`[Ll][Oo][Cc][Aa][Ll][Hh][Oo][Ss][Tt]|127\.[\d.]+|\[[0:.]+1\]`;
 const DNS_NAME = String.raw`[\w.-]*[A-Za-z_-][\w.-]*`;
 
 const LABEL_NAME = String.raw`[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?`;
@@ -30,7 +31,7 @@ export const LABEL_VALUE = `(?:${LABEL_NAME})?`;
 const VALUE_SET = String.raw`\(\s*${LABEL_VALUE}(?:\s*,\s*${LABEL_VALUE})*\s*\)`;
 const REQUIREMENT = String.raw`(?:!\s*${LABEL_KEY}|${LABEL_KEY}(?:\s*(?:==?|!=)\s*${LABEL_VALUE}|\s+(?:in|notin)\s*${VALUE_SET})?)`;
 
-/** By the key's name, or by `table.key` where the name has several meanings. */
+/** By the key's path without indices. `*` stands for a key that the user chooses. */
 const FORMATS: readonly (readonly [keys: RegExp, source: string])[] = [
   [/^pool\.addresses$/, `host|${RANGE}`],
   [/^pool\.exclude$/, RANGE],
@@ -44,11 +45,11 @@ const FORMATS: readonly (readonly [keys: RegExp, source: string])[] = [
   [/_selector$|^pool\.prefer_nodes$/, String.raw`${REQUIREMENT}(?:\s*,\s*${REQUIREMENT})*`],
   [
     /^address\.check$/,
-    String.raw`(?:[Hh][Tt][Tt][Pp][Ss]?|[Tt][Cc][Pp])://(?::${PORT}|(?:[Ll][A-Za-z]{8}|127\.[\d.]+|\[[0:]+1\])(?::${PORT})?|:)(?:[/?#]\S*)?`,
+    String.raw`(?:[Hh][Tt][Tt][Pp][Ss]?|[Tt][Cc][Pp])://(?:(?:${LOOPBACK})?:(?:${PORT})?|${LOOPBACK})(?:[/?#]\S*)?`,
   ],
   [
     /^bgp\.advertise\.communities$/,
-    String.raw`${U16}:${U16}|(?:large:)?\d{1,10}(?::\d{1,10}){2}|[-_ A-Za-z]+[46]?`,
+    String.raw`${U16}:${U16}|(?:large:)?\d{1,10}(?::\d{1,10}){2}|[-_ ]*[A-Za-z][-_ A-Za-z46]*`,
   ],
   [/^local\.reply_mark_mask$/, String.raw`0[xX][0-9a-fA-F]+|\d+`],
   [/^metrics\.listen$/, String.raw`(?:${V4}|\[${V6}\]):${PORT}`],

@@ -13,6 +13,7 @@ rules:
     - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get","patch"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["serviceaccounts/token"],"verbs":["create"],"resourceNames":["lbd"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","list","watch"],"resourceNames":["lbd"],"namespace":"kube-system"}
+    - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","create","patch"],"resourceNames":["lbd-status"],"namespace":"kube-system"}
   egress:
     - {"apiGroups":[""],"resources":["pods"],"verbs":["list","watch"]}
   installer:

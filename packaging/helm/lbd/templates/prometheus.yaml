@@ -1,5 +1,5 @@
 {{- $object := dict "root" . "name" "lbd" "namespace" .Release.Namespace "component" "monitoring" }}
-{{- if and .Values.prometheus.podMonitor.enabled (not .Values.uninstall) }}
+{{- if .Values.prometheus.podMonitor.enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -24,7 +24,7 @@ spec:
           sourceLabels: [__meta_kubernetes_pod_node_name]
           targetLabel: instance
 {{- end }}
-{{- if and .Values.prometheus.rules.enabled (not .Values.uninstall) }}
+{{- if .Values.prometheus.rules.enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

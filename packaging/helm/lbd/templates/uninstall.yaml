@@ -29,14 +29,15 @@ spec:
   {{- end }}
   template:
     {{- $template | nindent 4 }}
-{{- if $isHook }}
+{{- /* The explicit uninstall ignores the guard. It renders it so that deleting its objects also deletes a guard that was applied. */}}
+{{- $guard := set (omit $object "name") "name" "lbd-uninstall-guard" }}
+{{- if $isHook }}{{ $_ := set $guard "annotations" (merge (dict "helm.sh/hook" "post-delete") $hook) }}{{ end }}
 ---
 apiVersion: v1
 kind: ConfigMap
-{{ include "lbd.metadata" (merge (dict "name" "lbd-uninstall-guard" "annotations" (merge (dict "helm.sh/hook" "post-delete") $hook)) (omit $object "annotations")) }}
+{{ include "lbd.metadata" $guard }}
 data:
   purpose: While this ConfigMap exists, the chart's pre-delete hook does not uninstall lbd.
-{{- end }}
 
 {{- define "lbd.uninstallPod" -}}
 metadata:
