@@ -15,12 +15,15 @@ test('the download URLs have the version of package.json', () => {
   const ignition = 'packaging/examples/flatcar/lbd.ign';
   const files = [...PAGES, { path: ignition, text: readFileSync(join(ROOT, ignition), 'utf8') }];
   const named = files.flatMap(({ path, text }) =>
-    [...text.matchAll(/(?:repository\.example\/|\blbd-)(\d+\.\d+\.\d+)/g)].map(([, version]) => ({
+    [...text.matchAll(/(?:repository\.example\/|\blbd[-:])(\d+\.\d+\.\d+)/g)].map(([, version]) => ({
       path,
       version,
     })),
   );
-  assert.deepEqual([...new Set(named.map(({ path }) => path))], ['docs/packages.md', ignition]);
+  assert.deepEqual(
+    [...new Set(named.map(({ path }) => path))],
+    ['docs/helm.md', 'docs/packages.md', ignition],
+  );
   for (const { path, version } of named) assert.equal(version, MANUAL_VERSION, path);
 });
 
