@@ -1,5 +1,5 @@
-import { plainPaint, renderTable } from '../src/cli/render/table.ts';
 import { errorText } from '../src/lib/errors.ts';
+import { plainPaint, renderTable } from '../src/lib/text/table.ts';
 import { TIMINGS } from '../test/support/harm/configuration.ts';
 import { CASES, type Case, keysOf, ROLES } from '../test/support/harm/matrix.ts';
 import { NO_MATRIX, runCase } from '../test/support/harm/run-case.ts';

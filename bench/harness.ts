@@ -1,4 +1,4 @@
-import { plainPaint, renderTable } from '../src/cli/render/table.ts';
+import { plainPaint, renderTable } from '../src/lib/text/table.ts';
 
 /**
  * A trial runs each benchmark once with the smallest numbers, to see that it still works. Its figures say nothing about lbd, so

@@ -12,9 +12,9 @@ import {
 import { formatProblem } from '../../config/problem.ts';
 import type { Config, ConfigProblem } from '../../config/types.ts';
 import { fail, type Result } from '../../lib/result.ts';
+import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { inputName } from '../read-input.ts';
-import { colourPaint, plainPaint } from '../render/table.ts';
 import { plural } from '../render/text.ts';
 import { countRemarks, renderReport } from './check-report.ts';
 import { describeConfig } from './describe-config.ts';

@@ -1,6 +1,6 @@
 /** The report that `lbd check` prints: sections of remarks, each with a severity. */
 
-import { type Paint, plainPaint, type Style } from '../render/table.ts';
+import { type Paint, plainPaint, type Style } from '../../lib/text/table.ts';
 import { plural, printable } from '../render/text.ts';
 
 export type Remark = {

@@ -21,9 +21,9 @@ import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-met
 import type { Service } from '../../kube/types.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { fail } from '../../lib/result.ts';
+import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { fetchMembers } from '../control-client.ts';
-import { colourPaint, plainPaint } from '../render/table.ts';
 import { checkAddresses } from './check-addresses.ts';
 import { checkBgp } from './check-bgp.ts';
 import { checkCilium } from './check-cilium.ts';

@@ -16,8 +16,8 @@ import type {
 } from '../../config/types.ts';
 import { servedClasses } from '../../lib/compat.ts';
 import { rangeSize } from '../../lib/ip.ts';
+import { plainPaint, renderColumns } from '../../lib/text/table.ts';
 import { toToml } from '../render/render-config.ts';
-import { plainPaint, renderColumns } from '../render/table.ts';
 import { formatCount, plural } from '../render/text.ts';
 
 type Row = readonly [label: string, text: string];

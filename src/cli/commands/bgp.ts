@@ -1,7 +1,7 @@
+import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import type { CliIo } from '../cli-io.ts';
 import { fetchBgp } from '../control-client.ts';
 import { renderPeers, renderRoutes } from '../render/render-bgp.ts';
-import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
 export async function showBgp(

@@ -4,12 +4,12 @@ import type { EventsDocument } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type EventGroup, groupText, newGroup, tryMerge } from '../../lib/log/log-groups.ts';
 import { eventsAbout } from '../../lib/log/log-subjects.ts';
+import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import type { CliIo } from '../cli-io.ts';
 import { asStatusDocument, fetchEvents, fetchStatus } from '../control-client.ts';
 import { journalEvents } from '../journal-events.ts';
 import { EventLines, type ShownEvent } from '../render/render-events.ts';
-import { colourPaint, plainPaint } from '../render/table.ts';
 import { formatClock, formatDay, jsonText, printable } from '../render/text.ts';
 import { filterEvents, qualifyService } from './namespace.ts';
 

@@ -16,11 +16,11 @@ import {
   readKeyFile,
 } from '../../election/io/crypto/key-ring.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
+import { plainPaint, renderTable } from '../../lib/text/table.ts';
 import { makeDirectory } from '../../sys/files/directory.ts';
 import { replaceFile } from '../../sys/files/replace-file.ts';
 import type { CliIo } from '../cli-io.ts';
 import { readInput } from '../read-input.ts';
-import { plainPaint, renderTable } from '../render/table.ts';
 import { printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
 

@@ -4,11 +4,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseDuration } from '../../config/duration.ts';
 import type { DrainStatus } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
+import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { fetchDrain, fetchExplanation, fetchMembers, startCommand } from '../control-client.ts';
 import { renderExplanation } from '../render/render-explain.ts';
 import { renderMembers } from '../render/render-members.ts';
-import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText, plural } from '../render/text.ts';
 
 const DRAIN_POLL_MS = 50;

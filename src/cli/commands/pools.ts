@@ -1,8 +1,15 @@
 import type { PoolAddressStatus, PoolsDocument } from '../../daemon/types.ts';
+import {
+  type Cell,
+  colourPaint,
+  type Paint,
+  plainPaint,
+  renderTable,
+  type Style,
+} from '../../lib/text/table.ts';
 import type { CliIo } from '../cli-io.ts';
 import { fetchPools } from '../control-client.ts';
 import { USAGE_HEADER, usageRows } from '../render/pool-columns.ts';
-import { type Cell, colourPaint, type Paint, plainPaint, renderTable, type Style } from '../render/table.ts';
 import { formatAge, jsonText, printable } from '../render/text.ts';
 
 export async function showPools(

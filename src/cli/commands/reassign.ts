@@ -1,8 +1,8 @@
 import type { ReassignDocument, ReassignedService } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
+import { type Cell, colourPaint, type Paint, plainPaint, renderTable } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { requestReassign } from '../control-client.ts';
-import { type Cell, colourPaint, type Paint, plainPaint, renderTable } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
 export type ReassignOptions = {

@@ -1,7 +1,7 @@
 import type { ConfigListing } from '../../config/types.ts';
+import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { renderConfig } from '../render/render-config.ts';
-import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
 export async function showConfig(

@@ -1,6 +1,6 @@
+import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import type { CliIo } from '../cli-io.ts';
 import { type AnyVersionStatus, asStatusDocument, fetchStatus } from '../control-client.ts';
-import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
 type ListOptions = { readonly json: boolean; readonly namespace?: string };

@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { StatusDocument } from '../../daemon/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
+import { colourPaint, type Paint, plainPaint, wrap } from '../../lib/text/table.ts';
 import type { CliIo, TerminalSize } from '../cli-io.ts';
 import { type AnyVersionStatus, asStatusDocument } from '../control-client.ts';
 import { renderStatus, type ScreenSize } from '../render/render-status.ts';
 import { Screen } from '../render/screen.ts';
-import { colourPaint, type Paint, plainPaint, wrap } from '../render/table.ts';
 import { formatAge, formatClock, formatDay, jsonText, printable } from '../render/text.ts';
 import { fetchStatusIn, type StatusOptions } from './show.ts';
 

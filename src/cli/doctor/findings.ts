@@ -3,8 +3,8 @@
 import { PROBLEM_KINDS, type ProblemCode } from '../../daemon/messages/problem-codes.ts';
 import type { Topic } from '../../daemon/messages/problem-kind.ts';
 import type { Problem, StatusDocument } from '../../daemon/types.ts';
+import type { Paint, Style } from '../../lib/text/table.ts';
 import type { Remark, Section } from '../check/check-report.ts';
-import type { Paint, Style } from '../render/table.ts';
 import { printable } from '../render/text.ts';
 
 /** The version of the JSON output. Increases when a field changes its meaning or is removed, not when one is added. */

@@ -1,5 +1,5 @@
 import type { FamilyCounts } from '../../daemon/types.ts';
-import { type Cell, type Column, dispensable } from './table.ts';
+import { type Cell, type Column, dispensable } from '../../lib/text/table.ts';
 import { roundCount } from './text.ts';
 
 /** The header of the pool usage table in `lbctl status` and `lbctl pools`. It matches the address states of `lbctl pools NAME`. */

@@ -9,9 +9,9 @@ import {
   parseRange,
   rangeContains,
 } from '../../lib/ip.ts';
+import { type Cell, dispensable, type Paint, renderTable } from '../../lib/text/table.ts';
 import { OWNER_COLUMNS } from './render-owner.ts';
 import { addressStateCell } from './render-status.ts';
-import { type Cell, dispensable, type Paint, renderTable } from './table.ts';
 import { formatAge, plural } from './text.ts';
 
 type FamilyAndPool = {

@@ -1,5 +1,5 @@
 import type { BgpDocument, BgpPeerStatus, BgpRouteStatus } from '../../daemon/types.ts';
-import { type Cell, dispensable, type Paint, renderTable, type Style } from './table.ts';
+import { type Cell, dispensable, type Paint, renderTable, type Style } from '../../lib/text/table.ts';
 import { formatAge, plural } from './text.ts';
 
 const PEER_HEADER = [

@@ -1,6 +1,6 @@
 import type { ConfigListing, ConfigValue } from '../../config/types.ts';
 import { printableJson } from '../../lib/text/printable.ts';
-import type { Paint } from './table.ts';
+import type { Paint } from '../../lib/text/table.ts';
 import { printable } from './text.ts';
 
 /** `lbctl config show` aligns its `# file:line` comments in a column. Lines longer than this do not widen the column. */

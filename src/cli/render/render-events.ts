@@ -1,5 +1,5 @@
 import type { EventsDocument } from '../../daemon/types.ts';
-import type { Paint, Style } from './table.ts';
+import type { Paint, Style } from '../../lib/text/table.ts';
 import { formatAge, formatClock, formatDay, plural, printable, twoDigits } from './text.ts';
 
 /** An event from the daemon's buffer or from the journal, with its wall-clock time. */

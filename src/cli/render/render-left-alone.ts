@@ -1,5 +1,5 @@
 import type { Advice, StatusDocument } from '../../daemon/types.ts';
-import { type Paint, wrap } from './table.ts';
+import { type Paint, wrap } from '../../lib/text/table.ts';
 import { plural, printable } from './text.ts';
 
 /** The most unmanaged Services that `lbctl status` lists when its output must fit the screen. */

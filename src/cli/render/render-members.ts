@@ -1,6 +1,6 @@
 import { downReasonText } from '../../daemon/messages/gossip-messages.ts';
 import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon/types.ts';
-import { type Cell, dispensable, type Paint, renderTable, type Style } from './table.ts';
+import { type Cell, dispensable, type Paint, renderTable, type Style } from '../../lib/text/table.ts';
 import { formatAge, plural } from './text.ts';
 
 /** The header of `lbctl members`. The CONFIGMAP column appears only if some host reports the revision of lbd's ConfigMap. */

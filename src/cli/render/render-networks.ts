@@ -1,5 +1,5 @@
 import type { NetworkStatus } from '../../daemon/types.ts';
-import type { Cell } from './table.ts';
+import type { Cell } from '../../lib/text/table.ts';
 
 /** The rows of `lbctl status` that say what this host reaches on each VIP network. */
 export function networkRows(networks: readonly NetworkStatus[] = []): readonly (readonly Cell[])[] {

@@ -1,5 +1,5 @@
 import type { OwnerStatus } from '../../daemon/types.ts';
-import { type Cell, type Column, dispensable } from './table.ts';
+import { type Cell, type Column, dispensable } from '../../lib/text/table.ts';
 import { formatAge } from './text.ts';
 
 export type OwnerColumns = {

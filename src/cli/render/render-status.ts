@@ -11,6 +11,7 @@ import type {
 import type { AddressStatus, SysctlState } from '../../iface/types.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import type { ReflectorStatus } from '../../kube/types.ts';
+import { type Cell, dispensable, type Paint, renderColumns, type Style } from '../../lib/text/table.ts';
 import { ListedProblems } from './listed-problems.ts';
 import { type FamilyUsage, isFull, USAGE_HEADER, usageRows } from './pool-columns.ts';
 import { bgpCell } from './render-bgp.ts';
@@ -20,7 +21,6 @@ import { networkRows } from './render-networks.ts';
 import { BRIEF_OWNER_COLUMNS, OWNER_COLUMNS, type OwnerColumns } from './render-owner.ts';
 import { RepeatedReasons, type RowReason } from './repeated-reasons.ts';
 import { fitHeight, omittedText, renderStatusTable, type StatusTable } from './status-table.ts';
-import { type Cell, dispensable, type Paint, renderColumns, type Style } from './table.ts';
 import { formatAge, formatShare, plural, printable } from './text.ts';
 
 /** The most pool addresses listed as taken by hosts or other machines, per pool. `--json` lists them all. */

@@ -1,4 +1,4 @@
-import { type Cell, type Column, type Paint, renderTable, wrap } from './table.ts';
+import { type Cell, type Column, type Paint, renderTable, wrap } from '../../lib/text/table.ts';
 import { plural } from './text.ts';
 
 export type StatusTable = {

@@ -1,14 +1,6 @@
-import { PRINTABLE_ASCII, printableJson, UNPRINTABLE } from '../../lib/text/printable.ts';
+import { printableJson } from '../../lib/text/printable.ts';
 
-/** Makes untrusted text safe for a terminal: control characters are escaped, and newlines become spaces. */
-export function printable(text: string): string {
-  // Fast path: a table has thousands of cells, and most need no escaping.
-  if (PRINTABLE_ASCII.test(text)) return text;
-  return text.replaceAll(UNPRINTABLE, (character) => {
-    const code = character.codePointAt(0) ?? 0;
-    return code === 0x0a || code === 0x09 ? ' ' : `\\u{${code.toString(16)}}`;
-  });
-}
+export { printable } from '../../lib/text/printable.ts';
 
 /** Serializes a document for `--json`, safely for a terminal. With an `indent` of 0, it is one line. */
 export function jsonText(value: unknown, indent = 2): string {

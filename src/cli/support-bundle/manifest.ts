@@ -1,6 +1,6 @@
 /** Renders a support bundle's manifest.txt: the files included, those missing, and any secrets that may not have been removed. */
 
-import { renderColumns } from '../render/table.ts';
+import { renderColumns } from '../../lib/text/table.ts';
 import { plural } from '../render/text.ts';
 
 export type ManifestEntry = {

@@ -16,3 +16,13 @@ export function printableJson(json: string): string {
     character === '\n' ? character : `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
   );
 }
+
+/** Makes untrusted text safe for a terminal: control characters are escaped, and newlines become spaces. */
+export function printable(text: string): string {
+  // Fast path: a table has thousands of cells, and most need no escaping.
+  if (PRINTABLE_ASCII.test(text)) return text;
+  return text.replaceAll(UNPRINTABLE, (character) => {
+    const code = character.codePointAt(0) ?? 0;
+    return code === 0x0a || code === 0x09 ? ' ' : `\\u{${code.toString(16)}}`;
+  });
+}

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { renderConfig } from '../../../src/cli/render/render-config.ts';
-import { plainPaint } from '../../../src/cli/render/table.ts';
 import { parseConfigFiles } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
+import { plainPaint } from '../../../src/lib/text/table.ts';
 
 /** [bgp] as one table of a complete configuration. */
 

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderConfig } from '../../../src/cli/render/render-config.ts';
-import { plainPaint } from '../../../src/cli/render/table.ts';
 import { formatFineDuration, parseFineDuration } from '../../../src/config/duration.ts';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
@@ -9,6 +8,7 @@ import { TIMING_KEYS } from '../../../src/config/schema/gossip-schema.ts';
 import { parseSeed } from '../../../src/config/seed.ts';
 import type { GossipConfig, LoadedConfig } from '../../../src/config/types.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
+import { plainPaint } from '../../../src/lib/text/table.ts';
 
 const POOL = '[[pool]]\nname = "a"\naddresses = ["192.0.2.0/24"]\n';
 

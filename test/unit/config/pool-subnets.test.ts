@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderConfig } from '../../../src/cli/render/render-config.ts';
-import { plainPaint } from '../../../src/cli/render/table.ts';
 import { MAX_VIP_NETWORKS } from '../../../src/config/defaults.ts';
 import { parseConfig, parseConfigFiles } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
 import { describeDrift, sharedConfig } from '../../../src/daemon/controllers/gossip/config-digest.ts';
+import { plainPaint } from '../../../src/lib/text/table.ts';
 import { configOf, DMZ_POOL, OUTSIDE_POOL } from '../../support/network-host.ts';
 
 const POOL = '[[pool]]\naddresses = ["203.0.113.2-203.0.113.4"]\n';

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderExplanation } from '../../../src/cli/render/render-explain.ts';
-import { plainPaint } from '../../../src/cli/render/table.ts';
 import type { Explanation } from '../../../src/daemon/types.ts';
 import { Failback } from '../../../src/election/ownership/failback.ts';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
@@ -17,6 +16,7 @@ import { HealthChecks } from '../../../src/kube/health-checks.ts';
 import type { ServiceKey } from '../../../src/kube/types.ts';
 import type { DamperStatus } from '../../../src/lib/flap-damper.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { plainPaint } from '../../../src/lib/text/table.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { metaOf } from './ownership-cluster.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { error, note, renderReport, unseen, warning } from '../../../../src/cli/check/check-report.ts';
-import { colourPaint } from '../../../../src/cli/render/table.ts';
+import { colourPaint } from '../../../../src/lib/text/table.ts';
 
 test('renderReport() prints headings, sentences and a conclusion', () => {
   const sections = [

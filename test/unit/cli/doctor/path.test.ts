@@ -5,7 +5,6 @@ import { test } from 'node:test';
 import { type Diagnosis, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseTraffic, tracePath } from '../../../../src/cli/doctor/path.ts';
 import { diagnoseWire, vipsToProbe } from '../../../../src/cli/doctor/wire.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import type {
   AddressExplanation,
   CheckStatus,
@@ -13,6 +12,7 @@ import type {
   WireDocument,
 } from '../../../../src/daemon/types.ts';
 import type { NetworkState } from '../../../../src/election/types.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { electionStatus, owner } from '../support/election-status.ts';
 import { listen } from '../support/fake-daemon.ts';
 import { ip, statusDocument } from '../support/status-document.ts';

@@ -11,7 +11,6 @@ import { diagnoseOthers, hasRoutingDaemon, portConflictFinding } from '../../../
 import { diagnoseRouters } from '../../../../src/cli/doctor/routers.ts';
 import { diagnoseService } from '../../../../src/cli/doctor/service.ts';
 import { type RunProgram, unitState } from '../../../../src/cli/doctor/unit-state.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
 import { problem } from '../../../../src/daemon/messages/problem.ts';
@@ -23,6 +22,7 @@ import type { AccessReport } from '../../../../src/kube/io/credentials/access-ch
 import { parsePrefix } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { fail, ok } from '../../../../src/lib/result.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { electionStatus, member, owner } from '../support/election-status.ts';
 import { statusDocument } from '../support/status-document.ts';
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { listAddresses, renderAddresses } from '../../../../src/cli/render/render-addresses.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import type { StatusDocument } from '../../../../src/daemon/types.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { electionStatus, owner } from '../support/election-status.ts';
 import { ip, statusDocument } from '../support/status-document.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderPeers, renderRoutes, routeText } from '../../../../src/cli/render/render-bgp.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import type { BgpDocument, BgpPeerStatus, BgpRouteStatus } from '../../../../src/daemon/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 
 function peer(change: Partial<BgpPeerStatus> & { readonly name: string }): BgpPeerStatus {
   return {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderConfig } from '../../../../src/cli/render/render-config.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { ConfigListing } from '../../../../src/config/types.ts';
 import { withRunningValues } from '../../../../src/daemon/run/config-origin.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 
 const POOLS = `[host]
 name = "edge-1"

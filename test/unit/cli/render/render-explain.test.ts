@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderExplanation } from '../../../../src/cli/render/render-explain.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import type { Explanation, ServiceEgress } from '../../../../src/daemon/types.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 
 test('lbctl explain says on which nodes pods use the egress IP, on which they do not, and where that is unknown', () => {
   const egress: ServiceEgress = {

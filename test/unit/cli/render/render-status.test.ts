@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
-import { colourPaint, plainPaint } from '../../../../src/cli/render/table.ts';
 import type { Problem, ServiceStatus } from '../../../../src/daemon/types.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { ReflectorStatus } from '../../../../src/kube/types.ts';
+import { colourPaint, plainPaint } from '../../../../src/lib/text/table.ts';
 import { electionStatus, owner } from '../support/election-status.ts';
 import { ip, statusDocument } from '../support/status-document.ts';
 

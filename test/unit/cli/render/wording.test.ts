@@ -4,11 +4,11 @@ import { EventLines, type ShownEvent } from '../../../../src/cli/render/render-e
 import { renderExplanation } from '../../../../src/cli/render/render-explain.ts';
 import { membersCell, renderMembers } from '../../../../src/cli/render/render-members.ts';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import type { ServiceStatus } from '../../../../src/daemon/types.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import { LOG_EVENTS } from '../../../../src/lib/log/log-events.ts';
 import { sentenceOf } from '../../../../src/lib/log/log-sentence.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { member, overview, owner } from '../support/election-status.ts';
 import { ip, statusDocument } from '../support/status-document.ts';
 

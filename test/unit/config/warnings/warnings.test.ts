@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { renderConfig } from '../../../../src/cli/render/render-config.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { parseConfigFiles } from '../../../../src/config/parse.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 
 const POOL = '[[pool]]\naddresses = ["192.0.2.0/29"]\n';
 const GOSSIP = '[gossip]\nseeds = ["10.0.0.1"]\n';

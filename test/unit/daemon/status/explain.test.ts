@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderExplanation } from '../../../../src/cli/render/render-explain.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { ControlRefusal } from '../../../../src/daemon/messages/control-refusal.ts';
 import { type ExplainSources, explain } from '../../../../src/daemon/status/explain.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import { type Ip, parseRange } from '../../../../src/lib/ip.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { owner } from '../../cli/support/election-status.ts';
 import { service } from '../../ipam/fixtures.ts';
 

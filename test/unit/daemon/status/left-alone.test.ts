@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
-import { plainPaint } from '../../../../src/cli/render/table.ts';
 import {
   EventReporter,
   MAX_UNMANAGED_EVENTS,
@@ -12,6 +11,7 @@ import { MAX_UNMANAGED_LISTED, unmanagedStatus } from '../../../../src/daemon/st
 import type { IgnoredService } from '../../../../src/ipam/types.ts';
 import type { EventNote } from '../../../../src/kube/types.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { instant } from '../../../../src/lib/time.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 import { ip, type ServiceChange, service } from '../../ipam/fixtures.ts';

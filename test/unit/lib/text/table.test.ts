@@ -7,7 +7,7 @@ import {
   renderColumns,
   renderTable,
   wrap,
-} from '../../../../src/cli/render/table.ts';
+} from '../../../../src/lib/text/table.ts';
 import { fc } from '../../fast-check.ts';
 
 test('renderTable() aligns columns and leaves no space at the end of a line', () => {

@@ -1,5 +1,4 @@
-import { PRINTABLE_ASCII } from '../../lib/text/printable.ts';
-import { printable } from './text.ts';
+import { PRINTABLE_ASCII, printable } from './printable.ts';
 
 export type Style = 'bold' | 'red' | 'yellow' | 'green' | 'dim';
 
