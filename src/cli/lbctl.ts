@@ -166,7 +166,7 @@ function addUninstallCommand(program: CliCommand, io: CliIo): void {
     .command('uninstall')
     .about(
       'remove what lbd created in the cluster',
-      "Deletes lbd's ServiceAccount, roles, Lease and Events, and removes its VIPs and conditions from the Services' status.",
+      "Deletes lbd's ServiceAccount, roles, Lease, status ConfigMap and Events, and removes its VIPs and conditions from the Services' status.",
       'Stop lbd on all hosts first. It changes nothing on this host: remove the package afterwards.',
     )
     .example('lbctl uninstall --dry-run', 'lbctl uninstall')

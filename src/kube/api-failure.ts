@@ -66,7 +66,7 @@ export function isAccessDenied({ status }: ApiFailure): boolean {
 }
 
 /** Whether a 403 comes from RBAC, not from an admission policy or terminating namespace. A proxy's empty message counts as RBAC. */
-function isMissingRbacRule({ message }: ApiFailure): boolean {
+export function isMissingRbacRule({ message }: ApiFailure): boolean {
   return message === '' || / cannot \S+ (?:resource|path) /.test(message);
 }
 

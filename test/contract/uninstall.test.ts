@@ -48,6 +48,7 @@ contract('uninstall', (context) => {
     const leases = `/apis/coordination.k8s.io/v1/namespaces/${ns}/leases`;
     const spec = { holderIdentity: holder, leaseDurationSeconds: 15, renewTime: microTime(0) };
     created(await admin.post(leases, { metadata: { name: 'lbd-allocator' }, spec }));
+    created(await admin.post(`/api/v1/namespaces/${ns}/configmaps`, { metadata: { name: 'lbd-status' } }));
     await serve(ns, 'web', 'lbd', '192.0.2.10', [
       'lbd.io/Allocated',
       'lbd.io/Announced',
@@ -92,6 +93,9 @@ contract('uninstall', (context) => {
         spec: { holderIdentity: 'tenant' },
       }),
     );
+    created(
+      await admin.post(`/api/v1/namespaces/${tenantNs}/configmaps`, { metadata: { name: 'lbd-status' } }),
+    );
     const roleRef = { apiGroup: 'rbac.authorization.k8s.io', kind: 'Role', name: 'lbd' };
     created(await admin.post(`${tenant}/roles`, { metadata: { name: 'lbd' }, rules: [] }));
     const subjects = [{ kind: 'ServiceAccount', name: 'lbd', namespace: 'default' }];
@@ -118,6 +122,7 @@ contract('uninstall', (context) => {
     const expected = [
       'ServiceAccount kube-system/lbd',
       `Lease ${ns}/lbd-allocator`,
+      `ConfigMap ${ns}/lbd-status`,
       'ClusterRole lbd',
       'ClusterRole lbd-egress',
       'Role kube-system/lbd',

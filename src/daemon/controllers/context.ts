@@ -1,6 +1,7 @@
 import type { Config } from '../../config/types.ts';
 import type { Move } from '../../election/effects.ts';
 import type { Election } from '../../election/election.ts';
+import type { ReportFrame } from '../../election/wire/report-frame.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import type { Allocation } from '../../ipam/types.ts';
@@ -56,6 +57,8 @@ export type Changes = {
   'member-missed': [name: string | undefined];
   /** A probed host stopped or resumed replying to ARP or NDP. Emitted again for each unanswered probe shortly after it stops. */
   'host-answers': [];
+  /** Another host sent its report for the status ConfigMap, or asks for this host's. */
+  'host-report': [frame: ReportFrame];
 };
 
 /** What all subsystems of the daemon share. Its functions return live state, as subsystems also act between reconciliations. */

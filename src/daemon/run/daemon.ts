@@ -17,6 +17,7 @@ import { buildReconciler } from '../controllers/reconciler-subsystem.ts';
 import { buildRouted } from '../controllers/routed-subsystem.ts';
 import type { VerifiedStore } from '../controllers/verified-store.ts';
 import { buildDhcp } from '../features/dhcp/io/subsystem.ts';
+import { ClusterStatusSubsystem } from './cluster-status/subsystem.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
 import type { ConfigInfo } from './config-origin.ts';
 import { Configuration } from './configuration.ts';
@@ -66,6 +67,7 @@ export class Daemon {
     all.cluster.start();
     all.configuration.start();
     all.allocation.start();
+    all.clusterStatus.start();
     // Start the reconciler last. If it ran before the election, this host would try to acquire the other hosts' VIPs.
     all.reconcilerSubsystem.start();
     this.#logger.info({ version: VERSION, commit: COMMIT, host: host.name }, 'daemon.started');
@@ -78,6 +80,7 @@ export class Daemon {
     const gossip = all.gossip.gossip();
     const config = all.configuration.current;
     all.control.quiesce();
+    all.clusterStatus.quiesce();
     all.fdStore.quiesce();
     // Without gossip and BGP, no other machine needs to know whether lbd restarts or stops.
     const hasPeers = gossip !== undefined || config.bgp !== undefined;
@@ -199,6 +202,8 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
     { ...subsystems, reconcilerSubsystem, gossip, reload },
     () => controllers,
   );
+  const { statusReporter } = control;
+  const clusterStatus = new ClusterStatusSubsystem(context, { cluster, gossip, statusReporter });
 
   // The controllers, in the order in which they receive the desired state, reloads and kernel changes.
   const controllers: readonly Controller[] = [
@@ -210,6 +215,7 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
     ...[allocation, checks, configuration, control, guards, cluster, hostWatches].flatMap(
       (each): readonly Controller[] => each.controllers,
     ),
+    clusterStatus,
   ];
-  return { ...subsystems, reconcilerSubsystem, gossip, control, fdStore, controllers };
+  return { ...subsystems, reconcilerSubsystem, gossip, control, clusterStatus, fdStore, controllers };
 }

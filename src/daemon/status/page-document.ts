@@ -148,6 +148,11 @@ export class PageContent {
     };
   }
 
+  /** The rows of all VIPs and pending Services, with unannounced ones first. */
+  *allAddresses(): Iterable<PageAddress> {
+    for (const entry of this.#vips) yield this.#row(entry);
+  }
+
   #addressRows(terms: readonly string[]): PageDocument['addresses'] {
     if (terms.length === 0) return truncateList(this.#vips, MAX_ADDRESS_ROWS, (entry) => this.#row(entry));
     const rows: PageAddress[] = [];

@@ -46,6 +46,8 @@ export type ApiRequest = {
     | 'application/merge-patch+json'
     | 'application/strategic-merge-patch+json'
     | 'application/apply-patch+yaml';
+  /** The Accept header. Default: `application/json`. */
+  readonly accept?: string;
   /** A larger response fails with `too-large`. Default: `MAX_BODY_BYTES`. */
   readonly maxBytes?: number | undefined;
   /** The timeout for the whole response, or for the headers of a watch. */
@@ -320,7 +322,7 @@ function startRequest(request: ApiRequest, { server, headers, agent }: Connectio
     agent,
     headers: {
       ...headers,
-      accept: 'application/json',
+      accept: request.accept ?? 'application/json',
       'user-agent': 'lbd',
       ...(request.body === undefined ? {} : { 'content-type': request.contentType ?? 'application/json' }),
     },

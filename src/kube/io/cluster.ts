@@ -41,6 +41,7 @@ import { PodWatch } from './pod-watch.ts';
 import { ReflectorDriver } from './reflector-driver.ts';
 import { NO_CACHE, serviceCacheFile } from './service-cache-file.ts';
 import { ServiceCidrs } from './service-cidrs.ts';
+import { type PublishOutcome, writeStatusConfigMap } from './status-config-map.ts';
 import { type StatusOutcome, StatusWriter } from './status-writer.ts';
 
 /**
@@ -446,6 +447,14 @@ export class KubeCluster {
   /** Writes a Service's status. Resolves with `stale` if this host is not the allocator. */
   writeStatus(service: Service, change: StatusChange): Promise<StatusOutcome> {
     return this.#statusWriter.write(service, change);
+  }
+
+  /** Writes the entries of the status ConfigMap. Resolves with `stale` if this host is not the allocator. */
+  publishStatus(entries: Readonly<Record<string, string>>): Promise<PublishOutcome> {
+    const { config, now } = this.#options;
+    // Use a separate client, so that a slow write does not mark the API server as unreachable.
+    const client = new ApiClient(this.#credentials, now);
+    return writeStatusConfigMap(client, config.leaseNamespace, entries, () => this.isAllocator());
   }
 
   event(note: AnyEventNote): void {

@@ -2,7 +2,7 @@
 
 import { LEASE_NAME, type LeaseRecord, leaseRecord } from '../lease.ts';
 import { serviceItem } from '../objects.ts';
-import { ACCOUNT_NAME, DEFAULT_ACCESS, EGRESS_ROLE } from '../permissions.ts';
+import { ACCOUNT_NAME, DEFAULT_ACCESS, EGRESS_ROLE, STATUS_CONFIG_MAP } from '../permissions.ts';
 import { fullListOf, type RawRecord, recordOf } from '../raw.ts';
 import { type Kind, resourcePath } from '../resource-paths.ts';
 import { classifyPatchFailure, type StatusChange, statusPatch } from '../status-patch.ts';
@@ -104,6 +104,7 @@ async function possibleObjects(client: ApiClient): Promise<readonly ObjectName[]
   return [
     { kind: 'ServiceAccount', namespace: accountNamespace, name: ACCOUNT_NAME },
     ...inEach('Lease', LEASE_NAME),
+    ...inEach('ConfigMap', STATUS_CONFIG_MAP),
     ...forCluster('ClusterRole'),
     ...inEach('Role', ACCOUNT_NAME),
     ...forCluster('ClusterRoleBinding'),

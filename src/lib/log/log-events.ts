@@ -767,6 +767,16 @@ export const LOG_EVENTS = {
     text: 'cannot write Events: {error}',
     remedy: 'run `lbctl check` to find missing permissions',
   },
+  'kube.status-map.forbidden': {
+    level: 'info',
+    text: "to see the cluster's state in the ConfigMap {name}, run: kubectl apply -f /usr/share/lbd/kubernetes/rbac.yaml",
+  },
+  'kube.status-map.failed': {
+    level: 'warn',
+    text: 'cannot update the ConfigMap {name}, which does not affect VIPs: {error}',
+    remedy: 'check for a quota or admission policy that rejects it; if it was made immutable, delete it',
+  },
+  'kube.status-map.recovered': { level: 'info', text: 'the ConfigMap {name} is up to date' },
   'kube.cache.ignored': { level: 'warn', text: 'cannot use {file}: {problem}', remedy: STATE_IGNORED },
   'kube.cache.full': {
     level: 'warn',

@@ -68,7 +68,7 @@ export type GossipControllerOptions = {
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
   readonly onChange: () => void;
-  /** The controller emits `claims`, `moves`, `members` and `member-missed` here, for the other subsystems. */
+  /** The controller emits `claims`, `moves`, `members`, `member-missed` and `host-report` here, for the other subsystems. */
   readonly changes: Context['changes'];
 };
 
@@ -129,7 +129,11 @@ export class GossipController {
         ...firstIpsOf(options.daemonConfig.pools),
         ...coordinator.layer2Driver.statuses().map(({ ip }) => ip),
       ],
-      transport: { ...configured.transport, keys: this.#loadKeys() },
+      transport: {
+        ...configured.transport,
+        keys: this.#loadKeys(),
+        onReportFrame: options.changes.emitter('host-report'),
+      },
       coordinator,
       logger,
       onReport: (report) => this.#handleReport(report),
@@ -219,6 +223,11 @@ export class GossipController {
 
   announce(): void {
     this.#gossip.announce();
+  }
+
+  /** Sends a report frame to a member. Resolves with whether the member confirmed it. */
+  sendReport(to: Endpoint, body: Uint8Array): Promise<boolean> {
+    return this.#gossip.sendReport(to, body);
   }
 
   get isDrained(): boolean {

@@ -7,6 +7,7 @@ import { Transport, type TransportOptions } from '../../../election/io/transport
 import { addressesOf } from '../../../election/member-addresses.ts';
 import { segmentKey } from '../../../election/segment-key.ts';
 import type {
+  Endpoint,
   MemberMeta,
   MemberName,
   PersistentState,
@@ -56,7 +57,7 @@ export type GossipOptions = {
   /** IPs to probe when no other host responds, to detect isolation. Default: the gateways. */
   readonly reference: readonly Ip[] | undefined;
   readonly restored: PersistentState | undefined;
-  readonly transport: Pick<TransportOptions, 'port' | 'label' | 'keys' | 'allow'>;
+  readonly transport: Pick<TransportOptions, 'port' | 'label' | 'keys' | 'allow' | 'onReportFrame'>;
   /** Gossip uses only this host's IPs in these subnets; all of them if empty. */
   readonly bind: readonly Prefix[];
   /** The VIPs and pool IPs known at startup, which decide whether IPv6 subnets are gossiped. */
@@ -251,6 +252,10 @@ export class Gossip {
 
   counters(): ReturnType<Transport['counters']> {
     return this.#transport.counters();
+  }
+
+  sendReport(to: Endpoint, body: Uint8Array): Promise<boolean> {
+    return this.#transport.sendReport(to, body);
   }
 
   setKeys(keys: Parameters<Transport['setKeys']>[0]): void {

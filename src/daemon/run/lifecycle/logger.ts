@@ -22,6 +22,8 @@ export type DaemonLogger = Logger & {
   configure(config: LogConfig): void;
   /** Sets a listener that is called for each logged warning or error, but not for suppressed repeats. */
   onWarning(listener: () => void): void;
+  /** How many events above debug level have occurred, whatever the log level is. Includes suppressed repeats. */
+  lineCount(): number;
   /** Switches to stderr. Call it before exiting, because journald cannot find the unit of a process that has exited. */
   prepareForExit(): void;
   /** Writes all buffered lines and the counts of suppressed repeats. Call it last, before the process exits. */
@@ -63,6 +65,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     if (journal === undefined) stderr.write(line);
     else journal.write({ level, event, line, subjects });
   };
+  let lineCount = 0;
   const repeats = new RepeatSuppressor();
   const pauses = new RecentPauses();
   let summaryTimer: NodeJS.Timeout | undefined;
@@ -78,6 +81,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     (level: LogLevel): Logger[LogLevel] =>
     (fields, event, subjects = subjectsOf(event, fields)) => {
       const now = bootTimeMs();
+      if (level !== 'debug') lineCount += 1;
       if (event === 'gossip.paused' && !('by' in fields)) pauses.add(Number(fields['forMs']), now);
       const definition: LogEvent | undefined = LOG_EVENTS[event];
       const pausedMs = level === 'warn' && definition?.mayFollowPause ? pauses.totalMs(now) : undefined;
@@ -99,6 +103,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     onWarning: (listener) => {
       onWarning = listener;
     },
+    lineCount: () => lineCount,
     prepareForExit: () => journal?.prepareForExit(),
     flush: () => {
       repeats.flush(bootTimeMs()).forEach(write);

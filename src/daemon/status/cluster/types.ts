@@ -15,14 +15,14 @@ export type ClusterStatus = ClusterState & {
   readonly updatedAt: string;
   /** If this time has passed, no host updates the document any more. */
   readonly staleAt: string;
-  /** How many entries were left out of each list to fit the ConfigMap. Absent if the document is complete. */
-  readonly omitted?: Readonly<Partial<Record<ClusterList | 'problems', number>>>;
 };
 
 /** The cluster as the allocator sees it. It has no ages or counters, so two states are equal unless something happened. */
 export type ClusterState = {
   /** The host that holds the Lease and wrote this document. */
   readonly allocator: string;
+  /** The problems of Services, VIPs and pools. Those of a host are in its entry of `hosts`. */
+  readonly problems: readonly ClusterProblem[];
   readonly hosts: readonly ClusterHost[];
   /** The Nodes that no gossip member claims. Nodes of which lbd cannot tell are in `hosts`, with the state `unknown`. */
   readonly nodesWithoutLbd: readonly string[];
@@ -30,15 +30,28 @@ export type ClusterState = {
   readonly pools: readonly ClusterPool[];
   readonly bgpSessions: readonly ClusterBgpSession[];
   readonly vips: readonly ClusterVip[];
+  /** Absent from a complete document. */
+  readonly omitted?: OmittedCounts;
 };
 
-export type ClusterList = Exclude<keyof ClusterState, 'allocator'>;
+/** How many entries of each list did not fit. `hostProblems` counts those of all hosts' `problems`. */
+export type OmittedCounts = {
+  readonly [List in
+    | 'problems'
+    | 'hosts'
+    | 'hostProblems'
+    | 'nodesWithoutLbd'
+    | 'rejectedConfigs'
+    | 'pools'
+    | 'bgpSessions'
+    | 'vips']?: number;
+};
 
 export type ClusterHost = {
   readonly name: string;
   /** The name of the host's Node. Absent if the cluster has no such Node. */
   readonly node?: string;
-  /** `unknown`: a Node that may run lbd. The allocator has no gossip, or has only just started. */
+  /** `unknown`: lbd may run there, but the allocator has no gossip, has just started, is isolated, or has another key. */
   readonly state: MemberStatus['state'] | 'unknown';
   readonly drained?: true;
   readonly version?: string;
@@ -56,7 +69,8 @@ export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remed
 /** A configuration that `hosts` did not apply. They keep running with their previous one. */
 export type RejectedConfig = {
   readonly hosts: readonly string[];
-  /** The revision of the configuration's ConfigMap. Absent if the hosts rejected a change of their files. */
+  readonly source: 'config-map' | 'files';
+  /** The rejected revision of the configuration's ConfigMap. Absent for files, and if the ConfigMap has no `lbd.toml`. */
   readonly configMapRevision?: string;
   readonly errors: readonly string[];
 };
@@ -90,6 +104,8 @@ export type ClusterVip = {
   readonly ip: Ip;
   /** The Services that use the VIP, as `namespace/name`. */
   readonly services: readonly string[];
+  /** How many more Services share the VIP than `services` lists. */
+  readonly moreServices?: number;
   readonly mode: 'layer2' | 'routed' | 'unknown';
   /** The state as in `lbctl status`, such as `announced`. */
   readonly state: string;

@@ -5,6 +5,7 @@ import type { Instant } from '../../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
 import type { Hello, Message, StateMessage } from '../../wire/message.ts';
+import { decodeReportFrame, encodeReportFrame, type ReportFrame } from '../../wire/report-frame.ts';
 import type { Envelope } from '../crypto/envelope.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
 import { type ConnectionEnd, GossipConnection } from './link.ts';
@@ -19,6 +20,7 @@ const MAX_EXCHANGES = 32;
 const HANDSHAKE_TIMEOUT_MS = 2_000;
 /** The timeout for a full state exchange over TCP. The idle connections between neighbours have no timeout. */
 const EXCHANGE_TIMEOUT_MS = 10_000;
+const REPORT_TIMEOUT_MS = 4_000;
 /** The TCP keep-alive delay, which cleans up idle inbound connections from neighbours that have died. */
 const KEEP_ALIVE_MS = 60_000;
 const LISTEN_BACKLOG = 256;
@@ -35,6 +37,7 @@ export type GossipConnectionsOptions = {
   readonly state: () => StateMessage;
   readonly hello: () => Hello;
   readonly onMessage: (message: Message, link: GossipConnection) => void;
+  readonly onReportFrame?: ((frame: ReportFrame) => void) | undefined;
   /** Called when this host has rejected and closed a connection. */
   readonly onRefused: (why: StreamFailure | 'source', from: Ip) => void;
   /** Called for each outbound connection. `isRefused` says whether the peer rejected this host's gossip key. */
@@ -122,6 +125,24 @@ export class GossipConnections {
     this.#counters.exchanges++;
   }
 
+  /** Sends a report frame on a connection of its own. Resolves with whether the peer confirmed it. The election learns nothing of it. */
+  sendReport(to: Endpoint, body: Uint8Array): Promise<boolean> {
+    const { promise, resolve } = Promise.withResolvers<boolean>();
+    const link = this.#addConnection(to.ip, this.#openSocket(to, undefined), {
+      onOpen: () => {},
+      onMessage: () => link.refuse('expected a confirmation'),
+      onReportFrame: () => {
+        this.#connections.delete(link.id);
+        link.close();
+        resolve(true);
+      },
+      onEnd: () => resolve(false),
+    });
+    link.setTimeoutFor(REPORT_TIMEOUT_MS, 'confirmation');
+    link.send(encodeReportFrame({ from: this.#options.hello().from, body }));
+    return promise;
+  }
+
   #closeExchange(key: string, link: GossipConnection): void {
     if (this.#exchanges.get(key) === link) this.#exchanges.delete(key);
     this.#connections.delete(link.id);
@@ -196,17 +217,9 @@ export class GossipConnections {
   ): GossipConnection {
     const { logger, nowMs, onKeyResult } = this.#options;
     const startedAt = nowMs();
-    const family = familyOf(to.ip);
     let isOpen = false;
     let hasReply = false;
-    // Connect from an IP that the other hosts know and allow.
-    const sourceIp = [from, ...this.#sourceIps].find((ip) => ip !== undefined && familyOf(ip) === family);
-    const socket = connect({
-      host: to.ip,
-      port: to.port,
-      ...(sourceIp === undefined ? {} : { localAddress: sourceIp }),
-    });
-    const link = this.#addConnection(to.ip, socket, {
+    const link = this.#addConnection(to.ip, this.#openSocket(to, from), {
       onMessage: (message) => {
         if (!hasReply) onKeyResult(to.ip, false);
         hasReply = true;
@@ -227,6 +240,17 @@ export class GossipConnections {
     });
     link.setTimeoutFor(HANDSHAKE_TIMEOUT_MS, 'answer');
     return link;
+  }
+
+  #openSocket(to: Endpoint, from: Ip | undefined): Socket {
+    const family = familyOf(to.ip);
+    // Connect from an IP that the other hosts know and allow.
+    const sourceIp = [from, ...this.#sourceIps].find((ip) => ip !== undefined && familyOf(ip) === family);
+    return connect({
+      host: to.ip,
+      port: to.port,
+      ...(sourceIp === undefined ? {} : { localAddress: sourceIp }),
+    });
   }
 
   #listen(ip: Ip): Promise<Server> {
@@ -257,6 +281,11 @@ export class GossipConnections {
         if (this.#unauthenticated.delete(link)) link.setTimeoutFor(EXCHANGE_TIMEOUT_MS, 'end');
         if (message.kind === 'hello') inboundKey = this.#acceptWatch(message, link);
         this.#options.onMessage(message, link);
+      },
+      onReportFrame: (frame) => {
+        if (this.#unauthenticated.delete(link)) link.setTimeoutFor(REPORT_TIMEOUT_MS, 'end');
+        link.send(encodeReportFrame({ from: this.#options.hello().from, body: new Uint8Array() }));
+        this.#options.onReportFrame?.(frame);
       },
       onEnd: (how, failure) => {
         this.#untrackInbound(link);
@@ -321,6 +350,7 @@ export class GossipConnections {
     events: {
       readonly onMessage: (message: Message) => void;
       readonly onOpen: () => void;
+      readonly onReportFrame?: (frame: ReportFrame) => void;
       readonly onEnd: (how: ConnectionEnd, failure: string | undefined) => void;
     },
   ): GossipConnection {
@@ -328,6 +358,8 @@ export class GossipConnections {
     const link = new GossipConnection(id, remoteIp, socket, this.#options.envelope, {
       onOpen: events.onOpen,
       onBytes: (bytes) => {
+        const frame = events.onReportFrame && decodeReportFrame(bytes);
+        if (frame !== undefined) return events.onReportFrame?.(frame);
         const decoded = decodeMessage(bytes);
         if (decoded.ok) return events.onMessage(decoded.value);
         this.#counters.malformed++;

@@ -9,6 +9,7 @@ import { segmentKey } from '../../segment-key.ts';
 import type { Endpoint, MemberName, Segment, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
 import { type Hello, MAX_PACKET_BYTES, type Message, type StateMessage } from '../../wire/message.ts';
+import type { ReportFrame } from '../../wire/report-frame.ts';
 import { Envelope } from '../crypto/envelope.ts';
 import type { GossipKey } from '../crypto/key-ring.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
@@ -42,6 +43,7 @@ export type TransportOptions = {
   /** Returns all IPs of the member that has this IP. */
   readonly memberIpsOf?: (ip: Ip) => readonly Ip[];
   readonly onMessage: (message: Message, arrival: Arrival, at: Instant) => void;
+  readonly onReportFrame?: ((frame: ReportFrame) => void) | undefined;
   /** The settings for pulse packets, the small liveness packets that the native addon sends; undefined disables them. */
   readonly pulse?: PulseOptions | undefined;
   /** Called when the idle TCP connection to a neighbour is up, and the neighbour has replied with the expected name. */
@@ -189,6 +191,11 @@ export class Transport {
       case 'watch-send':
         return this.#tcp.sendOnWatch(effect.peer, effect.segment, effect.message);
     }
+  }
+
+  /** Sends a report frame over TCP. Resolves with whether the peer confirmed it. */
+  sendReport(to: Endpoint, body: Uint8Array): Promise<boolean> {
+    return this.#tcp.sendReport(to, body);
   }
 
   /** The senders that this host rejected within the last `withinMs`, with the reasons. */

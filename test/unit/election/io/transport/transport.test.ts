@@ -26,6 +26,7 @@ import type {
 } from '../../../../../src/election/types.ts';
 import { encodeMessage } from '../../../../../src/election/wire/codec.ts';
 import type { Hello, Message, StateMessage } from '../../../../../src/election/wire/message.ts';
+import { MAX_REPORT_BYTES, type ReportFrame } from '../../../../../src/election/wire/report-frame.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
@@ -175,6 +176,27 @@ for (const keys of [KEYS, undefined]) {
     assert.equal(bob.transport.counters().sessions.proven, 1);
   });
 }
+
+test('a report frame is confirmed, and never reaches the election', async () => {
+  const frames: ReportFrame[] = [];
+  const { alice, bob } = await both({ onReportFrame: (frame) => frames.push(frame) });
+  const body = new Uint8Array(MAX_REPORT_BYTES).fill(7);
+  assert.equal(await alice.transport.sendReport(bob.endpoint, body), true);
+  assert.equal(await alice.transport.sendReport(bob.endpoint, new Uint8Array(MAX_REPORT_BYTES + 1)), false);
+  assert.deepEqual([frames, alice.events, bob.events], [[{ from: 'alice', body }], [], []]);
+  await waitFor(() => [alice, bob].every(({ transport }) => transport.counters().connections.open === 0), {
+    describe: 'no connection',
+  });
+});
+
+test('a report frame fails without the key, or without a listener', async () => {
+  const frames: ReportFrame[] = [];
+  const alice = await start('alice', ALICE_IP, { keys: [newKey()] });
+  assert.equal(await alice.transport.sendReport({ ip: BOB_IP, port: PORT }, new Uint8Array(1)), false);
+  const bob = await start('bob', BOB_IP, { onReportFrame: (frame) => frames.push(frame) });
+  assert.equal(await alice.transport.sendReport(bob.endpoint, new Uint8Array(1)), false);
+  assert.deepEqual([frames, alice.events], [[], []]);
+});
 
 test("send with a segment uses this host's IP in that subnet, and the peer sees the message on that segment", async () => {
   const { alice, bob } = await both();

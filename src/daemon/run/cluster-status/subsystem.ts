@@ -1,0 +1,145 @@
+import type { Member, MemberName } from '../../../election/types.ts';
+import { STATUS_CONFIG_MAP } from '../../../kube/permissions.ts';
+import type { Steps } from '../../../lib/steps.ts';
+import type { Instant } from '../../../lib/time.ts';
+import { threadCpuMs } from '../../../sys/clock.ts';
+import { pollEvery } from '../../../sys/poll-every.ts';
+import { runInSlices } from '../../../sys/time-slices.ts';
+import type { ClusterSubsystem } from '../../controllers/cluster-subsystem.ts';
+import type { Context } from '../../controllers/context.ts';
+import type { Controller } from '../../controllers/controller.ts';
+import { sharedDigest } from '../../controllers/gossip/config-digest.ts';
+import type { GossipSubsystem } from '../../controllers/gossip/subsystem.ts';
+import { clusterStateOf, fingerprintOf } from '../../status/cluster/cluster-state.ts';
+import { hostReportOf } from '../../status/cluster/host-report.ts';
+import type { StatusReporter } from '../host-documents.ts';
+import type { DaemonLogger } from '../lifecycle/logger.ts';
+import { Publisher } from './publisher.ts';
+import { RebuildSchedule } from './rebuild-schedule.ts';
+import { isRequest, ReportCollector, type ReportLink, ReportSender } from './report-exchange.ts';
+
+/** How long a new allocator waits for the reports, so that its first document does not call every host's health unknown. */
+const MAX_REPORT_WAIT_MS = 5_000;
+const NO_MEMBERS: ReadonlyMap<MemberName, Member> = new Map();
+
+type StatusContext = Context & { readonly logger: DaemonLogger };
+
+type Sources = {
+  readonly cluster: ClusterSubsystem;
+  readonly gossip: GossipSubsystem;
+  readonly statusReporter: Pick<StatusReporter, 'status'>;
+};
+
+/** Publishes the status ConfigMap while this host is the allocator, and otherwise reports to the allocator. Nothing waits for it. */
+export class ClusterStatusSubsystem implements Controller {
+  readonly #context: StatusContext;
+  readonly #sources: Sources;
+  readonly #collector: ReportCollector;
+  readonly #sender: ReportSender;
+  readonly #publisher: Publisher;
+  #schedule = new RebuildSchedule();
+  #allocatorSince: Instant | undefined;
+  #seenLogLines = 0;
+  #isBuilding = false;
+  #stopTicks: (() => void) | undefined;
+
+  constructor(context: StatusContext, sources: Sources) {
+    this.#context = context;
+    this.#sources = sources;
+    const { config, changes, logger, now } = context;
+    const { client } = sources.cluster;
+    const link: ReportLink = {
+      self: config.host.name,
+      members: () => context.election()?.swim.members() ?? NO_MEMBERS,
+      send: async (to, body) => (await sources.gossip.gossip()?.sendReport(to, body)) === true,
+      now,
+      random: Math.random,
+    };
+    this.#collector = new ReportCollector(link, () => this.#schedule.noteEvent());
+    this.#sender = new ReportSender(link);
+    this.#publisher = new Publisher({
+      name: `${config.kubernetes.leaseNamespace}/${STATUS_CONFIG_MAP}`,
+      write: (entries) => client.publishStatus(entries),
+      isApiHealthy: () =>
+        client.isAllocator() && client.reachable && client.status().allocator.error === undefined,
+      logger,
+      now,
+      wallNow: Date.now,
+    });
+    changes.on('host-report', (frame) => {
+      if (!isRequest(frame)) return this.#collector.receive(frame);
+      if (!this.#sender.isWanted) this.#schedule = new RebuildSchedule();
+      this.#sender.request(frame.from);
+    });
+    changes.onAny(['config', 'config-map', 'own-meta', 'routed-vips'], () => this.#schedule.noteEvent());
+    changes.onAny(['members', 'claims'], () => this.apply());
+  }
+
+  start(): void {
+    this.#stopTicks = pollEvery(1, () => this.#tick());
+  }
+
+  quiesce(): void {
+    this.#stopTicks?.();
+    this.#stopTicks = undefined;
+  }
+
+  /** Notes a change of Services, Nodes, members or owners. Only the allocator's document has those. */
+  apply(): void {
+    if (this.#allocatorSince !== undefined) this.#schedule.noteEvent();
+  }
+
+  #tick(): void {
+    const { logger, now } = this.#context;
+    const isAllocator = this.#sources.cluster.client.mayAllocate();
+    if (isAllocator !== (this.#allocatorSince !== undefined)) {
+      this.#allocatorSince = isAllocator ? now() : undefined;
+      this.#schedule = new RebuildSchedule();
+      for (const each of [this.#collector, this.#sender, this.#publisher]) each.clear();
+    }
+    // Most problems, and every change of a BGP session, come with a log line.
+    if (logger.lineCount() !== this.#seenLogLines) this.#schedule.noteEvent();
+    this.#seenLogLines = logger.lineCount();
+    if (isAllocator) this.#collector.tick();
+    if (!this.#isBuilding && this.#needsStatus() && this.#schedule.takeDue(now())) void this.#rebuild();
+    else this.#flush();
+  }
+
+  #needsStatus(): boolean {
+    if (this.#allocatorSince === undefined) return this.#sender.isWanted;
+    return this.#collector.isComplete || this.#context.now() - this.#allocatorSince >= MAX_REPORT_WAIT_MS;
+  }
+
+  #flush(): void {
+    if (this.#stopTicks === undefined) return;
+    void (this.#allocatorSince === undefined ? this.#sender.tick() : this.#publisher.tick());
+  }
+
+  async #rebuild(): Promise<void> {
+    this.#isBuilding = true;
+    const schedule = this.#schedule;
+    const startCpuMs = threadCpuMs();
+    const hasChanged = await runInSlices(this.#build(this.#allocatorSince));
+    // This includes the work of the event loop in between, so a busy host builds less often.
+    schedule.finished(threadCpuMs() - startCpuMs, hasChanged);
+    this.#isBuilding = false;
+    this.#flush();
+  }
+
+  /** Passes the current state to the publisher, or the current report to the sender. Returns whether it has changed. */
+  *#build(allocatorSince: Instant | undefined): Steps<boolean> {
+    const status = yield* this.#sources.statusReporter.status();
+    yield;
+    const report = hostReportOf(status);
+    if (allocatorSince === undefined) return this.#sender.offer(report);
+    const nodes = this.#sources.cluster.nodes();
+    const state = yield* clusterStateOf({
+      status,
+      configDigest: status.election === undefined ? sharedDigest(this.#context.currentConfig()) : '',
+      nodes: nodes && new Set(nodes.keys()),
+      reports: (yield* this.#collector.reports()).set(status.host.name, report),
+    });
+    const fingerprint = yield* fingerprintOf(state);
+    return allocatorSince === this.#allocatorSince && this.#publisher.offer(state, fingerprint);
+  }
+}

@@ -1,0 +1,179 @@
+/** Builds the cluster's state from the allocator's status document and the hosts' reports. */
+
+import { memoize } from '../../../lib/memoize.ts';
+import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
+import { REFUSED, REFUSES_KEY } from '../../messages/gossip-messages.ts';
+import type { MemberStatus, StatusDocument } from '../../types.ts';
+import { PageContent } from '../page-document.ts';
+import { CLUSTER_CODES, downFirst, type HostReport, MEMBER_CODES } from './host-report.ts';
+import { publicProblem, publicText, withoutDurations } from './public-text.ts';
+import type { ClusterHost, ClusterState, ClusterVip, RejectedConfig } from './types.ts';
+
+/** How long after its start a host may not have found all members yet. */
+export const DISCOVERY_MS = 10_000;
+
+/** How many characters to redact before yielding to the event loop: about 3 ms. A VIP's other fields cost as much as `ROW_LENGTH`. */
+const MAX_STEP_LENGTH = 25_000;
+const ROW_LENGTH = 50;
+
+export type ClusterSources = {
+  readonly status: StatusDocument;
+  /** The digest of this host's shared settings. */
+  readonly configDigest: string;
+  /** The names of the Nodes; undefined if lbd may not list them. */
+  readonly nodes: ReadonlySet<string> | undefined;
+  /** The current reports by host name, including this host's. */
+  readonly reports: ReadonlyMap<string, HostReport>;
+};
+
+type Member = Pick<
+  MemberStatus,
+  'name' | 'node' | 'version' | 'configDigest' | 'configMap' | 'drained' | 'isStopping'
+> &
+  Pick<ClusterHost, 'state'>;
+
+export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
+  const { status, nodes } = sources;
+  const members = membersOf(sources);
+  const reports = members.flatMap(({ name, state }) => {
+    const report = state === 'alive' ? sources.reports.get(name) : undefined;
+    return report === undefined ? [] : { name, ...report };
+  });
+  const reportOf = new Map(reports.map((report) => [report.name, report]));
+  const seenProblems = Map.groupBy(
+    status.problems.filter(({ code }) => MEMBER_CODES.has(code)),
+    ({ subjects }) => subjects?.host,
+  );
+  const hosts = yield* mapInSteps(members, (member): ClusterHost => {
+    const { name, node, state, drained, isStopping, version, configDigest, configMap } = member;
+    const report = reportOf.get(name);
+    const seen = state === 'unknown' ? [] : (seenProblems.get(name) ?? []);
+    const problems = [...(report?.problems ?? []), ...seen.map(publicProblem)];
+    const hasError = problems.some(({ severity }) => severity === 'error');
+    return {
+      name,
+      ...(nodes?.has(node) !== false && { node }),
+      state,
+      ...(drained && isStopping !== true && { drained }),
+      version,
+      configDigest,
+      ...(configMap !== undefined && { configMapRevision: configMap }),
+      health: report === undefined ? 'unknown' : hasError ? 'error' : problems.length > 0 ? 'warning' : 'ok',
+      problems,
+    };
+  });
+  const claimed = new Set(members.map(({ node }) => node));
+  const otherNodes = [...(nodes ?? [])].filter((node) => !claimed.has(node)).sort();
+  const [nodesWithoutLbd, unknownNodes] = knowsAllHosts(status) ? [otherNodes, []] : [[], otherNodes];
+  const sumOf = (list: keyof HostReport['omitted']) =>
+    reports.reduce((sum, { omitted }) => sum + omitted[list], 0);
+  yield;
+  return {
+    allocator: status.host.name,
+    problems: status.problems.filter(({ code }) => CLUSTER_CODES.has(code)).map(publicProblem),
+    hosts: [
+      ...hosts,
+      ...unknownNodes.map(
+        (node): ClusterHost => ({ name: node, node, state: 'unknown', health: 'unknown', problems: [] }),
+      ),
+    ],
+    nodesWithoutLbd,
+    rejectedConfigs: yield* rejectedConfigsOf(reports),
+    pools: status.pools.map(({ name, addresses, families = [] }) => ({
+      name,
+      addresses,
+      families: families.map(({ family, size, used, free }) => ({ family, size, used, free })),
+    })),
+    bgpSessions: downFirst(
+      (yield* mapInSteps(reports, ({ name, bgpSessions }) =>
+        bgpSessions.map((session) => ({ host: name, ...session })),
+      )).flat(),
+    ),
+    vips: yield* vipsOf(status),
+    omitted: { hostProblems: sumOf('problems'), bgpSessions: sumOf('bgpSessions') },
+  };
+}
+
+/** Returns a text that is equal for two states unless something happened. */
+export function* fingerprintOf(state: ClusterState): Steps<string> {
+  const parts: string[] = [];
+  for (const value of Object.values(state)) {
+    const entries: readonly unknown[] = Array.isArray(value) ? value : [value];
+    yield* eachInSteps(entries, (entry) => parts.push(withoutDurations(JSON.stringify(entry))));
+    parts.push('\n');
+  }
+  return parts.join();
+}
+
+function membersOf({ status, configDigest }: ClusterSources): readonly Member[] {
+  const { election, host, lbd, config, problems } = status;
+  if (election === undefined) {
+    const drained = problems.some(({ code }) => code === 'drained');
+    const revision = config.configMap?.revision;
+    const own = { name: host.name, node: host.nodeName, version: lbd.version, configDigest, drained };
+    return [{ ...own, state: 'alive', ...(revision !== undefined && { configMap: revision }) }];
+  }
+  // To an isolated host, all others seem dead. So does a host with another gossip key.
+  const isIsolated = election.segments.every(({ isolated }) => isolated) && election.segments.length > 0;
+  return election.members.map((member) => {
+    const isDown = member.state === 'dead' || member.state === 'suspect';
+    const mayBeAlive = isIsolated || member.silence === REFUSED || member.silence === REFUSES_KEY;
+    return isDown && mayBeAlive ? { ...member, state: 'unknown' } : member;
+  });
+}
+
+/** Whether gossip would have found an lbd on any Node. Not so while this host is isolated, or another host has a different key. */
+function knowsAllHosts({ election, host }: StatusDocument): boolean {
+  if (election === undefined || host.uptimeMs < DISCOVERY_MS) return false;
+  const { segments, refusedBy = [], refusedLately = [] } = election;
+  const hasUnknownHost = [...refusedBy, ...refusedLately].some(({ member }) => member === undefined);
+  return !hasUnknownHost && !segments.some(({ isolated }) => isolated);
+}
+
+/** Merges equal rejections, because all hosts usually reject a ConfigMap for the same reasons. */
+function* rejectedConfigsOf(
+  reports: readonly (HostReport & { readonly name: string })[],
+): Steps<readonly RejectedConfig[]> {
+  const merged = new Map<string, RejectedConfig & { readonly hosts: string[] }>();
+  yield* eachInSteps(reports, ({ name, rejectedConfigs }) => {
+    for (const rejected of rejectedConfigs) {
+      const key = JSON.stringify(rejected);
+      const entry = merged.get(key) ?? { hosts: [], ...rejected };
+      entry.hosts.push(name);
+      merged.set(key, entry);
+    }
+  });
+  return [...merged.values()];
+}
+
+/** The status page's rows, in which the VIPs that need attention come first. */
+function* vipsOf(status: StatusDocument): Steps<readonly ClusterVip[]> {
+  yield;
+  const page = new PageContent(status, { latest: () => [] });
+  yield;
+  const layer2Vips = new Set(status.election?.owners.map(({ ip }) => ip));
+  for (const { ip, kind } of status.addresses) if (kind === 'local') layer2Vips.add(ip);
+  // Thousands of VIPs may have the same reason.
+  const publicReason = memoize(1, publicText);
+  const vips: ClusterVip[] = [];
+  let stepLength = 0;
+  for (const { ip, services, moreServices, state, isVirtual, owner, heir, reason } of page.allAddresses()) {
+    stepLength += ROW_LENGTH + (reason?.length ?? 0);
+    if (stepLength > MAX_STEP_LENGTH) {
+      stepLength = 0;
+      yield;
+    }
+    if (ip === undefined) continue;
+    vips.push({
+      ip,
+      services,
+      ...(moreServices !== undefined && { moreServices }),
+      mode: isVirtual ? 'routed' : layer2Vips.has(ip) ? 'layer2' : 'unknown',
+      state,
+      ...(owner !== undefined && { owner }),
+      ...(heir !== undefined && { standby: heir }),
+      ...(reason !== undefined && { reason: publicReason(reason) }),
+    });
+  }
+  return vips;
+}

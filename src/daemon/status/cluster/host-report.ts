@@ -1,0 +1,172 @@
+/** What only a host knows about itself, and sends to the allocator: its problems, rejected configuration and BGP sessions. */
+
+import * as z from 'zod/mini';
+import { MAX_REPORT_BYTES } from '../../../election/wire/report-frame.ts';
+import { ipSchema } from '../../../lib/state-schemas.ts';
+import type { ProblemCode } from '../../messages/problem-codes.ts';
+import type { BgpPeerStatus, Problem, StatusDocument } from '../../types.ts';
+import { MAX_TEXT_LENGTH, publicConfigText, publicProblem, publicText } from './public-text.ts';
+import type { ClusterBgpSession, ClusterProblem, RejectedConfig } from './types.ts';
+
+export type HostReport = {
+  readonly problems: readonly ClusterProblem[];
+  readonly rejectedConfigs: readonly Omit<RejectedConfig, 'hosts'>[];
+  readonly bgpSessions: readonly Omit<ClusterBgpSession, 'host'>[];
+  /** How many entries did not fit the report. */
+  readonly omitted: { readonly problems: number; readonly bgpSessions: number };
+};
+
+export const MAX_REPORT_ITEMS = 64;
+export const MAX_CONFIG_ERRORS = 10;
+
+/** Problems of another member, which every host sees. The document lists the allocator's, under the member that they are about. */
+export const MEMBER_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
+  'member-dead',
+  'member-suspected',
+  'member-silent',
+  'config-differs',
+]);
+/** Problems of Services, VIPs and pools, which every host sees. The document lists the allocator's, once. */
+export const CLUSTER_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
+  'address-unowned',
+  'address-silent',
+  'address-moving',
+  'address-without-subnet',
+  'check-fails-everywhere',
+  'not-advertised',
+  'service-refused',
+  'service-unserved',
+  'pool-skips',
+  'pool-full',
+  'status-unwritten',
+  'status-overwritten',
+]);
+const REJECTION_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
+  'reload-refused',
+  'config-map-refused',
+  'config-map-rolled-back',
+]);
+
+/** Builds this host's report. It has no secrets, and at most `MAX_REPORT_BYTES` when encoded. */
+export function hostReportOf(status: StatusDocument): HostReport {
+  // `rejectedConfigs` has all errors of a rejected configuration, so one is enough among the problems.
+  const problems = status.problems.filter(
+    ({ code }, index, all) =>
+      !MEMBER_CODES.has(code) &&
+      !CLUSTER_CODES.has(code) &&
+      (!REJECTION_CODES.has(code) || all[index - 1]?.code !== code),
+  );
+  const peers = downFirst(status.bgp?.peers ?? []);
+  for (let limit = MAX_REPORT_ITEMS; ; limit /= 2) {
+    const report = {
+      problems: problems.slice(0, limit).map(publicProblem),
+      rejectedConfigs: rejectedConfigsOf(status, Math.min(limit, MAX_CONFIG_ERRORS)),
+      bgpSessions: peers.slice(0, limit).map(sessionOf),
+      omitted: {
+        problems: Math.max(0, problems.length - limit),
+        bgpSessions: Math.max(0, peers.length - limit),
+      },
+    };
+    if (limit === 1 || encodeHostReport(report).length <= MAX_REPORT_BYTES) return report;
+  }
+}
+
+export function downFirst<Session extends { readonly state: string }>(
+  sessions: readonly Session[],
+): readonly Session[] {
+  return sessions.toSorted(
+    (one, other) => Number(one.state === 'established') - Number(other.state === 'established'),
+  );
+}
+
+function rejectedConfigsOf(
+  { config, problems }: StatusDocument,
+  maxErrors: number,
+): HostReport['rejectedConfigs'] {
+  const listed = (errors: readonly string[], unlisted = 0): readonly string[] => {
+    const more = unlisted + Math.max(0, errors.length - maxErrors);
+    return [...errors.slice(0, maxErrors).map(publicConfigText), ...(more > 0 ? [`… and ${more} more`] : [])];
+  };
+  const ofConfigMap = problems.filter(({ code }) => REJECTION_CODES.has(code) && code !== 'reload-refused');
+  const texts = ofConfigMap.flatMap(({ text, omitted }) => (omitted === undefined ? text : []));
+  const unlisted = ofConfigMap.reduce((sum, { omitted = 0 }) => sum + omitted, 0);
+  const revision = config.configMap?.refused ?? config.configMap?.rolledBack;
+  const rejected: HostReport['rejectedConfigs'] = [
+    {
+      source: 'config-map',
+      ...(revision !== undefined && { configMapRevision: revision }),
+      errors: listed(texts, unlisted),
+    },
+    { source: 'files', errors: listed(config.reloadProblems) },
+  ];
+  return rejected.filter(({ errors }) => errors.length > 0);
+}
+
+function sessionOf({
+  name,
+  address,
+  asn,
+  state,
+  told,
+  bfd,
+  reason,
+}: BgpPeerStatus): HostReport['bgpSessions'][number] {
+  return {
+    peer: publicText(name),
+    ...(address !== undefined && { address }),
+    ...(asn !== undefined && { asn }),
+    // A session that is down alternates between `idle` and `connecting`, which is not a change.
+    state: state === 'established' ? state : 'down',
+    routes: told.v4 + told.v6,
+    ...(bfd !== undefined && { bfd: bfd.state }),
+    ...(reason !== undefined && { reason: publicText(reason) }),
+  };
+}
+
+const textSchema = z.string().check(z.maxLength(MAX_TEXT_LENGTH));
+const countSchema = z.int().check(z.minimum(0));
+const listOf = <Item extends z.ZodMiniType>(item: Item) => z.array(item).check(z.maxLength(MAX_REPORT_ITEMS));
+
+/** Ignores unknown fields, so that a later version can add some. */
+const reportSchema = z.object({
+  problems: listOf(
+    z.object({
+      severity: z.enum(['error', 'warning']),
+      code: z.exactOptional(textSchema),
+      text: textSchema,
+      remedy: z.exactOptional(textSchema),
+    }),
+  ),
+  rejectedConfigs: listOf(
+    z.object({
+      source: z.enum(['config-map', 'files']),
+      configMapRevision: z.exactOptional(textSchema),
+      errors: listOf(textSchema),
+    }),
+  ),
+  bgpSessions: listOf(
+    z.object({
+      peer: textSchema,
+      address: z.exactOptional(ipSchema),
+      asn: z.exactOptional(countSchema),
+      state: z.enum(['established', 'down']),
+      routes: countSchema,
+      bfd: z.exactOptional(z.enum(['down', 'init', 'up', 'off'])),
+      reason: z.exactOptional(textSchema),
+    }),
+  ),
+  omitted: z.object({ problems: countSchema, bgpSessions: countSchema }),
+});
+
+export function encodeHostReport(report: HostReport): Uint8Array {
+  return Buffer.from(JSON.stringify(report));
+}
+
+/** Returns undefined if `body` is not a valid report. Never throws. */
+export function decodeHostReport(body: Uint8Array): HostReport | undefined {
+  try {
+    return reportSchema.parse(JSON.parse(Buffer.from(body).toString()));
+  } catch {
+    return undefined;
+  }
+}

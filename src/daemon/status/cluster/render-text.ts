@@ -1,0 +1,104 @@
+/** Renders the entry `status`: a summary for people. Each section is short, and begins with what needs attention. */
+
+import { printable } from '../../../lib/text/printable.ts';
+import { plainPaint, renderTable } from '../../../lib/text/table.ts';
+import { type ClusterHost, type ClusterProblem, type ClusterStatus, JSON_ENTRY } from './types.ts';
+
+export const MAX_SECTION_ROWS = 20;
+const MAX_NAMES = 10;
+
+export function renderClusterStatus(status: ClusterStatus): string {
+  const { allocator, updatedAt, staleAt, nodesWithoutLbd } = status;
+  const hosts = status.hosts.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
+  const sections = [
+    [printable(`Updated at ${updatedAt} by ${allocator}, the allocator. Stale after ${staleAt}.`)],
+    section(problemsOf(status), (shown) => shown.map(printable)),
+    rejectionLines(status),
+    table(['HOST', 'STATE', 'HEALTH', 'VERSION', 'CONFIG', 'CONFIGMAP'], hosts, (host) => [
+      host.name,
+      host.drained ? `${host.state}, drained` : host.state,
+      host.health,
+      host.version,
+      host.configDigest?.slice(0, 8),
+      host.configMapRevision,
+    ]),
+    nodesWithoutLbd.length === 0 ? [] : [printable(`Nodes without lbd: ${namesOf(nodesWithoutLbd)}`)],
+    table(
+      ['POOL', 'FAMILY', 'USED', 'FREE'],
+      status.pools.flatMap(({ name, families }) => families.map((counts) => ({ name, ...counts }))),
+      ({ name, family, used, free }) => [name, family, String(used), free],
+    ),
+    table(['BGP PEER', 'HOST', 'STATE', 'ROUTES', 'REASON'], status.bgpSessions, (session) => [
+      session.peer,
+      session.host,
+      session.state,
+      String(session.routes),
+      session.reason ?? '',
+    ]),
+    table(['VIP', 'SERVICE', 'STATE', 'OWNER', 'STANDBY', 'REASON'], status.vips, (vip) => [
+      vip.ip,
+      `${vip.services[0]}${vip.services.length > 1 ? ` +${vip.services.length - 1 + (vip.moreServices ?? 0)}` : ''}`,
+      vip.state,
+      vip.mode === 'routed' ? '(routed)' : vip.owner,
+      vip.standby,
+      vip.reason ?? '',
+    ]),
+  ];
+  return sections.flatMap((lines) => (lines.length === 0 ? [] : `${lines.join('\n')}\n`)).join('\n');
+}
+
+/** The line that ends the text if the JSON document is incomplete. */
+export function renderOmitted(omitted: NonNullable<ClusterStatus['omitted']>): string {
+  const counts = Object.entries(omitted).map(([list, count]) => `${count} ${list}`);
+  return `\nTruncated: ${JSON_ENTRY} omits ${counts.join(', ')}. Run lbctl on a host to see them.\n`;
+}
+
+function urgencyOf({ state, health }: ClusterHost): number {
+  if (state === 'dead' || state === 'suspect') return 3;
+  return health === 'error' ? 2 : Number(health !== 'ok');
+}
+
+function problemsOf({ problems, hosts }: ClusterStatus): readonly string[] {
+  const all = [
+    ...hosts.flatMap((host) => host.problems.map((problem) => ({ problem, prefix: `${host.name}: ` }))),
+    ...problems.map((problem) => ({ problem, prefix: '' })),
+  ];
+  const linesOf = (severity: ClusterProblem['severity']) =>
+    all.flatMap(({ problem, prefix }) =>
+      problem.severity === severity ? `${severity}: ${prefix}${problem.text}` : [],
+    );
+  return [...linesOf('error'), ...linesOf('warning')];
+}
+
+function rejectionLines({ rejectedConfigs }: ClusterStatus): readonly string[] {
+  const lines = rejectedConfigs.flatMap(
+    ({ hosts, source, configMapRevision = 'without lbd.toml', errors }) => [
+      `Rejected configuration on ${namesOf(hosts)} (${source === 'files' ? 'files' : `ConfigMap revision ${configMapRevision}`}):`,
+      ...errors.map((error) => `  ${error}`),
+    ],
+  );
+  return section(lines, (shown) => shown.map(printable));
+}
+
+function namesOf(names: readonly string[]): string {
+  const more = names.length - MAX_NAMES;
+  return `${names.slice(0, MAX_NAMES).join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+}
+
+function table<Item>(
+  header: readonly string[],
+  items: readonly Item[],
+  cellsOf: (item: Item) => readonly (string | undefined)[],
+): readonly string[] {
+  const rowOf = (item: Item) => cellsOf(item).map((cell) => cell ?? '-');
+  return section(items, (shown) => renderTable(header, shown.map(rowOf), plainPaint));
+}
+
+function section<Item>(
+  items: readonly Item[],
+  render: (shown: readonly Item[]) => readonly string[],
+): readonly string[] {
+  if (items.length === 0) return [];
+  const more = items.length - MAX_SECTION_ROWS;
+  return [...render(items.slice(0, MAX_SECTION_ROWS)), ...(more > 0 ? [`… and ${more} more`] : [])];
+}

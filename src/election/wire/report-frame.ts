@@ -1,0 +1,32 @@
+/**
+ * The frame of a host report: version, kind, sender's name, then a body that gossip does not read. It travels on a TCP connection of
+ * its own and never reaches the election. A version that does not know the kind closes that connection, and nothing else happens.
+ */
+
+import { ByteWriter } from '../../lib/bytes.ts';
+import type { MemberName } from '../types.ts';
+import { CODEC_VERSION } from './codec.ts';
+import { FieldReader, writeName } from './codec-fields.ts';
+
+/** Far above the codes of the election's messages, which count up from 0. */
+const REPORT_KIND = 0x80;
+export const MAX_REPORT_BYTES = 32 * 1_024;
+
+export type ReportFrame = { readonly from: MemberName; readonly body: Uint8Array };
+
+export function encodeReportFrame({ from, body }: ReportFrame): Uint8Array {
+  const out = new ByteWriter(128 + body.length);
+  out.u8(CODEC_VERSION).u8(REPORT_KIND);
+  writeName(out, from);
+  out.bytes(body);
+  return out.finish();
+}
+
+/** Returns undefined for any other message, and for a malformed frame. Never throws. */
+export function decodeReportFrame(bytes: Uint8Array): ReportFrame | undefined {
+  if (bytes[0] !== CODEC_VERSION || bytes[1] !== REPORT_KIND) return undefined;
+  const reader = new FieldReader(bytes.subarray(2));
+  const from = reader.name('name of the sender');
+  if (reader.malformed !== undefined || reader.remaining > MAX_REPORT_BYTES) return undefined;
+  return { from, body: reader.bytes(reader.remaining) };
+}

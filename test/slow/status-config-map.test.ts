@@ -1,0 +1,167 @@
+import assert from 'node:assert/strict';
+import { describe, test } from 'node:test';
+import { HEARTBEAT_MS } from '../../src/daemon/run/cluster-status/publisher.ts';
+import { LBD_RULES } from '../support/apiserver/types.ts';
+import { Cluster } from '../support/cluster.ts';
+import { hostIn, published, readPublished, STATUS_PATH } from '../support/cluster-status.ts';
+import type { LabHost } from '../support/lab/lab-host.ts';
+import { FIRST_RELEASE, NO_RELEASED, OLDER_RELEASES, RELEASED, releasedBinary } from '../support/released.ts';
+import { POOL, SKIP } from '../support/scenario.ts';
+import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
+
+const ALONE = `[[pool]]\nname = "default"\naddresses = ${JSON.stringify(POOL)}\n`;
+/** The lab's host `api` has no BGP speaker. */
+const bgpToml = (peer: LabHost) => `[bgp]\nasn = 64512\n[[bgp.peer]]\naddress = "${peer.ip}"\nasn = 64513\n`;
+
+function isAllocator(cluster: Cluster, host: LabHost): Promise<unknown> {
+  return cluster
+    .lbd(host)
+    .waitForStatus(({ kubernetes }) => kubernetes.allocator.self, { describe: `${host.name} to allocate` });
+}
+
+describe('the status ConfigMap', { skip: SKIP, concurrency: true }, () => {
+  test('a lone host with older roles gets one hint, publishes once they are applied, and repairs the ConfigMap', async (context) => {
+    const cluster = await Cluster.start({ hosts: 1 });
+    context.after(() => cluster.close());
+    const { lab } = cluster;
+    for (const name of ['h1', 'other']) await lab.api.expect('POST', '/api/v1/nodes', { metadata: { name } });
+    const rules = LBD_RULES.filter(({ resourceNames }) => !resourceNames?.includes('lbd-status'));
+    await lab.apiServer.createUser('older', { rules });
+    const kubeconfig = await lab.apiServer.kubeconfig('older');
+    const lbd = await cluster.startLbd(lab.host('h1'), { toml: ALONE, kubeconfig });
+    const { ip } = await cluster.serve({ name: 'web' });
+    await lbd.waitForLog('kube.status-map.forbidden');
+    const denials = async () =>
+      (await lab.apiServer.stats()).recent.filter(({ name }) => name === 'lbd-status').length;
+    await waitFor(async () => (await denials()) >= 5, { describe: 'further attempts', everyMs: 500 });
+    assert.deepEqual((await lbd.status()).problems, []);
+    const logged = lbd.logs.filter((line) => JSON.stringify(line).includes('lbd-status'));
+    assert.deepEqual(
+      logged.map(({ level }) => level),
+      ['info'],
+    );
+
+    await lab.apiServer.createUser('older', { rules: LBD_RULES });
+    const { hosts, nodesWithoutLbd, vips, updatedAt } = await published(lab, () => {});
+    assert.deepEqual(
+      hosts.map(({ name, state, health }) => `${name} ${state} ${health}`),
+      ['h1 alive ok', 'other unknown unknown'],
+    );
+    assert.deepEqual([nodesWithoutLbd, vips.map((vip) => [vip.ip, vip.owner])], [[], [[ip, 'h1']]]);
+
+    await lab.apiServer.resetStats();
+    await lab.api.expect('DELETE', STATUS_PATH);
+    const repaired = await published(lab, () => {}, HEARTBEAT_MS + TIMEOUT_MS);
+    assert.ok(
+      Date.parse(repaired.updatedAt) - Date.parse(updatedAt) >= HEARTBEAT_MS - 1_000,
+      'no write before the heartbeat',
+    );
+  });
+
+  test('writes that hang change nothing else', async (context) => {
+    const cluster = await Cluster.start({ hosts: 1 });
+    context.after(() => cluster.close());
+    const { lab } = cluster;
+    await lab.apiServer.fault('hang', { users: ['lbd'], resources: ['configmaps'], verbs: ['patch'] });
+    const lbd = await cluster.startLbd(lab.host('h1'), { toml: ALONE });
+    await cluster.serve({ name: 'first' });
+    await lbd.waitForLog('kube.status-map.failed');
+    await cluster.serve({ name: 'second' });
+    assert.deepEqual((await lbd.status()).problems, []);
+    assert.deepEqual(
+      lbd.logs.flatMap(({ event }) => (event?.startsWith('kube.') ? event : [])),
+      ['kube.allocator.acquired', 'kube.status-map.failed'],
+    );
+    await lab.apiServer.fault('clear');
+    await published(lab, ({ vips }) => assert.equal(vips.length, 2));
+  });
+
+  test('released hosts appear with what gossip knows, get no report frame, and let the document go stale', {
+    skip: NO_RELEASED,
+  }, async (context) => {
+    const releases = [RELEASED, OLDER_RELEASES['4329bb10'], OLDER_RELEASES.f07af1c8, FIRST_RELEASE].map(
+      (commit) => releasedBinary(commit),
+    );
+    const cluster = await Cluster.start({ hosts: 2 + releases.length });
+    context.after(() => cluster.close());
+    const { lab } = cluster;
+    const [first, second, ...older] = cluster.hosts;
+    assert.ok(first && second && older[0]);
+    await cluster.startLbd(first);
+    await isAllocator(cluster, first);
+    const withBgp = { toml: `${bgpToml(lab.host('api'))}${cluster.toml(second)}` };
+    await cluster.startLbd(second, withBgp);
+    // They log the end of each connection whose message they do not know.
+    const debug = (host: LabHost) => `[log]\nlevel = "debug"\n${cluster.toml(host)}`;
+    await Promise.all(
+      older.map((host, index) =>
+        cluster.startLbd(host, { binary: releases[index] ?? '', toml: debug(host) }),
+      ),
+    );
+    await cluster.joined();
+    const status = await published(lab, ({ hosts, bgpSessions }) => {
+      assert.deepEqual(
+        hosts
+          .map(({ state, version, health }) => `${state} ${version?.slice(0, 3)} ${health === 'unknown'}`)
+          .slice(2),
+        ['alive 0.2 true', 'alive 0.2 true', 'alive 0.1 true', 'alive 0.1 true'],
+      );
+      assert.deepEqual(
+        bgpSessions.map(({ host, address, state }) => [host, address, state]),
+        [[second.name, lab.host('api').ip, 'down']],
+      );
+    });
+    assert.equal(new Set(status.hosts.map(({ configDigest }) => configDigest?.slice(0, 8))).size, 1);
+
+    // A host that has reported is downgraded.
+    await cluster.lbd(second).stop();
+    await cluster.startLbd(second, {
+      binary: releasedBinary(OLDER_RELEASES['4329bb10']),
+      toml: debug(second),
+    });
+    const last = await published(lab, (each) => {
+      const { state, version, health } = hostIn(each, second) ?? {};
+      assert.deepEqual(
+        [state, version?.slice(0, 3), health, each.bgpSessions],
+        ['alive', '0.2', 'unknown', []],
+      );
+    });
+
+    await cluster.lbd(first).stop();
+    const holder = async () => (await cluster.lbd(second).status()).kubernetes.allocator.holder;
+    await waitFor(async () => ![undefined, first.name].includes(await holder()), {
+      describe: 'a released allocator',
+      everyMs: 500,
+    });
+    await cluster.startLbd(first);
+    await cluster.joined();
+    await cluster.serve({ name: 'web' });
+    const stale = await readPublished(lab);
+    assert.deepEqual([stale?.allocator, stale?.vips], [last.allocator, []]);
+    for (const host of [second, ...older]) {
+      const lbd = cluster.lbd(host);
+      assert.deepEqual(
+        lbd.logs.filter((line) => /kind 128|malformed/.test(JSON.stringify(line))),
+        [],
+      );
+    }
+  });
+
+  test('the next allocator continues, with the report of a host that cannot reach the API server', async (context) => {
+    const cluster = await Cluster.start({ hosts: 3 });
+    context.after(() => cluster.close());
+    const { lab } = cluster;
+    const [first, second, blind] = cluster.hosts;
+    assert.ok(first && second && blind);
+    await blind.ipBatch([`route add unreachable ${lab.host('api').ip}/32`]);
+    await cluster.startLbd(first);
+    await isAllocator(cluster, first);
+    await Promise.all([cluster.startLbd(second), cluster.startLbd(blind)]);
+    await published(lab, ({ allocator }) => assert.equal(allocator, first.name));
+    await cluster.lbd(first).stop('SIGKILL');
+    await published(lab, (status) => {
+      assert.deepEqual([status.allocator, hostIn(status, first)?.state], [second.name, 'dead']);
+      assert.ok(hostIn(status, blind)?.problems.some(({ code }) => code === 'api-unreachable'));
+    });
+  });
+});

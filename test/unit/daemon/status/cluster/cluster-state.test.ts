@@ -1,0 +1,125 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { problem } from '../../../../../src/daemon/messages/problem.ts';
+import {
+  clusterStateOf,
+  DISCOVERY_MS,
+  fingerprintOf,
+} from '../../../../../src/daemon/status/cluster/cluster-state.ts';
+import { type HostReport, hostReportOf } from '../../../../../src/daemon/status/cluster/host-report.ts';
+import type { StatusDocument } from '../../../../../src/daemon/types.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
+import { electionStatus, member, owner } from '../../../cli/support/election-status.ts';
+import { ip, statusDocument } from '../../../cli/support/status-document.ts';
+
+const NODES = new Set(['edge-1', 'edge-2', 'bare']);
+const SELF = member('edge-1', { isSelf: true });
+
+function stateOf(fields: Partial<StatusDocument>, others: Readonly<Record<string, HostReport>> = {}) {
+  const status = statusDocument(fields);
+  const reports = new Map(Object.entries({ 'edge-1': hostReportOf(status), ...others }));
+  return runAllSteps(clusterStateOf({ status, configDigest: 'abcd', nodes: NODES, reports }));
+}
+
+function hostLines(fields: Partial<StatusDocument>, others?: Readonly<Record<string, HostReport>>) {
+  const { hosts, nodesWithoutLbd } = stateOf(fields, others);
+  const lines = hosts.map(({ name, node, state, health, problems }) =>
+    [name, node ?? '-', state, health, ...problems.map(({ code }) => code)].join(' '),
+  );
+  return [...lines, ...nodesWithoutLbd.map((node) => `no lbd on ${node}`)];
+}
+
+test('a host without a report has an unknown health, and what gossip knows of it', () => {
+  const election = electionStatus({ members: [SELF, member('edge-2'), member('edge-3', { state: 'dead' })] });
+  const problems = [
+    problem('config-differs', 'edge-2 has a different configuration', { host: 'edge-2' }),
+    problem('member-dead', 'edge-3 is dead', { host: 'edge-3' }),
+  ];
+  assert.deepEqual(hostLines({ election, problems }, { 'edge-3': hostReportOf(statusDocument()) }), [
+    'edge-1 edge-1 alive ok',
+    'edge-2 edge-2 alive unknown config-differs',
+    'edge-3 - dead unknown member-dead',
+    'no lbd on bare',
+  ]);
+});
+
+test('a Node is unknown, and not without lbd, if gossip might have missed its lbd', () => {
+  const segments = electionStatus().segments.map((segment) => ({ ...segment, isolated: true }));
+  const cases: readonly Partial<StatusDocument>[] = [
+    {},
+    { election: electionStatus(), host: { ...statusDocument().host, uptimeMs: DISCOVERY_MS - 1 } },
+    { election: electionStatus({ segments }) },
+    { election: electionStatus({ refusedLately: [{ why: 'key', from: '192.0.2.9' }] }) },
+  ];
+  for (const fields of cases)
+    assert.deepEqual(
+      hostLines(fields).filter((line) => line.includes('bare')),
+      ['bare bare unknown unknown'],
+    );
+});
+
+test('a member that only seems dead is unknown', () => {
+  const segments = electionStatus().segments.map((segment) => ({ ...segment, isolated: true }));
+  for (const election of [
+    electionStatus({ segments, members: [SELF, member('edge-2', { state: 'dead' })] }),
+    electionStatus({ members: [SELF, member('edge-2', { state: 'dead', silence: 'refuses-key' })] }),
+  ])
+    assert.equal(hostLines({ election })[1], 'edge-2 edge-2 unknown unknown');
+});
+
+test('hosts that reject a configuration for the same reasons share an entry', () => {
+  const config = { ...statusDocument().config, reloadProblems: ['/etc/lbd.toml:1: expected a key'] };
+  const { rejectedConfigs } = stateOf(
+    { config, election: electionStatus() },
+    { 'edge-3': hostReportOf(statusDocument({ config })) },
+  );
+  assert.deepEqual(rejectedConfigs, [
+    { hosts: ['edge-1', 'edge-3'], source: 'files', errors: config.reloadProblems },
+  ]);
+});
+
+test('ages, counters and durations in messages are not a change, but a new owner is', () => {
+  const fingerprint = (ms: number, name = 'edge-2') =>
+    runAllSteps(
+      fingerprintOf(
+        stateOf({
+          host: { ...statusDocument().host, uptimeMs: DISCOVERY_MS + ms },
+          election: electionStatus({
+            members: [SELF, member('edge-2', { sinceMs: ms, rttMs: ms, incarnation: ms })],
+            owners: [owner('192.0.2.9', { owner: name, sinceMs: ms, epoch: ms })],
+          }),
+          services: [
+            {
+              name: 'a/b',
+              addresses: [ip('192.0.2.9')],
+              state: 'allocated',
+              reason: `lbd probes again in ${ms / 10} s`,
+            },
+          ],
+          problems: [problem('host-paused', `this host was paused for ${ms} ms`, { host: 'edge-1' })],
+        }),
+      ),
+    );
+  assert.equal(fingerprint(1), fingerprint(2_000));
+  assert.notEqual(fingerprint(1), fingerprint(1, 'edge-3'));
+});
+
+test('long reasons, which tenants can cause, make the steps shorter', () => {
+  const stepsWith = (reason: string) => {
+    const services = Array.from({ length: 1_000 }, (_, index) => ({
+      name: `a/${index}`,
+      addresses: [ip(`10.0.${index >> 8}.${index & 255}`)],
+      state: 'announced' as const,
+      reason,
+    }));
+    return [
+      ...clusterStateOf({
+        status: statusDocument({ services }),
+        configDigest: '',
+        nodes: NODES,
+        reports: new Map(),
+      }),
+    ].length;
+  };
+  assert.ok(stepsWith('word '.repeat(200)) >= stepsWith('word') + 10);
+});
