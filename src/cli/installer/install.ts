@@ -175,5 +175,7 @@ async function remove(io: CliIo): Promise<NodeRecord> {
   if (!hasSystemd()) return { state: 'removed' };
   const { isOtherLbd, output } = await runOnHost({ args: ['remove'], release: 'install.sh' });
   printLines(output, io);
-  return { state: isOtherLbd ? 'kept' : 'removed', reason: output.replaceAll('\n', ' ') || undefined };
+  if (isOtherLbd) return { state: 'kept', reason: output };
+  // Of the script's output, the Job's log needs only the files that were left.
+  return { state: 'removed', reason: /^kept the user.*/ms.exec(output)?.[0].replaceAll('\n', ' ') };
 }
