@@ -27,7 +27,7 @@ import { type NodeRecord, updateRecord, writeRecord } from './node-records.ts';
 import { LBD_NAMESPACE } from './permissions.ts';
 import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
 import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-state.ts';
-import { type Baseline, baselineOf, rolloutObstacles } from './rollout-gate.ts';
+import { type Baseline, baselineOf, rolloutBlockers } from './rollout-gate.ts';
 import { dropInText, existingSecretOf, requiredSetting } from './settings.ts';
 
 const TOKEN_LIFETIME_MS = 720 * 3_600_000;
@@ -167,8 +167,8 @@ async function hostStatus(): Promise<StatusDocument> {
 
 async function requireHealth(baseline: Baseline): Promise<void> {
   const { reasons } = await fetchReadiness(HOST_SOCKET);
-  const obstacles = [...reasons, ...rolloutObstacles(await hostStatus(), baseline)];
-  if (obstacles.length > 0) throw new LbdError('installer.unhealthy', `not healthy: ${obstacles.join('; ')}`);
+  const blockers = [...reasons, ...rolloutBlockers(await hostStatus(), baseline)];
+  if (blockers.length > 0) throw new LbdError('installer.unhealthy', `not healthy: ${blockers.join('; ')}`);
 }
 
 async function remove(io: CliIo): Promise<NodeRecord> {

@@ -15,7 +15,7 @@ export function baselineOf(status: StatusDocument | undefined): Baseline {
 }
 
 /** Returns why the rollout must wait at this host, besides the reasons of `/readyz`. */
-export function rolloutObstacles(status: StatusDocument, before: Baseline): readonly string[] {
+export function rolloutBlockers(status: StatusDocument, before: Baseline): readonly string[] {
   const { reachable, error, allocator } = status.kubernetes;
   if (!reachable) return [`lbd cannot reach the API server${error === undefined ? '' : `: ${error}`}`];
   const peers = livePeersOf(status);
@@ -30,13 +30,13 @@ export function rolloutObstacles(status: StatusDocument, before: Baseline): read
     ({ name, state }) => state !== 'established' && before.bgpPeers.includes(name),
   );
   return [
-    ...configMapObstacles(status),
+    ...configMapBlockers(status),
     ...(gossipProblem ? [`${gossipProblem}: check the gossip key and port`] : []),
     ...lostSessions.map(({ name }) => `the BGP session with ${name} is no longer established`),
   ];
 }
 
-function configMapObstacles({ config, problems }: StatusDocument): readonly string[] {
+function configMapBlockers({ config, problems }: StatusDocument): readonly string[] {
   const { revision, refused, rolledBack } = config.configMap ?? {};
   if (revision !== undefined && refused === undefined && rolledBack === undefined) return [];
   const causes = problems.filter(({ code }) => code?.startsWith('config-map-')).map(({ text }) => text);

@@ -50,9 +50,11 @@ export function runUninstallJob(io: CliIo): Promise<void> {
 /** Throws if a host could not be cleaned. Running it again finishes the job. */
 export async function uninstallRelease(job: UninstallJob, polling = HOST_POLLING): Promise<void> {
   const { api, print } = job;
-  const doubt = await doubtAboutHook(job);
-  if (doubt !== undefined)
-    return print(`nothing was changed: ${doubt}. To uninstall without Helm, set the value uninstall to true`);
+  const refusal = await whyNotHelm(job);
+  if (refusal !== undefined)
+    return print(
+      `nothing was changed: ${refusal}. To uninstall without Helm, set the value uninstall to true`,
+    );
   const members = await publishedHosts(api);
   const records = await cleanHosts(job, polling);
   const remaining = new Set([
@@ -71,8 +73,8 @@ export async function uninstallRelease(job: UninstallJob, polling = HOST_POLLING
   );
 }
 
-/** `helm template` renders hooks like other objects, so this Job also runs when somebody applies its output. */
-async function doubtAboutHook({ api, namespace, hookName }: UninstallJob): Promise<string | undefined> {
+/** `helm template` renders hooks like other objects, so this Job also runs when a user applies its output. */
+async function whyNotHelm({ api, namespace, hookName }: UninstallJob): Promise<string | undefined> {
   if (hookName === undefined) return undefined;
   const job = await api.get({ kind: 'Job', namespace, name: hookName });
   const writers = fullListOf(recordOf(job?.['metadata'])['managedFields']).map(recordOf);
@@ -91,10 +93,11 @@ async function publishedHosts(api: PodApi): Promise<readonly string[]> {
   } catch {
     return [];
   }
+  // An entry without a version is only a Node that may run lbd.
   return hosts
     .map(recordOf)
-    .flatMap(({ name, node, state }) =>
-      state === 'left' || state === 'unknown' ? [] : String(node ?? name),
+    .flatMap(({ name, node, state, version }) =>
+      state === 'left' || version === undefined ? [] : String(node ?? name),
     );
 }
 

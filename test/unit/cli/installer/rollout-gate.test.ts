@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { baselineOf, rolloutObstacles } from '../../../../src/cli/installer/rollout-gate.ts';
+import { baselineOf, rolloutBlockers } from '../../../../src/cli/installer/rollout-gate.ts';
 import type { BgpPeerStatus, MemberStatus, StatusDocument } from '../../../../src/daemon/types.ts';
 import { electionStatus, member } from '../support/election-status.ts';
 import { statusDocument } from '../support/status-document.ts';
@@ -35,32 +35,32 @@ function statusOf(host: Host = {}): StatusDocument {
   });
 }
 
-const obstacles = (before: Host | undefined, after: Host) =>
-  rolloutObstacles(statusOf(after), baselineOf(before && statusOf(before))).join('\n');
+const blockers = (before: Host | undefined, after: Host) =>
+  rolloutBlockers(statusOf(after), baselineOf(before && statusOf(before))).join('\n');
 
 test('a host that works as before lets the rollout go on, even with old faults', () => {
-  assert.equal(obstacles({}, {}), '');
-  assert.equal(obstacles(undefined, { allocator: 'peer' }), '');
+  assert.equal(blockers({}, {}), '');
+  assert.equal(blockers(undefined, { allocator: 'peer' }), '');
   const faults: Host = { peer: 'dead', sessions: { tor: 'idle' } };
-  assert.equal(obstacles(faults, faults), '');
-  assert.equal(obstacles({ sessions: { removed: 'established' } }, {}), '');
+  assert.equal(blockers(faults, faults), '');
+  assert.equal(blockers({ sessions: { removed: 'established' } }, {}), '');
 });
 
 test('a host that has lost its peers, a BGP session or the API server stops the rollout', () => {
-  assert.match(obstacles({}, { peer: 'dead' }), /lost contact with all other hosts/);
-  assert.match(obstacles({ sessions: { tor: 'established' } }, { sessions: { tor: 'idle' } }), /with tor/);
-  assert.match(obstacles({}, { reachable: false }), /cannot reach the API server/);
+  assert.match(blockers({}, { peer: 'dead' }), /lost contact with all other hosts/);
+  assert.match(blockers({ sessions: { tor: 'established' } }, { sessions: { tor: 'idle' } }), /with tor/);
+  assert.match(blockers({}, { reachable: false }), /cannot reach the API server/);
 });
 
 test('a new host is not healthy without gossip to the allocator', () => {
   assert.match(
-    obstacles(undefined, { peer: 'dead', allocator: 'peer' }),
+    blockers(undefined, { peer: 'dead', allocator: 'peer' }),
     /no gossip with the allocator, peer/,
   );
 });
 
 test('a rejected or missing ConfigMap stops the rollout, with its cause', () => {
   const problems = [{ severity: 'error', code: 'config-map-refused', text: 'pools overlap' }] as const;
-  assert.equal(obstacles({}, { configMap: { revision: 'a', refused: 'b' }, problems }), 'pools overlap');
-  assert.match(obstacles(undefined, { configMap: {} }), /has not applied its ConfigMap/);
+  assert.equal(blockers({}, { configMap: { revision: 'a', refused: 'b' }, problems }), 'pools overlap');
+  assert.match(blockers(undefined, { configMap: {} }), /has not applied its ConfigMap/);
 });

@@ -43,8 +43,8 @@ test('Helm uninstalls the hosts first, then the cluster', async () => {
   api.objects.set(
     STATUS,
     statusWith([
-      { node: 'a', state: 'alive' },
-      { node: 'gone', state: 'left' },
+      { node: 'a', state: 'alive', version: '0.3.0' },
+      { node: 'gone', state: 'left', version: '0.3.0' },
       { node: 'unselected', state: 'unknown' },
     ]),
   );
@@ -91,7 +91,7 @@ test("a host that is not the chart's keeps the objects, whether it runs or not",
   const packaged = release({ a: 'removed', b: 'kept' });
   assert.match(await packaged.run(), /b: kept\nkept .* because lbd remains on b\./);
   const dead = release();
-  dead.api.objects.set(STATUS, statusWith([{ name: 'edge', state: 'dead' }]));
+  dead.api.objects.set(STATUS, statusWith([{ name: 'edge', state: 'dead', version: '0.2.0' }]));
   assert.match(await dead.run(), /b: removed\nkept .* because lbd remains on edge\./);
   const released = release();
   const refusal = new LbdError('cli.still-running', '', { fields: { holder: 'old' } });
