@@ -12,7 +12,7 @@
 #   make binary                build/lbd and build/lbctl, the single executable
 #   make deb                   the Debian package, build/lbd_<version>_<architecture>.deb
 #   make apt-repo [KEY=file]   a signed repository with it for apt, build/apt
-#   make release KEY=file      all packages of a version, signed, with repositories for apt and dnf: build/release.
+#   make release KEY=file      all packages, the image and the chart, signed, with repositories for apt and dnf: build/release.
 #                              RELEASES=https://… is the place of the releases, for the documentation in the packages
 #   make docs                  write the reference pages that are generated from the source
 #   make format                write what `make check` would ask for

@@ -2,7 +2,8 @@
  * Makes all that a release page needs: `node scripts/release.ts --key FILE [--output DIRECTORY] [--trial]`, from a tree whose
  * CHANGELOG.md gives the version its date. Prints the directory, by default build/release:
  *
- *   0.2.0/       each package for each processor, the list of what is in them (CycloneDX), and SHA256SUMS with its signature
+ *   0.2.0/       each package for each processor, the list of what is in them (CycloneDX), the Helm chart with its image, and
+ *                SHA256SUMS with its signature
  *   apt/ dnf/    signed repositories with the packages of all versions that are there
  *   lbd.gpg      the public signing key
  *   FINGERPRINT  its fingerprint. It also goes to standard error, for the release announcement, where users compare it
@@ -83,6 +84,7 @@ async function main(): Promise<void> {
   await Promise.all(packed);
   const platforms = ARCHITECTURES.flatMap((architecture) => ['--architecture', architecture]);
   await run('build-image.ts', ...platforms, '--output', unfinished, ...(options.trial ? ['--quick'] : []));
+  await run('build-chart.ts', '--output', unfinished);
   for (const stamp of globSync('.*.stamp', { cwd: unfinished })) rmSync(join(unfinished, stamp));
   const product = builtProduct({ architecture: process.arch });
   writeFileSync(join(unfinished, `lbd-${version}.cdx.json`), softwareList(ROOT, product));

@@ -6,7 +6,7 @@ import { globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { librariesOf, PT_LOAD, segmentsOf } from '../../scripts/packages/elf.ts';
-import { treeVersion } from '../../scripts/version.ts';
+import { semanticVersion, treeVersion } from '../../scripts/version.ts';
 import { MIN_GLIBC } from '../../src/sys/native-image.ts';
 import { scratchDirectory, skipWithout } from '../package/support/built.ts';
 import { manualCommands } from '../package/support/manual.ts';
@@ -49,8 +49,14 @@ describe('make release', { skip: SKIP || skipWithout(...TOOLS) }, () => {
   });
   after(scratch.remove);
 
-  test('makes every package for both architectures, and repositories for apt and dnf with them', () => {
-    const files = globSync('*', { cwd: join(release, version) }).map((name) => name.replaceAll(version, 'V'));
+  test('makes every package for both architectures, the image, the chart, and repositories for apt and dnf', () => {
+    const names = globSync('*', { cwd: join(release, version) }).sort();
+    const summed = readFileSync(inVersion('SHA256SUMS'), 'utf8').match(/(?<= {2}).+/g);
+    assert.deepEqual(
+      summed,
+      names.filter((name) => !name.startsWith('SHA256SUMS')),
+    );
+    const files = names.map((name) => name.replace(version, 'V').replace(semanticVersion(version), 'V'));
     assert.deepEqual(files.sort(), [
       'COMMIT',
       'SHA256SUMS',
@@ -58,10 +64,12 @@ describe('make release', { skip: SKIP || skipWithout(...TOOLS) }, () => {
       'lbd-V-1.aarch64.rpm',
       'lbd-V-1.x86_64.rpm',
       'lbd-V-arm64.raw',
+      'lbd-V-image.tar',
       'lbd-V-linux-amd64.tar.gz',
       'lbd-V-linux-arm64.tar.gz',
       'lbd-V-x86-64.raw',
       'lbd-V.cdx.json',
+      'lbd-V.tgz',
       'lbd_V_amd64.deb',
       'lbd_V_arm64.deb',
     ]);
