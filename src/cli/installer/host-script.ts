@@ -26,6 +26,16 @@ export type HostCommand = {
 /** `isOtherLbd`: the script changed nothing, because the host has an lbd that the installer did not put there. */
 export type HostOutcome = { readonly isOtherLbd: boolean; readonly output: string };
 
+/** An earlier pod's removal may finish after this container has started. Only a new container gets the directory back. */
+export class StaleMountError extends LbdError {
+  constructor() {
+    super(
+      'installer.host',
+      `${STATE_DIRECTORY} was deleted on the host, so this container restarts to mount it again`,
+    );
+  }
+}
+
 export function hasSystemd(): boolean {
   return existsSync(join(HOST_ROOT, 'run/systemd/system'));
 }
@@ -38,7 +48,8 @@ export function hasRelease(): boolean {
 
 /** Throws if the script fails. */
 export async function runOnHost(command: HostCommand): Promise<HostOutcome> {
-  const script = await stage(command).catch((cause: unknown) => {
+  const script = await stage(command).catch((cause: NodeJS.ErrnoException) => {
+    if (cause.syscall === 'mkdtemp' && cause.code === 'ENOENT') throw new StaleMountError();
     throw new LbdError('installer.host', `cannot write to ${STATE_DIRECTORY}: ${errorText(cause)}`);
   });
   const { promise, resolve, reject } = Promise.withResolvers<HostOutcome>();

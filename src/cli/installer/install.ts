@@ -22,7 +22,7 @@ import { asStatusDocument, fetchConfig, fetchReadiness, fetchStatus } from '../c
 import { printable } from '../render/text.ts';
 import { endpointServer, givenServer, serverIn } from './api-server.ts';
 import { chooseKeys } from './gossip-key.ts';
-import { hasRelease, hasSystemd, runOnHost, STATE_DIRECTORY } from './host-script.ts';
+import { hasRelease, hasSystemd, runOnHost, STATE_DIRECTORY, StaleMountError } from './host-script.ts';
 import { type NodeRecord, updateRecord, writeRecord } from './node-records.ts';
 import { LBD_NAMESPACE } from './permissions.ts';
 import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
@@ -85,7 +85,7 @@ async function retry<T>(io: CliIo, maxDelayMs: number, work: () => Promise<T>): 
     try {
       return await work();
     } catch (error) {
-      if (!(error instanceof LbdError)) throw error;
+      if (!(error instanceof LbdError) || error instanceof StaleMountError) throw error;
       const text = error.message;
       if (text !== lastText) printLines(text, io);
       lastText = text;
