@@ -11,7 +11,7 @@
 import type { Labels, LabelsByName } from '../lib/label-selector.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import { labelsByName } from './label-copy.ts';
-import { EXCLUDE_LABEL } from './objects.ts';
+import { isExcludedBy } from './objects.ts';
 import type { Node, RememberedNode } from './types.ts';
 
 /** How long a recreated Node keeps its former labels in lbd. An operator has this long to restore labels that kubelet does not set. */
@@ -92,7 +92,7 @@ export class NodeMemory {
     return Array.from(names ?? [], (name) => ({
       name,
       state: this.#recreated.has(name) ? 'recreated' : this.#deleted.has(name) ? 'deleted' : 'unlisted',
-      isExcluded: Object.hasOwn(this.#labels?.get(name) ?? {}, EXCLUDE_LABEL),
+      isExcluded: isExcludedBy(this.#labels?.get(name) ?? {}),
       networkUnavailable: this.#networkUnavailable.has(name),
     }));
   }

@@ -82,6 +82,8 @@ const MANAGED_BY_LABEL = 'endpointslice.kubernetes.io/managed-by';
 const SLICE_CONTROLLER = 'endpointslice-controller.k8s.io';
 /** The label that takes a Node out of load balancing (kubernetes.io/docs/reference/labels-annotations-taints). */
 export const EXCLUDE_LABEL = 'node.kubernetes.io/exclude-from-external-load-balancers';
+/** The texts that Go's `strconv.ParseBool()` reads as false. */
+const FALSE_VALUES: ReadonlySet<unknown> = new Set(['false', 'False', 'FALSE', 'f', 'F', '0']);
 const CALICO_ANNOTATIONS = ['projectcalico.org/IPv4Address', 'projectcalico.org/IPv6Address'] as const;
 const OUT_OF_SERVICE_TAINT = 'node.kubernetes.io/out-of-service';
 
@@ -386,6 +388,14 @@ function endpointOf(record: RawRecord): Endpoint {
   };
 }
 
+/**
+ * Whether the labels exclude a Node from load balancing. As in Kubernetes' service controller, any value but false does, including
+ * kubeadm's empty one. Tools such as kured can only change a label's value, and cannot remove it.
+ */
+export function isExcludedBy(labels: Readonly<Record<string, unknown>>): boolean {
+  return Object.hasOwn(labels, EXCLUDE_LABEL) && !FALSE_VALUES.has(labels[EXCLUDE_LABEL]);
+}
+
 /** Parses a Node. Its addresses are filtered by type before they are truncated, so that irrelevant ones cannot displace needed ones. */
 export function nodeItem(raw: unknown): Item<Node> | undefined {
   const object = recordOf(raw);
@@ -409,7 +419,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
     value: {
       name: identity.name as NodeName,
       ...(labels === undefined ? {} : { labels }),
-      isExcluded: Object.hasOwn(recordOf(recordOf(object['metadata'])['labels']), EXCLUDE_LABEL),
+      isExcluded: isExcludedBy(recordOf(recordOf(object['metadata'])['labels'])),
       ...(hasCalico ? { hasCalico } : {}),
       ...(calicoIps.length === 0 ? {} : { calicoIps }),
       internalIps: addressesOf(status['addresses'], 'InternalIP'),

@@ -183,7 +183,7 @@ export type Endpoint = {
 export type Node = {
   readonly name: NodeName;
   readonly labels?: Labels;
-  /** The Node has the label `node.kubernetes.io/exclude-from-external-load-balancers`. */
+  /** The Node has the label `node.kubernetes.io/exclude-from-external-load-balancers`, and its value is not false. */
   readonly isExcluded: boolean;
   /** The Node has Calico's address annotation, so Calico runs on it. */
   readonly hasCalico?: true;

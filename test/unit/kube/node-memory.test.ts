@@ -39,6 +39,15 @@ test('a deleted Node keeps the exclusion label', () => {
   ]);
 });
 
+test('the exclusion label excludes a listed or remembered Node unless its value is false', () => {
+  const values = { '': true, true: true, no: true, fAlse: true, false: false, False: false, 0: false };
+  for (const [value, isExcluded] of Object.entries(values)) {
+    const labels = { [EXCLUDE_LABEL]: value };
+    assert.equal(nodeItem({ metadata: { name: 'n1', labels } })?.value?.isExcluded, isExcluded, value);
+    assert.equal(withDeleted(labels).remembered()[0]?.isExcluded, isExcluded, value);
+  }
+});
+
 test('a recreated Node keeps the labels that it lacks for a while, and its own ones count at once', () => {
   const memory = withDeleted();
   const recreated = { n1: { rack: '8' } };
