@@ -10,6 +10,15 @@
 #   00-installer.toml, gossip.keys   for install
 #   kubeconfig                       for install, if the host needs a new one
 #   release/                         the image's /release, if the host has another version. For remove, only install.sh
+#
+# These files in /var/lib/lbd-installer let a run continue where an interrupted one stopped:
+#
+#   method           tarball or sysext
+#   files.sha256     identifies the installed version. Absent while its files are being replaced
+#   lbd.toml         the default /etc/lbd.toml of that version
+#   started          the installer has enabled and started lbd
+#   restart          files have changed since lbd started
+#   enabled-sysext   the installer has enabled systemd-sysext
 set -eu
 umask 022
 stage=$(cd "$(dirname "$0")" && pwd)
@@ -40,9 +49,16 @@ is_same() {
     [ -e "$2" ] && [ "$(sha256sum <"$1")" = "$(sha256sum <"$2")" ]
 }
 
+is_new() {
+    [ -e "$stage/$1" ] && ! is_same "$stage/$1" "$2"
+}
+
+has_default_config() {
+    [ ! -L /etc/lbd.toml ] && [ -e "$state/lbd.toml" ] && is_same "$state/lbd.toml" /etc/lbd.toml
+}
+
 # Replaces the file $2 with the staged file $1, with the group $3 and the mode $4. A change requires a restart.
-put() {
-    [ -e "$stage/$1" ] && ! is_same "$stage/$1" "$2" || return 0
+replace() {
     touch "$state/restart"
     mkdir -p "${2%/*}"
     install -o 0 -g "$3" -m "$4" "$stage/$1" "$2.tmp"
@@ -51,10 +67,14 @@ put() {
     echo "wrote $2"
 }
 
+put() {
+    ! is_new "$1" "$2" || replace "$@"
+}
+
 # --- the release -----------------------------------------------------------------------------------------------------
 
 put_tarball() {
-    # Small systems lack this library. A copy that a package installs later comes first in ld.so.conf.
+    # Small systems lack this library.
     if LD_TRACE_LOADED_OBJECTS=1 "$release/root/usr/bin/lbd" 2>&1 | grep -q 'libatomic.*not found'; then
         install -D -m 644 "$release/lib/libatomic.so.1" $library
         echo "${library%/*}" >$library_conf
@@ -62,13 +82,17 @@ put_tarball() {
     fi
     # Its output is advice for a manual setup. An upgrade restarts lbd.
     "$release/install.sh" >/dev/null
+    rm -f "$state/restart"
+    sync --file-system /usr/bin/lbd
 }
 
 put_sysext() {
     version=$(systemctl --version | sed -n '1s/^systemd \([0-9]*\).*/\1/p')
     [ "$version" -ge 252 ] || die "/usr is read-only, and lbd's sysext image needs systemd 252, but this host has $version"
     [ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" != 1 ] || die "/usr is read-only, and lbd's sysext image does not work while SELinux is enforcing"
-    put release/lbd.raw $extension 0 644
+    # Otherwise the image starts lbd at once, before the configuration is checked.
+    [ -e "$state/started" ] || systemctl --quiet mask --now lbd
+    replace release/lbd.raw $extension 0 644
     # Before version 257, systemd may not load the image's units at boot.
     mkdir -p "${extension_conf%/*}"
     printf '[Service]\nExecStartPost=systemctl daemon-reload\n' >$extension_conf
@@ -76,31 +100,49 @@ put_sysext() {
         touch "$state/enabled-sysext"
         systemctl --quiet enable systemd-sysext
     fi
-    systemd-sysext refresh
+    SYSTEMD_LOG_LEVEL=warning systemd-sysext refresh
     systemd-sysusers lbd.conf
     systemd-tmpfiles --create lbd.conf
-    [ -e /etc/lbd.toml ] || cp /usr/share/lbd/lbd.toml /etc/lbd.toml
+    if [ ! -e /etc/lbd.toml ] || has_default_config; then install -m 644 /usr/share/lbd/lbd.toml /etc/lbd.toml; fi
     systemctl daemon-reload
-    systemctl try-restart lbd
 }
 
 put_release() {
     [ -d "$release" ] || return 0
+    rm -f "$state/files.sha256"
     "put_$(cat "$state/method")"
-    cp "$release/files.sha256" "$state/files.sha256"
-    rm -rf "$release" "$state/restart"
+    cp /usr/share/lbd/lbd.toml "$release/files.sha256" "$state"
+    rm -rf "$release"
     echo "installed $(lbd version)"
 }
 
-# Runs the new version's check with the new drop-in, which only a private mount namespace sees.
+# --- the configuration -----------------------------------------------------------------------------------------------
+
+# Calls $1 with the arguments of replace() for each file of the configuration. $2 is a prefix for the paths.
+each_file() {
+    "$1" "${drop_in##*/}" "${2-}$drop_in" 0 644
+    "$1" kubeconfig "${2-}/etc/lbd/kubeconfig" lbd 640
+    "$1" gossip.keys "${2-}/etc/lbd/gossip.keys" lbd 640
+}
+
+print_if_new() {
+    ! is_new "$1" "$2" || echo "$2"
+}
+
+copy_staged() {
+    [ ! -e "$stage/$1" ] || install -o 0 -g "$3" -m "$4" "$stage/$1" "$2"
+}
+
+# Runs the new version's check with the new files, which only a private mount namespace sees.
 check_configuration() {
     program=/usr/bin/lbd
     [ ! -d "$release" ] || program=$release/root/usr/bin/lbd
-    mkdir -p /etc/lbd.d
-    cp -a /etc/lbd.d "$stage/lbd.d"
-    install -m 644 "$stage/${drop_in##*/}" "$stage/lbd.d"
+    mkdir -p /etc/lbd.d "$stage/etc"
+    cp -aH /etc/lbd /etc/lbd.d "$stage/etc"
+    each_file copy_staged "$stage"
     # shellcheck disable=SC2016 # the inner shell expands them
-    report=$(unshare --mount sh -c 'mount --bind "$1" /etc/lbd.d && exec "$2" check' sh "$stage/lbd.d" "$program" 2>&1) ||
+    script='for each in /etc/lbd /etc/lbd.d; do mount --bind "$1$each" $each || exit; done; exec "$2" check'
+    report=$(LD_LIBRARY_PATH=$release/lib unshare --mount sh -c "$script" sh "$stage" "$program" 2>&1) ||
         die "$report
 \"lbd check\" found errors, so lbd was not started or upgraded"
 }
@@ -109,31 +151,33 @@ install_lbd() {
     # Recorded once, because any /usr is read-only while an extension is merged.
     [ -e "$state/method" ] || { [ -w /usr/bin ] && echo tarball || echo sysext; } >"$state/method"
     [ "${1-}" != --restart ] || touch "$state/restart"
-    if [ ! -e /usr/bin/lbd ]; then
-        rm -f "$state/started"
-        # First, because the sysext image starts lbd as soon as /etc/lbd.toml exists.
-        put "${drop_in##*/}" $drop_in 0 644
+    [ -e /usr/bin/lbd ] || rm -f "$state/started"
+    if [ ! -e "$state/started" ]; then
+        # The check needs lbd's user and /etc/lbd.toml.
         put_release
-    fi
-    put kubeconfig /etc/lbd/kubeconfig lbd 640
-    put gossip.keys /etc/lbd/gossip.keys lbd 640
-    if [ -e "$state/started" ] && [ ! -e "$state/restart" ] && [ ! -d "$release" ] && is_same "$stage/${drop_in##*/}" $drop_in; then
+    elif [ ! -e "$state/restart" ] && [ ! -d "$release" ] && [ -z "$(each_file print_if_new)" ]; then
         return 0
     fi
     check_configuration
-    put "${drop_in##*/}" $drop_in 0 644
+    each_file put
     put_release
-    # An lbd that an administrator has stopped stays stopped.
-    [ ! -e "$state/restart" ] || systemctl try-restart lbd
-    [ -e "$state/started" ] || systemctl --quiet enable --now lbd
-    touch "$state/started"
+    if [ ! -e "$state/started" ]; then
+        systemctl --quiet unmask --no-reload lbd
+        systemctl --quiet enable lbd
+        # An interrupted run may have started lbd with other files.
+        systemctl restart lbd
+        touch "$state/started"
+    elif [ -e "$state/restart" ]; then
+        # An lbd that an administrator has stopped stays stopped.
+        systemctl try-restart lbd
+    fi
     rm -f "$state/restart"
 }
 
 # --- removal ---------------------------------------------------------------------------------------------------------
 
 remove_tarball() {
-    [ ! -e /usr/share/lbd/installer/files.sha256 ] || "$release/install.sh" --uninstall
+    [ ! -e /usr/share/lbd/installer/files.sha256 ] || "$release/install.sh" --uninstall >/dev/null
     [ -e $library_conf ] || return 0
     rm -rf "${library%/*}" $library_conf
     ldconfig
@@ -143,23 +187,31 @@ remove_sysext() {
     if [ -e /usr/bin/lbd ]; then
         # The image restarts an lbd that is only stopped.
         systemctl --quiet mask --now lbd
-        lbd cleanup --sysctls
+        lbd cleanup --sysctls >/dev/null
         systemctl stop lbd.slice
         /usr/share/lbd/keep-firewalld-service.sh
     fi
     rm -f $extension $extension_conf /etc/systemd/system/multi-user.target.wants/lbd.service
-    rmdir "${extension_conf%/*}" 2>/dev/null || true
-    [ ! -e /usr/bin/lbd ] || systemd-sysext refresh
-    [ ! -e "$state/enabled-sysext" ] || systemctl --quiet disable systemd-sysext
+    rmdir "${extension%/*}" "${extension_conf%/*}" 2>/dev/null || true
+    [ ! -e /usr/bin/lbd ] || SYSTEMD_LOG_LEVEL=warning systemd-sysext refresh
+    # Extensions that were added since then need it, too.
+    if [ -e "$state/enabled-sysext" ] && [ -z "$(systemd-sysext --no-legend list 2>/dev/null)" ]; then
+        systemctl --quiet disable systemd-sysext
+    fi
     systemctl --quiet unmask lbd
+}
+
+delete() {
+    rm -f "$2" "$2.tmp"
 }
 
 remove_lbd() {
     [ -e "$state/method" ] || return 0
     "remove_$(cat "$state/method")"
-    rm -rf $drop_in /etc/lbd/kubeconfig /etc/lbd/gossip.keys /var/lib/lbd
-    # The default /etc/lbd.toml sets no key.
-    others=$(grep -ls '^[^#]*=' /etc/lbd.toml; find /etc/lbd/ /etc/lbd.d/ ! -type d 2>/dev/null) || true
+    each_file delete
+    rm -rf /var/lib/lbd /run/lbd /etc/lbd.toml.new
+    ! has_default_config || rm /etc/lbd.toml
+    others=$(find /etc/lbd.toml /etc/lbd/ /etc/lbd.d/ ! -type d 2>/dev/null) || true
     if [ -z "$others" ]; then
         "$release/install.sh" --purge
     else
