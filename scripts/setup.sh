@@ -75,7 +75,7 @@ LIST
 }
 
 # Packages for `make test-all` and benchmarks: emulated machines, the real cluster, Debian's checks of the package, shells for its
-# completions, further routing daemons, a browser, and programs that benchmarks compare lbd with.
+# completions, further routing daemons, a browser, skopeo, and programs that benchmarks compare lbd with.
 missing_heavy_packages() {
   missing_test_packages
   missing_release_packages
@@ -108,6 +108,7 @@ keepalived keepalived
 haproxy haproxy
 etcd-server etcd
 chromium chromium
+skopeo skopeo
 LIST
 }
 
@@ -148,8 +149,8 @@ install_test_packages() {
   fi
 }
 
-# DHCP servers and firewalls bring services, which would act on this machine's own network before they could be turned off. So their
-# packages are only unpacked. The first argument is the directory in which tests find them.
+# DHCP servers, firewalls, containerd and the image registry bring services, which would act on this machine before they could be turned
+# off. So their packages are only unpacked. The first argument is the directory in which tests find them.
 unpack_packages() {
   local directory=$1 each
   shift
@@ -158,7 +159,8 @@ unpack_packages() {
   mkdir -p "$directory/packages/partial"
   apt-get -qq -o DPkg::Lock::Timeout=300 update || true
   for each in "$@"; do
-    apt-get -qq install -y --download-only --no-install-recommends -o Dir::Cache::archives="$PWD/$directory/packages" "$each" >&2 ||
+    # Without --reinstall, apt skips a package that is installed already, as the CNI plugins are with skopeo.
+    apt-get -qq install -y --reinstall --download-only --no-install-recommends -o Dir::Cache::archives="$PWD/$directory/packages" "$each" >&2 ||
       say "$each could not be fetched (above): tests that need it are skipped"
   done
   for each in "$directory"/packages/*.deb; do [[ ! -e $each ]] || dpkg -x "$each" "$directory"; done
@@ -257,6 +259,7 @@ case ${1-} in
       unpack_packages .cache/dhcp isc-dhcp-server kea-dhcp4-server 8>&-
       unpack_packages .cache/firewalls firewalld ufw 8>&-
       unpack_packages .cache/cni containernetworking-plugins 8>&-
+      unpack_packages .cache/containers containerd docker-registry 8>&-
       for suite in bookworm trixie; do
         scripts/unpack-nft.sh $suite >&2 8>&- || say "nft of $suite could not be fetched (above): tests that need it are skipped"
       done

@@ -1,4 +1,4 @@
-/** The same source tree gives the same executable in any directory. */
+/** The same source tree gives the same executable in any directory, and the same image for any user. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -7,7 +7,7 @@ import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symli
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { packageDate } from '../../scripts/debian/date.ts';
-import { ranAlone, roomyDirectory } from '../package/support/built.ts';
+import { built, ranAlone, roomyDirectory, scratchDirectory, skipWithout } from '../package/support/built.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 /** The sources that the build reads, and the prebuilt parts: dependencies, Node's headers, and Node without its symbols. */
@@ -44,6 +44,17 @@ test('a build of the same tree in another directory, time zone and umask gives t
   }
   for (const file of ['build/native/lbd_sys.node', 'build/lbd.cjs', 'build/lbd'])
     assert.equal(sha256(join(tree, file)), sha256(join(ROOT, file)), `${file}, after make binary`);
+});
+
+test('the image has the same bytes in another directory, time zone and umask, and on another machine', {
+  skip: skipWithout('mksquashfs'),
+}, (context) => {
+  const scratch = scratchDirectory();
+  context.after(scratch.remove);
+  const build = (name: string, options: Parameters<typeof built>[2] = {}): string =>
+    sha256(built('build-image.ts', ['--quick', '--output', join(scratch.path, name)], options));
+  const elsewhere = { umask: 0o077, hostname: 'elsewhere', environment: { TZ: 'Pacific/Auckland' } };
+  assert.equal(build('second', elsewhere), build('first'));
 });
 
 function sha256(file: string): string {
