@@ -5,7 +5,7 @@
  */
 
 import { execFileSync } from 'node:child_process';
-import { rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { chmodSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { crossLibraries } from './packages/cross.ts';
@@ -55,7 +55,8 @@ function fill(stage: string, product: Product): void {
   rmSync(join(stage, 'etc'), { recursive: true });
   const put = (path: string, lines: readonly string[]): void => {
     makeDirectories(stage, join(path, '..'));
-    writeFileSync(join(stage, path), lines.map((line) => `${line}\n`).join(''), { mode: 0o644 });
+    writeFileSync(join(stage, path), lines.map((line) => `${line}\n`).join(''));
+    chmodSync(join(stage, path), 0o644);
   };
   put('usr/lib/extension-release.d/extension-release.lbd', [
     'ID=_any',
