@@ -128,7 +128,7 @@ uninstall_lbd() {
         rm -rf /usr/share/lbd /usr/share/doc/lbd /usr/share/licenses/lbd
         cd /usr/share
         rmdir licenses zsh/site-functions fish/vendor_completions.d fish \
-            /usr/lib/firewalld/services /usr/lib/firewalld 2>/dev/null || true
+            /usr/lib/firewalld/services /usr/lib/firewalld /usr/lib/modules-load.d 2>/dev/null || true
         cd /
         sh -c "$postun" postun 0
     elif [ "$1" != --purge ]; then
