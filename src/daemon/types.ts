@@ -212,7 +212,7 @@ export type MembersDocument = {
   readonly election: ElectionOverview;
 };
 
-/** `GET /v1/ready`: why this host does not serve all the VIPs that it should, as in `/readyz`. It is ready if the list is empty. */
+/** `GET /v1/ready`: the reasons of `/readyz`, without conflicts over a VIP. The host is ready if the list is empty. */
 export type ReadinessDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly reasons: readonly string[];

@@ -17,7 +17,7 @@ import type { Configuration } from '../configuration.ts';
 import { StatusReporter, type StatusSources } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
 import { MetricsController } from '../metrics/metrics-controller.ts';
-import { unreadyReasons } from '../metrics/readiness.ts';
+import { unhealthyReasons } from '../metrics/readiness.ts';
 import { ProblemLog } from '../problem-log.ts';
 import { StatusCache } from '../shared-status.ts';
 import { StatusPage } from '../status-page/status-page.ts';
@@ -160,7 +160,7 @@ function controlHandlersOf(
   return {
     status: () => status.now(),
     config: () => configuration.origin.listing(),
-    unreadyReasons: () => unreadyReasons(statusReporter.readiness()),
+    unreadyReasons: () => unhealthyReasons(statusReporter.readiness()),
     explain: (subject, client) => statusReporter.explain(subject, client),
     gossip: gossip.gossip,
     drain: async (command) => {

@@ -27,6 +27,12 @@ export function unreadyReasons({ hasPlan, addresses, isolatedSubnets }: Readines
   ];
 }
 
+/** Like `unreadyReasons()`, without VIPs that something else uses. Those are no fault of this host, and must not stop an upgrade. */
+export function unhealthyReasons(sources: ReadinessSources): readonly string[] {
+  const addresses = sources.addresses.filter(({ state }) => state !== 'conflict' && state !== 'foreign');
+  return unreadyReasons({ ...sources, addresses });
+}
+
 function andMore(count: number): string {
   return count === 0 ? '' : ` (and ${count} more)`;
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readyzResponse } from '../../../../../src/daemon/run/metrics/metrics-controller.ts';
-import type { ReadinessSources } from '../../../../../src/daemon/run/metrics/readiness.ts';
+import { type ReadinessSources, unhealthyReasons } from '../../../../../src/daemon/run/metrics/readiness.ts';
 import type { AddressStatus } from '../../../../../src/iface/types.ts';
 import { ip } from '../../../cli/support/status-document.ts';
 
@@ -41,4 +41,15 @@ test('GET /readyz is 503 until lbd knows which VIPs this host should have', () =
   const [status, body] = ready({ hasPlan: false });
   assert.equal(status, 503);
   assert.match(String(body), /API server to list the Services/);
+});
+
+test("a VIP that something else uses does not make the installer's pod unready, but a failed one does", () => {
+  const addresses = [
+    address('192.0.2.10', 'conflict'),
+    address('192.0.2.11', 'foreign'),
+    address('192.0.2.12', 'failed'),
+  ];
+  assert.deepEqual(unhealthyReasons({ hasPlan: true, addresses, isolatedSubnets: [] }), [
+    '192.0.2.12: failed',
+  ]);
 });
