@@ -40,7 +40,7 @@ refuse_other_lbd() {
         die 'a Debian package owns lbd on this host' 3
     elif rpm --quiet -q lbd 2>/dev/null; then
         die 'an RPM package owns lbd on this host' 3
-    elif [ ! -e "$state/method" ] && { [ -e /usr/bin/lbd ] || [ -e $extension ] || systemctl --quiet is-active lbd; }; then
+    elif [ ! -s "$state/method" ] && { [ -e /usr/bin/lbd ] || [ -e $extension ] || systemctl --quiet is-active lbd; }; then
         die 'lbd was installed on this host by hand' 3
     fi
 }
@@ -149,7 +149,7 @@ check_configuration() {
 
 install_lbd() {
     # Recorded once, because any /usr is read-only while an extension is merged.
-    [ -e "$state/method" ] || { [ -w /usr/bin ] && echo tarball || echo sysext; } >"$state/method"
+    [ -s "$state/method" ] || { [ -w /usr/bin ] && echo tarball || echo sysext; } >"$state/method"
     [ "${1-}" != --restart ] || touch "$state/restart"
     [ -e /usr/bin/lbd ] || rm -f "$state/started"
     if [ ! -e "$state/started" ]; then
@@ -206,7 +206,7 @@ delete() {
 }
 
 remove_lbd() {
-    [ -e "$state/method" ] || return 0
+    [ -s "$state/method" ] || return 0
     "remove_$(cat "$state/method")"
     each_file delete
     rm -rf /var/lib/lbd /run/lbd /etc/lbd.toml.new

@@ -8,7 +8,7 @@ import { LEASE_NAME } from '../../kube/lease.ts';
 import { type RawRecord, recordOf } from '../../kube/raw.ts';
 import { objectText } from '../../kube/resource-paths.ts';
 import { LbdError } from '../../lib/errors.ts';
-import { mayBeInstalled, readRecords } from './node-records.ts';
+import { mayBeInstalled, type NodeRecord, readRecords } from './node-records.ts';
 import { GENERATED_SECRET, INSTALLER_NAME, LBD_NAMESPACE } from './permissions.ts';
 import type { PodApi } from './pod-api.ts';
 
@@ -16,6 +16,7 @@ const ENTRY = 'gossip.keys';
 export const KEY_SECRET: ObjectName = { kind: 'Secret', namespace: LBD_NAMESPACE, name: GENERATED_SECRET };
 
 export type KeySources = {
+  readonly node: string;
   /** The user's Secret, which the installer never writes. */
   readonly existingSecret: { readonly namespace: string; readonly name: string } | undefined;
   /** The text of the host's key file, if it has one. */
@@ -39,14 +40,35 @@ export async function chooseKeys(api: PodApi, sources: KeySources): Promise<stri
   const parsed = parseKeys(text);
   if (!parsed.ok) throw failure(`${title}: ${ENTRY}: ${parsed.error}`);
   const ids = idsOf(text);
-  // The peers still have this host's keys. Each side must be able to decrypt what the other encrypts.
-  const [first = '', hostFirst] = [ids[0], hostIds[0]];
-  if (!sources.hasPeers || hostFirst === undefined || (hostIds.includes(first) && ids.includes(hostFirst)))
-    return text;
+  if (ids.join() === hostIds.join()) return text;
+  // Hosts without an installer have no record. They probably have the same keys as this host.
+  const peers = sources.hasPeers && !canGossip(ids, hostIds) ? { who: 'its peers', ids: hostIds } : undefined;
+  const conflict = (await recordedConflict(api, sources.node, ids)) ?? peers;
+  if (conflict === undefined) return text;
   throw failure(
-    `${title} has the keys ${ids.join(', ')}, which would cut this host off from its peers: they use ${hostIds.join(', ')}. ` +
-      'Change a key in three rollouts: append the new one, move it to the top, delete the old one',
+    `${title} has the keys ${ids.join(', ')}, which would cut this host off from ${conflict.who}, with ${conflict.ids.join(', ')}. ` +
+      'Change a key in three rollouts, each on all nodes that have lbd: append the new one, move it to the top, delete the old one',
   );
+}
+
+/** The record of a node with these keys. It has only their IDs. */
+export function installedRecord(keys: string): NodeRecord {
+  return { state: 'installed', reason: ['keys', ...idsOf(keys)].join(' ') };
+}
+
+/** Finds another Node whose lbd could not gossip with these keys. It counts even while it is off, or no longer selected. */
+async function recordedConflict(api: PodApi, ownNode: string, ownIds: readonly string[]) {
+  for (const [name, { state, reason = '' }] of await readRecords(api)) {
+    const ids = reason.split(' ').slice(1);
+    if (name === ownNode || state !== 'installed' || canGossip(ownIds, ids)) continue;
+    if ((await api.get({ kind: 'Node', name })) !== undefined) return { who: name, ids };
+  }
+  return undefined;
+}
+
+/** Each side must be able to decrypt what the other encrypts with its first key. True if the other side's keys are unknown. */
+function canGossip(own: readonly string[], other: readonly string[]): boolean {
+  return other[0] === undefined || (own.includes(other[0]) && other.includes(own[0] ?? ''));
 }
 
 /** Creates the Secret with the host's keys, or with a new key if lbd has never run here. The first installer wins. */
@@ -58,7 +80,8 @@ async function createSecret(api: PodApi, hostKeys: string | undefined): Promise<
     throw failure(
       `${objectText('Secret', KEY_SECRET)} does not exist, but other hosts may have a gossip key, so none is generated. ` +
         "Delete the installer pod on a host that has the key, or create the Secret from that host's file: " +
-        `kubectl -n ${LBD_NAMESPACE} create secret generic ${GENERATED_SECRET} --from-file=/etc/lbd/${ENTRY}`,
+        `kubectl -n ${LBD_NAMESPACE} create secret generic ${GENERATED_SECRET} --from-file=/etc/lbd/${ENTRY}. ` +
+        `If no host has lbd, delete the Lease ${LEASE_NAME} and the ConfigMap ${INSTALLER_NAME} in ${LBD_NAMESPACE}`,
     );
   }
   const data = { [ENTRY]: Buffer.from(hostKeys ?? `${keyText(newKey())}\n`).toString('base64') };

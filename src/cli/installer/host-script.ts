@@ -2,7 +2,7 @@
 
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { cp, mkdtemp, writeFile } from 'node:fs/promises';
+import { cp, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
@@ -11,9 +11,12 @@ import { HOST_ROOT } from './pod-state.ts';
 /** The only directory of the host that the pod can write. It has the same path in both. */
 export const STATE_DIRECTORY = '/var/lib/lbd-installer';
 const RELEASE = '/release';
-const EXIT_OTHER_LBD = 3;
-/** The limit for one run. The script goes on after that, and the next run waits for it. */
-const TIMEOUT_MS = 600_000;
+/** The exit statuses of host.sh and on-host that are no failures. */
+const OUTCOMES: Readonly<Record<number, HostOutcome['kind']>> = {
+  0: 'done',
+  3: 'other-lbd',
+  125: 'no-systemd',
+};
 
 export type HostCommand = {
   readonly args: readonly string[];
@@ -23,8 +26,8 @@ export type HostCommand = {
   readonly files?: Readonly<Record<string, string | undefined>>;
 };
 
-/** `isOtherLbd`: the script changed nothing, because the host has an lbd that the installer did not put there. */
-export type HostOutcome = { readonly isOtherLbd: boolean; readonly output: string };
+/** `other-lbd`: the host has an lbd that the installer did not put there. `no-systemd`: it cannot run the script. Neither changes it. */
+export type HostOutcome = { readonly kind: 'done' | 'other-lbd' | 'no-systemd'; readonly output: string };
 
 /** An earlier pod's removal may finish after this container has started. Only a new container gets the directory back. */
 export class StaleMountError extends LbdError {
@@ -36,8 +39,9 @@ export class StaleMountError extends LbdError {
   }
 }
 
-export function hasSystemd(): boolean {
-  return existsSync(join(HOST_ROOT, 'run/systemd/system'));
+/** True once the script has begun to install lbd, and until it has removed it. */
+export function isHostChanged(): boolean {
+  return readOrEmpty(join(STATE_DIRECTORY, 'method')) !== '';
 }
 
 /** True if the host has the version that is in the image. */
@@ -48,22 +52,22 @@ export function hasRelease(): boolean {
 
 /** Throws if the script fails. */
 export async function runOnHost(command: HostCommand): Promise<HostOutcome> {
-  const script = await stage(command).catch((cause: NodeJS.ErrnoException) => {
-    if (cause.syscall === 'mkdtemp' && cause.code === 'ENOENT') throw new StaleMountError();
-    throw new LbdError('installer.host', `cannot write to ${STATE_DIRECTORY}: ${errorText(cause)}`);
+  // Only root can enter this directory.
+  const directory = await mkdtemp(join(STATE_DIRECTORY, 'stage.')).catch((cause: NodeJS.ErrnoException) => {
+    throw cause.code === 'ENOENT' ? new StaleMountError() : writeFailure(cause);
   });
-  const { promise, resolve, reject } = Promise.withResolvers<HostOutcome>();
-  execFile('on-host', ['sh', script, ...command.args], { timeout: TIMEOUT_MS }, (error, stdout, stderr) => {
-    const output = `${stdout}${stderr}`.trim();
-    if (error === null || error.code === EXIT_OTHER_LBD) resolve({ isOtherLbd: error !== null, output });
-    else reject(new LbdError('installer.host', output || errorText(error)));
-  }).stdin?.end();
-  return promise;
+  try {
+    await stage(directory, command).catch((cause: unknown) => {
+      throw writeFailure(cause);
+    });
+    return await runScript(join(directory, 'host.sh'), command.args);
+  } finally {
+    // The script deletes the directory too, but only if it starts.
+    await rm(directory, { recursive: true, force: true });
+  }
 }
 
-/** Returns the path of the script. Only root can enter its directory. */
-async function stage({ release, files = {} }: HostCommand): Promise<string> {
-  const directory = await mkdtemp(join(STATE_DIRECTORY, 'stage.'));
+async function stage(directory: string, { release, files = {} }: HostCommand): Promise<void> {
   await cp(join(RELEASE, 'host.sh'), join(directory, 'host.sh'));
   if (release !== undefined)
     await cp(join(RELEASE, release), join(directory, 'release', release), {
@@ -72,5 +76,20 @@ async function stage({ release, files = {} }: HostCommand): Promise<string> {
     });
   for (const [name, text] of Object.entries(files))
     if (text !== undefined) await writeFile(join(directory, name), text);
-  return join(directory, 'host.sh');
+}
+
+/** Has no timeout, because a second run could only wait for the first one. */
+function runScript(script: string, args: readonly string[]): Promise<HostOutcome> {
+  const { promise, resolve, reject } = Promise.withResolvers<HostOutcome>();
+  execFile('on-host', ['sh', script, ...args], (error, stdout, stderr) => {
+    const output = `${stdout}${stderr}`.trim();
+    const kind = OUTCOMES[error === null ? 0 : Number(error.code ?? Number.NaN)];
+    if (kind === undefined) reject(new LbdError('installer.host', output || errorText(error)));
+    else resolve({ kind, output });
+  }).stdin?.end();
+  return promise;
+}
+
+function writeFailure(cause: unknown): LbdError {
+  return new LbdError('installer.host', `cannot write to ${STATE_DIRECTORY}: ${errorText(cause)}`);
 }

@@ -15,14 +15,20 @@ import { provision } from '../../kube/io/provision.ts';
 import { DEFAULT_ACCESS } from '../../kube/permissions.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { exponentialBackoffMs } from '../../lib/time.ts';
-import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
-import { replaceFile } from '../../sys/files/replace-file.ts';
 import { type CliIo, EXIT_OK } from '../cli-io.ts';
 import { asStatusDocument, fetchConfig, fetchReadiness, fetchStatus } from '../control-client.ts';
 import { printable } from '../render/text.ts';
 import { endpointServer, givenServer, serverIn } from './api-server.ts';
-import { chooseKeys } from './gossip-key.ts';
-import { hasRelease, hasSystemd, runOnHost, STATE_DIRECTORY, StaleMountError } from './host-script.ts';
+import { keepBaseline } from './baseline-file.ts';
+import { chooseKeys, installedRecord } from './gossip-key.ts';
+import {
+  type HostOutcome,
+  hasRelease,
+  isHostChanged,
+  runOnHost,
+  STATE_DIRECTORY,
+  StaleMountError,
+} from './host-script.ts';
 import { type NodeRecord, updateRecord, writeRecord } from './node-records.ts';
 import { LBD_NAMESPACE } from './permissions.ts';
 import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
@@ -34,7 +40,6 @@ const TOKEN_LIFETIME_MS = 720 * 3_600_000;
 const FIRST_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 60_000;
 const MAX_HEALTH_RETRY_MS = 5_000;
-/** Exists until the host is healthy again, so that a new pod compares with the state before the upgrade, too. */
 const BASELINE_FILE = join(STATE_DIRECTORY, 'baseline.json');
 
 export async function installOnNode(io: CliIo): Promise<void> {
@@ -111,39 +116,42 @@ async function chooseServer({ env }: CliIo): Promise<string> {
 
 /** Brings the host up to date. Returns what worked there before. */
 async function install(api: PodApi, node: string, server: string, io: CliIo): Promise<Baseline> {
-  const refusal = await refusalOfHost();
-  if (refusal !== undefined) {
-    await writeRecord(api, node, { state: 'refused', reason: refusal });
-    const remedy = "exclude this node with the chart's value nodeSelector or affinity";
-    throw new LbdError('installer.refused', `${refusal}, so the installer changes nothing: ${remedy}`);
+  const check = await runOnHost({ args: ['check'] });
+  if (!isHostChanged()) {
+    const isRefused = check.kind !== 'done';
+    await writeRecord(
+      api,
+      node,
+      isRefused ? { state: 'refused', reason: check.output } : { state: 'pending' },
+    );
   }
-  if (!existsSync(join(STATE_DIRECTORY, 'method'))) await writeRecord(api, node, { state: 'pending' });
+  requireDone(check);
   const dropIn = dropInText(io.env);
-  const baseline = baselineOf(await hostStatus().catch(() => undefined));
+  const status = await hostStatus().catch(() => undefined);
+  const baseline = await keepBaseline(BASELINE_FILE, baselineOf(status));
   const keyFile = join(HOST_ROOT, DEFAULT_KEY_FILE);
-  const keys = await chooseKeys(api, {
-    existingSecret: existingSecretOf(io.env),
-    hostKeys: existsSync(keyFile) ? keyFileText(readFileSync(keyFile)) : undefined,
-    hasPeers: baseline.hasPeers,
-  });
+  const hostKeys = existsSync(keyFile) ? keyFileText(readFileSync(keyFile)) : undefined;
+  const existingSecret = existingSecretOf(io.env);
+  const keys = await chooseKeys(api, { node, existingSecret, hostKeys, hasPeers: baseline.hasPeers });
   const kubeconfig = (await hasWorkingKubeconfig(server)) ? undefined : await newKubeconfig();
   // The ConfigMap may have changed a table that lbd reads only at startup.
   const running = await fetchConfig(HOST_SOCKET).catch(() => undefined);
-  await writeRecord(api, node, { state: 'installed' });
-  if (!existsSync(BASELINE_FILE)) await replaceFile(BASELINE_FILE, JSON.stringify(baseline), 0o600);
-  const { output } = await runOnHost({
+  await writeRecord(api, node, installedRecord(hostKeys ?? keys));
+  const outcome = await runOnHost({
     args: ['install', ...(running?.waiting.length ? ['--restart'] : [])],
     release: hasRelease() ? undefined : '.',
     files: { '00-installer.toml': dropIn, 'gossip.keys': keys, kubeconfig },
   });
-  printLines(output, io);
-  return JSON.parse(readOrEmpty(BASELINE_FILE));
+  requireDone(outcome);
+  printLines(outcome.output, io);
+  if (hostKeys !== undefined && hostKeys !== keys) await writeRecord(api, node, installedRecord(keys));
+  return baseline;
 }
 
-async function refusalOfHost(): Promise<string | undefined> {
-  if (!hasSystemd()) return 'this host does not run systemd, which lbd needs';
-  const { isOtherLbd, output } = await runOnHost({ args: ['check'] });
-  return isOtherLbd ? output : undefined;
+function requireDone({ kind, output }: HostOutcome): void {
+  if (kind === 'done') return;
+  const remedy = "exclude this node with the chart's value nodeSelector or affinity";
+  throw new LbdError('installer.refused', `${output}, so the installer changes nothing: ${remedy}`);
 }
 
 async function hasWorkingKubeconfig(server: string): Promise<boolean> {
@@ -172,10 +180,10 @@ async function requireHealth(baseline: Baseline): Promise<void> {
 }
 
 async function remove(io: CliIo): Promise<NodeRecord> {
-  if (!hasSystemd()) return { state: 'removed' };
-  const { isOtherLbd, output } = await runOnHost({ args: ['remove'], release: 'install.sh' });
+  const { kind, output } = await runOnHost({ args: ['remove'], release: 'install.sh' });
+  if (kind === 'no-systemd' && isHostChanged()) throw new LbdError('installer.host', output);
   printLines(output, io);
-  if (isOtherLbd) return { state: 'kept', reason: output };
+  if (kind === 'other-lbd') return { state: 'kept', reason: output };
   // Of the script's output, the Job's log needs only the files that were left.
   return { state: 'removed', reason: /^kept the user.*/ms.exec(output)?.[0].replaceAll('\n', ' ') };
 }

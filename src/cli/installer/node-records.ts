@@ -15,7 +15,7 @@ const MAX_RECORD_LENGTH = 300;
  * | state     | meaning                                                        |
  * | pending   | the installer has not changed the host yet                     |
  * | refused   | it cannot use the host                                         |
- * | installed | it has begun to put lbd there                                  |
+ * | installed | it has begun to put lbd there, with the gossip keys that follow |
  * | removed   | the host is clean                                              |
  * | kept      | at the uninstall, the host had an lbd that is not the chart's  |
  * | failed    | the removal failed                                             |

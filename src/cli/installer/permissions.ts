@@ -27,6 +27,7 @@ export function installerRules(keySecret?: { namespace: string; name: string }):
   return [
     rule('', 'serviceaccounts/token', ['create'], LBD_NAMESPACE, [ACCOUNT_NAME]),
     rule('', 'configmaps', ['get', ...APPLY], LBD_NAMESPACE, [INSTALLER_NAME]),
+    rule('', 'nodes', ['get']),
     rule(COORDINATION, 'leases', ['get'], LBD_NAMESPACE, [LEASE_NAME]),
     keySecret === undefined
       ? rule('', 'secrets', ['get', ...APPLY], LBD_NAMESPACE, [GENERATED_SECRET])

@@ -26,13 +26,16 @@ export function rolloutBlockers(status: StatusDocument, before: Baseline): reado
       : !self &&
         !peers.includes(holder ?? '') &&
         `lbd has no gossip with the allocator, ${holder || 'which is unknown'}`;
-  const lostSessions = (status.bgp?.peers ?? []).filter(
-    ({ name, state }) => state !== 'established' && before.bgpPeers.includes(name),
+  const sessions = status.bgp?.peers ?? [];
+  const down = sessions.filter(({ state }) => state !== 'established');
+  // A bad peer in the ConfigMap ends the sessions before the baseline is taken, so a host without any session never passes.
+  const missing = down.filter(
+    ({ name }) => down.length === sessions.length || before.bgpPeers.includes(name),
   );
   return [
     ...configMapBlockers(status),
     ...(gossipProblem ? [`${gossipProblem}: check the gossip key and port`] : []),
-    ...lostSessions.map(({ name }) => `the BGP session with ${name} is no longer established`),
+    ...missing.map(({ name }) => `the BGP session with ${name} is not established`),
   ];
 }
 

@@ -57,8 +57,9 @@ export async function uninstallRelease(job: UninstallJob, polling = HOST_POLLING
     );
   const members = await publishedHosts(api);
   const records = await cleanHosts(job, polling);
+  // A host that the installer refused gives no answer while it is off.
   const remaining = new Set([
-    ...members.filter((node) => !records.has(node)),
+    ...members.filter((node) => (records.get(node)?.state ?? 'refused') === 'refused'),
     ...records.entries().flatMap(([node, { state }]) => (state === 'kept' ? [node] : [])),
   ]);
   const cause =
@@ -104,18 +105,25 @@ async function publishedHosts(api: PodApi): Promise<readonly string[]> {
 /** Has the installer pods remove lbd, and returns their final records. Throws if lbd may be left on a Node. */
 async function cleanHosts(job: UninstallJob, polling: typeof HOST_POLLING): Promise<NodeRecords> {
   const { api, namespace, print } = job;
-  let records = await readRecords(api);
-  const nodes: string[] = [];
-  for (const [name, record] of records) {
-    if ((await api.get({ kind: 'Node', name })) !== undefined) nodes.push(name);
-    else if (mayBeInstalled(record)) print(`${name}: not cleaned, because its Node was deleted`);
-  }
-  const isBusy = () => nodes.some((node) => !isFinal(records.get(node)));
   const daemonSet: ObjectName = { kind: 'DaemonSet', namespace, name: INSTALLER_NAME };
-  const hasPods = isBusy() && (await api.patch(daemonSet, removalPatch(nodes)));
-  for (const end = performance.now() + polling.timeoutMs; hasPods && isBusy() && performance.now() < end; ) {
-    await sleep(polling.everyMs);
+  const end = performance.now() + polling.timeoutMs;
+  const seen = new Set<string>();
+  const nodes: string[] = [];
+  let records: NodeRecords;
+  let hasPods: boolean | undefined;
+  for (;;) {
     records = await readRecords(api);
+    // An installer that was starting may add its node later.
+    const added = [...records].filter(([name]) => !seen.has(name));
+    for (const [name, record] of added) {
+      seen.add(name);
+      if ((await api.get({ kind: 'Node', name })) !== undefined) nodes.push(name);
+      else if (mayBeInstalled(record)) print(`${name}: not cleaned, because its Node was deleted`);
+    }
+    const isDone = nodes.every((node) => isFinal(records.get(node)));
+    if (hasPods === undefined || added.length > 0) hasPods = await api.patch(daemonSet, removalPatch(nodes));
+    else if (isDone || !hasPods || performance.now() > end) break;
+    await sleep(polling.everyMs);
   }
   const silence = hasPods
     ? 'its installer pod did not answer'
@@ -142,9 +150,11 @@ function isFinal(record: NodeRecord | undefined): boolean {
 
 /** Replaces all installer pods at once, on exactly these nodes, even if the chart's values no longer select them. */
 function removalPatch(nodes: readonly string[]) {
-  const nodeSelectorTerms = nodes.map((node) => ({
+  const terms = nodes.map((node) => ({
     matchFields: [{ key: 'metadata.name', operator: 'In', values: [node] }],
   }));
+  // The list must not be empty. An empty term selects no node.
+  const nodeSelectorTerms = terms.length > 0 ? terms : [{}];
   const nodeAffinity = { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms } };
   const spec = {
     containers: [{ name: 'installer', args: ['installer', 'remove'] }],

@@ -19,12 +19,14 @@ rules:
   installer:
     - {"apiGroups":[""],"resources":["serviceaccounts/token"],"verbs":["create"],"resourceNames":["lbd"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","create","patch"],"resourceNames":["lbd-installer"],"namespace":"kube-system"}
+    - {"apiGroups":[""],"resources":["nodes"],"verbs":["get"]}
     - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["secrets"],"verbs":["get","create","patch"],"resourceNames":["lbd-gossip"],"namespace":"kube-system"}
     - {"apiGroups":["discovery.k8s.io"],"resources":["endpointslices"],"verbs":["get"],"resourceNames":["kubernetes"],"namespace":"default"}
   installerWithSecret:
     - {"apiGroups":[""],"resources":["serviceaccounts/token"],"verbs":["create"],"resourceNames":["lbd"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","create","patch"],"resourceNames":["lbd-installer"],"namespace":"kube-system"}
+    - {"apiGroups":[""],"resources":["nodes"],"verbs":["get"]}
     - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["secrets"],"verbs":["get"],"resourceNames":["$SECRET_NAME"],"namespace":"$SECRET_NAMESPACE"}
     - {"apiGroups":["discovery.k8s.io"],"resources":["endpointslices"],"verbs":["get"],"resourceNames":["kubernetes"],"namespace":"default"}

@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { chooseKeys } from '../../../../src/cli/installer/gossip-key.ts';
+import { chooseKeys, installedRecord } from '../../../../src/cli/installer/gossip-key.ts';
+import { writeRecord } from '../../../../src/cli/installer/node-records.ts';
 import { keyText, newKey, parseKeys } from '../../../../src/election/io/crypto/key-ring.ts';
 import { FakePodApi } from './fake-pod-api.ts';
 
 const SECRET = 'Secret kube-system/lbd-gossip';
 const LEASE = { 'Lease kube-system/lbd-allocator': {} };
-const NEW_HOST = { existingSecret: undefined, hostKeys: undefined, hasPeers: false };
+const NEW_HOST = { node: 'self', existingSecret: undefined, hostKeys: undefined, hasPeers: false };
 const [OLD = '', NEW = ''] = [newKey(), newKey()].map((key) => `${keyText(key)}\n`);
 
 const secretWith = (content: string | Buffer) => ({
@@ -66,4 +67,19 @@ test('a host with peers takes each step of a rotation, but no key that would cut
   await assert.rejects(change(OLD, NEW + OLD), /would cut this host off/);
   await assert.rejects(change(OLD + NEW, NEW), /would cut this host off/);
   assert.equal(await change(OLD, NEW, false), NEW, 'a host that missed the rotation');
+});
+
+test('no host takes keys that a recorded node could not use, even without contact to it', async () => {
+  const api = new FakePodApi({ [SECRET]: secretWith(NEW + OLD), 'Node self': {}, 'Node deselected': {} });
+  for (const node of ['self', 'deselected']) await writeRecord(api, node, installedRecord(OLD));
+  assert.doesNotMatch(
+    JSON.stringify([...api.objects].slice(1)),
+    new RegExp(OLD.slice(0, 8).replaceAll('+', '.')),
+  );
+  for (const hostKeys of [undefined, OLD + NEW])
+    await assert.rejects(chooseKeys(api, { ...NEW_HOST, hostKeys }), /cut this host off from deselected/);
+  assert.equal(await chooseKeys(api, { ...NEW_HOST, hostKeys: NEW + OLD }), NEW + OLD, 'no change');
+  await writeRecord(api, 'deselected', installedRecord(OLD + NEW));
+  await writeRecord(api, 'deleted', installedRecord(OLD));
+  assert.equal(await chooseKeys(api, NEW_HOST), NEW + OLD);
 });

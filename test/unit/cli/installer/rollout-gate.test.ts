@@ -41,14 +41,20 @@ const blockers = (before: Host | undefined, after: Host) =>
 test('a host that works as before lets the rollout go on, even with old faults', () => {
   assert.equal(blockers({}, {}), '');
   assert.equal(blockers(undefined, { allocator: 'peer' }), '');
-  const faults: Host = { peer: 'dead', sessions: { tor: 'idle' } };
+  const faults: Host = { peer: 'dead', sessions: { tor: 'idle', spine: 'established' } };
   assert.equal(blockers(faults, faults), '');
   assert.equal(blockers({ sessions: { removed: 'established' } }, {}), '');
 });
 
 test('a host that has lost its peers, a BGP session or the API server stops the rollout', () => {
   assert.match(blockers({}, { peer: 'dead' }), /lost contact with all other hosts/);
-  assert.match(blockers({ sessions: { tor: 'established' } }, { sessions: { tor: 'idle' } }), /with tor/);
+  const sessions = { tor: 'established', spine: 'established' } as const;
+  assert.match(blockers({ sessions }, { sessions: { ...sessions, tor: 'idle' } }), /with tor/);
+  assert.match(
+    blockers({ sessions: { tor: 'idle' } }, { sessions: { tor: 'idle' } }),
+    /with tor/,
+    'none is up',
+  );
   assert.match(blockers({}, { reachable: false }), /cannot reach the API server/);
 });
 

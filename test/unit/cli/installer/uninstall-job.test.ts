@@ -105,3 +105,28 @@ test('a failure of lbctl uninstall fails the Job, and keeps what the next run ne
   assert.match(await run({ cleanCluster }), /ERROR forbidden$/);
   assert.deepEqual(left(), [...SHARED, RECORDS]);
 });
+
+test('a refused host that is off keeps the objects if it is a gossip member', async () => {
+  for (const [hosts, expected] of [
+    [[{ node: 'b', state: 'dead', version: '0.3.0' }], /lbd remains on b\./],
+    [[], /lbctl uninstall\nremoved/],
+  ] as const) {
+    const { api, run } = release({ a: 'removed' });
+    await updateRecord(api, 'b', { state: 'refused' });
+    api.objects.set(STATUS, statusWith(hosts));
+    assert.match(await run(), expected);
+  }
+});
+
+test('a node that records itself during the uninstall is not forgotten', async () => {
+  const { api, run } = release();
+  api.objects.set(RECORDS, {});
+  const patches: string[] = [];
+  api.onPatch = (title, patch) => {
+    if (title !== DAEMON_SET) return;
+    patches.push(JSON.stringify(patch));
+    void updateRecord(api, 'b', { state: patches.length === 1 ? 'installed' : 'removed' });
+  };
+  assert.match(await run(), /^b: removed\nlbctl uninstall/);
+  assert.match(patches[1] ?? '', /"values":\["b"\]/);
+});
