@@ -102,6 +102,17 @@ export const EGRESS_PERMISSIONS: readonly Permission[] = [
 export const EGRESS_ROLE = 'lbd-egress';
 export const GRANT_EGRESS_COMMAND = 'kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml';
 
+/** The command that updates lbd's roles. The packaged manifest has the default names, and would revoke access to any others. */
+export function updateRolesCommand({
+  leaseNamespace,
+  configMap = DEFAULT_CONFIG_MAP,
+}: Pick<AccessOptions, 'leaseNamespace' | 'configMap'>): string {
+  if (leaseNamespace === DEFAULT_ACCESS.leaseNamespace && configMap === DEFAULT_CONFIG_MAP)
+    return 'kubectl apply -f /usr/share/lbd/kubernetes/rbac.yaml';
+  // Discard the new kubeconfig, because the host's present one keeps working.
+  return `lbctl kubeconfig --lease-namespace ${leaseNamespace} --config-map ${configMap} -o - >/dev/null`;
+}
+
 function clusterWide(
   group: string,
   resource: string,

@@ -12,6 +12,7 @@ import {
   GRANT_EGRESS_COMMAND,
   type Permission,
   STATUS_CONFIG_MAP,
+  updateRolesCommand,
 } from '../../kube/permissions.ts';
 import { type Compat, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -183,8 +184,9 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
   ];
 }
 
-function statusHint({ leaseNamespace }: KubernetesConfig): string {
-  return `Optional: apply /usr/share/lbd/kubernetes/rbac.yaml again, so that lbd can publish the cluster's state in the ConfigMap ${leaseNamespace}/${STATUS_CONFIG_MAP}.`;
+function statusHint(kubernetes: KubernetesConfig): string {
+  const name = `${kubernetes.leaseNamespace}/${STATUS_CONFIG_MAP}`;
+  return `Optional: to see the cluster's state in the ConfigMap ${name}, run: ${updateRolesCommand(kubernetes)}`;
 }
 
 function describeMissing(permission: Permission, { leaseNamespace, configMap }: KubernetesConfig): Remark {

@@ -69,7 +69,6 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
   const isolated = segments.filter((each) => each.isolated);
   const withoutContact = segments.filter((each) => !each.isolated && each.neverHeard);
   const unconfirmed = segments.filter((each) => !each.isolated && !each.neverHeard && !each.confirmed);
-  const driftingMembers = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
   return [
     ...nameConflict(election),
     // List rejected gossip keys early, because they cause most of the problems below.
@@ -84,9 +83,7 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
     ...problemList(election.absent ?? [], unservedSubnetProblem),
     ...truncateProblems((election.networks ?? []).flatMap((network) => networkProblems(network, election))),
     ...truncateProblems(members.flatMap(memberProblem)),
-    ...problemList(driftingMembers, ({ name, drift }) =>
-      problem('config-differs', `${name} has a different configuration: ${drift}`, { host: name }),
-    ),
+    ...truncateProblems(members.flatMap(driftProblem)),
     ...unknownAllocatorProblems(sources, election),
     ...slowHostProblems(election),
     ...(election.drained ? [DRAINED] : []),
@@ -169,6 +166,16 @@ function unservedSubnetProblem({ subnet, ip, why }: UnusedSubnet): Problem {
       ? `[gossip] bind does not include ${ip}, the address of this host there, so other hosts cannot monitor it`
       : `a host can announce VIPs in at most ${MAX_SEGMENTS} subnets, and this one exceeds the limit: list fewer NICs in [local] interfaces`;
   return problem('subnet-not-served', `this host announces no VIPs in ${subnet}: ${reason}`, { subnet });
+}
+
+/** What this host sees to be wrong with another member. */
+export function problemsOfMember(member: MemberStatus): readonly Problem[] {
+  return [...memberProblem(member), ...driftProblem(member)];
+}
+
+function driftProblem({ name, state, drift }: MemberStatus): readonly Problem[] {
+  if (drift === undefined || state !== 'alive') return [];
+  return [problem('config-differs', `${name} has a different configuration: ${drift}`, { host: name })];
 }
 
 function memberProblem(member: MemberStatus): readonly Problem[] {

@@ -769,7 +769,7 @@ export const LOG_EVENTS = {
   },
   'kube.status-map.forbidden': {
     level: 'info',
-    text: "to see the cluster's state in the ConfigMap {name}, run: kubectl apply -f /usr/share/lbd/kubernetes/rbac.yaml",
+    text: "to see the cluster's state in the ConfigMap {name}, run: {command}",
   },
   'kube.status-map.failed': {
     level: 'warn',

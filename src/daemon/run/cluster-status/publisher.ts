@@ -3,7 +3,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { after, exponentialBackoffMs, type Instant, instant } from '../../../lib/time.ts';
 import { TokenBucket } from '../../../lib/token-bucket.ts';
 import { runInSlices } from '../../../sys/time-slices.ts';
-import { entriesOf } from '../../status/cluster/entries.ts';
+import { entriesOf, MAX_DATA_BYTES } from '../../status/cluster/entries.ts';
 import type { ClusterState } from '../../status/cluster/types.ts';
 
 /** An unchanged state is written this often. That also repairs a ConfigMap that was edited or deleted. */
@@ -11,6 +11,9 @@ export const HEARTBEAT_MS = 60_000;
 export const STALE_AFTER_MS = 3 * HEARTBEAT_MS;
 export const MAX_WRITES_PER_SECOND = 0.2;
 export const MAX_WRITE_BURST = 10;
+/** Limits the load on etcd. The burst lets even the largest document show a host as suspect and then as dead without delay. */
+export const MAX_BYTES_PER_SECOND = 20 * 1_024;
+export const MAX_BYTE_BURST = 3 * MAX_DATA_BYTES;
 const FIRST_RETRY_MS = 1_000;
 export const MAX_RETRY_MS = 30_000;
 /** Only this many failures in a row are logged. A starting API server briefly denies every request. */
@@ -19,6 +22,8 @@ const FAILURES_TO_LOG = 3;
 export type PublisherOptions = {
   /** The ConfigMap, as `namespace/name`. */
   readonly name: string;
+  /** The command that grants the permission to write it. */
+  readonly grantCommand: string;
   readonly write: (entries: Readonly<Record<string, string>>) => Promise<PublishOutcome>;
   /** Whether lbd's other requests succeed. If not, they report the cause. */
   readonly isApiHealthy: () => boolean;
@@ -31,6 +36,9 @@ export type PublisherOptions = {
 export class Publisher {
   readonly #options: PublisherOptions;
   readonly #writes = new TokenBucket(MAX_WRITES_PER_SECOND, MAX_WRITE_BURST);
+  readonly #bytes = new TokenBucket(MAX_BYTES_PER_SECOND, MAX_BYTE_BURST);
+  /** The size of the last write, as an estimate for the next. */
+  #lastBytes = 0;
   #latest: { readonly state: ClusterState; readonly fingerprint: string } | undefined;
   #written: { readonly fingerprint: string; readonly at: Instant } | undefined;
   #isWriting = false;
@@ -60,11 +68,13 @@ export class Publisher {
     const [latest, written, now] = [this.#latest, this.#written, this.#options.now()];
     if (latest === undefined || this.#isWriting || now < this.#retryAt) return;
     const isCurrent = written?.fingerprint === latest.fingerprint && now - written.at < HEARTBEAT_MS;
-    if (isCurrent || !this.#writes.takeAll(1, now)) return;
+    if (isCurrent || this.#bytes.available(now) < this.#lastBytes || !this.#writes.takeAll(1, now)) return;
     this.#isWriting = true;
     const wallMs = this.#options.wallNow();
     const times = { updatedAt: timeText(wallMs), staleAt: timeText(wallMs + STALE_AFTER_MS) };
     const entries = await runInSlices(entriesOf(latest.state, times));
+    this.#lastBytes = Object.values(entries).reduce((sum, text) => sum + Buffer.byteLength(text), 0);
+    this.#bytes.take(this.#lastBytes, now);
     const outcome = await this.#options.write(entries);
     this.#isWriting = false;
     // A write that timed out may still have been stored.
@@ -74,7 +84,7 @@ export class Publisher {
   }
 
   #record(outcome: PublishOutcome): void {
-    const { name, logger, now, isApiHealthy } = this.#options;
+    const { name, grantCommand, logger, now, isApiHealthy } = this.#options;
     if (outcome.kind === 'written') {
       if (this.#loggedFailure !== undefined) logger.info({ name }, 'kube.status-map.recovered');
       this.#loggedFailure = undefined;
@@ -87,7 +97,8 @@ export class Publisher {
     // Do not repeat the hint after another failure in between.
     if (this.#loggedFailure === outcome.kind || this.#loggedFailure === 'forbidden') return;
     this.#loggedFailure = outcome.kind;
-    if (outcome.kind === 'forbidden') logger.info({ name }, 'kube.status-map.forbidden');
+    if (outcome.kind === 'forbidden')
+      logger.info({ name, command: grantCommand }, 'kube.status-map.forbidden');
     else logger.warn({ name, error: outcome.error }, 'kube.status-map.failed');
   }
 }

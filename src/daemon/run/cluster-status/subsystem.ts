@@ -1,5 +1,5 @@
 import type { Member, MemberName } from '../../../election/types.ts';
-import { STATUS_CONFIG_MAP } from '../../../kube/permissions.ts';
+import { STATUS_CONFIG_MAP, updateRolesCommand } from '../../../kube/permissions.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { threadCpuMs } from '../../../sys/clock.ts';
@@ -59,6 +59,7 @@ export class ClusterStatusSubsystem implements Controller {
     this.#sender = new ReportSender(link);
     this.#publisher = new Publisher({
       name: `${config.kubernetes.leaseNamespace}/${STATUS_CONFIG_MAP}`,
+      grantCommand: updateRolesCommand(config.kubernetes),
       write: (entries) => client.publishStatus(entries),
       isApiHealthy: () =>
         client.isAllocator() && client.reachable && client.status().allocator.error === undefined,

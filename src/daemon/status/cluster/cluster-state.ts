@@ -2,10 +2,11 @@
 
 import { memoize } from '../../../lib/memoize.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
-import { REFUSED, REFUSES_KEY } from '../../messages/gossip-messages.ts';
+import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../../messages/gossip-messages.ts';
 import type { MemberStatus, StatusDocument } from '../../types.ts';
+import { problemsOfMember } from '../election-problems.ts';
 import { PageContent } from '../page-document.ts';
-import { CLUSTER_CODES, downFirst, type HostReport, MEMBER_CODES } from './host-report.ts';
+import { downFirst, type HostReport, MEMBER_CODES, problemsByScope } from './host-report.ts';
 import { publicProblem, publicText, withoutDurations } from './public-text.ts';
 import type { ClusterHost, ClusterState, ClusterVip, RejectedConfig } from './types.ts';
 
@@ -40,14 +41,16 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
     return report === undefined ? [] : { name, ...report };
   });
   const reportOf = new Map(reports.map((report) => [report.name, report]));
-  const seenProblems = Map.groupBy(
-    status.problems.filter(({ code }) => MEMBER_CODES.has(code)),
-    ({ subjects }) => subjects?.host,
-  );
+  // `status.problems` has only the first few of each kind.
+  const statusOf = new Map(status.election?.members.map((member) => [member.name, member]));
   const hosts = yield* mapInSteps(members, (member): ClusterHost => {
     const { name, node, state, drained, isStopping, version, configDigest, configMap } = member;
     const report = reportOf.get(name);
-    const seen = state === 'unknown' ? [] : (seenProblems.get(name) ?? []);
+    const memberStatus = state === 'unknown' ? undefined : statusOf.get(name);
+    const seen =
+      memberStatus === undefined
+        ? []
+        : problemsOfMember(memberStatus).filter(({ code }) => MEMBER_CODES.has(code));
     const problems = [...(report?.problems ?? []), ...seen.map(publicProblem)];
     const hasError = problems.some(({ severity }) => severity === 'error');
     return {
@@ -62,15 +65,13 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
       problems,
     };
   });
-  const claimed = new Set(members.map(({ node }) => node));
-  const otherNodes = [...(nodes ?? [])].filter((node) => !claimed.has(node)).sort();
-  const [nodesWithoutLbd, unknownNodes] = knowsAllHosts(status) ? [otherNodes, []] : [[], otherNodes];
+  const { nodesWithoutLbd, unknownNodes } = otherNodesOf(sources, members);
   const sumOf = (list: keyof HostReport['omitted']) =>
     reports.reduce((sum, { omitted }) => sum + omitted[list], 0);
   yield;
   return {
     allocator: status.host.name,
-    problems: status.problems.filter(({ code }) => CLUSTER_CODES.has(code)).map(publicProblem),
+    problems: problemsByScope(status).cluster.map(publicProblem),
     hosts: [
       ...hosts,
       ...unknownNodes.map(
@@ -122,11 +123,25 @@ function membersOf({ status, configDigest }: ClusterSources): readonly Member[] 
   });
 }
 
+/** Divides the Nodes without a running or dead member. The Node of a member that has left certainly runs no lbd. */
+function otherNodesOf({ status, nodes }: ClusterSources, members: readonly Member[]) {
+  const known = new Set(members.map(({ node }) => node));
+  const claimed = new Set(members.flatMap(({ node, state }) => (state === 'left' ? [] : node)));
+  const others = [...(nodes ?? [])].filter((node) => !claimed.has(node)).sort();
+  const knowsAll = knowsAllHosts(status);
+  return {
+    nodesWithoutLbd: others.filter((node) => knowsAll || known.has(node)),
+    unknownNodes: others.filter((node) => !knowsAll && !known.has(node)),
+  };
+}
+
 /** Whether gossip would have found an lbd on any Node. Not so while this host is isolated, or another host has a different key. */
 function knowsAllHosts({ election, host }: StatusDocument): boolean {
   if (election === undefined || host.uptimeMs < DISCOVERY_MS) return false;
   const { segments, refusedBy = [], refusedLately = [] } = election;
-  const hasUnknownHost = [...refusedBy, ...refusedLately].some(({ member }) => member === undefined);
+  const hasUnknownHost = [...refusedBy, ...refusedLately].some(
+    ({ why, member }) => why in REJECTION_TEXTS && member === undefined,
+  );
   return !hasUnknownHost && !segments.some(({ isolated }) => isolated);
 }
 

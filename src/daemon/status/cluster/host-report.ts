@@ -5,6 +5,7 @@ import { MAX_REPORT_BYTES } from '../../../election/wire/report-frame.ts';
 import { ipSchema } from '../../../lib/state-schemas.ts';
 import type { ProblemCode } from '../../messages/problem-codes.ts';
 import type { BgpPeerStatus, Problem, StatusDocument } from '../../types.ts';
+import { FAILS_HERE } from '../check-status.ts';
 import { MAX_TEXT_LENGTH, publicConfigText, publicProblem, publicText } from './public-text.ts';
 import type { ClusterBgpSession, ClusterProblem, RejectedConfig } from './types.ts';
 
@@ -27,12 +28,11 @@ export const MEMBER_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
   'config-differs',
 ]);
 /** Problems of Services, VIPs and pools, which every host sees. The document lists the allocator's, once. */
-export const CLUSTER_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
+const CLUSTER_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
   'address-unowned',
   'address-silent',
   'address-moving',
   'address-without-subnet',
-  'check-fails-everywhere',
   'not-advertised',
   'service-refused',
   'service-unserved',
@@ -47,14 +47,32 @@ const REJECTION_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
   'config-map-rolled-back',
 ]);
 
+/** Separates this host's own problems from those of the cluster. A conflict or failed check that it only knows from gossip is the cluster's. */
+export function problemsByScope({
+  problems,
+  addresses,
+}: StatusDocument): Record<'host' | 'cluster', readonly Problem[]> {
+  const ownConflicts = new Set<string | undefined>(
+    addresses.filter(({ state }) => state === 'conflict').map(({ ip }) => ip),
+  );
+  const isOwn = ({ code, text, subjects }: Problem): boolean => {
+    if (code === 'address-conflict') return ownConflicts.has(subjects?.address);
+    if (code === 'check-fails' || code === 'check-fails-everywhere') return text.includes(FAILS_HERE);
+    return !CLUSTER_CODES.has(code);
+  };
+  const listed = problems.filter(({ code }) => !MEMBER_CODES.has(code));
+  // The entry that counts the rest of a long list stays with the entry before it.
+  const { host = [], cluster = [] } = Object.groupBy(listed, (problem, index) =>
+    isOwn(problem.omitted === undefined ? problem : (listed[index - 1] ?? problem)) ? 'host' : 'cluster',
+  );
+  return { host, cluster };
+}
+
 /** Builds this host's report. It has no secrets, and at most `MAX_REPORT_BYTES` when encoded. */
 export function hostReportOf(status: StatusDocument): HostReport {
   // `rejectedConfigs` has all errors of a rejected configuration, so one is enough among the problems.
-  const problems = status.problems.filter(
-    ({ code }, index, all) =>
-      !MEMBER_CODES.has(code) &&
-      !CLUSTER_CODES.has(code) &&
-      (!REJECTION_CODES.has(code) || all[index - 1]?.code !== code),
+  const problems = problemsByScope(status).host.filter(
+    ({ code }, index, all) => !REJECTION_CODES.has(code) || all[index - 1]?.code !== code,
   );
   const peers = downFirst(status.bgp?.peers ?? []);
   for (let limit = MAX_REPORT_ITEMS; ; limit /= 2) {

@@ -8,6 +8,8 @@ export const MAX_TEXT_LENGTH = 500;
 
 const SECRET_FILTER = new SecretFilter([]);
 const QUOTED = /"(?:[^"\\]|\\.)*"?/g;
+/** Matches the query of a URL, without the punctuation that follows it. A health check's may have a key under any name. */
+const URL_QUERY = /(:\/\/[^\s?]{0,2000}\?)\S*[^\s",:;)]/g;
 /** Matches the location of a message about the configuration's ConfigMap, as in `ConfigMap kube-system/lbd:3: `. */
 const IN_CONFIG_MAP = /^[^"]*?(?:^|: )ConfigMap [^\s"]+: /;
 /** The problems whose text is a message of the configuration parser. */
@@ -19,16 +21,40 @@ const CONFIG_CODES: ReadonlySet<Problem['code']> = new Set([
 
 /** Redacts what looks like a secret, and truncates the rest. */
 export function publicText(text: string): string {
-  const excerpt = SECRET_FILTER.excerpt(text, MAX_TEXT_LENGTH + 1);
-  return (
-    excerpt.length > MAX_TEXT_LENGTH ? `${excerpt.slice(0, MAX_TEXT_LENGTH - 1)}…` : excerpt
-  ).toWellFormed();
+  return truncate(redact(text));
 }
 
-/** Also removes the values that the parser quotes from a host's files: any of them may be a secret that was pasted in the wrong place. */
+/** Also removes a rejected value that the parser quotes from a host's files: it may be a secret that was pasted in the wrong place. */
 export function publicConfigText(text: string): string {
-  if (IN_CONFIG_MAP.test(text)) return publicText(text);
-  return publicText(text.replace(/, got .*/s, (values) => values.replaceAll(QUOTED, REDACTED)));
+  const shown = IN_CONFIG_MAP.test(text) ? text : withoutRejectedValue(text);
+  // Redact the key and the message separately, or `password: expected` would look like a password.
+  const messageAt = Math.max(0, shown.indexOf(' expected '));
+  return truncate(redact(shown.slice(0, messageAt)) + redact(shown.slice(messageAt)));
+}
+
+/** Removes the value after `got`, and the hints that repeat it. An unknown key stays, because the location names it anyway. */
+function withoutRejectedValue(text: string): string {
+  const gotAt = text.indexOf(', got "');
+  const [expectation, rest] = [text.slice(0, gotAt), text.slice(gotAt)];
+  if (gotAt < 0 || / expected a known (?:key|table)\b/.test(expectation)) return text;
+  const lettersOf = (quoted: string) => quoted.toLowerCase().replaceAll(/[^\p{L}\p{N}]/gu, '');
+  const value = lettersOf(rest.match(QUOTED)?.[0] ?? '');
+  const repeatsValue = (quoted: string) =>
+    value.includes(lettersOf(quoted)) || lettersOf(quoted).includes(value);
+  return (
+    expectation +
+    rest.replaceAll(QUOTED, (quoted) =>
+      repeatsValue(quoted) && !expectation.includes(quoted) ? REDACTED : quoted,
+    )
+  );
+}
+
+function redact(text: string): string {
+  return SECRET_FILTER.excerpt(text.replaceAll(URL_QUERY, `$1${REDACTED}`), MAX_TEXT_LENGTH + 1);
+}
+
+function truncate(text: string): string {
+  return (text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH - 1)}…` : text).toWellFormed();
 }
 
 export function publicProblem({ severity, code, text, remedy }: Problem): ClusterProblem {

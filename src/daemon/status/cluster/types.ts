@@ -24,7 +24,7 @@ export type ClusterState = {
   /** The problems of Services, VIPs and pools. Those of a host are in its entry of `hosts`. */
   readonly problems: readonly ClusterProblem[];
   readonly hosts: readonly ClusterHost[];
-  /** The Nodes that no gossip member claims. Nodes of which lbd cannot tell are in `hosts`, with the state `unknown`. */
+  /** The Nodes that have no gossip member, or one that has left. Nodes of which lbd cannot tell are in `hosts`, with the state `unknown`. */
   readonly nodesWithoutLbd: readonly string[];
   readonly rejectedConfigs: readonly RejectedConfig[];
   readonly pools: readonly ClusterPool[];

@@ -122,8 +122,23 @@ test("describeAccess() reports the API server's response", () => {
 test('describeAccess() gives one hint, and no warning, for roles without the status ConfigMap', () => {
   assert.deepEqual(lines({ kubeconfig: USABLE, api: answers({ isStatusForbidden: true }) }).slice(-2), [
     'note: lbd has all 13 required permissions.',
-    "note: Optional: apply /usr/share/lbd/kubernetes/rbac.yaml again, so that lbd can publish the cluster's state in the ConfigMap kube-system/lbd-status.",
+    "note: Optional: to see the cluster's state in the ConfigMap kube-system/lbd-status, run: kubectl apply -f /usr/share/lbd/kubernetes/rbac.yaml",
   ]);
+});
+
+test('describeAccess() does not suggest the packaged roles to a cluster with other names', () => {
+  const hintWith = (line: string) =>
+    lines({ kubeconfig: USABLE, api: answers({ isStatusForbidden: true }) }, `[kubernetes]\n${line}\n`).at(
+      -1,
+    ) ?? '';
+  assert.match(
+    hintWith('lease_namespace = "lb"'),
+    /: lbctl kubeconfig --lease-namespace lb --config-map kube-system\/lbd /,
+  );
+  assert.match(
+    hintWith('config_map = "net/all"'),
+    /: lbctl kubeconfig --lease-namespace kube-system --config-map net\/all /,
+  );
 });
 
 test('describeAccess() lists each missing permission and what lbd needs it for', () => {

@@ -2,6 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   HEARTBEAT_MS,
+  MAX_BYTE_BURST,
+  MAX_BYTES_PER_SECOND,
   MAX_RETRY_MS,
   MAX_WRITE_BURST,
   MAX_WRITES_PER_SECOND,
@@ -39,6 +41,7 @@ function setUp() {
   const log = (level: string) => (_: unknown, event: string) => void world.logged.push(`${level} ${event}`);
   const publisher = new Publisher({
     name: 'kube-system/lbd-status',
+    grantCommand: 'kubectl apply',
     write: async (entries) => {
       world.writes.push(JSON.parse(entries['status.json'] ?? ''));
       return world.outcome;
@@ -48,9 +51,9 @@ function setUp() {
     now: () => instant(world.nowMs),
     wallNow: () => world.nowMs,
   });
-  const run = async (ms: number, fingerprint = () => 'same') => {
+  const run = async (ms: number, fingerprint = () => 'same', state = STATE) => {
     for (const end = world.nowMs + ms; world.nowMs < end; world.nowMs += 1_000) {
-      publisher.offer(STATE, fingerprint());
+      publisher.offer(state, fingerprint());
       await publisher.tick();
     }
   };
@@ -71,6 +74,16 @@ test('a state that always changes is written at a limited rate', async () => {
   const { world, run } = setUp();
   await run(101_000, () => String(world.nowMs));
   assert.equal(world.writes.length, MAX_WRITE_BURST + 100 * MAX_WRITES_PER_SECOND);
+});
+
+test('a large state is written less often', async () => {
+  const { world, run } = setUp();
+  await run(300_000, () => String(world.nowMs), {
+    ...STATE,
+    nodesWithoutLbd: Array(1_700).fill('n'.repeat(250)),
+  });
+  const bytes = JSON.stringify(world.writes).length;
+  assert.ok(bytes > MAX_BYTE_BURST && bytes <= MAX_BYTE_BURST + 300 * MAX_BYTES_PER_SECOND, `${bytes}`);
 });
 
 test('no write starts while one is in flight, or after the Lease is lost', async () => {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { problem } from '../../../../../src/daemon/messages/problem.ts';
+import { checkFailure } from '../../../../../src/daemon/status/check-status.ts';
 import {
   clusterStateOf,
   DISCOVERY_MS,
@@ -8,6 +9,7 @@ import {
 } from '../../../../../src/daemon/status/cluster/cluster-state.ts';
 import { type HostReport, hostReportOf } from '../../../../../src/daemon/status/cluster/host-report.ts';
 import type { StatusDocument } from '../../../../../src/daemon/types.ts';
+import type { AddressStatus } from '../../../../../src/iface/types.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { electionStatus, member, owner } from '../../../cli/support/election-status.ts';
 import { ip, statusDocument } from '../../../cli/support/status-document.ts';
@@ -30,12 +32,10 @@ function hostLines(fields: Partial<StatusDocument>, others?: Readonly<Record<str
 }
 
 test('a host without a report has an unknown health, and what gossip knows of it', () => {
-  const election = electionStatus({ members: [SELF, member('edge-2'), member('edge-3', { state: 'dead' })] });
-  const problems = [
-    problem('config-differs', 'edge-2 has a different configuration', { host: 'edge-2' }),
-    problem('member-dead', 'edge-3 is dead', { host: 'edge-3' }),
-  ];
-  assert.deepEqual(hostLines({ election, problems }, { 'edge-3': hostReportOf(statusDocument()) }), [
+  const election = electionStatus({
+    members: [SELF, member('edge-2', { drift: 'a pool' }), member('edge-3', { state: 'dead' })],
+  });
+  assert.deepEqual(hostLines({ election }, { 'edge-3': hostReportOf(statusDocument()) }), [
     'edge-1 edge-1 alive ok',
     'edge-2 edge-2 alive unknown config-differs',
     'edge-3 - dead unknown member-dead',
@@ -122,4 +122,43 @@ test('long reasons, which tenants can cause, make the steps shorter', () => {
     ].length;
   };
   assert.ok(stepsWith('word '.repeat(200)) >= stepsWith('word') + 10);
+});
+
+test('each of many dead or differing members has its problem', () => {
+  const members = Array.from({ length: 30 }, (_, index) =>
+    member(`n${index}`, index % 2 ? { state: 'dead' } : { drift: 'a pool' }),
+  );
+  assert.ok(
+    stateOf({ election: electionStatus({ members }) }).hosts.every(({ problems }) => problems.length === 1),
+  );
+});
+
+test('a stray packet hides no Node without lbd, and the Node of a member that left is one', () => {
+  const members = [SELF, member('edge-2', { state: 'left' })];
+  const election = electionStatus({ members, refusedLately: [{ why: 'short', from: '192.0.2.77' }] });
+  assert.deepEqual(hostLines({ election }).slice(1), [
+    'edge-2 edge-2 left unknown',
+    'no lbd on bare',
+    'no lbd on edge-2',
+  ]);
+});
+
+test("a conflict or failed check is the host's own problem only if it occurs on that host", () => {
+  const check = { text: 'tcp://:53', port: 53, passingOn: [], failingOn: ['edge-2'] };
+  const { hosts, problems } = stateOf({
+    addresses: [{ ip: ip('192.0.2.8'), state: 'conflict' } as AddressStatus],
+    problems: [
+      problem('address-conflict', 'own', { address: '192.0.2.8' }),
+      problem('address-conflict', 'gossiped', { address: '192.0.2.9' }),
+      problem('check-fails', checkFailure(check, 'edge-1') ?? '', { name: 'dns' }),
+      problem('check-fails', checkFailure({ ...check, failure: 'refused' }, 'edge-2') ?? '', { name: 'dns' }),
+    ],
+  });
+  assert.deepEqual(
+    [hosts[0]?.problems, problems].map((list) => list?.map(({ text }) => text)),
+    [
+      ['own', 'health check tcp://:53 fails on this host: refused'],
+      ['gossiped', 'health check tcp://:53 does not pass on edge-2'],
+    ],
+  );
 });
