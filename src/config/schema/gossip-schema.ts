@@ -98,7 +98,7 @@ export function gossipKeys() {
     exclude_labelled_nodes: withDefault(
       z.union([z.boolean(), z.literal('last')], 'expected true, false or "last"'),
       'last',
-      'How to treat a Node with the label node.kubernetes.io/exclude-from-external-load-balancers. With "last", it owns only VIPs for which no other host is eligible. With true, it owns none. With false, the label is ignored.',
+      'How to treat a Node with the label node.kubernetes.io/exclude-from-external-load-balancers, unless the value of the label is "false". With "last", it owns only VIPs for which no other host is eligible. With true, it owns none. With false, the label is ignored.',
     ),
     exclude_network_unavailable: withDefault(
       z.boolean(),
