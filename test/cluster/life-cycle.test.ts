@@ -14,6 +14,7 @@ import {
 import type { Node } from './support/node.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
+import { traces } from './support/traces.ts';
 import { Traffic } from './support/traffic.ts';
 import { assertHealthy } from './support/warnings.ts';
 
@@ -28,18 +29,6 @@ async function follow(node: Node, commands: readonly string[] | undefined): Prom
       command.replace(/^apt install lbd$/, 'apt install ./build/lbd_*.deb').replace(/^apt \w+/, '$& -y'),
       ADMIN,
     );
-}
-
-/** The objects and Events in the cluster that mention lbd. */
-async function traces(cluster: RealCluster): Promise<readonly string[]> {
-  const kinds =
-    'serviceaccounts,clusterroles,clusterrolebindings,roles,rolebindings,leases,configmaps,secrets,services,nodes,events';
-  const { items } = JSON.parse(await cluster.kubectl(`get ${kinds} -A -o json --show-managed-fields`)) as {
-    items: { kind: string; metadata: { name: string } }[];
-  };
-  return items
-    .filter((item) => /"lbd[".-]/.test(JSON.stringify(item)))
-    .map(({ kind, metadata }) => `${kind} ${metadata.name}`);
 }
 
 test('the manual leads from the released version through an upgrade and a dead node to a cluster without lbd', {

@@ -117,3 +117,10 @@ export async function cpuSlice(node: Node): Promise<{ readonly slice: string; re
     weight: controllers === '' ? await read('cpu.weight') : ((await read('cpu.shares')) * 100) / 1_024,
   };
 }
+
+/** The pid of lbd on each node. It is 0 where lbd does not run. */
+export function pidsOf(nodes: readonly Node[]): Promise<readonly number[]> {
+  return Promise.all(
+    nodes.map(async (node) => Number(await node.type('systemctl show --value -p MainPID lbd'))),
+  );
+}

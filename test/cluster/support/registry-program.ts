@@ -12,7 +12,7 @@ import { buffer } from 'node:stream/consumers';
 type Reply = { readonly status: number; readonly headers?: Record<string, string>; readonly body?: Buffer };
 
 const [directory = ''] = process.argv.slice(2);
-const ROUTE = /^\/v2\/(.+)\/(manifests|blobs\/uploads|blobs)\/([\w.:-]*)$/;
+const ROUTE = /^\/v2\/(.+)\/(manifests|blobs\/uploads|blobs|tags)\/([\w.:-]*)$/;
 const MANIFEST_TYPE = 'application/vnd.oci.image.manifest.v1+json';
 
 /** By digest, and manifests also by `repository:tag`. */
@@ -28,6 +28,7 @@ async function answer(request: IncomingMessage): Promise<Reply> {
   const { pathname } = new URL(request.url ?? '', 'http://registry');
   const [, repository = '', kind, reference = ''] = ROUTE.exec(pathname) ?? [];
   if (kind === undefined) return { status: pathname === '/v2/' ? 200 : 404 };
+  if (kind === 'tags') return listTags(repository);
   if (request.method === 'GET' || request.method === 'HEAD') return pull(repository, kind, reference);
   const content = await buffer(request);
   if (kind === 'manifests') {
@@ -55,6 +56,14 @@ function pull(repository: string, kind: string, reference: string): Reply {
       : 'application/octet-stream';
   const digest = isDigest ? reference : digestOf(body);
   return { status: 200, headers: { 'Content-Type': type, 'Docker-Content-Digest': digest }, body };
+}
+
+function listTags(name: string): Reply {
+  const references = [...pushed.keys()].flatMap((key) =>
+    key.startsWith(`${name}:`) ? key.slice(name.length + 1) : [],
+  );
+  const tags = references.filter((reference) => !reference.startsWith('sha256:'));
+  return { status: 200, body: Buffer.from(JSON.stringify({ name, tags })) };
 }
 
 function store(repository: string, kind: string, content: Buffer): Reply {

@@ -12,6 +12,12 @@ const MEMORY_GIB = 8;
 /** Why this machine cannot run a real cluster, or false. */
 export const SKIP: string | false = obstacle();
 
+/** The same for the tests of the chart. */
+export const SKIP_HELM: string | false =
+  SKIP ||
+  (!existsSync(join(INSTALLED, 'helm')) && 'needs Helm: make setup-kubernetes installs it with micromamba') ||
+  skipWithout('skopeo', 'mksquashfs');
+
 function obstacle(): string | false {
   if (process.getuid?.() !== 0) return 'needs root: it makes namespaces, cgroups and mounts';
   if (process.arch !== 'x64')
