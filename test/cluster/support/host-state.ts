@@ -29,8 +29,8 @@ const COMMANDS = {
   nftables: 'nft list tables; nft list ruleset 2>/dev/null | grep -i lbd || true',
 };
 
-/** The links of pods come and go. */
-const POD_NETWORK = /\b(veth\w+|cni0)\b/;
+/** The links of pods come and go, and a node that joins adds a route to its pods. */
+const POD_NETWORK = /\b(veth\w+|cni0|pods\.conf)\b|^route: 10\.244\./;
 /** These kinds differ between two nodes that were installed alike. */
 const INDIVIDUAL = /^(content|address|route): /;
 
