@@ -31,6 +31,8 @@ spec:
         {{- end }}
     spec:
       serviceAccountName: lbd-installer
+      # The pod has nothing to finish, and misses a SIGTERM that arrives while it starts.
+      terminationGracePeriodSeconds: 3
       {{- include "lbd.podSpec" . | nindent 6 }}
       {{- with .Values.tolerations }}
       tolerations:
