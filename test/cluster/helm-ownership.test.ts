@@ -99,6 +99,26 @@ test('the chart removes and replaces only what is its own, and only when asked',
     for (const node of cluster.nodes) assert.equal(await keyOn(node), key);
   });
 
+  await context.test('a key is rotated in three rollouts, and cannot be replaced in one', async (step) => {
+    await settledOwner(cluster, vip);
+    const [old, key] = [await keyOn(first), `${randomBytes(32).toString('base64')}\n`];
+    const edit = (keys: string) =>
+      admin.kubectl(
+        `patch secret lbd-gossip -p '${JSON.stringify({ stringData: { 'gossip.keys': keys } })}'`,
+      );
+    using traffic = await Traffic.start(cluster.client, vip, HELD);
+    await edit(key);
+    await admin.kubectl(`delete pod ${(await admin.installerOn(second)).name}`);
+    await admin.awaitLog(second, /would cut this host off/);
+    assert.equal(await keyOn(second), old);
+    for (const keys of [old + key, key + old, key]) {
+      await edit(keys);
+      await admin.follow('Manage the gossip key', release);
+      for (const node of cluster.nodes) assert.equal(await keyOn(node), keys);
+    }
+    await traffic.assertNoFailure(step);
+  });
+
   await context.test(
     'the hosts serve after an uninstall without hooks, and a new release adopts them',
     async (step) => {
