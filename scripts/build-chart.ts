@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageDate } from './debian/date.ts';
 import { CHART_DIRECTORY, generatedChartFiles } from './helm/generated-files.ts';
-import { makePackage } from './packages/pack.ts';
+import { makePackage, REPRODUCIBLE_TAR } from './packages/pack.ts';
 import { PRODUCT_OPTIONS } from './packages/product.ts';
 import { semanticVersion, treeVersion } from './version.ts';
 
@@ -31,9 +31,8 @@ function main(): void {
       for (const [path, text] of generatedChartFiles(version)) writeFileSync(join(chart, path), text);
     },
     pack: (stage, file) => {
-      const same = ['--sort=name', '--owner=0', '--group=0', '--numeric-owner', '--mode=u=rwX,go=rX,a-s'];
-      const format = ['--format=ustar', '-I', 'gzip -n -9'];
-      execFileSync('tar', ['-c', '-f', file, ...format, ...same, '-C', stage, 'lbd'], { stdio: 'inherit' });
+      const format = [...REPRODUCIBLE_TAR, '--mode=u=rwX,go=rX,a-s', '-I', 'gzip -n -9'];
+      execFileSync('tar', ['-c', '-f', file, ...format, '-C', stage, 'lbd'], { stdio: 'inherit' });
     },
   });
   console.log(output);
