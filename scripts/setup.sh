@@ -5,7 +5,7 @@
 #   setup.sh          installs what every target needs; fails when something cannot be installed
 #   setup.sh tests    also installs what `make test` needs
 #   setup.sh all      the same for `make test-all` and `make bench`
-#   setup.sh kubernetes  also installs the programs of Kubernetes for tests, with micromamba
+#   setup.sh kubernetes  also installs Kubernetes, Helm, Traefik and actionlint for tests, with micromamba
 #   setup.sh release  also installs what builds packages for other distributions and processors
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -167,16 +167,22 @@ unpack_packages() {
   rm -r "$directory/packages"
 }
 
-# Programs of Kubernetes that no Debian has, for the contract tests and the real cluster. Tests find them in .cache/kubernetes.
-install_kubernetes() {
-  local server=1.34.3 etcd=3.4.16 helm=4.2.0 directory=.cache/kubernetes
-  if ! command -v micromamba >/dev/null || { compgen -G "$directory/conda-meta/kubernetes-client-$server-*" &&
-    compgen -G "$directory/conda-meta/kubernetes-helm-$helm-*"; } >/dev/null; then return 0; fi
-  say "installing Kubernetes $server for tests"
+# Installs packages of conda-forge, each given as NAME=VERSION, into the directory that the first argument names.
+install_conda_packages() {
+  local directory=$1 each complete=true
+  shift
+  for each in "$@"; do compgen -G "$directory/conda-meta/${each/=/-}-*" >/dev/null || complete=false; done
+  if $complete || ! command -v micromamba >/dev/null; then return 0; fi
+  say "installing for tests: $*"
   rm -rf "$directory"
-  timeout 300 micromamba create --yes --quiet --prefix "$directory" --override-channels --channel conda-forge \
-    "kubernetes-server=$server" "kubernetes-client=$server" "etcd=$etcd" "kubernetes-helm=$helm" >&2 ||
+  timeout 300 micromamba create --yes --quiet --prefix "$directory" --override-channels --channel conda-forge "$@" >&2 ||
     say 'they could not be installed (above): tests that need them are skipped'
+}
+
+# Programs that no Debian has, for the contract tests, the real cluster and the check of the workflows.
+install_kubernetes() {
+  install_conda_packages .cache/kubernetes kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 kubernetes-helm=4.2.0 \
+    traefik=3.7.1 actionlint=1.7.12
 }
 
 install_release_packages() {
