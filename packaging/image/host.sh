@@ -1,9 +1,16 @@
 #!/bin/sh
 # The host's part of the chart's installer (src/cli/installer). systemd runs it outside the pod, so it finishes even if the pod is deleted.
 #
-#   host.sh check                exits with 3 if this host has an lbd that the installer did not put there
+#   host.sh check                changes nothing
 #   host.sh install [--restart]  installs or upgrades lbd. Changes nothing if the host is up to date
 #   host.sh remove               removes what the installer put on the host
+#
+# The exit status is the contract with src/cli/installer/host-outcome.ts. The wording of the output is not.
+#
+#   0   done
+#   1   failed
+#   3   this host has an lbd that the installer did not put there, so nothing was changed
+#   4   lbd is removed, but files of others remain. The last line of the output names them
 #
 # The pod copies this script to a new directory in /var/lib/lbd-installer, which is deleted at the end. Beside it are:
 #
@@ -30,9 +37,14 @@ library_conf=/etc/ld.so.conf.d/zz-lbd.conf
 extension=/var/lib/extensions/lbd.raw
 extension_conf=/etc/systemd/system/systemd-sysext.service.d/lbd.conf
 
+finish() {
+    trap - EXIT
+    exit "$1"
+}
+
 die() {
     printf '%s\n' "$1" >&2
-    exit "${2:-1}"
+    finish "${2:-1}"
 }
 
 refuse_other_lbd() {
@@ -215,7 +227,8 @@ remove_lbd() {
     if [ -z "$others" ]; then
         "$release/install.sh" --purge
     else
-        printf 'kept the user lbd, and these files that the installer did not write:\n%s\n' "$others"
+        printf 'kept the user lbd, and these files that the installer did not write: %s\n' "$(printf %s "$others" | tr '\n' ' ')"
+        finish 4
     fi
 }
 
@@ -223,6 +236,8 @@ remove_lbd() {
 
 if [ "${1-}" = --locked ]; then
     shift
+    # "set -e" passes on the status of a failed command, and systemctl has its own meanings for 3 and 4.
+    trap 'exit 1' EXIT
     for other in "$state"/stage.*; do [ "$other" = "$stage" ] || rm -rf "$other"; done
     refuse_other_lbd
     case "${1-}" in
@@ -231,13 +246,13 @@ if [ "${1-}" = --locked ]; then
         remove) remove_lbd ;;
         *) die "expected check, install or remove, got ${1-nothing}" ;;
     esac
-    exit 0
+    finish 0
 fi
 
 # The output is printed at the end, so that the work does not fail on the closed pipe of a deleted pod.
 status=0
 output=$(flock --close "$state" sh "$0" --locked "$@" 2>&1 </dev/null) || status=$?
 rm -rf "$stage"
-case "${1-} $status" in 'remove 0' | 'remove 3') rm -rf "$state" ;; esac
+case "${1-} $status" in 'remove '[034]) rm -rf "$state" ;; esac
 [ -z "$output" ] || printf '%s\n' "$output"
 exit $status

@@ -6,17 +6,12 @@ import { cp, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
+import { type HostOutcome, outcomeOf } from './host-outcome.ts';
 import { HOST_ROOT } from './pod-state.ts';
 
 /** The only directory of the host that the pod can write. It has the same path in both. */
 export const STATE_DIRECTORY = '/var/lib/lbd-installer';
 const RELEASE = '/release';
-/** The exit statuses of host.sh and on-host that are no failures. */
-const OUTCOMES: Readonly<Record<number, HostOutcome['kind']>> = {
-  0: 'done',
-  3: 'other-lbd',
-  125: 'no-systemd',
-};
 
 export type HostCommand = {
   readonly args: readonly string[];
@@ -25,9 +20,6 @@ export type HostCommand = {
   /** Further files by name. Those without a text are left out. */
   readonly files?: Readonly<Record<string, string | undefined>>;
 };
-
-/** `other-lbd`: the host has an lbd that the installer did not put there. `no-systemd`: it cannot run the script. Neither changes it. */
-export type HostOutcome = { readonly kind: 'done' | 'other-lbd' | 'no-systemd'; readonly output: string };
 
 /** An earlier pod's removal may finish after this container has started. Only a new container gets the directory back. */
 export class StaleMountError extends LbdError {
@@ -82,10 +74,9 @@ async function stage(directory: string, { release, files = {} }: HostCommand): P
 function runScript(script: string, args: readonly string[]): Promise<HostOutcome> {
   const { promise, resolve, reject } = Promise.withResolvers<HostOutcome>();
   execFile('on-host', ['sh', script, ...args], (error, stdout, stderr) => {
-    const output = `${stdout}${stderr}`.trim();
-    const kind = OUTCOMES[error === null ? 0 : Number(error.code ?? Number.NaN)];
-    if (kind === undefined) reject(new LbdError('installer.host', output || errorText(error)));
-    else resolve({ kind, output });
+    const outcome = outcomeOf(error === null ? 0 : Number(error.code ?? Number.NaN), stdout, stderr);
+    if (outcome.kind === 'failed') reject(new LbdError('installer.host', outcome.output || errorText(error)));
+    else resolve(outcome);
   }).stdin?.end();
   return promise;
 }

@@ -5,7 +5,6 @@
 
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { DEFAULT_KEY_FILE, DEFAULT_KUBECONFIG } from '../../config/defaults.ts';
 import type { StatusDocument } from '../../daemon/types.ts';
 import { keyFileText } from '../../election/io/crypto/key-ring.ts';
@@ -14,30 +13,22 @@ import { fetchLease } from '../../kube/io/fetch-lease.ts';
 import { provision } from '../../kube/io/provision.ts';
 import { DEFAULT_ACCESS } from '../../kube/permissions.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
-import { exponentialBackoffMs } from '../../lib/time.ts';
 import { type CliIo, EXIT_OK } from '../cli-io.ts';
 import { asStatusDocument, fetchConfig, fetchReadiness, fetchStatus } from '../control-client.ts';
-import { printable } from '../render/text.ts';
 import { endpointServer, givenServer, serverIn } from './api-server.ts';
 import { keepBaseline } from './baseline-file.ts';
 import { chooseKeys, installedRecord } from './gossip-key.ts';
-import {
-  type HostOutcome,
-  hasRelease,
-  isHostChanged,
-  runOnHost,
-  STATE_DIRECTORY,
-  StaleMountError,
-} from './host-script.ts';
+import { type HostOutcome, removalRecord } from './host-outcome.ts';
+import { hasRelease, isHostChanged, runOnHost, STATE_DIRECTORY } from './host-script.ts';
 import { type NodeRecord, updateRecord, writeRecord } from './node-records.ts';
 import { LBD_NAMESPACE } from './permissions.ts';
 import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
 import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-state.ts';
+import { printLines, retry } from './retry.ts';
 import { type Baseline, baselineOf, rolloutBlockers } from './rollout-gate.ts';
 import { dropInText, existingSecretOf, requiredSetting } from './settings.ts';
 
 const TOKEN_LIFETIME_MS = 720 * 3_600_000;
-const FIRST_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 60_000;
 const MAX_HEALTH_RETRY_MS = 5_000;
 const BASELINE_FILE = join(STATE_DIRECTORY, 'baseline.json');
@@ -81,27 +72,6 @@ function finish(state: PodState, message: string, io: CliIo): void {
   io.out(`${message}\n`);
   // Replace this process with a tiny one, to free its memory.
   process.execve?.('/usr/bin/pause', ['pause']);
-}
-
-/** Repeats `work` until it succeeds. Each new error goes to the log and to the readiness probe. */
-async function retry<T>(io: CliIo, maxDelayMs: number, work: () => Promise<T>): Promise<T> {
-  let lastText: string | undefined;
-  for (let failures = 1; ; failures++) {
-    try {
-      return await work();
-    } catch (error) {
-      if (!(error instanceof LbdError) || error instanceof StaleMountError) throw error;
-      const text = error.message;
-      if (text !== lastText) printLines(text, io);
-      lastText = text;
-      writePodState({ waitsFor: text.split('\n').at(-1) ?? text });
-    }
-    await sleep(exponentialBackoffMs(failures, FIRST_RETRY_MS, maxDelayMs));
-  }
-}
-
-function printLines(text: string, io: CliIo): void {
-  if (text !== '') for (const line of text.split('\n')) io.out(`${printable(line)}\n`);
 }
 
 async function chooseServer({ env }: CliIo): Promise<string> {
@@ -180,10 +150,8 @@ async function requireHealth(baseline: Baseline): Promise<void> {
 }
 
 async function remove(io: CliIo): Promise<NodeRecord> {
-  const { kind, output } = await runOnHost({ args: ['remove'], release: 'install.sh' });
-  if (kind === 'no-systemd' && isHostChanged()) throw new LbdError('installer.host', output);
-  printLines(output, io);
-  if (kind === 'other-lbd') return { state: 'kept', reason: output };
-  // Of the script's output, the Job's log needs only the files that were left.
-  return { state: 'removed', reason: /^kept the user.*/ms.exec(output)?.[0].replaceAll('\n', ' ') };
+  const outcome = await runOnHost({ args: ['remove'], release: 'install.sh' });
+  if (outcome.kind === 'no-systemd' && isHostChanged()) throw new LbdError('installer.host', outcome.output);
+  printLines(outcome.output, io);
+  return removalRecord(outcome);
 }

@@ -1,0 +1,70 @@
+/** The contract between host.sh and the pod. test/vm/installer.test.ts runs the script against a real host. */
+
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { type TestContext, test } from 'node:test';
+import { outcomeOf, removalRecord } from '../../../../src/cli/installer/host-outcome.ts';
+import { temporaryDirectory } from '../support/fake-daemon.ts';
+
+const SCRIPT = readFileSync(join(import.meta.dirname, '../../../../packaging/image/host.sh'), 'utf8');
+const STATE = 'var/lib/lbd-installer';
+
+/** Runs `host.sh remove` with all its paths moved into a directory that has an installed lbd and these files. */
+function remove(context: TestContext, files: Readonly<Record<string, string>>) {
+  const root = temporaryDirectory(context);
+  const all = {
+    'bin/dpkg-query': 'exit 1',
+    'bin/rpm': 'exit 1',
+    'etc/lbd/gossip.keys': '',
+    'usr/share/lbd/installer/files.sha256': '',
+    [`${STATE}/method`]: 'tarball',
+    [`${STATE}/stage.1/host.sh`]: SCRIPT.replaceAll(/\/(?=(?:etc|run|usr|var)\b)/g, `${root}/`),
+    [`${STATE}/stage.1/release/install.sh`]: 'echo "a warning of $1" >&2',
+    ...files,
+  };
+  for (const [path, text] of Object.entries(all)) {
+    mkdirSync(dirname(join(root, path)), { recursive: true });
+    writeFileSync(join(root, path), text, { mode: 0o755 });
+  }
+  const { status, stdout, stderr } = spawnSync('sh', [join(root, STATE, 'stage.1/host.sh'), 'remove'], {
+    encoding: 'utf8',
+    env: { PATH: `${root}/bin:${process.env['PATH']}` },
+  });
+  const outcome = outcomeOf(status ?? Number.NaN, stdout.replaceAll(root, ''), stderr);
+  return { outcome, hasState: existsSync(join(root, STATE)) };
+}
+
+test('a removal that leaves nothing is recorded without a reason, whatever it prints', (context) => {
+  const { outcome, hasState } = remove(context, {});
+  assert.deepEqual(outcome, { kind: 'done', output: 'a warning of --uninstall\na warning of --purge' });
+  assert.deepEqual([removalRecord(outcome), hasState], [{ state: 'removed' }, false]);
+});
+
+test("a removal that keeps an administrator's files is recorded with their names, and without other output", (context) => {
+  const { outcome, hasState } = remove(context, { 'etc/lbd.toml': '', 'etc/lbd.d/own.toml': '' });
+  const { state, reason = '' } = removalRecord(outcome);
+  assert.match(reason, /^kept .*: \/etc\/lbd\.toml \/etc\/lbd\.d\/own\.toml$/);
+  assert.deepEqual([outcome.kind, state, hasState], ['kept-files', 'removed', false]);
+});
+
+test('the record of kept files depends neither on the wording of the script nor on messages of systemd-run', () => {
+  const outcome = outcomeOf(4, 'a warning\nleft /etc/lbd.toml\n', 'a message of systemd-run\n');
+  assert.deepEqual(removalRecord(outcome), { state: 'removed', reason: 'left /etc/lbd.toml' });
+  assert.deepEqual(removalRecord(outcomeOf(0, 'kept the user lbd\n', '')), { state: 'removed' });
+});
+
+test("a package's lbd is recorded as kept", (context) => {
+  const { outcome } = remove(context, { 'bin/rpm': 'exit 0' });
+  assert.deepEqual(removalRecord(outcome), { state: 'kept', reason: 'an RPM package owns lbd on this host' });
+});
+
+test('a command that fails with a status of the contract fails the removal, which can be repeated', (context) => {
+  for (const status of [3, 4, 125]) {
+    const { outcome, hasState } = remove(context, {
+      [`${STATE}/stage.1/release/install.sh`]: `exit ${status}`,
+    });
+    assert.deepEqual([outcome.kind, hasState], ['failed', true], String(status));
+  }
+});
