@@ -2,7 +2,16 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { cpSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { IMAGE_REPOSITORY } from '../../scripts/packages/image-name.ts';
@@ -23,6 +32,8 @@ const ROOT = join(import.meta.dirname, '../..');
 const CONTAINERS = join(ROOT, '.cache/containers/usr/bin');
 const HELM = join(INSTALLED, 'helm');
 const PATH = `${CONTAINERS}:${INSTALLED}:${process.env['PATH']}`;
+/** The user `robot` with the password `password`. The registry takes only bcrypt. */
+const HTPASSWD = 'robot:$2b$04$py/PRwIRFyBxBOc78MdMOOFXgGoGzAG6t/65xV9Yb1tQVhzDKoEJC\n';
 
 describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
   const scratch = scratchDirectory();
@@ -34,6 +45,28 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
     lab
       .host('node')
       .run(['chroot', root, ...argv], { env: { TMPDIR: '/tmp', SECRET: 'of the pod' }, mayFail: true });
+
+  /** Returns a function that runs commands on the node, with this registry in place of registry.example. */
+  async function startRegistry(port: number, auth?: object) {
+    const [server, node] = [lab.host('server'), lab.host('node')];
+    const authority = CertificateAuthority.create('registry');
+    const { certPem, keyPem } = authority.server([server.ip]);
+    const address = `${server.ip}:${port}`;
+    const config = {
+      version: '0.1',
+      storage: { filesystem: { rootdirectory: join(scratch.path, `registry-${port}`) } },
+      http: { addr: address, tls: { certificate: '/etc/registry.pem', key: '/etc/registry.pem' } },
+      auth,
+    };
+    await server.writeFile('/etc/registry.pem', `${certPem}${keyPem}`);
+    await server.writeFile('/etc/registry.yml', JSON.stringify(config));
+    await node.writeFile('/etc/registry-ca.pem', authority.certPem);
+    const registry = await server.spawn([join(CONTAINERS, 'docker-registry'), 'serve', '/etc/registry.yml']);
+    await registry.waitForLine(/listening on/);
+    const options = { cwd: scratch.path, env: { PATH, SSL_CERT_FILE: '/etc/registry-ca.pem' } };
+    return async (commands: string): Promise<string> =>
+      (await node.run(['sh', '-ec', commands.replaceAll('registry.example', address)], options)).stdout;
+  }
 
   before(async () => {
     buildForArm64();
@@ -70,22 +103,7 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
   test("the manual's commands push both platforms and the chart to a registry", {
     skip: skipWithout(join(CONTAINERS, 'docker-registry'), HELM),
   }, async () => {
-    const [server, node] = [lab.host('server'), lab.host('node')];
-    const authority = CertificateAuthority.create('registry');
-    const { certPem, keyPem } = authority.server([server.ip]);
-    const config = {
-      version: '0.1',
-      storage: { filesystem: { rootdirectory: join(scratch.path, 'registry') } },
-      http: { addr: `${server.ip}:443`, tls: { certificate: '/etc/registry.pem', key: '/etc/registry.pem' } },
-    };
-    await server.writeFile('/etc/registry.pem', `${certPem}${keyPem}`);
-    await server.writeFile('/etc/registry.yml', JSON.stringify(config));
-    await node.writeFile('/etc/registry-ca.pem', authority.certPem);
-    const registry = await server.spawn([join(CONTAINERS, 'docker-registry'), 'serve', '/etc/registry.yml']);
-    await registry.waitForLine(/listening on/);
-    const options = { cwd: scratch.path, env: { PATH, SSL_CERT_FILE: '/etc/registry-ca.pem' } };
-    const type = async (commands: string): Promise<string> =>
-      (await node.run(['sh', '-ec', commands.replaceAll('registry.example', server.ip)], options)).stdout;
+    const type = await startRegistry(443);
     built('build-chart.ts', ['--version', MANUAL_VERSION, '--output', scratch.path]);
 
     await type(manualBlock('skopeo copy'));
@@ -95,6 +113,31 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
     assert.deepEqual(index.match(/(?<="architecture":")\w+/g), Object.keys(PLATFORMS));
     const chart = await type('helm show chart oci://registry.example/charts/lbd');
     assert.ok(chart.includes(`\nversion: ${MANUAL_VERSION}\n`), chart);
+  });
+
+  test('the release workflow pushes both platforms and the chart with a password, and keeps no credentials', {
+    skip: skipWithout(join(CONTAINERS, 'docker-registry'), HELM),
+  }, async () => {
+    await lab.host('server').writeFile('/etc/htpasswd', HTPASSWD);
+    const type = await startRegistry(5000, { htpasswd: { realm: 'lab', path: '/etc/htpasswd' } });
+    const chart = built('build-chart.ts', ['--version', MANUAL_VERSION, '--output', scratch.path]);
+    // `make release` has a directory for each version.
+    symlinkSync('.', join(scratch.path, MANUAL_VERSION));
+    const push = (password: string) =>
+      type(`export GITHUB_REF_NAME=v${MANUAL_VERSION} GITHUB_REPOSITORY=Some-Org/LBD
+        REGISTRY=registry.example REGISTRY_USER=robot REGISTRY_PASSWORD=${password} ${ROOT}/scripts/publish.sh push .`);
+
+    await assert.rejects(push('wrong'), /publish: cannot log in/);
+    await push('password');
+
+    const prefix = 'registry.example/some-org/lbd';
+    const inspect = `skopeo inspect --raw docker://${prefix}/lbd:${MANUAL_VERSION}`;
+    const pull = `helm pull oci://${prefix}/charts/lbd --destination "$HOME"`;
+    await assert.rejects(type(inspect), /authentication required/);
+    await assert.rejects(type(pull), /credential/);
+    const index = await type(`${inspect} --creds robot:password`);
+    assert.equal(index, await type(`skopeo inspect --raw oci-archive:${archive}`));
+    await type(`${pull} --username robot --password password; cmp "$HOME"/lbd-*.tgz ${chart}`);
   });
 
   test("the manual's command imports it into containerd, under the chart's default name", {
