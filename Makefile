@@ -49,6 +49,7 @@ release: setup
 	@$(if $(RELEASES),LBD_RELEASES='$(RELEASES)') flock .cache/binary-arm64.lock flock .cache/binary.lock $(NODE) scripts/release.ts $(if $(KEY),--key '$(KEY)') $(RELEASE_ARGS)
 
 demo: binary
+	@scripts/setup.sh demo
 	@$(NODE) scripts/demo.ts $(ARGS)
 
 setup-tests:

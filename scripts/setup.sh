@@ -3,6 +3,7 @@
 # checks whether it is needed, so a run with nothing to do takes a fraction of a second.
 #
 #   setup.sh          installs what every target needs; fails when something cannot be installed
+#   setup.sh demo     also installs BIRD for `make demo`, if it can
 #   setup.sh tests    also installs what `make test` needs
 #   setup.sh all      the same for `make test-all` and `make bench`
 #   setup.sh kubernetes  also installs Kubernetes, Helm, Traefik and actionlint for tests, with micromamba
@@ -63,11 +64,15 @@ qemu-user-static qemu-aarch64-static
 LIST
 }
 
-# Packages for `make test`: one router, one DHCP server, the tool with which kube-proxy and CNIs write their rules, and Python for
-# clients with special sockets.
+missing_demo_packages() {
+  missing_of <<<'bird2 bird'
+}
+
+# Packages for `make test`: the demo's router, one DHCP server, the tool with which kube-proxy and CNIs write their rules, and Python
+# for clients with special sockets.
 missing_test_packages() {
+  missing_demo_packages
   missing_of <<'LIST'
-bird2 bird
 dnsmasq-base dnsmasq
 iptables iptables
 python3 python3
@@ -130,22 +135,30 @@ install_packages() {
 
 # The argument is the function that lists the missing packages.
 install_test_packages() {
-  local missing
+  local missing each status=0
   missing=$("$1" | tr '\n' ' ')
   if [[ -z $missing || $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then return 0; fi
-  say "installing Debian packages for tests: $missing"
+  say "installing Debian packages for labs: $missing"
   # shellcheck disable=SC2086 # one word each
-  apt_install $missing
-  # Disable the services that these packages bring. Tests start their own.
+  apt_install $missing || status=$?
+  # Labs start their own servers. Even an apt-get that failed may have started some services.
+  for each in $missing; do
+    case $each in
+      bird2) disable_service bird ;;
+      etcd-server) disable_service etcd ;;
+      frr | gobgpd | exabgp | prometheus | keepalived | haproxy) disable_service "$each" ;;
+    esac
+  done
+  return $status
+}
+
+# Without systemd, as in WSL, a package starts its service by an init script.
+disable_service() {
   if [[ -d /run/systemd/system ]]; then
-    case " $missing" in *' bird2 '*) systemctl disable --now bird >&2 || true ;; esac
-    case " $missing" in *' frr '*) systemctl disable --now frr >&2 || true ;; esac
-    case " $missing" in *' gobgpd '*) systemctl disable --now gobgpd >&2 || true ;; esac
-    case " $missing" in *' exabgp '*) systemctl disable --now exabgp >&2 || true ;; esac
-    case " $missing" in *' prometheus '*) systemctl disable --now prometheus >&2 || true ;; esac
-    case " $missing" in *' keepalived '*) systemctl disable --now keepalived >&2 || true ;; esac
-    case " $missing" in *' haproxy '*) systemctl disable --now haproxy >&2 || true ;; esac
-    case " $missing" in *' etcd-server '*) systemctl disable --now etcd >&2 || true ;; esac
+    systemctl disable --now "$1" >&2 || true
+  else
+    invoke-rc.d --quiet "$1" stop >&2 || true
+    update-rc.d "$1" disable >&2 || true
   fi
 }
 
@@ -257,6 +270,7 @@ mkdir -p .cache
   install_packages 8>&-
 ) 8>.cache/packages.lock
 case ${1-} in
+  demo) install_test_packages missing_demo_packages || say 'BIRD could not be installed (above): the demo skips its BGP step' ;;
   tests) install_test_packages missing_test_packages ;;
   all)
     install_test_packages missing_heavy_packages
