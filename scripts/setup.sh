@@ -195,7 +195,7 @@ install_conda_packages() {
 # Programs that no Debian has, for the contract tests, the real cluster and the check of the workflows.
 install_kubernetes() {
   install_conda_packages .cache/kubernetes kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 kubernetes-helm=4.2.0 \
-    traefik=3.7.1 actionlint=1.7.12
+    traefik=3.7.1 actionlint=1.7.12 shellcheck=0.11.0
 }
 
 install_release_packages() {
