@@ -67,9 +67,9 @@ describe("the chart's installer on a host", { skip }, () => {
     const list = JSON.parse(await machine.output('cat /usr/share/doc/lbd/lbd.cdx.json'));
     assert.equal(list.metadata.component.version, version);
   };
-  const remove = async (): Promise<string> => {
+  const remove = async (expectedCode = 0): Promise<string> => {
     const { code, stdout, stderr } = await runHostScript(machine, { args: 'remove', version: FIRST });
-    assert.equal(code, 0, `${stdout}${stderr}`);
+    assert.equal(code, expectedCode, `${stdout}${stderr}`);
     await assertRemoved(machine, VIP);
     return stdout;
   };
@@ -214,8 +214,16 @@ describe("the chart's installer on a host", { skip }, () => {
     test("the removal keeps an administrator's files, and the user that their permissions refer to", async () => {
       const own = ['/etc/lbd.d/own.toml', '/etc/lbd.toml', '/etc/lbd/bgp.password'];
       await machine.run(`echo '# A note.' | tee -a ${own.join(' ')}`);
-      const output = await remove();
-      for (const file of own) assert.ok(output.includes(`${file}\n`), output);
+      const output = await remove(4);
+      assert.deepEqual(
+        output
+          .trimEnd()
+          .split('\n')
+          .at(-1)
+          ?.match(/\/etc\/\S+/g)
+          ?.sort(),
+        own,
+      );
       const { added, gone } = changesSince(untouched, await survey(machine));
       const files = added.filter((line) => line.startsWith('file ')).map((line) => line.split(' ').at(-1));
       assert.deepEqual(files.sort(), ['/etc/lbd', '/etc/lbd.d', ...own].sort());
