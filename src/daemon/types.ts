@@ -128,7 +128,12 @@ export type FamilyCounts = Readonly<Record<PoolAddressStatus['state'], number>> 
   readonly family: Family;
   readonly size: string;
   readonly free: string;
+  /** Absent while lbd does not know the subnets of all hosts. */
+  readonly mode?: PoolMode;
 };
+
+/** Whether a pool's VIPs are layer 2 or routed. `mixed`: it has some of each. */
+export type PoolMode = 'layer2' | 'routed' | 'mixed';
 
 /** `GET /v1/pools`, and `GET /v1/pools?name=…` for one pool with its addresses. */
 export type PoolsDocument = {

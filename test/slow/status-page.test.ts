@@ -8,6 +8,7 @@ import { Browser, NO_BROWSER } from '../support/stand-ins/browser.ts';
 import { alertFires, NO_PROMETHEUS, startPrometheus } from '../support/stand-ins/prometheus.ts';
 
 const METRICS = '[metrics]\nlisten = "0.0.0.0:7472"\nstatus_page = true\n';
+const ROUTED_POOL = '[[pool]]\nname = "public"\naddresses = ["2001:db8::/64"]\nauto_assign = false\n';
 const MARKUP_PAGE = fileURLToPath(new URL('../support/markup-page.ts', import.meta.url));
 const MARKUP = '<img src=x onerror=alert(1)>';
 
@@ -21,7 +22,11 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
   let asked: LabHost;
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 3, toml: METRICS });
+    cluster = await Cluster.start({
+      hosts: 3,
+      pool: ['10.77.0.200-10.77.0.220'],
+      toml: METRICS + ROUTED_POOL,
+    });
     const starting = Browser.start(cluster.client);
     await cluster.startAll();
     if (NO_PROMETHEUS === false)
@@ -41,6 +46,16 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
       row.cells[0].textContent === '${ip}' && row.querySelector('.owner').textContent === '${host.name}')`;
   const says = (part: string, text: string) =>
     `document.querySelector('${part}').textContent.includes(${JSON.stringify(text)})`;
+
+  const POOL_CELLS =
+    "[...document.querySelectorAll('#pools tr')].map((row) => [...row.cells].map((cell) => cell.innerText))";
+  const setWidth = (width: number) =>
+    browser.send('Emulation.setDeviceMetricsOverride', {
+      width,
+      height: 740,
+      deviceScaleFactor: 1,
+      mobile: true,
+    });
 
   const openStandIn = async (port: string, markup: string): Promise<void> => {
     const page = await cluster.client.spawn([process.execPath, MARKUP_PAGE, port, markup]);
@@ -62,7 +77,7 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
       'drift',
       'owner',
     ];
-    for (const part of [...parts, 'heir', 'peer', 'refusal', 'event'])
+    for (const part of [...parts, 'heir', 'peer', 'refusal', 'event', 'pool', 'range'])
       await browser.until(says('body', `${MARKUP}${part}`));
     assert.equal(await browser.evaluate('document.images.length'), 0);
     // Two addresses have no owner for one reason.
@@ -76,6 +91,32 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
     await browser.until(says('#verdict', '2 Services not announced'));
     await browser.until(says('#addresses', 'a/routed'));
     assert.equal(await browser.evaluate(says('#addresses', 'all eligible')), false);
+  });
+
+  test('full, empty, huge and many pools are listed, and need no scrolling to the side', async () => {
+    await openStandIn('7475', '');
+    await browser.until(says('#pools-more', 'and 2 more'));
+    const [full, empty, huge] = await browser.evaluate<string[][]>(POOL_CELLS);
+    assert.deepEqual(full, ['pool', 'range', 'layer 2', '5', '0 (full)', '2 reserved; 1 in use elsewhere']);
+    assert.deepEqual(empty, ['prefix', '::1:0/112', 'unknown', '0', '0', 'no addresses on this host']);
+    assert.match(
+      huge?.join('|') ?? '',
+      /^pool-0\|(2001:\S+\n){5}and 2 more\|layer 2 and routed\|1\|2\^96\|$/,
+    );
+    for (const width of [360, 800]) {
+      await setWidth(width);
+      assert.equal(await browser.evaluate('document.documentElement.scrollWidth'), width);
+    }
+  });
+
+  test('the pools of a running lbd have their ranges, modes and usage', async () => {
+    await browser.open(`http://${asked.ip}:7472/`);
+    await browser.until(isOwner(owner));
+    await browser.until(says('#pools', 'routed'));
+    assert.deepEqual(await browser.evaluate(POOL_CELLS), [
+      ['public', '2001:db8::/64', 'routed', '0', '2^64', ''],
+      ['default', '10.77.0.200-10.77.0.220', 'layer 2', '1', '20', ''],
+    ]);
   });
 
   test('a failover shows with its cause while the page is open', async () => {
@@ -99,12 +140,7 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
   });
 
   test('the filter works by keyboard, and a phone needs no scrolling to the side', async () => {
-    await browser.send('Emulation.setDeviceMetricsOverride', {
-      width: 360,
-      height: 740,
-      deviceScaleFactor: 1,
-      mobile: true,
-    });
+    await setWidth(360);
     assert.equal(await browser.evaluate('document.documentElement.scrollWidth'), 360);
     await browser.send('Input.dispatchKeyEvent', { type: 'keyDown', key: '/', text: '/' });
     await browser.send('Input.insertText', { text: `WEB ${ip}` });

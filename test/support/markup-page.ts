@@ -1,16 +1,20 @@
 import { problem } from '../../src/daemon/messages/problem.ts';
 import { MetricsServer } from '../../src/daemon/run/metrics/metrics-server.ts';
 import { StatusPage } from '../../src/daemon/run/status-page/status-page.ts';
+import { MAX_POOL_ROWS } from '../../src/daemon/status/page-document.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
 import { electionStatus, member, owner } from '../unit/cli/support/election-status.ts';
 import { ip, statusDocument } from '../unit/cli/support/status-document.ts';
 import { held } from '../unit/daemon/support/metric-sources.ts';
+import { poolStatus } from '../unit/daemon/support/pool-status.ts';
 
 /**
  * `markup-page.ts PORT MARKUP`: serves a status page on 127.0.0.1 in which every text is MARKUP, also texts that lbd normally
  * checks, such as names of Services. If MARKUP is empty, there is no problem.
  */
+
+const LONGEST_RANGE = '2001:db8:aaaa:bbbb:cccc:dddd:eeee:1000-2001:db8:aaaa:bbbb:cccc:dddd:eeee:ffff';
 
 const [port = '', markup = ''] = process.argv.slice(2);
 const address = ip('192.0.2.10');
@@ -33,6 +37,17 @@ const status = statusDocument({
     members: [member(`${markup}member`, { version: `${markup}version`, drift: `${markup}drift` })],
     owners: [owner(address, { owner: `${markup}owner`, heir: `${markup}heir` })],
   }),
+  pools: [
+    poolStatus(`${markup}pool`, [`${markup}range`], { used: 5, free: '0', reserved: 2, taken: 1 }),
+    poolStatus('prefix', ['::1:0/112']),
+    ...Array.from({ length: MAX_POOL_ROWS }, (_, index) =>
+      poolStatus(
+        `pool-${index}`,
+        Array.from({ length: 7 }, () => LONGEST_RANGE),
+        { family: 'v6', mode: 'mixed', free: String(2n ** 96n) },
+      ),
+    ),
+  ],
   bgp: {
     peers: [
       {

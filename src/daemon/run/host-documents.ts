@@ -132,7 +132,7 @@ export type StatusSources = {
   >;
   readonly layer2: Pick<Layer2Controller, 'addresses'>;
   readonly routedVips: Pick<RoutedController, 'addresses' | 'presentVips' | 'linkStatus'>;
-  readonly vipModes: Pick<VipModes, 'withoutReserved'>;
+  readonly vipModes: Pick<VipModes, 'withoutReserved' | 'modeOf'>;
   readonly nicWatch: Pick<NicWatch, 'faultProblems'>;
   readonly bgp: Pick<BgpController, 'peers' | 'routeOf' | 'document'> &
     Partial<Pick<BgpController, 'whyUnsent'>>;
@@ -535,7 +535,7 @@ export class StatusReporter {
   }
 
   #poolSources(): PoolSources {
-    const { externalIpam, cluster, formerVips } = this.#daemon;
+    const { externalIpam, cluster, formerVips, vipModes } = this.#daemon;
     const { ledger, pools, allocations } = this.#daemon.reconciler;
     return {
       ledger,
@@ -546,6 +546,7 @@ export class StatusReporter {
       allocations,
       former: formerVips.addresses.all(),
       releaseOf: (ip) => formerVips.releaseOf(ip),
+      modeOf: (pool, family) => vipModes.modeOf(pool, family),
     };
   }
 

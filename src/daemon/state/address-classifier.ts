@@ -11,6 +11,7 @@ import {
 import type { ProtectedAddress } from '../../ipam/types.ts';
 import {
   FAMILY_BITS,
+  type Family,
   familyOf,
   formatPrefix,
   type Ip,
@@ -23,8 +24,9 @@ import {
   rangesOverlap,
   specialRoleIn,
 } from '../../lib/ip.ts';
-import { findRange } from '../../lib/number-ranges.ts';
+import { findRange, mergeRanges, type NumberRange } from '../../lib/number-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import type { PoolMode } from '../types.ts';
 import { AggregateParts } from './aggregate-parts.ts';
 
 export type VipRoute = {
@@ -60,6 +62,8 @@ export class AddressClassifier {
   #host: HostView | undefined;
   #routeCache = new Map<Ip, VipRoute | 'local'>();
   readonly #poolNameCache = new Map<Ip, string | undefined>();
+  /** Cache of the addresses that are layer 2: all known subnets and VIP networks. */
+  #layer2Ranges: Partial<Record<Family, readonly NumberRange[]>> = {};
   #subnetsVersion = -1;
   #pools: readonly PoolConfig[] = [];
   /** Addresses that the cluster depends on, which no aggregate may cover. */
@@ -127,6 +131,7 @@ export class AddressClassifier {
       return;
     this.#host = host;
     this.#subnetsVersion = this.#knownSubnets.generation;
+    this.#layer2Ranges = {};
     this.#routeCache.clear();
   }
 
@@ -147,6 +152,25 @@ export class AddressClassifier {
     const vipRoute = this.#classify(ip);
     this.#routeCache.set(ip, vipRoute ?? 'local');
     return vipRoute;
+  }
+
+  /** Whether VIPs from these ranges of one family are layer 2, routed, or some of each. */
+  modeOf(ranges: readonly NumberRange[], family: Family): PoolMode {
+    this.#layer2Ranges[family] ??= mergeRanges(
+      [
+        ...this.#knownSubnets.remembered().map(({ subnet }) => prefixRange(subnet)),
+        ...(this.#host?.vipNetworks ?? []).flatMap((network) => network.ranges),
+      ],
+      family,
+    );
+    let [hasLayer2, hasRouted] = [false, false];
+    for (const { first, last } of ranges) {
+      const layer2 = findRange(this.#layer2Ranges[family], first, last);
+      hasLayer2 ||= layer2 !== undefined;
+      hasRouted ||= layer2 === undefined || first < layer2.first || last > layer2.last;
+    }
+    if (!hasLayer2) return 'routed';
+    return hasRouted ? 'mixed' : 'layer2';
   }
 
   poolOf(ip: Ip): string | undefined {

@@ -14,7 +14,7 @@ import {
   prefixRange,
   specialRoleIn,
 } from '../../lib/ip.ts';
-import { findRange, type NumberRange } from '../../lib/number-ranges.ts';
+import { findRange, mergeRanges, type NumberRange, toNumbers } from '../../lib/number-ranges.ts';
 
 /**
  * Finds the sub-prefixes ("parts") of a pool's aggregate route that are safe to advertise. Routers send all traffic for an advertised
@@ -112,25 +112,6 @@ export class AggregateParts {
     this.#wasBoundaryInUse.set(end, isUsed);
     return isUsed;
   }
-}
-
-function toNumbers({ first, last }: IpRange): NumberRange {
-  return { first: ipToNumber(first), last: ipToNumber(last) };
-}
-
-/** The ranges of one family in ascending order, with overlapping and adjacent ranges merged. */
-function mergeRanges(ranges: readonly IpRange[], family: Family): readonly NumberRange[] {
-  const sorted = ranges
-    .filter(({ first }) => familyOf(first) === family)
-    .map(toNumbers)
-    .sort((left, right) => (left.first < right.first ? -1 : 1));
-  const result: NumberRange[] = [];
-  for (const range of sorted) {
-    const previous = result.at(-1);
-    if (previous === undefined || range.first > previous.last + 1n) result.push(range);
-    else if (range.last > previous.last) result[result.length - 1] = { ...previous, last: range.last };
-  }
-  return result;
 }
 
 function subtract(

@@ -6,6 +6,7 @@ import { type HostView, strictArpNics, v4Subnets } from '../../iface/host/nic-se
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import type { AddressAvailability } from '../../iface/layer2/layer2-types.ts';
 import { isRoutedLink } from '../../iface/routed/routed-link.ts';
+import type { Pool } from '../../ipam/pools.ts';
 import type { PoolUsage, ProtectedAddress } from '../../ipam/types.ts';
 import {
   FAMILY_BITS,
@@ -21,6 +22,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
+import type { PoolMode } from '../types.ts';
 import { AddressClassifier, type VipRoute } from './address-classifier.ts';
 import type { ForwardingWatch } from './boot/forwarding-watch.ts';
 import { ClassifierReadiness } from './classifier-readiness.ts';
@@ -93,6 +95,8 @@ export class VipModes {
   /** The members, subnets and drain state at the last reconciliation, serialized so that polling can detect a change. */
   #lastFingerprint = '';
   #pools: readonly PoolConfig[];
+  /** As in the last `classify()`. */
+  #whyModeUnknown: VipClassification['whyModeUnknown'] | undefined;
   /** The aggregates that are replaced by host routes, because their ip rules are missing on this host. */
   rulelessAggregates: readonly Prefix[] = [];
   /** Whether a Node shows that Calico runs in the cluster. */
@@ -156,6 +160,7 @@ export class VipModes {
         ? AGGREGATE_UNKNOWN_TEXT
         : undefined;
     const whyModeUnknown = { v4: readiness.v4 ?? blocker, v6: readiness.v6 ?? blocker };
+    this.#whyModeUnknown = whyModeUnknown;
     this.rulelessAggregates = this.#options.rulelessAggregates();
     this.#lastFingerprint = this.#fingerprint(election, whyModeUnknown);
     this.#classifier.update(this.#options.host(), otherSubnets(election), now, protectedAddresses, usedVips);
@@ -196,6 +201,13 @@ export class VipModes {
   /** Whether `ip` is outside the known subnets of all hosts. */
   isRouted(ip: Ip): boolean {
     return this.#classifier.routeOf(ip) !== undefined;
+  }
+
+  /** The mode of a pool's VIPs of one family. Undefined if it can allocate none, or while lbd cannot tell whether they are routed. */
+  modeOf(pool: Pick<Pool, 'ranges'>, family: Family): PoolMode | undefined {
+    if (this.#whyModeUnknown === undefined || pool.ranges[family].length === 0) return undefined;
+    const mode = this.#classifier.modeOf(pool.ranges[family], family);
+    return mode === 'layer2' || this.#whyModeUnknown[family] === undefined ? mode : undefined;
   }
 
   /** Returns `blocked` if `ip` is reserved in its aggregate route, such as its network address; otherwise undefined. */

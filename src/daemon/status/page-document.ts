@@ -1,11 +1,20 @@
+import { HOST_KEYWORD } from '../../config/defaults.ts';
 import type { AddressStatus } from '../../iface/types.ts';
-import { type Ip, parseIp } from '../../lib/ip.ts';
+import { type Family, type Ip, parseIp } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import { downReasonText } from '../messages/gossip-messages.ts';
 import { PROBLEM_KINDS, type ProblemCode } from '../messages/problem-codes.ts';
 import { reasonOf, stateOf } from '../messages/service-reason.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
-import type { BgpPeerStatus, OwnerStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
+import type {
+  BgpPeerStatus,
+  FamilyCounts,
+  OwnerStatus,
+  PoolStatus,
+  Problem,
+  ServiceStatus,
+  StatusDocument,
+} from '../types.ts';
 
 /** Builds the status page's data (`GET /status.json`) from the status document. Pure. */
 
@@ -15,8 +24,10 @@ export const PAGE_VERSION = 1;
 export const MAX_ADDRESS_ROWS = 500;
 export const MAX_HOST_ROWS = 100;
 export const MAX_PROBLEM_ROWS = 100;
+export const MAX_POOL_ROWS = 100;
 export const MAX_HISTORY_ROWS = 50;
 export const MAX_SERVICES_PER_ROW = 5;
+export const MAX_RANGES_PER_ROW = 5;
 /** The status page truncates texts to this length. `lbctl` shows them in full. */
 export const MAX_TEXT_LENGTH = 400;
 
@@ -39,6 +50,8 @@ export type PageDocument = {
   readonly filter?: string;
   /** The VIPs, with unannounced ones first. */
   readonly addresses: TruncatedList<PageAddress>;
+  /** A row for each pool and IP family, with those first that have no free address. */
+  readonly pools: TruncatedList<PagePool>;
   /** The BGP peers; absent without `[bgp]`. */
   readonly peers?: readonly PagePeer[];
   /** Recent VIP moves and membership changes, newest first. */
@@ -98,6 +111,18 @@ export type PageAddress = {
   readonly isLeftToOthers?: true;
 };
 
+export type PagePool = Pick<FamilyCounts, 'mode' | 'used' | 'free' | 'taken'> & {
+  readonly name: string;
+  /** Absent while the pool has no addresses, such as before the host has an IPv6 prefix. */
+  readonly family?: Family;
+  /** The pool's `addresses` of this family, as written in the configuration. */
+  readonly ranges: readonly string[];
+  /** How many more ranges there are than are listed in `ranges`. */
+  readonly moreRanges?: number;
+  /** The addresses that are reserved for a Service, or kept for the one that released them. */
+  readonly reserved: number;
+};
+
 export type PagePeer = {
   readonly name: string;
   readonly state: 'idle' | 'connecting' | 'established';
@@ -109,6 +134,9 @@ export type PagePeer = {
 
 /** A VIP with the Services that share it, or a Service without a VIP. */
 type VipEntry = { readonly ip: Ip | undefined; readonly services: ServiceStatus[] };
+
+/** One IP family of a pool, or a pool without addresses. */
+type PoolEntry = { readonly pool: PoolStatus; readonly counts: FamilyCounts | undefined };
 
 export class PageContent {
   readonly #status: StatusDocument;
@@ -128,7 +156,7 @@ export class PageContent {
 
   /** Builds the status page's data. A VIP is listed if its row contains all of the lower-case search `terms`. */
   document(terms: readonly string[]): PageDocument {
-    const { host, lbd, problems, services, bgp } = this.#status;
+    const { host, lbd, problems, services, pools, bgp } = this.#status;
     const healthy = services.filter(isHealthy);
     return {
       version: PAGE_VERSION,
@@ -143,6 +171,7 @@ export class PageContent {
       hosts: truncateList(this.#hostRows(), MAX_HOST_ROWS, (each) => each),
       ...(terms.length > 0 && { filter: terms.join(' ') }),
       addresses: this.#addressRows(terms),
+      pools: truncateList(poolEntriesOf(pools), MAX_POOL_ROWS, toPool),
       ...(bgp && { peers: bgp.peers.map(toPeer) }),
       history: this.#history.map((event) => ({ ...event, text: truncate(event.text) })),
     };
@@ -299,6 +328,33 @@ function searchText(row: PageAddress, { services }: VipEntry): string {
   const { ip, state, owner = '', heir: standby = '', reason = '' } = row;
   const names = services.map(({ name }) => name).join('\n');
   return `${ip ?? ''}\n${names}\n${state}\n${owner}\n${standby}\n${reason}`.toLowerCase();
+}
+
+/** Full pools come first, so that the limit on rows does not hide them. */
+function poolEntriesOf(pools: readonly PoolStatus[]): readonly PoolEntry[] {
+  const entries = pools.flatMap((pool): readonly PoolEntry[] =>
+    pool.families?.length ? pool.families.map((counts) => ({ pool, counts })) : [{ pool, counts: undefined }],
+  );
+  const hasFree = ({ counts }: PoolEntry): number => Number(BigInt(counts?.free ?? 0) > 0n);
+  return entries.sort((one, other) => hasFree(one) - hasFree(other));
+}
+
+function toPool({ pool, counts }: PoolEntry): PagePool {
+  const { family, mode, used = 0, free = '0', reserved = 0, kept = 0, taken = 0 } = counts ?? {};
+  const isInRow = (text: string): boolean =>
+    family === undefined || text === HOST_KEYWORD || text.includes(':') === (family === 'v6');
+  const { rows: ranges, more } = truncateList(pool.addresses.filter(isInRow), MAX_RANGES_PER_ROW, truncate);
+  return {
+    name: truncate(pool.name),
+    ...(family && { family }),
+    ranges,
+    ...(more > 0 && { moreRanges: more }),
+    ...(mode && { mode }),
+    used,
+    free,
+    reserved: reserved + kept,
+    taken,
+  };
 }
 
 function toPeer({ name, state, sinceMs, told, reason }: BgpPeerStatus): PagePeer {

@@ -18,7 +18,14 @@ import { type Family, formatPrefix, type Ip } from '../../lib/ip.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { problem, problemList } from '../messages/problem.ts';
 import type { OtherNetwork } from '../state/cluster-hosts.ts';
-import type { FamilyCounts, PoolAddressStatus, PoolStatus, PoolsDocument, Problem } from '../types.ts';
+import type {
+  FamilyCounts,
+  PoolAddressStatus,
+  PoolMode,
+  PoolStatus,
+  PoolsDocument,
+  Problem,
+} from '../types.ts';
 import { STATUS_VERSION } from '../types.ts';
 
 export type PoolSources = {
@@ -33,6 +40,7 @@ export type PoolSources = {
   readonly allocations: readonly Allocation[];
   readonly former: Iterable<FormerVips>;
   readonly releaseOf: (ip: Ip) => VipRelease | undefined;
+  readonly modeOf: (pool: Pool, family: Family) => PoolMode | undefined;
 };
 
 type UnavailableAddress = {
@@ -172,14 +180,14 @@ function releasedStatus(
     : { state: 'kept', services, released: { agoMs, keptForMs } };
 }
 
-function countAllPools(unavailable: readonly UnavailableAddress[], { ledger }: PoolSources): CountsByPool {
+function countAllPools(unavailable: readonly UnavailableAddress[], sources: PoolSources): CountsByPool {
   const byPool = Map.groupBy(unavailable, ({ position }) => position.range.pool);
   return new Map(
-    ledger.pools.list.map((pool) => {
+    sources.ledger.pools.list.map((pool) => {
       const families = (['v4', 'v6'] as const).filter((family) => pool.sizes[family] > 0n);
       return [
         pool.name,
-        families.map((family) => familyCountsOf(pool, family, byPool.get(pool) ?? [], ledger)),
+        families.map((family) => familyCountsOf(pool, family, byPool.get(pool) ?? [], sources)),
       ];
     }),
   );
@@ -189,7 +197,7 @@ function familyCountsOf(
   pool: Pool,
   family: Family,
   unavailable: readonly UnavailableAddress[],
-  ledger: ReadonlyLedger,
+  { ledger, modeOf }: PoolSources,
 ): FamilyCounts {
   const { used, withheld } = ledger.count(pool, family);
   const states = { reserved: 0, kept: 0, taken: 0 };
@@ -205,7 +213,15 @@ function familyCountsOf(
   // `max_leases` caps the free addresses, because the DHCP server has other clients too.
   const maxFree = maxLeases === undefined ? free : BigInt(Math.max(0, maxLeases - used));
   const size = String(pool.sizes[family]);
-  return { family, size, used, ...states, free: String(free < maxFree ? free : maxFree) };
+  const mode = modeOf(pool, family);
+  return {
+    family,
+    size,
+    used,
+    ...states,
+    free: String(free < maxFree ? free : maxFree),
+    ...(mode && { mode }),
+  };
 }
 
 /** Limit on the addresses listed for one pool. The rest are only counted. */

@@ -52,7 +52,12 @@ describe('the metrics port', { skip: SKIP }, () => {
 
   test('serves the status page, the metrics and the readiness', async () => {
     await answers(standby, '/', /<!doctype html>.*status\.json.*200$/is);
-    assert.equal((await pageWithOwner(owner)).host, standby.name);
+    const { host, pools } = await pageWithOwner(owner);
+    assert.equal(host, standby.name);
+    assert.deepEqual(
+      [pools.rows[0]?.name, pools.rows[0]?.mode, pools.rows[0]?.used],
+      ['default', 'layer2', 1],
+    );
     await answers(owner, '/metrics', /^lbd_pool_allocated_addresses\{pool="default"\} 1$/m);
     await answers(owner, '/readyz', /^ok\n200$/);
     assert.deepEqual(await reasonsOnSocket(owner), []);

@@ -20,6 +20,7 @@ import type { Rtnetlink } from '../../../../src/iface/io/netlink/rtnetlink.ts';
 import { SUBNET_RETENTION_MS } from '../../../../src/iface/routed/known-subnets.ts';
 import { routedLinkMac } from '../../../../src/iface/routed/routed-link.ts';
 import type { IfIndex, Link } from '../../../../src/iface/types.ts';
+import { compilePools } from '../../../../src/ipam/pools.ts';
 import { formatPrefix, type Ip, type Prefix } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -220,6 +221,19 @@ test('a host with gossip adds no routed VIP before it has an election and has di
   await waitFor(() => counts.changes > 0, { describe: 'the news of the other one' });
   assert.match(state(), /^adding/);
   assert.ok(isLocal('203.0.113.9'), 'somebody owned it');
+});
+
+test('a pool has no mode while it may be in the subnet of a host that is not known yet', (t) => {
+  const { list } = compilePools([pool('lan', ['10.0.0.200/29']), pool('public', ['203.0.113.0/24'])]);
+  const modes = (hasGossip: boolean) => {
+    const { places, isLocal } = setUp(t, undefined, hasGossip);
+    const before = list.map((each) => places.modeOf(each, 'v4'));
+    assert.deepEqual(before, [undefined, undefined], 'before the first reconciliation');
+    isLocal();
+    return list.map((each) => places.modeOf(each, 'v4'));
+  };
+  assert.deepEqual(modes(true), ['layer2', undefined]);
+  assert.deepEqual(modes(false), ['layer2', 'routed']);
 });
 
 test('without gossip, a booting host leaves VIPs to others only if the API server was reachable throughout', (t) => {

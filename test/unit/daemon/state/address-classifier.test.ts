@@ -3,9 +3,18 @@ import { test } from 'node:test';
 import type { PoolConfig } from '../../../../src/config/types.ts';
 import { AddressClassifier } from '../../../../src/daemon/state/address-classifier.ts';
 import { EMPTY_HOST, type HostView } from '../../../../src/iface/host/nic-selection.ts';
+import type { VipNetwork } from '../../../../src/iface/host/vip-networks.ts';
 import { SUBNET_RETENTION_MS } from '../../../../src/iface/routed/known-subnets.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../src/lib/ip.ts';
+import { compilePools } from '../../../../src/ipam/pools.ts';
+import {
+  type Family,
+  formatPrefix,
+  type Ip,
+  type Prefix,
+  parsePrefix,
+  prefixRange,
+} from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { type Instant, NEVER } from '../../../../src/lib/time.ts';
 import { pool } from '../../ipam/fixtures.ts';
@@ -224,4 +233,34 @@ test('an aggregate with protected addresses is advertised in parts of at least 6
   );
   update('198.51.100.1/32');
   assert.equal(routeOf(found, '203.0.113.5'), '203.0.113.0/24');
+});
+
+function modeOf(found: AddressClassifier, addresses: readonly string[], family: Family = 'v4') {
+  const [compiled] = compilePools([pool('a', addresses)]).list;
+  return found.modeOf(compiled?.ranges[family] ?? assert.fail(), family);
+}
+
+test('modeOf() is layer 2 in the subnets of hosts and in VIP networks, routed outside them, and mixed across their edges', () => {
+  const network = { ranges: [prefixRange(subnet('192.0.2.0/25'))] } as unknown as VipNetwork;
+  const view = { ...host(['10.0.0.0/24', '2001:db8::/64']), vipNetworks: [network] };
+  const found = places([], view, ['10.0.1.0/24']);
+  for (const [mode, ...addresses] of [
+    ['layer2', '10.0.0.200-10.0.0.220'],
+    ['layer2', '10.0.0.200-10.0.1.20', '192.0.2.0/25'],
+    ['routed', '203.0.113.0/24', '10.0.2.0/24', '9.255.255.255/32'],
+    ['mixed', '10.0.0.200/29', '203.0.113.0/24'],
+    ['mixed', '10.0.1.255-10.0.2.0'],
+    ['mixed', '9.255.255.255-10.0.0.0'],
+    ['mixed', '192.0.0.0/16'],
+  ])
+    assert.equal(modeOf(found, addresses), mode, addresses.join());
+  assert.equal(modeOf(found, ['2001:db8::/64'], 'v6'), 'layer2');
+  assert.equal(modeOf(found, ['2001:db8:1::/48'], 'v6'), 'routed');
+});
+
+test('modeOf() follows a subnet that another host joins with', () => {
+  const found = places([]);
+  assert.equal(modeOf(found, ['10.0.1.200/29']), 'routed');
+  found.update(host(['10.0.0.0/24']), [subnet('10.0.1.0/24')], 0 as Instant);
+  assert.equal(modeOf(found, ['10.0.1.200/29']), 'layer2');
 });

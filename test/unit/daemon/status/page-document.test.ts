@@ -6,7 +6,9 @@ import {
   MAX_ADDRESS_ROWS,
   MAX_HISTORY_ROWS,
   MAX_HOST_ROWS,
+  MAX_POOL_ROWS,
   MAX_PROBLEM_ROWS,
+  MAX_RANGES_PER_ROW,
   MAX_SERVICES_PER_ROW,
   MAX_TEXT_LENGTH,
   PageContent,
@@ -17,6 +19,7 @@ import { instant } from '../../../../src/lib/time.ts';
 import { electionStatus, member, owner } from '../../cli/support/election-status.ts';
 import { ip, statusDocument } from '../../cli/support/status-document.ts';
 import { largeStatus } from '../run/status-page/large-status.ts';
+import { poolStatus } from '../support/pool-status.ts';
 
 const NOTHING = { latest: () => [] };
 
@@ -233,6 +236,66 @@ test('a response limits its VIPs, hosts and problems, and counts the rest', () =
   assert.equal(all.problems.rows[0]?.text.length, MAX_TEXT_LENGTH + 1);
   const some = content.document(['10.77.']).addresses;
   assert.deepEqual([some.rows.length, some.more], [MAX_ADDRESS_ROWS, 7]);
+});
+
+test('a pool has a row for each IP family, with its ranges, mode and exact counts, and no details of other machines', () => {
+  const free = String(2n ** 64n - 1n);
+  const v4 = { reserved: 1, kept: 2, taken: 1, free: '3' };
+  const dual = poolStatus('dual', ['2001:db8::/64', '192.0.2.8/29'], v4, {
+    family: 'v6',
+    mode: 'routed',
+    free,
+  });
+  const blocked = [{ ip: ip('192.0.2.9'), reason: '02:00:00:00:00:07 answers for it' }];
+  assert.deepEqual(page({ pools: [{ ...dual, blocked }] }).pools, {
+    rows: [
+      {
+        name: 'dual',
+        family: 'v4',
+        ranges: ['192.0.2.8/29'],
+        mode: 'layer2',
+        used: 1,
+        free: '3',
+        reserved: 3,
+        taken: 1,
+      },
+      {
+        name: 'dual',
+        family: 'v6',
+        ranges: ['2001:db8::/64'],
+        mode: 'routed',
+        used: 1,
+        free,
+        reserved: 0,
+        taken: 0,
+      },
+    ],
+    more: 0,
+  });
+});
+
+test('a pool that has no addresses yet is listed, and the host pool has its keyword in both families', () => {
+  const pools = [poolStatus('home', ['host'], {}, { family: 'v6' }), poolStatus('prefix', ['::1:0/112'])];
+  assert.deepEqual(
+    page({ pools }).pools.rows.map(({ name, family, ranges, free }) => [name, family, ranges, free]),
+    [
+      ['prefix', undefined, ['::1:0/112'], '0'],
+      ['home', 'v4', ['host'], '7'],
+      ['home', 'v6', ['host'], '7'],
+    ],
+  );
+});
+
+test('a response limits its pools and their ranges, and lists full pools first', () => {
+  const ranges = Array.from({ length: MAX_RANGES_PER_ROW + 2 }, (_, index) => `192.0.2.${index}/32`);
+  const others = Array.from({ length: MAX_POOL_ROWS }, (_, index) => poolStatus(`p${index}`, ranges, {}));
+  const { rows, more } = page({ pools: [...others, poolStatus('full', ranges, { free: '0' })] }).pools;
+  assert.deepEqual([rows.length, more], [MAX_POOL_ROWS, 1]);
+  assert.deepEqual(
+    rows.slice(0, 3).map(({ name }) => name),
+    ['full', 'p0', 'p1'],
+  );
+  assert.deepEqual([rows[0]?.ranges, rows[0]?.moreRanges], [ranges.slice(0, MAX_RANGES_PER_ROW), 2]);
 });
 
 test('BGP peers are listed only with [bgp]', () => {

@@ -65,9 +65,20 @@ function sources(services: readonly Service[], change: Partial<PoolSources> = {}
     allocations,
     former: former.all(),
     releaseOf,
+    modeOf: () => undefined,
     ...change,
   };
 }
+
+test('poolsDocument() gives each family of a pool its mode, if that is known', () => {
+  const modeOf: PoolSources['modeOf'] = ({ name }, family) =>
+    name === 'shop' ? undefined : family === 'v4' ? 'layer2' : 'routed';
+  const { pools } = poolsDocument(sources(SERVICES, { modeOf }), HOST);
+  assert.deepEqual(
+    pools.map(({ families }) => families.map(({ mode }) => mode)),
+    [['layer2', 'routed'], [undefined]],
+  );
+});
 
 test('poolsDocument() counts the addresses of each family by their state', () => {
   const { pools, addresses, ...head } = poolsDocument(sources(SERVICES), HOST);

@@ -374,7 +374,7 @@ class ToldHost {
       layer2Driver: { ...local, host: () => view, lastRenewedAt: () => undefined },
       layer2: { addresses: () => [...this.#held(), ...(this.reconciler.vipPlan?.unserved ?? [])] },
       routedVips,
-      vipModes: { withoutReserved: (pools) => pools },
+      vipModes: { withoutReserved: (pools) => pools, modeOf: () => undefined },
       nicWatch: { faultProblems: () => [] },
       bgp: { peers: () => situation.peers ?? [], routeOf: () => undefined, document: () => assert.fail() },
       features: combineFeatures([]),

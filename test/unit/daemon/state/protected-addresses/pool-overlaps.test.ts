@@ -53,6 +53,7 @@ test('the blocked addresses and the usage of a pool include its free protected a
     allocations,
     former: [],
     releaseOf: () => undefined,
+    modeOf: () => undefined,
   });
   const taken = [...figures.values()].map(([first]) => first && [first.used, first.taken, first.free]);
   assert.deepEqual(taken, [
