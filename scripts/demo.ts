@@ -15,7 +15,7 @@ import { sleep, waitFor } from '../test/support/wait.ts';
 /**
  * Shows what lbd does, with an API server, three hosts with lbd and a web server, and a client, as network namespaces on
  * this machine. The demo creates a Service with kubectl and waits until its address answers. It disconnects the host with
- * the address, and another host takes over. If BIRD is installed, the Service then gets an address outside the subnet,
+ * the address, and another host takes over. If `make demo` could install BIRD, the Service then gets an address outside the subnet,
  * which a router learns by BGP. The real binary, the real configuration file, the real daemon. `--keep` leaves the lab up
  * until it is interrupted.
  *
