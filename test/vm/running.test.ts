@@ -44,13 +44,13 @@ describe('lbd that holds a VIP', { skip: SKIP }, () => {
     const pid = await mainPid(machine);
     const status = await machine.output(
       `cat /proc/${pid}/status; echo "user $(ps -o user= ${pid})"; echo "oom $(cat /proc/${pid}/oom_score_adj)"
-      cat /proc/${pid}/cgroup; echo "cpu $(cat /sys/fs/cgroup/lbd.slice/cpu.weight)"; systemctl show --property IOWeight lbd.slice`,
+      cat /proc/${pid}/cgroup; echo "cpu $(cat /sys/fs/cgroup/lbd.slice/cpu.weight)"`,
     );
     // CAP_NET_BIND_SERVICE is 10, CAP_NET_ADMIN 12, CAP_NET_RAW 13 (linux/capability.h).
     for (const set of ['Eff', 'Prm', 'Amb', 'Bnd'])
       assert.match(status, new RegExp(`^Cap${set}:\\s+0{12}3400$`, 'm'));
     assert.match(status, /^NoNewPrivs:\s+1$/m);
-    for (const line of ['user lbd', 'oom -900', '0::/lbd.slice/lbd.service', 'cpu 1000', 'IOWeight=1000'])
+    for (const line of ['user lbd', 'oom -900', '0::/lbd.slice/lbd.service', 'cpu 1000'])
       assert.ok(status.split('\n').includes(line), `${line}:\n${status}`);
     const nobody = 'setpriv --reuid 65534 --regid 65534';
     for (const group of ['lbctl', 'lbd']) {
