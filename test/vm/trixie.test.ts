@@ -6,7 +6,7 @@ import { labTimeMs } from '../support/lab/lab-time.ts';
 import { imageObstacle } from './support/image.ts';
 import type { Machine } from './support/machine.ts';
 import { MachineLab } from './support/machine-lab.ts';
-import { makeRepositoryAsTyped, REPOSITORY_URL, serveRepository } from './support/package.ts';
+import { APT_COMMANDS, makeRepositoryAsTyped, serveRepository } from './support/package.ts';
 import {
   type Command,
   Reader,
@@ -36,7 +36,7 @@ import {
 const TYPE_TIMEOUT_MS = 300_000;
 
 /**
- * The life of lbd on one machine, as tests that build on each other. They run exactly the README's commands until the
+ * The life of lbd on one machine, as tests that build on each other. They run exactly the manual's commands until the
  * address answers, then kill lbd, add a routed VIP, and purge the package.
  */
 describe('lbd on a machine with trixie', { skip: SKIP || (await imageObstacle('trixie')) }, () => {
@@ -53,7 +53,6 @@ describe('lbd on a machine with trixie', { skip: SKIP || (await imageObstacle('t
     await makeControlPlane(lab, machine);
     await startWebServer(machine);
     substitutions = {
-      repository: REPOSITORY_URL,
       apiServer: lab.lab.apiServer.url,
       pool: '10.77.0.200-10.77.0.220',
       subnet: '10.77.0.0/24',
@@ -62,7 +61,7 @@ describe('lbd on a machine with trixie', { skip: SKIP || (await imageObstacle('t
     };
     reader = new Reader(substitutions, (command) => type(lab, command, substitutions));
     // The package is built outside of the machine.
-    [untouched] = await Promise.all([survey(machine), reader.typeUntil('make apt-repo')]);
+    [untouched] = await Promise.all([survey(machine), buildAndServeRepository(lab)]);
   });
   afterEach(async (t) => {
     if ('passed' in t && !t.passed) console.log(await machine.journal());
@@ -71,7 +70,9 @@ describe('lbd on a machine with trixie', { skip: SKIP || (await imageObstacle('t
 
   test('is installed by apt, does not start without a configuration, and prints the next steps', async (t) => {
     const startedAt = labTimeMs();
-    const said = await reader.typeUntil('apt install lbd');
+    let said = '';
+    for (const command of APT_COMMANDS)
+      said = (await machine.run(command, { timeoutMs: TYPE_TIMEOUT_MS })).stdout;
     t.diagnostic(`apt update and apt install took ${seconds(startedAt)}`);
     assert.match(said, /systemctl enable --now lbd/);
     assert.equal(await mainPid(machine), 0);
@@ -90,7 +91,7 @@ describe('lbd on a machine with trixie', { skip: SKIP || (await imageObstacle('t
     t.diagnostic(`the unit was started and ready in ${await startedInMs(machine)} ms by the machine's clock`);
 
     prober = await Prober.start(lab.client, { addresses: [VIP], intervalMs: PROBE_MS });
-    await reader.typeUntil('kubectl apply');
+    await reader.typeUntil('kubectl create service');
     const answer = await prober.firstAnswer(VIP, { timeoutMs: 180_000 });
     assert.equal(answer.mac, machine.mac);
     assert.match(await reader.typeUntil('kubectl get service'), /^web +LoadBalancer .* 10\.77\.0\.200 /m);
@@ -159,20 +160,20 @@ async function unitTimeMs(machine: Machine, change: 'ActiveEnter' | 'InactiveExi
   return Number(us) / 1_000;
 }
 
-/** Serves the repository from a web server of the lab, as the README requires, and answers questions as it shows. */
+async function buildAndServeRepository(lab: MachineLab): Promise<void> {
+  const { directory } = await makeRepositoryAsTyped('make apt-repo');
+  await serveRepository(lab.lab, { directory });
+  // Set the machine's clock, which fell behind during the packing. apt refuses a signature from the future.
+  await lab.machine().setClock();
+}
+
+/** Types a command of the quick start in its place, and answers questions as the page shows. */
 async function type(
   lab: MachineLab,
   { place, text }: Command,
   substitutions: Substitutions,
 ): Promise<RunResult> {
   switch (place) {
-    case 'repository': {
-      const { directory, result } = await makeRepositoryAsTyped(text);
-      await serveRepository(lab.lab, { directory });
-      // Set the machine's clock, which fell behind during the packing. apt refuses a signature from the future.
-      await lab.machine().setClock();
-      return result;
-    }
     case 'host': {
       const answers = text === 'lbctl setup' ? readmeAnswers(text, substitutions) : undefined;
       const typed = answers?.map((answer) => `'${answer}'`).join(' ');

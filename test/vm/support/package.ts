@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
 import type { Lab } from '../../support/lab/lab.ts';
 import type { RunResult } from '../../support/lab/lab-process.ts';
-import { readmeBlock } from './readme.ts';
 
 /** The package under test, built from this source tree, in a signed repository on a host of the lab. */
 
@@ -27,8 +27,13 @@ export type Repository = {
 /** The URL of the repository for the lab's machines. */
 export const REPOSITORY_URL = `http://lab-server:${PORT}`;
 
-/** The README's commands for a fresh machine, without the first two: they install curl, which the machines have. trixie.test.ts types all. */
-export const INSTALL_COMMANDS = readmeBlock('apt install lbd', { repository: REPOSITORY_URL }).slice(2);
+/** The commands of docs/packages.md that install from the repository. */
+export const APT_COMMANDS = manualCommands('Debian and Ubuntu', REPOSITORY_URL, MANUAL_VERSION)
+  .trimEnd()
+  .split('\n');
+
+/** The same without the first two: they install curl, which the machines have. trixie.test.ts types all. */
+export const INSTALL_COMMANDS = APT_COMMANDS.slice(2);
 
 // The released package uses xz, which takes a minute to pack and 20 s to unpack in emulation. This one has the same files.
 const PACKED_QUICKLY = ['--compression', 'zstd', '--level', '3'];
@@ -112,7 +117,7 @@ async function removeOld(directory: string): Promise<void> {
   }
 }
 
-/** The repository that the README's command `make apt-repo` builds from this source tree, and the command's output. */
+/** The repository that the manual's command `make apt-repo` builds from this source tree, and the command's output. */
 export async function makeRepositoryAsTyped(
   command: string,
 ): Promise<{ readonly directory: string; readonly result: RunResult }> {
