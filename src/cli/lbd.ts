@@ -46,7 +46,8 @@ export function lbdProgram(io: CliIo): CliCommand {
         if (isRestartPending(options.unit, io)) return;
       }
       const { cleanup } = await import('../daemon/run/lifecycle/cleanup.ts');
-      exitWith(await cleanup({ configFile: options.config, sysctls: options.sysctls }));
+      const { config: configFile, sysctls, unlessRestarting: isAfterStop } = options;
+      exitWith(await cleanup({ configFile, sysctls, isAfterStop }));
     });
   program.commandsGroup('Work with the configuration:');
   addCheckCommand(program, io);

@@ -106,7 +106,9 @@ export type RouteRequest = {
   readonly source?: Ip;
   /** The route's metric. If absent, the kernel's default applies: 0 for IPv4 and 1024 for IPv6. */
   readonly metric?: number;
-  /** Set for an IPv4 route of type `local`. Such a route is inserted before other routes to the destination; only a duplicate fails. */
+  /** The lifetime of an IPv6 route. If absent, the route is permanent. */
+  readonly expiresSeconds?: number;
+  /** Set for a route of type `local`. Such a route is inserted before other routes to the destination; only a duplicate fails. */
   readonly isLocal?: true;
 };
 

@@ -20,12 +20,12 @@ import { IFF_LOOPBACK, IFF_NOARP, IFF_POINTOPOINT } from '../netlink/netlink-con
 import { isRoutedLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 import { hasCilium } from './ebpf-proxy.ts';
+import { isHelperLink } from './helper-links.ts';
 import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';
 import { type Nic, toMatchable } from './nic.ts';
 import { EVERY_NIC, type NicChoice, type NicRule, type NicRules, nicMatcher } from './nic-rules.ts';
-import { isProxyAddress } from './proxy-links.ts';
-import { isSourceLink } from './source-link.ts';
+import { isProxyAddress, isProxyLink } from './proxy-links.ts';
 import { placeVipNetworks, type VipNetwork, vipNetworkOf, vipNetworksOn } from './vip-networks.ts';
 
 const ARPHRD_ETHER = 1;
@@ -49,6 +49,8 @@ export type HostView = {
   readonly macs: ReadonlySet<Mac>;
   /** True if Cilium is this host's CNI, even while its agent is down. IPv4 VIPs then use the subnet's prefix length, not /32 (ADR 11). */
   readonly isCiliumNode?: boolean;
+  /** True if the Service proxy uses IPVS. Every node then treats every VIP as its own address. */
+  readonly hasIpvs?: boolean;
   readonly signature: string;
 };
 
@@ -103,7 +105,7 @@ export function buildHostView(
   formerNames: ReadonlyMap<IfIndex, string> = NO_NAMES,
 ): HostView {
   const links = new Map(
-    [...kernel.links].filter((link) => !isSourceLink(link)).map((link) => [link.index, link]),
+    [...kernel.links].filter((link) => !isHelperLink(link)).map((link) => [link.index, link]),
   );
   const ownAddresses = new Map<Ip, string>();
   const subnets = new HostSubnets();
@@ -169,6 +171,7 @@ export function buildHostView(
   const macs = new Set([...links.values()].flatMap((link) => (link.mac === undefined ? [] : [link.mac])));
   const hasConfiguredNics = rules.interfaces.length > 0;
   const isCiliumNode = rules.hadCilium === true || hasCilium(links.values());
+  const hasIpvs = links.values().some(isProxyLink);
   const signature = JSON.stringify([
     nics,
     hasConfiguredNics,
@@ -180,6 +183,7 @@ export function buildHostView(
     [...gateways].sort(),
     [...macs].sort(),
     isCiliumNode,
+    hasIpvs,
   ]);
   return {
     nics,
@@ -192,6 +196,7 @@ export function buildHostView(
     gateways,
     macs,
     isCiliumNode,
+    hasIpvs,
     signature,
   };
 }

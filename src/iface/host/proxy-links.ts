@@ -2,6 +2,7 @@ import { FAMILY_BITS } from '../../lib/ip.ts';
 import { IFF_NOARP, RT_SCOPE_LINK } from '../netlink/netlink-constants.ts';
 import type { KernelAddress, Link } from '../types.ts';
 
+export const KUBE_PROXY_LINK = 'kube-ipvs0';
 export const KUBE_ROUTER_LINK = 'kube-dummy-if';
 
 /**
@@ -9,7 +10,7 @@ export const KUBE_ROUTER_LINK = 'kube-dummy-if';
  * every node. Such an address is not one of the host's own, and does not mean that the host answers ARP for it.
  */
 const PROXY_LINKS: ReadonlyMap<string, string> = new Map([
-  ['kube-ipvs0', 'kube-proxy in mode ipvs'],
+  [KUBE_PROXY_LINK, 'kube-proxy in mode ipvs'],
   [KUBE_ROUTER_LINK, "kube-router's service proxy"],
 ]);
 

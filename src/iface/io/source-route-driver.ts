@@ -2,9 +2,9 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
+import { findHelperLink, SOURCE_LINK } from '../host/helper-links.ts';
 import { addressKey, type KernelChanges } from '../host/observed.ts';
 import { isProxyAddress, KUBE_ROUTER_LINK } from '../host/proxy-links.ts';
-import { isSourceLink, SOURCE_LINK, SOURCE_LINK_MAC, SOURCE_LINK_TYPES } from '../host/source-link.ts';
 import { isRouteRequest } from '../netlink/netlink-requests.ts';
 import { ANCHOR_IP, toRemoval } from '../programming/anchor.ts';
 import {
@@ -17,6 +17,7 @@ import {
 import { isRoutedLink } from '../routed/routed-link.ts';
 import type { AddressRequest, IfIndex, KernelAddress, KernelRequest, RouteRequest } from '../types.ts';
 import { AddressWriter } from './address-writer.ts';
+import { createHelperLink } from './helper-link.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
@@ -127,23 +128,18 @@ export class SourceRouteDriver {
   }
 
   get #sourceLinkIndex(): IfIndex | undefined {
-    return this.#options.rtnetlink.observed().links.values().find(isSourceLink)?.index;
+    return findHelperLink(this.#options.rtnetlink.observed().links.values(), SOURCE_LINK)?.index;
   }
 
   async #createLink(): Promise<IfIndex | undefined> {
     if (bootTimeMs() < this.#createLinkRetryAt) return undefined;
-    const errors: string[] = [];
-    for (const type of SOURCE_LINK_TYPES) {
-      const request = { kind: 'create-link', name: SOURCE_LINK, type, mac: SOURCE_LINK_MAC } as const;
-      const [outcome] = await this.#options.rtnetlink.apply([request]);
-      if (outcome?.ok === false) errors.push(outcome.message);
-      else {
-        this.#sourcesByVip.clear();
-        return this.#sourceLinkIndex;
-      }
+    const created = await createHelperLink(this.#options.rtnetlink, SOURCE_LINK);
+    if (created.ok) {
+      this.#sourcesByVip.clear();
+      return this.#sourceLinkIndex;
     }
     this.#createLinkRetryAt = after(bootTimeMs(), RETRY_MS);
-    this.#onFailure(errors.join('; '));
+    this.#onFailure(created.error);
     return undefined;
   }
 

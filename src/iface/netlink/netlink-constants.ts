@@ -106,6 +106,7 @@ export const RTA_MULTIPATH = 9;
 export const RTA_TABLE = 15;
 export const RTA_MARK = 16;
 export const RTA_VIA = 18;
+export const RTA_EXPIRES = 23;
 
 // The attributes of neighbour table messages (struct ndmsg in linux/neighbour.h).
 export const NDA_DST = 1;

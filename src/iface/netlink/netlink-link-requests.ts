@@ -24,6 +24,7 @@ import {
   RT_SCOPE_UNIVERSE,
   RT_TABLE_COMPAT,
   RTA_DST,
+  RTA_EXPIRES,
   RTA_OIF,
   RTA_PREFSRC,
   RTA_PRIORITY,
@@ -131,7 +132,7 @@ export function writeRouteRequest(
   flags: number,
   request: RouteRequest,
 ): void {
-  const { destination, table, protocol, ifIndex, source, metric } = request;
+  const { destination, table, protocol, ifIndex, source, metric, expiresSeconds } = request;
   const family = familyOf(destination.network);
   const scope = family === 'v4' ? RT_SCOPE_LINK : RT_SCOPE_UNIVERSE;
   const type = request.kind === 'add-route' ? RTM_NEWROUTE : RTM_DELROUTE;
@@ -150,6 +151,7 @@ export function writeRouteRequest(
   writeU32Attribute(writer, RTA_OIF, ifIndex);
   if (source !== undefined) writeAttribute(writer, RTA_PREFSRC, ipToBytes(source));
   if (metric !== undefined) writeU32Attribute(writer, RTA_PRIORITY, metric);
+  if (expiresSeconds !== undefined) writeU32Attribute(writer, RTA_EXPIRES, expiresSeconds);
   writeU32Attribute(writer, RTA_TABLE, table);
   endMessage(writer, start);
 }

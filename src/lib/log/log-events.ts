@@ -270,6 +270,11 @@ export const LOG_EVENTS = {
     remedy:
       'remove another interface named lbd-source, run "modprobe bridge", or set prefix = "subnet" in [local]',
   },
+  'address.ipvs-route-failed': {
+    level: 'warn',
+    text: 'connections through IPVS may be reset when a VIP leaves this host: {error}',
+    remedy: 'remove another interface named lbd-ipvs, or run "modprobe bridge"',
+  },
   'wire.unavailable': {
     level: 'warn',
     text: 'cannot listen for ARP and NDP: {error}',

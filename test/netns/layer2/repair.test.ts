@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { SOURCE_LINK } from '../../../src/iface/host/source-link.ts';
+import { SOURCE_LINK } from '../../../src/iface/host/helper-links.ts';
 import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import { seededRandom } from '../../../src/lib/prng.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
@@ -259,7 +259,7 @@ function faultsIn({ addresses, routes, sysctls }: Dump): readonly string[] {
     ...ROUTES.map((route) => `${route} dev ${LINK}`),
   ];
   const missing = wanted.filter(
-    (route) => !routes.some((line) => line.startsWith(route) && !line.includes(SOURCE_LINK)),
+    (route) => !routes.some((line) => line.startsWith(route) && !line.includes(SOURCE_LINK.name)),
   );
   const arp = sysctls.slice(-OWN_SYSCTLS.length).join(' ');
   return [...wrong, ...missing.map((route) => `no ${route}`), ...(arp === '1 2' ? [] : [`sysctls ${arp}`])];
@@ -299,7 +299,7 @@ function foreign({ addresses, routes, rules, links, sysctls }: Dump, host: LabHo
       .sort(),
     rules: rules.filter((line) => !isBypass(line)).toSorted(),
     links: links
-      .filter((line) => !line.startsWith(LINK) && !line.startsWith(SOURCE_LINK))
+      .filter((line) => !line.startsWith(LINK) && !line.startsWith(SOURCE_LINK.name))
       .map((line) => line.replace(/@if\d+/, ''))
       .sort(),
     sysctls: sysctls.slice(0, SHOWN_SYSCTLS.length),
@@ -319,7 +319,7 @@ async function trace(tracer: LabProcess): Promise<readonly Traced[]> {
 
 function isOurs(text: string): boolean {
   const [, what = '', name = ''] = text.split(' ');
-  if (what === 'link') return name === LINK || name === SOURCE_LINK;
+  if (what === 'link') return name === LINK || name === SOURCE_LINK.name;
   if (what === 'route')
     return ROUTES.includes(name) || OURS.some((own) => own === name || `${ipOf(own)}/32` === name);
   return [...OURS.map(ipOf), ANCHOR_IP].includes(ipOf(name));

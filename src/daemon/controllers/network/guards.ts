@@ -14,7 +14,7 @@ const RP_FILTER_POLL_S = 1;
 
 export type GuardsSubsystem = ReturnType<typeof buildGuards>;
 
-/** Builds the controllers that enforce ARP sysctls and source routing, and that monitor NICs and neighbour tables. */
+/** Builds the controllers that enforce ARP sysctls, source routing and the routes for IPVS, and that monitor NICs and neighbour tables. */
 export function buildGuards(
   { config, logger, now, changes }: Context,
   { network, routed }: { readonly network: NetworkSubsystem; readonly routed: RoutedSubsystem },
@@ -63,6 +63,7 @@ export function buildGuards(
     sysctls,
     new NeighbourTables({ logger, now }),
     nicListener,
+    network.ipvsRoutes,
   ];
   return { nics, sysctls, controllers, start: applyToNics };
 }

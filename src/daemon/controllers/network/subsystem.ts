@@ -11,6 +11,7 @@ import type { ClusterSubsystem } from '../cluster-subsystem.ts';
 import type { Context } from '../context.ts';
 import { addressFilePath } from './address-record.ts';
 import { CiliumRecord } from './cilium-record.ts';
+import { ipvsRouteController } from './ipvs-routes.ts';
 import { nicRules } from './nic-rules.ts';
 import { buildProbeRequests, type ProbeRequests } from './probe-requests.ts';
 
@@ -67,6 +68,9 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     coordinator,
     layer2,
     probeRequests,
+    ipvsRoutes: ipvsRouteController({ rtnetlink, managedAddresses, logger, now: context.now }, () =>
+      cluster.client.services(),
+    ),
     reachability: coordinator.reachability,
     clusterNetworks: cluster.networks,
     host: () => layer2.host(),

@@ -3,6 +3,7 @@
  */
 
 import type { MemberName } from '../../../election/types.ts';
+import type { HostView } from '../../../iface/host/nic-selection.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 
 /** Connectivity tests connect to a gateway's DNS port, which is often open. If it refuses, only the first packet is known to arrive. */
@@ -31,14 +32,18 @@ export function pathKey(subnet: Prefix, owner: MemberName): string {
   return `${subnet.network} ${owner}`;
 }
 
-/** The machines that a connectivity test connects to: the subnet's `members`, or else its gateways. Omit this host and the VIP's owner. */
+/**
+ * The machines that a connectivity test connects to: the subnet's `members`, or else its gateways. Omit this host and the VIP's owner.
+ * With IPVS, members cannot act as clients: the VIP is local on each of them, so they drop packets from it as martians.
+ */
 export function targetsIn(
   subnet: Prefix,
   members: Iterable<Omit<TestTarget, 'runsLbd'>>,
-  gateways: Iterable<Ip>,
+  { gateways, hasIpvs }: Pick<HostView, 'gateways' | 'hasIpvs'>,
 ): readonly TestTarget[] {
   const inSubnet = [...members].filter(({ ip }) => prefixContains(subnet, ip));
-  if (inSubnet.length > 0) return inSubnet.map(({ ip, port }) => ({ ip, port, runsLbd: true }));
+  if (inSubnet.length > 0 && hasIpvs !== true)
+    return inSubnet.map(({ ip, port }) => ({ ip, port, runsLbd: true }));
   return [...gateways]
     .filter((ip) => prefixContains(subnet, ip))
     .map((ip) => ({ ip, port: GATEWAY_PORT, runsLbd: false }));

@@ -237,7 +237,7 @@ export function ownersToTest(
     const members = neighbours
       .filter((each) => each.isRunning && each.name !== name)
       .flatMap(({ nextHops, port }) => nextHops.map(({ ip }) => ({ ip, port })));
-    const targets = targetsIn(selection.subnet, members, host.gateways);
+    const targets = targetsIn(selection.subnet, members, host);
     owners.set(key, { name, vip, localIp, ports, targets });
   }
   return owners;

@@ -1,6 +1,7 @@
 import { loadConfig } from '../../../config/io/load.ts';
+import { findHelperLink, IPVS_LINK, SOURCE_LINK } from '../../../iface/host/helper-links.ts';
 import type { KernelState } from '../../../iface/host/observed.ts';
-import { isSourceLink } from '../../../iface/host/source-link.ts';
+import { IpvsRouteDriver } from '../../../iface/io/ipvs-route-driver.ts';
 import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import { allowPromotion, type PromoteSecondariesResult } from '../../../iface/io/promotion.ts';
@@ -15,6 +16,7 @@ import type { IfIndex, KernelAddress, Link } from '../../../iface/types.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix } from '../../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../../lib/log/logger.ts';
+import { bootTimeMs } from '../../../sys/clock.ts';
 import { readSysctlNumber, writeSysctl } from '../../../sys/sysctl.ts';
 import { addressFilePath } from '../../controllers/network/address-record.ts';
 import { cleanUpSourceRouting } from '../../controllers/network/source-routing.ts';
@@ -27,6 +29,8 @@ export type CleanupOptions = {
   readonly configFile: string;
   /** Also restore the ARP sysctls to their values from before lbd changed them. */
   readonly sysctls: boolean;
+  /** lbd's unit has stopped. The routes for IPVS are then left to expire, because this host may still have connections. */
+  readonly isAfterStop: boolean;
 };
 
 /**
@@ -42,26 +46,33 @@ export async function cleanup(options: CleanupOptions): Promise<number> {
     return 1;
   }
   const directory = stateDirectory(options.configFile);
-  const removed = await removeFromKernel(directory);
+  const removed = await removeFromKernel(directory, options.isAfterStop);
   const failures = removed.failures + restoreSysctls(directory, options.sysctls);
   if (removed.found === 0 && failures === 0) process.stdout.write('nothing to clean up on this host\n');
   return failures === 0 ? 0 : 1;
 }
 
-async function removeFromKernel(directory: string): Promise<RemovalCounts> {
+async function removeFromKernel(directory: string, isAfterStop: boolean): Promise<RemovalCounts> {
   const managedAddresses = new ManagedAddresses({ file: addressFilePath(directory), logger: SILENT_LOGGER });
   const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: () => {} });
   try {
     const observed = await rtnetlink.start();
     // Remove links first, because that also removes their addresses.
     const links = await removeLinks(rtnetlink, observed, managedAddresses);
-    const addresses = await removeAddresses(rtnetlink, observed, managedAddresses, links.removedLinks);
+    const ipvsLink = findHelperLink(observed.links.values(), IPVS_LINK);
+    const skippedLinks = new Set([
+      ...links.removedLinks,
+      ...(ipvsLink === undefined ? [] : [ipvsLink.index]),
+    ]);
+    const addresses = await removeAddresses(rtnetlink, observed, managedAddresses, skippedLinks);
     const routing = await cleanUpSourceRouting();
     // Print the removal of the ip rules for aggregate routes only if no line about kube-lb0 has implied it.
     if (routing.bypasses > 0 && links.found === 0)
       process.stdout.write('removed the rules and routes for aggregates\n');
     const source = await removeSourceLink(rtnetlink, observed, addresses.found);
     const parts = [links, addresses, source, await removeStaticNeighbours()];
+    if (ipvsLink !== undefined && !isAfterStop)
+      parts.push(await removeIpvsRoutes(rtnetlink, managedAddresses));
     return {
       found: parts.reduce((sum, { found }) => sum + found, routing.removed.length + routing.bypasses),
       failures: parts.reduce((sum, { failures }) => sum + failures, routing.failures.length),
@@ -116,7 +127,7 @@ async function removeSourceLink(
   observed: KernelState,
   vipCount: number,
 ): Promise<RemovalCounts> {
-  const link = observed.links.values().find(isSourceLink);
+  const link = findHelperLink(observed.links.values(), SOURCE_LINK);
   if (link === undefined) return { found: 0, failures: 0 };
   const [outcome] = await rtnetlink.apply([{ kind: 'delete-link', ifIndex: link.index }]);
   if (outcome?.ok === false && outcome.errno !== 'ENODEV') {
@@ -125,6 +136,17 @@ async function removeSourceLink(
   }
   if (vipCount === 0) process.stdout.write(`removed ${link.name}, a ${link.kind}\n`);
   return { found: 1, failures: 0 };
+}
+
+async function removeIpvsRoutes(
+  rtnetlink: Rtnetlink,
+  managedAddresses: ManagedAddresses,
+): Promise<RemovalCounts> {
+  const options = { rtnetlink, managedAddresses, logger: SILENT_LOGGER, now: bootTimeMs };
+  const error = await new IpvsRouteDriver(options).removeAll();
+  if (error === undefined) process.stdout.write(`removed ${IPVS_LINK.name} and the routes for IPVS\n`);
+  else process.stderr.write(`cannot remove ${IPVS_LINK.name} and the routes for IPVS: ${error}\n`);
+  return { found: 1, failures: error === undefined ? 0 : 1 };
 }
 
 /** Removes the neighbour entries through which lbd forwards connections on VIP networks. */
@@ -179,10 +201,10 @@ async function removeAddresses(
   rtnetlink: Rtnetlink,
   observed: KernelState,
   ownership: ManagedAddresses,
-  removedLinks: ReadonlySet<IfIndex>,
+  skippedLinks: ReadonlySet<IfIndex>,
 ): Promise<RemovalCounts> {
   const all = [...observed.addresses.values()].filter(
-    (address) => ownership.isOurs(address) && !removedLinks.has(address.ifIndex),
+    (address) => ownership.isOurs(address) && !skippedLinks.has(address.ifIndex),
   );
   const anchors = all.filter(isAnchor);
   const vips = all.filter((address) => !isAnchor(address));

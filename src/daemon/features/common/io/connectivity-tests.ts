@@ -4,7 +4,7 @@
  *
  *   untried ──test passes──► works ──3 failures in a row──► blocked ──test passes──► works
  *
- * In a cluster of two hosts, the gateway plays the client. A failure then proves nothing, so the path keeps its state.
+ * With two hosts, or with IPVS, the gateway plays the client. A failure then proves nothing, so the path keeps its state.
  */
 
 import type { MemberName } from '../../../../election/types.ts';

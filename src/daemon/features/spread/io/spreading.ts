@@ -558,7 +558,7 @@ export class Spreading implements Controller {
         spareVip,
         localIp,
         ports,
-        targets: targetsIn(selection.subnet, members, host.gateways),
+        targets: targetsIn(selection.subnet, members, host),
       });
     }
     return owners;
