@@ -35,6 +35,7 @@ import { checkHost } from './check-host.ts';
 import { checkHostExposure, withoutClosedPools } from './check-host-exposure.ts';
 import { checkHostPool } from './check-host-pool.ts';
 import { checkHostPorts, hostPortSources } from './check-host-ports.ts';
+import { checkIpvs } from './check-ipvs.ts';
 import { checkKeys } from './check-keys.ts';
 import { countRemarks, renderReport, type Section, unseen } from './check-report.ts';
 import { checkUnitAccess } from './check-service.ts';
@@ -107,6 +108,7 @@ export async function check(
     ...(await checkVipNetworks(config, observed, { networks, nodes: nodes ?? [] })),
     checkHostExposure(config, observed, nodes),
     checkCilium(config, observed, nodes),
+    checkIpvs(config, observed),
     checkExposedPorts(withoutClosedPools(config, observed)),
     await checkHostPorts(
       config,

@@ -208,7 +208,7 @@ async function diagnoseWithConfig(
     diagnoseApiServer(config, access, observedHost?.host.ownAddresses, isolationCause),
     fromDaemon('Members', ({ election }) => diagnoseMembers(election, problems, memberProbes)),
     diagnoseOthers(programs, observedHost?.links ?? [], kubeProxy),
-    fromDaemon('Wire', () => diagnoseWire(vipProbes)),
+    fromDaemon('Wire', () => diagnoseWire(vipProbes, observedHost?.host.hasIpvs)),
     ...(returnPath === undefined ? [] : [fromDaemon(RETURN_PATH_TITLE, () => returnPath)]),
     ...(routers === undefined ? [] : [routers]),
   ];

@@ -3,7 +3,8 @@
 import type { StatusDocument, WireDocument } from '../../daemon/types.ts';
 import { isUsableLink } from '../../election/attachments.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
-import type { Ip } from '../../lib/ip.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { STRICT_ARP_TEXT } from '../check/check-ipvs.ts';
 import { fetchProbeReplies } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
@@ -39,15 +40,25 @@ async function probeVip(socket: string, ip: Ip): Promise<VipProbe> {
   }
 }
 
-export function diagnoseWire(probes: readonly VipProbe[]): Diagnosis {
+export function diagnoseWire(probes: readonly VipProbe[], hasIpvs = false): Diagnosis {
   const findings = probes.flatMap(({ ip, result }) =>
     typeof result === 'string' ? [finding('unseen', `cannot probe ${ip}: ${result}`)] : replyFindings(result),
   );
+  if (hasIpvs && probes.some(hasUnknownArpResponder))
+    findings.push(finding('warning', `with IPVS, ${STRICT_ARP_TEXT}`));
   const summary =
     probes.length === 0
       ? 'no layer 2 VIP to probe'
       : `${plural(probes.length, 'VIP')} probed: no duplicate owners`;
   return { title: 'Wire', summary, findings };
+}
+
+function hasUnknownArpResponder({ ip, result }: VipProbe): boolean {
+  return (
+    familyOf(ip) === 'v4' &&
+    typeof result !== 'string' &&
+    result.answers.some(({ host }) => host === undefined)
+  );
 }
 
 /** Reports machines that answer for the VIP but should not, or an owner that does not answer. */

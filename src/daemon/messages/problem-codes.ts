@@ -306,7 +306,7 @@ export const PROBLEM_KINDS = {
     meaning:
       'Another machine is using the VIP (a duplicate IP address). Unless the message names a host, that machine is not a member of this cluster.',
     action:
-      "Find the MAC address from the message in `ip neighbour` or in the switch's MAC table, and remove the IP from that machine. If it belongs to another cluster with an overlapping pool, separate the pools, then request a different VIP for one of the two Services with `lbd.io/addresses`.",
+      "Find the MAC address from the message in `ip neighbour` or in the switch's MAC table, and remove the IP from that machine. If it belongs to another cluster with an overlapping pool, separate the pools, then request a different VIP for one of the two Services with `lbd.io/addresses`. If it is a node with kube-proxy in IPVS mode, start lbd there, or set `ipvs.strictARP: true`.",
     remedy: 'lbctl explain {address}',
   },
   'address-disputed': {
