@@ -19,7 +19,7 @@ describe('hosts of lbd 0.1.0 (f07af1c8) and of this version', { skip: SKIP || NO
   testMixedCluster({
     binary,
     withFailovers: true,
-    // docs/packages.md#downgrade: without it the VIPs are gone for a moment when that version removes the anchor.
+    // docs/reference/upgrades.md#downgrade-to-010: without it the VIPs disappear when that version removes the anchor.
     beforeDowngrade: ['sysctl', '-qw', 'net.ipv4.conf.eth0.promote_secondaries=1'],
   });
 });

@@ -1,41 +1,60 @@
+import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
 
-const README = fileURLToPath(new URL('../../README.md', import.meta.url));
+/** The commands of the README's section "Install" and of the manual, so that tests type what a reader does. */
 
-/** The commands of the README's quick start, in their order and without comments; a here-document is part of its command. */
-export function quickStart(): readonly string[] {
-  const [setUp = '', serve = ''] = section().blocks;
-  return [...commandsOf(setUp), ...commandsOf(serve)];
+const README = readFileSync(new URL('../../README.md', import.meta.url), 'utf8');
+const [, INSTALL = ''] = /^## Install\n([\s\S]*?)^## /m.exec(README) ?? [];
+
+type Commands = readonly string[];
+
+/** The blocks of the README's section, without comments. A reader types either the two for packages or the one for Helm. */
+export function installSteps(): Readonly<
+  Record<'prepare' | 'firstHost' | 'furtherHost' | 'helm' | 'service', Commands>
+> {
+  const [prepare, firstHost, furtherHost, helm, service, ...others] = shellBlocksOf(INSTALL);
+  assert.ok(
+    prepare && firstHost && furtherHost && helm && service && others.length === 0,
+    'README.md: expected five blocks of commands under "Install"',
+  );
+  return { prepare, firstHost, furtherHost, helm, service };
 }
 
-/** The commands of the quick start for each further host. */
-export function furtherHost(): readonly string[] {
-  const [, , join = ''] = section().blocks;
-  return commandsOf(join);
+/** The README's commands from a clone to a Service that answers, with the package on one host. */
+export function quickStart(): Commands {
+  const { prepare, firstHost, service } = installSteps();
+  return [...prepare, ...firstHost, ...service];
+}
+
+/** The README's commands for each further host. */
+export function furtherHost(): Commands {
+  return installSteps().furtherHost;
+}
+
+/** The README's command that lets pods run on control plane nodes, after the variables that its reader has exported. */
+export function podsOnControlPlane(): string {
+  const exports = installSteps().prepare.filter((command) => command.startsWith('export '));
+  return [...exports, /`(kubectl taint [^`]*)`/.exec(INSTALL)?.[1] ?? ''].join('\n');
+}
+
+/** The output of `lbctl status` that the README shows. */
+export function shownStatus(): string {
+  return /^\w+# lbctl status\n([^`]+)^```$/m.exec(INSTALL)?.[1] ?? assert.fail('README.md shows no status');
 }
 
 /** The shell blocks under a heading of a page in `docs`, up to the next heading, each as its commands. */
-export function manualCommands(page: string, heading: string): readonly (readonly string[])[] {
+export function manualCommands(page: string, heading: string): readonly Commands[] {
   const text = readFileSync(new URL(`../../docs/${page}`, import.meta.url), 'utf8');
   const section = text.split(/^##+ /m).find((each) => each.startsWith(`${heading}\n`));
   if (section === undefined) throw new Error(`docs/${page} has no heading "${heading}"`);
-  return [...section.matchAll(/```sh\n([\s\S]*?)```/g)].map(([, block = '']) => commandsOf(block));
+  return shellBlocksOf(section);
 }
 
-function commandsOf(block: string): readonly string[] {
-  return [...block.matchAll(/^.*<<'(\w+)'\n[\s\S]*?\n\1$|^.+$/gm)].map(([command]) =>
-    command.replace(/ +# .*$/, ''),
+/** A here-document is part of its command. */
+export function shellBlocksOf(text: string): readonly Commands[] {
+  return [...text.matchAll(/```sh\n([\s\S]*?)```/g)].map(([, block = '']) =>
+    [...block.matchAll(/^.*<<'(\w+)'\n[\s\S]*?\n\1$|^.+$/gm)].map(([command]) =>
+      command.replace(/ +# .*$/, ''),
+    ),
   );
-}
-
-/** The command that lets pods run on control plane nodes. It stands before the others, because the last ones wait for a pod. */
-export function podsOnControlPlane(): string {
-  return /`(kubectl [^`]* taint [^`]*)`/.exec(section().text)?.[1] ?? '';
-}
-
-function section(): { readonly text: string; readonly blocks: readonly string[] } {
-  const [, text = ''] = /^## Install\n([\s\S]*?)^## /m.exec(readFileSync(README, 'utf8')) ?? [];
-  const blocks = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].map(([, block = '']) => block);
-  return { text, blocks };
 }

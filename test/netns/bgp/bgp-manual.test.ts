@@ -28,7 +28,7 @@ async function block(language: string, position = 0): Promise<string> {
   const blocks = [...pages.matchAll(new RegExp(`^\`\`\`${language}\\n(.*?)^\`\`\`$`, 'gms'))];
   const text = blocks[position]?.[1];
   assert.ok(text !== undefined, `the manual has no block ${position} of ${language}`);
-  return text.replaceAll('192.0.2.', '10.77.0.');
+  return text.replaceAll('10.0.0.', '10.77.0.');
 }
 
 /** The hosts' configuration from [bgp] on. The tests have a dual-stack pool of their own. */

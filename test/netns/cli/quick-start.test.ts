@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setEndpoints } from '../../support/endpoints.ts';
 import { FreshHost, untilAnswered } from '../../support/fresh-host.ts';
 import { createLab } from '../../support/lab/lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
-import { furtherHost, podsOnControlPlane, quickStart } from '../../support/quick-start.ts';
+import { furtherHost, podsOnControlPlane, quickStart, shownStatus } from '../../support/quick-start.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 import { readmeAnswers, readmeTranscript } from '../../vm/support/readme.ts';
@@ -16,34 +17,35 @@ const LABELS = {
 };
 const TAINT = { key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' };
 /** An older Service has the first address of the pool, as that of Traefik on k3s. */
-const SECOND = '10.77.0.246';
+const SECOND = '10.0.0.201';
 /** Commands to skip: the lab already has the program, and has no container runtime. */
 const ELSEWHERE = /^(apt|make) |^kubectl (create deployment|rollout) /;
-/** Takes each proposal. */
-const ENTER = '\n'.repeat(6);
+/** The lab gives them the addresses of the manual. */
+const NODES = ['node1', 'node2', 'node3'];
 
-test("the README's quick start yields a reachable VIP on a kubeadm control plane node, and two hosts join it", {
+test("the README's quick start yields a reachable VIP on a kubeadm control plane node, two hosts join it, and the status is as shown", {
   skip: SKIP,
 }, async () => {
-  await using lab = await createLab({ hosts: { api: {}, h1: {}, h2: {}, h3: {} } });
+  await using lab = await createLab({
+    segments: { net: { v4: '10.0.0.0/24' } },
+    hosts: { node1: {}, node2: {}, node3: {}, api: {} },
+  });
   const server = await lab.startApiServer();
-  const [first, ...others] = await Promise.all(
-    ['h1', 'h2', 'h3'].map((name) => FreshHost.install(lab, name)),
-  );
+  const [first, ...others] = await Promise.all(NODES.map((name) => FreshHost.install(lab, name)));
   assert.ok(first);
   const { host } = first;
   await lab.api.expect('POST', '/api/v1/nodes', {
     apiVersion: 'v1',
     kind: 'Node',
-    metadata: { name: 'h1', labels: LABELS },
+    metadata: { name: 'node1', labels: LABELS },
     spec: { taints: [TAINT] },
   });
   await host.writeFile('/etc/kubernetes/admin.conf', await server.kubeconfig('admin'));
-  await Promise.all(['h1', 'h2', 'h3'].map((name) => serveWeb(lab.host(name))));
+  await Promise.all(NODES.map((name) => serveWeb(lab.host(name))));
 
   await lab.api.createService({ name: 'traefik' });
   const { stdout } = await host.run(['sh', '-c', podsOnControlPlane()]);
-  assert.equal(stdout, 'node/h1 untainted\n');
+  assert.equal(stdout, 'node/node1 untainted\n');
 
   const exports: string[] = [];
   let said = '';
@@ -51,7 +53,7 @@ test("the README's quick start yields a reachable VIP on a kubeadm control plane
     if (ELSEWHERE.test(command)) continue;
     if (command.startsWith('export ')) exports.push(command);
     else if (command === 'lbctl setup') {
-      await finished(first, ['setup'], ENTER);
+      await finished(first, ['setup'], `${readmeAnswers(command, {}).join('\n')}\n`);
     } else {
       const argv = ['bash', '-c', [...exports, command].join('\n')];
       if (command.startsWith('curl ')) {
@@ -66,17 +68,40 @@ test("the README's quick start yields a reachable VIP on a kubeadm control plane
   const code = await invite.waitForLine(/^ {2}[0-9A-Z]{4}(?:-[0-9A-Z]{4}){3}$/);
   const [, join = '', ...more] = furtherHost();
   assert.deepEqual(more, []);
-  const args = join.replace('10.0.0.11', host.ip).split(' ').slice(1);
+  const args = join.split(' ').slice(1);
   for (const other of others) {
     await finished(other, args, `${code}\n`);
   }
   assert.equal((await invite.exit).code, 0);
   // The label of the first host keeps addresses away from it, so another one answers now.
-  await waitFor(async () => /^h[23]$/.test((await ownerOf(SECOND, first.lbd)) ?? ''), {
+  await waitFor(async () => /^node[23]$/.test((await ownerOf(SECOND, first.lbd)) ?? ''), {
     describe: 'an owner without the label',
   });
   assert.equal(await untilAnswered(lab.host('api'), ['curl', '-s', `http://${SECOND}/`]), SECOND);
+
+  // The README's cluster has only the one Service, and its API server runs on the first node.
+  await lab.kubectl(['delete', 'service', 'traefik']);
+  await setEndpoints(lab.api, 'web', [host]);
+  await waitFor(
+    async () => {
+      const printed = (await first.lbctl(['status'])).stdout
+        .replace(SECOND, '10.0.0.200')
+        .replace(server.url, 'https://10.0.0.11:6443');
+      assert.equal(withoutChance(printed), withoutChance(shownStatus()));
+      return true;
+    },
+    { describe: "the README's status" },
+  );
 });
+
+/** A status without what differs between runs: the build, the process, ages, the digest, and which worker was elected. */
+function withoutChance(status: string): string {
+  return status
+    .replace(/^( +lbd +)\S+ \(.*\), pid \d+/m, '$1BUILD')
+    .replaceAll(/\b(?:\d+[ms])+\b/g, 'AGE')
+    .replace(/\([\da-f]{8,}\)/, '(DIGEST)')
+    .replaceAll(/node[23]/g, 'WORKER');
+}
 
 test('docs/quick-start.md shows what lbctl setup prints', { skip: SKIP }, async () => {
   const segments = { net: { v6: null } };

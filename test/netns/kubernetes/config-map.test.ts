@@ -105,7 +105,7 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     await Promise.all(cluster.hosts.map((host) => start(host)));
     await cluster.joined();
     for (const lbd of daemons()) await missing(lbd, 'the files of this host');
-    const written = MANIFEST.replace(/"192\.0\.2\..*"/, '"10.77.0.200-10.77.0.209"');
+    const written = MANIFEST.replace(/"10\.0\.0\..*"/, '"10.77.0.200-10.77.0.209"');
     const { data } = load(written) as { data: Readonly<Record<string, string>> };
     const text = data['lbd.toml'] ?? '';
     await cluster.lab.api.createService({ name: 'web' });

@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PAGES, proseOf } from './pages.ts';
+import { PAGES, proseOf, USER_PAGES } from './pages.ts';
 
 const README_MAX_LINES = 100;
 const PAGE_MAX_LINES = 200;
 const VERSION_MAX_LINES = 35;
+const MAX_USER_WORDS = 21_000;
+const MAX_CAVEATS = 5;
 
 /** Pages to look things up in, which are as long as what they list. */
 const REFERENCE = /^(?:CHANGELOG\.md$|docs\/reference\/)/;
@@ -21,6 +23,27 @@ test('the README and every page but the references are short', () => {
   assert.deepEqual(
     tooLong.map(({ path, text }) => `${path}: ${lines(text)} lines`),
     [],
+  );
+});
+
+test('the user pages stay within their word budget', () => {
+  // As `wc -w` counts.
+  const words = USER_PAGES.flatMap(({ text }) => text.match(/\S+/g) ?? []).length;
+  assert.ok(words <= MAX_USER_WORDS, `${words} words: say a thing once, or move it to docs/reference`);
+});
+
+test('a user page lists few limits, so that none is overlooked', () => {
+  const crowded = USER_PAGES.filter(({ text }) =>
+    text
+      .split(/^#+ /m)
+      .some(
+        (section) => section.startsWith('Limits') && (section.match(/^ *- /gm)?.length ?? 0) > MAX_CAVEATS,
+      ),
+  );
+  assert.deepEqual(
+    crowded.map(({ path }) => path),
+    [],
+    'keep what can cause an outage, and move the rest to docs/reference/limits.md',
   );
 });
 

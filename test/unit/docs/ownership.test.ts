@@ -5,9 +5,8 @@ import { test } from 'node:test';
 import { PROBLEM_KINDS } from '../../../src/daemon/messages/problem-codes.ts';
 import { LOG_EVENTS } from '../../../src/lib/log/log-events.ts';
 import { MOVE_REASONS } from '../../../src/lib/text/move-reasons.ts';
-import { PAGES, ROOT } from './pages.ts';
+import { ROOT, textOf } from './pages.ts';
 
-const textOf = (page: string): string => PAGES.find(({ path }) => path === page)?.text ?? '';
 const quotedIn = (text: string): readonly string[] => text.match(/(?<=`)[\w./-]+(?=`)/g) ?? [];
 
 const PAGE = textOf('docs/internals/ownership.md');

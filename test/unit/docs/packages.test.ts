@@ -6,8 +6,7 @@ import { load } from 'js-yaml';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { parseKeys } from '../../../src/election/io/crypto/key-ring.ts';
 import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
-import { readmeBlock } from '../../vm/support/readme.ts';
-import { PAGES, ROOT } from './pages.ts';
+import { PAGES, ROOT, textOf } from './pages.ts';
 
 const REPOSITORY = 'http://repository.example';
 
@@ -27,10 +26,17 @@ test('the download URLs have the version of package.json', () => {
   for (const { path, version } of named) assert.equal(version, MANUAL_VERSION, path);
 });
 
-test('docs/packages.md and docs/quick-start.md install from the apt repository by the same commands', () => {
-  const typed = readmeBlock('apt install lbd', {});
-  const commands = manualCommands('Debian and Ubuntu', REPOSITORY, MANUAL_VERSION).trimEnd().split('\n');
-  assert.deepEqual(commands, typed);
+test('the upgrade notes have a section for each released version, and one for the way back', () => {
+  const released = [...textOf('CHANGELOG.md').matchAll(/^## (\S+), \d/gm)].map(([, version]) => version);
+  const headings = released
+    .slice(1)
+    .flatMap((older, index) => [`Upgrade from ${older} to ${released[index]}`, `Downgrade to ${older}`]);
+  assert.ok(headings.length > 0);
+  const notes = textOf('docs/reference/upgrades.md');
+  assert.deepEqual(
+    headings.filter((heading) => !notes.includes(`\n## ${heading}\n`)),
+    [],
+  );
 });
 
 test('docs/reference/host-setup.md says which package enables lbd, as their scripts do it', () => {
@@ -56,11 +62,14 @@ test('docs/reference/host-setup.md says which package enables lbd, as their scri
   );
 });
 
-test('the example for cloud-init installs by these commands, and first the program that downloads', () => {
+test('the example for cloud-init installs by the commands of docs/packages.md, and first the program that downloads', () => {
   const text = readFileSync(join(ROOT, 'packaging/examples/cloud-init/user-data.yaml'), 'utf8');
   const { packages, runcmd } = load(text) as CloudInit;
   assert.deepEqual(packages, ['curl']);
-  const typed = readmeBlock('apt install lbd', {}).filter((command) => !command.startsWith('apt '));
+  const typed = manualCommands('Debian and Ubuntu', REPOSITORY, MANUAL_VERSION)
+    .trimEnd()
+    .split('\n')
+    .filter((command) => !command.startsWith('apt '));
   assert.deepEqual(runcmd.slice(0, typed.length), typed);
 });
 

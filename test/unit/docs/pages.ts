@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -21,6 +22,15 @@ export type Block = {
 export const PAGES: readonly Page[] = globSync(['*.md', 'docs/**/*.md', 'packaging/**/*.md'], { cwd: ROOT })
   .sort()
   .map((path) => ({ path, text: readFileSync(join(ROOT, path), 'utf8') }));
+
+/** What an operator reads from start to end, as opposed to the reference and the pages for contributors. */
+export const USER_PAGES: readonly Page[] = PAGES.filter(({ path }) =>
+  /^(?:README\.md|docs\/(?!architecture\.md)[^/]+)$/.test(path),
+);
+
+export function textOf(path: string): string {
+  return PAGES.find((page) => page.path === path)?.text ?? assert.fail(`expected the page ${path}`);
+}
 
 const FENCE = /^( *)```(\w*)\n([\s\S]*?)^\1```$/gm;
 

@@ -1,19 +1,24 @@
 import assert from 'node:assert/strict';
+import { matchesGlob } from 'node:path';
 import { test } from 'node:test';
-import { readmeBlock, readmeCommands } from '../../vm/support/readme.ts';
+import { releaseDirectory } from '../../../scripts/packages/release-obstacle.ts';
+import { semanticVersion } from '../../../scripts/version.ts';
+import { installSteps, manualCommands, shellBlocksOf } from '../../support/quick-start.ts';
+import { readmeCommands } from '../../vm/support/readme.ts';
+import { textOf } from './pages.ts';
+
+const PAGE = textOf('docs/quick-start.md');
 
 test('docs/quick-start.md has the commands that the tests on a real machine look for, in their order', () => {
   const beginnings = [
-    'make apt-repo',
-    'apt install lbd',
     'lbctl setup',
     'lbctl check',
     'kubectl create deployment',
-    'kubectl apply',
+    'kubectl create service',
     'kubectl get service',
     'lbctl status',
     'ip addr',
-    'curl http://192.0.2.10/',
+    'curl http://10.0.0.200/',
   ];
   const typed = readmeCommands({}).map(({ text }) => text);
   const places = beginnings.map((beginning) => typed.findIndex((command) => command.startsWith(beginning)));
@@ -23,5 +28,45 @@ test('docs/quick-start.md has the commands that the tests on a real machine look
     places.toSorted((a, b) => a - b),
   );
   assert.equal(places.at(-1), typed.length - 1, 'the VIP answers at the end');
-  assert.equal(readmeBlock('apt install lbd', {}).at(-1), 'apt install lbd');
+});
+
+test('the README and docs/quick-start.md install by the same commands, which the page only adds checks to', () => {
+  const { prepare, firstHost, furtherHost, helm, service } = installSteps();
+  const isCheck = (command: string) => /^(?:lbctl (?:check|status)|kubectl get|ip addr|curl)\b/.test(command);
+  const [invite = ''] = /(?<=`)lbctl invite[^`]*/.exec(textOf('README.md')) ?? [];
+  assert.deepEqual(
+    shellBlocksOf(PAGE)
+      .flat()
+      .filter((command) => !isCheck(command)),
+    [...prepare, ...firstHost, invite, ...furtherHost, ...helm, ...service].filter(
+      (command) => !isCheck(command),
+    ),
+  );
+  assert.deepEqual(manualCommands('quick-start.md', 'Install with Helm'), [helm]);
+});
+
+test('the README and docs/quick-start.md need no server that the reader has to provide', () => {
+  for (const text of [textOf('README.md'), PAGE]) assert.doesNotMatch(text, /\.example\b/);
+});
+
+test('the commands for Helm find the image and the chart that they build, also between two releases', () => {
+  const [build, ...others] = installSteps().helm;
+  assert.equal(build, 'make release RELEASE_ARGS=--trial');
+  const patterns = others.join(' ').match(/build\/\S+/g) ?? [];
+  for (const version of ['0.3.0', '0.4.0~20270101000000.gabcdef0']) {
+    const [image, chart, tarball] = [
+      `lbd-${version}-image.tar`,
+      `lbd-${semanticVersion(version)}.tgz`,
+      `lbd-${version}-linux-amd64.tar.gz`,
+    ].map((name) => `${releaseDirectory(true)}/${version}/${name}`);
+    assert.deepEqual(
+      patterns.map((pattern) => [image, chart, tarball].filter((path = '') => matchesGlob(path, pattern))),
+      [[image], [chart]],
+    );
+  }
+});
+
+test('the README says why before how', () => {
+  const headings = textOf('README.md').match(/(?<=^## ).*/gm) ?? [];
+  assert.deepEqual(headings.slice(0, 2), ['Why lbd', 'Install']);
 });

@@ -15,9 +15,9 @@ import { pool, run, service } from '../ipam/fixtures.ts';
 const PAGE = readFileSync(new URL('../../../docs/pools.md', import.meta.url), 'utf8');
 
 test('docs/pools.md shows what lbctl reassign prints', async (context) => {
-  const pools = [pool('old', ['192.0.2.0/24'], false), pool('new', ['198.51.100.0/24'])];
+  const pools = [pool('old', ['10.0.0.0/24'], false), pool('new', ['198.51.100.0/24'])];
   const shop = { namespace: 'shop' };
-  const services = [service('web', { ...shop, status: ['192.0.2.5'] })];
+  const services = [service('web', { ...shop, status: ['10.0.0.5'] })];
   const known = new Map(services.map((each) => [each.key, each]));
   const old = { kind: 'pool', name: 'old' } as const;
   const { ledger } = run(pools, services);

@@ -1,75 +1,73 @@
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { describe, it } from 'node:test';
+import { load } from 'js-yaml';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { configJsonSchema } from '../../../../src/config/schema/json-schema.ts';
 import { IpamSnapshot } from '../../../../src/ipam/external/external-view.ts';
 import { NO_CONTENT } from '../../../../src/ipam/external/types.ts';
+import { serviceItem } from '../../../../src/kube/objects.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { ANNOTATIONS, type Annotation } from '../../../../src/lib/annotations.ts';
 import { COMPAT_PROJECTS, DIALECTS } from '../../../../src/lib/compat.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
 import { finished } from '../../../support/finished.ts';
-import { ip, run, service } from '../fixtures.ts';
+import { blocksOf, PAGES } from '../../docs/pages.ts';
+import { ip, run } from '../fixtures.ts';
 
 /**
- * Runs the examples of the pages about pools: each is a configuration in TOML and a table of Services, with what each one
- * gets. The second column has annotations and fields of the Service in backquotes. A refusal is the reason of `lbd.io/Allocated`.
+ * Runs the examples of the pages about pools. Each is a block of YAML with parts of Services, and the last configuration before it.
+ * A comment after a Service's name says what it gets, or the reason of `lbd.io/Allocated` with which it stays pending.
  */
 
-const PAGE = ['docs/pools.md', 'docs/services.md', 'docs/external-ipam.md', 'docs/reference/allocation.md']
-  .map((page) => readFileSync(new URL(`../../../../${page}`, import.meta.url), 'utf8'))
-  .join('\n');
+const PATHS = ['pools.md', 'services.md', 'layer2.md', 'external-ipam.md', 'reference/allocation.md'];
+const TEXTS = PATHS.map((path) => PAGES.find((page) => page.path === `docs/${path}`)?.text ?? '');
+const PAGE = TEXTS.join('\n');
 
-type Row = { readonly service: string; readonly gets: string };
+const OUTCOME = /^ {2}name: \S+ +# (?:(?:gets|keeps) (.+)|stays pending: (\w+))$/m;
 
-type Example = { readonly title: string; readonly toml: string; readonly rows: readonly Row[] };
+type Manifest = {
+  readonly kind?: string;
+  readonly metadata: { readonly name: string; readonly labels?: Labels };
+  readonly spec?: { readonly ipFamilyPolicy?: string };
+};
+
+type Example = {
+  readonly title: string;
+  readonly toml: string;
+  readonly yaml: string;
+  /** The section up to the YAML, whose sentences state what else exists. */
+  readonly introduction: string;
+};
 
 function examples(): readonly Example[] {
-  const found = PAGE.matchAll(
-    /^```toml\n((?:(?!```).*\n)+)```\n\n(?:.+:\n\n)?\| Service \| with \| gets \|\n\|---\|---\|---\|\n((?:\|.*\n)+)/gm,
-  );
-  return [...found].map(({ index, 1: toml = '', 2: table = '' }) => {
-    const title = [...PAGE.slice(0, index).matchAll(/^#+ (.*)$/gm)].at(-1)?.[1] ?? '';
-    const rows = table
-      .trim()
-      .split('\n')
-      .map((line) => {
-        const [, name = '', fields = '', gets = ''] = line.split('|').map((cell) => cell.trim());
-        return { service: `${name} ${fields}`, gets };
+  return TEXTS.flatMap((text) => {
+    const blocks = blocksOf(text);
+    return blocks
+      .filter(({ language, text: yaml }) => language === 'yaml' && OUTCOME.test(yaml))
+      .map(({ line, text: yaml }) => {
+        const toml = blocks.findLast((block) => block.language === 'toml' && block.line < line)?.text ?? '';
+        const introduction = text.split('\n', line).join('\n').split(/^#+ /m).at(-1) ?? '';
+        return { title: introduction.split('\n')[0] ?? '', toml, yaml, introduction };
       });
-    return { title, toml, rows };
   });
 }
 
-function quoted(text: string): readonly string[] {
-  return [...text.matchAll(/`([^`]+)`/g)].map(([, inner = '']) => inner);
-}
-
-function toService(text: string, createdAt: number): Service {
-  const [key = '', ...fields] = quoted(text);
-  const [namespace = '', name = ''] = key.split('/');
-  const values = fields.map((field): readonly [string, string] => {
-    const [field_ = '', value = ''] = field.split(': ');
-    return [field_, value];
+/** Completes a manifest as the API server would, and parses it as lbd does. */
+function toService({ metadata, spec, ...rest }: Manifest, index: number): Service {
+  const ipFamilies = spec?.ipFamilyPolicy === 'RequireDualStack' ? ['IPv4', 'IPv6'] : ['IPv4'];
+  const creationTimestamp = new Date(index * 1_000).toISOString();
+  const item = serviceItem({
+    ...rest,
+    metadata: {
+      namespace: 'default',
+      uid: `uid-${index}`,
+      resourceVersion: '1',
+      creationTimestamp,
+      ...metadata,
+    },
+    spec: { type: 'LoadBalancer', ipFamilies, ports: [{ port: 80 }], ...spec },
   });
-  const given = new Map(values);
-  const status = given.get('status')?.split(', ') ?? [];
-  const [protocol = 'TCP', port = 80] = given.get('port')?.split('/') ?? [];
-  const isDual = given.get('ipFamilyPolicy') === 'RequireDualStack';
-  return {
-    ...service(name, { createdAt, status, uid: key, ...(isDual ? DUAL_STACK : {}) }),
-    key: key as ServiceKey,
-    namespace,
-    ports: [{ protocol, port: Number(port) }],
-    labels: labelsIn(text, 'label'),
-    annotations: Object.fromEntries(values.filter(([field]) => field.includes('/'))),
-  };
-}
-
-function labelsIn(text: string, field: string): Labels {
-  const found = quoted(text).filter((each) => each.startsWith(`${field}: `));
-  return Object.fromEntries(found.map((each) => each.slice(field.length + 2).split('=')));
+  return item?.value ?? assert.fail(`expected a Service, got ${JSON.stringify(metadata)}`);
 }
 
 /** `pool-exhausted` as a condition has it: `PoolExhausted`. */
@@ -77,60 +75,58 @@ function reasonOf(code: string): string {
   return code.replaceAll(/(?:^|-)([a-z])/g, (_, letter: string) => letter.toUpperCase());
 }
 
-const DUAL_STACK = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' } as const;
-
 describe('the documentation of pools and Services', () => {
-  for (const { title, toml, rows } of examples()) {
+  for (const { title, toml, yaml, introduction } of examples()) {
     it(`has a correct example under "${title}"`, () => {
       const parsed = parseConfig(toml, 'lbd.toml', { hostName: 'edge' });
       assert.ok(parsed.ok, JSON.stringify(parsed));
       assert.deepEqual(parsed.value.warnings, []);
-      const services = rows.map((row, index) => toService(row.service, index));
-      const namespaces = new Map(
-        rows.map((row, index) => [
-          services[index]?.namespace ?? '',
-          labelsIn(row.service, 'namespace label'),
-        ]),
+      const documents = yaml.split(/^---\n/m).map((text) => ({ text, manifest: load(text) as Manifest }));
+      const shown = documents
+        .filter(({ manifest }) => manifest.kind !== 'Namespace')
+        .map(({ text, manifest }, index) => ({ text, service: toService(manifest, index) }));
+      const services = shown.map(({ service }) => service);
+      const namespaces = new Map<string, Labels>(services.map(({ namespace }) => [namespace, {}]));
+      for (const { kind, metadata } of documents.map(({ manifest }) => manifest))
+        if (kind === 'Namespace') namespaces.set(metadata.name, metadata.labels ?? {});
+      const [, released] = /another Service had (\S+) until a few minutes ago/.exec(introduction) ?? [];
+      const records = [...introduction.matchAll(/NetBox lists (\S+) for a printer/g)].map(
+        ([, address = ''], id) => ({
+          ip: ip(address),
+          id,
+          service: undefined,
+          text: 'printer',
+          hostName: '',
+        }),
       );
-      const isDeleted = (index: number) => /`deleted: /.test(rows[index]?.service ?? '');
-      const records = rows.flatMap(({ service: text }, id) => {
-        const [, address] = /`in NetBox: (.+?)`/.exec(text) ?? [];
-        if (address === undefined) return [];
-        return [{ ip: ip(address), id, service: undefined, text: 'printer', hostName: '' }];
+      const { allocations } = run(parsed.value.config.pools, services, {
+        compat: parsed.value.config.kubernetes.compat,
+        namespaces,
+        externalIpam: finished(
+          IpamSnapshot.of({
+            name: 'netbox',
+            content: { ...NO_CONTENT, records },
+            refusalOf: () => undefined,
+            exists: () => true,
+          }),
+        ),
+        releaseOf: (address) =>
+          address === released ? { services: ['default/old' as ServiceKey], agoMs: 12 * 60_000 } : undefined,
       });
-      const { allocations } = run(
-        parsed.value.config.pools,
-        services.filter((_, index) => !isDeleted(index)),
-        {
-          compat: parsed.value.config.kubernetes.compat,
-          namespaces,
-          externalIpam: finished(
-            IpamSnapshot.of({
-              name: 'netbox',
-              content: { ...NO_CONTENT, records },
-              refusalOf: () => undefined,
-              exists: () => true,
-            }),
-          ),
-          releaseOf: (address) => {
-            const by = services.filter((each, index) => isDeleted(index) && each.ingress[0]?.ip === address);
-            return by.length === 0 ? undefined : { services: by.map(({ key }) => key), agoMs: 12 * 60_000 };
-          },
-        },
-      );
-      for (const [index, { service: text, gets }] of rows.entries()) {
-        if (isDeleted(index)) continue;
-        const allocation = allocations.find((each) => each.service === services[index]?.key);
+      for (const { text, service } of shown) {
+        const [, addresses, reason] = OUTCOME.exec(text) ?? assert.fail(`expected an outcome in\n${text}`);
+        const allocation = allocations.find((each) => each.service === service.key);
         assert.ok(allocation !== undefined, text);
-        if (allocation.kind === 'refused')
-          assert.equal(`no VIP: \`${reasonOf(allocation.code)}\``, gets, text);
-        else assert.deepEqual(allocation.addresses, quoted(gets), text);
+        if (allocation.kind === 'refused') assert.equal(reasonOf(allocation.code), reason, text);
+        else assert.deepEqual(allocation.addresses, addresses?.split(' and '), text);
       }
     });
   }
 
-  it('has a configuration before each table of Services', () => {
-    assert.equal(examples().length, PAGE.match(/^\| Service \|/gm)?.length);
+  it('shows outcomes only in the examples that run here', () => {
+    const count = (texts: readonly string[]) =>
+      texts.join('\n').match(/ # (?:gets|keeps|stays pending:) |^\| Service \| with \|/gm)?.length;
+    assert.equal(count(PAGES.map(({ text }) => text)), count(examples().map(({ yaml }) => yaml)));
   });
 
   it('has each annotation and class of compat', () => {
@@ -149,7 +145,7 @@ describe('the documentation of pools and Services', () => {
 
   it('has an example with each key of [[pool]] and each annotation', () => {
     const written = examples()
-      .map(({ toml, rows }) => `${toml}${rows.map((row) => row.service).join('\n')}`)
+      .map(({ toml, yaml }) => `${toml}${yaml}`)
       .join('\n');
     const schema = configJsonSchema() as {
       readonly properties: { readonly pool: { readonly items: { readonly properties: object } } };
@@ -171,7 +167,7 @@ describe('the documentation of pools and Services', () => {
     ];
     const wanted = (names: readonly string[]) => names.filter((name) => !elsewhere.includes(name));
     const annotations = wanted(Object.values(ANNOTATIONS).map(({ name }) => name)).map(
-      (name) => `\`${name}: `,
+      (name) => ` ${name}: `,
     );
     assert.deepEqual(
       [...wanted(keys), ...annotations].filter((word) => !written.includes(word)),
