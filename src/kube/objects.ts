@@ -164,10 +164,10 @@ function conditionsOf(raw: unknown): Conditions | undefined {
   return parsed.length === 0 ? undefined : (Object.fromEntries(parsed) as Conditions);
 }
 
+/** Ignores the entries' `subresource`: those that Kubernetes 1.21 wrote lack it, also after an upgrade. Only a status write owns a status. */
 function ingressManagerOf(managedFields: unknown): Pick<Service, 'ingressManager' | 'isIngressOwn'> {
   let isIngressOwn = false;
   for (const entry of fullListOf(managedFields).map(recordOf)) {
-    if (entry['subresource'] !== 'status') continue;
     const fields = recordOf(recordOf(recordOf(entry['fieldsV1'])['f:status'])['f:loadBalancer']);
     const manager = textOf(entry['manager'], MAX_MANAGER_LENGTH);
     if (!('f:ingress' in fields) || manager === undefined) continue;

@@ -117,13 +117,14 @@ describe('serviceItem()', () => {
         metadata: { name: 'web', namespace: 'shop', managedFields },
         spec: { type: 'LoadBalancer' },
       })?.value?.ingressManager;
-    const entry = (manager: string, field: string, subresource = 'status') => ({
+    const entry = (manager: string, field: string) => ({
       manager,
-      subresource,
+      subresource: 'status',
       fieldsV1: { 'f:status': { [field]: { 'f:ingress': {} } } },
     });
     const [other, k3s] = [entry('kubelet', 'f:conditions'), entry('k3s', 'f:loadBalancer')];
-    assert.equal(managerOf(other, entry('kubectl', 'f:loadBalancer', ''), k3s), 'k3s');
+    assert.equal(managerOf(other, k3s), 'k3s');
+    assert.equal(managerOf({ ...k3s, subresource: undefined }), 'k3s', 'as Kubernetes 1.21 writes it');
     assert.equal(managerOf(other, entry('lbd', 'f:loadBalancer')), undefined);
     assert.equal(managerOf(null, 7, { subresource: 'status' }, { ...k3s, manager: 7 }), undefined);
   });
