@@ -198,6 +198,14 @@ install_kubernetes() {
     traefik=3.7.1 actionlint=1.7.12 shellcheck=0.11.0
 }
 
+# Older versions of kube-apiserver and kube-proxy. test/support/kubernetes-programs.ts has the same list.
+install_older_kubernetes() {
+  local version
+  for version in 1.21.2 1.25.3 1.30.3; do
+    install_conda_packages ".cache/kubernetes-${version%.*}" "kubernetes-server=$version"
+  done
+}
+
 install_release_packages() {
   local missing
   missing=$(missing_release_packages | tr '\n' ' ')
@@ -289,6 +297,7 @@ case ${1-} in
     (
       flock 8
       install_kubernetes 8>&-
+      install_older_kubernetes 8>&-
     ) 8>.cache/kubernetes.lock
     ;;
   release) install_release_packages ;;

@@ -222,13 +222,16 @@ contract('discovery', (context) => {
     const { admin } = context();
     const accept = 'application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json';
     const answer = await admin.get('/api', { accept });
+    if (!context().has('aggregatedDiscovery')) return assert.equal(ok(answer)['kind'], 'APIVersions');
     assert.equal(ok(answer)['kind'], 'APIGroupDiscoveryList');
     assert.match(String(answer.headers['content-type']), /as=APIGroupDiscoveryList/);
   });
 
   it('serves OpenAPI documents that name the kinds', async () => {
     const { admin } = context();
-    const paths = Object.keys(at(ok(await admin.get('/openapi/v3')), 'paths') as JsonObject);
+    const index = await admin.get('/openapi/v3');
+    if (!context().has('openApiV3')) return assert.equal(index.code, 404);
+    const paths = Object.keys(at(ok(index), 'paths') as JsonObject);
     assert(paths.includes('api/v1'), 'api/v1');
     const document = ok(await admin.get('/openapi/v3/api/v1'));
     assert(

@@ -149,7 +149,7 @@ contract('kubectl', (context) => {
       it('refuses what the API refuses, with its text', async () => {
         await assert.rejects(
           kubectl('create', 'service', 'loadbalancer', 'Bad', '--tcp=80'),
-          /RFC 1123 label/,
+          context().has('relaxedServiceNames') ? /RFC 1123 label/ : /DNS-1035 label/,
         );
         await assert.rejects(kubectl('get', 'svc', 'absent'), /services "absent" not found/);
       });

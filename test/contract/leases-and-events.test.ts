@@ -142,7 +142,9 @@ contract('events', (context) => {
     const series = { count: 2, lastObservedTime: '2026-05-04T04:00:00.000000Z' };
     const patched = ok(await admin.patch(`${path}/${nameOf(made)}`, { series }, 'strategic-merge'));
     assert.deepEqual(patched['series'], series);
-    invalidAt(await admin.patch(`${path}/${nameOf(made)}`, { note: 'another text' }), 'message');
+    const changed = await admin.patch(`${path}/${nameOf(made)}`, { note: 'another text' });
+    if (!context().has('eventUpdateValidation')) return assert.equal(ok(changed)['note'], 'another text');
+    invalidAt(changed, 'message');
     invalidAt(await admin.patch(`${path}/${nameOf(made)}`, { series: { count: 1 } }), 'series.count');
   });
 

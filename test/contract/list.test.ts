@@ -99,7 +99,7 @@ contract('lists', (context) => {
     const fresh = ok(
       await admin.get(`${path}?resourceVersion=${revisionOf(made)}&resourceVersionMatch=NotOlderThan`),
     );
-    assert.deepEqual(names(fresh), ['later', 's0']);
+    assert.deepEqual(context().has('sortedCache') ? names(fresh) : names(fresh).sort(), ['later', 's0']);
   });
 
   it('a future revision is a Timeout with a retry delay', async () => {

@@ -65,7 +65,9 @@ contract('objects', (context) => {
     invalidAt(await admin.post(servicesPath(ns), service('', headless)), 'metadata.name');
     const dotted = { ...service('', headless), metadata: { generateName: 'web.' } };
     invalidAt(await admin.post(servicesPath(ns), dotted), 'metadata.generateName');
-    created(await admin.post(servicesPath(ns), service('1digit')));
+    const digit = await admin.post(servicesPath(ns), service('1digit'));
+    if (context().has('relaxedServiceNames')) created(digit);
+    else invalidAt(digit, 'metadata.name');
   });
 
   it('create refuses a body of another namespace, kind or version with 400', async () => {
@@ -90,11 +92,10 @@ contract('objects', (context) => {
     const { admin, namespace } = context();
     const ns = await namespace();
     const body = service('a', { surprise: true });
-    const strict = refused(
-      await admin.post(`${servicesPath(ns)}?fieldValidation=Strict`, body),
-      400,
-      'BadRequest',
-    );
+    const answer = await admin.post(`${servicesPath(ns)}?fieldValidation=Strict`, body);
+    if (!context().has('fieldValidation'))
+      return assert.equal(at(created(answer), 'spec', 'surprise'), undefined);
+    const strict = refused(answer, 400, 'BadRequest');
     assert.match(stringOf(strict['message']), /unknown field "spec\.surprise"/);
     const warned = await admin.post(`${servicesPath(ns)}?fieldValidation=Warn`, body);
     created(warned);
@@ -154,8 +155,10 @@ contract('objects', (context) => {
     );
     const unconditional = withAnnotation(first, '3');
     delete objectOf(unconditional['metadata'])['resourceVersion'];
-    const third = ok(await admin.put(servicesPath(ns, 'a'), unconditional));
-    assert.equal(at(third, 'metadata', 'annotations', 'test'), '3');
+    const third = await admin.put(servicesPath(ns, 'a'), unconditional);
+    if (context().has('genericServiceUpdates'))
+      assert.equal(at(ok(third), 'metadata', 'annotations', 'test'), '3');
+    else invalidAt(third, 'metadata.resourceVersion');
   });
 
   it('update of a lease without a resourceVersion is refused', async () => {
@@ -172,7 +175,9 @@ contract('objects', (context) => {
     const made = created(await admin.post(servicesPath(ns), service('a')));
     const other = structuredClone(made);
     objectOf(other['metadata'])['uid'] = '00000000-0000-0000-0000-000000000000';
-    refused(await admin.put(servicesPath(ns, 'a'), other), 409, 'Conflict');
+    const answer = await admin.put(servicesPath(ns, 'a'), other);
+    if (context().has('genericServiceUpdates')) refused(answer, 409, 'Conflict');
+    else invalidAt(answer, 'metadata.uid');
     refused(await admin.put(servicesPath(ns, 'b'), made), 400, 'BadRequest');
   });
 

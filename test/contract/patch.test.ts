@@ -15,7 +15,13 @@ import {
   servicesPath,
 } from './target.ts';
 
+/** As lbd writes it. */
 const INGRESS = [{ ip: '192.0.2.10', ipMode: 'VIP' }];
+
+/** A status entry as the server stores it. */
+function storedIngress({ has }: Context, ip = '192.0.2.10'): JsonObject[] {
+  return [has('ipMode') ? { ip, ipMode: 'VIP' } : { ip }];
+}
 
 async function start(context: Context, spec: JsonObject = {}): Promise<{ path: string; made: JsonObject }> {
   const path = servicesPath(await context.namespace());
@@ -115,7 +121,7 @@ contract('patches', (context) => {
       new Set(arrayOf(at(patched, 'status', 'conditions')).map((entry) => at(entry, 'type'))),
       new Set(['A', 'B']),
     );
-    assert.deepEqual(at(patched, 'status', 'loadBalancer', 'ingress'), [{ ip: '192.0.2.3', ipMode: 'VIP' }]);
+    assert.deepEqual(at(patched, 'status', 'loadBalancer', 'ingress'), storedIngress(context(), '192.0.2.3'));
   });
 
   it('json patch adds, replaces, removes and tests', async () => {
@@ -177,7 +183,7 @@ contract('patches', (context) => {
         status: { loadBalancer: { ingress: INGRESS } },
       }),
     );
-    assert.deepEqual(at(patched, 'status', 'loadBalancer', 'ingress'), INGRESS);
+    assert.deepEqual(at(patched, 'status', 'loadBalancer', 'ingress'), storedIngress(context()));
     assert.equal(at(arrayOf(at(patched, 'spec', 'ports'))[0], 'port'), 80);
   });
 
@@ -191,10 +197,13 @@ contract('patches', (context) => {
         status: { loadBalancer: { ingress: null } },
       }),
     );
-    assert.deepEqual(at(patched, 'status', 'loadBalancer', 'ingress'), INGRESS);
+    assert.deepEqual(at(patched, 'status', 'loadBalancer', 'ingress'), storedIngress(context()));
     const whole = structuredClone(patched);
     whole['status'] = { loadBalancer: { ingress: [{ ip: '192.0.2.99' }] } };
-    assert.deepEqual(at(ok(await admin.put(path, whole)), 'status', 'loadBalancer', 'ingress'), INGRESS);
+    assert.deepEqual(
+      at(ok(await admin.put(path, whole)), 'status', 'loadBalancer', 'ingress'),
+      storedIngress(context()),
+    );
   });
 
   it('create ignores a status', async () => {
@@ -209,17 +218,17 @@ contract('patches', (context) => {
     const { path } = await start(context());
     const status = (entry: JsonObject): JsonObject => ({ status: { loadBalancer: { ingress: [entry] } } });
     const patched = ok(await admin.patch(`${path}/status`, status({ ip: '192.0.2.1' })));
-    assert.deepEqual(at(patched, 'status', 'loadBalancer', 'ingress'), [{ ip: '192.0.2.1', ipMode: 'VIP' }]);
+    assert.deepEqual(at(patched, 'status', 'loadBalancer', 'ingress'), storedIngress(context(), '192.0.2.1'));
     ok(await admin.patch(`${path}/status`, status({ ip: '2001:db8::1', ipMode: 'Proxy' })));
     const field = 'status.loadBalancer.ingress[0]';
-    invalidAt(
-      await admin.patch(`${path}/status`, status({ hostname: 'a.example', ipMode: 'VIP' })),
-      `${field}.ipMode`,
-    );
-    invalidAt(
-      await admin.patch(`${path}/status`, status({ ip: '192.0.2.1', ipMode: 'Direct' })),
-      `${field}.ipMode`,
-    );
+    for (const entry of [
+      { hostname: 'a.example', ipMode: 'VIP' },
+      { ip: '192.0.2.1', ipMode: 'Direct' },
+    ]) {
+      const answer = await admin.patch(`${path}/status`, status(entry));
+      if (context().has('ipMode')) invalidAt(answer, `${field}.ipMode`);
+      else assert.doesNotMatch(JSON.stringify(ok(answer)['status']), /ipMode/);
+    }
     invalidAt(await admin.patch(`${path}/status`, status({ ip: '192.0.2.256' })), `${field}.ip`);
     invalidAt(await admin.patch(`${path}/status`, status({ hostname: '192.0.2.1' })), `${field}.hostname`);
   });
@@ -228,10 +237,9 @@ contract('patches', (context) => {
     const { admin, namespace } = context();
     const path = servicesPath(await namespace());
     created(await admin.post(path, { metadata: { name: 'a' }, spec: { ports: [{ port: 80 }] } }));
-    invalidAt(
-      await admin.patch(`${path}/a/status`, { status: { loadBalancer: { ingress: INGRESS } } }),
-      'status.loadBalancer.ingress',
-    );
+    const answer = await admin.patch(`${path}/a/status`, { status: { loadBalancer: { ingress: INGRESS } } });
+    if (context().has('statusNeedsLoadBalancer')) invalidAt(answer, 'status.loadBalancer.ingress');
+    else ok(answer);
   });
 
   it('leases and endpoint slices have no status subresource', async () => {
@@ -276,7 +284,8 @@ contract('server-side apply', (context) => {
     const other = body({ ports: [{ port: 80 }], selector: { a: '2' } });
     const status = refused(await admin.apply(path, 'two', other), 409, 'Conflict');
     const causes = arrayOf(at(status, 'details', 'causes'));
-    const cause = causes.find((each) => at(each, 'field') === '.spec.selector');
+    const field = context().has('currentApplyRules') ? '.spec.selector' : '.spec.selector.a';
+    const cause = causes.find((each) => at(each, 'field') === field);
     assert.equal(at(cause, 'reason'), 'FieldManagerConflict', JSON.stringify(causes));
     const forced = ok(await admin.apply(path, 'two', other, '&force=true'));
     assert.deepEqual(at(forced, 'spec', 'selector'), { a: '2' });
@@ -294,7 +303,10 @@ contract('server-side apply', (context) => {
     const without = ok(await admin.apply(path, 'one', labelled({})));
     assert.deepEqual(at(without, 'metadata', 'labels'), { x: '1' });
     const none = ok(await admin.apply(path, 'two', labelled({})));
-    assert.equal(at(none, 'metadata', 'labels'), undefined);
+    assert.deepEqual(
+      at(none, 'metadata', 'labels'),
+      context().has('currentApplyRules') ? undefined : { x: '1' },
+    );
   });
 
   it('ports of several managers live side by side', async () => {
@@ -336,9 +348,9 @@ contract('server-side apply', (context) => {
         apiVersion: 'v1',
         kind: 'Service',
         metadata: { name: 'a' },
-        status: { loadBalancer: { ingress: INGRESS } },
+        status: { loadBalancer: { ingress: storedIngress(context()) } },
       }),
     );
-    assert.deepEqual(at(applied, 'status', 'loadBalancer', 'ingress'), INGRESS);
+    assert.deepEqual(at(applied, 'status', 'loadBalancer', 'ingress'), storedIngress(context()));
   });
 });

@@ -1,22 +1,26 @@
 /**
- * Runs the same statements about the API against the stand-in, and in `make test-all` also against a real kube-apiserver
- * (`test/support/kubernetes-programs.ts`), whose start takes seconds of CPU time for each file.
+ * Runs the same statements about the API against the stand-in, and in `make test-all` also against the real kube-apiserver of each
+ * version in `test/support/kubernetes-programs.ts`. Each start takes seconds of CPU time for each file.
  */
 
 import assert from 'node:assert/strict';
 import { after, before, describe } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { type Answer, Client } from '../support/apiserver/client.ts';
 import { arrayOf, at, type JsonObject, stringOf } from '../support/apiserver/json.ts';
 import { startRealApiServer } from '../support/apiserver/real.ts';
 import { startApiServer } from '../support/apiserver/server.ts';
 import type { ApiTarget } from '../support/apiserver/types.ts';
-import { missingPrograms } from '../support/kubernetes-programs.ts';
+import { type Change, hasChange } from '../support/kubernetes-changes.ts';
+import { kubernetesProgram, MINORS, missingProgramsOf } from '../support/kubernetes-programs.ts';
 import { IS_TEST_ALL } from '../support/level.ts';
 import { waitFor } from '../support/wait.ts';
 
 export interface Context {
   readonly target: ApiTarget;
   readonly admin: Client;
+  /** Whether the server is new enough to have this behaviour. */
+  has(change: Change): boolean;
   /** A new, empty namespace for one test. */
   namespace(): Promise<string>;
   /** A client of a user; closed at the end. */
@@ -42,53 +46,76 @@ class Kind {
   }
 
   async close(): Promise<void> {
-    await (await this.#target)?.close();
+    const target = this.#target;
+    this.#target = undefined;
+    await (await target)?.close();
   }
 }
 
 const KINDS: readonly Kind[] = [
   new Kind('stand-in', startApiServer),
-  ...(IS_TEST_ALL
-    ? [new Kind('kube-apiserver', startRealApiServer, missingPrograms('kube-apiserver', 'etcd'))]
-    : []),
+  ...(IS_TEST_ALL ? MINORS : []).map(
+    (minor) =>
+      new Kind(
+        `kube-apiserver 1.${minor}`,
+        () => startRealApiServer({ program: kubernetesProgram('kube-apiserver', minor) }),
+        missingProgramsOf(minor, 'kube-apiserver', 'etcd'),
+      ),
+  ),
 ];
 
 // Hooks of a contract do not run when its tests are left out by name.
 after(() => Promise.all(KINDS.map((kind) => kind.close())));
 
+type Contract = { readonly title: string; readonly define: (context: () => Context) => void };
+
+const contracts: Contract[] = [];
+let isDefined = false;
 let namespaces = 0;
 
 /** Defines the tests once per target; `context()` may be called inside tests and hooks only. */
-export function contract(title: string, define: (context: () => Context) => void): void {
+export function contract(title: Contract['title'], define: Contract['define']): void {
+  assert(!isDefined, 'a file must not await anything between its contracts');
+  if (contracts.push({ title, define }) > 1) return;
+  // Grouped by target, so that only one server runs at a time.
   for (const kind of KINDS) {
-    describe(`${title} (${kind.name})`, { skip: kind.skip }, () => {
-      let context: Context | undefined;
-      const clients: Client[] = [];
-      before(async () => {
-        const target = await kind.start();
-        const client: Context['client'] = (as) => {
-          const made = new Client(target, as);
-          clients.push(made);
-          return made;
-        };
-        const admin = client('admin');
-        const namespace = async (): Promise<string> => {
-          namespaces += 1;
-          const name = `contract-${namespaces}`;
-          created(await admin.post('/api/v1/namespaces', { metadata: { name } }));
-          return name;
-        };
-        context = { target, admin, namespace, client };
-      });
-      after(() => {
-        for (const client of clients) client.close();
-      });
-      define(() => {
-        assert(context !== undefined, 'context() was called before the server started');
-        return context;
-      });
+    describe(kind.name, { skip: kind.skip }, async () => {
+      // The file's other contracts follow in this turn of the event loop.
+      await setImmediate();
+      isDefined = true;
+      after(() => kind.close());
+      for (const each of contracts) describe(each.title, () => defineFor(kind, each));
     });
   }
+}
+
+function defineFor(kind: Kind, { define }: Contract): void {
+  let context: Context | undefined;
+  const clients: Client[] = [];
+  before(async () => {
+    const target = await kind.start();
+    const client: Context['client'] = (as) => {
+      const made = new Client(target, as);
+      clients.push(made);
+      return made;
+    };
+    const admin = client('admin');
+    const namespace = async (): Promise<string> => {
+      namespaces += 1;
+      const name = `contract-${namespaces}`;
+      created(await admin.post('/api/v1/namespaces', { metadata: { name } }));
+      return name;
+    };
+    const minor = Number(stringOf(ok(await admin.get('/version'))['gitVersion']).split('.')[1]);
+    context = { target, admin, namespace, client, has: (change) => hasChange(minor, change) };
+  });
+  after(() => {
+    for (const client of clients) client.close();
+  });
+  define(() => {
+    assert(context !== undefined, 'context() was called before the server started');
+    return context;
+  });
 }
 
 export function servicesPath(namespace: string, name = '', rest = ''): string {

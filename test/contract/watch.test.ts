@@ -175,6 +175,10 @@ contract('watches', (context) => {
     created(await admin.post(path, service('a')));
     created(await admin.post(path, service('b')));
     const query = 'sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true';
+    if (!context().has('watchLists')) {
+      const { text } = await admin.get(`${path}?watch=1&timeoutSeconds=1&${query}`);
+      return assert.doesNotMatch(text, /initial-events-end/);
+    }
     const stream = await admin.watch(`${path}?${query}`);
     const first = await stream.next();
     if (/RequestWatchProgress is disabled/.test(JSON.stringify(first)))
@@ -192,7 +196,9 @@ contract('watches', (context) => {
   it('sendInitialEvents without resourceVersionMatch=NotOlderThan is refused, and the reverse', async () => {
     const { admin } = context();
     const { path } = await start(context());
-    refused(await admin.get(`${path}?watch=1&sendInitialEvents=true`), 422, 'Invalid');
+    const answer = await admin.get(`${path}?watch=1&timeoutSeconds=1&sendInitialEvents=true`);
+    if (context().has('watchListValidation')) refused(answer, 422, 'Invalid');
+    else ok(answer);
     refused(
       await admin.get(`${path}?watch=1&resourceVersion=1&resourceVersionMatch=NotOlderThan`),
       422,

@@ -1,4 +1,5 @@
-import { kubernetesProgram } from './kubernetes-programs.ts';
+import { hasChange } from './kubernetes-changes.ts';
+import { kubernetesProgram, type Minor, NEWEST_MINOR } from './kubernetes-programs.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import type { LabProcess } from './lab/lab-process.ts';
 import { waitFor } from './wait.ts';
@@ -33,15 +34,17 @@ type Item = {
 
 export class KubeProxies {
   readonly #hosts: readonly LabHost[];
+  readonly #minor: Minor;
   readonly #running = new Map<LabHost, LabProcess>();
 
-  private constructor(hosts: readonly LabHost[]) {
+  private constructor(hosts: readonly LabHost[], minor: Minor) {
     this.#hosts = hosts;
+    this.#minor = minor;
   }
 
   /** Also creates the Nodes that are missing. */
-  static async start(hosts: readonly LabHost[], mode: ProxyMode): Promise<KubeProxies> {
-    const proxies = new KubeProxies(hosts);
+  static async start(hosts: readonly LabHost[], mode: ProxyMode, minor = NEWEST_MINOR): Promise<KubeProxies> {
+    const proxies = new KubeProxies(hosts, minor);
     for (const { name, ip, ip6 } of hosts) {
       const node = { apiVersion: 'v1', kind: 'Node', metadata: { name } };
       await proxies.#kubectl(['create', '-f', '-'], node, true);
@@ -65,7 +68,7 @@ export class KubeProxies {
       clientConnection: { kubeconfig: KUBECONFIG },
     };
     await host.writeFile(CONFIGURATION, JSON.stringify(configuration));
-    const proxy = await host.spawn([kubernetesProgram('kube-proxy'), '--config', CONFIGURATION]);
+    const proxy = await host.spawn([kubernetesProgram('kube-proxy', this.#minor), '--config', CONFIGURATION]);
     this.#running.set(host, proxy);
     const wrote = async () => {
       if (proxy.exited !== undefined) throw new Error(`kube-proxy on ${host.name} ended:\n${proxy.stderr}`);
@@ -100,12 +103,10 @@ export class KubeProxies {
     for (const { metadata, spec } of services) {
       const { name } = metadata;
       const port = { port: 80, targetPort: 8080 };
-      const both = [
-        { ...port, name: 'tcp', protocol: 'TCP', nodePort },
-        { ...port, name: 'udp', protocol: 'UDP' },
-      ];
+      const tcp = { ...port, name: 'tcp', protocol: 'TCP', nodePort };
+      const udp = hasChange(this.#minor, 'mixedProtocols') ? [{ ...port, name: 'udp', protocol: 'UDP' }] : [];
       // Services that share an address have different ports.
-      const ports = services.length === 1 ? both : (spec?.ports ?? []);
+      const ports = services.length === 1 ? [tcp, ...udp] : (spec?.ports ?? []);
       const slice = items.find(
         (item) =>
           item.addressType === family && item.metadata.labels?.['kubernetes.io/service-name'] === name,
@@ -168,11 +169,14 @@ function sliceOf(
   };
 }
 
-/** Whether kube-proxy has written all rules of the family that changed after `sinceS`, in seconds of the time of day. */
+/**
+ * Whether kube-proxy has written all rules of the family that changed after `sinceS`, in seconds of the time of day. Older versions
+ * have one metric for both families.
+ */
 async function wroteRules(host: LabHost, family: 'IPv4' | 'IPv6', sinceS: number): Promise<boolean> {
   const { stdout } = await host.run(['curl', '-s', 'http://127.0.0.1:10249/metrics'], { mayFail: true });
   const timeOf = (name: string): number => {
-    const metric = `kubeproxy_sync_proxy_rules_${name}_timestamp_seconds\\{ip_family="${family}"\\}`;
+    const metric = `kubeproxy_sync_proxy_rules_${name}_timestamp_seconds(?:\\{ip_family="${family}"\\})?`;
     return Number(new RegExp(`^${metric} (\\S+)$`, 'm').exec(stdout)?.[1]);
   };
   return timeOf('last_queued') > sinceS && timeOf('last') >= timeOf('last_queued');

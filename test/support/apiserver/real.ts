@@ -3,7 +3,7 @@
  * need not know which one they talk to.
  */
 
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { createWriteStream, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -18,6 +18,8 @@ import type { ApiTarget, KubeconfigOptions, Rule, UserOptions } from './types.ts
 import { Users } from './users.ts';
 
 export interface RealApiServerOptions {
+  /** The path of kube-apiserver. Default: the newest. */
+  readonly program?: string;
   /** Default 127.0.0.1. */
   readonly host?: string;
   /** Default 0: any free port. */
@@ -77,9 +79,13 @@ class RealApiServer implements ApiTarget {
     this.port = this.options.port || (await freePort(this.host));
     this.webhook = await startTokenWebhook(this.authority, this.users);
     const etcdUrl = await this.startEtcd();
-    const path = kubernetesProgram('kube-apiserver');
+    const path = this.options.program ?? kubernetesProgram('kube-apiserver');
     this.children.push(
-      new Child(path, this.flags(etcdUrl, this.webhook.url), join(this.home, 'apiserver.log')),
+      new Child(
+        path,
+        [...this.flags(etcdUrl, this.webhook.url), ...featureGates(path)],
+        join(this.home, 'apiserver.log'),
+      ),
     );
     const client = new Client(this, 'admin');
     this.client = client;
@@ -142,8 +148,6 @@ class RealApiServer implements ApiTarget {
       '--authentication-token-webhook-cache-ttl=1s',
       // no controller manager runs that would create the accounts it asks for
       '--disable-admission-plugins=ServiceAccount',
-      // Kubernetes 1.34 has it, and later versions do so by default.
-      '--feature-gates=RelaxedServiceNameValidation=true',
     ];
   }
 
@@ -237,6 +241,12 @@ class RealApiServer implements ApiTarget {
   }
 
   private readonly removeHome = (): void => rmSync(this.home, { recursive: true, force: true });
+}
+
+/** Versions after 1.34 allow Service names that begin with a digit by default. Older ones would not start with the gate. */
+function featureGates(program: string): readonly string[] {
+  const isGated = execFileSync(program, ['--version'], { encoding: 'utf8' }).includes(' v1.34.');
+  return isGated ? ['--feature-gates=RelaxedServiceNameValidation=true'] : [];
 }
 
 class Child {

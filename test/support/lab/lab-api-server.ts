@@ -2,7 +2,7 @@ import { fileURLToPath } from 'node:url';
 import { LbdError } from '../../../src/lib/errors.ts';
 import type { Stats } from '../apiserver/stats.ts';
 import type { CredentialForm, UserOptions } from '../apiserver/types.ts';
-import { kubernetesProgram } from '../kubernetes-programs.ts';
+import { kubernetesProgram, type Minor } from '../kubernetes-programs.ts';
 import { unixRequest } from '../unix-http.ts';
 import { LabApi } from './lab-api.ts';
 import type { LabHost } from './lab-host.ts';
@@ -17,6 +17,8 @@ const START_TIMEOUT_MS = 200_000;
 export type ApiServerOptions = {
   /** Whether to start a real one. Default: when $KUBE_APISERVER names it. */
   readonly isReal?: boolean;
+  /** The version of a real one. Default: the newest. */
+  readonly minor?: Minor;
   /** More arguments of test/support/apiserver/main.ts. */
   readonly args?: readonly string[];
   /** On the lab's common file system, where every host can read it. A second API server needs another directory. */
@@ -24,10 +26,6 @@ export type ApiServerOptions = {
 };
 
 const IS_REAL = Boolean(process.env['KUBE_APISERVER']);
-const REAL_ENVIRONMENT = {
-  KUBE_APISERVER: kubernetesProgram('kube-apiserver'),
-  ETCD: kubernetesProgram('etcd'),
-};
 
 /** Why tests cannot use faults, statistics or invalid objects, or false when they can. */
 export const NO_FAULTS: string | false = IS_REAL && 'needs the stand-in: a real API server takes no faults';
@@ -52,11 +50,15 @@ export class LabApiServer {
   }
 
   static async start(host: LabHost, options: ApiServerOptions = {}): Promise<LabApiServer> {
-    const { directory = DIRECTORY } = options;
+    const { directory = DIRECTORY, minor } = options;
+    const real = {
+      KUBE_APISERVER: kubernetesProgram('kube-apiserver', minor),
+      ETCD: kubernetesProgram('etcd'),
+    };
     // biome-ignore format: one command line
     const child = await host.spawn(
       [process.execPath, PROGRAM, '--listen', `${host.ip}:${PORT}`, '--directory', directory, '--forward-requests', ...(options.args ?? [])],
-      { env: (options.isReal ?? IS_REAL) ? REAL_ENVIRONMENT : {} },
+      { env: (options.isReal ?? IS_REAL) ? real : {} },
     );
     const line = await child.waitForLine(/^\{"ready":true/, { timeoutMs: START_TIMEOUT_MS });
     const client = await LabApi.start(child);

@@ -1,4 +1,5 @@
 import { KubeProxies, type ProxyMode } from '../kube-proxy.ts';
+import type { Minor } from '../kubernetes-programs.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import { favoured } from '../lab/lab-process.ts';
 import { iptablesJumps, iptablesRules } from './kube-proxy-iptables.ts';
@@ -51,10 +52,11 @@ export class Nodes {
   static async start(
     hosts: readonly LabHost[],
     mode = process.env['KUBE_PROXY_MODE'] as ProxyMode | undefined,
+    minor?: Minor,
   ): Promise<Nodes> {
     const nodes = new Nodes(hosts);
     await Promise.all(hosts.map((host, index) => nodes.#startPod(host, index + 1)));
-    if (mode !== undefined) nodes.#proxies = await KubeProxies.start(hosts, mode);
+    if (mode !== undefined) nodes.#proxies = await KubeProxies.start(hosts, mode, minor);
     return nodes;
   }
 

@@ -25,6 +25,9 @@ export function applyPatch(
   options: ApplyOptions,
 ): KubeObject {
   const wanted = ownedLeaves(resource, applied);
+  // Only the subresource writes a status, so nobody else may own a part of it.
+  if (options.subresource !== 'status')
+    for (const path of wanted.keys()) if (path.split('\n')[0] === 'f:status') wanted.delete(path);
   const managers = readManagers(live);
   const isOwn = (manager: Manager): boolean =>
     manager.name === options.manager &&
