@@ -12,15 +12,17 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { IMAGE_REPOSITORY } from '../../scripts/packages/image-name.ts';
+import { releaseDirectory } from '../../scripts/packages/release-obstacle.ts';
 import { built, scratchDirectory, skipWithout } from '../package/support/built.ts';
 import { buildForArm64, IMAGE_TOOLS, unpackImage } from '../package/support/image.ts';
 import { MANUAL_VERSION } from '../package/support/manual.ts';
 import { CertificateAuthority } from '../support/apiserver/certificates.ts';
 import { INSTALLED } from '../support/kubernetes-programs.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
+import { installSteps } from '../support/quick-start.ts';
 
 type SoftwareList = { readonly components: readonly { readonly name: string; readonly purl?: string }[] };
 
@@ -140,7 +142,7 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
     await type(`${pull} --username robot --password password; cmp "$HOME"/lbd-*.tgz ${chart}`);
   });
 
-  test("the manual's command imports it into containerd, under the chart's default name", {
+  test("the commands of the manual and the README import it into containerd, under the chart's default name", {
     skip: skipWithout(join(CONTAINERS, 'containerd'), HELM),
   }, async () => {
     const node = lab.host('node');
@@ -161,9 +163,18 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
 
     const name = `${IMAGE_REPOSITORY}:${MANUAL_VERSION}`;
     assert.equal(await type('ctr -n k8s.io images list --quiet'), `${name}\n`);
-    const chart = built('build-chart.ts', ['--version', MANUAL_VERSION, '--output', scratch.path]);
-    const pool = `'config.pool=[{"name":"default","addresses":["10.0.0.100/32"]}]'`;
-    const rendered = await type(`helm template lbd ${chart} --set-json ${pool}`);
+
+    // The README's commands, after the one that builds a trial release. This host stands for each node.
+    await type(`ctr -n k8s.io images remove ${name}`);
+    const release = join(scratch.path, releaseDirectory(true), MANUAL_VERSION);
+    mkdirSync(release, { recursive: true });
+    symlinkSync(archive, join(release, basename(archive)));
+    built('build-chart.ts', ['--version', MANUAL_VERSION, '--output', release]);
+    const [, copy, install = ''] = installSteps().helm;
+    await type(`ssh() { shift; "$@"; }\n${copy}`);
+    assert.equal(await type('ctr -n k8s.io images list --quiet'), `${name}\n`);
+    const rendered = await type(install.replace('helm install ', 'helm template '));
+    assert.match(rendered, /addresses = \[ ?"10\.0\.0\.200-10\.0\.0\.220" ?\]/);
     assert.deepEqual(new Set(rendered.match(/(?<=^ +image: "?)[^\s"]+/gm)), new Set([name]));
     await containerd.stop();
     rmSync(directory, { recursive: true });
