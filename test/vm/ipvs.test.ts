@@ -1,121 +1,233 @@
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, afterEach, before, describe, test } from 'node:test';
+import { LongConnections } from '../support/clients/long-connections.ts';
 import { Prober } from '../support/clients/prober.ts';
+import { missingPrograms } from '../support/kubernetes-programs.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { waitFor } from '../support/wait.ts';
-import { proxyByIpvs } from './support/kube-proxy.ts';
-import type { Machine } from './support/machine.ts';
-import { MachineLab } from './support/machine-lab.ts';
-import { buildRepository } from './support/package.ts';
+import { CONFIG, IpvsCluster } from './support/ipvs/cluster.ts';
+import { type IpvsNode, SLOWLY } from './support/ipvs/node.ts';
 import { SKIP } from './support/requirements.ts';
-import { CONFIG, configure, holds, serve, VIP } from './support/story.ts';
+import { ROUTED } from './support/story.ts';
 
-/** Of the prober: two seconds. */
-const MANY_ANSWERS = 200;
+const [WEB, WEB6, LOCAL, SPREAD] = ['10.77.0.200', 'fd77::200', '10.77.0.201', '10.77.0.202'];
+const LAYER2_VIPS = [WEB, WEB6, LOCAL, SPREAD];
+const VIPS = [...LAYER2_VIPS, ROUTED.ip];
 
-/**
- * kube-proxy in IPVS mode adds the addresses of all Services to `kube-ipvs0` on every node. So only the ARP sysctls decide
- * which node answers for them.
- */
-describe('an address that kube-proxy in IPVS mode has on every node', { skip: SKIP }, () => {
-  let lab: MachineLab;
-  let holder: Machine;
-  let other: Machine;
+const PROBE_MS = 250;
+/** A server that answers with the client's IP. */
+const SHOW_SOURCE = `require('node:net').createServer((socket) => socket.end(socket.remoteAddress))
+  .listen(8000, '0.0.0.0', () => console.log('listening'))`;
+
+const skip = SKIP || missingPrograms('kube-proxy', 'kube-apiserver', 'etcd');
+
+/** The tests depend on their order: each sync of kube-proxy takes many seconds here. */
+describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
+  let cluster: IpvsCluster;
+  let n1: IpvsNode;
+  let n2: IpvsNode;
+  let n3: IpvsNode;
   let prober: Prober;
 
   before(async () => {
-    lab = await MachineLab.start({ installed: await buildRepository('0.1.0'), machines: ['m1', 'm2'] });
-    holder = lab.machine('m1');
-    other = lab.machine('m2');
-    await startLbd(holder);
-    assert.equal(await serve(lab), VIP);
-    await holds(holder, VIP);
-    await startLbd(other);
-    await Promise.all([proxyByIpvs(holder, VIP), proxyByIpvs(other, VIP)]);
-    prober = await Prober.start(lab.client, { addresses: [VIP] });
-    await prober.firstAnswer(VIP);
+    cluster = await IpvsCluster.start();
+    [n1, n2, n3] = cluster.nodes;
+    const local = { externalTrafficPolicy: 'Local' };
+    await serve('web', `${WEB},${WEB6}`, {}, { ipFamilyPolicy: 'RequireDualStack' }, [n2]);
+    await serve('local', LOCAL, { 'lbd.io/egress': 'true' }, local, [n1, n2]);
+    await serve('spread', SPREAD, { 'lbd.io/spread': 'true' }, local, cluster.nodes);
+    await serve('routed', ROUTED.ip, { 'lbd.io/pool': 'routed' }, {}, [n2]);
+    await n1.startLbd();
+    await n1.holds(...LAYER2_VIPS);
+    await Promise.all([n2.startLbd(), n3.startLbd()]);
+    await Promise.all(cluster.nodes.map((node) => node.startProxy()));
+    for (const node of cluster.nodes) await node.forwards();
+    await cluster.client.ipBatch([`route add ${ROUTED.prefix} via ${n1.ip}`]);
+    prober = await Prober.start(cluster.client, { addresses: [WEB, WEB6], intervalMs: PROBE_MS });
   });
-  after(() => lab?.close());
+  afterEach(async (t) => {
+    if ('passed' in t && !t.passed)
+      for (const node of cluster.nodes) console.log(node.name, JSON.stringify((await node.log()).slice(-30)));
+  });
+  after(() => cluster?.lab.close());
 
-  async function startLbd(machine: Machine): Promise<void> {
-    await configure(lab, machine);
-    await machine.run('systemctl enable --now lbd');
+  function serve(
+    name: string,
+    addresses: string,
+    annotations: Readonly<Record<string, string>>,
+    spec: Readonly<Record<string, string>>,
+    nodes: readonly IpvsNode[],
+  ): Promise<void> {
+    return cluster.createService(
+      { name, annotations: { 'lbd.io/addresses': addresses, ...annotations }, spec },
+      nodes,
+    );
   }
 
-  /** The MACs in this many ARP replies from now on. */
-  async function answerers(count: number): Promise<ReadonlySet<string>> {
-    const sinceMs = labTimeMs();
-    const answers = await waitFor(
-      () => {
-        const since = prober.answers(VIP).filter(({ atMs }) => atMs >= sinceMs);
-        return since.length >= count ? since : undefined;
+  /** The nodes that have answered ARP or NDP for the VIP since `sinceMs`. Waits for twelve new answers. */
+  async function answerers(ip: string, sinceMs = labTimeMs()): Promise<readonly string[]> {
+    const count = prober.answers(ip).length + 12;
+    await waitFor(() => prober.answers(ip).length >= count, { ...SLOWLY, describe: `answers for ${ip}` });
+    const macs = new Set(prober.answers(ip).flatMap(({ atMs, mac }) => (atMs >= sinceMs ? [mac] : [])));
+    return cluster.nodes.filter(({ mac }) => macs.has(mac)).map(({ name }) => name);
+  }
+
+  /** The node that answers for the VIP after `former`. */
+  async function nextOwner(ip: string, former: IpvsNode): Promise<IpvsNode> {
+    const { mac } = await prober.firstAnswer(ip, { ...SLOWLY, sinceMs: labTimeMs(), notOf: former.mac });
+    const owner = cluster.nodes.find((node) => node.mac === mac);
+    assert.ok(owner, mac);
+    return owner;
+  }
+
+  test('only the owner answers ARP and NDP, although the other nodes have each VIP on kube-ipvs0', async () => {
+    // kube-proxy leaves out an address that is on another link.
+    assert.deepEqual(new Set(await n1.linksWith(LAYER2_VIPS)), new Set(['eth0']));
+    for (const node of [n2, n3])
+      assert.deepEqual(new Set(await node.linksWith(LAYER2_VIPS)), new Set(['kube-ipvs0']));
+    assert.equal(await n3.output('cat /proc/sys/net/ipv4/conf/all/arp_ignore'), '0');
+    for (const ip of [WEB, WEB6]) assert.deepEqual(await answerers(ip, 0), ['n1']);
+  });
+
+  test('a client reaches pods through each kind of VIP, with its own IP if the policy is Local', async () => {
+    assert.deepEqual(await cluster.ask(WEB), { node: 'n2', source: n1.ip });
+    assert.deepEqual(await cluster.ask(WEB6), { node: 'n2', source: n1.ip6 });
+    assert.deepEqual(await cluster.ask(LOCAL), { node: 'n1', source: cluster.client.ip });
+    assert.deepEqual(await cluster.ask(ROUTED.ip), { node: 'n2', source: n1.ip });
+  });
+
+  test("service_ports_only closes the host's ports and NodePorts at a VIP", async () => {
+    const { spec } = await cluster.lab.lab.api.getService('web');
+    const [, { nodePort } = { nodePort: 0 }] = spec['ports'] as readonly { readonly nodePort: number }[];
+    const connect = async (ip: string, port: number, seconds: number) =>
+      (
+        await cluster.client.run(['timeout', String(seconds), 'bash', '-c', `: </dev/tcp/${ip}/${port}`], {
+          mayFail: true,
+        })
+      ).code;
+    // 10256 is kube-proxy's health port. `timeout` exits with 124.
+    for (const port of [10_256, nodePort])
+      assert.deepEqual(
+        [await connect(n1.ip, port, 50), await connect(WEB, port, 2)],
+        [0, 124],
+        `port ${port}`,
+      );
+  });
+
+  test('all nodes serve an active-active VIP', async () => {
+    const nodes = new Set<string>();
+    await waitFor(
+      async () => {
+        const { node, source } = await cluster.ask(SPREAD);
+        if (source === cluster.client.ip) nodes.add(node);
+        return nodes.size === 3;
       },
-      { describe: `${count} answers`, timeoutMs: 180_000 },
+      { ...SLOWLY, describe: 'an answer from each node' },
     );
-    return new Set(answers.map(({ mac }) => mac));
-  }
-
-  async function onlyHolderAnswers(): Promise<void> {
-    await waitFor(async () => [...(await answerers(MANY_ANSWERS))].join() === holder.mac, {
-      describe: 'only the owner to answer',
-      timeoutMs: 180_000,
-    });
-  }
-
-  async function setSysctls(machine: Machine, value: number): Promise<void> {
-    await machine.run(
-      `for key in arp_ignore arp_announce; do echo ${value} >/proc/sys/net/ipv4/conf/eth0/$key; done`,
-    );
-  }
-
-  async function enforce(machine: Machine, isEnforced: boolean): Promise<void> {
-    const section = isEnforced ? '' : '\n[arp]\nenforce_sysctls = false\n';
-    await machine.writeFile('/etc/lbd.toml', `${CONFIG}${section}`);
-    await machine.run('systemctl reload lbd');
-  }
-
-  test('is answered only by the host that holds it, and served through IPVS', async () => {
-    for (const machine of [holder, other])
-      assert.match(await machine.output('ip -o addr show dev kube-ipvs0'), / 10\.77\.0\.200\/32 /);
-    assert.deepEqual([...(await answerers(MANY_ANSWERS))], [holder.mac]);
-    const { stdout: page } = await lab.client.run(['curl', '-sf', `http://${VIP}/`]);
-    assert.equal(page, `${holder.name} through IPVS\n`);
-    assert.doesNotMatch(await other.output('ip -o addr show dev eth0'), / 10\.77\.0\.200[ /]/);
-    assert.deepEqual(prober.duplicates(VIP), { probes: 0, overlapMs: 0 });
   });
 
-  test('is answered by two hosts while one has no strict ARP, and lbd check reports that there', async (t) => {
-    await enforce(other, false);
+  test('pods use their egress IP, on its owner and on another node', async () => {
+    const server = await cluster.client.spawn([process.execPath, '-e', SHOW_SOURCE]);
+    await server.waitForLine(/listening/);
+    const ask = `timeout 5 bash -c 'cat </dev/tcp/${cluster.client.ip}/8000'`;
+    for (const node of [n1, n2])
+      await waitFor(async () => (await node.inPod(ask)) === LOCAL, {
+        ...SLOWLY,
+        describe: `the egress IP on ${node.name}`,
+      });
+    await server.stop('SIGKILL');
+  });
+
+  test('status and doctor blame nothing on IPVS, and check and explain name what IPVS lacks', async () => {
+    assert.deepEqual(
+      (await n3.status()).problems.map(({ text }) => text).filter((text) => !/insecure|advertis/.test(text)),
+      [],
+    );
+    const doctor = (await n3.run('lbctl doctor', { mayFail: true })).stdout;
+    assert.doesNotMatch(doctor, /^ERROR/m);
+    assert.match(doctor, /kube-proxy in mode ipvs/);
+    assert.match(doctor, /4 VIPs probed: no duplicate owners/);
+    const check = (await n3.run('lbctl check', { mayFail: true })).stdout;
+    assert.match(check, /^no errors/m);
+    assert.match(check, /Dead node avoidance is not available with IPVS.\n.*ipvs\.strictARP/);
+    assert.match(await n3.output('lbctl explain default/web'), /kube-proxy runs in IPVS mode/);
+  });
+
+  test("a second node answers ARP without lbd's sysctls, until lbd enforces them again", async () => {
+    const machine = cluster.lab.machine();
+    const directory = '/proc/sys/net/ipv4/conf/eth0';
+    await machine.writeFile('/etc/lbd.toml', `${CONFIG}\n[arp]\nenforce_sysctls = false\n`);
+    await n3.reloadLbd();
+    await n3.logged('config.reloaded');
+    await n3.run(`bash -c 'echo 0 >${directory}/arp_ignore'`);
+    assert.deepEqual(await answerers(WEB), ['n1', 'n3']);
+    assert.deepEqual(await answerers(WEB6), ['n1']);
+    await machine.writeFile('/etc/lbd.toml', CONFIG);
+    await n3.reloadLbd();
+    await waitFor(async () => (await answerers(WEB)).join() === 'n1', { ...SLOWLY, describe: 'one answer' });
+    await cluster.client.ipBatch(['neigh flush all']);
+  });
+
+  test('a restart of lbd and kube-proxy moves no VIP and resets no connection', async () => {
     const sinceMs = labTimeMs();
-    await setSysctls(other, 0);
-    for (const { mac } of [other, holder]) await prober.firstAnswer(VIP, { sinceMs, mac });
-    await waitFor(() => prober.duplicates(VIP).probes > 0, { describe: 'two answers to one probe' });
-    const { probes, overlapMs } = prober.duplicates(VIP);
-    t.diagnostic(`two answered ${probes} times within ${Math.round(overlapMs)} ms`);
-    assert.match(
-      await other.output('lbd check --offline'),
-      /WARNING: net\.ipv4\.conf\.eth0\.arp_ignore is 0/,
-    );
+    const connections = await LongConnections.open(cluster.client, WEB, 1);
+    await n1.stop('lbd', 'KILL');
+    await n1.startLbd();
+    await n1.stop('kube-proxy');
+    await n1.startProxy();
+    await connections.closeAndAssert();
+    assert.deepEqual(await n1.linksWith(VIPS), ['eth0', 'eth0', 'eth0', 'eth0', 'kube-lb0']);
+    for (const ip of [WEB, WEB6]) assert.deepEqual(await answerers(ip, sinceMs), ['n1']);
   });
 
-  test('is answered by one host again once lbd may set the sysctls', async (t) => {
-    const sinceMs = labTimeMs();
-    await prober.firstAnswer(VIP, { sinceMs, mac: other.mac });
-    await enforce(other, true);
-    const reloadedMs = labTimeMs();
-    await onlyHolderAnswers();
-    const lastMs = prober.answers(VIP).findLast(({ mac }) => mac === other.mac)?.atMs ?? 0;
-    t.diagnostic(
-      `the reload took ${Math.round(reloadedMs - sinceMs)} ms, and ${Math.round(lastMs - sinceMs)} ms until one host was left`,
+  test("connections survive a drain and a stop, also before kube-proxy's next sync", async () => {
+    const all = await Promise.all(
+      [WEB, WEB6, ROUTED.ip].map((ip) => LongConnections.open(cluster.client, ip, 1)),
     );
+    const spread = await LongConnections.open(cluster.client, SPREAD, 6);
+    const survive = async (step: string): Promise<void> => {
+      const outcomes = await Promise.all(all.map((connections) => connections.roundTrip()));
+      assert.deepEqual(
+        outcomes.map(({ alive }) => alive),
+        [1, 1, 1],
+        `${step}: ${JSON.stringify(outcomes)}`,
+      );
+    };
+    assert.match(await n1.output('lbctl drain --wait=10m'), /still serves \d+ connections/);
+    assert.deepEqual(await n1.linksWith(VIPS), ['', '', '', '', '']);
+    await survive('drained');
+    await spread.closeAndAssert();
+    assert.equal((await cluster.ask(LOCAL)).node, 'n2');
+    await n1.stop('lbd');
+    await n1.run('env SERVICE_RESULT=success lbd cleanup --unless-restarting');
+    await survive('stopped');
+    await n1.stop('kube-proxy');
+    await n1.startProxy();
+    assert.match(await n1.output('lbd cleanup'), /^removed lbd-ipvs /m);
+    assert.equal(await n1.output('ip -6 route show table local proto 108'), '');
+    assert.deepEqual(
+      await n1.linksWith(VIPS),
+      VIPS.map(() => 'kube-ipvs0'),
+    );
+    await survive('synced');
+    await Promise.all(all.map((connections) => connections.close()));
+    await n1.startLbd();
+    await n1.run('lbctl undrain');
   });
 
-  test('is answered by one host again after another program has reset the sysctls', async () => {
-    await setSysctls(other, 0);
-    await other.waitFor('cd /proc/sys/net/ipv4/conf/eth0; cat arp_ignore arp_announce', {
-      describe: 'strict ARP',
-      predicate: (text) => text === '1\n2\n',
+  test('a VIP fails over when its owner loses power, and the owner waits for kube-proxy after its boot', async () => {
+    const owner = await nextOwner(WEB, n1);
+    await owner.power('off');
+    const next = await nextOwner(WEB, owner);
+    assert.deepEqual(await answerers(WEB), [next.name]);
+    await owner.power('on');
+    assert.equal((await cluster.ask(WEB)).node, 'n2');
+    await owner.startLbd();
+    await waitFor(async () => /kube-proxy|NodePort/.test((await owner.status()).host.waitsFor ?? ''), {
+      ...SLOWLY,
+      describe: 'the boot test to wait for kube-proxy',
     });
-    await onlyHolderAnswers();
+    await owner.startProxy();
+    assert.equal((await owner.logged('host.forwards'))['note'], undefined);
   });
 });

@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { readdir, rename, rm, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { createLab, type Lab } from '../../support/lab/lab.ts';
+import type { ApiServerOptions } from '../../support/lab/lab-api-server.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { type Image, imageOf, type Suite } from './image.ts';
 import { Machine, type MachineOptions } from './machine.ts';
@@ -16,6 +17,7 @@ export type MachineLabOptions = {
   readonly machines?: readonly string[];
   /** The lbd package to install with apt, without a configuration. Default: none. */
   readonly installed?: Repository;
+  readonly apiServer?: ApiServerOptions;
 };
 
 /** The host of the lab that a machine runs in. */
@@ -46,7 +48,7 @@ export class MachineLab {
         Promise.all(
           names.map((name, index) => Machine.wake(lab.host(name), saved, optionsOf(lab, image, index))),
         ),
-        lab.startApiServer('server'),
+        lab.startApiServer('server', options.apiServer),
       ]);
       // For the machines' clocks, the API server's certificate must not be from the future.
       await Promise.all(machines.map((machine) => machine.setClock()));
