@@ -65,6 +65,8 @@ test('the manual leads from the released version through an upgrade and a dead n
       }
       await Promise.all([overV4, overV6].map((traffic) => traffic.assertNoFailure(context)));
       assert.deepEqual(await owners(), before);
+      // It fails if systemd has deleted one of the pod's cgroups.
+      await cluster.kubectl('exec deployment/steady -- true');
       await assertHealthy(cluster);
     },
   );

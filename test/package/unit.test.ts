@@ -77,11 +77,15 @@ for (const [directive, value] of Object.entries(KEPT)) {
 }
 
 // Within the slice lbd has no sibling, so a weight on the service would have no effect.
-test('the CPU and I/O weights are on lbd.slice', () => {
-  for (const directive of ['CPUWeight', 'IOWeight']) {
-    assert.deepEqual(valuesOf('lbd.slice', directive), ['1000']);
-    assert.deepEqual(valuesOf('lbd.service', directive), []);
-  }
+test('the CPU weight is on lbd.slice', () => {
+  assert.deepEqual(valuesOf('lbd.slice', 'CPUWeight'), ['1000']);
+  assert.deepEqual(valuesOf('lbd.service', 'CPUWeight'), []);
+});
+
+// With cgroup v1, systemd deletes all blkio cgroups, also those of pods, when the last unit with such a setting stops.
+test('no unit has an I/O setting', () => {
+  for (const name of ['lbd.slice', 'lbd.service', 'lbd-cleanup.service'])
+    assert.doesNotMatch(unit(name), /^(Startup)?(Block)?IO\w+=/m, name);
 });
 
 // A process before lbd would delay every restart. lbd checks its configuration itself.
