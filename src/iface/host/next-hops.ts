@@ -1,4 +1,4 @@
-import { formatPrefix, type Ip } from '../../lib/ip.ts';
+import { FAMILY_BITS, formatPrefix, type Ip } from '../../lib/ip.ts';
 import {
   RT_TABLE_MAIN,
   RTN_UNICAST,
@@ -77,6 +77,7 @@ export class NextHops {
   applyNotification(route: KernelRoute, exists: boolean): boolean {
     const { destination, gateway, ifIndex, metric, protocol, table, type } = route;
     if (gateway === undefined || table !== RT_TABLE_MAIN || type !== RTN_UNICAST) return false;
+    if (isVxlanPodRoute(route)) return false;
     if (DAEMON_PROTOCOLS.has(protocol))
       return exists && ifIndex !== undefined && this.#addDaemonHop({ gateway, ifIndex });
     if (!STATIC_PROTOCOLS.has(protocol) || (exists && this.#gatewayByRoute.size >= MAX_NEXT_HOPS))
@@ -93,4 +94,9 @@ export class NextHops {
     this.#daemonHops.set(key, hop);
     return true;
   }
+}
+
+/** flannel routes each node's pods via their subnet's own address, which is no router. These routes would use up `MAX_NEXT_HOPS`. */
+function isVxlanPodRoute({ family, destination, gateway }: KernelRoute): boolean {
+  return gateway === destination.network && destination.length < FAMILY_BITS[family];
 }

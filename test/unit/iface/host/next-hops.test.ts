@@ -46,6 +46,17 @@ test('NextHops limits the number of routes whose gateways it tracks', () => {
   assert.equal(hops.all.size, MAX_NEXT_HOPS);
 });
 
+test("NextHops tracks routers behind flannel's VXLAN routes to any number of nodes", () => {
+  const hops = new NextHops();
+  const podSubnets = Array.from({ length: MAX_NEXT_HOPS }, (_, index) => `10.244.${index}.0`);
+  hops.replace([
+    ...podSubnets.map((ip) => route(`${ip}/24`, ip, { protocol: 3 })),
+    route('172.16.0.0/12', '192.0.2.2'),
+    route('192.0.2.3/32', '192.0.2.3'),
+  ]);
+  assert.deepEqual([...hops.all], ['192.0.2.2', '192.0.2.3']);
+});
+
 test('NextHops lists each next hop of routing daemons once', () => {
   const hops = new NextHops();
   const bird = { protocol: 12 };
