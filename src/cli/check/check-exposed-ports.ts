@@ -10,7 +10,9 @@ const FILTER_KEY = '[firewall] service_ports_only';
 const KNOWN_PORTS: Readonly<Record<string, string>> = {
   '22/tcp': 'SSH',
   '2379/tcp': 'etcd',
+  '4789/udp': 'VXLAN pod network',
   '6443/tcp': 'API server',
+  '8472/udp': 'VXLAN pod network',
   '10250/tcp': 'kubelet',
 };
 

@@ -32,7 +32,7 @@ function remarks(addresses: string, more = ''): readonly string[] {
 test('without service_ports_only, a warning lists the wildcard listeners and names that key', () => {
   assert.match(
     remarks('192.0.2.0/28').join(),
-    /^warning: .*: 22\/tcp \(SSH\), 10250\/tcp \(kubelet\), 8472\/udp\. .*service_ports_only = true.* refuse/,
+    /^warning: .*: 22\/tcp \(SSH\), 10250\/tcp \(kubelet\), 8472\/udp \(VXLAN pod network\)\. .*service_ports_only = true.* refuse/,
   );
 });
 
