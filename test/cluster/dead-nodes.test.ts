@@ -14,14 +14,21 @@ const HELD = 40;
 /** How much later than lbd kube-proxy learns that the pod is gone. */
 const LATE_SYNC_MS = 3_000;
 
-for (const proxyMode of ['iptables', 'nftables'] as const)
-  describe(`a dead node, with kube-proxy in ${proxyMode} mode`, { skip: SKIP }, () => {
+const CLUSTERS = [
+  { proxyMode: 'iptables', podNetwork: 'vxlan' },
+  { proxyMode: 'nftables', podNetwork: 'host-routes' },
+] as const;
+
+for (const { proxyMode, podNetwork } of CLUSTERS)
+  describe(`a dead node, with kube-proxy in ${proxyMode} mode and the pod network ${podNetwork}`, {
+    skip: SKIP,
+  }, () => {
     let cluster: RealCluster;
     let vips: readonly [string, ...string[]];
 
     before(async () => {
       cluster = await RealCluster.boot();
-      vips = await serveEverywhere(cluster, { proxyMode, isDualStack: true });
+      vips = await serveEverywhere(cluster, { proxyMode, podNetwork, isDualStack: true });
       await usePatientTimers(cluster);
     });
     after(() => cluster?.close());

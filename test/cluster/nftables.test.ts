@@ -6,8 +6,10 @@ import { after, before, describe, test } from 'node:test';
 import { load } from 'js-yaml';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { RoutingDaemon } from '../support/routing.ts';
+import { waitForEqual } from '../support/wait-equal.ts';
 import { blocksOf } from '../unit/docs/pages.ts';
-import { deploy } from './support/app.ts';
+import { deploy, forwards, rolledOut } from './support/app.ts';
+import { TRANSFER_PORTS, transferLargeData } from './support/large-transfers.ts';
 import {
   configure,
   installPackage,
@@ -20,11 +22,16 @@ import {
 import type { Node } from './support/node.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
+import { installTraefik } from './support/traefik.ts';
 import { distinct, failed, Traffic } from './support/traffic.ts';
 import { assertHealthy, assertNoPastWarnings } from './support/warnings.ts';
 
 const HELD = 10;
-const DUAL_STACK = { ipFamilyPolicy: 'RequireDualStack' };
+/** So many that each of two nodes gets one of them, except once in 500 runs. */
+const SPREAD_TRANSFERS = 10;
+const DUAL_STACK = { ipFamilyPolicy: 'RequireDualStack', ports: TRANSFER_PORTS };
+/** The VIP of Traefik in docs/ingress.md. */
+const INGRESS_VIP = '10.0.0.210';
 const BGP = '[bgp]\nasn = 64512\n\n[[bgp.peer]]\nasn = 64513\n';
 const ROUTED_POOL = '[[pool]]\nname = "routed"\naddresses = ["198.51.100.0/28"]\n';
 /** Answers each connection with the address of the client. */
@@ -32,7 +39,9 @@ const MIRROR = `require('node:net').createServer((socket) => socket.on('error', 
   .listen(7000, '0.0.0.0', () => console.log('listening'))`;
 
 /** A cluster that gets the optional features one by one. */
-describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }, () => {
+describe('a dual-stack cluster with kube-proxy in nftables mode and a VXLAN pod network', {
+  skip: SKIP,
+}, () => {
   let cluster: RealCluster;
   let workers: readonly Node[];
   let v4: string;
@@ -43,11 +52,11 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
   before(async () => {
     cluster = await RealCluster.boot();
     workers = cluster.others(cluster.first);
-    await cluster.kubeadm({ proxyMode: 'nftables', isDualStack: true });
+    await cluster.kubeadm({ proxyMode: 'nftables', isDualStack: true, podNetwork: 'vxlan' });
     await cluster.kubectl('taint node node1 node-role.kubernetes.io/control-plane-');
     await uploadPackage(cluster.nodes, 'current');
     await installPackage(cluster.first);
-    await cluster.first.type('lbctl setup --yes --addresses 10.0.0.200-10.0.0.209,fd00:10::200-fd00:10::209');
+    await cluster.first.type('lbctl setup --yes --addresses 10.0.0.200-10.0.0.219,fd00:10::200-fd00:10::209');
     await inviteOthers(cluster);
     await usePatientTimers(cluster);
     configuredAt = new Date();
@@ -70,6 +79,31 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
   test('the healthy cluster has no warning', async () => {
     await assertHealthy(cluster);
     await assertNoPastWarnings(cluster, configuredAt);
+  });
+
+  test('VIPs and strict ARP are only on the NIC, not on the links of the pod network', async () => {
+    for (const vip of [v4, v6]) {
+      const owner = await settledOwner(cluster, vip);
+      assert.match(await owner.type(`ip -brief address show to ${vip}`), /^eth0\b.*\n$/);
+      const settings = '/proc/sys/net/ipv4/conf/{eth0,flannel.1}/arp_ignore';
+      assert.equal(await owner.type(`cat ${settings}`), '1\n0\n');
+    }
+  });
+
+  test('large transfers reach a pod on another node', async () => {
+    for (const vip of [v4, v6]) await transferLargeData(cluster.client, vip);
+  });
+
+  test("the port filter closes kubelet's port and the NodePort at the VIP, but not at the node's IP", async () => {
+    const owner = await settledOwner(cluster, v4);
+    const nodePort = await cluster.kubectl('get service steady -o jsonpath={.spec.ports[0].nodePort}');
+    for (const port of ['10250', nodePort]) {
+      await cluster.client.run(['curl', '-s', `http://${owner.ip}:${port}/`]);
+      const atVip = await cluster.client.run(['curl', '-sS', '-m', '1', `http://${v4}:${port}/`], {
+        mayFail: true,
+      });
+      assert.match(atVip.stderr, /(Connection timed out|Timeout was reached)/);
+    }
   });
 
   test('lbctl drain of each worker fails no connection of either family', async (context) => {
@@ -102,13 +136,13 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
     const nodes = workers.slice(0, 1);
     const [vip] = await deploy(cluster, { name: metadata.name, nodes });
     const get = ['curl', '-sf', '-m', '2', `http://${vip}/`];
-    const isAdmitted = async () => (await cluster.client.run(get, { mayFail: true })).code === 0;
-    await until('the client to be admitted', isAdmitted);
+    const isAdmitted = async () => (await cluster.remote.run(get, { mayFail: true })).code === 0;
+    await until('the remote client to be admitted', isAdmitted);
 
     await cluster.apply({ apiVersion: 'v1', kind: 'Service', metadata, spec });
-    await until('the pod to see the remote client', async () => {
-      const { stdout } = await cluster.remote.run(get, { mayFail: true });
-      return stdout === `node=${nodes[0]?.name} client=${cluster.remote.ip}\n`;
+    await until('the pod to see the client on the LAN', async () => {
+      const { stdout } = await cluster.client.run(get, { mayFail: true });
+      return stdout === `node=${nodes[0]?.name} client=${cluster.client.ip}\n`;
     });
     assert.equal(await isAdmitted(), false);
     await cluster.kubectl(`delete service ${metadata.name}`);
@@ -153,6 +187,58 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
     assert.deepEqual(await sources(), [vip, vip, vip]);
     await assertHealthy(cluster);
     await assertNoPastWarnings(cluster, since);
+  });
+
+  describe('with Traefik, set up as docs/ingress.md says', () => {
+    before(async () => {
+      await installTraefik(cluster, 'steady');
+      const vip = await statusOf('service', 'loadBalancer.ingress[0].ip');
+      assert.equal(vip, INGRESS_VIP);
+      await forwards(cluster.nodes, vip);
+    });
+    after(() => cluster.kubectl('delete service/traefik daemonset/traefik --ignore-not-found'));
+
+    async function statusOf(kind: string, field: string): Promise<string> {
+      await cluster.kubectl(`wait ${kind} traefik '--for=jsonpath={.status.${field}}' --timeout=10m`);
+      return cluster.kubectl(`get ${kind} traefik -o 'jsonpath={.status.${field}}'`);
+    }
+
+    test("an Ingress and a Gateway have the VIP, and pass the client's IP on in X-Forwarded-For", async () => {
+      assert.equal(await statusOf('ingress', 'loadBalancer.ingress[0].ip'), INGRESS_VIP);
+      assert.equal(await statusOf('gateway', 'addresses[0].value'), INGRESS_VIP);
+      await settledOwner(cluster, INGRESS_VIP);
+      for (const [host, route] of [
+        ['ingress.test', ''],
+        ['gateway.test', 'gateway'],
+      ]) {
+        const argv = ['curl', '-sf', '-H', `Host: ${host}`, '-w', '%header{route}', `http://${INGRESS_VIP}/`];
+        await waitForEqual(
+          async () => (await cluster.remote.run(argv)).stdout,
+          `node=node1 client=${cluster.remote.ip}\n${route}`,
+          `the answer for ${host}`,
+        );
+      }
+    });
+
+    test('a rolling update of Traefik fails no new connection', async (context) => {
+      using traffic = await Traffic.start(cluster.remote, INGRESS_VIP);
+      await cluster.kubectl('rollout restart daemonset traefik');
+      await rolledOut(cluster, 'traefik', 'daemonset');
+      const { opened } = await traffic.assertNoFailure(context);
+      assert.deepEqual(distinct(opened, 'client'), [cluster.remote.ip]);
+    });
+
+    test('when the owner loses its cable, Traefik on another node answers all new connections', async (context) => {
+      const former = await settledOwner(cluster, INGRESS_VIP);
+      using traffic = await Traffic.start(cluster.remote, INGRESS_VIP);
+      await cluster.lab.segment().carrierDown(former.host);
+      const sinceMs = labTimeMs();
+      await cluster.ownerOf(INGRESS_VIP, former);
+      const { opened } = await traffic.assertNoFailure(context, sinceMs);
+      await cluster.lab.segment().carrierUp(former.host);
+      await joined(cluster);
+      assert.deepEqual(distinct(opened, 'client'), [cluster.remote.ip]);
+    });
   });
 
   test('over BGP, BIRD spreads a Local Service over the nodes with pods, a restart fails no connection, and a drain moves the route', async (context) => {
@@ -202,11 +288,11 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
   describe('with spread and a Local Service', () => {
     let vip: string;
 
-    const spreadOwner = () =>
-      until(`both workers to serve ${vip}`, async () => {
-        const owner = await settledOwner(cluster, vip);
+    const spreadOwner = (shared = vip) =>
+      until(`both workers to serve ${shared}`, async () => {
+        const owner = await settledOwner(cluster, shared);
         const { election } = await owner.status();
-        return election?.owners.find(({ ip }) => ip === vip)?.otherSharers === 1 && owner;
+        return election?.owners.find(({ ip }) => ip === shared)?.otherSharers === 1 && owner;
       });
 
     before(async () => {
@@ -216,6 +302,14 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
         nodes: workers,
         spec: { externalTrafficPolicy: 'Local' },
       });
+    });
+
+    test('large transfers reach a pod on another node through either worker', async () => {
+      for (const shared of [v4, v6]) {
+        await spreadOwner(shared);
+        for (let round = 0; round < SPREAD_TRANSFERS; round++)
+          await transferLargeData(cluster.client, shared);
+      }
     });
 
     test('pods on both workers see the client, and a drain of the owner fails no connection', async (context) => {
@@ -246,5 +340,11 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
         held.filter(({ node }) => node === owner.name),
       );
     });
+  });
+
+  test('a removal of lbd leaves the pods in their cgroups', async () => {
+    await cluster.first.type('apt remove -y lbd');
+    assert.doesNotMatch(await cluster.first.type('cat /proc/$(pidof etcd)/cgroup'), /^(?!.*kubepods).+$/m);
+    await cluster.kubectl('-n kube-system exec etcd-node1 -- true');
   });
 });

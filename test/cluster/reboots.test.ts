@@ -8,10 +8,10 @@ import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
 import { failed, Traffic } from './support/traffic.ts';
 
-const POD_ROUTES = '/etc/systemd/network/eth0.network.d/pods.conf';
+const POD_NETWORK_UNIT = '/etc/systemd/system/pod-network.service';
 
 /** The pods are on the control plane node, which serves no VIPs, so every connection needs a worker's pod network. */
-describe('a rolling reboot', { skip: SKIP }, () => {
+describe('a rolling reboot with a VXLAN pod network', { skip: SKIP }, () => {
   let cluster: RealCluster;
   let workers: readonly Node[];
   let plain: readonly string[];
@@ -20,7 +20,7 @@ describe('a rolling reboot', { skip: SKIP }, () => {
   before(async () => {
     cluster = await RealCluster.boot();
     workers = cluster.others(cluster.first);
-    await cluster.kubeadm({ proxyMode: 'iptables', isDualStack: true });
+    await cluster.kubeadm({ proxyMode: 'iptables', isDualStack: true, podNetwork: 'vxlan' });
     await cluster.kubectl('taint node node1 node-role.kubernetes.io/control-plane-');
     await uploadPackage(cluster.nodes, 'current');
     await installPackage(cluster.first);
@@ -39,12 +39,9 @@ describe('a rolling reboot', { skip: SKIP }, () => {
       return spread.every((vip) => election?.owners.find(({ ip }) => ip === vip)?.otherSharers === 1);
     });
 
-  /** Resolves when kube-proxy has written its rules, with a function that adds the routes to the other nodes' pods, as flannel does. */
+  /** Resolves when kube-proxy has written its rules, with a function that starts the pod network. */
   async function rebootWithoutPodNetwork(node: Node): Promise<() => Promise<unknown>> {
-    const routes = await node.type(
-      "(ip -4 route; ip -6 route) | grep -Eo '^(10\\.244\\.|fd00:244:)\\S+ via \\S+'",
-    );
-    await node.type(`mv ${POD_ROUTES} /root`);
+    await node.type(`mv ${POD_NETWORK_UNIT} /root`);
     await node.shutDown();
     await node.powerOn();
     await joined(cluster);
@@ -52,7 +49,7 @@ describe('a rolling reboot', { skip: SKIP }, () => {
       const rules = await node.type('iptables-save; ip6tables-save');
       return [...plain, ...spread].every((vip) => rules.includes(vip));
     });
-    return () => node.run(['ip', '-batch', '-'], { stdin: routes.replaceAll(/^(?=.)/gm, 'route add ') });
+    return () => node.type('systemctl link /root/pod-network.service; systemctl start pod-network');
   }
 
   test('fails no connection although the pod network of each node comes up late', async (context) => {

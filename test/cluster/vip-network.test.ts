@@ -4,6 +4,7 @@ import { labTimeMs } from '../support/lab/lab-time.ts';
 import { PATIENT_TIMERS } from '../support/timers.ts';
 import { dmzPool } from '../support/vip-network-lab.ts';
 import { deploy } from './support/app.ts';
+import { TRANSFER_PORTS, transferLargeData } from './support/large-transfers.ts';
 import { configure, installPackage, inviteOthers, settledOwner, uploadPackage } from './support/lbd.ts';
 import type { Node } from './support/node.ts';
 import { allPodsAnswer } from './support/pods-everywhere.ts';
@@ -17,14 +18,17 @@ const POLICIES = ['Cluster', 'Local'] as const;
 
 type Vip = { readonly ip: string; readonly policy: (typeof POLICIES)[number] };
 
-/** Each Service has a pod on every node. Only the workers get VIPs, so each test moves all four VIPs to the other worker. */
+/**
+ * Each Service has a pod on every node. Only the workers get VIPs, so each test moves all four VIPs to the other worker.
+ * The pod network is VXLAN, whose outer packets must not take the return path of the VIPs.
+ */
 describe('a client behind a router, and VIPs on a network without node addresses', { skip: SKIP }, () => {
   let cluster: RealCluster;
   const vips: Vip[] = [];
 
   before(async () => {
     cluster = await RealCluster.boot({ hasDmz: true });
-    await cluster.kubeadm({ proxyMode: 'iptables', isDualStack: true });
+    await cluster.kubeadm({ proxyMode: 'iptables', isDualStack: true, podNetwork: 'vxlan' });
     await cluster.kubectl('taint node node1 node-role.kubernetes.io/control-plane-');
     for (const node of cluster.nodes)
       assert.equal(await node.type('sort -u /proc/sys/net/ipv4/conf/{all,eth0,eth1}/rp_filter'), '1\n');
@@ -96,6 +100,20 @@ describe('a client behind a router, and VIPs on a network without node addresses
   }
 
   test('the cluster has no warning', () => assertHealthy(cluster));
+
+  test('large transfers reach a pod on another node', async () => {
+    const ips = await deploy(cluster, {
+      name: 'large',
+      nodes: [cluster.first],
+      annotations: { 'lbd.io/pool': 'dmz' },
+      spec: { ipFamilyPolicy: 'RequireDualStack', ports: TRANSFER_PORTS },
+    });
+    for (const ip of ips) {
+      await cluster.ownerOf(ip);
+      await transferLargeData(cluster.remote, ip);
+    }
+    await cluster.kubectl('delete service large');
+  });
 
   test('a drain of each worker fails no connection', async (context) => {
     for (const node of cluster.others(cluster.first)) await assertDrained(context, node);

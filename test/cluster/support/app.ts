@@ -1,7 +1,10 @@
 import type { Node } from './node.ts';
 import { type RealCluster, until } from './real-cluster.ts';
 
-/** A Deployment and its Service. Each pod answers with the name of its node and the address of the client. */
+/**
+ * A Deployment and its Service. Each pod answers with the name of its node and the address of the client, which it takes from
+ * X-Forwarded-For behind a proxy. It also stores uploads below /files/, and echoes UDP on port 7.
+ */
 
 export type AppOptions = {
   readonly name: string;
@@ -12,12 +15,23 @@ export type AppOptions = {
   readonly annotations?: Readonly<Record<string, string>>;
 };
 
-/** Kubernetes replaces $(NODE), and nginx $remote_addr. */
+/** Kubernetes replaces $(NODE), and nginx the other variables. */
 const NGINX = `daemon off; master_process off; events {}
 http {
   access_log off; keepalive_timeout 1h; keepalive_requests 1000000;
-  server { listen 80; listen [::]:80; return 200 "node=$(NODE) client=$remote_addr\\n"; }
+  map $http_x_forwarded_for $client { "" $remote_addr; default $http_x_forwarded_for; }
+  server {
+    listen 80; listen [::]:80;
+    location / { return 200 "node=$(NODE) client=$client\\n"; }
+    location /files/ { alias /tmp/; dav_methods PUT; client_max_body_size 0; }
+  }
 }`;
+
+const ECHO = `$socket = IO::Socket::IP->new(LocalHost => "::", LocalPort => 7, Proto => "udp", V6Only => 0);
+while ($client = $socket->recv($data, 65536)) { send($socket, $data, 0, $client) }`;
+
+const START = `perl -MIO::Socket::IP -e '${ECHO}' &
+printf %s "$CONFIG" >/tmp/nginx.conf && exec nginx -c /tmp/nginx.conf`;
 
 /** As in production, a pod serves until every kube-proxy has removed it. Kubernetes has no event for that. */
 const PRE_STOP_S = 10;
@@ -46,9 +60,9 @@ export async function deploy(
   return vips;
 }
 
-/** Waits until the Deployment's pods are ready and its former pods are gone. */
-export async function rolledOut(cluster: RealCluster, name: string): Promise<void> {
-  await cluster.kubectl(`rollout status deployment ${name}`);
+/** Waits until the workload's pods are ready and its former pods are gone. */
+export async function rolledOut(cluster: RealCluster, name: string, kind = 'deployment'): Promise<void> {
+  await cluster.kubectl(`rollout status ${kind} ${name}`);
   await until(`the former pods of ${name} to exit`, async () => {
     return (
       (await cluster.kubectl(
@@ -89,7 +103,7 @@ function deployment({ name, nodes }: AppOptions): object {
       { name: 'NODE', valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } },
       { name: 'CONFIG', value: NGINX },
     ],
-    command: ['sh', '-c', 'printf %s "$CONFIG" >/tmp/nginx.conf && exec nginx -c /tmp/nginx.conf'],
+    command: ['sh', '-c', START],
     readinessProbe: { tcpSocket: { port: 80 }, periodSeconds: 1, timeoutSeconds: 30 },
     lifecycle: { preStop: { sleep: { seconds: PRE_STOP_S } } },
   };

@@ -31,7 +31,8 @@ export function filledCache(): Cache {
       copyFileSync(join(INSTALLED, program), join(directory, 'root/usr/bin', program));
   });
   const recipe = readFileSync(join(import.meta.dirname, 'images.ts'));
-  const images = cached('images', [systems, recipe], (directory) =>
+  const traefik = execFileSync(join(INSTALLED, 'traefik'), ['version']);
+  const images = cached('images', [systems, recipe, traefik], (directory) =>
     buildImages(directory, join(systems, 'base.tar')),
   );
   return { root: join(systems, 'root'), images, version };

@@ -7,7 +7,7 @@ import { INSTALLED } from '../../support/kubernetes-programs.ts';
 /** The container images of the real cluster, as files for registry-program.ts (OCI Image Format Specification 1.1). */
 
 type Image = {
-  /** A program of Kubernetes, in a layer of its own on top of Debian. */
+  /** A program in `INSTALLED`, in a layer of its own on top of Debian. */
   readonly program?: string;
   readonly entrypoint?: readonly string[];
 };
@@ -23,6 +23,7 @@ const IMAGES: Readonly<Record<string, Image>> = {
   etcd: {},
   pause: { entrypoint: ['catatonit', '-P'] },
   nginx: { entrypoint: ['nginx', '-g', 'daemon off;'] },
+  traefik: { program: 'traefik', entrypoint: ['traefik'] },
 };
 
 /** Writes each blob under its digest, and the digest of each image's manifest under the image's name. */

@@ -1,11 +1,14 @@
 import type { Node } from './node.ts';
-import { IMAGE_REPOSITORY, POD_SUBNETS } from './node-files.ts';
+import { IMAGE_REPOSITORY } from './node-files.ts';
+import { POD_SUBNETS, type PodNetwork } from './pod-network.ts';
 
-/** Configurations of kubeadm (v1beta4) and of the pod network. */
+/** Configurations of kubeadm (v1beta4). */
 
 export type KubeadmOptions = {
   readonly proxyMode: 'iptables' | 'nftables';
   readonly isDualStack?: boolean;
+  /** Default: `host-routes`. */
+  readonly podNetwork?: PodNetwork;
   /** The control plane VIP. With it, all nodes are control plane nodes; without it, only the first is. */
   readonly controlPlaneVip?: string;
 };
@@ -99,35 +102,6 @@ function registration({ host }: Node, { isDualStack }: KubeadmOptions): object {
     ignorePreflightErrors: ['SystemVerification'],
     // With one family, kubelet chooses its address itself, and must not take a VIP for it.
     kubeletExtraArgs: flags(isDualStack ? { 'node-ip': `${host.ip},${host.ip6}` } : {}),
-  };
-}
-
-/** The pod subnets that Kubernetes gave to a node. */
-export type PodSubnets = { readonly node: Node; readonly subnets: readonly string[] };
-
-/** The files of a pod network like flannel's host-gw: a bridge on each node, and routes to the pods of the others. */
-export function podNetworkFiles(
-  own: PodSubnets,
-  all: readonly PodSubnets[],
-): Readonly<Record<string, string>> {
-  const isV6 = (subnet: string): boolean => subnet.includes(':');
-  const routes = all
-    .filter((other) => other !== own)
-    .flatMap(({ node: { host }, subnets }) =>
-      subnets.map(
-        (subnet) => `[Route]\nDestination=${subnet}\nGateway=${isV6(subnet) ? host.ip6 : host.ip}\n`,
-      ),
-    );
-  const ipam = {
-    type: 'host-local',
-    dataDir: '/run/cni-ipam',
-    ranges: own.subnets.map((subnet) => [{ subnet }]),
-    routes: own.subnets.map((subnet) => ({ dst: isV6(subnet) ? '::/0' : '0.0.0.0/0' })),
-  };
-  const plugins = [{ type: 'bridge', isGateway: true, hairpinMode: true, ipam }];
-  return {
-    '/etc/systemd/network/eth0.network.d/pods.conf': routes.join('\n'),
-    '/etc/cni/net.d/pods.conflist': JSON.stringify({ cniVersion: '1.0.0', name: 'pods', plugins }),
   };
 }
 

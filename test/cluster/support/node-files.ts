@@ -4,11 +4,10 @@ import type { LabHost } from '../../support/lab/lab-host.ts';
 
 /** The files that make a Debian system a node, before kubeadm runs. */
 
-export const POD_SUBNETS = { v4: '10.244.0.0/16', v6: 'fd00:244::/56' } as const;
 /** Any name does: containerd asks the lab's registry for all images. */
 export const IMAGE_REPOSITORY = 'images.test';
 
-/** The units of Kubernetes' own packages, and the masquerading that a CNI would set up. */
+/** The unit of Kubernetes' own packages. */
 const KUBELET_UNIT = `[Unit]
 Wants=network-online.target
 After=network-online.target containerd.service
@@ -20,13 +19,6 @@ ExecStart=/usr/bin/kubelet --config=/var/lib/kubelet/config.yaml --kubeconfig=/e
   --bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf $KUBELET_KUBEADM_ARGS
 Restart=always
 RestartSec=1
-`;
-
-const MASQUERADE_UNIT = `[Service]
-Type=oneshot
-RemainAfterExit=yes
-ExecStart=iptables -t nat -A POSTROUTING -s ${POD_SUBNETS.v4} ! -d ${POD_SUBNETS.v4} -j MASQUERADE
-ExecStart=ip6tables -t nat -A POSTROUTING -s ${POD_SUBNETS.v6} ! -d ${POD_SUBNETS.v6} -j MASQUERADE
 `;
 
 const CONTAINERD = `version = 2
@@ -71,9 +63,9 @@ export function nodeFiles(host: LabHost, registry: string): Readonly<Record<stri
     '/etc/systemd/network/eth0.network.d/lbd.conf': '[Network]\nKeepConfiguration=dhcp\n',
     // The kernel's log and its audit setting belong to the machine.
     '/etc/systemd/journald.conf.d/container.conf': '[Journal]\nReadKMsg=no\nAudit=\n',
-    '/etc/systemd/system/multi-user.target.d/node.conf': '[Unit]\nWants=kubelet.service masquerade.service\n',
+    '/etc/systemd/system/multi-user.target.d/node.conf':
+      '[Unit]\nWants=kubelet.service pod-network.service\n',
     '/etc/systemd/system/kubelet.service': KUBELET_UNIT,
-    '/etc/systemd/system/masquerade.service': MASQUERADE_UNIT,
     // Without its modprobe, and with a score that needs no capability.
     '/etc/systemd/system/containerd.service.d/container.conf': '[Service]\nExecStartPre=\nOOMScoreAdjust=0\n',
     '/usr/local/sbin/runc': readFileSync(new URL('runc.sh', import.meta.url), 'utf8'),

@@ -6,9 +6,10 @@ import { ANTI_SPOOFING, DMZ, STRICT_FORWARDING } from '../../support/vip-network
 import { waitFor } from '../../support/wait.ts';
 import { type Cache, filledCache } from './cache.ts';
 import { Cgroups } from './cgroups.ts';
-import { initConfiguration, joinConfiguration, type KubeadmOptions, podNetworkFiles } from './kubeadm.ts';
+import { initConfiguration, joinConfiguration, type KubeadmOptions } from './kubeadm.ts';
 import { CLUSTER_TIMEOUT_MS, Node } from './node.ts';
 import { nodeFiles } from './node-files.ts';
+import { podNetworkFiles } from './pod-network.ts';
 
 /**
  * Three nodes with systemd, containerd, kubelet, kube-proxy and a CNI, in a lab. The LAN has the addresses of the manual.
@@ -116,17 +117,20 @@ export class RealCluster {
     const { first } = this;
     await first.writeFile('/root/kubeadm.yaml', initConfiguration(first, this.#cache.version, options));
     await first.type('kubeadm init --config kubeadm.yaml --upload-certs');
-    // One after the other: etcd takes one new member at a time.
-    for (const node of this.others(first)) await this.#join(node, options);
-    await this.#becomeReady();
+    const others = this.others(first);
+    if (options.controlPlaneVip === undefined)
+      await Promise.all(others.map((node) => this.#join(node, options)));
+    // etcd takes one new member at a time.
+    else for (const node of others) await this.#join(node, options);
+    await this.#becomeReady(options);
   }
 
-  /** Boots the spare node and joins it to Kubernetes. Resolves when it is ready. */
-  async addNode(options: KubeadmOptions): Promise<Node> {
+  /** Boots the spare node and joins it to a cluster with host routes. Resolves when it is ready. */
+  async addNode(options: Omit<KubeadmOptions, 'podNetwork'>): Promise<Node> {
     const node = await this.#install(SPARE);
     this.#nodes.push(node);
     await this.#join(node, options);
-    await this.#becomeReady();
+    await this.#becomeReady(options);
     return node;
   }
 
@@ -179,13 +183,13 @@ export class RealCluster {
     await node.type('kubeadm join --config kubeadm.yaml');
   }
 
-  async #becomeReady(): Promise<void> {
-    await this.#installPodNetwork();
+  async #becomeReady(options: KubeadmOptions): Promise<void> {
+    await this.#installPodNetwork(options);
     await this.kubectl('wait --for=condition=Ready node --all --timeout=10m');
     await this.kubectl('-n kube-system rollout status daemonset kube-proxy');
   }
 
-  async #installPodNetwork(): Promise<void> {
+  async #installPodNetwork({ podNetwork = 'host-routes' }: KubeadmOptions): Promise<void> {
     await this.kubectl('wait --for=jsonpath=.spec.podCIDR node --all --timeout=10m');
     const all = await Promise.all(
       this.#nodes.map(async (node) => ({
@@ -196,9 +200,9 @@ export class RealCluster {
       })),
     );
     for (const own of all) {
-      for (const [path, text] of Object.entries(podNetworkFiles(own, all)))
+      for (const [path, text] of Object.entries(podNetworkFiles(podNetwork, own, all)))
         await own.node.writeFile(path, text);
-      await own.node.type('networkctl reload');
+      await own.node.type('networkctl reload; systemctl start pod-network');
     }
   }
 }

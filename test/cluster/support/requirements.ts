@@ -23,8 +23,8 @@ function obstacle(): string | false {
   if (process.arch !== 'x64')
     return `has programs of Kubernetes for amd64 only, and this machine is ${process.arch}`;
   if (totalmem() < MEMORY_GIB * 2 ** 30) return `needs ${MEMORY_GIB} GiB of memory`;
-  if (!['kubeadm', 'kubectl'].every((program) => existsSync(join(INSTALLED, program))))
-    return 'needs the programs of Kubernetes: make setup-kubernetes installs them with micromamba';
+  if (!['kubeadm', 'kubectl', 'traefik'].every((program) => existsSync(join(INSTALLED, program))))
+    return 'needs Kubernetes and Traefik: make setup-kubernetes installs them with micromamba';
   // A node may not load modules.
   if (!/\boverlay$/m.test(readFileSync('/proc/filesystems', 'utf8')))
     return 'needs overlayfs: modprobe overlay';

@@ -32,7 +32,8 @@ type JournalEntry = {
   readonly LBD_EVENT?: string;
 };
 type Event = {
-  readonly metadata: { readonly creationTimestamp: string };
+  /** When lbd sent it. From a node without a cable, it arrives later. */
+  readonly eventTime: string;
   readonly reportingComponent?: string;
   readonly type: string;
   readonly reason: string;
@@ -67,7 +68,7 @@ export async function assertNoPastWarnings(cluster: RealCluster, since = new Dat
   const own = items.filter(({ reportingComponent }) => reportingComponent === 'lbd.io/lbd');
   assert.ok(own.length > 0, 'the cluster has Events of lbd');
   const events = own
-    .filter(({ type, metadata }) => type === 'Warning' && new Date(metadata.creationTimestamp) >= since)
+    .filter(({ type, eventTime }) => type === 'Warning' && new Date(eventTime) >= since)
     .map(({ reason, message }) => `${reason}: ${message}`);
   assert.deepEqual({ journal, events }, { journal: [], events: [] });
 }

@@ -15,26 +15,25 @@ export type PodNetworks = {
   readonly node: string;
 };
 
-type Rules = PodNetworks & { readonly multicast: string };
-
 export async function startFlannel(
   host: LabHost,
   mode: FlannelMode,
   { v4, v6 }: Readonly<Record<'v4' | 'v6', PodNetworks>>,
 ): Promise<void> {
-  const [ip, ip6] = [
-    { ...v4, multicast: '224.0.0.0/4' },
-    { ...v6, multicast: 'ff00::/8' },
-  ];
   if (mode === 'nftables') {
-    await host.run(['nft', '-f', '-'], { stdin: nftablesRules('ip', ip) + nftablesRules('ip6', ip6) });
+    await host.run(['nft', '-f', '-'], { stdin: nftablesRules('ip', v4) + nftablesRules('ip6', v6) });
     return;
   }
-  await host.run(['iptables-restore', '--noflush'], { stdin: iptablesRules(ip) });
-  await host.run(['ip6tables-restore', '--noflush'], { stdin: iptablesRules(ip6) });
+  await host.run(['iptables-restore', '--noflush'], { stdin: iptablesRules(v4) });
+  await host.run(['ip6tables-restore', '--noflush'], { stdin: iptablesRules(v6) });
 }
 
-function iptablesRules({ cluster, node, multicast }: Rules): string {
+function multicastOf(prefix: string): string {
+  return prefix.includes(':') ? 'ff00::/8' : '224.0.0.0/4';
+}
+
+/** The input for `iptables-restore --noflush`, or its IPv6 twin. */
+export function iptablesRules({ cluster, node }: PodNetworks): string {
   return `*nat
 :FLANNEL-POSTRTG -
 -A POSTROUTING -j FLANNEL-POSTRTG
@@ -42,7 +41,7 @@ function iptablesRules({ cluster, node, multicast }: Rules): string {
 -A FLANNEL-POSTRTG -s ${node} -d ${cluster} -j RETURN
 -A FLANNEL-POSTRTG -s ${cluster} -d ${node} -j RETURN
 -A FLANNEL-POSTRTG ! -s ${cluster} -d ${node} -j RETURN
--A FLANNEL-POSTRTG -s ${cluster} ! -d ${multicast} -j MASQUERADE --random-fully
+-A FLANNEL-POSTRTG -s ${cluster} ! -d ${multicastOf(cluster)} -j MASQUERADE --random-fully
 -A FLANNEL-POSTRTG ! -s ${cluster} -d ${cluster} -j MASQUERADE --random-fully
 COMMIT
 *filter
@@ -55,7 +54,7 @@ COMMIT
 }
 
 /** The fourth rule differs from that for iptables. */
-function nftablesRules(ip: 'ip' | 'ip6', { cluster, node, multicast }: Rules): string {
+function nftablesRules(ip: 'ip' | 'ip6', { cluster, node }: PodNetworks): string {
   return `table ${ip} flannel-${ip === 'ip' ? 'ipv4' : 'ipv6'} {
     chain postrtg {
       type nat hook postrouting priority srcnat
@@ -63,7 +62,7 @@ function nftablesRules(ip: 'ip' | 'ip6', { cluster, node, multicast }: Rules): s
       ${ip} saddr ${node} ${ip} daddr ${cluster} return
       ${ip} saddr ${cluster} ${ip} daddr ${node} return
       ${ip} saddr != ${node} ${ip} daddr ${cluster} return
-      ${ip} saddr ${cluster} ${ip} daddr != ${multicast} masquerade fully-random
+      ${ip} saddr ${cluster} ${ip} daddr != ${multicastOf(cluster)} masquerade fully-random
       ${ip} saddr != ${cluster} ${ip} daddr ${cluster} masquerade fully-random
     }
     chain forward {
