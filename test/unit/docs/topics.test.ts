@@ -1,0 +1,46 @@
+import assert from 'node:assert/strict';
+import { globSync } from 'node:fs';
+import { test } from 'node:test';
+import { ROOT, textOf, USER_PAGES } from './pages.ts';
+
+/** What a reader should find in one place. Other pages link there. */
+const TOPICS: readonly (readonly [RegExp, string])[] = [
+  [/\b794[67]\b/, 'docs/high-availability.md'],
+  [/dummy-lb0/, 'docs/cni.md'],
+  [/^#+ .*\b(?:Calico|Cilium|Antrea)\b/m, 'docs/cni.md'],
+  [/^#+ .*\bgossip profile/m, 'docs/high-availability.md'],
+];
+
+function pagesWith(pattern: RegExp): readonly string[] {
+  return USER_PAGES.filter(({ text }) => pattern.test(text)).map(({ path }) => path);
+}
+
+for (const [pattern, page] of TOPICS)
+  test(`only ${page} explains ${pattern}`, () => assert.deepEqual(pagesWith(pattern), [page]));
+
+test('steps for an older version are in the upgrade notes, not on the user pages', () => {
+  assert.deepEqual(pagesWith(/\b(?:lbd|from|[Ff]or|runs) 0\.[12]\b/), []);
+});
+
+test("the user pages use the quick start's subnet, and not a second one for the same hosts", () => {
+  assert.deepEqual(pagesWith(/\b192\.0\.2\./), []);
+});
+
+test("the README's index has each user page and each example", () => {
+  const [, index = ''] = textOf('README.md').split('\n## Documentation\n');
+  const examples = globSync('packaging/examples/*/', { cwd: ROOT }).filter((path) => !path.endsWith('.md'));
+  assert.ok(examples.length > 0);
+  const targets = [...USER_PAGES.map(({ path }) => path), ...examples.map((folder) => `${folder}/`)];
+  assert.deepEqual(
+    targets.filter((target) => !index.includes(`](${target}`)),
+    ['README.md'],
+  );
+});
+
+test('each image is on a user page', () => {
+  const all = USER_PAGES.map(({ text }) => text).join('\n');
+  assert.deepEqual(
+    globSync('images/*', { cwd: `${ROOT}/docs` }).filter((image) => !all.includes(`${image})`)),
+    [],
+  );
+});
