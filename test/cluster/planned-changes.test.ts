@@ -88,7 +88,7 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
   describe('with patient timers and a BGP peer', () => {
     before(async () => {
       const manual = readFileSync(join(import.meta.dirname, '../../docs/reference/routers.md'), 'utf8');
-      const [, bird] = /^```bird\n(.*?)^```$/ms.exec(manual.replaceAll('192.0.2.', '10.0.0.')) ?? [];
+      const [, bird] = /^```bird\n(.*?)^```$/ms.exec(manual) ?? [];
       await RoutingDaemon.startBird(cluster.router, `router id 10.0.0.1;\n${bird}`);
       await configure(cluster, 'planned', `[gossip]\n${PATIENT_TIMERS}\n${BGP}${SELECTING_POOLS}`);
     });
