@@ -215,6 +215,21 @@ describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
     await n1.run('lbctl undrain');
   });
 
+  // The first connectivity tests may have run before kube-proxy, but those for the new owner cannot have.
+  test('the connectivity tests for active-active pass after the VIP has moved', async () => {
+    const nodes = new Set<string>();
+    await waitFor(async () => nodes.add((await cluster.ask(SPREAD)).node).size === 3, {
+      ...SLOWLY,
+      everyMs: 200,
+      describe: 'an answer from each node',
+    });
+    for (const node of [n2, n3])
+      assert.deepEqual(
+        (await node.log()).filter(({ event }) => event === 'spread.blocked'),
+        [],
+      );
+  });
+
   test('a VIP fails over when its owner loses power, and the owner waits for kube-proxy after its boot', async () => {
     const owner = await nextOwner(WEB, n1);
     await owner.power('off');

@@ -1,7 +1,7 @@
 /**
  * Keeps a VIP local on a host with kube-proxy in IPVS mode after the VIP has left. IPVS sees only packets for the host itself, so
  * kube-proxy adds every VIP to `kube-ipvs0`, except where another link has it (`shouldBind` in pkg/proxy/ipvs/proxier.go). When lbd removes
- * a VIP, it is therefore not local until kube-proxy's next sync, and the connections that began on this host are reset. An address would
+ * a VIP, it is therefore not local until kube-proxy's next sync, and the connections that began on this host hang. An address would
  * keep kube-proxy from adding its own, so lbd adds a route to each VIP that it holds:
  *
  *   local 10.77.0.200 dev lbd-ipvs proto 108 scope host metric 108

@@ -272,7 +272,7 @@ export const LOG_EVENTS = {
   },
   'address.ipvs-route-failed': {
     level: 'warn',
-    text: 'connections through IPVS may be reset when a VIP leaves this host: {error}',
+    text: 'connections through IPVS may hang or be reset when a VIP leaves this host: {error}',
     remedy: 'remove another interface named lbd-ipvs, or run "modprobe bridge"',
   },
   'wire.unavailable': {
