@@ -9,8 +9,6 @@ export type RuntimeFigures = {
   readonly lagMaxSeconds: number;
 };
 
-/** The interval at which Node.js samples the event loop. Any time beyond it is lag. */
-const SAMPLE_INTERVAL_MS = 20;
 /** The length of a window for measuring event loop lag. Metrics cover the last two windows, so that no scrape misses a spike. */
 const LAG_WINDOW_MS = 60_000;
 const NS_PER_S = 1e9;
@@ -19,7 +17,8 @@ type Lag = { readonly p99: number; readonly max: number };
 
 /** Measures event loop lag until `close()`, and reads memory and CPU usage on demand. */
 export class RuntimeMonitor {
-  readonly #histogram = monitorEventLoopDelay({ resolution: SAMPLE_INTERVAL_MS });
+  /** One sample for each turn of the event loop. A sampling timer would wake an idle lbd more often than all its other work. */
+  readonly #histogram = monitorEventLoopDelay({ samplePerIteration: true });
   readonly #startedAtSeconds = (Date.now() - process.uptime() * 1000) / 1000;
   #previousLag: Lag = { p99: 0, max: 0 };
   #windowStartMs = performance.now();
@@ -50,11 +49,8 @@ export class RuntimeMonitor {
     this.#histogram.disable();
   }
 
-  /** The lag in this window, in seconds. The histogram includes the sampling interval, so subtract it. */
+  /** The lag in this window, in seconds. */
   #currentLag(): Lag {
-    if (this.#histogram.count === 0) return { p99: 0, max: 0 };
-    const intervalSeconds = SAMPLE_INTERVAL_MS / 1000;
-    const toLagSeconds = (ns: number): number => Math.max(0, ns / NS_PER_S - intervalSeconds);
-    return { p99: toLagSeconds(this.#histogram.percentile(99)), max: toLagSeconds(this.#histogram.max) };
+    return { p99: this.#histogram.percentile(99) / NS_PER_S, max: this.#histogram.max / NS_PER_S };
   }
 }

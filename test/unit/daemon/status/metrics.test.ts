@@ -199,6 +199,16 @@ test('RuntimeMonitor measures how long the event loop was blocked', async (t) =>
   assert.ok(Math.abs(figures.startedAtSeconds - Date.now() / 1000) < 3600);
 });
 
+test('RuntimeMonitor does not wake an idle event loop', async (t) => {
+  const monitor = new RuntimeMonitor();
+  t.after(() => monitor.close());
+  assert.deepEqual([monitor.figures().lagP99Seconds, monitor.figures().lagMaxSeconds], [0, 0]);
+  const turns = () => performance.nodeTiming.uvMetricsInfo.loopCount;
+  const before = turns();
+  await new Promise((resolve) => setTimeout(resolve, 500));
+  assert.ok(turns() - before < 15, `${turns() - before} turns`);
+});
+
 const PATIENT: MetricsLimits = { maxConnections: 16, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
 
 async function serving(t: TestContext): Promise<{ url: string; port: number }> {
