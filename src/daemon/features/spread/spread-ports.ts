@@ -29,10 +29,23 @@ export function portName({ protocol, port }: Pick<SpreadPort, 'protocol' | 'port
   return `${name} ${port}`;
 }
 
-type Addresses = readonly Pick<PlannedVip, 'ip' | 'kind' | 'services'>[];
+export type Addresses = readonly Pick<PlannedVip, 'ip' | 'kind' | 'services'>[];
 type SpreadSettings = Pick<Config, 'local' | 'pools'>;
 type ServicesByKey = ReadonlyMap<ServiceKey, Service>;
 type SpreadConfig = Pick<Config, 'local' | 'pools' | 'addresses'>;
+
+/** Leaves out the VIPs that certainly do not request active-active. Usually few remain, and only these are examined after each change. */
+export function spreadCandidates(
+  addresses: Addresses,
+  services: ServicesByKey,
+  config: SpreadConfig,
+): Addresses {
+  const staticIps = new Set(spreadStatics(config).flatMap(({ ips }) => ips));
+  return addresses.filter(({ ip, services: [key] }) => {
+    const first = services.get(key as ServiceKey);
+    return first === undefined || requestsSpread(first, ip, config) || staticIps.has(ip);
+  });
+}
 
 export function spreadPorts(
   addresses: Addresses,
@@ -186,9 +199,6 @@ function* spreadRequests(
 ): Iterable<SpreadRequest> {
   for (const { ip, kind, services: keys } of addresses) {
     if (kind !== 'local') continue;
-    // Fast path: this runs for every VIP in every reconciliation, and most are not active-active.
-    const first = services.get(keys[0] as ServiceKey);
-    if (first !== undefined && !requestsSpread(first, ip, config)) continue;
     const users = keys.flatMap((key) => services.get(key as ServiceKey) ?? []);
     if (allRequestSpread(users, ip, config)) yield { ip, keys, users, refusal: refusalOf(users, ip, config) };
   }

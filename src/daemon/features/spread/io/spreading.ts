@@ -46,9 +46,11 @@ import {
   withPlainNodes,
 } from '../spread-plan.ts';
 import {
+  type Addresses,
   addressesOfLocalPolicy,
   isSpreadConfigured,
   type SpreadPort,
+  spreadCandidates,
   spreadPorts,
   spreadRefusals,
   spreadRequirements,
@@ -151,8 +153,8 @@ export class Spreading implements Controller {
   /** Whether the kernel is set up to serve the `[[address]]` connections that other hosts forward here. */
   #servesStaticVips = false;
   #plan: VipPlan | undefined;
-  /** The plan's VIPs that can be active-active: those that are not on a VIP network. */
-  #candidates: VipPlan['addresses'] = [];
+  /** The plan's VIPs that may request active-active, and are not on a VIP network. */
+  #candidates: Addresses = [];
   #proxy: EbpfProxy | undefined;
   #portsByVip: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
   /** The active-active VIPs that this host has no rules for yet. Filled only at startup, on a host that is not a Kubernetes node. */
@@ -240,7 +242,8 @@ export class Spreading implements Controller {
   apply(plan: VipPlan): void {
     this.#plan = plan;
     const { services, isNode } = this.#options;
-    const { ordinary = [], onNetwork = [] } = Object.groupBy(plan.addresses, ({ ip }) =>
+    const candidates = spreadCandidates(plan.addresses, services(), this.#config);
+    const { ordinary = [], onNetwork = [] } = Object.groupBy(candidates, ({ ip }) =>
       isOnVipNetwork(ip, this.#options.host()) ? 'onNetwork' : 'ordinary',
     );
     this.#candidates = ordinary;

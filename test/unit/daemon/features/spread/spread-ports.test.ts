@@ -4,6 +4,7 @@ import type { Config } from '../../../../../src/config/types.ts';
 import { MAX_PORTS, MAX_SERVICE_PORTS } from '../../../../../src/daemon/features/spread/messages.ts';
 import {
   isSpreadAddress,
+  spreadCandidates,
   spreadPorts,
   spreadRefusals,
   spreadRequirements,
@@ -35,7 +36,8 @@ function service(more: Partial<Service> = {}): Service {
 function found(settings: Pick<Config, 'local' | 'pools'>, ...services: readonly Service[]) {
   const keys = services.map((_, index) => `default/s${index}`);
   const known = new Map(services.map((one, index) => [keys[index] as ServiceKey, one]));
-  return spreadPorts([{ ip: IP, kind: 'local', services: keys }], known, settings).get(IP);
+  const candidates = spreadCandidates([{ ip: IP, kind: 'local', services: keys }], known, settings);
+  return spreadPorts(candidates, known, settings).get(IP);
 }
 
 test('the annotation overrides the pool, and the pool overrides [local]', () => {
@@ -47,6 +49,14 @@ test('the annotation overrides the pool, and the pool overrides [local]', () => 
   assert.ok(found(config(true, false), annotated('True')));
   assert.equal(found(config(true, true), annotated('false')), undefined);
   assert.ok(found(config(true), annotated('yes')), 'a word that lbd does not know changes nothing');
+});
+
+test('an ordinary VIP is no candidate, unless it is also an active-active [[address]]', () => {
+  const vips = [{ ip: IP, kind: 'local', services: ['default/web'] }] as const;
+  const known = new Map([['default/web' as ServiceKey, service()]]);
+  assert.deepEqual(spreadCandidates(vips, known, config(false)), []);
+  const addresses = [{ name: 'api', ips: [IP], spread: true, check: { port: 6443 } }] as never;
+  assert.deepEqual(spreadCandidates(vips, known, { ...config(false), addresses }), vips);
 });
 
 test('Services that share a VIP must all request spread', () => {
