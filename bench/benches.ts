@@ -11,6 +11,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   bgp: () => import('./bgp.ts'),
   busy: () => import('./busy.ts'),
   'control-plane': () => import('./control-plane.ts'),
+  cost: () => import('./cost.ts'),
   decoders: () => import('./decoders.ts'),
   egress: () => import('./egress.ts'),
   'first-light': () => import('./first-light.ts'),

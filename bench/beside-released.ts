@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { releasedBinary } from '../test/support/released.ts';
 import { type Figures, median, sized } from './harness.ts';
 import { BINARY } from './service-times.ts';
@@ -23,7 +24,17 @@ export type Comparison<Subject> = {
   readonly skipped?: number;
   /** In all labs of a version together, at least. */
   readonly rounds: number;
+  /** Subjects at rest do not disturb each other, so all are measured at the same time. */
+  readonly isAtRest?: boolean;
   measure(subject: Subject, index: number): Promise<Times>;
+};
+
+type Options = {
+  readonly bench?: string;
+  /** Multiplies labs and rounds. */
+  readonly repeats?: number;
+  /** The limits of single figures, in place of `NO_WORSE`. */
+  readonly goals?: Readonly<Record<string, number>>;
 };
 
 type Version = { readonly binary: string; readonly times: Times[] };
@@ -36,47 +47,44 @@ export function isAsked(part: string): boolean {
   return process.env['PARTS']?.split(',').includes(part) ?? true;
 }
 
-/** Starts subjects with the executable of each version, and measures both. `repeats` multiplies labs and rounds. */
+/** Starts subjects with the executable of each version, and measures both. */
 export async function besideReleased<Subject extends Closable>(
   figures: Figures,
   start: (binary: string) => Promise<Subject>,
   comparisons: readonly Comparison<Subject>[],
-  repeats = 1,
+  options: Options = {},
 ): Promise<void> {
   const versions = newVersions();
-  for (let lab = 0; lab < LABS * repeats; lab++) {
+  for (let lab = 0; lab < LABS * (options.repeats ?? 1); lab++) {
     await withSubjects(inTurn(versions, lab), start, async (running) => {
-      for (const comparison of comparisons) await compare(running, comparison);
+      for (const comparison of comparisons)
+        await compare(running, { ...comparison, rounds: Math.ceil(comparison.rounds / LABS) });
     });
   }
-  recordRatios(figures, versions);
+  recordRatios(figures, versions, options);
 }
 
-/** The same for what idle subjects need. These do not disturb each other, so all are measured at the same time. */
+/** The same for subjects that are only measured at rest, so that all their labs can run at the same time. */
 export async function atRestBesideReleased<Subject extends Closable>(
   figures: Figures,
   start: (binary: string) => Promise<Subject>,
-  { skipped = 0, rounds, measure }: Comparison<Subject>,
+  comparison: Comparison<Subject>,
 ): Promise<void> {
   const versions = newVersions();
   const labs = Array.from({ length: IDLE_LABS }, (_, lab) => inTurn(versions, lab)).flat();
-  await withSubjects(labs, start, async (running) => {
-    for (let index = 0; index < skipped + rounds; index++) {
-      const measuring = running.map(async ([version, subject]) => {
-        const found = await measure(subject, index);
-        if (index >= skipped) version.times.push(found);
-      });
-      await Promise.all(measuring);
-    }
-  });
-  recordRatios(figures, versions);
+  await withSubjects(labs, start, (running) => compare(running, { ...comparison, isAtRest: true }));
+  recordRatios(figures, versions, {});
 }
 
 function newVersions(): Versions {
-  return [
-    { binary: process.env['LBD_BINARY'] ?? BINARY, times: [] },
-    { binary: releasedBinary(), times: [] },
-  ];
+  return [newVersion(process.env['LBD_BINARY'] ?? BINARY), newVersion(releasedBinary())];
+}
+
+/** Drops the executable from the page cache. The kernel maps a file that was just written in larger pieces, which count as resident. */
+function newVersion(binary: string): Version {
+  execFileSync('sync', [binary]);
+  execFileSync('dd', [`if=${binary}`, 'iflag=nocache', 'count=0', 'status=none']);
+  return { binary, times: [] };
 }
 
 async function withSubjects<Subject extends Closable>(
@@ -93,17 +101,17 @@ async function withSubjects<Subject extends Closable>(
   }
 }
 
-function recordRatios(figures: Figures, versions: Versions): void {
+function recordRatios(figures: Figures, versions: Versions, { bench = 'released', goals }: Options): void {
   for (const name of new Set(versions[0].times.flatMap(Object.keys))) {
     const [today = Number.NaN, released = Number.NaN] = versions.map(({ times }) =>
       median(times.flatMap((found) => found[name] ?? [])),
     );
     figures.record({
-      bench: 'released',
+      bench,
       case: `${name}, median beside the released version`,
       value: today / released,
       unit: '×',
-      target: { atMost: NO_WORSE },
+      target: { atMost: goals?.[name] ?? NO_WORSE },
       against: `${today.toFixed(1)} of ${released.toFixed(1)}`,
     });
   }
@@ -111,13 +119,15 @@ function recordRatios(figures: Figures, versions: Versions): void {
 
 async function compare<Subject>(
   running: Running<Subject>,
-  { skipped = 0, rounds, measure }: Comparison<Subject>,
+  { skipped = 0, rounds, isAtRest, measure }: Comparison<Subject>,
 ): Promise<void> {
-  for (let index = 0; index < skipped + Math.ceil(rounds / LABS); index++) {
-    for (const [version, subject] of inTurn(running, index)) {
+  for (let index = 0; index < skipped + rounds; index++) {
+    const measureOne = async ([version, subject]: Running<Subject>[number]) => {
       const found = await measure(subject, index);
       if (index >= skipped) version.times.push(found);
-    }
+    };
+    if (isAtRest) await Promise.all(running.map(measureOne));
+    else for (const each of inTurn(running, index)) await measureOne(each);
   }
 }
 

@@ -17,6 +17,7 @@ import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { type Figures, IS_TRIAL, median, sized } from './harness.ts';
 import { type VrrpFault, VrrpHosts } from './keepalived.ts';
 import { carriedBy, cpuShare, memoryOf, sleepsOf } from './process-figures.ts';
+import { startWideCluster } from './wide-cluster.ts';
 
 /**
  * Measures how long an address does not answer when its owner dies, is disconnected, hangs or is drained: for an ARP
@@ -36,7 +37,6 @@ const IDLE_MS = sized(30_000, 100);
 const WARM_UP_MS = sized(120_000, 0);
 /** Wake-ups of an empty Node process, about as many as those of an idle lbd. */
 const EMPTY_WAKES_PER_S = 30;
-const KEYS = '/etc/lbd/gossip.keys';
 const GOSSIP = 'udp dport 7946';
 
 export async function run(figures: Figures): Promise<void> {
@@ -443,35 +443,19 @@ async function idle(record: Record, { hosts, services, mostPercent }: Idle): Pro
 }
 
 /** Starts hosts with encrypted gossip. Resolves when the address of each Service has an owner. */
-export async function startServingCluster(hosts: number, services: number, binary: string): Promise<Cluster> {
-  const cluster = await Cluster.start({
-    timers: DEFAULT_TIMERS,
-    hosts,
-    binary,
-    pool: ['10.77.64.0/18'],
-    segments: { lan: { v4: '10.77.0.0/16' } },
-    gossip: (host) => `${cluster.seeds(host)}\nkey_file = "${KEYS}"`,
-  });
-  try {
-    const [first, ...others] = cluster.hosts;
-    if (first === undefined) throw new Error('no hosts');
-    const keys = await cluster.writeKeys(first, KEYS);
-    for (const host of others) await host.writeFile(KEYS, keys);
+export function startServingCluster(hosts: number, services: number, binary: string): Promise<Cluster> {
+  return startWideCluster({ hosts, binary }, async (cluster) => {
     await cluster.lab.apiServer.load(
       Array.from({ length: services }, (_, at) => storedService(`idle-${at}`)),
     );
     await cluster.startAll();
     await cluster
-      .lbd(first)
+      .lbd(cluster.lab.host('h1'))
       .waitForStatus(
         ({ election }) => election?.owners.filter(({ owner }) => owner !== undefined).length === services,
         { describe: `an owner for ${services} addresses`, timeoutMs: 180_000 },
       );
-    return cluster;
-  } catch (error) {
-    await cluster.close();
-    throw error;
-  }
+  });
 }
 
 async function measureIdle(cluster: Cluster, mostPercent: number, record: Record): Promise<void> {

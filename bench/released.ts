@@ -89,7 +89,7 @@ function services(figures: Figures): Promise<void> {
         },
       },
     ],
-    REPEATS.services,
+    { repeats: REPEATS.services },
   );
 }
 
@@ -160,7 +160,7 @@ function routes(figures: Figures): Promise<void> {
         }),
       },
     ],
-    REPEATS.bgp,
+    { repeats: REPEATS.bgp },
   );
 }
 
@@ -183,7 +183,7 @@ function speaker(figures: Figures): Promise<void> {
         }),
       },
     ],
-    REPEATS.bgp,
+    { repeats: REPEATS.bgp },
   );
 }
 
