@@ -66,7 +66,7 @@ type NicFrameCounters = {
 
 /** Limits the ARP and NDP frames per second on each NIC. It keeps one set of counters per NIC and family that lbd has used. */
 export class FrameRateLimiter {
-  readonly #countersByNic = new Map<string, NicFrameCounters>();
+  readonly #countersByNic = new Map<number, NicFrameCounters>();
 
   /** Returns whether a frame of this class may be sent now, and if so, counts it. */
   take(frameClass: FrameClass, ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
@@ -119,7 +119,8 @@ export class FrameRateLimiter {
   }
 
   #countersOf(ifIndex: IfIndex, ip: Ip): NicFrameCounters {
-    const key = `${ifIndex} ${familyOf(ip)}`;
+    // A number, because building a string was a tenth of the garbage during a burst of new Services.
+    const key = familyOf(ip) === 'v4' ? ifIndex : -ifIndex;
     const existing = this.#countersByNic.get(key);
     if (existing !== undefined) return existing;
     const byClass = {
