@@ -44,6 +44,8 @@ export class IpvsRouteDriver {
   #isProxied: IsProxied | undefined;
   /** Undefined until the routes of the previous lbd process are read. */
   #routes: IpvsRoutes | undefined;
+  /** The VIPs whose routes the last update may have failed to remove. */
+  #leftOver: readonly Ip[] = [];
   #isDue = false;
   #isRenewalDue = true;
   #running: Promise<void> | undefined;
@@ -63,7 +65,8 @@ export class IpvsRouteDriver {
   /** Call when the host's links or addresses have changed. */
   reconcile(): void {
     this.#isDue = true;
-    if (this.#isClosed || this.#running !== undefined || (!this.#hasIpvs && this.#link === undefined)) return;
+    if (this.#isClosed || this.#running !== undefined || (!this.#hasProxyLink && this.#link === undefined))
+      return;
     this.#running = this.#run();
   }
 
@@ -88,7 +91,7 @@ export class IpvsRouteDriver {
     this.#stopRenewals();
   }
 
-  get #hasIpvs(): boolean {
+  get #hasProxyLink(): boolean {
     const { links } = this.#options.rtnetlink.observed();
     return links.values().some(({ name }) => name === KUBE_PROXY_LINK);
   }
@@ -106,6 +109,7 @@ export class IpvsRouteDriver {
       const error = await this.#update(this.#isProxied);
       if (error !== undefined && !this.#isClosed)
         this.#options.logger.warn({ error }, 'address.ipvs-route-failed');
+      else this.#leftOver = [];
     }
     this.#running = undefined;
   }
@@ -122,10 +126,13 @@ export class IpvsRouteDriver {
     const held = addresses
       .filter((each) => managedAddresses.isOurs(each) && !isAnchor(each))
       .map(({ ip }) => ip);
-    const routes: IpvsRoutes = this.#hasIpvs ? nextIpvsRoutes(previous, held, isProxied, now()) : new Map();
+    const routes: IpvsRoutes = this.#hasProxyLink
+      ? nextIpvsRoutes(previous, held, isProxied, now())
+      : new Map();
     const added = [...routes.keys().filter((ip) => this.#isRenewalDue || !previous.has(ip))];
-    const removed = [...previous.keys().filter((ip) => !routes.has(ip))];
+    const removed = [...previous.keys(), ...this.#leftOver].filter((ip) => !routes.has(ip));
     this.#routes = routes;
+    this.#leftOver = removed;
     this.#isRenewalDue = false;
     if (added.length > 0 && this.#link === undefined) {
       const created = await createHelperLink(rtnetlink, IPVS_LINK);

@@ -29,7 +29,7 @@ export type IpvsRoutes = ReadonlyMap<Ip, Instant>;
 /** Whether kube-proxy serves a VIP; undefined while lbd does not know. */
 export type IsProxied = (ip: Ip) => boolean | undefined;
 
-/** The routes to have now. One ends with its Service at once, because no filter protects the host's own ports at that address any more. */
+/** The routes to have now. A route is removed with its Service, because no filter then protects the host's own ports at that address. */
 export function nextIpvsRoutes(
   previous: IpvsRoutes,
   held: Iterable<Ip>,

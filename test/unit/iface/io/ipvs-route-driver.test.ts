@@ -22,6 +22,7 @@ class Host {
   requests: KernelRequest[] = [];
   warnings: string[] = [];
   refusesLinks = false;
+  refusesDeletions = false;
   nowS = 0;
   driver: IpvsRouteDriver;
 
@@ -61,6 +62,8 @@ class Host {
 
   #apply(request: KernelRequest) {
     this.requests.push(request);
+    if (request.kind === 'delete-route' && this.refusesDeletions)
+      return { ok: false, request, errno: 'ENOBUFS', message: 'No buffer space available' };
     if (request.kind === 'create-link') {
       if (this.refusesLinks) return { ok: false, request, errno: 'EEXIST', message: 'File exists' };
       this.links.push({ index: 9, name: request.name, kind: request.type, mac: request.mac });
@@ -154,6 +157,19 @@ test('removeAll() removes the routes of an earlier lbd, and their link', async (
   host.driver.close();
   assert.equal(await host.newDriver().removeAll(), undefined);
   assert.deepEqual([host.routes.size, host.linkNames], [0, ['kube-ipvs0']]);
+});
+
+test('a route that the kernel did not remove is removed at the next renewal', async (t) => {
+  const host = await holding(t);
+  [host.held, host.proxied, host.refusesDeletions] = [[V6], [V6], true];
+  assert.deepEqual(await host.settle(), [V4, V6]);
+  assert.deepEqual(host.warnings, ['address.ipvs-route-failed']);
+  host.refusesDeletions = false;
+  host.driver.renew();
+  assert.deepEqual(await host.settle(), [V6]);
+  host.requests = [];
+  await host.settle();
+  assert.deepEqual(host.requests, []);
 });
 
 test('a refused link is logged, and tried again at the next renewal', async (t) => {
