@@ -139,10 +139,12 @@ install_test_packages() {
   missing=$("$1" | tr '\n' ' ')
   if [[ -z $missing || $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then return 0; fi
   say "installing Debian packages for labs: $missing"
+  # Labs start their own servers. SYSTEMD_OFFLINE keeps the packages from starting theirs: a second BIRD would delete Calico's routes.
   # shellcheck disable=SC2086 # one word each
-  apt_install $missing || status=$?
-  # Labs start their own servers. Even an apt-get that failed may have started some services.
+  SYSTEMD_OFFLINE=1 apt_install $missing || status=$?
+  # Even an apt-get that failed may have installed some packages.
   for each in $missing; do
+    dpkg-query --listfiles "$each" >/dev/null 2>&1 || continue
     case $each in
       bird2) disable_service bird ;;
       etcd-server) disable_service etcd ;;

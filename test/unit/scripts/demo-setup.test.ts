@@ -8,11 +8,20 @@ import { type TestContext, test } from 'node:test';
 /** Runs the real Makefile and setup.sh in an empty tree. Programs that would change the machine only record their arguments. */
 
 const ROOT = join(import.meta.dirname, '../../..');
-const RECORDED = ['node', 'esbuild', 'npm', 'apt-get', 'systemctl', 'invoke-rc.d', 'update-rc.d'];
-const INSTALLS_BIRD = /^apt-get .* install .* bird2$/;
+const RECORDED = [
+  'node',
+  'esbuild',
+  'npm',
+  'apt-get',
+  'dpkg-query',
+  'systemctl',
+  'invoke-rc.d',
+  'update-rc.d',
+];
+const INSTALLS_BIRD = /^offline apt-get .* install .* bird2$/;
 /** With systemd, or without. */
 const DISABLES_BIRD =
-  /^(systemctl disable --now bird|invoke-rc\.d --quiet bird stop\nupdate-rc\.d bird disable)$/;
+  /^dpkg-query .* bird2\n(systemctl disable --now bird|invoke-rc\.d --quiet bird stop\nupdate-rc\.d bird disable)$/;
 const RUNS_DEMO = 'node scripts/demo.ts';
 
 type Machine = {
@@ -32,7 +41,7 @@ function makeDemo(t: TestContext, { lacks, fails = 'nothing', uid = 0 }: Machine
   };
   for (const path of ['Makefile', 'scripts/setup.sh']) cpSync(join(ROOT, path), join(tree, path));
   // The Makefile puts node_modules/.bin first in PATH.
-  const recorder = `#!/bin/sh\nline="\${0##*/} $*"\necho "$line" >>log\ncase $line in ${fails}) exit 100 ;; esac\n`;
+  const recorder = `#!/bin/sh\nline="\${0##*/} $*"\necho "\${SYSTEMD_OFFLINE:+offline }$line" >>log\ncase $line in ${fails}) exit 100 ;; esac\n`;
   for (const name of RECORDED) write(`node_modules/.bin/${name}`, recorder);
   write('node_modules/.bin/id', `#!/bin/sh\necho ${uid}\n`);
   write('package-lock.json', '');
@@ -49,7 +58,7 @@ function makeDemo(t: TestContext, { lacks, fails = 'nothing', uid = 0 }: Machine
   return { commands, stderr };
 }
 
-test('make demo installs BIRD and disables its service before the demo runs', (t) => {
+test('make demo installs BIRD without starting its service, and disables that before the demo runs', (t) => {
   const [, install = '', ...rest] = makeDemo(t, { lacks: ['bird'] }).commands;
   assert.match(install, INSTALLS_BIRD);
   assert.match(rest.join('\n'), DISABLES_BIRD);
@@ -59,6 +68,11 @@ test('make demo runs when apt-get fails, and leaves no service of a half-install
   const { commands, stderr } = makeDemo(t, { lacks: ['bird'], fails: 'apt-get*install*' });
   assert.match(stderr, /BIRD could not be installed/);
   assert.match(commands.slice(2).join('\n'), DISABLES_BIRD);
+});
+
+test('make demo disables no service if the package was not installed', (t) => {
+  const { commands } = makeDemo(t, { lacks: ['bird'], fails: 'apt-get*install*|dpkg-query*' });
+  assert.deepEqual(commands.slice(3), []);
 });
 
 test('make demo does not touch a BIRD that the user already has', (t) => {
