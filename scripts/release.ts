@@ -8,7 +8,7 @@
  *   lbd.gpg      the public signing key
  *   FINGERPRINT  its fingerprint. It also goes to standard error, for the release announcement, where users compare it
  *
- * The same commit gives the same bytes, signatures aside. --trial takes the tree as it is, packs with little effort, and fills build/trial.
+ * The same commit gives the same bytes, signatures aside. --trial takes the tree as it is, packs with little effort, and replaces build/trial.
  */
 
 import { spawn } from 'node:child_process';
@@ -67,6 +67,8 @@ async function main(): Promise<void> {
       process.exit(1);
     }
   }
+  // The README finds the files of a trial with a wildcard, which must match only one version.
+  if (output === releaseDirectory(true)) rmSync(output, { recursive: true, force: true });
   // A failed run leaves this directory. The dot keeps it out of the repositories, and the next run of any version removes it.
   const unfinished = join(output, '.unfinished');
   rmSync(unfinished, { recursive: true, force: true });
