@@ -38,7 +38,11 @@ export function lbdProgram(io: CliIo): CliCommand {
     .example('lbd cleanup --sysctls')
     .option('-c, --config <file>', 'the configuration file', DEFAULT_CONFIG_FILE)
     .option('--sysctls', 'also restore the ARP sysctls that lbd changed', false)
-    .option('--unless-restarting', 'for ExecStopPost: do nothing if lbd is about to restart', false)
+    .option(
+      '--unless-restarting',
+      'for ExecStopPost: do nothing if lbd is about to restart, and keep the routes for IPVS',
+      false,
+    )
     .option('--unit <name>', 'the unit for --unless-restarting', 'lbd.service')
     .action(async (options: CleanupFlags) => {
       if (options.unlessRestarting) {

@@ -106,12 +106,13 @@ describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
         })
       ).code;
     // 10256 is kube-proxy's health port. `timeout` exits with 124.
-    for (const port of [10_256, nodePort])
-      assert.deepEqual(
-        [await connect(n1.ip, port, 50), await connect(WEB, port, 2)],
-        [0, 124],
-        `port ${port}`,
-      );
+    for (const port of [10_256, nodePort]) {
+      const startedMs = performance.now();
+      assert.equal(await connect(n1.ip, port, 50), 0, `port ${port} of the host`);
+      // Wait much longer than an open port has just needed.
+      const seconds = 2 + (5 * (performance.now() - startedMs)) / 1_000;
+      assert.equal(await connect(WEB, port, seconds), 124, `port ${port} of the VIP`);
+    }
   });
 
   test('all nodes serve an active-active VIP', async () => {

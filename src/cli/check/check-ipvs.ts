@@ -26,7 +26,7 @@ export function checkIpvs(
 }
 
 /** Whether the Service proxy enables strict ARP. It writes `conf.all`, and lbd only the values of NICs. */
-function hasStrictArp(): boolean {
+export function hasStrictArp(): boolean {
   try {
     return readSysctlNumber({ family: 'ipv4', interface: 'all', key: 'arp_ignore' }) > 0;
   } catch (error) {

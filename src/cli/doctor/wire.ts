@@ -40,11 +40,12 @@ async function probeVip(socket: string, ip: Ip): Promise<VipProbe> {
   }
 }
 
-export function diagnoseWire(probes: readonly VipProbe[], hasIpvs = false): Diagnosis {
+/** `lacksStrictArp`: the Service proxy uses IPVS, and lets nodes answer ARP for every VIP. */
+export function diagnoseWire(probes: readonly VipProbe[], lacksStrictArp = false): Diagnosis {
   const findings = probes.flatMap(({ ip, result }) =>
     typeof result === 'string' ? [finding('unseen', `cannot probe ${ip}: ${result}`)] : replyFindings(result),
   );
-  if (hasIpvs && probes.some(hasUnknownArpResponder))
+  if (lacksStrictArp && probes.some(hasUnknownArpResponder))
     findings.push(finding('warning', `with IPVS, ${STRICT_ARP_TEXT}`));
   const summary =
     probes.length === 0

@@ -1,8 +1,8 @@
 import { IpvsRouteDriver, type IpvsRouteOptions } from '../../../iface/io/ipvs-route-driver.ts';
 import type { IsProxied } from '../../../iface/programming/ipvs-routes.ts';
-import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
+import { hasProxyMode, isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
-import { type Ip, parseIp } from '../../../lib/ip.ts';
+import type { Ip } from '../../../lib/ip.ts';
 import type { VipPlan } from '../../plan/vip-plan.ts';
 import type { Controller } from '../controller.ts';
 
@@ -14,7 +14,10 @@ export function ipvsRouteController(options: IpvsRouteOptions, services: () => S
   return {
     apply: (plan) => driver.plan(proxiedVips(plan, services)),
     kernelChanged: () => driver.reconcile(),
-    removeAll: async () => void (await driver.removeAll()),
+    removeAll: async () => {
+      const error = await driver.removeAll();
+      if (error !== undefined) options.logger.warn({ error }, 'address.ipvs-route-failed');
+    },
     close: () => driver.close(),
   };
 }
@@ -31,8 +34,7 @@ export function proxiedVips(
     usersByVip ??= new Map(plan.addresses.map((address) => [address.ip, address.services]));
     const isProxied = usersByVip.get(vip)?.some((key) => {
       const service = services().get(key as ServiceKey);
-      if (service === undefined || isIgnoredByKubeProxy(service.labels)) return false;
-      return !service.ingress.some(({ ip = '', ipMode }) => ipMode === 'Proxy' && parseIp(ip) === vip);
+      return service !== undefined && !isIgnoredByKubeProxy(service.labels) && !hasProxyMode(service, vip);
     });
     return isProxied === true || (plan.areServicesListed ? false : undefined);
   };

@@ -1,5 +1,6 @@
 import { type PoolsConfig, servingPools } from '../../../config/serving-pools.ts';
 import type { Config } from '../../../config/types.ts';
+import { hasProxyMode } from '../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
 import { itemsOverLimit, tenantOf } from '../../../lib/fair-share.ts';
@@ -215,13 +216,8 @@ function allRequestSpread(users: readonly Service[], ip: Ip, config: SpreadSetti
 
 function refusalOf(users: readonly Service[], ip: Ip, config: SpreadSettings): SpreadRefusal | undefined {
   if (config.local.forbidsSpreadAnnotation && !isSpreadByDefault(ip, config)) return 'forbidden';
-  if (hasProxyMode(users, ip)) return 'proxy-mode';
+  if (users.some((user) => hasProxyMode(user, ip))) return 'proxy-mode';
   return users.some(({ ports }) => ports.length > MAX_SERVICE_PORTS) ? 'too-many-ports' : undefined;
-}
-
-/** Whether a Service lists the VIP with `ipMode: Proxy`. kube-proxy then has no rule for it, so no other host could serve it. */
-function hasProxyMode(users: readonly Service[], ip: Ip): boolean {
-  return users.some(({ ingress }) => ingress.some((entry) => entry.ip === ip && entry.ipMode === 'Proxy'));
 }
 
 function requestsSpread(service: Service, ip: Ip, config: SpreadSettings): boolean {
