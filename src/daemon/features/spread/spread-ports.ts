@@ -42,7 +42,8 @@ export function spreadCandidates(
   config: SpreadConfig,
 ): Addresses {
   const staticIps = new Set(spreadStatics(config).flatMap(({ ips }) => ips));
-  return addresses.filter(({ ip, services: [key] }) => {
+  return addresses.filter(({ ip, kind, services: [key] }) => {
+    if (kind !== 'local') return false;
     const first = services.get(key as ServiceKey);
     return first === undefined || requestsSpread(first, ip, config) || staticIps.has(ip);
   });
