@@ -119,7 +119,7 @@ export class FrameRateLimiter {
   }
 
   #countersOf(ifIndex: IfIndex, ip: Ip): NicFrameCounters {
-    // A number, because building a string was a tenth of the garbage during a burst of new Services.
+    // Not a string, because this runs for every queued probe in every step.
     const key = familyOf(ip) === 'v4' ? ifIndex : -ifIndex;
     const existing = this.#countersByNic.get(key);
     if (existing !== undefined) return existing;
