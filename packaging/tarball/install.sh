@@ -70,6 +70,14 @@ paths() {
     sed 's/^[0-9a-f]* [ *]//' "$1" | grep -vx etc/lbd.toml
 }
 
+# Prints the directories that are missing for the paths on standard input.
+missing_directories() {
+    while read -r path; do
+        directory=/$path
+        while directory=${directory%/*} && [ ! -d "$directory/" ]; do echo "$directory"; done
+    done
+}
+
 # Copies the file $1 to $2 with the mode $3.
 put() {
     [ -d "${2%/*}" ] || mkdir -p "${2%/*}"
@@ -97,6 +105,9 @@ install_lbd() {
     versions=1
     [ ! -e $kept/files.sha256 ] || versions=2
     put_config
+    # An uninstall removes only the directories that an install has created.
+    mkdir -p $kept
+    paths files.sha256 | missing_directories >>$kept/directories
     paths files.sha256 | while read -r path; do
         case $path in
             usr/bin/lbctl) ln -sfn lbd /usr/bin/lbctl ;;
@@ -124,12 +135,11 @@ uninstall_lbd() {
         sh ./preun 0
         postun=$(cat postun)
         paths files.sha256 | while read -r path; do rm -f "/$path"; done
+        # Subdirectories come first. lbd 0.2.0 did not write this list.
+        created=$(sort -ru directories 2>/dev/null) || true
         cd /
         rm -rf /usr/share/lbd /usr/share/doc/lbd /usr/share/licenses/lbd
-        cd /usr/share
-        rmdir licenses zsh/site-functions fish/vendor_completions.d fish \
-            /usr/lib/firewalld/services /usr/lib/firewalld /usr/lib/modules-load.d 2>/dev/null || true
-        cd /
+        for directory in $created; do rmdir "$directory" 2>/dev/null || true; done
         sh -c "$postun" postun 0
     elif [ "$1" != --purge ]; then
         die 'lbd is not installed'

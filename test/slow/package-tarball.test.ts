@@ -129,6 +129,11 @@ describe('install.sh of the tarball', { skip: minimalDebianObstacle() }, () => {
     assert.equal(asked(), 'daemon-reload\ntry-restart lbd.service\n');
   });
 
+  test('keeps the I/O weight of 0.2.0 through an upgrade with cgroup v1', () => {
+    run('mkdir -p /sys/fs/cgroup/blkio/lbd.slice; /lbd/lbd-0.1.1-*/install.sh; rm -r /sys/fs');
+    assert.match(asked(), /^set-property --runtime lbd\.slice IOWeight=1000\ndaemon-reload\n/);
+  });
+
   test('--uninstall stops lbd, sets the sysctls back and leaves the configuration; --purge leaves nothing', () => {
     run('install -d -o lbd -g lbd /var/lib/lbd; echo "kind: Config" >/etc/lbd/kubeconfig');
     const said = run(`
