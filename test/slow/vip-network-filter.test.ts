@@ -53,7 +53,8 @@ test('a closed NIC answers no ARP for the host, and completes SLAAC while lbd is
   await lab.serve({ name: 'web' });
   const others = [host.ip, '169.254.255.108', host.ip6];
   await onLink.ipBatch(others.map((ip) => `route add ${ip} dev eth0`));
-  await onLink.run(['ping', '-c1', '-W20', DMZ.v4.vip]);
+  // A closed NIC drops packets for a new VIP until the filter has its ports. With -w, ping repeats until the first reply.
+  await onLink.run(['ping', '-c1', '-i0.2', '-w20', DMZ.v4.vip]);
   await Promise.all(others.map((ip) => onLink.run(['ping', '-c1', '-W0.5', ip], { mayFail: true })));
   for (const ip of others)
     assert.doesNotMatch((await onLink.run(['ip', 'neighbour', 'show', ip])).stdout, /lladdr/);
