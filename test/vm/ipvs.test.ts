@@ -216,7 +216,7 @@ describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
     await n1.run('lbctl undrain');
   });
 
-  // The first connectivity tests may have run before kube-proxy, but those for the new owner cannot have.
+  // The connectivity tests for n1 may pass before kube-proxy starts, or fail while only some nodes have it. Those for the new owner cannot.
   test('the connectivity tests for active-active pass after the VIP has moved', async () => {
     const nodes = new Set<string>();
     await waitFor(async () => nodes.add((await cluster.ask(SPREAD)).node).size === 3, {
@@ -226,7 +226,7 @@ describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
     });
     for (const node of [n2, n3])
       assert.deepEqual(
-        (await node.log()).filter(({ event }) => event === 'spread.blocked'),
+        (await node.log()).filter((line) => line.event === 'spread.blocked' && line['owner'] !== n1.name),
         [],
       );
   });
