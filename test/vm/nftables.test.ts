@@ -66,6 +66,11 @@ describe('lbd’s nftables rules on the kernel of Debian 12', { skip: SKIP }, ()
     await machine.run(`nft 'table inet host { chain input { type filter hook input priority 10;
       ct status dnat accept; iif lo accept; tcp dport 6443 reject with tcp reset; }; }'`);
     assert.equal(await get(`${CONTROL_PLANE}:6443`), '');
+    // A new VIP is unfiltered until the filter's next update, which creates the table together with its sets.
+    await machine.waitFor('nft list tables', {
+      describe: 'the port filter',
+      predicate: (tables) => tables.includes('ip lbd-ports'),
+    });
     assert.deepEqual([await get(`${machine.ip}:8080`), await get(`${VIP}:8080`, 3)], ['here\n', '']);
     assert.doesNotMatch(await machine.journal('lbd', 1_000), /kernel re(?:fuses|jected)/);
   });
