@@ -19,7 +19,6 @@ import { checkExternalIpams } from '../check/check-external-ipam.ts';
 import { checkHost } from '../check/check-host.ts';
 import { checkHostExposure } from '../check/check-host-exposure.ts';
 import { checkHostPorts, hostPortSources } from '../check/check-host-ports.ts';
-import { hasStrictArp } from '../check/check-ipvs.ts';
 import { checkLro } from '../check/check-spread.ts';
 import { describeReturnPaths, RETURN_PATH_TITLE } from '../check/describe-return-paths.ts';
 import { type ObservedHost, observeHost } from '../check/observe-host.ts';
@@ -209,7 +208,7 @@ async function diagnoseWithConfig(
     diagnoseApiServer(config, access, observedHost?.host.ownAddresses, isolationCause),
     fromDaemon('Members', ({ election }) => diagnoseMembers(election, problems, memberProbes)),
     diagnoseOthers(programs, observedHost?.links ?? [], kubeProxy),
-    fromDaemon('Wire', () => diagnoseWire(vipProbes, observedHost?.host.hasIpvs === true && !hasStrictArp())),
+    fromDaemon('Wire', () => diagnoseWire(vipProbes, observedHost?.host.hasIpvs === true)),
     ...(returnPath === undefined ? [] : [fromDaemon(RETURN_PATH_TITLE, () => returnPath)]),
     ...(routers === undefined ? [] : [routers]),
   ];

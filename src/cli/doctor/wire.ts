@@ -4,7 +4,7 @@ import type { StatusDocument, WireDocument } from '../../daemon/types.ts';
 import { isUsableLink } from '../../election/attachments.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
-import { STRICT_ARP_TEXT } from '../check/check-ipvs.ts';
+import { hasStrictArp, STRICT_ARP_TEXT } from '../check/check-ipvs.ts';
 import { fetchProbeReplies } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
@@ -40,12 +40,16 @@ async function probeVip(socket: string, ip: Ip): Promise<VipProbe> {
   }
 }
 
-/** `lacksStrictArp`: the Service proxy uses IPVS, and lets nodes answer ARP for every VIP. */
-export function diagnoseWire(probes: readonly VipProbe[], lacksStrictArp = false): Diagnosis {
+/** With IPVS and without strict ARP, a node without lbd answers ARP for every VIP. */
+export function diagnoseWire(
+  probes: readonly VipProbe[],
+  hasIpvs = false,
+  isArpStrict = hasStrictArp,
+): Diagnosis {
   const findings = probes.flatMap(({ ip, result }) =>
     typeof result === 'string' ? [finding('unseen', `cannot probe ${ip}: ${result}`)] : replyFindings(result),
   );
-  if (lacksStrictArp && probes.some(hasUnknownArpResponder))
+  if (hasIpvs && !isArpStrict() && probes.some(hasUnknownArpResponder))
     findings.push(finding('warning', `with IPVS, ${STRICT_ARP_TEXT}`));
   const summary =
     probes.length === 0

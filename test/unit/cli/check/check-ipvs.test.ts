@@ -22,12 +22,14 @@ test('checkIpvs() says that dead node avoidance is unavailable, and when all nod
 });
 
 test('diagnoseWire() names strictARP when a machine without lbd answers ARP for a VIP with IPVS', () => {
-  const namesIt = (ip: string, host: string | undefined, hasIpvs: boolean): boolean => {
+  const namesIt = (ip: string, host: string | undefined, hasIpvs: boolean, isStrict = false): boolean => {
     const result = { ip, isHere: true, host: 'n1', answers: [{ mac: '02:00:00:00:00:04', host }] };
-    return /strictARP/.test(JSON.stringify(diagnoseWire([{ ip, result } as unknown as VipProbe], hasIpvs)));
+    const probes = [{ ip, result } as unknown as VipProbe];
+    return /strictARP/.test(JSON.stringify(diagnoseWire(probes, hasIpvs, () => isStrict)));
   };
   assert.equal(namesIt('10.0.0.200', undefined, true), true);
   assert.equal(namesIt('10.0.0.200', undefined, false), false);
+  assert.equal(namesIt('10.0.0.200', undefined, true, true), false);
   assert.equal(namesIt('10.0.0.200', 'n2', true), false);
   assert.equal(namesIt('fd00::200', undefined, true), false);
 });
