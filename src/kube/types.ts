@@ -116,8 +116,11 @@ export type ServiceChange = {
   readonly isConditionsOnly?: boolean;
 };
 
-/** What changed in the cluster: one Service, or only `endpoints`, which needs no new allocation. Undefined: anything may have changed. */
-export type ClusterChange = ServiceChange | 'endpoints' | undefined;
+/**
+ * What changed in the cluster: one Service, or only endpoints, which needs no new allocation. With `lost-endpoint`, a VIP may have to
+ * leave a node. Undefined: anything may have changed.
+ */
+export type ClusterChange = ServiceChange | 'endpoints' | 'lost-endpoint' | undefined;
 
 export type ServicePort = {
   /** The port's name, by which it is matched to an EndpointSlice port. Absent if unnamed. */

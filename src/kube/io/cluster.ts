@@ -26,7 +26,7 @@ import type {
   Service,
   ServiceKey,
 } from '../types.ts';
-import { concernsService } from '../watch/endpoint-changes.ts';
+import { concernsService, losesEndpoint } from '../watch/endpoint-changes.ts';
 import type { ReflectorConfig } from '../watch/reflector-types.ts';
 import { ApiClient } from './api-client.ts';
 import { type ConfigMapState, ConfigMapWatch } from './config-map-watch.ts';
@@ -212,7 +212,8 @@ export class KubeCluster {
       notify: (change) => {
         // Only the API servers' slice has `addresses`. If it changes, run the allocator again, because those IPs must not become VIPs.
         if (change === undefined || (change.after ?? change.before)?.addresses !== undefined) notify();
-        else if (concernsService(change, this.services())) this.#notify('endpoints');
+        else if (concernsService(change, this.services()))
+          this.#notify(losesEndpoint(change) ? 'lost-endpoint' : 'endpoints');
       },
     });
     this.#nodes = new ReflectorDriver({

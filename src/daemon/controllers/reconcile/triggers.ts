@@ -43,14 +43,17 @@ export class ReconcileTriggers {
   /** Schedules a reconciliation for a watch event: a changed Service, changed endpoints, or any other object (`undefined`). */
   clusterChanged(change: ClusterChange): void {
     const { scheduler } = this.#deps;
+    // These two never wait for the batch of a flood: clients fail until a VIP has left a node that cannot serve it.
+    if (change === undefined) return scheduler.soon();
+    if (change === 'lost-endpoint') return scheduler.soonForEndpoints();
     if (change === 'endpoints')
       return scheduler.isServiceFlood ? scheduler.later() : scheduler.soonForEndpoints();
-    const key = change?.after?.key;
-    if (change?.isConditionsOnly && key !== undefined && !this.#statusWrites.hasAttemptFor(key))
+    const key = change.after?.key;
+    if (change.isConditionsOnly && key !== undefined && !this.#statusWrites.hasAttemptFor(key))
       return this.#conditions.schedule();
-    if (change !== undefined) scheduler.serviceChanged();
+    scheduler.serviceChanged();
     if (scheduler.isServiceFlood) this.addressesChanged();
-    else if (change === undefined || this.#isUrgent(change)) scheduler.soon();
+    else if (this.#isUrgent(change)) scheduler.soon();
     else scheduler.later();
   }
 

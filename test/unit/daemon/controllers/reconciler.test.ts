@@ -70,7 +70,7 @@ test('changes of Services count towards a flood, but not those of endpoints or o
   assert.equal(host.flood.changes, 1);
 });
 
-test('in a flood, only a conflict on a new VIP triggers an early reconciliation', (t) => {
+test('in a flood, new Services and their endpoints wait, unless a new VIP has a conflict', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const web = service('web');
   const host = started(t, {
@@ -100,6 +100,16 @@ test('in a flood, only a conflict on a new VIP triggers an early reconciliation'
   host.wire.ofMembers.clear();
   change();
   assert.equal(host.asked(), 1, 'one look for both changes');
+});
+
+test('in a flood, a lost endpoint or a changed Node is reconciled at once', (t) => {
+  const host = started(t, {});
+  host.reconciler.reconcile();
+  const reconcile = t.mock.method(host.reconciler, 'reconcile');
+  host.flood.isOn = true;
+  host.reconciler.triggers.clusterChanged('lost-endpoint');
+  host.reconciler.triggers.clusterChanged(undefined);
+  assert.deepEqual([reconcile.mock.callCount(), host.asked(), host.flood.delayed], [1, 1, 0]);
 });
 
 test('a blocked IP that is found free triggers a reconciliation', (t) => {

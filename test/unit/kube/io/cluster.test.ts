@@ -59,7 +59,7 @@ describe('KubeCluster', () => {
     assert.equal(cluster.view.status().error, undefined);
   });
 
-  it("reports an endpoints-only change, except for the API servers' endpoints", async () => {
+  it("reports changed and lost endpoints as such, except for the API servers' endpoints", async () => {
     harness.api.load([serviceObject('web')]);
     const cluster = harness.cluster();
     await cluster.ready();
@@ -71,6 +71,11 @@ describe('KubeCluster', () => {
       return cluster.lastChange;
     };
     assert.equal(await changeBy('web'), 'endpoints');
+    const path = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/web';
+    await harness.admin('PATCH', path, { endpoints: [] });
+    const endpoints = () => cluster.view.endpointSlices().get('default/web')?.endpoints;
+    await cluster.until(() => endpoints()?.length === 0, 'the last endpoint is gone');
+    assert.equal(cluster.lastChange, 'lost-endpoint');
     assert.equal(await changeBy('kubernetes'), undefined);
   });
 
