@@ -20,11 +20,12 @@ export async function run(figures: Figures): Promise<void> {
   try {
     const nodes = await Nodes.start(cluster.hosts);
     await cluster.startAll();
-    const { ip } = await cluster.serve({ name: 'connections' });
+    const { ip, owner: preferred } = await cluster.serve({ name: 'connections' });
     await nodes.serve({ [ip]: 'Local' });
     const moves: readonly Move[] = [
       { name: 'drain', atMost: 0, act: (owner) => cluster.drain(owner) },
-      { name: 'hand-over', atMost: 0, act: (owner) => cluster.rebalance(owner) },
+      // Run on the undrained host, which repeats its request. The owner may not know of the undrain yet.
+      { name: 'hand-over', atMost: 0, act: () => cluster.rebalance(preferred) },
       { name: 'stop of lbd', atMost: 0, act: (owner) => cluster.lbd(owner).stop('SIGTERM') },
       { name: 'host cut off', atMost: undefined, act: (owner) => cluster.lab.segment().disconnect(owner) },
     ];
