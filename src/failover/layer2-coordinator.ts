@@ -81,8 +81,6 @@ export class Layer2Coordinator {
   readonly layer2Vips: Layer2Vips;
   readonly reachability: Reachability;
   #verifiesVips: boolean;
-  /** An overloaded host suspends the verification. If all hosts are, owners are only slow to add VIPs, and moves would add to the load. */
-  #isOverloaded = false;
   readonly #recentSenders = new RecentArpNdpSenders();
   /** This host's state in the election; undefined until `join()`, and on a host without gossip. */
   #electionState: ElectionState | undefined;
@@ -324,8 +322,7 @@ export class Layer2Coordinator {
     const electionState = this.#electionState;
     if (electionState === undefined || electionState.hasLeft) return;
     if (electionState.verifier.deadline() <= readSince) {
-      this.#isOverloaded = electionState.election.detector.isOverloaded(this.#now);
-      electionState.verifier.advance(this.#verifiesVips && !this.#isOverloaded, this.#now);
+      electionState.verifier.advance(this.#verifiesVips, this.#now);
       this.#silenceChanged();
     }
     const { frames, hasChanged } = electionState.networkCheck.advance(readSince, this.#now);
@@ -581,9 +578,9 @@ export class Layer2Coordinator {
     electionState.silenceRevision = revision;
     electionState.history.update(this.#now);
     if (!this.#verifiesVips) electionState.history.clear();
-    const reports =
-      this.#verifiesVips && !this.#isOverloaded ? electionState.verifier.tags() : [VERIFICATION_OFF_TAG];
-    const tags = [...reports, ...electionState.history.tags()];
+    const tags = this.#verifiesVips
+      ? [...electionState.verifier.tags(), ...electionState.history.tags()]
+      : [VERIFICATION_OFF_TAG];
     if (isSameList(tags, electionState.silenceTags)) return;
     electionState.silenceTags = tags;
     this.#electionInbox.push(this.#metaChangedEvent(electionState));

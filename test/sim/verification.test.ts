@@ -3,7 +3,6 @@ import { test } from 'node:test';
 import { reachabilityProblems } from '../../src/daemon/status/reachability-problems.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import { HISTORY_RETENTION_MS } from '../../src/failover/silence-history.ts';
-import { PAUSE_WINDOW_MS } from '../../src/lib/recent-pauses.ts';
 import type { SimHost } from './support/host.ts';
 import {
   type Cluster,
@@ -278,46 +277,4 @@ test('beside an older version, the ranking stays the same, so that a failover do
   world.run(RESCUED_MS);
   assert.ok(areServed(cluster));
   assert.deepEqual(standbys(), before);
-});
-
-/** Stops the hosts for 200 ms in every 500 ms. */
-function overload(world: World, hosts: readonly SimHost[], forMs: number): void {
-  for (let elapsedMs = 0; elapsedMs < forMs; elapsedMs += 500) {
-    for (const host of hosts) host.stopProcess();
-    world.run(200);
-    for (const host of hosts) host.continueProcess();
-    world.run(300);
-  }
-}
-
-test('while all hosts are overloaded, a VIP that its owner has not added stays, and it moves afterwards', () => {
-  forSeeds(seeds(50, 4, 2), (seed) => {
-    const cluster = verified({ seed, hosts: 3, addresses: 12 });
-    const { world, owner } = cluster;
-    overload(world, world.hosts, 6_000);
-    const claims = countClaims(world);
-    owner.kernel.setLocked(true);
-    owner.kernel.flush();
-    overload(world, world.hosts, 15_000);
-    assert.deepEqual([...claims], []);
-    world.run(PAUSE_WINDOW_MS + RESCUED_MS);
-    assert.ok(areServed(cluster));
-  });
-});
-
-test('a silent VIP moves although the third host is overloaded, or the only standby had one long stall', () => {
-  forSeeds(seeds(50, 4, 2), (seed) => {
-    const hasThird = seed % 2 === 0;
-    const { world, first, owner, other, third } = verified({ seed, hosts: hasThird ? 3 : 2, addresses: 1 });
-    const loaded = hasThird ? [third] : [];
-    overload(world, loaded, 6_000);
-    if (!hasThird) {
-      other.stopProcess();
-      world.run(1_200);
-      other.continueProcess();
-    }
-    owner.filter(() => true);
-    overload(world, loaded, hasThird ? 2 * RESCUED_MS : RESCUED_MS);
-    assert.equal(ownerOf(world, first), other);
-  });
 });
