@@ -3,6 +3,8 @@ import { test } from 'node:test';
 import { reachabilityProblems } from '../../src/daemon/status/reachability-problems.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import { HISTORY_RETENTION_MS } from '../../src/failover/silence-history.ts';
+import { OVERLOAD_GRACE_MS } from '../../src/failover/vip-verifier.ts';
+import { PAUSE_WINDOW_MS } from '../../src/lib/recent-pauses.ts';
 import type { SimHost } from './support/host.ts';
 import {
   type Cluster,
@@ -277,4 +279,69 @@ test('beside an older version, the ranking stays the same, so that a failover do
   world.run(RESCUED_MS);
   assert.ok(areServed(cluster));
   assert.deepEqual(standbys(), before);
+});
+
+/** Stops the hosts for 100 ms in every 400 ms, which is too short for them to be declared dead. */
+function overload(world: World, hosts: readonly SimHost[], forMs: number): void {
+  for (let elapsedMs = 0; elapsedMs < forMs; elapsedMs += 400) {
+    for (const host of hosts) host.stopProcess();
+    world.run(100);
+    for (const host of hosts) host.continueProcess();
+    world.run(300);
+  }
+}
+
+test('while all hosts are overloaded, an owner has more time to add new VIPs, until the overload or that time ends', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const cluster = verified({ seed, hosts: 3, addresses: 12 });
+    const { world, owner } = cluster;
+    overload(world, world.hosts, 6_000);
+    const claims = countClaims(world);
+    owner.kernel.setLocked(true);
+    owner.kernel.flush();
+    overload(world, world.hosts, 30_000);
+    assert.deepEqual([...claims], []);
+    if (seed % 2 === 0) world.run(PAUSE_WINDOW_MS + RESCUED_MS);
+    else overload(world, world.hosts, OVERLOAD_GRACE_MS);
+    assert.ok(areServed(cluster));
+  });
+});
+
+test('while all hosts are overloaded, older VIPs are verified as usual', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const cluster = verified({ seed, hosts: 3, addresses: 12 });
+    const { world, owner } = cluster;
+    world.run(OVERLOAD_GRACE_MS);
+    overload(world, world.hosts, 6_000);
+    owner.filter(() => true);
+    overload(world, world.hosts, 2 * RESCUED_MS);
+    assert.deepEqual(ownedBy(cluster, owner), []);
+  });
+});
+
+test('an overloaded host remains a witness: it confirms a true report about a new VIP, and not a false one', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const cluster = verified({ seed, hosts: 3, addresses: 12 });
+    const { world, owner, other, third } = cluster;
+    overload(world, [third], 6_000);
+    const claims = countClaims(world);
+    dropArp(world, owner, other);
+    overload(world, [third], 2 * RESCUED_MS);
+    assert.deepEqual([...claims], []);
+    owner.filter(() => true);
+    overload(world, [third], 2 * RESCUED_MS);
+    assert.deepEqual(ownedBy(cluster, owner), []);
+  });
+});
+
+test('one long stall is no overload', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const { world, first, owner, other } = verified({ seed, hosts: 2, addresses: 1 });
+    other.stopProcess();
+    world.run(1_200);
+    other.continueProcess();
+    owner.filter(() => true);
+    world.run(RESCUED_MS);
+    assert.equal(ownerOf(world, first), other);
+  });
 });

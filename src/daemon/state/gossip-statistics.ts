@@ -1,9 +1,9 @@
 import type { Report } from '../../election/effects.ts';
 import type { Acquisition, KeyMismatch, MemberFailure } from '../../election/types.ts';
+import { RecentPauses } from '../../lib/recent-pauses.ts';
 import { MOVE_REASONS } from '../../lib/text/move-reasons.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { ElectionStatus } from '../types.ts';
-import { RecentPauses } from './recent-pauses.ts';
 
 /** How long the status reports a duplicate host name after gossip last detected it. Gossip detects it about once a minute. */
 const NAME_CONFLICT_SHOWN_MS = 90_000;

@@ -1,3 +1,4 @@
+import { RecentPauses } from '../../lib/recent-pauses.ts';
 import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
@@ -24,6 +25,11 @@ import type {
 } from './detector-types.ts';
 import { HeartbeatSender } from './heartbeat-sender.ts';
 import { type SegmentContext, SegmentDetector } from './segment-detector.ts';
+
+/** A host whose recent stalls add up to this is overloaded. */
+const OVERLOAD_STALLS_MS = 1_000;
+/** The most that one stall counts towards that. A single long one, such as a VM migration, says nothing about the load. */
+const MAX_COUNTED_STALL_MS = 250;
 
 /**
  * Fast failure detection between neighbours: members that are adjacent on the hash ring of a segment (a shared subnet). They exchange
@@ -54,6 +60,7 @@ export class FailureDetector {
   /** When our next pulse (liveness) packet is due; undefined if we send none. Used to detect stalls, as its interval is constant. */
   #pulseDueAt: Instant | undefined;
   #lastEventAt: Instant = instant(0);
+  readonly #stalls = new RecentPauses();
 
   constructor(options: DetectorOptions) {
     this.#settings = options.settings;
@@ -247,11 +254,17 @@ export class FailureDetector {
     return earliestAt;
   }
 
+  /** Whether this process has stalled repeatedly in the last seconds. */
+  isOverloaded(now: Instant): boolean {
+    return (this.#stalls.totalMs(now) ?? 0) >= OVERLOAD_STALLS_MS;
+  }
+
   /** Returns whether this process stalled for over `overrunMs`, and handles the stall. Every event calls this: packets precede timers. */
   detectStall(now: Instant): boolean {
     this.#lastEventAt = now;
     const lateMs = now - (this.#pulseDueAt ?? this.#nextTickAt());
     if (lateMs <= this.#settings.overrunMs) return false;
+    this.#stalls.add(Math.min(lateMs, MAX_COUNTED_STALL_MS), now);
     if (this.#pulseDueAt !== undefined) this.#pulseDueAt = now;
     this.#lastTickAt = after(now, -this.#settings.heartbeatMs);
     if (this.#segmentList.some(({ detector }) => detector.hadPeers)) {

@@ -5,11 +5,11 @@ import { sentenceOf } from '../../../lib/log/log-sentence.ts';
 import { subjectsOf } from '../../../lib/log/log-subjects.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { type LogLine, RepeatSuppressor } from '../../../lib/log/repeats.ts';
+import { RecentPauses } from '../../../lib/recent-pauses.ts';
 import { printableJson } from '../../../lib/text/printable.ts';
 import { NEVER } from '../../../lib/time.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { EventMemory } from '../../state/event-memory.ts';
-import { RecentPauses } from '../../state/recent-pauses.ts';
 import { isJournal, JournalWriter } from './journal-writer.ts';
 import { StderrWriter } from './stderr-writer.ts';
 

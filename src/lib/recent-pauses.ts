@@ -1,4 +1,4 @@
-import { after, type Instant } from '../../lib/time.ts';
+import { after, type Instant } from './time.ts';
 
 /** How long a stall of this process is remembered. Its effects, such as a timeout or a gossip suspicion, appear within this time. */
 export const PAUSE_WINDOW_MS = 10_000;

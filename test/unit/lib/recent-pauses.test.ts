@@ -1,11 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import {
-  MIN_REPORTED_PAUSE_MS,
-  PAUSE_WINDOW_MS,
-  RecentPauses,
-} from '../../../../src/daemon/state/recent-pauses.ts';
-import { instant } from '../../../../src/lib/time.ts';
+import { MIN_REPORTED_PAUSE_MS, PAUSE_WINDOW_MS, RecentPauses } from '../../../src/lib/recent-pauses.ts';
+import { instant } from '../../../src/lib/time.ts';
 
 test('pauses add up, one that is reported twice counts once, and old ones do not count', () => {
   const pauses = new RecentPauses();
