@@ -20,8 +20,8 @@ export const MAX_REPORTED_VIPS = 8;
 /** How many hosts double-check a report that a VIP does not answer ARP. The owner's neighbours may run a version without such checks. */
 const CONFIRMING_HOST_COUNT = 3;
 /**
- * How much longer an overloaded host waits before it probes a newly claimed VIP on its own initiative. If all hosts are overloaded, the
- * owner is only slow to add the VIP, and reports and moves would add to the load.
+ * How much longer an overloaded host waits before it probes a newly claimed VIP, unless its owner is reported already. If all hosts
+ * are overloaded, the owner is only slow to add the VIP, and reports and moves would add to the load.
  */
 export const OVERLOAD_GRACE_MS = 120_000;
 
@@ -218,8 +218,8 @@ export class VipVerifier {
   #nextVip(progress: ProbeProgress, now: Instant): Ip | undefined {
     const { ownership, detector } = this.#options.election;
     const owned = ownership.claims().ownedBy(progress.owner);
-    // A result that covers all of the owner's VIPs would lapse without further probes.
-    const hasGrace = detector.isOverloaded(now) && !progress.isAll && progress.cannotVerify !== true;
+    const hasGrace =
+      detector.isOverloaded(now) && !ownership.silentVips.reportedOwners.includes(progress.owner);
     const settledBy = hasGrace ? after(now, -OVERLOAD_GRACE_MS) : now;
     // Visit each VIP at most once. The extra iteration is the one in which the cursor wraps around.
     for (let remaining = owned.size + 1; remaining > 0; remaining--) {
