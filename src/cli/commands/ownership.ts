@@ -54,13 +54,14 @@ export async function drain(
   const deadline = performance.now() + timeoutMs;
   let hasWarned = false;
   for (;;) {
+    // A VIP may have come back by the time of this answer. The wait then goes on.
+    if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
     if (status.isLastHost && !hasWarned) io.err(`lbctl: ${lastHostText(status)}\n`);
     hasWarned ||= status.isLastHost === true;
     if (status.done || !status.drained || isDrainStuck(status, wait) || performance.now() >= deadline) break;
     await sleep(DRAIN_POLL_MS);
     status = await fetchDrain(socket, 'addresses only');
   }
-  if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
   // Remember now how many UDP flows moved to other hosts. Later polls would count fewer, as conntrack expires them within minutes.
   const { udpFlows } = status;
   const hasConnections = (): boolean =>

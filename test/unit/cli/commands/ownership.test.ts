@@ -344,6 +344,16 @@ test('lbctl drain starts a drain, and with --wait waits until it finishes', asyn
   assert.deepEqual(JSON.parse(json.io.stdout()), drained());
 });
 
+test('lbctl drain --wait goes on waiting when a VIP comes back to the host for a moment', async (context) => {
+  const answers = [drained({ done: false, left: 1 })];
+  const socket = await daemon(context, {
+    'POST /v1/drain': () => drained(),
+    'GET /v1/drain': () => answers.shift() ?? drained(),
+  });
+  const { status, io } = await run(socket, ['drain', '--wait']);
+  assert.deepEqual([status, io.stderr(), answers], [0, '', []]);
+});
+
 test('lbctl drain --wait says which connections the host still serves, and --connections waits for them', async (context) => {
   const left = [7, 1, 0];
   const socket = await daemon(context, {
