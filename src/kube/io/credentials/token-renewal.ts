@@ -92,7 +92,7 @@ export class TokenRenewal {
   #renewIfDue(): void {
     const now = this.#options.wallNow();
     // If the clock was set back, end the backoff instead of extending it.
-    const isBackingOff = now < this.#backoffUntilMs && now > this.#backoffUntilMs - MAX_RETRY_MS;
+    const isBackingOff = now < this.#backoffUntilMs && now >= this.#backoffUntilMs - MAX_RETRY_MS;
     const token = this.#currentToken();
     if (isBackingOff || this.#pendingAttempt !== undefined || token === undefined) return;
     if (isRenewalDue(token, now)) this.#startAttempt(() => this.#renew(token));

@@ -14,7 +14,7 @@ import { Credentials } from '../../../../../src/kube/io/credentials/credentials.
 import { readRenewedToken, TokenRenewal } from '../../../../../src/kube/io/credentials/token-renewal.ts';
 import { accessManifests, DEFAULT_ACCESS } from '../../../../../src/kube/permissions.ts';
 import type { KubeObject } from '../../../../support/apiserver/json.ts';
-import { waitFor } from '../../../../support/wait.ts';
+import { sleep, waitFor } from '../../../../support/wait.ts';
 import { Harness, now } from '../../harness.ts';
 
 const LIFE_MS = 10 * 3_600_000;
@@ -44,7 +44,7 @@ function writeKubeconfig(token: string, path = harness.kubeconfig('lbd')): strin
 }
 
 /** The parts that the daemon has: credentials, a client, and the renewal, whose clock is `ageMs` ahead. */
-function renewal(path: string, ageMs: number) {
+function renewal(path: string, ageMs: number, wallNow = Date.now) {
   const clock = { ageMs };
   const credentials = new Credentials({
     path,
@@ -59,7 +59,7 @@ function renewal(path: string, ageMs: number) {
     credentials,
     stateDirectory: directory,
     logger: harness.logger,
-    wallNow: () => Date.now() + clock.ageMs,
+    wallNow: () => wallNow() + clock.ageMs,
     checkIntervalMs: 10,
   });
   harness.closeWith(async () => {
@@ -105,6 +105,14 @@ describe('TokenRenewal', () => {
     await list();
     assert.match(readFileSync(path, 'utf8'), new RegExp(token), 'the kubeconfig stays as it is');
     assert.equal(await renewal(path, 0).sent(), kept);
+  });
+
+  it('renews only once if the new token looks old, even when the next check comes in the same millisecond', async () => {
+    const frozenMs = Date.now();
+    renewal(writeKubeconfig(await newToken()), LIFE_MS * 0.51, () => frozenMs);
+    await logged('kube.token.renewed');
+    await sleep(200);
+    assert.equal(harness.logged.filter((line) => line.startsWith('kube.token.renewed')).length, 1);
   });
 
   it('binds the new token to the same Secret, so that deleting the Secret revokes both tokens', async () => {
