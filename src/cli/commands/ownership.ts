@@ -53,27 +53,24 @@ export async function drain(
   let status = await startCommand(socket, 'drain');
   const deadline = performance.now() + timeoutMs;
   let hasWarned = false;
+  // The first count of the UDP flows that moved to other hosts. Later ones are lower, as conntrack expires flows within minutes.
+  let udpFlows: number | undefined;
+  const isDone = (): boolean =>
+    wait === undefined || (status.done && !(connections && (status.connections ?? 0) > 0));
   for (;;) {
     // A VIP may have come back by the time of this answer. The wait then goes on.
     if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
+    udpFlows ??= status.udpFlows;
     if (status.isLastHost && !hasWarned) io.err(`lbctl: ${lastHostText(status)}\n`);
     hasWarned ||= status.isLastHost === true;
-    if (status.done || !status.drained || isDrainStuck(status, wait) || performance.now() >= deadline) break;
-    await sleep(DRAIN_POLL_MS);
-    status = await fetchDrain(socket, 'addresses only');
+    const leftMs = deadline - performance.now();
+    if (isDone() || !status.drained || isDrainStuck(status, wait) || leftMs <= 0) break;
+    await sleep(Math.min(status.done ? CONNECTION_POLL_MS : DRAIN_POLL_MS, leftMs));
+    if (!status.done) status = await fetchDrain(socket, 'addresses only');
   }
-  // Remember now how many UDP flows moved to other hosts. Later polls would count fewer, as conntrack expires them within minutes.
-  const { udpFlows } = status;
-  const hasConnections = (): boolean =>
-    connections && status.connections !== undefined && status.connections > 0;
-  while (hasConnections() && status.drained && performance.now() < deadline) {
-    await sleep(Math.min(CONNECTION_POLL_MS, deadline - performance.now()));
-    status = await fetchDrain(socket, 'with connections');
-  }
-  const isDone = wait === undefined || (status.done && !hasConnections());
   if (json) io.out(jsonText({ ...status, udpFlows }));
-  else if (isDone) io.out(`${drainText(status)}\n`);
-  if (!json && !isDone && !isDrainStuck(status, wait))
+  else if (isDone()) io.out(`${drainText(status)}\n`);
+  if (!json && !isDone() && !isDrainStuck(status, wait))
     io.err(`lbctl: ${drainText(status)}, after ${timeoutMs / 1000} s\n`);
   if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
   if (status.homelessCount > 0) io.err(`lbctl: ${unplacedText(status)}\n`);
@@ -82,7 +79,7 @@ export async function drain(
   else if (connections && status.done && status.connections === undefined)
     io.err('lbctl: cannot count the connections that this host still serves; a reboot resets them\n');
   if (status.problem !== undefined) io.err(`lbctl: ${status.problem}\n`);
-  return isDone ? EXIT_OK : EXIT_FAILURE;
+  return isDone() ? EXIT_OK : EXIT_FAILURE;
 }
 
 export async function undrain(socket: string, json: boolean, io: CliIo): Promise<void> {

@@ -354,6 +354,16 @@ test('lbctl drain --wait goes on waiting when a VIP comes back to the host for a
   assert.deepEqual([status, io.stderr(), answers], [0, '', []]);
 });
 
+test('lbctl drain --connections goes on waiting when a VIP comes back while connections are counted', async (context) => {
+  const answers = [drained({ connections: 2 }), drained({ done: false, left: 1 })];
+  const socket = await daemon(context, {
+    'POST /v1/drain': () => drained(),
+    'GET /v1/drain': () => answers.shift() ?? drained({ connections: 0 }),
+  });
+  const { status, io } = await run(socket, ['drain', '--wait', '--connections']);
+  assert.deepEqual([status, io.stderr(), answers], [0, '', []]);
+});
+
 test('lbctl drain --wait says which connections the host still serves, and --connections waits for them', async (context) => {
   const left = [7, 1, 0];
   const socket = await daemon(context, {
