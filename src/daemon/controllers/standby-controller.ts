@@ -42,7 +42,7 @@ export type StandbyOptions = {
   readonly mayHaveRoutedVips: () => boolean;
   readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
   readonly now: () => Instant;
-  /** Called when this host's routing state (`tags`) has changed and must be gossiped. */
+  /** Called when this host's routing state (`tags`, `isBooting`) has changed and must be gossiped. */
   readonly onTags: () => void;
   readonly onChange: () => void;
 };
@@ -56,6 +56,7 @@ export class StandbyController implements Controller {
   #plan: VipPlan | undefined;
   #hasRoutedVips = false;
   #gossipTags: readonly number[] | undefined;
+  #isBooting = false;
   #isStopping = false;
 
   constructor(options: StandbyOptions) {
@@ -67,6 +68,11 @@ export class StandbyController implements Controller {
   get tags(): readonly number[] {
     if (this.#gossipTags !== undefined || !this.#options.mayHaveRoutedVips()) return this.#gossipTags ?? [];
     return [STARTING_TAG, ...ALL_ROUTES_DOWN];
+  }
+
+  /** Whether `tags` are still those of a booting host. They do not say which VIPs it will refuse to add after the boot. */
+  get isBooting(): boolean {
+    return this.#isBooting;
   }
 
   /** Returns the other hosts' states. An unreachable host counts as serving while routers keep its routes. Call once per `VipPlan`. */
@@ -147,7 +153,8 @@ export class StandbyController implements Controller {
     const { serving = [], routeTags, areServicesListed } = this.#plan ?? {};
     // Until the Services are listed, gossip that all routes are down. Routed VIPs may exist that this host does not know yet.
     const tagsWithoutRoutes = areServicesListed ? [] : ALL_ROUTES_DOWN;
-    const before = this.tags;
+    const [before, wasBooting] = [this.tags, this.#isBooting];
+    this.#isBooting = this.#plan?.hosts.snapshot.self.isBooting === true;
     this.#gossipTags =
       routeTags === undefined
         ? tagsWithoutRoutes
@@ -159,7 +166,7 @@ export class StandbyController implements Controller {
             ...(bgp.routers().length > 0 ? [HAS_BGP_PEERS_TAG] : []),
             ...(this.#startingUntil === undefined || this.#isStopping ? [] : [STARTING_TAG]),
           ];
-    if (!isSameList(before, this.#gossipTags)) onTags();
+    if (!isSameList(before, this.#gossipTags) || wasBooting !== this.#isBooting) onTags();
   }
 
   #standbyWaits(): ExitWaits {

@@ -15,6 +15,9 @@ const KUBE_PROXY = `require('node:http')
   .listen(10249, '127.0.0.1', () => console.log('up'))`;
 const UPTIME_S = 10;
 
+const isRemoval = ({ event, removed }: Readonly<Record<string, unknown>>) =>
+  event === 'virtual.programmed' && Number(removed) > 0;
+
 /** h1 has been up for long. The others boot, and their kube-proxy, if they have one, starts later than lbd. */
 describe('a host that boots', { skip: SKIP }, () => {
   let cluster: Cluster;
@@ -71,6 +74,7 @@ describe('a host that boots', { skip: SKIP }, () => {
     assert.equal(stderr, '', 'the drain waited for the host that boots');
     await other.lbctl(['undrain']);
     await expectOnLink(running as LabHost, [route]);
+    assert.equal(other.logs.filter(isRemoval).length, 1, 'the drained host removed the VIP twice');
 
     await rulesWritten(host, 0);
     await waitFor(
@@ -85,7 +89,7 @@ describe('a host that boots', { skip: SKIP }, () => {
       describe: 'the Services',
     });
     await expectOnLink(host, [route]);
-    assert.ok(!lbd.logs.some(({ event, removed }) => event === 'virtual.programmed' && Number(removed) > 0));
+    assert.ok(!lbd.logs.some(isRemoval));
   });
 
   test('serves a routed VIP without kube-proxy once its Node is ready in this boot', async () => {

@@ -94,7 +94,8 @@ function join(
     drift: (theirs) => describeDrift(currentConfig(), theirs),
     coordinator: network.coordinator,
     drain: hostWatches.drain,
-    isBooting: () => hostWatches.forwarding.isBooting,
+    // Gossip the end of a boot only with the routes that follow from it, or a drained host would withdraw its own too early.
+    isBooting: () => hostWatches.forwarding.isBooting || routed.standby.isBooting,
     nodes: () => cluster.client.nodes().values(),
     protectedIps: () => allocation.protectedAddresses.toGossip(hostWatches.prefixPool.currentPools),
     tags: () => ({

@@ -4,23 +4,23 @@ import { retentionOf } from '../../../../src/bgp/retention.ts';
 import { StandbyController } from '../../../../src/daemon/controllers/standby-controller.ts';
 import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { MemberTags } from '../../../../src/election/wire/member-tags.ts';
-import { familyScope, reachOf } from '../../../../src/election/wire/route-tags.ts';
+import { familyScope, reachOf, reachTag } from '../../../../src/election/wire/route-tags.ts';
 import { UNKNOWN } from '../../../../src/iface/probing/path-check.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
-function standby(context: TestContext) {
+function standby(context: TestContext, onTags = () => {}) {
   const service = new StandbyController({
     election: () => undefined,
     bgp: { retention: () => retentionOf([]), routers: () => [], lastReceivedAt: () => instant(0) },
     mayHaveRoutedVips: () => true,
     reachability: { watch: () => {}, of: () => UNKNOWN },
     now: () => instant(0),
-    onTags: () => {},
+    onTags,
     onChange: () => {},
   });
   context.after(() => service.close());
-  const plan = (fields: Partial<VipPlan>) =>
-    service.apply({ addresses: [], hosts: { snapshot: {} }, ...fields } as VipPlan);
+  const plan = (fields: Partial<VipPlan>, isBooting = false) =>
+    service.apply({ addresses: [], hosts: { snapshot: { self: { isBooting } } }, ...fields } as VipPlan);
   /** What other hosts read from its tags. */
   const reach = () =>
     reachOf({ hashes: new Set(service.tags) } as unknown as MemberTags, [familyScope('v4')]);
@@ -42,4 +42,18 @@ test('no host leaves a routed VIP to one that stops', async (context) => {
   assert.equal(reach(), 'all');
   await service.beforeStop(undefined);
   assert.equal(reach(), 'down');
+});
+
+test('the end of a boot is gossiped together with the routes that follow from it', (context) => {
+  const gossiped: unknown[] = [];
+  const { service, plan, reach } = standby(context, () => gossiped.push([service.isBooting, reach()]));
+  const down = [reachTag(familyScope('v4'), 'down')];
+  plan({ routeTags: [] }, true);
+  plan({ routeTags: down });
+  plan({ routeTags: down }, true);
+  assert.deepEqual(gossiped, [
+    [true, 'all'],
+    [false, 'down'],
+    [true, 'down'],
+  ]);
 });
