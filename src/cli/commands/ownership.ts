@@ -60,7 +60,7 @@ export async function drain(
   for (;;) {
     // A VIP may have come back by the time of this answer. The wait then goes on.
     if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
-    udpFlows ??= status.udpFlows;
+    if (status.done) udpFlows ??= status.udpFlows;
     if (status.isLastHost && !hasWarned) io.err(`lbctl: ${lastHostText(status)}\n`);
     hasWarned ||= status.isLastHost === true;
     const leftMs = deadline - performance.now();

@@ -345,13 +345,14 @@ test('lbctl drain starts a drain, and with --wait waits until it finishes', asyn
 });
 
 test('lbctl drain --wait goes on waiting when a VIP comes back to the host for a moment', async (context) => {
-  const answers = [drained({ done: false, left: 1 })];
+  const answers = [drained({ done: false, left: 1, udpFlows: 0 })];
   const socket = await daemon(context, {
     'POST /v1/drain': () => drained(),
-    'GET /v1/drain': () => answers.shift() ?? drained(),
+    'GET /v1/drain': () => answers.shift() ?? drained({ udpFlows: 30 }),
   });
   const { status, io } = await run(socket, ['drain', '--wait']);
-  assert.deepEqual([status, io.stderr(), answers], [0, '', []]);
+  assert.deepEqual([status, answers], [0, []]);
+  assert.match(io.stderr(), /^lbctl: 30 recent UDP flows have moved .*\n$/);
 });
 
 test('lbctl drain --connections goes on waiting when a VIP comes back while connections are counted', async (context) => {
