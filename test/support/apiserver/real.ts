@@ -5,10 +5,10 @@
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { createWriteStream, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { kubernetesProgram } from '../kubernetes-programs.ts';
+import { reservePort } from '../reserve-port.ts';
 import { CertificateAuthority, type Pair } from './certificates.ts';
 import { Client } from './client.ts';
 import { kubeconfig, serverUrl } from './kubeconfig.ts';
@@ -76,7 +76,7 @@ class RealApiServer implements ApiTarget {
   }
 
   async start(): Promise<void> {
-    this.port = this.options.port || (await freePort(this.host));
+    this.port = this.options.port || (await reservePort(this.host));
     this.webhook = await startTokenWebhook(this.authority, this.users);
     const etcdUrl = await this.startEtcd();
     const path = this.options.program ?? kubernetesProgram('kube-apiserver');
@@ -94,7 +94,7 @@ class RealApiServer implements ApiTarget {
   }
 
   private async startEtcd(): Promise<string> {
-    const [clientPort, peerPort] = [await freePort('127.0.0.1'), await freePort('127.0.0.1')];
+    const [clientPort, peerPort] = [await reservePort('127.0.0.1'), await reservePort('127.0.0.1')];
     const [client, peer] = [`http://127.0.0.1:${clientPort}`, `http://127.0.0.1:${peerPort}`];
     const flags = [
       `--data-dir=${join(this.home, 'etcd')}`,
@@ -295,15 +295,4 @@ class Child {
     await this.ended;
     clearTimeout(timer);
   }
-}
-
-async function freePort(host: string): Promise<number> {
-  const server = createServer();
-  await new Promise<void>((resolve, reject) => {
-    server.once('error', reject);
-    server.listen(0, host, resolve);
-  });
-  const { port } = server.address() as AddressInfo;
-  await new Promise((resolve) => server.close(resolve));
-  return port;
 }

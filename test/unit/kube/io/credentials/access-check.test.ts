@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
-import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, it } from 'node:test';
 import { type AccessReport, checkAccess } from '../../../../../src/kube/io/credentials/access-check.ts';
@@ -12,6 +11,7 @@ import {
   PERMISSIONS,
   STATUS_PERMISSIONS,
 } from '../../../../../src/kube/permissions.ts';
+import { reservePort } from '../../../../support/reserve-port.ts';
 import { Harness } from '../../harness.ts';
 
 /** The token never expires, so lbd does not ask for the permission to renew it. */
@@ -70,11 +70,7 @@ function mintPair(kind: string): Pair {
 }
 
 async function closedPort(): Promise<string> {
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const { port } = server.address() as AddressInfo;
-  await new Promise((resolve) => server.close(resolve));
-  return `https://127.0.0.1:${port}`;
+  return `https://127.0.0.1:${await reservePort('127.0.0.1')}`;
 }
 
 describe('checkAccess()', () => {
