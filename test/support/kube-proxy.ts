@@ -21,6 +21,9 @@ export type ServedAddress = {
 const KUBECONFIG = '/run/lab/apiserver/admin.kubeconfig';
 const CONFIGURATION = '/etc/kube-proxy.yaml';
 const PODS = '10.244.0.0/16,fd24::/16';
+const LIST_RULES = 'nft list ruleset; iptables-save; ip6tables-save';
+
+type Family = 'IPv4' | 'IPv6';
 
 type Port = { readonly name?: string; readonly protocol: string };
 
@@ -36,6 +39,7 @@ export class KubeProxies {
   readonly #hosts: readonly LabHost[];
   readonly #minor: Minor;
   readonly #running = new Map<LabHost, LabProcess>();
+  #barriers = 0;
 
   private constructor(hosts: readonly LabHost[], minor: Minor) {
     this.#hosts = hosts;
@@ -72,7 +76,7 @@ export class KubeProxies {
     this.#running.set(host, proxy);
     const wrote = async () => {
       if (proxy.exited !== undefined) throw new Error(`kube-proxy on ${host.name} ended:\n${proxy.stderr}`);
-      return (await wroteRules(host, 'IPv4', 0)) && (await wroteRules(host, 'IPv6', 0));
+      return (await wroteRules(host, 'IPv4')) && (await wroteRules(host, 'IPv6'));
     };
     await waitFor(wrote, {
       describe: `the rules of kube-proxy on ${host.name}`,
@@ -95,11 +99,6 @@ export class KubeProxies {
     const services = items.filter((item) =>
       item.status?.loadBalancer?.ingress?.some((ingress) => ingress.ip === ip),
     );
-    let changedAtS = 0;
-    const changed = async (changing: Promise<string>): Promise<void> => {
-      const startedAtS = Date.now() / 1_000;
-      if (!/unchanged|no change/.test(await changing)) changedAtS = startedAtS;
-    };
     for (const { metadata, spec } of services) {
       const { name } = metadata;
       const port = { port: 80, targetPort: 8080 };
@@ -111,19 +110,44 @@ export class KubeProxies {
         (item) =>
           item.addressType === family && item.metadata.labels?.['kubernetes.io/service-name'] === name,
       );
-      await changed(this.#kubectl(['apply', '-f', '-'], sliceOf(name, family, ports, pods, slice)));
+      await this.#kubectl(['apply', '-f', '-'], sliceOf(name, family, ports, pods, slice));
       const loadBalancerSourceRanges = sourceRange === undefined ? undefined : [`${sourceRange}/32`];
       const change = { externalTrafficPolicy: policy, loadBalancerSourceRanges, ports };
-      await changed(this.#patch('service', name, { spec: change }));
+      await this.#patch('service', name, { spec: change });
     }
-    await Promise.all(
-      this.#hosts.map((host) =>
-        waitFor(() => wroteRules(host, family, changedAtS), {
-          describe: `the rules for ${ip} on ${host.name}`,
-          everyMs: 200,
-        }),
-      ),
-    );
+    await this.#awaitSync(family);
+  }
+
+  /**
+   * Waits until all hosts have applied the changes so far, by waiting for the rules of a Service that is created after them.
+   * kube-proxy's metrics cannot show this: a sync that ends after a change may have begun before it.
+   */
+  async #awaitSync(family: Family): Promise<void> {
+    this.#barriers += 1;
+    const name = `barrier-${this.#barriers}`;
+    const pod = family === 'IPv4' ? `10.244.255.${this.#barriers % 256}` : `fd24:ff::${this.#barriers}`;
+    const ports = [{ port: 80, protocol: 'TCP' }];
+    const service = {
+      apiVersion: 'v1',
+      kind: 'Service',
+      metadata: { name },
+      spec: { ports, ipFamilies: [family] },
+    };
+    const slice = {
+      ...sliceOf(name, family, ports, new Map(), undefined),
+      endpoints: [{ addresses: [pod] }],
+    };
+    const barrier = { apiVersion: 'v1', kind: 'List', items: [service, slice] };
+    const target = family === 'IPv4' ? `${pod}:8080` : `[${pod}]:8080`;
+    const hasRule = async (host: LabHost) =>
+      (await host.run(['sh', '-c', LIST_RULES], { mayFail: true })).stdout.includes(target);
+    await this.#kubectl(['create', '-f', '-'], barrier);
+    for (const host of this.#hosts)
+      await waitFor(() => hasRule(host), {
+        describe: `the rules of kube-proxy on ${host.name}`,
+        everyMs: 200,
+      });
+    await this.#kubectl(['delete', '--wait=false', '-f', '-'], barrier);
   }
 
   #patch(kind: string, name: string, patch: unknown, ...more: readonly string[]): Promise<string> {
@@ -169,15 +193,9 @@ function sliceOf(
   };
 }
 
-/**
- * Whether kube-proxy has written all rules of the family that changed after `sinceS`, in seconds of the time of day. Older versions
- * have one metric for both families.
- */
-async function wroteRules(host: LabHost, family: 'IPv4' | 'IPv6', sinceS: number): Promise<boolean> {
+/** Whether kube-proxy has written its first rules for the family. Older versions have one metric for both families. */
+async function wroteRules(host: LabHost, family: Family): Promise<boolean> {
   const { stdout } = await host.run(['curl', '-s', 'http://127.0.0.1:10249/metrics'], { mayFail: true });
-  const timeOf = (name: string): number => {
-    const metric = `kubeproxy_sync_proxy_rules_${name}_timestamp_seconds(?:\\{ip_family="${family}"\\})?`;
-    return Number(new RegExp(`^${metric} (\\S+)$`, 'm').exec(stdout)?.[1]);
-  };
-  return timeOf('last_queued') > sinceS && timeOf('last') >= timeOf('last_queued');
+  const metric = `kubeproxy_sync_proxy_rules_last_timestamp_seconds(?:\\{ip_family="${family}"\\})?`;
+  return Number(new RegExp(`^${metric} (\\S+)$`, 'm').exec(stdout)?.[1]) > 0;
 }
