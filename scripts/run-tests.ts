@@ -14,10 +14,9 @@ import { IS_TEST_ALL } from '../test/support/level.ts';
 import { emptyOutcome, type Outcome } from './tests/outcome.ts';
 import { printSummary, type Usage } from './tests/report.ts';
 import { runFiles } from './tests/run-files.ts';
+import { runAll } from './tests/schedule.ts';
 import { type Job, jobsOf, ROOT, SUITES, type Suite, suiteOf } from './tests/suites.ts';
 
-/** Processes of all suites together. There is one more than CPUs, because many tests wait. */
-const CONCURRENCY = availableParallelism() + 1;
 /** The unit of times in /proc, on every architecture that lbd is built for. */
 const CLOCK_TICK_MS = 10;
 
@@ -58,8 +57,7 @@ async function main(only: RegExp | undefined): Promise<number> {
   };
 
   const chosen = SUITES.filter((suite) => filesOf.has(suite));
-  await runAll(chosen.filter(({ isHeavy }) => !isHeavy).flatMap(prepare), runJob);
-  for (const suite of chosen.filter(({ isHeavy }) => isHeavy)) await runAll(prepare(suite), runJob);
+  await runAll(chosen.flatMap(prepare), availableParallelism(), runJob);
 
   printSummary(outcomes, usages);
   const hasFailed = outcomes.some(({ failures }) => failures.length > 0);
@@ -82,26 +80,6 @@ function select(only: RegExp | undefined): { readonly files: readonly string[]; 
   // If no file contains the name as text, it may be composed at run time.
   const naming = files.filter((file) => only.test(readFileSync(join(ROOT, file), 'utf8')));
   return { files: naming.length > 0 ? naming : files, names: only };
-}
-
-/** Starts the jobs in their order, within the concurrency of the run and that of each suite. */
-async function runAll(jobs: readonly Job[], runJob: (job: Job) => Promise<void>): Promise<void> {
-  const waiting = new Set(jobs);
-  const running = new Map<Job, Promise<unknown>>();
-  const hasRoom = ({ suite }: Job): boolean =>
-    running.size < CONCURRENCY &&
-    [...running.keys()].filter((other) => other.suite === suite).length < suite.concurrency;
-  while (waiting.size + running.size > 0) {
-    for (const job of waiting) {
-      if (!hasRoom(job)) continue;
-      waiting.delete(job);
-      running.set(
-        job,
-        runJob(job).then(() => running.delete(job)),
-      );
-    }
-    await Promise.race(running.values());
-  }
 }
 
 function usageOf({ suite: { directory }, files }: Job, cpuMs: number): Usage {

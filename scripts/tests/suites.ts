@@ -7,8 +7,10 @@ import { SIMULATION_FLAGS } from '../simulation-flags.ts';
 /** The test files of one directory. CONTRIBUTING.md says which test belongs where. */
 export type Suite = {
   readonly directory: string;
-  /** Only `make test-all` runs it, and nothing runs beside it. */
+  /** Only `make test-all` runs it. */
   readonly isHeavy?: boolean;
+  /** What each of its processes takes of the machine's room for labs (`schedule.ts`). */
+  readonly needs?: 'one lab' | 'all labs';
   /** How many of its processes run at the same time. */
   readonly concurrency: number;
   /** A process that finishes no file within this time is killed. */
@@ -40,9 +42,24 @@ const OWN_NETWORK = `--import=${join(import.meta.dirname, 'own-network.mjs')}`;
 const CHANGES_PROCESS =
   /process\.(?:chdir|exit|on|memoryUsage|cpuUsage)\(|process\.env\b[^;\n=]* = |setFlagsFromString/;
 
-/** In the order in which they start. Labs mostly wait, so they come first and the other suites use the CPU time that is left. */
+/** In the order in which they start. The real cluster and labs mostly wait, so they come first and the other suites use the CPU time that is left. */
 export const SUITES: readonly Suite[] = [
-  { directory: 'test/netns', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, obstacle: namespacesObstacle },
+  {
+    directory: 'test/cluster',
+    isHeavy: true,
+    needs: 'all labs',
+    concurrency: 1,
+    fileLimitMs: 60 * MINUTE_MS,
+    printsFigures: true,
+    preparation: 'test/cluster/support/prepare.ts',
+  },
+  {
+    directory: 'test/netns',
+    needs: 'one lab',
+    concurrency: CPUS,
+    fileLimitMs: 20 * MINUTE_MS,
+    obstacle: namespacesObstacle,
+  },
   {
     directory: 'test/sim',
     concurrency: CPUS,
@@ -60,9 +77,11 @@ export const SUITES: readonly Suite[] = [
     filesPerProcess: 24,
     flags: [OWN_NETWORK],
   },
+  { directory: 'test/artifacts', isHeavy: true, concurrency: CPUS, fileLimitMs: 40 * MINUTE_MS },
   {
     directory: 'test/slow',
     isHeavy: true,
+    needs: 'one lab',
     concurrency: CPUS,
     fileLimitMs: 40 * MINUTE_MS,
     obstacle: namespacesObstacle,
@@ -70,18 +89,11 @@ export const SUITES: readonly Suite[] = [
   {
     directory: 'test/vm',
     isHeavy: true,
+    needs: 'one lab',
     concurrency: 2,
     fileLimitMs: 40 * MINUTE_MS,
     printsFigures: true,
     preparation: 'test/vm/support/prepare.ts',
-  },
-  {
-    directory: 'test/cluster',
-    isHeavy: true,
-    concurrency: 1,
-    fileLimitMs: 60 * MINUTE_MS,
-    printsFigures: true,
-    preparation: 'test/cluster/support/prepare.ts',
   },
 ];
 

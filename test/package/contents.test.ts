@@ -1,4 +1,4 @@
-/** The contents of the Debian package. test/slow/package-checks.test.ts has the tests that need further builds or Debian's tools. */
+/** The contents of the Debian package. test/artifacts/package-checks.test.ts has the tests that need further builds or Debian's tools. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';

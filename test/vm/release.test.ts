@@ -145,7 +145,7 @@ describe('make release', { skip: SKIP || skipWithout(...TOOLS) }, () => {
     const lists = (): readonly string[] =>
       ['apt/Release', 'dnf/repodata/repomd.xml'].map((file) => readFileSync(join(release, file), 'utf8'));
     const listed = lists();
-    // Without this file lbd for arm64 is built again, too. test/slow/reproducible.test.ts does that for amd64.
+    // Without this file lbd for arm64 is built again, too. test/artifacts/reproducible.test.ts does that for amd64.
     rmSync(join(ARM, 'lbd.stamp'));
     make();
     assert.equal(readFileSync(inVersion('SHA256SUMS'), 'utf8'), before);

@@ -1,4 +1,4 @@
-/** What actionlint (test/slow/workflows.test.ts) cannot see in .github. */
+/** What actionlint (test/artifacts/workflows.test.ts) cannot see in .github. */
 
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';

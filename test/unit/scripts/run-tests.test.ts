@@ -115,10 +115,10 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     assert.match(stdout, /^1 passed, 0 failed, 0 skipped$/m);
   });
 
-  test('prepares and runs heavy suites after the others with LBD_TESTS=all', async () => {
+  test('prepares and runs heavy suites with LBD_TESTS=all', async () => {
     const { code, stdout } = await runOfTree('all', LEVELS, { LBD_TESTS: 'all' });
     assert.equal(code, 0, stdout);
-    assert.match(stdout, /^test\/unit\/a.test.ts: 1 passed.*\nprepared\ntest\/vm\/b.test.ts: 1 passed/);
+    assert.match(stdout, /^prepared\n(.*\n)?test\/vm\/b.test.ts: 1 passed/);
     assert.match(stdout, /^2 passed, 0 failed, 0 skipped$/m);
   });
 
