@@ -9,7 +9,7 @@ export type Suite = {
   readonly directory: string;
   /** Only `make test-all` runs it. */
   readonly isHeavy?: boolean;
-  /** What each of its processes takes of the machine's room for labs (`schedule.ts`). */
+  /** How many lab slots each of its processes uses. There is one slot per CPU. */
   readonly needs?: 'one lab' | 'all labs';
   /** How many of its processes run at the same time. */
   readonly concurrency: number;
@@ -42,7 +42,7 @@ const OWN_NETWORK = `--import=${join(import.meta.dirname, 'own-network.mjs')}`;
 const CHANGES_PROCESS =
   /process\.(?:chdir|exit|on|memoryUsage|cpuUsage)\(|process\.env\b[^;\n=]* = |setFlagsFromString/;
 
-/** In the order in which they start. The real cluster and labs mostly wait, so they come first and the other suites use the CPU time that is left. */
+/** In start order. The real cluster and labs mostly wait, so they come first and the other suites use the remaining CPU time. */
 export const SUITES: readonly Suite[] = [
   {
     directory: 'test/cluster',

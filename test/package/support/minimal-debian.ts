@@ -48,11 +48,11 @@ function minimalDebian(more: readonly string[] = []): string {
   if (existsSync(archive)) return archive;
   mkdirSync(CACHE, { recursive: true });
   const unfinished = `${archive}.${process.pid}.tar`;
-  execFileSync(
-    'mmdebstrap',
-    ['--quiet', '--variant=minbase', `--include=${['iproute2', ...packages].join(',')}`, SUITE, unfinished],
-    { stdio: ['ignore', 'ignore', 'pipe'] },
-  );
+  const options = ['--quiet', '--variant=minbase', `--include=${['iproute2', ...packages].join(',')}`];
+  // mmdebstrap mounts /dev, /proc and /sys, and other tests check that the machine's mounts do not change.
+  execFileSync('unshare', ['--mount', 'mmdebstrap', ...options, SUITE, unfinished], {
+    stdio: ['ignore', 'ignore', 'pipe'],
+  });
   renameSync(unfinished, archive);
   return archive;
 }
