@@ -216,9 +216,10 @@ export class DeadNodes implements Controller {
     const suspects = swim
       ? findSuspectNodes(swim, host(), nodes() ?? new Map(), this.#nodeStates.dead)
       : new Map();
+    // Read the slices once. A pod that leaves them during this sync would otherwise be neither listed nor known as removed.
+    const listed = suspects.size === 0 ? [] : [...endpointSlices().values()];
     const find = (removed: readonly EndpointSlice[]) => {
-      const slices = [...endpointSlices().values(), ...removed];
-      const view = { addresses: this.#vips, services: services(), slices };
+      const view = { addresses: this.#vips, services: services(), slices: [...listed, ...removed] };
       return runInSlices(findAffectedServices(view, new Set(suspects.keys())));
     };
     const { candidates = [], nodes: withPods = new Set() } = suspects.size === 0 ? {} : await find([]);

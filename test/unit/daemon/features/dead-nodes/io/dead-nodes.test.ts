@@ -50,6 +50,7 @@ function running(context: TestContext) {
     watchError: undefined as string | undefined,
     proxyChangedAtMs: 1,
     proxyQuestions: 0,
+    onProxyQuestion: () => {},
     refusal: undefined as string | undefined,
     rules: [] as readonly Redirect[],
     deleted: [] as string[],
@@ -79,6 +80,7 @@ function running(context: TestContext) {
     reachability: { watch: () => {}, of: () => world.path },
     readProxyChangeTime: async () => {
       world.proxyQuestions += 1;
+      world.onProxyQuestion();
       return world.proxyChangedAtMs;
     },
     driver: {
@@ -144,6 +146,22 @@ for (const [name, lagMs, lastMs] of [
     nodes.schedule();
     await until('no rules', () => world.rules.length === 0);
   });
+
+test('a pod that leaves the endpoints while lbd waits for kube-proxy stays in the rules', async (context) => {
+  const { world, nodes } = running(context);
+  const syncWith = async (live: string, dead: readonly string[]) => {
+    world.pods = { [live]: 'alive', ...Object.fromEntries(dead.map((ip) => [ip, 'dead'])) };
+    nodes.schedule();
+    await until(`rules for ${live}`, () => world.rules[0]?.targets[0]?.ips[0] === live);
+    return world.rules[0]?.deadPods.flat().map(({ ip }) => ip);
+  };
+  await syncWith('10.1.0.7', ['10.1.0.2', '10.1.0.3']);
+  await syncWith('10.1.0.8', ['10.1.0.3']);
+  world.onProxyQuestion = () => {
+    world.pods = { '10.1.0.9': 'alive' };
+  };
+  assert.ok((await syncWith('10.1.0.9', ['10.1.0.3']))?.includes('10.1.0.3' as Ip));
+});
 
 test('a failed conntrack sweep is retried', async (context) => {
   const { world, nodes } = running(context);
