@@ -14,6 +14,8 @@ const HELD = 40;
 /** How much later than lbd kube-proxy learns that the pod is gone. */
 const LATE_SYNC_MS = 3_000;
 
+const PROXY_RULES = { iptables: 'iptables-save -t nat', nftables: 'nft list table ip kube-proxy' } as const;
+
 const CLUSTERS = [
   { proxyMode: 'iptables', podNetwork: 'vxlan' },
   { proxyMode: 'nftables', podNetwork: 'host-routes' },
@@ -25,6 +27,7 @@ for (const { proxyMode, podNetwork } of CLUSTERS)
   }, () => {
     let cluster: RealCluster;
     let vips: readonly [string, ...string[]];
+    let poweredOff: Node;
 
     before(async () => {
       cluster = await RealCluster.boot();
@@ -102,9 +105,9 @@ for (const { proxyMode, podNetwork } of CLUSTERS)
     test('when the owner loses power, the next owner avoids its pod', async () => {
       // Kubernetes never removes the pods of a dead node now, so only lbd can make the remaining tests pass.
       await cluster.first.type('mv /etc/kubernetes/manifests/kube-controller-manager.yaml /root');
-      const owner = await settledOwner(cluster, vips[0]);
-      await owner.losePower();
-      await assertAvoided(owner);
+      poweredOff = await settledOwner(cluster, vips[0]);
+      await poweredOff.losePower();
+      await assertAvoided(poweredOff);
     });
 
     test('loadBalancerSourceRanges still apply, also when they change meanwhile', async () => {
@@ -114,6 +117,11 @@ for (const { proxyMode, podNetwork } of CLUSTERS)
       await until('an answer to the remote client', () => answers(cluster.remote));
       const spec = { loadBalancerSourceRanges: [`${cluster.client.ip}/32`] };
       await cluster.kubectl(`patch service web --type=merge -p '${JSON.stringify({ spec })}'`);
+      // The watch of a kube-proxy that was cut off may lag. Until then, only some connections fail: those to the dead pod.
+      const owner = await cluster.ownerOf(vip, poweredOff);
+      await until(`the range in the rules of kube-proxy on ${owner.name}`, async () =>
+        new RegExp(`\\b${cluster.client.ip}\\b`).test(await owner.type(PROXY_RULES[proxyMode])),
+      );
       await until('no answer to the remote client', async () => !(await answers(cluster.remote)));
       using traffic = await Traffic.start(cluster.client, vip);
       assert.deepEqual(failed((await traffic.stop()).opened), []);
