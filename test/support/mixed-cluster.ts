@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { isBefore030 } from '../../src/lib/version.ts';
 import type { SeenByClients } from './clients/clients.ts';
 import { Cluster } from './cluster.ts';
 import { agreedClaims, eventually, movedFrom, onlyOn } from './cluster-waits.ts';
@@ -192,12 +193,13 @@ export function testMixedCluster(options: MixedClusterOptions): void {
   }
 
   function assertReadsAll(host: LabHost): void {
-    const ignored = cluster.lbd(host).logs.filter(({ event }) => /ignored|refused/.test(event ?? ''));
-    // A host that stops during a handshake looks like one that rejects the key. A real rejection would split the cluster.
-    assert.deepEqual(
-      ignored.filter(({ event }) => event !== 'gossip.key.refused'),
-      [],
-    );
+    const { logs } = cluster.lbd(host);
+    const version = String(logs.find(({ event }) => event === 'daemon.started')?.['version']);
+    // Versions before 0.3.0 log a rejected key when a peer stops during the handshake.
+    const ignored = logs
+      .filter(({ event }) => /ignored|refused/.test(event ?? ''))
+      .filter(({ event }) => event !== 'gossip.key.refused' || !isBefore030(version));
+    assert.deepEqual(ignored, []);
   }
 
   /** The JSON documents and metrics of a host, each as its set of fields. */
