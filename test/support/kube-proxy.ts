@@ -1,3 +1,4 @@
+import type { IpFamily } from '../../src/kube/types.ts';
 import { hasChange } from './kubernetes-changes.ts';
 import { kubernetesProgram, type Minor, NEWEST_MINOR } from './kubernetes-programs.ts';
 import type { LabHost } from './lab/lab-host.ts';
@@ -22,8 +23,6 @@ const KUBECONFIG = '/run/lab/apiserver/admin.kubeconfig';
 const CONFIGURATION = '/etc/kube-proxy.yaml';
 const PODS = '10.244.0.0/16,fd24::/16';
 const LIST_RULES = 'nft list ruleset; iptables-save; ip6tables-save';
-
-type Family = 'IPv4' | 'IPv6';
 
 type Port = { readonly name?: string; readonly protocol: string };
 
@@ -122,7 +121,7 @@ export class KubeProxies {
    * Waits until all hosts have applied the changes so far, by waiting for the rules of a Service that is created after them.
    * kube-proxy's metrics cannot show this: a sync that ends after a change may have begun before it.
    */
-  async #awaitSync(family: Family): Promise<void> {
+  async #awaitSync(family: IpFamily): Promise<void> {
     this.#barriers += 1;
     const name = `barrier-${this.#barriers}`;
     const pod = family === 'IPv4' ? `10.244.255.${this.#barriers % 256}` : `fd24:ff::${this.#barriers}`;
@@ -194,7 +193,7 @@ function sliceOf(
 }
 
 /** Whether kube-proxy has written its first rules for the family. Older versions have one metric for both families. */
-async function wroteRules(host: LabHost, family: Family): Promise<boolean> {
+async function wroteRules(host: LabHost, family: IpFamily): Promise<boolean> {
   const { stdout } = await host.run(['curl', '-s', 'http://127.0.0.1:10249/metrics'], { mayFail: true });
   const metric = `kubeproxy_sync_proxy_rules_last_timestamp_seconds(?:\\{ip_family="${family}"\\})?`;
   return Number(new RegExp(`^${metric} (\\S+)$`, 'm').exec(stdout)?.[1]) > 0;
