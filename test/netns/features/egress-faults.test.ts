@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { drainOwner } from '../../support/clients/follow-owner.ts';
+import { drainOwner, followOwner } from '../../support/clients/follow-owner.ts';
 import { EgressLab, inPod } from '../../support/egress-lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
@@ -237,9 +237,13 @@ describe('egress IPs under faults and special cases', { skip: SKIP }, () => {
 
     // The old address goes to an lbd that has never seen it as the first one.
     const restarted = cluster.others(first).find((host) => host !== allocator) ?? assert.fail();
+    // Without systemd, the rules end with the process. An owner would reset connections until it has programmed them again.
+    await cluster.drain(restarted);
+    await followOwner(cluster, ip, restarted);
     await cluster.lbd(restarted).stop('SIGTERM');
     await cluster.startLbd(restarted);
     await cluster.joined();
+    await cluster.undrain(restarted);
     for (const host of cluster.others(restarted)) await cluster.drain(host);
     await cluster.ownerOf(ip, { but: cluster.others(restarted) });
     echo.write('after the restart\n');
