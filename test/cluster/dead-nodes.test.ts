@@ -117,7 +117,7 @@ for (const { proxyMode, podNetwork } of CLUSTERS)
       await until('an answer to the remote client', () => answers(cluster.remote));
       const spec = { loadBalancerSourceRanges: [`${cluster.client.ip}/32`] };
       await cluster.kubectl(`patch service web --type=merge -p '${JSON.stringify({ spec })}'`);
-      // The watch of a kube-proxy that was cut off may lag. Until then, only some connections fail: those to the dead pod.
+      // The watch of a kube-proxy that was cut off may lag. Until it catches up, only connections to the dead pod fail.
       const owner = await cluster.ownerOf(vip, poweredOff);
       await until(`the range in the rules of kube-proxy on ${owner.name}`, async () =>
         new RegExp(`\\b${cluster.client.ip}\\b`).test(await owner.type(PROXY_RULES[proxyMode])),
