@@ -101,7 +101,11 @@ for (const wire of ['separate', 'shared'] as const)
       await moveTo(h2);
       groups.push(...(await connect()));
       await moveTo(h3);
-      await Promise.all(groups.map((group) => group.roundTrip()));
+      const outcomes = await Promise.all(groups.map((group) => group.roundTrip()));
+      assert.deepEqual(
+        outcomes.map(({ alive }) => alive),
+        groups.map(() => COUNT),
+      );
       assert.match((await lbctl(h3, 'explain', vips[0] ?? '')).stdout, /previous +h2 /);
       for (const host of lab.hosts) await managerOf(host).restartUntilRules('ip lbd');
       // A previous owner has to find the router and the client again, although it has no address in their subnet.

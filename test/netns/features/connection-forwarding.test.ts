@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { drainOwner, followOwner } from '../../support/clients/follow-owner.ts';
 import { LongConnections } from '../../support/clients/long-connections.ts';
-import { Cluster } from '../../support/cluster.ts';
+import { Cluster, macOf } from '../../support/cluster.ts';
 import { moveByDrain, untilOthersPrepared } from '../../support/former-owners.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { listed } from '../../support/nft-listing.ts';
@@ -179,6 +179,28 @@ describe('connections to a layer 2 VIP that moves', { skip: SKIP }, () => {
       assert.deepEqual([passedNow - passed, resetNow - reset], [2, 1]);
     }
   });
+
+  for (const [family, table] of [
+    ['IPv4', 'ip'],
+    ['IPv6', 'ip6'],
+  ] as const)
+    test(`a client that misses the second move needs no rule that the new owner writes after it: ${family}`, async () => {
+      const { ip, owner } = await serve(`late-${table}`, 'Local', [family]);
+      const connections = await connect(ip);
+      const second = await moveByDrain(cluster, ip, owner);
+      const third = await moveByDrain(cluster, ip, second);
+      await cluster.client.ipBatch([`neighbour replace ${ip} lladdr ${macOf(second)} dev eth0`]);
+      await connections.closeAndAssert();
+      const packets = new RegExp(` \\. ${RegExp.escape(ip)} counter packets (\\d+)`);
+      const packetsIn = (host: LabHost, map: string) =>
+        waitFor(async () => packets.exec(await listed(host, `map ${table} lbd ${map}`))?.[1], {
+          describe: `${ip} in ${map} on ${host.name}`,
+        });
+      assert.equal(await packetsIn(third, 'host-before'), '0');
+      assert.ok(Number(await packetsIn(second, 'new-owner')) >= COUNT);
+      await cluster.client.ipBatch([`neighbour delete ${ip} dev eth0`]);
+      for (const host of [owner, second]) await cluster.undrain(host);
+    });
 
   test('they are reset when their host dies', async () => {
     // With the policy Cluster, the new owner may choose the pod on the dead host.

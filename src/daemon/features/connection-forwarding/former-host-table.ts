@@ -5,6 +5,8 @@
  *   packet from a client     to `last-host`, the most recent owner other than this host
  *   packet from a host that
  *   has no entry either      to `host-before`, the host that owned the VIP before this host
+ *   packet from a client
+ *   that missed a move       to `new-owner`, which treats it as a client's packet, because its `host-before` may not be updated yet
  *
  * The chain finds a connection however often its VIP has moved, and the last host resets a connection that no host knows. If hosts
  * disagree on the order of owners, the TTL ends the loop (`passing-rules.ts`).
@@ -71,7 +73,7 @@ import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../..
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /** `no-relay` repeats the elements of `last-host` whose next hop is a static neighbour. */
-export const MAPS = ['last-host', 'host-before', 'no-relay'] as const;
+export const MAPS = ['last-host', 'host-before', 'new-owner', 'no-relay'] as const;
 export type MapName = (typeof MAPS)[number];
 
 /** A map element: packets for the VIP `ip` that arrive on `ifIndex` are forwarded to `host`, the next hop to another host on that NIC. */
@@ -87,6 +89,9 @@ export type CountedElement = MapElement & { readonly packets: number };
 
 /** Size of each map. The election tracks at most this many VIPs. */
 const MAX_ELEMENTS = 65_536;
+
+/** The TTL with which a packet reaches `new-owner`. It counts as a client's there, but is too low to be sent to another `new-owner`. */
+const NEW_OWNER_TTL = MAX_FORWARDED_TTL + 1;
 
 /** NF_INET_LOCAL_OUT, which the copies of `dup` pass. */
 const OUTPUT = { number: 3, priority: 0 };
@@ -133,6 +138,12 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
       'a reset from a former owner with a bridge, if its source is in last-host',
       relayReset(family, lookup('last-host', NFT_REG_1, NFT_REG_3)),
     ),
+    table.rule(FORWARD_CHAIN, 'from a client that missed the last move', [
+      ...ttlIs(family, NFT_CMP_GT, NEW_OWNER_TTL),
+      ...lookupHost(family, 'new-owner'),
+      ...setTtl(family, NEW_OWNER_TTL + 1),
+      ...forwardToHost(),
+    ]),
     table.rule(FORWARD_CHAIN, 'from a client', [
       ...ttlIs(family, NFT_CMP_GT, MAX_FORWARDED_TTL),
       ...lookupHost(family, 'last-host'),

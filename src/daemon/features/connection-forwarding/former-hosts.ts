@@ -79,11 +79,12 @@ export class FormerHosts {
   restore(elements: readonly MapElement[], isHeld: (ip: Ip) => boolean, now: Instant): void {
     const hostsBefore = new Map<Ip, Ip>();
     for (const { map, ip, host } of elements) if (map === 'host-before') hostsBefore.set(ip, host);
+    const withNewOwner = new Set(elements.flatMap(({ map, ip }) => (map === 'new-owner' ? ip : [])));
     for (const { map, ip, host } of elements) {
       if (map !== 'last-host') continue;
       const hosts: readonly (OwnerHost | undefined)[] = isHeld(ip)
         ? [host, 'here']
-        : [hostsBefore.get(ip), 'here', host];
+        : [hostsBefore.get(ip), 'here', withNewOwner.has(ip) ? undefined : 'unknown', host];
       for (const each of hosts) if (each !== undefined) this.#ownerHistory.recordOwner(ip, each, now);
       this.#dirtyVips.add(ip);
     }
@@ -272,13 +273,14 @@ export class FormerHosts {
 
 function elementsOf(ip: Ip, programmed: VipElements | undefined): readonly MapElement[] {
   if (programmed === undefined) return [];
-  const { ifIndex, lastHost, hostBefore } = programmed;
+  const { ifIndex, lastHost, hostBefore, newOwner } = programmed;
   const isStatic =
     lastHost !== undefined && prefixContains(STATIC_NEIGHBOUR_PREFIXES[familyOf(ip)], lastHost);
   return [
     ...(isStatic ? [{ map: 'no-relay', ip, ifIndex, host: lastHost } as const] : []),
     ...(lastHost === undefined ? [] : [{ map: 'last-host', ip, ifIndex, host: lastHost } as const]),
     ...(hostBefore === undefined ? [] : [{ map: 'host-before', ip, ifIndex, host: hostBefore } as const]),
+    ...(newOwner === undefined ? [] : [{ map: 'new-owner', ip, ifIndex, host: newOwner } as const]),
   ];
 }
 

@@ -8,8 +8,8 @@ export const OWNER_EXPIRY_MS = 24 * 60 * 60 * 1_000;
 /** Maximum number of owners remembered per VIP, including the current one. A packet is therefore forwarded at most 8 times. */
 export const MAX_OWNERS = 9;
 
-/** This host (`here`), or the next hop to another host: usually its IP in the VIP's subnet. */
-export type OwnerHost = Ip | 'here';
+/** This host (`here`), the next hop to another host (usually its IP in the VIP's subnet), or owners that a restart of lbd may have lost. */
+export type OwnerHost = Ip | 'here' | 'unknown';
 
 /** A current or previous owner of a VIP. `wasDown`: the host has been unreachable at some time since it lost the VIP. */
 type Owner = { readonly host: OwnerHost; expiresAt: Instant; wasDown: boolean };
@@ -68,13 +68,18 @@ export type NextHops = {
   readonly lastHost: Ip | undefined;
   /** Where to forward a packet that another host has already forwarded: the last reachable host that owned the VIP before this host. */
   readonly hostBefore: Ip | undefined;
+  /**
+   * The owner, if it got the VIP from this host and there is a `hostBefore`. Clients that follow the move late still send their packets
+   * here. If another owner came in between, an outdated element would make packets skip that owner when the VIP returns here.
+   */
+  readonly newOwner: Ip | undefined;
 };
 
 export function nextHopsOf(owners: readonly OwnerHost[], isReachable: (host: Ip) => boolean): NextHops {
-  const isOther = (host: OwnerHost): host is Ip => host !== 'here' && isReachable(host);
+  const isOther = (host: OwnerHost): host is Ip => host !== 'here' && host !== 'unknown' && isReachable(host);
   const ownIndex = owners.indexOf('here');
-  return {
-    lastHost: owners.find(isOther),
-    hostBefore: ownIndex < 0 ? undefined : owners.slice(ownIndex + 1).find(isOther),
-  };
+  const lastHost = owners.find(isOther);
+  const hostBefore = ownIndex < 0 ? undefined : owners.slice(ownIndex + 1).find(isOther);
+  const hasNewOwner = ownIndex === 1 && lastHost === owners[0] && hostBefore !== undefined;
+  return { lastHost, hostBefore, newOwner: hasNewOwner ? lastHost : undefined };
 }

@@ -78,17 +78,25 @@ class Cluster {
     this.#now = instant(this.#now + ms);
   }
 
-  /** The hosts that see a packet of a client, beginning with the owner, until one knows the connection. */
-  wayOf(knows: MemberName | undefined): readonly string[] {
-    const way = [this.#claims[0]?.owner ?? H1];
-    for (
-      let map: MapElement['map'] = 'last-host';
-      way.at(-1) !== knows && way.length < 20;
-      map = 'host-before'
-    ) {
-      const next = this.elements.get(way.at(-1) ?? H1)?.get(map);
+  /** Replaces a host's lbd with one that has only the elements in the kernel. */
+  restart(name: MemberName): void {
+    const restarted = new FormerHosts(name, () => NIC);
+    const elements = [...(this.elements.get(name)?.values() ?? [])];
+    restarted.restore(elements, () => name === this.#claims[0]?.owner, this.#now);
+    this.hosts.set(name, restarted);
+    this.elements.set(name, new Map());
+    this.take(name);
+  }
+
+  /** The hosts that see a packet that a client sends to `first`, until one knows the connection. */
+  wayOf(knows: MemberName | undefined, first = this.#claims[0]?.owner ?? H1): readonly string[] {
+    const way = [first];
+    let maps: readonly MapElement['map'][] = ['new-owner', 'last-host'];
+    while (way.at(-1) !== knows && way.length < 20) {
+      const [next] = maps.flatMap((map) => this.elements.get(way.at(-1) ?? H1)?.get(map) ?? []);
       if (next === undefined) break;
       way.push(HOSTS.find((name) => ipOf(name) === next.host) ?? H1);
+      maps = [next.map === 'new-owner' ? 'last-host' : 'host-before'];
     }
     return way;
   }
@@ -110,6 +118,24 @@ test('the rules exist before the VIP arrives, even while the previous owner does
   assert.deepEqual(cluster.wayOf(H3), [H2, H3]);
   // H3 still asks H2, where it got the address from, and H2 asks H1.
   assert.deepEqual(cluster.wayOf(H1), [H2, H3, H2, H1]);
+});
+
+test('prompt and late clients reach every previous owner before the new owner has updated its rules', () => {
+  const extend = (owners: readonly MemberName[]) =>
+    [H1, H2, H3, H4].flatMap((host) => (host === owners.at(-1) ? [] : [[...owners, host]]));
+  for (const owners of [[H1, H2]].flatMap(extend).flatMap(extend).flatMap(extend))
+    for (const hasRestarted of [false, true]) {
+      const [previous = H1, owner = H1] = owners.slice(-2);
+      const cluster = new Cluster();
+      for (const each of owners.slice(0, -1)) cluster.own(each);
+      if (hasRestarted) cluster.restart(owner);
+      cluster.own(owner, [owner]);
+      for (const first of [owner, previous]) {
+        const way = cluster.wayOf(undefined, first);
+        const missed = owners.slice(0, -1).filter((each) => !way.includes(each));
+        assert.deepEqual(missed, [], JSON.stringify({ owners, hasRestarted, way }));
+      }
+    }
 });
 
 test('while a previous owner is unreachable, its packets go to the owner before it, and it is still probed', () => {
@@ -178,13 +204,8 @@ test('a restarted lbd restores the owner history from the kernel', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2, H3]) cluster.own(owner);
   for (const name of HOSTS) {
-    const elements = [...(cluster.elements.get(name)?.values() ?? [])];
     const before = cluster.elements.get(name);
-    const restarted = new FormerHosts(name, () => NIC);
-    restarted.restore(elements, () => name === H3, cluster.now);
-    cluster.hosts.set(name, restarted);
-    cluster.elements.set(name, new Map());
-    cluster.take(name);
+    cluster.restart(name);
     assert.deepEqual(cluster.elements.get(name), before, name);
     cluster.look(name);
   }
