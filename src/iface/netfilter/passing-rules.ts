@@ -3,7 +3,7 @@
  * host's conntrack. The rules forward them by MAC, before kube-proxy treats them as new connections.
  *
  * A forwarded packet gets a TTL of at most `MAX_FORWARDED_TTL`, and each host decrements it. Forwarding stops below
- * `MIN_FORWARDED_TTL`, which rules out loops.
+ * `MIN_FORWARDED_TTL`, which rules out loops. Only a packet's first hop may use a higher TTL, so that the next host begins the search.
  */
 
 import { ByteReader } from '../../lib/bytes.ts';

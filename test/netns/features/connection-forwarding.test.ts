@@ -186,16 +186,17 @@ describe('connections to a layer 2 VIP that moves', { skip: SKIP }, () => {
   ] as const)
     test(`a client that misses the second move needs no rule that the new owner writes after it: ${family}`, async () => {
       const { ip, owner } = await serve(`late-${table}`, 'Local', [family]);
-      const connections = await connect(ip);
-      const second = await moveByDrain(cluster, ip, owner);
-      const third = await moveByDrain(cluster, ip, second);
-      await cluster.client.ipBatch([`neighbour replace ${ip} lladdr ${macOf(second)} dev eth0`]);
-      await connections.closeAndAssert();
       const packets = new RegExp(` \\. ${RegExp.escape(ip)} counter packets (\\d+)`);
       const packetsIn = (host: LabHost, map: string) =>
         waitFor(async () => packets.exec(await listed(host, `map ${table} lbd ${map}`))?.[1], {
           describe: `${ip} in ${map} on ${host.name}`,
         });
+      const connections = await connect(ip);
+      const second = await moveByDrain(cluster, ip, owner);
+      await packetsIn(second, 'host-before');
+      const third = await moveByDrain(cluster, ip, second);
+      await cluster.client.ipBatch([`neighbour replace ${ip} lladdr ${macOf(second)} dev eth0`]);
+      await connections.closeAndAssert();
       assert.equal(await packetsIn(third, 'host-before'), '0');
       assert.ok(Number(await packetsIn(second, 'new-owner')) >= COUNT);
       await cluster.client.ipBatch([`neighbour delete ${ip} dev eth0`]);

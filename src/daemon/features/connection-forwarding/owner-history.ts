@@ -5,7 +5,7 @@ import { after, type Instant, NEVER } from '../../../lib/time.ts';
 
 /** How long a previous owner is remembered: kube-proxy's default for idle connections (`--conntrack-tcp-timeout-established`). */
 export const OWNER_EXPIRY_MS = 24 * 60 * 60 * 1_000;
-/** Maximum number of owners remembered per VIP, including the current one. A packet is therefore forwarded at most 8 times. */
+/** Maximum number of owners remembered per VIP, including the current one. A packet therefore visits at most 8 previous owners. */
 export const MAX_OWNERS = 9;
 
 /** This host (`here`), the next hop to another host (usually its IP in the VIP's subnet), or owners that a restart of lbd may have lost. */
