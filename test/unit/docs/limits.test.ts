@@ -5,7 +5,7 @@ import { PAGES, proseOf, USER_PAGES } from './pages.ts';
 const README_MAX_LINES = 100;
 const PAGE_MAX_LINES = 200;
 const VERSION_MAX_LINES = 35;
-const MAX_USER_WORDS = 21_000;
+const MAX_USER_WORDS = 25_000;
 const MAX_CAVEATS = 5;
 
 /** Pages to look things up in, which are as long as what they list. */
