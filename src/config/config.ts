@@ -76,8 +76,9 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       type: virtual.type,
       routes: toRouteSettings(virtual),
     },
-    /** Keep `external_routing` outside the `virtual` object. It can be reloaded, whereas any change in `virtual` needs a restart. */
+    /** Keep these two outside the `virtual` object. They can be reloaded, whereas any change in `virtual` needs a restart. */
     ...omitUndefined({ hasExternalRouting: virtual.external_routing || undefined }),
+    ...omitUndefined({ skipsMtuRelay: !virtual.relay_mtu_errors || undefined }),
     ...omitUndefined({
       egress: egress.enabled
         ? {

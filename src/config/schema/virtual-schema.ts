@@ -34,6 +34,11 @@ export function virtualKeys() {
       false,
       'Set this if a routing daemon such as BIRD or FRR, or a static route, brings the traffic for routed VIPs to this host. lbd then does not warn about VIPs that it advertises to no BGP peer. A reload applies it.',
     ),
+    relay_mtu_errors: withDefault(
+      z.boolean(),
+      true,
+      'Relay ICMP "fragmentation needed" and "packet too big" messages for a routed VIP to the other hosts in the subnet that advertise it. With ECMP, such a message often reaches another host than its connection. Requires [gossip]. A reload applies it.',
+    ),
   };
 }
 

@@ -112,6 +112,7 @@ type = "auto"             # default
 # table is not set
 # protocol is not set
 external_routing = false  # default
+relay_mtu_errors = true   # default
 
 [egress]
 enabled = false  # default
