@@ -64,7 +64,7 @@ describe('an upgrade', { skip: NO_RELEASED || minimalDebianObstacle() }, () => {
       packages['broken.deb'] = variant('broken.deb', 'echo "exit 1" >>DEBIAN/preinst');
     });
 
-    const releases = { '402ed018': undefined, ...OLDER_RELEASES, '04aa40e': FIRST_RELEASE };
+    const releases = { ...OLDER_RELEASES, '04aa40e': FIRST_RELEASE };
     for (const [release, commit] of Object.entries(releases))
       test(`from ${release} and onward refreshes an untouched configuration, and keeps any other`, () => {
         const old = releasedPackage('deb', commit, scratch.path);
@@ -159,7 +159,7 @@ print(prompts("/old.deb"), prompts("/new.deb"))'`);
 
     // Earlier releases had no RPM package.
     for (const [release, commit] of Object.entries({
-      '402ed018': undefined,
+      '402ed018': OLDER_RELEASES['402ed018'],
       '4329bb10': OLDER_RELEASES['4329bb10'],
     }))
       test(`from ${release} keeps a changed configuration, and installs the default otherwise`, () => {

@@ -4,7 +4,7 @@ import { Cluster } from '../support/cluster.ts';
 import { agreedClaims, movedFrom, onlyOn } from '../support/cluster-waits.ts';
 import { commandsUnder, labelAsKured, typed } from '../support/kubectl-page.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { NO_RELEASED, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { expectLearnt, NO_ROUTING, RoutingDaemon, routerConfig } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { ROUTED_RANGE, vipFrom } from '../support/selector-lab.ts';
@@ -103,7 +103,10 @@ describe('the exclusion label', { skip: SKIP || NO_ROUTING }, () => {
   test('with the value false loses no VIP and no connection while a released host reads it as an exclusion', {
     skip: NO_RELEASED,
   }, async (context) => {
-    const { cluster, layer2, spread, routedTo, connect } = await start(context, releasedBinary());
+    const { cluster, layer2, spread, routedTo, connect } = await start(
+      context,
+      releasedBinary(OLDER_RELEASES['402ed018']),
+    );
     const [h1, h2, released] = cluster.hosts;
     assert.ok(h1 && h2 && released);
     const connections = await connect();
@@ -131,7 +134,7 @@ const QUIET_MS = 12_000;
 describe('hosts that disagree about the value false', { skip: SKIP || NO_RELEASED }, () => {
   for (const labelled of ['h1', 'h3'])
     test(`give each VIP one lasting owner with preempt, also after a failover, when ${labelled} has it and h3 is released`, async (context) => {
-      const binary = releasedBinary();
+      const binary = releasedBinary(OLDER_RELEASES['402ed018']);
       const cluster = await Cluster.start({ hosts: 3, gossip: 'preempt = true' });
       context.after(() => cluster.close());
       await cluster.createNodes();

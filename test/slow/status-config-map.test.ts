@@ -5,7 +5,7 @@ import { LBD_RULES } from '../support/apiserver/types.ts';
 import { Cluster } from '../support/cluster.ts';
 import { hostIn, published, readPublished, STATUS_PATH } from '../support/cluster-status.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { FIRST_RELEASE, NO_RELEASED, OLDER_RELEASES, RELEASED, releasedBinary } from '../support/released.ts';
+import { FIRST_RELEASE, NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
 import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 
@@ -79,8 +79,8 @@ describe('the status ConfigMap', { skip: SKIP, concurrency: true }, () => {
   test('released hosts appear with what gossip knows, get no report frame, and let the document go stale', {
     skip: NO_RELEASED,
   }, async (context) => {
-    const releases = [RELEASED, OLDER_RELEASES['4329bb10'], OLDER_RELEASES.f07af1c8, FIRST_RELEASE].map(
-      (commit) => releasedBinary(commit),
+    const releases = [...Object.values(OLDER_RELEASES), FIRST_RELEASE].map((commit) =>
+      releasedBinary(commit),
     );
     const cluster = await Cluster.start({ hosts: 2 + releases.length });
     context.after(() => cluster.close());

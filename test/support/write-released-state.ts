@@ -91,6 +91,8 @@ rmSync(target, { recursive: true, force: true });
 mkdirSync(join(target, 'run'), { recursive: true });
 for (const name of readdirSync(host.outside('/run/lbd')).filter((each) => each.endsWith('.json')))
   cpSync(host.outside(`/run/lbd/${name}`), join(target, 'run', name));
+// The routed Service's VIP is then in a former range of its pool.
+await cluster.lbd(host).reload(`${more}${cluster.toml(host)}`.replace('203.0.113.0/28', '203.0.113.8/29'));
 await cluster.deleteNodes(cluster.others(host));
 await cluster.lbd(host).lbctl(['drain'], { mayFail: true });
 await sleep(WRITTEN_MS);

@@ -4,7 +4,7 @@ import { eventually, hasEvent } from '../../support/cluster-waits.ts';
 import type { LabApi } from '../../support/lab/lab-api.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
-import { NO_RELEASED, releasedBinary } from '../../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../../support/released.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { DMZ, dmzPool, VipNetworkLab } from '../../support/vip-network-lab.ts';
 
@@ -42,7 +42,7 @@ if (IS_TEST_ALL) {
     assert.ok(h1 && h2 && h3);
     const startReleased = async (drain = NO_DRAIN) => {
       await cluster.startLbd(h3, {
-        binary: releasedBinary(),
+        binary: releasedBinary(OLDER_RELEASES['402ed018']),
         toml: cluster.toml(h3).replace(POOL, '').replace(NO_DRAIN, drain),
       });
       for (const host of [h1, h2])

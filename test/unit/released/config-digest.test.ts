@@ -71,7 +71,7 @@ function digestOf(parse: typeof parseConfig, digest: typeof sharedDigest): strin
 test('a configuration has the same digest as in the released version', { skip: NO_RELEASED }, async () => {
   const config = await loadReleased<{ readonly parseConfig: typeof parseConfig }>('src/config/parse.ts');
   const gossip = await loadReleased<{ readonly sharedDigest: typeof sharedDigest }>(
-    'src/daemon/act/gossip/shared-config.ts',
+    'src/daemon/controllers/gossip/config-digest.ts',
   );
   assert.equal(digestOf(parseConfig, sharedDigest), digestOf(config.parseConfig, gossip.sharedDigest));
 });

@@ -3,6 +3,8 @@ import { cpSync, globSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-state.ts';
+import type { NamedRange } from '../../../src/config/types.ts';
+import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-history.ts';
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
 import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium-record.ts';
 import { loadOriginalSysctls } from '../../../src/daemon/controllers/network/sysctl-record.ts';
@@ -77,14 +79,30 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     hostAddressRecord({ directory, logger, stateToSave: unused, now: () => NOW, times }).load(),
   'node-labels.json': ({ directory, stored }) => {
     const cluster = parseIdentity(stored);
-    const { labels } = new NodeLabels({ directory, cluster: () => cluster, logger });
-    return { ...identityFields(cluster), nodes: Object.fromEntries(labels ?? assert.fail()) };
+    const saved = new NodeLabels({ directory, cluster: () => cluster, logger });
+    const nodes = Object.fromEntries(saved.labels ?? assert.fail());
+    return { ...identityFields(cluster), nodes, deleted: saved.remembered().map(({ name }) => name) };
   },
   'nodes.json': ({ directory }) => {
     const { nodes, cluster } =
       nodeRecord({ directory, cluster: unused, nodes: unused, logger }).load() ?? assert.fail();
     const entries = nodes.map(({ name, isDeleted }) => [name, isDeleted ? 'deleted' : 'there']);
     return { ...identityFields(cluster), nodes: Object.fromEntries(entries) };
+  },
+  'pool-ranges.json': async ({ directory, stored }) => {
+    // Without pools, the file's current ranges become former ones, and adjacent ones merge.
+    const history = new PoolHistory({
+      config: { pools: [], state: { directory } },
+      logger,
+      onChange: unused,
+      onDue: unused,
+    });
+    await history.close();
+    const readOf = (ranges: unknown) =>
+      (ranges as readonly NamedRange[]).filter(({ pool, first, last }) =>
+        [first, last].every((ip) => history.spanOf(ip)?.pool === pool),
+      );
+    return { current: readOf(stored['current']), former: readOf(stored['former']) };
   },
   'services.json': ({ directory, stored }) => {
     const own = { ...NO_CLUSTER, server: String(stored['server']) };
@@ -129,7 +147,7 @@ function documentOf(directory: string, name: string): Stored {
   return JSON.parse(readFileSync(join(directory, name), 'utf8'));
 }
 
-for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018']) {
+for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018', 'f5d1820a']) {
   describe(`the state of the release ${release}`, () => {
     const fixture = join(FIXTURES, `state-${release}`);
     const names = globSync('**/*.json', { cwd: fixture }).sort();
@@ -148,6 +166,7 @@ for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018']) {
 
     if (release !== '04aa40e')
       test('a drained host stays drained', () => assert.ok(new DrainFile(fixture, logger).isSet));
-    if (release === '402ed018') test('lbd remembers Cilium', () => assert.ok(isCiliumRecorded(fixture)));
+    if (release === '402ed018' || release === 'f5d1820a')
+      test('lbd remembers Cilium', () => assert.ok(isCiliumRecorded(fixture)));
   });
 }

@@ -51,7 +51,7 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
 
   test('every label of the metrics, with its values', async () => {
     const released = await loadReleased<{ readonly collectMetrics: typeof collectMetrics }>(
-      'src/daemon/tell/metrics.ts',
+      'src/daemon/status/metrics.ts',
     );
     // Internal names differ between versions, so each version gets its own fixture.
     const fixture = await loadReleased<{ readonly metricSources: typeof metricSources }>(
