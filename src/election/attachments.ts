@@ -6,13 +6,22 @@
 import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { segmentKey } from './segment-key.ts';
-import type { MemberMeta, NetworkId, NetworkLink, SegmentKey } from './types.ts';
+import type { MemberMeta, NetworkId, NetworkLink, NetworkState, SegmentKey } from './types.ts';
 import { hashText } from './wire/rank.ts';
 
 /** A member's NIC in one subnet or VIP network. `ip` answers probes there while the member is up. */
 export type Attachment = { readonly key: SegmentKey; readonly ip: Ip; readonly mac: Mac };
 
 type Meta = Pick<MemberMeta, 'segments' | 'networks'>;
+
+/** How much a member reaches on a VIP network in each state. With 0, nothing answers it there. */
+export const REACH: Readonly<Record<NetworkState, number>> = {
+  down: 0,
+  unreachable: 0,
+  silent: 0,
+  members: 1,
+  gateway: 2,
+};
 
 const attachmentsByMeta = new WeakMap<Meta, readonly Attachment[]>();
 

@@ -175,7 +175,9 @@ export class Election {
   #livenessSegments(key: SegmentKey): readonly SegmentKey[] {
     const link = this.#meta.networks?.find(({ id }) => networkKey(id) === key);
     if (link === undefined) return [key];
-    return link.keepsVips ? [] : livenessSegmentsOf(link, this.#meta);
+    const { vips } = link.isolated ?? {};
+    const ignoresGossip = vips === 'all' || (vips === 'own' && this.#isolationPolicy.releasesVips);
+    return ignoresGossip ? [] : livenessSegmentsOf(link, this.#meta);
   }
 
   /** All members and claims, as this host sends them in a full state exchange (push/pull). */
@@ -365,18 +367,21 @@ export class Election {
   /** The metadata that this host gossips. If another network works, isolated subnets are left out, so that our VIPs there fail over. */
   #advertisedMeta(): MemberMeta {
     const meta = this.#meta;
-    const isIsolated = ({ subnet }: Segment): boolean => this.#detector.isIsolated(segmentKey(subnet));
-    const isolatedSegments = this.#isolationPolicy.releasesVips ? meta.segments.filter(isIsolated) : [];
+    const isolatedSegments = meta.segments.filter(({ subnet }) =>
+      this.#detector.isIsolated(segmentKey(subnet)),
+    );
     if (isolatedSegments.length === 0) return meta;
     const segments = meta.segments.filter((segment) => !isolatedSegments.includes(segment));
-    if (segments.length === 0 && !this.#hasOtherNetwork) return meta;
+    const { releasesVips } = this.#isolationPolicy;
+    if (releasesVips && segments.length === 0 && !this.#hasOtherNetwork) return meta;
+    // A host that keeps its VIPs leaves its VIP networks too. If it can only send, its peer has no other sign that it is isolated.
     const networks = meta.networks?.map((link): NetworkLink => {
       const isConnected = livenessSegmentsOf(link, { segments }).length > 0;
       return isConnected
         ? link
         : { id: link.id, mac: link.mac, state: isUsableLink(link) ? 'unreachable' : link.state };
     });
-    return { ...meta, segments, isolatedSegments, ...(networks && { networks }) };
+    return { ...meta, ...(releasesVips && { segments, isolatedSegments }), ...(networks && { networks }) };
   }
 
   #onMetaChanged({ meta, networks }: Extract<ElectionEvent, { kind: 'meta-changed' }>, now: Instant): void {
@@ -469,10 +474,9 @@ export class Election {
       case 'vouched':
         return this.#swim.recordProofOfLife(event.name, now);
       case 'isolated':
-        if (this.#isolationPolicy.releasesVips) {
-          this.#ownership.isolated(event.segment, now);
-          this.#swim.setMeta(this.#advertisedMeta(), now);
-        } else this.#ownership.isolatedKeepingVips(event.segment, now);
+        if (this.#isolationPolicy.releasesVips) this.#ownership.isolated(event.segment, now);
+        else this.#ownership.isolatedKeepingVips(event.segment, now);
+        this.#swim.setMeta(this.#advertisedMeta(), now);
         break;
       case 'found':
         this.#ownership.reconnected(event.segment, Number.POSITIVE_INFINITY, now);

@@ -32,9 +32,12 @@ export type NetworkLink = {
   readonly mac: Mac;
   readonly state: NetworkState;
   readonly ip?: Ip;
-  /** Not gossiped. This host is isolated, but no standby took its VIPs there, so it serves them again. */
-  readonly keepsVips?: true;
+  /** Not gossiped. Set while this host is isolated from gossip. */
+  readonly isolated?: IsolatedService;
 };
+
+/** The VIPs that an isolated host serves on a VIP network (`failover/network-isolation.ts`). */
+export type IsolatedService = { readonly vips: 'none' | 'own' | 'all'; readonly except: ReadonlySet<Ip> };
 
 /** The addresses of a VIP network, from this host's configuration. */
 export type NetworkScope = {

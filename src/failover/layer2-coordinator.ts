@@ -12,7 +12,7 @@
  * ones, allow renewals. The resulting updates wait in `#electionInbox`, so neither machine is re-entered.
  */
 
-import { macsOf } from '../election/attachments.ts';
+import { macsOf, networkKey } from '../election/attachments.ts';
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
 import { livenessOf } from '../election/member-segments.ts';
@@ -41,9 +41,10 @@ import { type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { GrantedVips } from './granted-vips.ts';
-import { initialLinks, NetworkCheck, type NetworkReport } from './network-check.ts';
+import { NetworkCheck, type NetworkReport } from './network-check.ts';
 import { renewalScopes, verifiedLinks } from './own-links.ts';
 import { memberMeta, type OwnMeta } from './own-meta.ts';
+import { isVipOf, linksOf } from './own-networks.ts';
 import { SilenceHistory } from './silence-history.ts';
 import type { Effect, Event, JoinOptions, MemberEvent, SenderEvent, StepContext } from './types.ts';
 import { VERIFIER_USER, VipVerifier } from './vip-verifier.ts';
@@ -140,7 +141,10 @@ export class Layer2Coordinator {
     const { vipNetworks = [] } = own;
     const election = new Election({
       ...options,
-      meta: memberMeta({ ...own, networks: initialLinks(vipNetworks) }, lifetimeMs),
+      meta: memberMeta(
+        { ...own, networks: linksOf(vipNetworks.map((network) => ({ network }))) },
+        lifetimeMs,
+      ),
       networks: vipNetworks,
       lifetimeLeftMs: (at) => this.layer2Vips.lifetimes.lifetimeLeftMs(at),
       now,
@@ -409,6 +413,8 @@ export class Layer2Coordinator {
     const effects = election.step(event, electionState.lastStepAt);
     if (effects.length === 0) return;
     const renewals = effects.filter((effect) => effect.kind === 'renewals-changed');
+    if (renewals.length > 0 || effects.some(({ kind }) => kind === 'members-changed'))
+      electionState.networkCheck.evaluateSoon(this.#now);
     if (renewals.length > 0)
       this.#forbidRenewals(electionState, new Set(renewals.flatMap(({ staleSegments }) => staleSegments)));
     if (effects.some(({ kind }) => kind === 'grants-changed')) {
@@ -454,7 +460,10 @@ export class Layer2Coordinator {
   /** What shows that this host's packets reach other hosts in the subnet of `ip`. Undefined if the subnet has no other host. */
   #replyEvidenceAt(ifIndex: IfIndex, ip: Ip): ReplyEvidence | undefined {
     if (this.#electionState === undefined) return undefined;
-    const { election, own } = this.#electionState;
+    const { election, own, networkCheck } = this.#electionState;
+    const network = own.vipNetworks?.find((each) => isVipOf(each, ip));
+    if (network !== undefined && networkCheck.isInDoubt(network.id))
+      return { isExpected: false, ...election.replyEvidence(networkKey(network.id)), until: instant(0) };
     for (const [key, scope] of renewalScopes(own))
       if (isInScope(scope, ifIndex, ip)) return election.replyEvidence(key);
     return undefined;

@@ -1,10 +1,18 @@
-import type { MemberMeta, NetworkLink, NetworkScope, SegmentKey } from '../election/types.ts';
+import type {
+  IsolatedService,
+  MemberMeta,
+  NetworkLink,
+  NetworkScope,
+  NetworkState,
+  SegmentKey,
+} from '../election/types.ts';
 import { metaBytes } from '../election/wire/codec.ts';
 import { networkEntries, networkIdOf } from '../election/wire/codec-networks.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
 import type { HostView } from '../iface/host/nic-selection.ts';
 import type { VipNetwork } from '../iface/host/vip-networks.ts';
-import { familyOf, type Ip } from '../lib/ip.ts';
+import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
+import { familyOf, type Ip, prefixContains, rangeContains } from '../lib/ip.ts';
 import type { OwnSegment } from './own-segments.ts';
 
 /** A VIP network of this host's configuration. `ip` is the host's gossiped address on the same NIC, if it has one. */
@@ -24,6 +32,40 @@ export function ownNetworks(
       ...(ip && { ip }),
     };
   });
+}
+
+export function isVipOf({ ranges }: OwnNetwork, ip: Ip): boolean {
+  return ranges.some((range) => rangeContains(range, ip));
+}
+
+/** Whether a request shows that its sender is on this network, and not on another VLAN: by its own address, or the one it asks for. */
+export function isOnNetwork({ ip, asksFor }: ArpNdpSender, network: OwnNetwork): boolean {
+  if (asksFor === undefined) return false;
+  const subnets = [network.subnet ?? [], network.nic?.subnets ?? []].flat();
+  return isVipOf(network, asksFor) || subnets.some((subnet) => prefixContains(subnet, ip));
+}
+
+/** The state of a network before this host has sent any probe there. */
+export function initialState({ nic }: OwnNetwork): NetworkState {
+  return nic?.up === true ? 'silent' : 'down';
+}
+
+type CheckedNetwork = {
+  readonly network: OwnNetwork;
+  readonly state?: NetworkState;
+  readonly isolated?: IsolatedService | undefined;
+};
+
+/** The links for this host's gossip metadata, sorted by NIC, which makes it smallest. */
+export function linksOf(networks: readonly CheckedNetwork[]): readonly NetworkLink[] {
+  return networks
+    .toSorted((left, right) => (left.network.nic?.ifIndex ?? 0) - (right.network.nic?.ifIndex ?? 0))
+    .flatMap(({ network, state = initialState(network), isolated }) => {
+      const { id, nic, ip } = network;
+      return nic === undefined
+        ? []
+        : { id, mac: nic.mac, state, ...(ip && { ip }), ...(isolated && { isolated }) };
+    });
 }
 
 /** How many of the entries for further addresses in the gossip metadata are still free. */

@@ -2,7 +2,11 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { explainAddress } from '../../src/election/explain.ts';
 import type { MemberName } from '../../src/election/types.ts';
+import type { Ip } from '../../src/lib/ip.ts';
+import type { Mac } from '../../src/lib/mac.ts';
+import { randomFault, scheduleFaults } from './support/fault-plan.ts';
 import type { SimHost } from './support/host.ts';
+import type { Lan } from './support/lan.ts';
 import { GATEWAY_IP, GATEWAY_MAC } from './support/lan-plan.ts';
 import {
   type Cluster,
@@ -10,6 +14,7 @@ import {
   clusterAtRest,
   disagreement,
   forSeeds,
+  isHeldByOne,
   longest,
   mostMoves,
   ownedBy,
@@ -164,6 +169,25 @@ describe('a VIP network', () => {
     });
   });
 
+  test('without gateways, gives no VIP to a host in another VLAN, although a machine there answers it', () => {
+    forSeeds(seeds(100, 6), (seed) => {
+      const cluster = onVipNetwork(seed, { gateway: false, ...UNVERIFIED });
+      const { world, first } = cluster;
+      const owner = ownerOf(world, first);
+      world.lan.setPort(owner.port, { group: 1 });
+      const [ip, senderMac] = ['192.168.50.9' as Ip, '02:00:00:00:50:09' as Mac];
+      const chatter = (): void => {
+        owner.receive({ kind: 'ask', ip: '192.168.50.1' as Ip, senderIp: ip, senderMac, to: undefined });
+        owner.receive({ kind: 'tell', ip, senderIp: ip, senderMac, to: owner.mac });
+        world.queue.in(10, chatter);
+      };
+      chatter();
+      world.run(6_000);
+      assert.equal(stateOf(owner), 'unreachable');
+      assert.deepEqual([...owner.kernel.addresses()], []);
+    });
+  });
+
   test('needs a gateway to tell which of two hosts has lost its link', () => {
     forSeeds(seeds(100, 6, 2), (seed) => {
       const cluster = onVipNetwork(seed, { hosts: 2, ...UNVERIFIED });
@@ -236,6 +260,17 @@ describe('a VIP network', () => {
     assert.ok(percentile(gaps, 1) <= 3_500, spread(gaps));
   });
 
+  test('makes no second owner of an isolated host whose switch keeps it from the other hosts', () => {
+    forSeeds(seeds(100, 6), (seed) => {
+      const before = (world: World) => cutHosts(world, true);
+      const { world, first } = onVipNetwork(seed, { gateway: true, before });
+      const owner = ownerOf(world, first);
+      owner.setCarrier(false, 'management');
+      world.run(20_000);
+      assert.notEqual(ownerOf(world, first), owner);
+    });
+  });
+
   test('serves no VIP on a host that has lost both networks', () => {
     forSeeds(seeds(100, 6), (seed) => {
       const { world, first } = onVipNetwork(seed);
@@ -264,10 +299,6 @@ describe('a VIP network', () => {
 describe('no VIP on a VIP network moves', () => {
   const setAll = (world: World, up: boolean) => {
     for (const { port } of world.hosts) world.lan.setPort(port, { up });
-  };
-  const cutHosts = (world: World, isCut: boolean) => {
-    for (const one of world.hosts)
-      for (const other of world.hosts) world.lan.setCut(one.port, other.port, isCut);
   };
   const faults: Readonly<Record<string, (world: World, isActive: boolean) => void>> = {
     'the gateway is down': (world, isActive) =>
@@ -339,6 +370,155 @@ describe('no VIP on a VIP network moves', () => {
     });
   });
 });
+
+describe('a VIP network of two hosts', () => {
+  const ofTwo = (seed: number, options: Partial<ClusterOptions> = {}) =>
+    onVipNetwork(seed, { hosts: 2, gateway: true, managementGateway: true, ...options });
+
+  for (const [fault, apply] of Object.entries<(host: SimHost) => void>({
+    'loses the cable for gossip': (host) => host.setCarrier(false, 'management'),
+    'has a dead port for gossip': (host) => setManagementPort(host, { up: false }),
+    'cannot receive gossip': (host) => setManagementPort(host, { hears: false }),
+  }))
+    test(`moves the VIPs of an owner that ${fault}`, (t) => {
+      const times: number[] = [];
+      forSeeds(seeds(200, 12), (seed) => {
+        const cluster = ofTwo(seed, { gateway: seed % 2 === 0 });
+        const { world, ips, first } = cluster;
+        const owner = ownerOf(world, first);
+        const peer = world.host(1 - owner.index);
+        apply(owner);
+        times.push(world.runUntil(() => ownedBy(cluster, peer).length === ips.length, 2_000));
+        assert.equal(longest(cluster, ips, 'longestDoubleMs'), 0);
+        world.measure();
+        world.run(40_000);
+        assert.equal(mostMoves(cluster, ips), 0);
+        assert.equal(longest(cluster, ips, 'longestDoubleMs'), 0);
+        assert.deepEqual(
+          owner.process?.reports.filter(({ kind }) => kind === 'conflict'),
+          [],
+        );
+      });
+      t.diagnostic(`moved after ${spread(times)}`);
+      assert.ok(percentile(times, 1) <= 800, spread(times));
+    });
+
+  test('lets no standby whose own port is silent take the VIPs of an isolated owner', () => {
+    forSeeds(seeds(100, 6), (seed) => {
+      const { world, first } = ofTwo(seed);
+      const owner = ownerOf(world, first);
+      const peer = world.host(1 - owner.index);
+      world.lan.setPort(peer.port, { up: false });
+      world.run(2_000);
+      owner.setCarrier(false, 'management');
+      world.run(5_000);
+      assert.equal(peer.kernel.has(first), false);
+      world.lan.setPort(peer.port, { up: true });
+      world.run(15_000);
+      assert.equal(ownerOf(world, first), peer);
+    });
+  });
+
+  test('leaves a Local VIP with the isolated owner until the other host has a pod', () => {
+    forSeeds(seeds(100, 6), (seed) => {
+      const { world, ips, first } = ofTwo(seed);
+      const owner = ownerOf(world, first);
+      const peer = world.host(1 - owner.index);
+      const placePod = (host: SimHost) =>
+        world.want(ips, (ip) => (ip === first ? new Set([host.name]) : undefined));
+      placePod(owner);
+      owner.setApi(false);
+      owner.setCarrier(false, 'management');
+      world.run(10_000);
+      assert.deepEqual([...owner.kernel.addresses()], [first]);
+      placePod(peer);
+      world.run(1_000);
+      assert.equal(ownerOf(world, first), peer);
+    });
+  });
+
+  for (const [fault, apply] of Object.entries<(host: SimHost, isOk: boolean) => void>({
+    'loses its carrier': (host, isOk) => host.setCarrier(isOk, 'management'),
+    'is dead': (host, up) => setManagementPort(host, { up }),
+  })) {
+    test(`keeps all VIPs without a gap while the gossip network ${fault} on both hosts`, () => {
+      forSeeds(seeds(100, 6), (seed) => {
+        const cluster = ofTwo(seed, { gateway: seed % 2 === 0 });
+        const { world } = cluster;
+        for (const host of world.hosts) world.queue.in(30 * world.random(), () => apply(host, false));
+        world.run(45_000);
+        assertUndisturbed(cluster);
+      });
+    });
+
+    test(`fails over when the gossip network ${fault} because the other host is off`, () => {
+      forSeeds(seeds(100, 6), (seed) => {
+        const cluster = ofTwo(seed, { managementGateway: false });
+        const { world, ips, first } = cluster;
+        const owner = ownerOf(world, first);
+        const peer = world.host(1 - owner.index);
+        const kept = ownedBy(cluster, peer);
+        owner.powerOff();
+        apply(peer, false);
+        world.run(10_000);
+        assert.deepEqual(ownedBy(cluster, peer), ips);
+        assert.equal(longest(cluster, kept, 'longestGapMs'), 0);
+      });
+    });
+  }
+});
+
+describe('a VIP network whose switch restarts port by port', () => {
+  for (const kind of ['switch reboots', 'switch hangs'] as const)
+    test(`moves no VIP when the ${kind}`, () => {
+      forSeeds(seeds(300, 20, 6), (seed) => {
+        const cluster = onVipNetwork(seed, { hosts: 2 + (seed % 3), gateway: true });
+        const { world, ips } = cluster;
+        const fault = randomFault(world.random, world.hosts.length, 0);
+        scheduleFaults(world, [{ ...fault, kind, link: 'data', forMs: 8_000 }]);
+        world.run(30_000);
+        assert.equal(mostMoves(cluster, ips), 0);
+        assert.equal(disagreement(cluster), undefined);
+      });
+    });
+
+  test('moves no VIP when only the owner loses its carrier meanwhile', () => {
+    forSeeds(seeds(100, 6), (seed) => {
+      const cluster = onVipNetwork(seed, { gateway: true });
+      const { world, ips, first } = cluster;
+      const owner = ownerOf(world, first);
+      for (const { port } of world.hosts) world.lan.setPort(port, { up: false });
+      owner.setCarrier(false);
+      world.run(8_000);
+      for (const { port } of world.hosts) world.lan.setPort(port, { up: port !== owner.port });
+      world.run(5_000);
+      owner.setCarrier(true);
+      world.run(15_000);
+      assert.equal(mostMoves(cluster, ips), 0);
+    });
+  });
+
+  test('gives up on an owner whose port does not return within 10 s', () => {
+    forSeeds(seeds(100, 6), (seed) => {
+      const cluster = onVipNetwork(seed);
+      const { world, ips, first } = cluster;
+      const owner = ownerOf(world, first);
+      for (const host of world.hosts) host.setCarrier(false);
+      world.run(8_000);
+      for (const host of world.hosts) host.setCarrier(host !== owner);
+      world.runUntil(() => ips.every((ip) => isHeldByOne(world, ip)), 11_000, 10);
+    });
+  });
+});
+
+function cutHosts(world: World, isCut: boolean): void {
+  for (const one of world.hosts)
+    for (const other of world.hosts) world.lan.setCut(one.port, other.port, isCut);
+}
+
+function setManagementPort(host: SimHost, change: Parameters<Lan['setPort']>[1]): void {
+  host.world.lanOf('management').setPort(host.portOn('management'), change);
+}
 
 function assertUndisturbed(cluster: Cluster): void {
   assert.equal(mostMoves(cluster, cluster.ips), 0, 'moved');

@@ -1,6 +1,7 @@
 import { prefixContains } from '../../lib/ip.ts';
 import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
-import { type Attachment, attachmentsOf, linkAttachment, linkOf } from '../attachments.ts';
+import { type Attachment, attachmentsOf, linkAttachment, linkOf, networkKey, REACH } from '../attachments.ts';
+import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberFailure, MemberMeta, MemberName, PreviousOwner, SegmentKey } from '../types.ts';
 import { isSameFailure } from '../wire/failure.ts';
@@ -74,10 +75,10 @@ export class OwnerHealth {
     }
   }
 
-  /** Whether the member is alive and still gossips this subnet. An isolated member may be alive on another network only. */
+  /** Whether the member is alive, and gossips this subnet or reaches this VIP network. It may be alive on another network only. */
   isLiveIn(name: MemberName, key: SegmentKey): boolean {
     const { member, isGone } = this.of(name);
-    return member !== undefined && !isGone && hasSegment(attachmentsOf(member.meta), key);
+    return member !== undefined && !isGone && connectedKeysOf(member.meta).includes(key);
   }
 
   update(name: MemberName, now: Instant): HealthChange {
@@ -96,7 +97,10 @@ export class OwnerHealth {
     const formerSegments = haveSegmentsChanged ? segments : previous.formerSegments;
     const segmentsChangedAt = haveSegmentsChanged ? now : previous.segmentsChangedAt;
     const wasSeen = previous.wasSeen || this.#wasSeen(name);
-    const hasNewSubnet = haveSegmentsChanged && attachmentsOf(member.meta).length > segments.length;
+    const hasNewSubnet =
+      haveSegmentsChanged &&
+      (attachmentsOf(member.meta).length > segments.length ||
+        connectedKeysOf(member.meta).length > connectedKeysOf(previous.member?.meta).length);
     const hasReturned = !isGone && (previous.isGone || previous.member === undefined || hasNewSubnet);
     const returnedAt = hasReturned ? now : previous.returnedAt;
     const health: MemberHealth = {
@@ -137,10 +141,20 @@ export class OwnerHealth {
       return { ...common, notBefore, lifetimeEndsAt: failure.lifetimeEndsAt };
     }
     // No failure was reported: the member left, dropped the subnet or has long been dead. Time the failover from when we learned that.
-    const notBefore = current === undefined ? health.segmentsChangedAt : member.since;
-    const lifetimeEndsAt = lifetimeMs === 0 ? NEVER : after(notBefore, lifetimeMs);
-    return { ...common, notBefore, lifetimeEndsAt };
+    const since = current === undefined ? health.segmentsChangedAt : member.since;
+    const lifetimeEndsAt = lifetimeMs === 0 ? NEVER : after(since, lifetimeMs);
+    // The ports of a switch that reboots lose their carriers one by one. The delay lets this host notice that its own is among them.
+    const hasLostCarrier = vip.network !== undefined && linkOf(member.meta, vip.network.id)?.state === 'down';
+    return { ...common, notBefore: hasLostCarrier ? after(since, minDelayMs) : since, lifetimeEndsAt };
   }
+}
+
+/** The member's subnets, and the VIP networks on which something answers it. */
+function connectedKeysOf({ segments = [], networks = [] }: Partial<MemberMeta> = {}): readonly SegmentKey[] {
+  return [
+    ...segments.map(({ subnet }) => segmentKey(subnet)),
+    ...networks.flatMap(({ id, state }) => (REACH[state] > 0 ? networkKey(id) : [])),
+  ];
 }
 
 function hasSegment(attachments: readonly Attachment[], key: SegmentKey): boolean {

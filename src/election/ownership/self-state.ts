@@ -1,6 +1,7 @@
+import type { Ip } from '../../lib/ip.ts';
 import { isUsableLink, linkOf, livenessSegmentsOf, networkKey } from '../attachments.ts';
 import { segmentKey } from '../segment-key.ts';
-import type { MemberMeta, MemberName, NetworkId, NetworkLink, SegmentKey } from '../types.ts';
+import type { IsolatedService, MemberMeta, MemberName, NetworkId, SegmentKey } from '../types.ts';
 import type { VipPlacement } from './eligibility.ts';
 
 /** This host's gossip metadata, the subnets in which it is isolated, and whether its data from the API server is current. */
@@ -57,40 +58,57 @@ export class SelfState {
 
   /** Whether this host is isolated in all of its subnets that contain the VIP. */
   isIsolatedFrom(vip: VipPlacement): boolean {
+    if (vip.network !== undefined) return (this.#servedWhileIsolated(vip.network.id) ?? 'all') !== 'all';
     return this.segmentsOf(vip).every((key) => this.#isolatedKeepingVips.has(key));
+  }
+
+  connectedSubnets(): readonly SegmentKey[] {
+    return [...this.#segments].filter((key) => !this.#isolated.has(key));
   }
 
   connectedSegments(): readonly SegmentKey[] {
     const ofNetworks = (this.#meta.networks ?? []).flatMap(({ id }) => this.#segmentsOfNetwork(id));
-    return [...this.#segments, ...ofNetworks].filter((key) => !this.#isolated.has(key));
+    return [...this.connectedSubnets(), ...ofNetworks];
   }
 
   /** This host's subnets that contain the VIP, or that stand in for its VIP network. Omits subnets where it has released its VIPs because it is isolated. */
   segmentsOf(vip: VipPlacement): readonly SegmentKey[] {
-    if (vip.network !== undefined) return this.#segmentsOfNetwork(vip.network.id);
+    if (vip.network !== undefined) return this.#segmentsOfNetwork(vip.network.id, vip.ip);
     const keys: SegmentKey[] = [];
     for (const { key } of vip.groups) if (this.#segments.has(key) && !this.#isolated.has(key)) keys.push(key);
     return keys;
   }
 
-  #segmentsOfNetwork(id: NetworkId): readonly SegmentKey[] {
+  #segmentsOfNetwork(id: NetworkId, ip?: Ip): readonly SegmentKey[] {
     const link = linkOf(this.#meta, id);
     if (link === undefined || !isUsableLink(link)) return [];
-    if (this.isIsolatedFor(link)) return link.keepsVips ? [networkKey(id)] : [];
+    const vips = this.#servedWhileIsolated(id);
+    if (vips === 'none' || (vips !== undefined && ip !== undefined && link.isolated?.except.has(ip)))
+      return [];
     const keys = livenessSegmentsOf(link, this.#meta).filter((key) => !this.#isolated.has(key));
     return keys.length > 0 ? keys : [networkKey(id)];
   }
 
-  /** Whether this host has released its VIPs in all subnets that stand in for the VIP network. */
-  isIsolatedFor(link: NetworkLink): boolean {
+  /** What this host does with its VIPs, if it is isolated in all subnets that stand in for the VIP network. */
+  isolationOn(id: NetworkId): 'release' | 'hold' | undefined {
+    const link = linkOf(this.#meta, id);
+    if (link === undefined) return undefined;
     // A host may gossip without any subnet, as over a tunnel. It is isolated only if it has lost one.
-    if (this.#segments.size === 0) return this.#isolated.size > 0;
-    return livenessSegmentsOf(link, this.#meta).every((key) => this.#isolated.has(key));
+    const isIsolatedIn = (isolated: ReadonlySet<SegmentKey>): boolean =>
+      isolated.size > 0 && livenessSegmentsOf(link, this.#meta).every((key) => isolated.has(key));
+    if (isIsolatedIn(this.#isolated)) return 'release';
+    return isIsolatedIn(this.#isolatedKeepingVips) ? 'hold' : undefined;
+  }
+
+  /** Undefined unless this host is isolated. The policy decides until the network check has. */
+  #servedWhileIsolated(id: NetworkId): IsolatedService['vips'] | undefined {
+    const policy = this.isolationOn(id);
+    return policy && (linkOf(this.#meta, id)?.isolated?.vips ?? (policy === 'hold' ? 'own' : 'none'));
   }
 
   /** Whether this host is isolated, and so may serve the VIP only if it owns it already. */
   onlyKeeps({ network }: VipPlacement): boolean {
-    return network !== undefined && linkOf(this.#meta, network.id)?.keepsVips === true;
+    return network !== undefined && this.isolationOn(network.id) === 'release';
   }
 
   /** Whether this host has a working, connected NIC in the VIP's subnet. */

@@ -112,6 +112,11 @@ export class Reachability {
     }
   }
 
+  /** Probes all watched addresses at once. */
+  expedite(now: Instant): void {
+    for (const { check } of this.#watchedByIp.values()) check.expedite(now);
+  }
+
   /** The reachability of `ip`; `unknown` if it is not watched. */
   of(ip: Ip): PathState {
     return this.#watchedByIp.get(ip)?.check.state ?? UNKNOWN;

@@ -14,8 +14,8 @@ export type ArpNdpSender = {
   readonly isReply?: true;
   /** Set for an advertisement without the Solicited flag: an announcement, or the reply to a probe without a source address. */
   readonly isUnsolicited?: true;
-  /** Set if `ip` is the source of a request, which makes it the sender's own address. */
-  readonly isSenderAddress?: true;
+  /** The target of a request. `ip` is then its source, and so the sender's own address. */
+  readonly asksFor?: Ip;
 };
 
 /** Returns the IP that the sender of an ARP or NDP message uses or probes, with the sender's MAC. */
@@ -24,7 +24,7 @@ export function arpNdpSenderOf(message: ArpMessage | NdMessage): ArpNdpSender {
     const { operation, senderIp, senderMac: mac, targetIp, ethernetDestination } = message;
     if (senderIp === '0.0.0.0') return { ip: targetIp, mac, kind: 'wants' };
     if (operation === 'request' && senderIp !== targetIp)
-      return { ip: senderIp, mac, kind: 'has', isSenderAddress: true };
+      return { ip: senderIp, mac, kind: 'has', asksFor: targetIp };
     const isReply = operation === 'reply' && ethernetDestination !== MAC_BROADCAST;
     return isReply ? { ip: senderIp, mac, kind: 'has', isReply } : { ip: senderIp, mac, kind: 'has' };
   }
@@ -35,5 +35,5 @@ export function arpNdpSenderOf(message: ArpMessage | NdMessage): ArpNdpSender {
     return message.solicited ? reply : { ...reply, isUnsolicited: true };
   }
   if (message.sourceIp === '::') return { ip: message.target, mac, kind: 'wants' };
-  return { ip: message.sourceIp, mac, kind: 'has', isSenderAddress: true };
+  return { ip: message.sourceIp, mac, kind: 'has', asksFor: message.target };
 }

@@ -9,8 +9,8 @@ const MAX_MACHINES = 4_096;
 export class MachineNames {
   readonly #ipByMac = new Map<Mac, Ip>();
 
-  record({ mac, ip, isSenderAddress }: ArpNdpSender): void {
-    if (isSenderAddress !== true || this.#ipByMac.has(mac)) return;
+  record({ mac, ip, asksFor }: ArpNdpSender): void {
+    if (asksFor === undefined || this.#ipByMac.has(mac)) return;
     this.#ipByMac.set(mac, ip);
     if (this.#ipByMac.size <= MAX_MACHINES) return;
     const oldest = this.#ipByMac.keys().next();

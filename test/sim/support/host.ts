@@ -48,7 +48,7 @@ export class SimHost {
   readonly #options: SimHostOptions;
   #power: Power = 'on';
   #isStopped = false;
-  #hasCarrier = true;
+  readonly #unplugged = new Set<Link>();
   #isFiltered: (ip: Ip) => boolean = () => false;
   /** What the clock showed when the simulation began, minus the pauses that a virtual machine did not notice. */
   #clockFrom: number;
@@ -126,13 +126,18 @@ export class SimHost {
 
   /** The carrier of the NIC that has the Services' addresses, as its kernel shows it. */
   get hasCarrier(): boolean {
-    return this.#hasCarrier;
+    return this.hasCarrierOn('data');
+  }
+
+  hasCarrierOn(link: Link): boolean {
+    return !this.#unplugged.has(link);
   }
 
   /** Pulls or plugs the cable, which the kernel notices. For a port that fails behind a switch, use `lan.setPort()`. */
-  setCarrier(hasCarrier: boolean): void {
-    this.#hasCarrier = hasCarrier;
-    this.world.lan.setPort(this.port, { up: hasCarrier });
+  setCarrier(hasCarrier: boolean, link: Link = 'data'): void {
+    if (hasCarrier) this.#unplugged.delete(link);
+    else this.#unplugged.add(link);
+    this.world.lanOf(link).setPort(this.portOn(link), { up: hasCarrier });
     if (!hasCarrier) this.world.invariants.carrierLost();
     this.toProcess(() => this.process?.hostChanged());
   }
@@ -372,7 +377,7 @@ export function claimOf({ kind, ip, senderIp, senderMac: mac, to }: Frame): ArpN
   if (kind === 'ask')
     return senderIp === undefined
       ? { ip, mac, kind: 'wants' }
-      : { ip: senderIp, mac, kind: 'has', isSenderAddress: true };
+      : { ip: senderIp, mac, kind: 'has', asksFor: ip };
   return { ip, mac, kind: 'has', ...(to === undefined ? {} : { isReply: true }) };
 }
 

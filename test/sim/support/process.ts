@@ -312,6 +312,12 @@ export class SimProcess {
         return;
       }
       case 'ask-reference':
+        if (effect.segment === SEGMENTS.management)
+          host.world.askManagementGateway(host, () => {
+            if (host.process !== this) return;
+            if (host.world.mainLink === 'management') invariants.heardReference(host);
+            this.#step({ kind: 'reference-heard', segment: effect.segment, isReply: true });
+          });
         if (this.#options.reference === true && effect.segment === SEGMENTS.data)
           host.world.transmit(host, {
             kind: 'ask',
@@ -478,7 +484,7 @@ function metaOf(host: SimHost, options: SimProcessOptions): OwnMeta {
   const add = (link: Link, ifIndex: IfIndex, segment: Omit<Segment, 'subnet'>): unknown =>
     segments.set(SEGMENTS[link], { ifIndex, segment: { subnet: SUBNETS[link], ...segment } });
   if (host.hasCarrier && !host.world.isVipNetwork) add('data', NIC_INDEX, { ip: host.ip, mac: host.mac });
-  if (host.world.segments.includes('management'))
+  if (host.hasCarrierOn('management') && host.world.segments.includes('management'))
     add('management', MANAGEMENT_NIC_INDEX, { ip: host.managementIp, mac: host.managementMac });
   return {
     endpoint: endpointOf(host),
@@ -527,7 +533,7 @@ function viewOf(host: SimHost): HostView {
       ifIndex: MANAGEMENT_NIC_INDEX,
       name: 'eth1',
       mac: host.managementMac,
-      up: true,
+      up: host.hasCarrierOn('management'),
       subnets: [SUBNETS.management],
     });
   return {
@@ -540,6 +546,6 @@ function viewOf(host: SimHost): HostView {
     ...(host.world.isVipNetwork && { vipNetworks: [vipNetworkOn(data, host)] }),
     gateways: new Set([GATEWAY_IP]),
     macs: new Set(nics.map(({ mac }) => mac)),
-    signature: host.hasCarrier ? 'up' : 'down',
+    signature: nics.map(({ up }) => (up ? 'up' : 'down')).join(),
   };
 }

@@ -38,6 +38,8 @@ export type WorldOptions = {
   readonly clients?: number;
   /** Whether there is a management network, and whether it may carry addresses (`segment`) or only gossip (`gossip`). */
   readonly management?: 'segment' | 'gossip';
+  /** Whether the management network has a gateway, which hosts probe before they consider themselves isolated there. */
+  readonly managementGateway?: boolean;
   /** Whether hosts have no address on the data network, which is then a VIP network. Needs `management`. */
   readonly isVipNetwork?: boolean;
   /** The configuration of the VIP network omits its gateway. */
@@ -76,6 +78,7 @@ export class World {
   readonly holdsIsolated: boolean;
   readonly #rule: HostRule | undefined;
   readonly gateway: PortId | undefined;
+  readonly managementGateway: PortId | undefined;
   /** When a host's port last changed, or the host last resumed after a pause. */
   readonly #changedAt = new Map<SimHost, number>();
   readonly #byMac = new Map<Mac, SimHost>();
@@ -123,6 +126,7 @@ export class World {
       () => new Client(this.lan, () => this.queue.now),
     );
     this.gateway = options.gateway === true ? this.lan.addPort() : undefined;
+    this.managementGateway = options.managementGateway === true ? this.management?.addPort() : undefined;
     this.lan.onChange = (port) => this.#reachChanged(port);
   }
 
@@ -271,6 +275,14 @@ export class World {
     const reply = { ip, mac: host.managementMac, kind: 'has', isReply: true } as const;
     const replied = () => from.deliver(() => from.process?.claimHeard(MANAGEMENT_NIC_INDEX, reply));
     lan.send(one, other, () => host.isUp && lan.send(other, one, replied, false), false);
+  }
+
+  /** Calls `onReply` when the management network's gateway has answered a probe of the host. */
+  askManagementGateway(from: SimHost, onReply: () => void): void {
+    const { management: lan, managementGateway: gateway } = this;
+    if (lan === undefined || gateway === undefined) return;
+    const port = from.portOn('management');
+    lan.send(port, gateway, () => lan.send(gateway, port, () => from.deliver(onReply), false), false);
   }
 
   /** The host may have started or stopped answering for `ip`. */

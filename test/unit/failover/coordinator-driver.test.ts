@@ -448,7 +448,7 @@ test('a frame that was queued in its socket does not prove to the election that 
     report: () => {},
     frameReceived: (_, { ip }) => void heard.push(ip),
   });
-  const claim = { mac: '02:00:00:00:00:09' as Mac, kind: 'has', isSenderAddress: true } as const;
+  const claim = { mac: '02:00:00:00:00:09' as Mac, kind: 'has', asksFor: '192.0.2.1' as Ip } as const;
   failover.frameReceived(ETH0, { ...claim, ip: X }, bootTimeMs(), true);
   failover.frameReceived(ETH0, { ...claim, ip: Y }, bootTimeMs(), false);
   assert.deepEqual(heard, [Y]);

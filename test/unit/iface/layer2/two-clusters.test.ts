@@ -69,11 +69,11 @@ test('a machine is identified by its IP after it has sent a request from that IP
   const stations = new MachineNames();
   stations.record({ ip: VIP, mac: MACS[0], kind: 'has' });
   assert.equal(stations.nameOf(MACS[0]), MACS[0]);
-  stations.record({ ip: '192.0.2.3' as Ip, mac: MACS[0], kind: 'has', isSenderAddress: true });
+  stations.record({ ip: '192.0.2.3' as Ip, mac: MACS[0], kind: 'has', asksFor: '192.0.2.1' as Ip });
   assert.equal(stations.nameOf(MACS[0]), `${MACS[0]} (192.0.2.3)`);
   for (let index = 0; index < 4_096; index++) {
     const mac = `02:01:00:00:${(index >> 8).toString(16).padStart(2, '0')}:${(index & 255).toString(16).padStart(2, '0')}`;
-    stations.record({ ip: VIP, mac: mac as Mac, kind: 'has', isSenderAddress: true });
+    stations.record({ ip: VIP, mac: mac as Mac, kind: 'has', asksFor: '192.0.2.1' as Ip });
   }
   assert.equal(stations.nameOf(MACS[0]), MACS[0], 'forgotten for others');
 });

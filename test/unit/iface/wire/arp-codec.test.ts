@@ -87,7 +87,7 @@ test('arpNdpSenderOf() distinguishes a machine that has the address from one tha
     ip: IP_ONE,
     mac: ONE,
     kind: 'has',
-    isSenderAddress: true,
+    asksFor: IP_TWO,
   });
   assert.deepEqual(arpNdpSenderOf(decoded(vectors.arpGratuitousReply)), {
     ip: IP_ONE,

@@ -81,7 +81,7 @@ test('arpNdpSenderOf() distinguishes a machine that has the address from one tha
     ip: IP_ONE,
     mac: ONE,
     kind: 'has',
-    isSenderAddress: true,
+    asksFor: IP_TWO,
   });
   assert.deepEqual(arpNdpSenderOf(decoded(vectors.nsProbe)), { ip: '2001:db8::99', mac: TWO, kind: 'wants' });
 });
