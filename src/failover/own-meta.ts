@@ -2,6 +2,7 @@ import type { AddressCheckState, MemberMeta, Outage, SegmentKey } from '../elect
 import { metaBytes } from '../election/wire/codec.ts';
 import {
   advertisedUnready,
+  BOOT_TEST_FAILED_TAG,
   CILIUM_PROXY_TAG,
   checkStateTags,
   type EgressTags,
@@ -37,11 +38,13 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
   /** The host drains only because lbd is stopping. If the metadata has no room for this flag, other hosts see an ordinary drain. */
   readonly isStopping?: boolean;
   readonly hasCiliumProxy?: boolean;
+  /** The host's boot test has recently reached its time limit. Booting hosts do not hand their VIPs over to it. */
+  readonly hasFailedBootTest?: boolean;
 };
 
 /** Builds this host's gossip metadata. Optional parts are added in order of importance, as far as `MAX_META_BYTES` allows. */
 export function memberMeta(
-  { outage, serving = [], forget = [], isStopping = false, hasCiliumProxy = false, ...own }: OwnMeta,
+  { outage, serving = [], forget = [], isStopping, hasCiliumProxy, hasFailedBootTest, ...own }: OwnMeta,
   lifetimeMs: number,
   unreadyVips: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
@@ -60,7 +63,11 @@ export function memberMeta(
   const advertised = withIfFits(withProxy, withOutage(withProxy.unready, outage));
   const withReports = withIfFits(advertised, withSilenceTags(advertised.unready, silenceTags));
   const withServing = withIfFits(withReports, withTags(withReports.unready, serving));
-  const optionalTags = [...(isStopping ? [STOPPING_TAG] : []), ...forget];
+  const optionalTags = [
+    ...(isStopping ? [STOPPING_TAG] : []),
+    ...(hasFailedBootTest ? [BOOT_TEST_FAILED_TAG] : []),
+    ...forget,
+  ];
   return optionalTags.reduce(
     (fitting, tag) => withIfFits(fitting, withTags(fitting.unready, [tag])),
     withServing,

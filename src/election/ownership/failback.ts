@@ -1,4 +1,4 @@
-/** Delays moves that node labels cause, and damps failback to a preferred host that keeps failing. For layer 2 and routed VIPs. Pure. */
+/** Delays moves that node labels and boots cause, and damps failback to a preferred host that keeps failing. For layer 2 and routed VIPs. Pure. */
 
 import { type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -6,6 +6,8 @@ import { after, type Instant } from '../../lib/time.ts';
 
 /** How long a VIP waits to move after a Node label change or a drain, so that all hosts see the new labels first. */
 export const LABEL_CHANGE_DELAY_MS = 5_000;
+/** How long a booting owner keeps a VIP after another host has passed the boot test. Hosts that pass in this time keep their share. */
+export const BOOT_HAND_OVER_DELAY_MS = 5_000;
 /** The failback delay after the first failure of a preferred host. */
 export const FAILBACK_WAIT_MS = 10_000;
 export const MAX_FAILBACK_WAIT_MS = 3_600_000;
@@ -24,7 +26,7 @@ const ANY_HOST = 'any';
 export class Failback {
   /** For each VIP, a flap damper for each host that lost it recently. */
   readonly #dampers = new Map<Ip, ReadonlyMap<string, FlapDamper>>();
-  /** The VIPs that are waiting to move. `host` is the preferred host; undefined if the VIP waits to be withdrawn from this host. */
+  /** The VIPs that are waiting to move. `host` is the preferred host; undefined if the VIP only waits to leave this host. */
   readonly #pendingMoves = new Map<Ip, { readonly host: string | undefined; readonly since: Instant }>();
 
   /** Records that `host` lost the VIP by a failure. `isSilent` marks a live host that ignored ARP, and so may fail again at once. */
@@ -47,6 +49,11 @@ export class Failback {
   /** When to withdraw a VIP whose selector no longer matches this host. */
   withdrawAt(ip: Ip, now: Instant): Instant {
     return after(this.#waitingSince(ip, undefined, now), LABEL_CHANGE_DELAY_MS);
+  }
+
+  /** When a booting owner hands the VIP over. The VIP is probably dead here, so no damper or change of the standby adds to the wait. */
+  bootHandOverAt(ip: Ip, now: Instant): Instant {
+    return after(this.#waitingSince(ip, undefined, now), BOOT_HAND_OVER_DELAY_MS);
   }
 
   /** The remaining failback delay, for status output; undefined unless the VIP is waiting to return to a preferred host. */

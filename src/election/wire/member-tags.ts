@@ -22,6 +22,7 @@ export function decodeTags(list: MemberMeta['unready']) {
     hashes,
     isUnreadyForAll: list === 'all' || hashes.has(ALL_VIPS_UNREADY_TAG),
     isStopping: hashes.has(STOPPING_TAG),
+    hasFailedBootTest: hashes.has(BOOT_TEST_FAILED_TAG),
     isStarting: hashes.has(STARTING_TAG),
     isRetired: hashes.has(NODE_DELETED_TAG),
     hasPeers: hashes.has(HAS_BGP_PEERS_TAG),
@@ -100,13 +101,16 @@ export function hasTag(meta: Pick<MemberMeta, 'unready'>, hash: number): boolean
   return tagsOf(meta).hashes.has(hash);
 }
 
-/** Gossip tag: the member is drained only because its lbd is stopping. It affects only messages for people. */
+/** Gossip tag: the member is drained only because its lbd is stopping. */
 export const STOPPING_TAG = hashText('stopping');
 
 /** Whether the member hands its VIPs over because its lbd is stopping, and not because an operator drained it. */
 export function isStopping(meta: Pick<MemberMeta, 'drained' | 'unready'> | undefined): boolean {
   return meta?.drained === true && tagsOf(meta).isStopping;
 }
+
+/** Gossip tag: the member no longer counts as booting only because the time limit of its boot test has passed. */
+export const BOOT_TEST_FAILED_TAG = hashText('boot test failed');
 
 /** Gossip tag: Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
 export const CILIUM_PROXY_TAG = hashText('cilium proxy');

@@ -47,7 +47,15 @@ export type GossipOptions = {
   /** The parts of this host's gossip metadata that other subsystems supply. Call `announce()` when they change. */
   readonly tags: () => Pick<
     OwnMeta,
-    'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping' | 'hasCiliumProxy'
+    | 'states'
+    | 'spread'
+    | 'egress'
+    | 'outage'
+    | 'serving'
+    | 'forget'
+    | 'isStopping'
+    | 'hasCiliumProxy'
+    | 'hasFailedBootTest'
   >;
   readonly needsDeadMember?: ElectionOptions['isForwardedTo'];
   readonly lacksRules?: ElectionOptions['lacksNftRules'];

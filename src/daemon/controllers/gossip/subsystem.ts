@@ -105,6 +105,7 @@ function join(
       serving: routed.standby.tags,
       forget: removal.tags,
       isStopping: hostWatches.drain.isForStop,
+      hasFailedBootTest: hostWatches.forwarding.hasFailed,
       hasCiliumProxy: hostWatches.ciliumNodes().has(currentConfig().host.node),
     }),
     removedMembers: () => removal.removed,

@@ -28,7 +28,7 @@ export type ForwardingWatchOptions = {
   readonly findTargets: () => Promise<readonly ProbeTarget[] | undefined>;
   readonly connect: Connect;
   readonly logger: Logger;
-  /** Called when this host becomes able to forward traffic to pods. */
+  /** Called when `isBooting` or `hasFailed` changes. */
   readonly onChange: () => void;
   /** Called when lbd finds that this host has no kube-proxy, or has one again. */
   readonly onProxyChange?: () => void;
@@ -60,6 +60,8 @@ export class ForwardingWatch {
   #currentWait: BootWait | undefined;
   /** When the timeouts of the remaining boot conditions began to run. NEVER while a condition without a timeout remains. */
   #timeoutsFrom = NEVER;
+  /** When the time limit ended the boot test. Cleared once the hosts that were booting then have reached their limits, too. */
+  #failedAt: Instant | undefined;
   #isPolling = false;
   #stopPolling: () => void = () => {};
   #isClosed = false;
@@ -95,6 +97,11 @@ export class ForwardingWatch {
 
   get isBooting(): boolean {
     return !this.#canForward;
+  }
+
+  /** Whether the boot test has recently reached its time limit. This host then forwards no better than one that is still booting. */
+  get hasFailed(): boolean {
+    return this.#failedAt !== undefined;
   }
 
   /** What the host is waiting for, for the status; undefined once it can forward traffic. */
@@ -135,7 +142,16 @@ export class ForwardingWatch {
     this.#isPolling = true;
     await this.#queryProxy();
     if (!this.#canForward) await this.#testForwarding();
+    else this.#expireFailure();
     this.#isPolling = false;
+  }
+
+  #expireFailure(): void {
+    const { now, onChange } = this.#options;
+    if (this.#isClosed || this.#failedAt === undefined || now() < after(this.#failedAt, MAX_BOOT_WAIT_MS))
+      return;
+    this.#failedAt = undefined;
+    onChange();
   }
 
   async #queryProxy(): Promise<void> {
@@ -182,6 +198,7 @@ export class ForwardingWatch {
     const { now, logger, onChange } = this.#options;
     const [wait, uptimeMs] = [this.#currentWait, Math.round(now())];
     this.#canForward = true;
+    if (wait !== undefined) this.#failedAt = now();
     this.#setPollInterval(IDLE_POLL_EVERY_S);
     if (indicatesFault(wait)) logger.warn({ waitedFor: wait.text }, 'host.forwarding-unproven');
     const unproven = this.#reachedTargets.length === 0 ? 'no connection has tested it' : undefined;
