@@ -39,6 +39,7 @@ import { checkIpvs } from './check-ipvs.ts';
 import { checkKeys } from './check-keys.ts';
 import { countRemarks, renderReport, type Section, unseen } from './check-report.ts';
 import { checkUnitAccess } from './check-service.ts';
+import { checkSourceRoutes } from './check-source-routes.ts';
 import { checkSpread } from './check-spread.ts';
 import { describeAccess, describeNodes } from './describe-access.ts';
 import { describeProtectedIps } from './describe-host.ts';
@@ -115,6 +116,7 @@ export async function check(
       await fetchProxyMode(KUBE_PROXY_METRICS),
       hostPortSources(config, options.offline),
     ),
+    await checkSourceRoutes(config, observed, hostPortSources(config, options.offline)),
     await checkSpread(config, observed),
     await checkAddresses(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
     describeProtectedIps(config, protectedIps),

@@ -6,7 +6,7 @@ import type { Link } from '../types.ts';
 /** lbd recognises a helper link by its MAC: locally administered, then five letters in ASCII. */
 export type HelperLink = { readonly name: string; readonly mac: Mac };
 
-/** Its routes make the host use its own IP as the source when it connects to a VIP that it holds. "lbsrc". */
+/** Its routes make the host use its own IP as the source when it connects to its VIP with source ranges. "lbsrc". */
 export const SOURCE_LINK: HelperLink = { name: 'lbd-source', mac: '02:6c:62:73:72:63' as Mac };
 /** Its routes keep VIPs local for IPVS after they have left this host. "lbipv". */
 export const IPVS_LINK: HelperLink = { name: 'lbd-ipvs', mac: '02:6c:62:69:70:76' as Mac };

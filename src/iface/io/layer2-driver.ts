@@ -57,7 +57,7 @@ export type Layer2DriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly wire: Wire;
   readonly managedAddresses: ManagedAddresses;
-  /** Adds VIPs to the kernel, each with a route that sets the source IP of this host's connections to it. The daemon always sets this. */
+  /** Adds VIPs to the kernel, some with a route that sets the source IP of this host's connections to them. The daemon always sets this. */
   readonly writer?: SourceRouteDriver;
   readonly rules: NicRules;
   readonly logger: Logger;

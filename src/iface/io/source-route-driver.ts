@@ -11,6 +11,7 @@ import {
   isPrimary,
   keepaliveRequest,
   SOURCE_ROUTES,
+  type SourceRouteNeed,
   sourceOf,
   sourceRoute,
 } from '../programming/source-routes.ts';
@@ -25,6 +26,8 @@ import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 const MIN_REPAIR_GAP_MS = 100;
 /** The retry delay after the kernel has refused a local route to a VIP, or the helper link for those routes. */
 const RETRY_MS = 10_000;
+/** The minimum time between deletions of the helper link. Each blocks netlink for a while, and a tenant can cause them. */
+const MIN_DELETION_GAP_MS = 10_000;
 
 export type SourceRouteOptions = {
   readonly rtnetlink: Rtnetlink;
@@ -37,15 +40,17 @@ export type SourceRouteOptions = {
 type WriteOptions = { readonly deadline?: Instant };
 
 /**
- * Adds each layer 2 VIP together with a local route. The route makes the host use its own IP as the source when it connects to the
- * VIP (`source-routes.ts`). lbd repairs these routes at startup, when the host's address changes, and after another program removes
- * them.
+ * Adds each layer 2 VIP, together with a local route if it needs one. The route makes the host use its own IP as the source when it
+ * connects to the VIP (`source-routes.ts`). lbd repairs these routes at startup, when the needs or the host's address change, and after
+ * another program removes them. The helper link exists from the first route until no VIP needs one.
  */
 export class SourceRouteDriver {
   readonly #options: SourceRouteOptions;
   readonly #writer: AddressWriter;
   /** The source IP (`src`) of lbd's local route to each VIP. A VIP briefly has two routes while its source IP changes. */
   readonly #sourcesByVip = new Map<Ip, readonly Ip[]>();
+  /** The VIPs that may need a route. Undefined until the first plan, while all needs are unknown. */
+  #needs: ReadonlyMap<Ip, SourceRouteNeed> | undefined;
   /** True if lbd must read its local routes to VIPs from the kernel again, because its cached copy may be wrong. */
   #areRoutesStale = true;
   /** The host's own primary IPv4 addresses, from which lbd picks each route's source IP. Cached until one of them changes. */
@@ -55,6 +60,7 @@ export class SourceRouteDriver {
   #repairTimer: NodeJS.Timeout | undefined;
   #earliestRepairAt = instant(0);
   #createLinkRetryAt = instant(0);
+  #earliestDeletionAt = instant(0);
   #isClosed = false;
 
   constructor(options: SourceRouteOptions) {
@@ -67,14 +73,22 @@ export class SourceRouteDriver {
     this.#repairSoon();
   }
 
+  plan(needs: ReadonlyMap<Ip, SourceRouteNeed>): void {
+    const previous = this.#needs;
+    this.#needs = needs;
+    if (previous?.size !== needs.size || needs.entries().some(([ip, need]) => previous.get(ip) !== need))
+      this.#repairSoon();
+  }
+
   kernelChanged({ addresses, hasLostLocalRoute }: KernelChanges): void {
     const changed = [...addresses.present, ...addresses.gone].filter(({ ip }) => familyOf(ip) === 'v4');
     // The kernel silently drops lbd's local routes to VIPs when their link's only address expires. Reread them if that address changed.
     const mayHaveLostRoutes = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR_IP);
     const hasHostChanged = changed.some((address) => !this.#options.managedAddresses.isOurs(address));
     const isOutOfSync =
-      addresses.present.some(({ ip, peer }) => peer === ANCHOR_IP && !this.#sourcesByVip.has(ip)) ||
-      addresses.gone.some(({ ip }) => this.#sourcesByVip.has(ip));
+      addresses.present.some(
+        ({ ip, peer }) => peer === ANCHOR_IP && this.#wantsRoute(ip) && !this.#sourcesByVip.has(ip),
+      ) || addresses.gone.some(({ ip }) => this.#sourcesByVip.has(ip));
     if (hasHostChanged) this.#primaryAddresses = undefined;
     if (mayHaveLostRoutes) this.#areRoutesStale = true;
     if (mayHaveLostRoutes || hasHostChanged || isOutOfSync) this.#repairSoon();
@@ -83,19 +97,22 @@ export class SourceRouteDriver {
   /** Sends address requests to the kernel, and in the same batch adds or deletes the route that sets each VIP's source IP. */
   write(requests: readonly AddressRequest[], options: WriteOptions): Promise<readonly RequestOutcome[]> {
     return this.#enqueue(async () => {
-      const addsOrRenewsVips = requests.some(({ kind, peer }) => peer === ANCHOR_IP && kind !== 'delete');
-      const link = this.#sourceLinkIndex ?? (addsOrRenewsVips ? await this.#createLink() : undefined);
+      const wantsRoute = ({ kind, peer, ip }: AddressRequest) =>
+        peer === ANCHOR_IP && kind !== 'delete' && this.#wantsRoute(ip);
+      const hasRoutes = requests.some(wantsRoute);
+      const link = this.#sourceLinkIndex ?? (hasRoutes ? await this.#createLink() : undefined);
       if (link === undefined) return this.#writer.write(requests, options);
       const isExempt = this.#isLeftToKubeRouter();
       const batch = requests.flatMap((request): readonly KernelRequest[] => {
         if (request.peer !== ANCHOR_IP) return [request];
-        const source = request.kind === 'delete' ? undefined : this.#sourceOf(request);
+        const source = wantsRoute(request) ? this.#sourceOf(request) : undefined;
         return [...this.#routeChanges(link, request.ip, source, isExempt), request];
       });
-      const keepalive = addsOrRenewsVips ? [keepaliveRequest(link, this.#options.lifetimeMs())] : [];
+      const keepalive = hasRoutes ? [keepaliveRequest(link, this.#options.lifetimeMs())] : [];
+      const hadRoutes = hasRoutes || this.#sourcesByVip.size > 0;
       const outcomes = await this.#send([...keepalive, ...batch], options);
       // Remove leftovers soon: the local routes of VIPs that the kernel rejected, or the helper link's address after the last VIP.
-      if (outcomes.some(({ ok }) => !ok) || this.#sourcesByVip.size === 0) this.#repairSoon();
+      if (outcomes.some(({ ok }) => !ok) || (hadRoutes && this.#sourcesByVip.size === 0)) this.#repairSoon();
       const callerRequests = new Set<KernelRequest>(requests);
       return outcomes.filter((outcome): outcome is RequestOutcome => callerRequests.has(outcome.request));
     });
@@ -125,6 +142,11 @@ export class SourceRouteDriver {
     const running: Promise<void> = result.then(onJobDone, onJobDone);
     this.#lastJob = running;
     return result;
+  }
+
+  #wantsRoute(vip: Ip): boolean {
+    const need = this.#needs === undefined ? 'unknown' : this.#needs.get(vip);
+    return need === 'needed' || (need === 'unknown' && this.#sourcesByVip.has(vip));
   }
 
   get #sourceLinkIndex(): IfIndex | undefined {
@@ -218,7 +240,11 @@ export class SourceRouteDriver {
     const { rtnetlink, managedAddresses, lifetimeMs } = this.#options;
     const { addresses } = rtnetlink.observed();
     const vips = () =>
-      addresses.values().filter((each) => each.peer === ANCHOR_IP && managedAddresses.isOurs(each));
+      addresses
+        .values()
+        .filter(
+          (each) => each.peer === ANCHOR_IP && this.#wantsRoute(each.ip) && managedAddresses.isOurs(each),
+        );
     const link = this.#sourceLinkIndex ?? (vips().some(() => true) ? await this.#createLink() : undefined);
     if (link === undefined) return;
     this.#earliestRepairAt = after(bootTimeMs(), MIN_REPAIR_GAP_MS);
@@ -231,6 +257,16 @@ export class SourceRouteDriver {
     const hasKeepalive = addresses.has(addressKey(keepalive));
     if (sources.size === 0) await this.#send([...changes, ...(hasKeepalive ? [toRemoval(keepalive)] : [])]);
     else if (changes.length > 0 || !hasKeepalive) await this.#send([keepalive, ...changes]);
+    if (this.#needs?.size === 0) await this.#deleteLink(link);
+  }
+
+  async #deleteLink(ifIndex: IfIndex): Promise<void> {
+    const now = bootTimeMs();
+    if (now < this.#earliestDeletionAt) return this.#repairSoon(this.#earliestDeletionAt - now);
+    this.#earliestDeletionAt = after(now, MIN_DELETION_GAP_MS);
+    const [outcome] = await this.#writer.write([{ kind: 'delete-link', ifIndex }]);
+    if (outcome?.ok === false) this.#repairSoon(RETRY_MS);
+    else this.#sourcesByVip.clear();
   }
 
   async #readRoutes(link: IfIndex): Promise<boolean> {

@@ -8,7 +8,7 @@
  *   10.77.0.12/24 scope global                                  the host's own address
  *   10.77.0.200 peer 169.254.255.108/32 scope host secondary    a VIP
  *
- * `source-routes.ts` keeps the anchor from becoming the source of the host's own connections. Cilium does not skip the anchor, so the
+ * `source-routes.ts` replaces the anchor as the source where source ranges would reject it. Cilium does not skip the anchor, so the
  * NICs of its hosts have none. ADR 11 discusses the alternatives.
  *
  * With `arp_ignore=1`, the kernel answers ARP only for an address that also lies in the prefix of one of the NIC's addresses, and a

@@ -1,7 +1,7 @@
 /**
- * Makes the host use its own address as the source for connections to its own VIPs. By default, a secondary address's local route has
- * the primary address as its source (fib_add_ifaddr in net/ipv4/fib_frontend.c), which is link-local (`anchor.ts`). So lbd prepends a
- * route:
+ * Lets the host reach its own VIP through `loadBalancerSourceRanges`. A secondary address's local route has the primary address as its
+ * source (fib_add_ifaddr in net/ipv4/fib_frontend.c), which is link-local (`anchor.ts`). If the ranges reject that, lbd prepends a route
+ * with the host's own address:
  *
  *   local 10.77.0.200 dev lbd-source proto 108    scope host src 10.77.0.12
  *   local 10.77.0.200 dev eth0       proto kernel scope host src 169.254.255.108
@@ -9,9 +9,12 @@
  * A route that outlived its VIP would keep the host from reaching the next owner (safety rule 2), and IPv4 routes cannot expire. But
  * the kernel deletes a link's routes with its last address (fib_inetaddr_event). So these routes use a dedicated link, which stays
  * down, and whose only address expires with the VIPs.
+ *
+ * The route makes the VIP local on that link instead of the NIC, which breaks strong-host firewall rules and servers that check the
+ * incoming interface. So no other VIP gets one.
  */
 
-import { FAMILY_BITS, familyOf, type Ip, prefixContains, prefixOf } from '../../lib/ip.ts';
+import { FAMILY_BITS, familyOf, type Ip, type Prefix, prefixContains, prefixOf } from '../../lib/ip.ts';
 import { IFA_F_SECONDARY, RT_SCOPE_UNIVERSE, RT_TABLE_LOCAL } from '../netlink/netlink-constants.ts';
 import {
   type AddressRequest,
@@ -20,9 +23,18 @@ import {
   LBD_PROTOCOL,
   type RouteRequest,
 } from '../types.ts';
-import { anchorRequest } from './anchor.ts';
+import { ANCHOR_IP, anchorRequest } from './anchor.ts';
 
 export const SOURCE_ROUTES = { table: RT_TABLE_LOCAL, protocol: LBD_PROTOCOL };
+
+/** `unknown`: lbd does not know the VIP's Services yet. It keeps a route that the previous process left, and adds none. */
+export type SourceRouteNeed = 'needed' | 'unknown';
+
+/** Whether a Service's source ranges admit this host, but not the anchor. An empty list stands for ranges that lbd could not read. */
+export function needsSourceRoute(sourceRanges: readonly Prefix[], ownIps: readonly Ip[]): boolean {
+  const admits = (ip: Ip) => familyOf(ip) === 'v4' && sourceRanges.some((range) => prefixContains(range, ip));
+  return sourceRanges.length === 0 || (!admits(ANCHOR_IP) && ownIps.some(admits));
+}
 
 /** The lifetime of the helper link's address, as a fraction of the VIPs' lifetime. Every VIP has at least this much time left. */
 const MIN_REMAINING_FRACTION = 0.75;

@@ -12,6 +12,22 @@ server = socket.create_server((sys.argv[1], 0))
 client = socket.create_connection(server.getsockname(), 1)
 print(server.accept()[1][0])`;
 
+/** Opens a connection to a server on the VIP, and uses it after SIGUSR1. */
+const HOLD = `
+import signal, socket, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+server = socket.create_server((sys.argv[1], 0))
+client = socket.create_connection(server.getsockname())
+accepted = server.accept()[0]
+print('open', flush=True)
+signal.sigwait([signal.SIGUSR1])
+client.send(b'alive')
+accepted.send(accepted.recv(5))
+print(client.recv(5).decode())`;
+
+const RESTRICTED = { spec: { loadBalancerSourceRanges: ['10.77.0.0/24'] } };
+const STRONG_HOST_RULE = 'iifname "eth0" fib daddr . iif type != { local, broadcast, multicast } drop';
+
 describe("the host's connections to its own VIP", { skip: SKIP }, () => {
   let scenario: Scenario;
 
@@ -27,10 +43,32 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
   const routes = () => output('ip', 'route', 'show', 'table', 'local', 'proto', '108');
   const link = () => output('ip', 'link', 'show', 'lbd-source');
 
+  test('get a route only while source ranges need it, and lbctl check then reports a strong-host rule', async (context) => {
+    const { host, api } = scenario;
+    const table = `table ip host { chain prerouting { type filter hook prerouting priority raw; ${STRONG_HOST_RULE}; }; }\n`;
+    await host.run(['nft', '-f', '-'], { stdin: table });
+    context.after(() => host.run(['nft', 'delete', 'table', 'ip', 'host']));
+    const { lbd } = await scenario.startWithService();
+    await scenario.ping(VIP);
+    assert.deepEqual([await link(), await routes()], ['', '']);
+
+    await api.patchService('web', RESTRICTED);
+    await waitForEqual(source, host.ip, "the host's address as the source");
+    const { stdout } = await lbd.lbctl(['check'], { mayFail: true });
+    assert.match(
+      stdout,
+      /WARNING: The firewall rule ".*fib daddr \. iif.*" can block all clients of default\/web/,
+    );
+
+    await api.patchService('web', { spec: { loadBalancerSourceRanges: null } });
+    await waitForEqual(link, '', 'no link');
+    await scenario.ping(VIP);
+  });
+
   test("come from the host's address, also after it changes, and nothing stays behind", async () => {
     const { host } = scenario;
-    await scenario.startWithService({ toml: '[local]\nlifetime = 0' });
-    assert.equal(await source(), host.ip);
+    await scenario.startWithService({ toml: '[local]\nlifetime = 0' }, RESTRICTED);
+    await waitForEqual(source, host.ip, "the host's address as the source");
     await scenario.ping(VIP);
 
     await scenario.sysctl('net/ipv4/conf/eth0/promote_secondaries', 1);
@@ -47,7 +85,8 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
   });
 
   test('lbd restores what other programs remove, and leaves the VIP alone meanwhile', async () => {
-    const { lbd } = await scenario.startWithService();
+    const { lbd } = await scenario.startWithService({}, RESTRICTED);
+    await waitForEqual(source, scenario.host.ip, "the host's address as the source");
     for (const command of [
       `route del local ${VIP} dev lbd-source table local`,
       'addr flush dev lbd-source',
@@ -61,7 +100,8 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
 
   test('startup adds the source route to a VIP from a release that had none, and removes outdated routes', async () => {
     const { host } = scenario;
-    const { lbd } = await scenario.startWithService();
+    const { lbd } = await scenario.startWithService({}, RESTRICTED);
+    await waitForEqual(source, host.ip, "the host's address as the source");
     await lbd.stop('SIGKILL');
     await host.ipBatch(['link del lbd-source']);
     assert.equal(await source(), ANCHOR_IP);
@@ -79,9 +119,24 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
     assert.equal(await link(), '');
   });
 
+  test('startup removes a route that no Service needs, as 0.3.0 added them, and keeps open connections', async () => {
+    const { host, api } = scenario;
+    const { lbd } = await scenario.startWithService({}, RESTRICTED);
+    await waitForEqual(source, host.ip, "the host's address as the source");
+    const connection = await host.spawn(['python3', '-c', HOLD, VIP]);
+    await connection.waitForLine(/open/);
+    await lbd.stop('SIGKILL');
+    await api.patchService('web', { spec: { loadBalancerSourceRanges: null } });
+    await scenario.startLbd();
+    await waitForEqual(link, '', 'no link');
+    assert.equal(await routes(), '');
+    connection.kill('SIGUSR1');
+    await connection.waitForLine(/alive/);
+  });
+
   test('the route expires with the VIP of a dead lbd', async () => {
-    const { lbd } = await scenario.startWithService({ toml: '[local]\nlifetime = "4s"' });
-    assert.notEqual(await routes(), '');
+    const { lbd } = await scenario.startWithService({ toml: '[local]\nlifetime = "4s"' }, RESTRICTED);
+    await waitFor(async () => (await routes()) !== '', { describe: 'the route' });
     await lbd.stop('SIGKILL');
     await onNic(scenario.host, VIP, false);
     await waitForEqual(routes, '', 'no route');
@@ -90,7 +145,8 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
 
   test("the VIP answers although another program has the name of lbd's link", async () => {
     await scenario.host.ipBatch(['link add lbd-source type bridge']);
-    const { lbd } = await scenario.startWithService();
+    const { lbd } = await scenario.startWithService({}, RESTRICTED);
+    await lbd.waitForLog('address.source-route-failed');
     await held(lbd, VIP);
     await scenario.ping(VIP);
     assert.match((await lbd.lbctl(['events'])).stdout, /may come from the anchor address: create lbd-source/);

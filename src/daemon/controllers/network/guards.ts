@@ -64,6 +64,7 @@ export function buildGuards(
     new NeighbourTables({ logger, now }),
     nicListener,
     network.ipvsRoutes,
+    network.sourceRoutes,
   ];
   return { nics, sysctls, controllers, start: applyToNics };
 }

@@ -14,6 +14,7 @@ import { CiliumRecord } from './cilium-record.ts';
 import { ipvsRouteController } from './ipvs-routes.ts';
 import { nicRules } from './nic-rules.ts';
 import { buildProbeRequests, type ProbeRequests } from './probe-requests.ts';
+import { SourceRouteController } from './source-routes.ts';
 
 export type NetworkSubsystem = ReturnType<typeof buildNetwork>;
 
@@ -34,11 +35,12 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     },
   });
   const lifetimeMs = () => coordinator.layer2Driver.lifetimeMs();
+  const writer = new SourceRouteDriver({ rtnetlink, managedAddresses, logger, lifetimeMs });
   const coordinator: CoordinatorDriver = new CoordinatorDriver({
     rtnetlink,
     wire,
     managedAddresses,
-    writer: new SourceRouteDriver({ rtnetlink, managedAddresses, logger, lifetimeMs }),
+    writer,
     settings: config.local,
     rules: nicRules(config),
     logger,
@@ -71,6 +73,11 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     ipvsRoutes: ipvsRouteController({ rtnetlink, managedAddresses, logger, now: context.now }, () =>
       cluster.client.services(),
     ),
+    sourceRoutes: new SourceRouteController({
+      driver: writer,
+      services: () => cluster.client.services(),
+      host: () => layer2.host(),
+    }),
     reachability: coordinator.reachability,
     clusterNetworks: cluster.networks,
     host: () => layer2.host(),

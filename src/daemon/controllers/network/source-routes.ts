@@ -1,0 +1,59 @@
+import type { HostView } from '../../../iface/host/nic-selection.ts';
+import type { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
+import { needsSourceRoute, type SourceRouteNeed } from '../../../iface/programming/source-routes.ts';
+import type { Service, ServiceKey } from '../../../kube/types.ts';
+import { familyOf, type Ip, type Prefix } from '../../../lib/ip.ts';
+import { eachInSteps, type Steps } from '../../../lib/steps.ts';
+import type { PlannedVip, VipPlan } from '../../plan/vip-plan.ts';
+import type { Controller } from '../controller.ts';
+
+type Plan = Pick<VipPlan, 'areServicesListed'> & {
+  readonly addresses: readonly Pick<PlannedVip, 'ip' | 'kind' | 'services'>[];
+};
+
+export type SourceRouteControllerOptions = {
+  readonly driver: Pick<SourceRouteDriver, 'plan'>;
+  readonly services: () => ReadonlyMap<ServiceKey, Pick<Service, 'sourceRanges'>>;
+  readonly host: () => Pick<HostView, 'ownAddresses'>;
+};
+
+/** Finds the VIPs that need a source route. It includes those of other hosts, so that a VIP that moves here has its route at once. */
+export class SourceRouteController implements Controller {
+  readonly #options: SourceRouteControllerOptions;
+  #needs = new Map<Ip, SourceRouteNeed>();
+  #ownAddresses: HostView['ownAddresses'] = new Map();
+  /** The result of `needsSourceRoute()` for each Service's ranges, until the host's addresses change. */
+  #results = new WeakMap<readonly Prefix[], boolean>();
+
+  constructor(options: SourceRouteControllerOptions) {
+    this.#options = options;
+  }
+
+  *prepare({ addresses, areServicesListed }: Plan): Steps<void> {
+    const { ownAddresses } = this.#options.host();
+    if (ownAddresses !== this.#ownAddresses) this.#results = new WeakMap();
+    this.#ownAddresses = ownAddresses;
+    const needs = new Map<Ip, SourceRouteNeed>();
+    const restricted: (readonly [Ip, readonly Prefix[]])[] = [];
+    yield* eachInSteps(addresses, ({ ip, kind, services }) => {
+      if (kind !== 'local' || familyOf(ip) !== 'v4') return;
+      if (services.length === 0 && !areServicesListed) needs.set(ip, 'unknown');
+      for (const key of services) {
+        const ranges = this.#options.services().get(key as ServiceKey)?.sourceRanges;
+        if (ranges !== undefined) restricted.push([ip, ranges]);
+      }
+    });
+    for (const [ip, ranges] of restricted) {
+      if (!this.#results.has(ranges)) {
+        this.#results.set(ranges, needsSourceRoute(ranges, [...ownAddresses.keys()]));
+        yield;
+      }
+      if (this.#results.get(ranges) === true) needs.set(ip, 'needed');
+    }
+    this.#needs = needs;
+  }
+
+  apply(): void {
+    this.#options.driver.plan(this.#needs);
+  }
+}

@@ -1,0 +1,84 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SourceRouteController } from '../../../../../src/daemon/controllers/network/source-routes.ts';
+import type { ServiceKey } from '../../../../../src/kube/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
+import { prefix } from '../../../iface/routed-kernel.ts';
+
+const VIP = '10.0.0.200' as Ip;
+const RANGES = {
+  open: undefined,
+  nodes: ['192.0.2.0/24', '10.0.0.0/24'],
+  office: ['192.0.2.0/24'],
+  everyone: ['0.0.0.0/0'],
+  ipv6: ['fd00::/64'],
+  unreadable: [],
+};
+const SERVICES = new Map(
+  Object.entries(RANGES).map(([key, ranges]) => [
+    key as ServiceKey,
+    ranges === undefined ? {} : { sourceRanges: ranges.map(prefix) },
+  ]),
+);
+
+function start() {
+  const ownAddresses = (...ips: string[]) => new Map(ips.map((ip) => [ip as Ip, 'eth0']));
+  const host = { ownAddresses: ownAddresses('10.0.0.1', 'fd00::1') };
+  let need: string | undefined;
+  const controller = new SourceRouteController({
+    driver: {
+      plan: (needs) => {
+        [need] = needs.values();
+      },
+    },
+    services: () => SERVICES,
+    host: () => host,
+  });
+  return {
+    renumber: (ip: string) => {
+      host.ownAddresses = ownAddresses(ip);
+    },
+    needOf(services: readonly string[], { ip = VIP, isRouted = false, areServicesListed = true } = {}) {
+      const addresses = [{ ip, services, kind: isRouted ? 'virtual' : 'local' } as const];
+      runAllSteps(controller.prepare({ addresses, areServicesListed }));
+      controller.apply();
+      return need;
+    },
+  };
+}
+
+test('a VIP needs a source route only if ranges may admit this host but not the anchor', () => {
+  const { needOf } = start();
+  assert.deepEqual(
+    Object.keys(RANGES).filter((key) => needOf([key]) === 'needed'),
+    ['nodes', 'unreadable'],
+  );
+});
+
+test('a shared VIP needs a source route while one of its Services does', () => {
+  const { needOf } = start();
+  assert.equal(needOf(['open', 'nodes', 'office']), 'needed');
+  assert.equal(needOf(['open', 'office']), undefined);
+});
+
+test('IPv6 and routed VIPs need no source route', () => {
+  const { needOf } = start();
+  assert.equal(needOf(['nodes'], { ip: 'fd00::200' as Ip }), undefined);
+  assert.equal(needOf(['nodes'], { isRouted: true }), undefined);
+});
+
+test("the need for a source route follows the host's address", () => {
+  const { needOf, renumber } = start();
+  assert.equal(needOf(['office']), undefined);
+  renumber('192.0.2.1');
+  assert.equal(needOf(['office']), 'needed');
+});
+
+test('without the API server, cached Services decide, and the need of an adopted VIP is unknown', () => {
+  const { needOf } = start();
+  const needs = [['nodes'], ['open'], ['an [[address]]'], []].map((services) =>
+    needOf(services, { areServicesListed: false }),
+  );
+  assert.deepEqual(needs, ['needed', undefined, undefined, 'unknown']);
+});
