@@ -72,7 +72,9 @@ export class MoveReasons {
     const checkFailure = vip && eligibility.checkFailure(name, vip);
     // A drain explains the move although the host may seem eligible as a last resort. We may not know the better host yet.
     const drainReason = this.isDrained(name) ? this.#drainReasonOf(name) : undefined;
-    if (ineligibility === undefined) return checkFailure ?? this.goneReasonOf(name) ?? drainReason;
+    const bootReason = vip && eligibility.provenStandby(name, vip) !== undefined ? 'booting' : undefined;
+    if (ineligibility === undefined)
+      return checkFailure ?? this.goneReasonOf(name) ?? drainReason ?? bootReason;
     return this.goneReasonOf(name) ?? this.reasonFor(ineligibility, name, vip);
   }
 
@@ -83,8 +85,6 @@ export class MoveReasons {
         return 'died';
       case 'drained':
         return this.#drainReasonOf(name);
-      case 'booting':
-        return 'rebalance';
       case 'yields':
         return 'yielding';
       case 'check-fails':

@@ -22,6 +22,7 @@ export const MOVE_REASONS = {
   yielding: 'had a Node that was deleted, unhealthy or excluded from load balancing',
   'check-fails': 'failed the health check',
   'check-late': 'did not pass the health check in time',
+  booting: 'had booted and could not forward traffic yet',
   'not-preferred': 'was less preferred',
   rebalance: 'ranked lower in a rebalance',
   // The next four reasons are reported only by the VIP's previous owner, because other hosts cannot know them.

@@ -47,6 +47,8 @@ export type SimProcessOptions = {
   readonly weight?: (index: number) => number;
   /** Whether the host cannot forward traffic yet since its boot. Call `hostChanged()` when that changes. */
   readonly isBooting?: (index: number) => boolean;
+  /** Whether the host's boot test has ended at its time limit. */
+  readonly hasFailedBootTest?: (index: number) => boolean;
   /** Whether the host reads messages as the released version does. */
   readonly isReleased?: (index: number) => boolean;
   /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
@@ -498,6 +500,7 @@ function metaOf(host: SimHost, options: SimProcessOptions): OwnMeta {
     ...(options.isBooting?.(host.index) === true && options.isReleased?.(host.index) !== true
       ? { isBooting: true }
       : {}),
+    hasFailedBootTest: options.hasFailedBootTest?.(host.index) === true,
     configDigest: '00000000',
     spread: spreadTags(options.spread),
     egress: egressTags(options.egress?.(host)),
