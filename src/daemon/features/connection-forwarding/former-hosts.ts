@@ -55,6 +55,7 @@ export class FormerHosts {
   /** Hosts that do not answer probes. Packets are not forwarded to them, so their connections are reset. */
   #unreachableHosts: ReadonlySet<Ip> = new Set();
   #members: ElectionState['members'] = new Map();
+  #memberByIp: ReadonlyMap<Ip, MemberName> = new Map();
   readonly #claimByVip = new Map<Ip, Claim>();
   #lastClaimList: readonly Claim[] = [];
   /** For each VIP, the owners that the election has reported and that are not yet recorded in `#ownerHistory`, oldest first. */
@@ -113,7 +114,7 @@ export class FormerHosts {
   }
 
   update({ members, claims }: ElectionState): void {
-    this.#members = members;
+    this.#recordMembers(members);
     // The election returns the same array until a VIP's ownership changes, so comparing references is enough.
     if (claims !== this.#lastClaimList) this.#recordClaims(claims);
     for (const ip of this.#unresolvedVips) {
@@ -181,8 +182,7 @@ export class FormerHosts {
     const programmed = this.#programmedByVip.get(ip);
     const host = programmed?.isOwnVip === true ? programmed.lastHost : undefined;
     if (host === undefined || this.#ownerHistory.wasDown(ip, host)) return undefined;
-    const hasHostIp = (member: Member) => segmentsOf(member).some((segment) => segment.ip === host);
-    return this.#members.values().find(hasHostIp)?.name ?? this.#hops.nameOf(host) ?? host;
+    return this.#memberAt(host) ?? host;
   }
 
   /** Assumes that this host may have owned every existing VIP. Call it after a restart of lbd that left no rules to read the history from. */
@@ -197,6 +197,23 @@ export class FormerHosts {
       return position > 0 || (position < 0 && this.#possiblyOwnedVips?.has(ip) === true);
     };
     return new Set(Iterator.from(this.#ownerHistory.vips()).filter(hasLeft));
+  }
+
+  /** Marks the VIPs of members that have a new IP. The caller does that for next hops on VIP networks, with `invalidateAll()`. */
+  #recordMembers(members: ElectionState['members']): void {
+    const memberByIp = new Map<Ip, MemberName>();
+    // A renamed host is listed twice with the same IPs. Its live entry counts.
+    for (const member of members.values())
+      for (const { ip } of segmentsOf(member))
+        if (member.state === 'alive' || !memberByIp.has(ip)) memberByIp.set(ip, member.name);
+    const added = memberByIp.entries().filter(([ip, name]) => this.#memberByIp.get(ip) !== name);
+    this.#invalidateVipsOf(new Set(added.toArray().flat()));
+    this.#members = members;
+    this.#memberByIp = memberByIp;
+  }
+
+  #memberAt(hop: Ip): MemberName | undefined {
+    return this.#memberByIp.get(hop) ?? this.#hops.nameOf(hop);
   }
 
   #recordClaims(claims: readonly Claim[]): void {
@@ -228,14 +245,14 @@ export class FormerHosts {
     this.#dirtyVips.add(ip);
   }
 
-  #invalidateVipsOf(hosts: ReadonlySet<Ip>): void {
+  #invalidateVipsOf(hosts: ReadonlySet<Ip | MemberName>): void {
     if (hosts.size > 0) for (const ip of this.#ownerHistory.vipsOwnedBy(hosts)) this.#dirtyVips.add(ip);
   }
 
   #recordOwner(ip: Ip, name: MemberName, now: Instant): void {
     const host = this.#ownerIpOf(ip, name);
     if (host === undefined) this.#unresolvedVips.add(ip);
-    else this.#ownerHistory.recordOwner(ip, host, now);
+    else this.#ownerHistory.recordOwner(ip, host, now, name);
   }
 
   #ownerIpOf(ip: Ip, name: MemberName): OwnerHost | undefined {
@@ -251,6 +268,10 @@ export class FormerHosts {
   }
 
   #recomputeVip(ip: Ip, now: Instant): VipElements | undefined {
+    this.#ownerHistory.refreshHops(ip, {
+      hopTo: (name) => this.#ownerIpOf(ip, name),
+      memberAt: (hop) => this.#memberAt(hop),
+    });
     for (const owner of this.#pendingOwners.get(ip) ?? []) this.#recordOwner(ip, owner, now);
     this.#pendingOwners.delete(ip);
     this.#ownerHistory.markDown(ip, this.#unreachableHosts);

@@ -1,5 +1,6 @@
 /** Remembers each layer 2 VIP's owners, newest first and each once. Hosts forward only to earlier owners, so packets cannot loop. */
 
+import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 
@@ -11,20 +12,46 @@ export const MAX_OWNERS = 9;
 /** This host (`here`), the next hop to another host (usually its IP in the VIP's subnet), or owners that a restart of lbd may have lost. */
 export type OwnerHost = Ip | 'here' | 'unknown';
 
-/** A current or previous owner of a VIP. `wasDown`: the host has been unreachable at some time since it lost the VIP. */
-type Owner = { readonly host: OwnerHost; expiresAt: Instant; wasDown: boolean };
+/** A current or previous owner of a VIP. */
+type Owner = {
+  host: OwnerHost;
+  /** The member behind a next hop. Unknown at first for a next hop that the previous lbd process left in the kernel. */
+  member: MemberName | undefined;
+  expiresAt: Instant;
+  /** The host has been unreachable at some time since it lost the VIP. */
+  wasDown: boolean;
+};
+
+/** Translates between members and their present next hops for one VIP. */
+type CurrentHops = {
+  hopTo(member: MemberName): OwnerHost | undefined;
+  memberAt(hop: Ip): MemberName | undefined;
+};
 
 export class OwnerHistory {
   /** Each VIP's owners, newest first. Bounded by the maximum number of VIPs in the election. */
   readonly #owners = new Map<Ip, readonly Owner[]>();
 
-  recordOwner(ip: Ip, host: OwnerHost, now: Instant): void {
+  recordOwner(ip: Ip, host: OwnerHost, now: Instant, member?: MemberName): void {
     const owners = this.#owners.get(ip) ?? [];
     const [last] = owners;
-    if (last?.host === host) return;
+    if (last?.host === host) {
+      // A renamed host keeps its next hop.
+      last.member = member;
+      return;
+    }
     if (last !== undefined) last.expiresAt = after(now, OWNER_EXPIRY_MS);
     const others = owners.filter((owner) => owner.host !== host).slice(0, MAX_OWNERS - 1);
-    this.#owners.set(ip, [{ host, expiresAt: NEVER, wasDown: false }, ...others]);
+    this.#owners.set(ip, [{ host, member, expiresAt: NEVER, wasDown: false }, ...others]);
+  }
+
+  /** Updates the next hops to the VIP's owners, which change with a host's IP or MAC. An owner without one keeps its last. */
+  refreshHops(ip: Ip, { hopTo, memberAt }: CurrentHops): void {
+    for (const owner of this.#owners.get(ip) ?? []) {
+      if (owner.host === 'here' || owner.host === 'unknown') continue;
+      owner.member ??= memberAt(owner.host);
+      owner.host = (owner.member && hopTo(owner.member)) ?? owner.host;
+    }
   }
 
   /** Extends the expiry of a previous owner that still serves connections to the VIP. */
@@ -52,9 +79,11 @@ export class OwnerHistory {
     return this.#owners.keys();
   }
 
-  /** The VIPs that any of `hosts` owns or has owned. */
-  *vipsOwnedBy(hosts: ReadonlySet<OwnerHost>): Iterable<Ip> {
-    for (const [ip, owners] of this.#owners) if (owners.some(({ host }) => hosts.has(host))) yield ip;
+  /** The VIPs that any of `hosts`, given by next hop or by name, owns or has owned. */
+  *vipsOwnedBy(hosts: ReadonlySet<OwnerHost | MemberName>): Iterable<Ip> {
+    const isListed = ({ host, member }: Owner) =>
+      hosts.has(host) || (member !== undefined && hosts.has(member));
+    for (const [ip, owners] of this.#owners) if (owners.some(isListed)) yield ip;
   }
 
   forget(ip: Ip): void {

@@ -19,16 +19,17 @@ const VIP = '10.0.0.200' as Ip;
 const NIC = 2 as IfIndex;
 const HOSTS = Array.from({ length: 12 }, (_, index) => `h${index + 1}` as MemberName);
 const [H1, H2, H3, H4] = HOSTS as [MemberName, MemberName, MemberName, MemberName];
+const NOWHERE = 'nowhere' as MemberName;
 
 function ipOf(name: MemberName): Ip {
   return `10.0.0.${name.slice(1)}` as Ip;
 }
 
-function member(name: MemberName): Member {
+function member(name: MemberName, ip = ipOf(name)): Member {
   const subnet = parsePrefix('10.0.0.0/24');
   assert.ok(subnet.ok);
   const mac = `02:00:00:00:00:${name.slice(1).padStart(2, '0')}` as Mac;
-  const meta = { segments: [{ subnet: subnet.value, ip: ipOf(name), mac }] };
+  const meta = { segments: [{ subnet: subnet.value, ip, mac }] };
   return { name, incarnation: 1, state: 'alive', since: instant(0), meta } as unknown as Member;
 }
 
@@ -74,6 +75,15 @@ class Cluster {
     for (const element of changes?.added ?? []) elements?.set(element.map, element);
   }
 
+  /** Gives a host another IP. In between it has none, as when a network manager removes the old one first. */
+  renumber(name: MemberName, ip: Ip): void {
+    const renumbered = member(name, ip);
+    for (const segments of [[], renumbered.meta.segments]) {
+      this.#members.set(name, { ...renumbered, meta: { ...renumbered.meta, segments } });
+      for (const each of HOSTS) this.look(each);
+    }
+  }
+
   pass(ms: number): void {
     this.#now = instant(this.#now + ms);
   }
@@ -95,7 +105,7 @@ class Cluster {
     while (way.at(-1) !== knows && way.length < 20) {
       const [next] = maps.flatMap((map) => this.elements.get(way.at(-1) ?? H1)?.get(map) ?? []);
       if (next === undefined) break;
-      way.push(HOSTS.find((name) => ipOf(name) === next.host) ?? H1);
+      way.push(HOSTS.find((name) => this.#members.get(name)?.meta.segments[0]?.ip === next.host) ?? NOWHERE);
       maps = [next.map === 'new-owner' ? 'last-host' : 'host-before'];
     }
     return way;
@@ -109,6 +119,21 @@ test('a packet reaches the host where its connection began, and visits no host t
   assert.deepEqual(cluster.wayOf(undefined), [H4, H2, H3, H1]);
   cluster.own(H1);
   assert.deepEqual(cluster.wayOf(undefined), [H1, H4, H2, H3]);
+});
+
+test('packets follow current and previous owners to their new IPs, also with the rules of an earlier process', () => {
+  for (const hasRestarted of [false, true]) {
+    const cluster = new Cluster();
+    for (const owner of [H1, H2, H3]) cluster.own(owner);
+    for (const name of hasRestarted ? [H2, H4] : []) {
+      cluster.restart(name);
+      cluster.look(name);
+    }
+    for (const [index, name] of [H1, H2, H3].entries()) cluster.renumber(name, `10.0.0.10${index}` as Ip);
+    assert.deepEqual(cluster.wayOf(undefined), [H3, H2, H1]);
+    cluster.own(H4);
+    assert.deepEqual(cluster.wayOf(undefined), [H4, H3, H2, H1]);
+  }
 });
 
 test('the rules exist before the VIP arrives, even while the previous owner does not know that it moved', () => {

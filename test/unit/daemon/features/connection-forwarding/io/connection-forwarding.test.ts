@@ -179,7 +179,8 @@ test('if a VIP moves while lbd prepares its rules, lbd removes only elements tha
   assert.deepEqual(changes, ['+ 10.0.0.3']);
 });
 
-test('a rejected static neighbour stops forwarding only to static neighbours, until a retry succeeds', async () => {
+/** A host with a VIP network on a NIC without an address. h2 owns a VIP there, and one in their subnet. */
+function withVipNetwork(setStaticNeighbours: ConnectionForwardingOptions['setStaticNeighbours']) {
   const [subnet, dmz] = [
     { network: '10.0.0.0' as Ip, length: 24 },
     { network: '203.0.113.0' as Ip, length: 27 },
@@ -203,12 +204,11 @@ test('a rejected static neighbour stops forwarding only to static neighbours, un
       inspect: () => ({ holdDown: { isStartupOver: true } }),
     },
   } as unknown as Election;
-  let isRejected = true;
   const hops = new Set<string | undefined>();
   const kept = keptWith({
     election: () => election,
     host: () => host,
-    setStaticNeighbours: async () => (isRejected ? { ok: false, error: 'ENOBUFS' } : { ok: true, value: 0 }),
+    setStaticNeighbours,
     driver: {
       ...DRIVER,
       change: async (removed, added) => {
@@ -218,6 +218,31 @@ test('a rejected static neighbour stops forwarding only to static neighbours, un
       },
     },
   });
+  const setMac = (mac: string) =>
+    members.set('h2', {
+      name: 'h2',
+      state: 'alive',
+      meta: { ...meta, networks: networks.map((link) => ({ ...link, mac })) },
+    });
+  return { kept, hops, setMac };
+}
+
+test("the next hop on a VIP network follows the owner's MAC", async (t) => {
+  const { kept, hops, setMac } = withVipNetwork(async () => ({ ok: true, value: 0 }));
+  await kept.start();
+  t.after(() => kept.close());
+  await kept.connections();
+  assert.deepEqual([...hops], ['10.0.0.2', '242.11.12.13']);
+  setMac('02:00:0a:0b:0c:0e');
+  await kept.connections();
+  assert.deepEqual([...hops], ['10.0.0.2', '242.11.12.14']);
+});
+
+test('a rejected static neighbour stops forwarding only to static neighbours, until a retry succeeds', async () => {
+  let isRejected = true;
+  const { kept, hops } = withVipNetwork(async () =>
+    isRejected ? { ok: false, error: 'ENOBUFS' } : { ok: true, value: 0 },
+  );
   await kept.start();
   try {
     for (isRejected of [true, false, true]) {
