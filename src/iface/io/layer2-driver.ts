@@ -262,7 +262,7 @@ export class Layer2Driver {
 
   /** Learns the sender's IP from an ARP or NDP frame, to identify that machine in messages. */
   recordSender(sender: ArpNdpSender): void {
-    this.#machineNames.record(sender);
+    this.#machineNames.record(sender, bootTimeMs());
   }
 
   #isOurs(address: KernelAddress): boolean {

@@ -1,17 +1,22 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
+import type { Instant } from '../../lib/time.ts';
 import type { ArpNdpSender } from './arp-ndp-sender.ts';
+import { SENDER_RETENTION_MS } from './recent-senders.ts';
 
 /** The most machines whose IP lbd remembers, which is more than most subnets have. Messages show an evicted machine by its MAC only. */
 const MAX_MACHINES = 4_096;
 
 /** Learns other machines' IP addresses from the source of their ARP and NDP requests, so that messages can identify a machine by IP. */
 export class MachineNames {
-  readonly #ipByMac = new Map<Mac, Ip>();
+  readonly #ipByMac = new Map<Mac, { readonly ip: Ip; readonly usedAt: Instant }>();
 
-  record({ mac, ip, asksFor }: ArpNdpSender): void {
-    if (asksFor === undefined || this.#ipByMac.has(mac)) return;
-    this.#ipByMac.set(mac, ip);
+  record({ mac, ip, asksFor }: ArpNdpSender, now: Instant): void {
+    if (asksFor === undefined) return;
+    // Keep an IP while the machine uses it, so that the name of one with several IPs does not keep changing.
+    const known = this.#ipByMac.get(mac);
+    if (known !== undefined && known.ip !== ip && now - known.usedAt < SENDER_RETENTION_MS) return;
+    this.#ipByMac.set(mac, { ip, usedAt: now });
     if (this.#ipByMac.size <= MAX_MACHINES) return;
     const oldest = this.#ipByMac.keys().next();
     if (!oldest.done) this.#ipByMac.delete(oldest.value);
@@ -19,7 +24,7 @@ export class MachineNames {
 
   /** Returns text such as `02:00:00:00:00:02 (192.0.2.3)`, or only the MAC if the IP is unknown. */
   nameOf(mac: Mac): string {
-    const ip = this.#ipByMac.get(mac);
+    const ip = this.#ipByMac.get(mac)?.ip;
     return ip === undefined ? mac : `${mac} (${ip})`;
   }
 }

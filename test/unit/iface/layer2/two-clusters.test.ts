@@ -3,8 +3,10 @@ import { test } from 'node:test';
 import { DEFEND_INTERVAL_MS } from '../../../../src/iface/layer2/address-defence.ts';
 import { addressStatuses } from '../../../../src/iface/layer2/layer2-status.ts';
 import { MachineNames } from '../../../../src/iface/wire/machine-names.ts';
+import { SENDER_RETENTION_MS } from '../../../../src/iface/wire/recent-senders.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
+import { instant } from '../../../../src/lib/time.ts';
 import { ETH0, FakeHost, link } from '../../../support/fake-host.ts';
 
 const VIP = '192.0.2.10' as Ip;
@@ -67,13 +69,28 @@ test('when two clusters allocate the same VIP, each host reports the other and t
 
 test('a machine is identified by its IP after it has sent a request from that IP', () => {
   const stations = new MachineNames();
-  stations.record({ ip: VIP, mac: MACS[0], kind: 'has' });
+  stations.record({ ip: VIP, mac: MACS[0], kind: 'has' }, instant(0));
   assert.equal(stations.nameOf(MACS[0]), MACS[0]);
-  stations.record({ ip: '192.0.2.3' as Ip, mac: MACS[0], kind: 'has', asksFor: '192.0.2.1' as Ip });
+  stations.record(
+    { ip: '192.0.2.3' as Ip, mac: MACS[0], kind: 'has', asksFor: '192.0.2.1' as Ip },
+    instant(0),
+  );
   assert.equal(stations.nameOf(MACS[0]), `${MACS[0]} (192.0.2.3)`);
   for (let index = 0; index < 4_096; index++) {
     const mac = `02:01:00:00:${(index >> 8).toString(16).padStart(2, '0')}:${(index & 255).toString(16).padStart(2, '0')}`;
-    stations.record({ ip: VIP, mac: mac as Mac, kind: 'has', asksFor: '192.0.2.1' as Ip });
+    stations.record({ ip: VIP, mac: mac as Mac, kind: 'has', asksFor: '192.0.2.1' as Ip }, instant(0));
   }
   assert.equal(stations.nameOf(MACS[0]), MACS[0], 'forgotten for others');
+});
+
+test('a machine is identified by another IP once it has stopped using the first', () => {
+  const names = new MachineNames();
+  const nameAfter = (ip: string, atMs: number) => {
+    names.record({ ip: ip as Ip, mac: MACS[0], kind: 'has', asksFor: '192.0.2.1' as Ip }, instant(atMs));
+    return names.nameOf(MACS[0]);
+  };
+  nameAfter('192.0.2.3', 0);
+  nameAfter('192.0.2.3', 1);
+  assert.equal(nameAfter('192.0.2.4', SENDER_RETENTION_MS), `${MACS[0]} (192.0.2.3)`);
+  assert.equal(nameAfter('192.0.2.4', SENDER_RETENTION_MS + 1), `${MACS[0]} (192.0.2.4)`);
 });
