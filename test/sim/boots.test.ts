@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { viewAddress } from '../../src/election/explain.ts';
+import { BOOT_HAND_OVER_DELAY_MS } from '../../src/election/ownership/failback.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import { MAX_UNREADY } from '../../src/election/wire/message.ts';
 import type { SimHost } from './support/host.ts';
@@ -110,29 +112,93 @@ describe('a host that boots', () => {
         assert.deepEqual([seen?.weight, seen?.isBooting], [weight, true], text);
       }
   });
+});
 
-  test('serves its own addresses when all boot at once, and nothing moves when one can forward before the others', () => {
+describe('after a power cut', () => {
+  /** All hosts boot together, and serve VIPs before any has passed its boot test. */
+  function powerCut(seed: number, isReleased = (_index: number) => false) {
+    const [booting, failed] = [new Set<number>(), new Set<number>()];
+    const host = {
+      isBooting: (index: number) => booting.has(index),
+      hasFailedBootTest: (index: number) => failed.has(index),
+      isReleased,
+    };
+    const cluster = clusterAtRest({ seed, hosts: 3, addresses: 40, host });
+    const { world } = cluster;
+    for (const each of world.hosts) each.powerOff();
+    world.run(5_000);
+    for (const each of world.hosts) booting.add(each.index);
+    for (const each of world.hosts) each.powerOn();
+    for (const each of world.hosts) each.start(seedsOf(world));
+    world.run(15_000);
+    world.measure();
+    const endTest = (index: number, outcome: 'passed' | 'failed', thenRunMs: number): void => {
+      booting.delete(index);
+      if (outcome === 'failed') failed.add(index);
+      world.host(index).process?.hostChanged();
+      world.run(thenRunMs);
+    };
+    return { cluster, endTest, late: world.host(2) };
+  }
+
+  function stateOf({ process }: SimHost) {
+    assert.ok(process);
+    return process.election.ownership.inspect();
+  }
+
+  test('VIPs leave a host whose test keeps failing, without a gap in case it does forward, and do not return', () => {
     forSeeds(seeds(50, 2, 1), (seed) => {
-      const booting = new Set<number>();
-      const host = { isBooting: (index: number) => booting.has(index) };
-      const cluster = clusterAtRest({ seed, hosts: HOSTS, addresses: BEFORE, host });
-      const { world, ips } = cluster;
-      for (const each of world.hosts) each.powerOff();
-      world.run(5_000);
-      for (const each of world.hosts) booting.add(each.index);
-      for (const each of world.hosts) each.powerOn();
-      for (const each of world.hosts) each.start(seedsOf(world));
-      world.run(15_000);
-      const owners = new Map(ips.map((ip) => [ip, ownerOf(world, ip)] as const));
-      world.measure();
-      const canForward = (each: SimHost): void => {
-        booting.delete(each.index);
-        each.process?.hostChanged();
-        world.run(2_000);
-      };
-      for (const each of world.hosts) canForward(each);
-      assert.equal(mostMoves(cluster, ips), 0);
-      for (const ip of ips) assert.equal(ownerOf(world, ip), owners.get(ip));
+      const { cluster, endTest, late } = powerCut(seed);
+      const [ip] = ownedBy(cluster, late);
+      assert.ok(ip);
+      const reason = () => viewAddress(stateOf(late), ip)?.reason ?? '';
+      assert.match(reason(), /cannot forward traffic yet, but no better host is available/);
+      // The second host to pass changes some standbys, which must not restart the delay.
+      endTest(0, 'passed', BOOT_HAND_OVER_DELAY_MS - 2_000);
+      assert.match(reason(), /cannot forward traffic yet, so the VIP will move to h0/);
+      endTest(1, 'passed', 3_500);
+      assert.deepEqual(ownedBy(cluster, late), []);
+      assert.equal(longest(cluster, cluster.ips, 'longestGapMs'), 0);
+      const moves = cluster.world.hosts.map(({ process }) => process?.election.ownership.lastMove(ip));
+      for (const move of moves) assert.partialDeepStrictEqual(move, { why: 'booting' });
+      endTest(2, 'passed', 30_000);
+      assert.equal(mostMoves(cluster, cluster.ips), 1);
+    });
+  });
+
+  test('nothing moves if the hosts pass a few seconds apart', () => {
+    forSeeds(seeds(50, 2, 1), (seed) => {
+      const { cluster, endTest } = powerCut(seed);
+      for (const index of [0, 1, 2]) endTest(index, 'passed', 2_000);
+      cluster.world.run(2 * BOOT_HAND_OVER_DELAY_MS);
+      assert.equal(mostMoves(cluster, cluster.ips), 0);
+    });
+  });
+
+  test('nothing moves if all tests fail, although the hosts reach their limits at different times', () => {
+    forSeeds(seeds(50, 2, 1), (seed) => {
+      const { cluster, endTest } = powerCut(seed);
+      for (const index of [0, 1, 2]) endTest(index, 'failed', 3 * BOOT_HAND_OVER_DELAY_MS);
+      assert.equal(mostMoves(cluster, cluster.ips), 0);
+    });
+  });
+
+  test('VIPs go to the host that has passed, and not to one that only reached its limit', () => {
+    forSeeds(seeds(50, 2, 1), (seed) => {
+      const { cluster, endTest, late } = powerCut(seed);
+      const ips = ownedBy(cluster, late);
+      endTest(0, 'failed', 1_000);
+      endTest(1, 'passed', 2 * BOOT_HAND_OVER_DELAY_MS);
+      assert.deepEqual(new Set(ips.map((ip) => ownerOf(cluster.world, ip).name)), new Set(['h1']));
+    });
+  });
+
+  test('a host of an older release takes the VIPs, and each moves once', () => {
+    forSeeds(seeds(50, 2, 1), (seed) => {
+      const { cluster } = powerCut(seed, (index) => index === 0);
+      cluster.world.run(30_000);
+      assert.equal(ownedBy(cluster, cluster.world.host(0)).length, cluster.ips.length);
+      assert.ok(mostMoves(cluster, cluster.ips) <= 1);
     });
   });
 });

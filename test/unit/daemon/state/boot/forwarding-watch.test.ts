@@ -97,6 +97,15 @@ describe('with nothing to connect to, a host waits for', () => {
 });
 
 describe('connections', () => {
+  test('that fail until the limit count as a failed test, while other hosts may still be booting', async (t) => {
+    const { after, watch, seen } = await start(t, REBOOTED, { targets: [POD] });
+    const stateAfter = async (ms: number) => [await after(ms), watch.hasFailed, seen.changes];
+    assert.equal(watch.hasFailed, false);
+    assert.deepEqual(await stateAfter(MAX_BOOT_WAIT_MS), ['nothing', true, 1]);
+    assert.deepEqual(await stateAfter(MAX_BOOT_WAIT_MS - 1), ['nothing', true, 1]);
+    assert.deepEqual(await stateAfter(1), ['nothing', false, 2]);
+  });
+
   test('must reach a pod of each family and a NodePort, whatever the Node says', async (t) => {
     const { after, watch, seen } = await start(t, REBOOTED, { targets: [POD, POD6, NODE_PORT] });
     assert.match(await after(20_000), /IPv4 connection to a pod/);
@@ -106,7 +115,7 @@ describe('connections', () => {
     assert.match(await after(40_000), /NodePort/);
     assert.equal(await after(1_000, { accepting: [NODE_PORT], node: { ...READY, ready: false } }), 'nothing');
     assert.deepEqual(seen.logs, [{ event: 'host.forwards', uptimeMs: 111_000 }]);
-    assert.deepEqual([seen.changes, watch.codedProblems()], [1, []]);
+    assert.deepEqual([seen.changes, watch.codedProblems(), watch.hasFailed], [1, [], false]);
   });
 
   test('end the wait in the first round on a host that works, and then stop', async (t) => {
