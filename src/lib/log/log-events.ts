@@ -6,7 +6,7 @@
  * Markdown.
  */
 
-import { MOVE_REASONS } from '../text/move-reasons.ts';
+import { MOVE_REASONS, NODE_FAULT_REASONS } from '../text/move-reasons.ts';
 
 export type LogLevel = 'error' | 'warn' | 'info' | 'debug';
 
@@ -98,16 +98,16 @@ export const LOG_EVENTS = {
   'config-map.taken': {
     level: 'info',
     ends: ['config-map.refused', 'config-map.missing'],
-    text: 'applied revision {revision} of the ConfigMap {name}',
+    text: 'applied [revision {revision} of ]the ConfigMap {name}',
   },
   'config-map.refused': {
     level: 'error',
-    text: 'revision {revision} of the ConfigMap {name} is invalid; keeping the previous configuration: {problems}',
+    text: '[revision {revision} of ]the ConfigMap {name} is invalid; keeping the previous configuration: {problems}',
     remedy: 'fix the ConfigMap; validate it first with `lbctl config check -f FILE`',
   },
   'config-map.rolled-back': {
     level: 'error',
-    text: 'revision {revision} of the ConfigMap {name} was rolled back: it changed {ip}, the VIP in the kubeconfig, and the API server then became unreachable',
+    text: '[revision {revision} of ]the ConfigMap {name} was rolled back: it changed the VIP[ {ip}] in the kubeconfig, and the API server then became unreachable',
     remedy: 'fix the ConfigMap; to retire the VIP, first point every kubeconfig to a different server',
   },
   'config-map.missing': {
@@ -118,7 +118,7 @@ export const LOG_EVENTS = {
   'control.command': { level: 'info', text: 'received the command lbctl {command}[ {ip}][ for {member}]' },
   'control.request-failed': {
     level: 'error',
-    text: 'request {path} on the control socket failed: {error}',
+    text: 'request[ {path}] on the control socket failed: {error}',
     remedy: REPORT_BUG,
   },
   'control.accept-failed': {
@@ -359,7 +359,7 @@ export const LOG_EVENTS = {
   'netlink.resync': { level: 'warn', text: 'resynchronising links, addresses and routes: {reason}' },
   'netlink.missed': {
     level: 'warn',
-    text: 'found {changes:change} that the kernel did not report, such as {example}; lbd is in sync again',
+    text: 'found {changes:change} that the kernel did not report[, such as {example}]; lbd is in sync again',
   },
 
   // --- other hosts --------------------------------------------------------------------------------------------------
@@ -532,8 +532,8 @@ export const LOG_EVENTS = {
   },
   'gossip.moved': {
     level: 'info',
-    text: '{addresses}[ and {more} more] moved from {from} to {to}[, epoch {epoch}][: {from} {why}]',
-    valueTexts: { why: MOVE_REASONS },
+    text: '{addresses}[ and {more} more] moved from {from} to {to}[, epoch {epoch}][: {from} {nodeFault|why}]',
+    valueTexts: { why: MOVE_REASONS, nodeFault: NODE_FAULT_REASONS },
   },
   'gossip.handed-over': {
     level: 'info',
@@ -616,11 +616,11 @@ export const LOG_EVENTS = {
   },
   'host.forwards': {
     level: 'info',
-    text: 'this host counts as able to forward traffic to pods, {uptime_ms} ms after boot[: {note}]',
+    text: 'this host counts as able to forward traffic to pods, {uptimeMs} ms after boot[: {note}]',
   },
   'host.forwarding-unproven': {
     level: 'warn',
-    text: 'this host accepts VIPs but may not forward their traffic: it waited two minutes for {waited_for}',
+    text: 'this host accepts VIPs but may not forward their traffic: it waited two minutes for {waitedFor}',
     remedy: "check the CNI's and kube-proxy's pods on this node",
   },
   'node.well': { level: 'info', ends: ['node.yielding'], text: '{node} is eligible for VIPs again' },
@@ -712,7 +712,7 @@ export const LOG_EVENTS = {
   'check.fails': {
     level: 'warn',
     mayFollowPause: true,
-    text: 'the health check {check} of {name} fails on this host: {reason}',
+    text: 'the health check {check} of {name} fails on this host[: {reason}]',
     remedy: 'check that the server is running; `lbctl explain NAME` shows which host has the VIP',
   },
 
