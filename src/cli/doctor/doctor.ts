@@ -53,7 +53,7 @@ import { type DaemonState, diagnoseService, NOT_RUNNING } from './service.ts';
 import { type RunProgram, runProgram, unitState } from './unit-state.ts';
 import { diagnoseWire, probeVips, vipsToProbe } from './wire.ts';
 
-/** Time limit for all requests to the API server together. */
+/** Time limit for each request to the API server. */
 const API_TIMEOUT_MS = 2_500;
 
 /** The reason that doctor gives for skipping a check that needs the daemon, for each state of the daemon. */
@@ -158,8 +158,9 @@ async function diagnoseWithConfig(
 ): Promise<readonly Diagnosis[]> {
   const status = daemon.kind === 'runs' ? daemon.status : undefined;
   const problems = status?.problems ?? [];
-  const [observed, access, memberProbes, vipProbes, ipamSection, kubeProxy] = await Promise.all([
-    observeHost(config),
+  // Checks with a timeout must not overlap work that blocks the event loop, such as parsing a large routing table or running a program.
+  const observed = await observeHost(config);
+  const [access, memberProbes, vipProbes, ipamSection, kubeProxy] = await Promise.all([
     checkAccess({
       config: config.kubernetes,
       node: config.host.node,

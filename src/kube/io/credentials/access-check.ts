@@ -49,9 +49,9 @@ export type AccessCheckOptions = {
   readonly hasEgress?: boolean;
   /** Check only the kubeconfig, without sending requests. */
   readonly isOffline: boolean;
-  /** The total timeout for all requests except the list of Services. */
+  /** The timeout of each request. Requests share no deadline: one that got only a remainder would fail although the server works. */
   readonly timeoutMs: number;
-  /** If set, also list the Services, with this timeout. */
+  /** If set, also list the Services, with this timeout instead. */
   readonly listTimeoutMs?: number | undefined;
 };
 
@@ -213,7 +213,6 @@ async function queryApi(
     } as const;
     const version = shortTextOf(recordOf(await client.request(request))['gitVersion'], 64);
     const tookMs = performance.now() - startedAt;
-    const remainingMs = Math.max(1, timeoutMs - tookMs);
     // Check only the permissions that this configuration needs. For example, only an expiring ServiceAccount token is renewed.
     const permissions = [...PERMISSIONS, ...(options.hasEgress === true ? EGRESS_PERMISSIONS : [])].filter(
       ({ scope, resource }) =>
@@ -222,25 +221,19 @@ async function queryApi(
         (scope !== 'config-map' || options.config.configMap !== undefined),
     );
     const allowed = await Promise.all(
-      permissions.map((permission) => isAllowed(client, permission, options.config, token, remainingMs)),
+      permissions.map((permission) => isAllowed(client, permission, options.config, token, timeoutMs)),
     );
     const denied = permissions.filter((_, index) => allowed[index] === false);
     const missing = denied.filter((permission) => !STATUS_PERMISSIONS.includes(permission));
     const mayList = !missing.some(({ verb, resource }) => verb === 'list' && resource === 'nodes');
     const clusterIps = new ClusterIps();
-    const timeLeftMs = () => Math.max(1, startedAt + timeoutMs - performance.now());
     const [listed, cluster, serverEndpoints] = await Promise.all([
-      mayList ? listAll(client, 'nodes', (raw) => nodeItem(raw)?.value, startedAt + timeoutMs) : undefined,
+      mayList ? listAll(client, 'nodes', (raw) => nodeItem(raw)?.value, timeoutMs) : undefined,
       options.listTimeoutMs === undefined
         ? undefined
-        : listCluster(
-            client,
-            clusterIps,
-            options.selectsNamespaces === true,
-            performance.now() + options.listTimeoutMs,
-          ),
-      readServerEndpoints(client, timeLeftMs()),
-      readServiceCidrs(client, clusterIps, timeLeftMs()),
+        : listCluster(client, clusterIps, options.selectsNamespaces === true, options.listTimeoutMs),
+      readServerEndpoints(client, timeoutMs),
+      readServiceCidrs(client, clusterIps, timeoutMs),
     ]);
     const nodes = listed?.ok ? listed.value : undefined;
     const isKnown = options.node === undefined || nodes?.some(({ name }) => name === options.node) === true;
@@ -293,7 +286,7 @@ async function listCluster(
   client: ApiClient,
   clusterIps: ClusterIps,
   selectsNamespaces: boolean,
-  deadline: number,
+  timeoutMs: number,
 ): Promise<Result<ClusterReport, string>> {
   const [services, namespaces] = await Promise.all([
     listAll(
@@ -303,10 +296,10 @@ async function listCluster(
         clusterIps.observeService(raw);
         return listedService(raw);
       },
-      deadline,
+      timeoutMs,
     ),
     selectsNamespaces
-      ? listAll(client, 'namespaces', (raw) => namespaceItem(raw)?.value, deadline)
+      ? listAll(client, 'namespaces', (raw) => namespaceItem(raw)?.value, timeoutMs)
       : fail('not needed'),
   ]);
   if (!services.ok) return services;
@@ -349,18 +342,19 @@ function listedService(raw: unknown): ListedService | undefined {
   };
 }
 
-/** Lists in pages, because all objects of a large cluster exceed the response size limit. */
+/** Lists in pages, because all objects of a large cluster exceed the response size limit. Requests no page after `timeoutMs`. */
 async function listAll<Value>(
   client: ApiClient,
   resource: 'nodes' | 'services' | 'namespaces',
   toValue: (raw: unknown) => Value | undefined,
-  deadline: number,
+  timeoutMs: number,
 ): Promise<Result<readonly Value[], string>> {
   const values: Value[] = [];
   let continueToken = '';
+  const deadline = performance.now() + timeoutMs;
   do {
-    const timeoutMs = deadline - performance.now();
-    if (timeoutMs <= 0) return fail(`the API server did not list all ${resource} in time`);
+    if (continueToken !== '' && performance.now() > deadline)
+      return fail(`listing all ${resource} takes more than ${timeoutMs / 1_000} s`);
     const path = `/api/v1/${resource}?limit=${OBJECTS_PER_PAGE}&continue=${encodeURIComponent(continueToken)}`;
     try {
       const request = { verb: 'list', resource, method: 'GET', path, timeoutMs } as const;

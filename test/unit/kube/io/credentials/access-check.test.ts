@@ -242,6 +242,17 @@ describe('checkAccess()', () => {
     assert.match(api.problem, /^cannot get \/version: .*ECONNREFUSED.*: 127\.0\.0\.1 is this host; /);
   });
 
+  it('gives each request the whole time limit, however long the earlier ones took', async (context) => {
+    const path = harness.kubeconfig();
+    harness.api.faults.delay(20);
+    // By this clock, every step takes longer than the limit. The requests' timers are real.
+    let nowMs = performance.now();
+    context.mock.method(performance, 'now', () => (nowMs += 61_000));
+    const { api } = await checked(path, { timeoutMs: 60_000 });
+    assert.ok(api?.kind === 'answers', JSON.stringify(api));
+    assert.deepEqual([api.missing, api.nodes], [[], []]);
+  });
+
   it('reports a client certificate that has no key or has expired', async (context) => {
     const path = harness.kubeconfig('lbd', 'clientCertificate');
     const problem = async () => {
