@@ -1,5 +1,5 @@
 import { LOG_EVENTS, type LogEvent } from '../../src/lib/log/log-events.ts';
-import { MOVE_REASONS } from '../../src/lib/text/move-reasons.ts';
+import { MOVE_REASONS, NODE_FAULT_REASONS } from '../../src/lib/text/move-reasons.ts';
 
 const INTRODUCTION = `# Log events
 
@@ -73,6 +73,14 @@ knows \`kernel-refused\`, \`unconfirmed\`, \`requested\` and \`superseded\`, so 
 |---|---|
 ${Object.entries(MOVE_REASONS)
   .map(([why, words]) => `| \`${why}\` | ${words} |`)
+  .join('\n')}
+
+With \`yielding\`, the field \`nodeFault\` says which it was, unless the fault had ended when this host saw the move.
+
+| \`nodeFault\` | The former owner |
+|---|---|
+${Object.entries(NODE_FAULT_REASONS)
+  .map(([fault, words]) => `| \`${fault}\` | ${words} |`)
   .join('\n')}
 
 ## Events

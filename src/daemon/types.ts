@@ -115,6 +115,8 @@ export type ServiceStatus = {
   readonly isIdle?: true;
   /** This host does not serve the Service, and does not know whether other hosts do. Normal without gossip. */
   readonly isLeftToOthers?: true;
+  /** The VIPs that are outside every pool, as after a pool has shrunk. The Service keeps them. */
+  readonly outsidePools?: readonly Ip[];
 };
 
 /** A pool's usage, with counts per IP family. Older versions of lbd omit `families`. */
@@ -593,11 +595,12 @@ export type AddressExplanation = {
   readonly restriction?: string;
   /** The Services that last used the IP. `keptForMs`: how much longer it is kept for them (`keep_released`). */
   readonly released?: { readonly by: readonly string[]; readonly agoMs: number; readonly keptForMs?: number };
-  /** The VIP's last move, if this host saw it. `why` is as in the log event `gossip.moved`. */
+  /** The VIP's last move, if this host saw it. `why` and `nodeFault` are as in the log event `gossip.moved`. */
   readonly lastMove?: {
     readonly from: string;
     readonly to: string;
     readonly why: string;
+    readonly nodeFault?: string;
     readonly agoMs: number;
   };
   /** The flap dampers that apply to the VIP on this host; absent if none. A damper delays a VIP's return after repeated failures. */

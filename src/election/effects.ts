@@ -1,5 +1,6 @@
 import type { Ip } from '../lib/ip.ts';
 import type { MoveReason } from '../lib/text/move-reasons.ts';
+import type { NodeFault } from '../lib/text/node-faults.ts';
 import type { Instant } from '../lib/time.ts';
 import type { Claim, Endpoint, Member, MemberFailure, MemberName, PulseKey, SegmentKey } from './types.ts';
 import type { Message } from './wire/message.ts';
@@ -93,4 +94,6 @@ export type Move = {
   readonly at: Instant;
   /** Why the VIP moved, as this host infers it (`ownership/move-reasons.ts`). */
   readonly why: MoveReason;
+  /** With the reason `yielding`: what was wrong with the previous owner's Node. */
+  readonly nodeFault?: NodeFault;
 };

@@ -90,8 +90,9 @@ export class PeerBfd {
     const peer = this.#table.peers.values().find(({ target }) => target.key === key);
     // An inherited BFD session may have timed out while lbd was down. That must not close a BGP session that was established since.
     const predatesBgpSession = this.#inheritedKeys.delete(key) && (peer?.session.establishedCount ?? 0) > 0;
-    const fields = { peer: peer?.target.name, ...(change.kind === 'down' ? { reason: change.reason } : {}) };
-    this.#options.logger[change.kind === 'up' ? 'info' : 'warn'](fields, `bfd.session.${change.kind}`);
+    const fields = { peer: peer?.target.name ?? 'a removed peer' };
+    if (change.kind === 'up') this.#options.logger.info(fields, 'bfd.session.up');
+    else this.#options.logger.warn({ ...fields, reason: change.reason }, 'bfd.session.down');
     // Close the BGP session when BFD fails, but not if the peer merely disabled BFD: the path may still work (RFC 5882 3.2).
     if (change.kind === 'down' && !change.isDeliberate && !predatesBgpSession) peer?.session.bfdDown();
     this.#options.onChange();

@@ -237,7 +237,7 @@ export class AddressCheckController implements Controller {
     running.weakCheckReason = reason;
     if (wasWeak === (reason !== undefined)) return;
     const fields = { name: running.address.name, check: running.address.check.text };
-    if (wasWeak) this.#options.logger.info(fields, 'check.restored');
+    if (reason === undefined) this.#options.logger.info(fields, 'check.restored');
     else this.#options.logger.warn({ ...fields, reason }, 'check.weak');
   }
 

@@ -316,7 +316,7 @@ function eventFor(
   arrival: Arrival | undefined,
 ): EventContent<'Service'> | undefined {
   const { report } = vipReport;
-  const where = `on ${vipReport.interface} of ${host}`;
+  const where = vipReport.interface === undefined ? `on ${host}` : `on ${vipReport.interface} of ${host}`;
   const warning = (reason: WarningReason, note: string) => ({
     type: 'Warning' as const,
     reason,

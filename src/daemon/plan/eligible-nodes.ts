@@ -6,6 +6,7 @@ import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
+import { NODE_FAULTS } from '../../lib/text/node-faults.ts';
 import { noEligibleHostText, WITHOUT_NODE_NAME } from '../messages/endpoint-messages.ts';
 import type { EndpointNodes, UsableNodes } from '../state/pod-moves.ts';
 import { nodeChoice, type SelectorPool } from './node-choices.ts';
@@ -144,9 +145,6 @@ function placeAnywhere(sharers: readonly Sharer[]): SharedPlacement {
   return { nodes: undefined, isLastResort: false, unserved };
 }
 
-const LABELLED_REASON = 'has the label node.kubernetes.io/exclude-from-external-load-balancers';
-const NO_NETWORK_REASON = 'had no network when lbd last reached the API server';
-
 function unhealthyNodes(input: EligibilityInput): ReadonlyMap<string, string> {
   const labelled =
     input.excludeLabelled === 'last' ? knownNodes(input).filter((node) => node.isExcluded) : [];
@@ -154,8 +152,8 @@ function unhealthyNodes(input: EligibilityInput): ReadonlyMap<string, string> {
     ? input.rememberedNodes?.filter(wasNetworkDown)
     : undefined;
   return new Map([
-    ...labelled.map(({ name }) => [name, LABELLED_REASON] as const),
-    ...(staleUnavailable ?? []).map(({ name }) => [name, NO_NETWORK_REASON] as const),
+    ...labelled.map(({ name }) => [name, NODE_FAULTS.labelled] as const),
+    ...(staleUnavailable ?? []).map(({ name }) => [name, NODE_FAULTS['no-network']] as const),
     ...input.unhealthyNodes,
   ]);
 }

@@ -1,4 +1,5 @@
 import type { Node, NodeName } from '../../kube/types.ts';
+import { NODE_FAULTS } from '../../lib/text/node-faults.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 /**
@@ -32,7 +33,7 @@ export type SavedNode = { readonly name: string; readonly isDeleted: boolean };
 
 type NodeFault = { readonly reason: string; readonly since: Instant; readonly isConfirmed: boolean };
 
-export const DELETED = 'was deleted';
+export const DELETED = NODE_FAULTS.deleted;
 
 export class UnhealthyNodes {
   /** Each host's Node that lbd has seen, with its fault, or undefined if it is healthy. */
@@ -129,8 +130,8 @@ function nextFault(
 }
 
 function whyUnready({ isOutOfService, ready }: Node): string | undefined {
-  if (isOutOfService) return 'is tainted node.kubernetes.io/out-of-service';
-  return ready ? undefined : 'is not ready';
+  if (isOutOfService) return NODE_FAULTS['out-of-service'];
+  return ready ? undefined : NODE_FAULTS['not-ready'];
 }
 
 /** Whether most Nodes are not ready, which points to the control plane and not to the nodes. */

@@ -201,8 +201,8 @@ export function ownerStatus(election: Election, ip: Ip, now: Instant): OwnerStat
 export function lastMoveOf(election: Election, ip: Ip, now: Instant): Pick<AddressExplanation, 'lastMove'> {
   const move = election.ownership.lastMove(ip);
   if (move === undefined || move === 'pending') return {};
-  const { from, to, why, at } = move;
-  return { lastMove: { from, to, why, agoMs: Math.round(now - at) } };
+  const { from, to, why, nodeFault, at } = move;
+  return { lastMove: { from, to, why, ...(nodeFault && { nodeFault }), agoMs: Math.round(now - at) } };
 }
 
 /** Each gossip member's role in a VIP's election, such as owner, standby or ineligible. The owner comes first. */

@@ -7,6 +7,7 @@
  */
 
 import type { MoveReason } from '../../lib/text/move-reasons.ts';
+import { type NodeFault, nodeFaultOf } from '../../lib/text/node-faults.ts';
 import { after } from '../../lib/time.ts';
 import type { Move } from '../effects.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName } from '../types.ts';
@@ -21,7 +22,7 @@ import type { SilentVips } from './silent-vips.ts';
 const PARTITION_CATCH_UP_MS = 1_000;
 
 /** A change of a VIP's owner whose reason is not known yet. */
-export type ObservedMove = Omit<Move, 'why'> & {
+export type ObservedMove = Omit<Move, 'why' | 'nodeFault'> & {
   /** `direct`: the new claim has the next epoch. `released`: the VIP had no owner in between. `gap`: this host missed a claim. */
   readonly path: 'direct' | 'released' | 'gap';
   /** Why this host released the VIP, if it is the previous owner. */
@@ -100,6 +101,11 @@ export class MoveReasons {
     if (member?.state === 'left') return 'left';
     if (failure === undefined && member?.state !== 'dead') return undefined;
     return (member && this.#sources.keyMismatchOf(member)) ?? failure?.why ?? 'died';
+  }
+
+  nodeFaultOf(name: MemberName): NodeFault | undefined {
+    const node = this.#metaOf(name)?.node ?? '';
+    return nodeFaultOf(this.#sources.eligibility.rules.unhealthyNodes.get(node));
   }
 
   isDrained(name: MemberName): boolean {

@@ -17,9 +17,11 @@ type UnexplainedMove = {
   readonly until: Instant;
 };
 
+type Reasons = Pick<MoveReasons, 'certainReason' | 'inferredReason' | 'nodeFaultOf'>;
+
 /** Delays the report of each VIP's move until its reason is known, and remembers each VIP's last move. */
 export class MoveReports {
-  readonly #reasons: Pick<MoveReasons, 'certainReason' | 'inferredReason'>;
+  readonly #reasons: Reasons;
   readonly #vipOf: (ip: Ip) => VipPlacement | undefined;
   #readyMoves: Move[] = [];
   /** The moves that wait for their reason, at most one per claim in the claim table. */
@@ -29,10 +31,7 @@ export class MoveReports {
   #deadline: Instant = NEVER;
   #needsRecheck = false;
 
-  constructor(
-    reasons: Pick<MoveReasons, 'certainReason' | 'inferredReason'>,
-    vipOf: (ip: Ip) => VipPlacement | undefined,
-  ) {
+  constructor(reasons: Reasons, vipOf: (ip: Ip) => VipPlacement | undefined) {
     this.#reasons = reasons;
     this.#vipOf = vipOf;
   }
@@ -102,7 +101,8 @@ export class MoveReports {
   }
 
   #report({ ip, from, to, epoch, at }: ObservedMove, why: MoveReason): void {
-    const move: Move = { ip, from, to, epoch, at, why };
+    const nodeFault = why === 'yielding' ? this.#reasons.nodeFaultOf(from) : undefined;
+    const move: Move = { ip, from, to, epoch, at, why, ...(nodeFault && { nodeFault }) };
     this.#unexplained.delete(ip);
     this.#readyMoves.push(move);
     if (this.#vipOf(ip) !== undefined) this.#lastMoves.set(ip, move);

@@ -1,3 +1,5 @@
+import type { NodeFault } from './node-faults.ts';
+
 /**
  * Why a layer 2 VIP moved. The keys are released values of `why` in logs, JSON and metrics. Each text follows the previous owner's
  * name, and is in the past tense because Events and `lbctl explain` show it long after the move.
@@ -37,7 +39,20 @@ export const MOVE_REASONS = {
 
 export type MoveReason = keyof typeof MOVE_REASONS;
 
+/** The texts that replace that of `yielding` if the Node's fault is known. */
+export const NODE_FAULT_REASONS: Readonly<Record<NodeFault, string>> = {
+  deleted: 'had a Node that was deleted',
+  'not-ready': 'had a Node that was not ready',
+  'out-of-service': 'had the Node taint node.kubernetes.io/out-of-service',
+  labelled: 'had the Node label node.kubernetes.io/exclude-from-external-load-balancers',
+  'no-network': 'had a Node without a network when lbd last reached the API server',
+};
+
+type MoveCause = { readonly from: string; readonly why: string; readonly nodeFault?: string };
+
 /** Describes why a VIP left host `from`, as in `h1 was drained`. An unknown reason, from a newer daemon, is returned unchanged. */
-export function moveReasonText({ from, why }: { readonly from: string; readonly why: string }): string {
+export function moveReasonText({ from, why, nodeFault = '' }: MoveCause): string {
+  if (Object.hasOwn(NODE_FAULT_REASONS, nodeFault))
+    return `${from} ${NODE_FAULT_REASONS[nodeFault as NodeFault]}`;
   return Object.hasOwn(MOVE_REASONS, why) ? `${from} ${MOVE_REASONS[why as MoveReason]}` : why;
 }

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { REASON_TIMEOUT_MS } from '../../../src/election/ownership/move-reports.ts';
 import type { Wanted } from '../../../src/election/types.ts';
-import type { MoveReason } from '../../../src/lib/text/move-reasons.ts';
+import { type MoveReason, moveReasonText, NODE_FAULT_REASONS } from '../../../src/lib/text/move-reasons.ts';
+import { NODE_FAULTS, type NodeFault } from '../../../src/lib/text/node-faults.ts';
 import { address, Cluster, type Host, SEGMENT, SETTINGS, wantedOf } from './ownership-cluster.ts';
 
 const IP = address(0);
@@ -189,3 +190,17 @@ test('lastMove() is pending until the reason is known, and ends with the claim t
   cluster.want(local([]));
   assert.equal(best.ownership.lastMove(IP), undefined);
 });
+
+for (const fault of Object.keys(NODE_FAULTS) as NodeFault[])
+  test(`every host names the Node's fault "${fault}" as the cause of a move`, () => {
+    const { cluster, owner } = settled();
+    cluster.want(local(cluster.hosts, { unhealthyNodes: new Map([[owner.meta.node, NODE_FAULTS[fault]]]) }));
+    cluster.run(10_000);
+    for (const { reports } of cluster.hosts) {
+      const moves = reports.flatMap((report) => (report.kind === 'moved' ? report.moves : []));
+      assert.deepEqual(
+        moves.map((move) => [move.why, move.nodeFault, moveReasonText(move)]),
+        [['yielding', fault, `${owner.name} ${NODE_FAULT_REASONS[fault]}`]],
+      );
+    }
+  });

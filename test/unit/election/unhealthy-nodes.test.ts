@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { explainAddress } from '../../../src/election/explain.ts';
+import { explainAddress, viewAddress } from '../../../src/election/explain.ts';
 import { address, Cluster, type Host, SETTINGS, SUBNET, wantedOf } from './ownership-cluster.ts';
 
 /** Hosts whose Node was deleted or is not ready: they own only addresses that no other host may have. */
@@ -45,6 +45,23 @@ test('a host with an unhealthy Node hands over all VIPs without a gap and acquir
   cluster.want(wantedOf(more, yieldingOf(first)));
   cluster.run(LONG_MS);
   assert.ok(!new Set(cluster.owners(more).values()).has(first.name));
+});
+
+test('a host that would take over as a last resort is explained as the standby, not as ineligible', () => {
+  const cluster = started();
+  const [healthy, ...unhealthy] = cluster.hosts as [Host, Host, Host];
+  cluster.want(wantedOf(IPS, yieldingOf(...unhealthy)));
+  cluster.run(LONG_MS);
+  const state = healthy.ownership.inspect();
+  for (const ip of IPS) {
+    const members = explainAddress(state, ip);
+    assert.deepEqual(
+      members.map(({ role }) => role),
+      ['owner', 'heir', 'ineligible'],
+    );
+    assert.equal(members[1]?.name, viewAddress(state, ip)?.standby);
+    assert.match(members[1]?.reason ?? '', /was deleted/);
+  }
 });
 
 test('no VIP moves when all Nodes are unhealthy, and new VIPs get an owner', () => {

@@ -11,6 +11,7 @@ import type { Event } from '../../../failover/types.ts';
 import type { Node } from '../../../kube/types.ts';
 import { errorText } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import type { EventName } from '../../../lib/log/log-events.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { VERSION } from '../../../lib/version.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
@@ -423,7 +424,7 @@ export class GossipController {
     const formerVips = hasReturned ? this.#moveLog.formerVipFields(report.member.name) : NO_FORMER_VIPS;
     this.#options.logger[level](
       { ...reportFields(report, this.election, bootTimeMs()), ...formerVips.fields },
-      `gossip.${kind}`,
+      `gossip.${kind}` satisfies EventName as EventName,
       formerVips.about,
     );
   }

@@ -42,7 +42,7 @@ export class MoveLog {
 
   add(moves: readonly Move[]): void {
     for (const move of moves) {
-      const key = `${move.from} ${move.to} ${move.why}`;
+      const key = `${move.from} ${move.to} ${move.why} ${move.nodeFault ?? ''}`;
       const { moves: batchMoves } = this.#openBatches.get(key) ?? this.#startBatch(key);
       batchMoves.push(move);
       if (batchMoves.length === MOVES_PER_EVENT) this.#openBatches.delete(key);
@@ -94,12 +94,13 @@ export class MoveLog {
     if (this.#openBatches.get(key) === batch) this.#openBatches.delete(key);
     const [first] = moves;
     if (first === undefined) return;
-    const { from, to, why, epoch, at } = first;
+    const { from, to, why, nodeFault, epoch, at } = first;
     const count = moves.length;
     const fields = {
       from,
       to,
       why,
+      ...(nodeFault && { nodeFault }),
       ...(count === 1 && { epoch }),
       count,
       addresses: moves.slice(0, MAX_LISTED_VIPS).map(({ ip }) => ip),

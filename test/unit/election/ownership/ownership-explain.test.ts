@@ -124,7 +124,7 @@ test('explainAddress() says for each host why it is not the owner', () => {
   cluster.tell(owner, third, { state: 'suspect' }, silence);
   assert.deepEqual(reasons(owner), {
     [owner.name]: 'owner: it has the newest claim',
-    [first.name]: 'ineligible: it is drained',
+    [first.name]: 'heir: it is drained, but no better host is available',
     [second.name]: `ineligible: it has no NIC that is up in the subnet of ${IP}`,
     [third.name]: 'ineligible: its lbd exited',
   });

@@ -19,10 +19,26 @@ test('an event ends only warnings and errors of the table', () => {
 test('an event that is not in the table does not compile', () => {
   const names: string[] = [];
   const logger: Pick<Logger, 'info'> = { info: (_, event) => void names.push(event) };
-  logger.info({}, 'daemon.started');
+  logger.info({}, 'kube.allocator.acquired');
   // @ts-expect-error: there is no such event
   logger.info({}, 'daemon.begun');
   assert.equal(names.length, 2);
+});
+
+test('a log line that lacks a field of its sentence does not compile', () => {
+  const sentences: string[] = [];
+  const logger: Pick<Logger, 'info'> = {
+    info: (fields, event) => void sentences.push(sentenceOf(event, fields)),
+  };
+  logger.info({ uptimeMs: 9_000 }, 'host.forwards');
+  // @ts-expect-error: the field has another name
+  logger.info({ uptime: 9_000 }, 'host.forwards');
+  // @ts-expect-error: the field may be undefined
+  logger.info({ uptimeMs: [9_000][1] }, 'host.forwards');
+  assert.deepEqual(
+    sentences.map((sentence) => sentence.includes('unknown')),
+    [false, true, true],
+  );
 });
 
 test('the code logs each event at the level of the table', () => {
@@ -66,6 +82,11 @@ for (const [event, fields, sentence] of [
     'gossip.verdict',
     { name: 'h2', silence: { why: 'process-gone', silentMs: 9 } },
     'h2 is not running lbd: last seen 9 ms ago',
+  ],
+  [
+    'config-map.refused',
+    { name: 'a/b', problems: ['no lbd.toml'] },
+    'the ConfigMap a/b is invalid; keeping the previous configuration: no lbd.toml',
   ],
   ['gossip.joined', {}, 'unknown has joined'],
   ['gossip.paused', { forMs: 1234.5678 }, 'this host was paused for 1235 ms'],

@@ -228,10 +228,10 @@ export class DhcpClient {
     { granted, refusalCount, timeoutCount, offeredIp }: Lease,
   ): void {
     const { logger } = this.#options;
-    const { ip: address, server } = granted ?? {};
+    const address = granted?.ip;
     const isNew = address !== previous.granted?.ip || previous.refusalCount + previous.timeoutCount > 0;
-    if (address !== undefined && isNew && refusalCount + timeoutCount === 0)
-      logger.info({ service, address, server }, 'dhcp.leased');
+    if (granted !== undefined && isNew && refusalCount + timeoutCount === 0)
+      logger.info({ service, address: granted.ip, server: granted.server }, 'dhcp.leased');
     const wanted = address ?? request.ip;
     if (refusalCount > 0 && previous.refusalCount === 0)
       logger.warn({ service, address: wanted, instead: offeredIp }, 'dhcp.refused');

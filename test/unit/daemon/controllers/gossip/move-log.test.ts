@@ -158,3 +158,11 @@ test('formerVipFields() counts all VIPs that moved and are still on their new ow
   assert.equal(about?.addresses?.length, MOVES_PER_EVENT, 'an entry of the journal has room for these');
   assert.deepEqual(log.formerVipFields('h2' as MemberName), { fields: {} });
 });
+
+test("a move because of a Node is logged with the Node's fault and the general reason", (t) => {
+  const { log, lines, pass } = setUp(t);
+  log.add([{ ...move(1, 'h2', 'h3', 'yielding'), nodeFault: 'labelled' }]);
+  pass(1_000);
+  assert.match(lines[0]?.text ?? '', /: h2 had the Node label \S+exclude-from-external-load-balancers$/);
+  assert.deepEqual([lines[0]?.fields['why'], lines[0]?.fields['nodeFault']], ['yielding', 'labelled']);
+});
