@@ -13,7 +13,7 @@ import type { Service } from '../kube/types.ts';
 import { type Ip, overlapFinder, rangeContains } from '../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import { PoolSpans } from './pool-spans.ts';
-import { recordedSource } from './source-record.ts';
+import { recordedSource, type SourceSpan } from './source-record.ts';
 
 /** The most removed pool ranges that lbd remembers. Beyond that, the VIPs in the highest ranges lose their former pool's settings. */
 export const MAX_FORMER_RANGES = 1_024;
@@ -61,8 +61,9 @@ export class FormerRanges {
   }
 
   /** Returns the current or former range that contains the address. */
-  spanOf(ip: Ip): NamedRange | undefined {
-    return this.#currentRanges.at(ip) ?? this.#formerRanges.at(ip);
+  spanOf(ip: Ip): SourceSpan | undefined {
+    const former = this.#formerRanges.at(ip);
+    return this.#currentRanges.at(ip) ?? (former && { ...former, isFormer: true });
   }
 
   /** Whether the last configuration change renamed pool `from` to `to`. */

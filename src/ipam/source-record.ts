@@ -7,12 +7,17 @@ import { formatRange, type Ip, parseIp, parseRange } from '../lib/ip.ts';
  * `lbd.io/Allocated` condition. An annotation would not do, because a tenant could forge it (safety rule 14). For example:
  *
  *   The Service has 192.0.2.1; source: pool lan 192.0.2.1-192.0.2.9, lease of 192.0.2.1 by 192.0.2.254 for 3600 s.
+ *
+ * A range that has left its pool is followed by a remark for people. Parsers skip it, like any entry that they do not know.
  */
 export type SourceRecord = {
   /** The pool ranges that contain the Service's VIPs. */
-  readonly spans: readonly NamedRange[];
+  readonly spans: readonly SourceSpan[];
   readonly lease?: RecordedLease | undefined;
 };
+
+/** A range of a pool or, with `isFormer`, the part of one that was removed from it (`former-ranges.ts`). */
+export type SourceSpan = NamedRange & { readonly isFormer?: true };
 
 /** A DHCP lease with its duration (possibly infinite) instead of its expiry, so that a renewal needs no status write. */
 export type RecordedLease = { readonly ip: Ip; readonly server: Ip; readonly leaseMs: number };
@@ -50,10 +55,14 @@ function parseLease(entry: string): readonly RecordedLease[] {
 
 export function sourceText({ spans, lease }: SourceRecord): string {
   const leaseEntries = lease === undefined ? [] : [leaseText(lease)];
-  const poolEntries = [...new Set(spans.map((span) => `pool ${span.pool} ${formatRange(span)}`))];
+  const poolEntries = [...new Set(spans.map(spanText))];
   const joined = () => [...poolEntries, ...leaseEntries].join(', ');
   while (joined().length > MAX_RECORD_LENGTH) poolEntries.pop();
   return joined();
+}
+
+function spanText(span: SourceSpan): string {
+  return `pool ${span.pool} ${formatRange(span)}${span.isFormer ? ', which was removed from the pool' : ''}`;
 }
 
 function leaseText({ ip, server, leaseMs }: RecordedLease): string {

@@ -141,6 +141,16 @@ test('the source record preserves the grant and the warning in the message, and 
   }
 });
 
+test('the condition says that a range was removed from its pool, and other hosts still learn the range', () => {
+  const shrunk = [pool('dmz', ['192.0.2.1-192.0.2.2'])];
+  const sourceOf = (ranges: FormerRanges) =>
+    sourceText({ spans: [VIP].flatMap((vip) => ranges.spanOf(vip) ?? []) });
+  assert.equal(sourceOf(after(BEFORE)), `pool dmz ${OLD}`);
+  const source = sourceOf(after(BEFORE, shrunk));
+  assert.equal(source, 'pool dmz 192.0.2.3-192.0.2.9, which was removed from the pool');
+  assert.deepEqual(observe(new FormerRanges(shrunk, undefined), web(source)), ['dmz 192.0.2.3-192.0.2.9']);
+});
+
 test('a new allocator keeps a lease record until a DHCP server responds, and drops the record of an unknown range', () => {
   const lease = `lease of ${VIP} by 192.0.2.254 for 60 s`;
   const records = new SourceRecords({ spanOf: () => undefined, leaseOf: () => undefined, cacheKey: () => 1 });

@@ -2,6 +2,7 @@ import * as z from 'zod/mini';
 import type { Config, NamedRange, PoolConfig } from '../../../config/types.ts';
 import { type FormerRangeInputs, FormerRanges, type OutOfPoolVip } from '../../../ipam/former-ranges.ts';
 import { isInPool, locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
+import type { SourceSpan } from '../../../ipam/source-record.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
@@ -57,7 +58,7 @@ export class PoolHistory {
     return this.#ranges.list;
   }
 
-  spanOf(ip: Ip): NamedRange | undefined {
+  spanOf(ip: Ip): SourceSpan | undefined {
     return this.#ranges.spanOf(ip);
   }
 

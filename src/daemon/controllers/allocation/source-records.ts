@@ -1,11 +1,16 @@
-import type { NamedRange } from '../../../config/types.ts';
-import { type RecordedLease, recordedSource, sourceText, withSource } from '../../../ipam/source-record.ts';
+import {
+  type RecordedLease,
+  recordedSource,
+  type SourceSpan,
+  sourceText,
+  withSource,
+} from '../../../ipam/source-record.ts';
 import { MAX_MESSAGE_LENGTH } from '../../../kube/objects.ts';
 import type { ConditionChanges, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
 export type SourceLookups = {
-  readonly spanOf: (ip: Ip) => NamedRange | undefined;
+  readonly spanOf: (ip: Ip) => SourceSpan | undefined;
   /** The Service's DHCP lease, if a DHCP server has confirmed it to this host. */
   readonly leaseOf: (service: ServiceKey) => RecordedLease | undefined;
   /** A cache key: returns a new object whenever the pool ranges from `spanOf()` may have changed. */
