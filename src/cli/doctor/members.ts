@@ -1,6 +1,7 @@
 /** Doctor's section on the other hosts: what `lbctl status` reports about them, and whether gossip can reach them. Pure. */
 
 import { problem } from '../../daemon/messages/problem.ts';
+import { withoutSymptoms } from '../../daemon/messages/root-causes.ts';
 import type { ElectionStatus, MemberStatus, Problem } from '../../daemon/types.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings } from './findings.ts';
@@ -46,7 +47,7 @@ export function diagnoseMembers(
     summary,
     findings: mostUrgentFirst([
       ...probeFindings,
-      ...statusFindings(realProblems, 'Hosts'),
+      ...statusFindings(withoutSymptoms(realProblems), 'Hosts'),
       ...subnetFindings(members, others),
     ]),
   };

@@ -1,4 +1,11 @@
-import { isPending, reasonOf, stateOf } from '../../daemon/messages/service-reason.ts';
+import { withoutSymptoms } from '../../daemon/messages/root-causes.ts';
+import {
+  isPending,
+  joinReasons,
+  poolNoteOf,
+  reasonOf,
+  stateOf,
+} from '../../daemon/messages/service-reason.ts';
 import { blockedCount } from '../../daemon/status/blocked-count.ts';
 import type {
   ConfigMapStatus,
@@ -40,12 +47,13 @@ type RenderContext = { readonly isVerbose: boolean; readonly listedProblems: Lis
 
 /**
  * Renders `lbctl status`, most urgent first: a summary line, the problems, the Services (unhealthy ones first), then the pools. With
- * `columns`, tables fit that width and problems show their code and remedy. With `rows`, healthy rows that do not fit are left out.
+ * `columns`, tables fit that width. With `rows`, healthy rows that do not fit are left out.
  */
 export function renderStatus(document: StatusDocument, paint: Paint, options: RenderOptions = {}): string {
   const { columns: width, verbose: isVerbose = false } = options;
   const height = isVerbose ? undefined : options.rows;
-  const context = { isVerbose, listedProblems: new ListedProblems(isVerbose ? [] : document.problems) };
+  const problems = isVerbose ? document.problems : withoutSymptoms(document.problems);
+  const context = { isVerbose, listedProblems: new ListedProblems(isVerbose ? [] : problems) };
   const tables = [
     servicesTable(document, context),
     ...(isVerbose ? [sharesTable(document.election?.owners ?? [])] : []),
@@ -53,8 +61,11 @@ export function renderStatus(document: StatusDocument, paint: Paint, options: Re
     ...(isVerbose ? [sysctlsTable(document.sysctls)] : []),
   ];
   const topBlocks = [
-    [summaryLine(document, paint), ...renderColumns(headerRows(document, context), paint, width)],
-    renderProblems(document.problems, paint, width),
+    [
+      summaryLine({ ...document, problems }, paint),
+      ...renderColumns(headerRows(document, context), paint, width),
+    ],
+    renderProblems(problems, paint, width),
   ];
   const mustFitScreen = height !== undefined;
   const leftAlone = renderUnmanaged(document, paint, { width, isVerbose, mustFitScreen });
@@ -236,13 +247,13 @@ function renderProblems(problems: readonly Problem[], paint: Paint, width?: numb
   if (problems.length === 0) return [];
   const rows = problems.flatMap(({ severity, text, code, remedy }, index): (readonly Cell[])[] => {
     const mark: Cell = { text: severity.toUpperCase(), style: severity === 'error' ? 'red' : 'yellow' };
-    if (width === undefined || code === undefined) return [[mark, text]];
-    // Show the remedy only for the first problem with each code. The others follow directly, and their remedies differ only in names.
-    if (remedy === undefined || problems[index - 1]?.code === code) return [[mark, text]];
-    return [
-      [mark, `${text} [${code}]`],
-      ['', { text: remedy, style: 'bold' }],
-    ];
+    if (code === undefined || remedy === undefined) return [[mark, text]];
+    const row = [mark, `${text} [${code}]`];
+    // Problems of one kind often have the same command, such as the errors in one file. It then follows the last of them.
+    const next = problems[index + 1];
+    return next?.code === code && next.remedy === remedy
+      ? [row]
+      : [row, ['', { text: remedy, style: 'bold' }]];
   });
   return renderColumns(rows, paint, width);
 }
@@ -313,7 +324,8 @@ function serviceRows(
     const owner = owners.get(ip);
     const vipReason = address?.reason ?? owner?.reason;
     const showsServiceReason = index === 0 || service.reasons !== undefined;
-    const reason = (showsServiceReason ? reasonOf(service, ip) : undefined) ?? vipReason ?? '';
+    const serviceReason = showsServiceReason ? reasonOf(service, ip) : undefined;
+    const reason = joinReasons([serviceReason ?? vipReason, poolNoteOf(service, ip)]) ?? '';
     const state = stateCell(stateOf(service, ip, address?.state));
     const cells = [index === 0 ? name : '', ip, state, address?.interface ?? '-'];
     cells.push(...(columns?.cells(owner) ?? []));

@@ -71,7 +71,7 @@ export const PROBLEM_KINDS = {
       "{host} does not answer this host's probes for {address}, but no second witness confirms that: the VIP stays there",
     ],
     meaning:
-      'ARP or NDP probes from this host get no reply, although another machine on the same NIC replies. The other host is down, its port in that network has failed, or only the path between these two hosts has.',
+      'ARP or NDP probes from this host get no reply, although another machine on the same NIC replies. The other host is down, its port in that network has failed, or only the path between these two hosts has. If the host is also listed as dead, suspected or not serving its VIPs, only `--verbose`, JSON and metrics have this problem.',
     action:
       'Compare `lbctl status` on a third host. If only this host reports it, look for protected switch ports or a broken link between switches.',
     remedy: 'ping -c 3 {address}',
@@ -145,9 +145,7 @@ export const PROBLEM_KINDS = {
   'host-slow': {
     severity: 'warning',
     topic: 'Hosts',
-    lines: [
-      'this host responds too slowly (health score {score} of 8): it waits longer before it declares another host dead',
-    ],
+    lines: ['this host responds too slowly: it waits longer before it declares another host dead'],
     meaning: 'lbd is short of CPU time on this host, or packets to this host are being lost.',
     action: 'Check the CPU load. The metric `lbd_event_loop_lag_max_seconds` shows when the delays began.',
     remedy: 'top',

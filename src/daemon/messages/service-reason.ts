@@ -53,3 +53,11 @@ export function joinReasons(texts: readonly (string | undefined)[]): string | un
 export function isPending(service: Pick<Explanation['services'][number], 'state' | 'addresses'>): boolean {
   return service.state === 'allocated' && service.addresses.length === 0;
 }
+
+/** The note for a table's row if the Service's VIP is outside every pool. */
+export function poolNoteOf(
+  { outsidePools }: Pick<ServiceStatus, 'outsidePools'>,
+  ip: Ip | undefined,
+): string | undefined {
+  return ip !== undefined && outsidePools?.includes(ip) ? 'the VIP is outside every pool' : undefined;
+}

@@ -210,6 +210,6 @@ function slowHostProblems({ name, healthScore, segments, refusedBy }: ElectionSt
   // A host that is isolated, or whose key is rejected, gets no replies. Its health score then says nothing about its speed.
   const getsNoReplies = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
   if (healthScore < SLOW_HOST_SCORE || getsNoReplies) return [];
-  const text = `this host responds too slowly (health score ${healthScore} of 8): it waits longer before it declares another host dead`;
+  const text = 'this host responds too slowly: it waits longer before it declares another host dead';
   return [problem('host-slow', text, { host: name })];
 }

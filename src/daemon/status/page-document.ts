@@ -4,7 +4,8 @@ import { type Family, type Ip, parseIp } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import { downReasonText } from '../messages/gossip-messages.ts';
 import { PROBLEM_KINDS, type ProblemCode } from '../messages/problem-codes.ts';
-import { reasonOf, stateOf } from '../messages/service-reason.ts';
+import { withoutSymptoms } from '../messages/root-causes.ts';
+import { joinReasons, poolNoteOf, reasonOf, stateOf } from '../messages/service-reason.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
 import type {
   BgpPeerStatus,
@@ -163,7 +164,7 @@ export class PageContent {
       host: host.name,
       lbd: lbd.version,
       uptimeMs: host.uptimeMs,
-      problems: truncateList(withCauses(problems), MAX_PROBLEM_ROWS, (each) => each),
+      problems: truncateList(withCauses(withoutSymptoms(problems)), MAX_PROBLEM_ROWS, (each) => each),
       services: {
         unannounced: services.length - healthy.length,
         remarked: healthy.filter(({ reason }) => reason !== undefined).length,
@@ -202,11 +203,13 @@ export class PageContent {
     const local = ip && this.#localStatuses.get(ip);
     const unannouncedService = services.find(({ state }) => state !== 'announced');
     const [first] = services;
-    const reason =
+    const reason = joinReasons([
       (unannouncedService && reasonOf(unannouncedService, ip)) ??
-      local?.reason ??
-      owner?.reason ??
-      (first && reasonOf(first, ip));
+        local?.reason ??
+        owner?.reason ??
+        (first && reasonOf(first, ip)),
+      first && poolNoteOf(first, ip),
+    ]);
     const more = services.length - MAX_SERVICES_PER_ROW;
     const isUnserved =
       local?.kind === 'virtual' &&
@@ -290,9 +293,9 @@ function isHealthy({ state, isIdle, isLeftToOthers }: ServiceStatus): boolean {
 }
 
 /** Sort key, highest first: 2 for a VIP that is not announced, 1 for a VIP with a note, otherwise 0. */
-function urgencyOf({ services }: VipEntry): number {
+function urgencyOf({ ip, services }: VipEntry): number {
   if (!services.every(isHealthy)) return 2;
-  return services.some(({ reason }) => reason !== undefined) ? 1 : 0;
+  return services.some((each) => (each.reason ?? poolNoteOf(each, ip)) !== undefined) ? 1 : 0;
 }
 
 /** Gives each problem a `cause`: its text without the VIP, Service or pool that it is about, so that the page can group them. */

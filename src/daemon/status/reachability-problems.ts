@@ -40,11 +40,15 @@ function hostProbeProblems({ swim }: Election, { silent, nics }: ReachabilitySta
     const effect = path.users.map((user) => EFFECT_BY_FEATURE[user]).find((text) => text !== undefined);
     return effect === undefined && (member?.state ?? 'left') === 'left' ? [] : { ...path, member, effect };
   });
+  // Members that are down come last. Their problems are only symptoms, and must not displace those of live hosts from a long list.
+  const isDown = (member: Member | undefined) =>
+    Number(member?.state === 'dead' || member?.state === 'suspect');
   return problemList(
-    reportable,
+    reportable.sort((one, other) => isDown(one.member) - isDown(other.member)),
     ({ ip, ifIndex, member, effect = 'this host forwards no connections to it' }) => {
       const nic = nics.find((each) => each.ifIndex === ifIndex)?.name;
-      const text = `${member?.name ?? 'a node'} does not answer probes for ${ip} on ${nic}: ${effect}`;
+      const where = nic === undefined ? '' : ` on ${nic}`;
+      const text = `${member?.name ?? 'a node'} does not answer probes for ${ip}${where}: ${effect}`;
       return problem('host-unreachable', text, { host: member?.name ?? '', address: ip, nic: nic ?? '' });
     },
   );

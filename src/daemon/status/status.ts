@@ -37,7 +37,10 @@ export function serviceStatuses(
   return allocations.flatMap((allocation) => {
     const service = services.get(allocation.service);
     if (service === undefined || allocation.kind === 'release') return [];
-    return [serviceStatus(service, allocation, sources, allocator)];
+    const status = serviceStatus(service, allocation, sources, allocator);
+    const foreign = allocation.kind === 'settled' ? allocation.foreign : [];
+    const outsidePools = status.addresses.filter((ip) => foreign.includes(ip));
+    return [outsidePools.length === 0 ? status : { ...status, outsidePools }];
   });
 }
 

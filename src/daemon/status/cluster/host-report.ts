@@ -153,6 +153,7 @@ const reportSchema = z.object({
       code: z.exactOptional(textSchema),
       text: textSchema,
       remedy: z.exactOptional(textSchema),
+      subjects: z.exactOptional(z.object({ host: textSchema })),
     }),
   ),
   rejectedConfigs: listOf(

@@ -57,12 +57,14 @@ function truncate(text: string): string {
   return (text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH - 1)}…` : text).toWellFormed();
 }
 
-export function publicProblem({ severity, code, text, remedy }: Problem): ClusterProblem {
+export function publicProblem({ severity, code, text, remedy, subjects }: Problem): ClusterProblem {
   return {
     severity,
     ...(code !== undefined && { code }),
     text: CONFIG_CODES.has(code) ? publicConfigText(text) : publicText(text),
     ...(remedy !== undefined && { remedy: publicText(remedy) }),
+    // Only the host: other subjects may be private, such as the API server's URL.
+    ...(subjects?.host !== undefined && { subjects: { host: publicText(subjects.host) } }),
   };
 }
 

@@ -2,6 +2,7 @@
 
 import { printable } from '../../../lib/text/printable.ts';
 import { plainPaint, renderTable } from '../../../lib/text/table.ts';
+import { symptomFilter } from '../../messages/root-causes.ts';
 import { type ClusterHost, type ClusterProblem, type ClusterStatus, JSON_ENTRY } from './types.ts';
 
 export const MAX_SECTION_ROWS = 20;
@@ -9,10 +10,11 @@ const MAX_NAMES = 10;
 
 export function renderClusterStatus(status: ClusterStatus): string {
   const { allocator, updatedAt, staleAt, nodesWithoutLbd } = status;
-  const hosts = status.hosts.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
+  const reported = withRootCauses(status.hosts);
+  const hosts = reported.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
   const sections = [
     [printable(`Updated at ${updatedAt} by ${allocator}, the allocator. Stale after ${staleAt}.`)],
-    section(problemsOf(status), (shown) => shown.map(printable)),
+    section(problemsOf(status.problems, reported), (shown) => shown.map(printable)),
     rejectionLines(status),
     table(['HOST', 'STATE', 'HEALTH', 'VERSION', 'CONFIG', 'CONFIGMAP'], hosts, (host) => [
       host.name,
@@ -53,12 +55,22 @@ export function renderOmitted(omitted: NonNullable<ClusterStatus['omitted']>): s
   return `\nTruncated: ${JSON_ENTRY} omits ${counts.join(', ')}. Run lbctl on a host to see them.\n`;
 }
 
+/** Omits what the other hosts report about a host that is down. Those hosts are healthy if they report nothing else. */
+function withRootCauses(hosts: readonly ClusterHost[]): readonly ClusterHost[] {
+  const shownOf = symptomFilter(hosts.flatMap(({ problems }) => problems));
+  return hosts.map((host) => {
+    const problems = shownOf(host.problems);
+    const health = host.health === 'warning' && problems.length === 0 ? 'ok' : host.health;
+    return { ...host, problems, health };
+  });
+}
+
 function urgencyOf({ state, health }: ClusterHost): number {
   if (state === 'dead' || state === 'suspect') return 3;
   return health === 'error' ? 2 : Number(health !== 'ok');
 }
 
-function problemsOf({ problems, hosts }: ClusterStatus): readonly string[] {
+function problemsOf(problems: readonly ClusterProblem[], hosts: readonly ClusterHost[]): readonly string[] {
   const all = [
     ...hosts.flatMap((host) => host.problems.map((problem) => ({ problem, prefix: `${host.name}: ` }))),
     ...problems.map((problem) => ({ problem, prefix: '' })),

@@ -64,7 +64,10 @@ export type ClusterHost = {
   readonly problems: readonly ClusterProblem[];
 };
 
-export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remedy'>;
+export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remedy'> & {
+  /** The host that the problem is about, if it names one. Absent from the problems that lbd 0.3.0 reports. */
+  readonly subjects?: { readonly host: string };
+};
 
 /** A configuration that `hosts` did not apply. They keep running with their previous one. */
 export type RejectedConfig = {

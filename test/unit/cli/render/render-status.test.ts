@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
+import { problem } from '../../../../src/daemon/messages/problem.ts';
+import { PROBLEM_KINDS } from '../../../../src/daemon/messages/problem-codes.ts';
 import type { Problem, ServiceStatus } from '../../../../src/daemon/types.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { ReflectorStatus } from '../../../../src/kube/types.ts';
@@ -301,7 +303,7 @@ const DOWN: Problem = {
   remedy: 'ip link set eth0 up',
 };
 
-test('renderStatus() adds to problems on a terminal their code, and what to type once for each kind', () => {
+test('renderStatus() adds to each problem its code, and prints a command that several share once', () => {
   const suspect = (name: string): Problem => {
     return {
       severity: 'warning',
@@ -316,11 +318,28 @@ test('renderStatus() adds to problems on a terminal their code, and what to type
     '         192.0.2.0/24 [nic-down]',
     '         ip link set eth0 up',
     'WARNING  edge-2 is suspected [member-suspected]',
+    'WARNING  edge-3 is suspected [member-suspected]',
     '         lbctl members',
-    'WARNING  edge-3 is suspected',
     '',
   ]);
-  assert.equal(lines(document)[6], `ERROR    ${DOWN.text}`, 'without a terminal as ever');
+});
+
+test('renderStatus() prints the command of every problem code, for each subject, with and without a terminal', () => {
+  for (const [code, kind] of Object.entries(PROBLEM_KINDS)) {
+    const placeholders = Array.from(kind.remedy.matchAll(/\{(\w+)\}/g), ([, name = '']) => name);
+    const problems = ['one', 'two'].map((value) => {
+      const subjects = Object.fromEntries(placeholders.map((name) => [name, value]));
+      return problem(code as 'drained', `a problem of ${value}`, subjects);
+    });
+    for (const options of [{}, { verbose: true }, { columns: 400 }]) {
+      const text = renderStatus(statusDocument({ problems }), plainPaint, options);
+      for (const value of ['one', 'two']) {
+        const command = kind.remedy.replaceAll(/\{\w+\}/g, value);
+        assert.ok(text.includes(`a problem of ${value} [${code}]\n`), text);
+        assert.ok(text.includes(`  ${command}\n`), text);
+      }
+    }
+  }
 });
 
 /** A host with `count` Services, of which the second has a reason and the third no address. */

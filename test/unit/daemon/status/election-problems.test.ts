@@ -106,7 +106,7 @@ const CASES: readonly (readonly [Partial<ElectionProblemSources>, string])[] = [
   ],
   [
     electionWith({ healthScore: 5 }),
-    'warning: this host responds too slowly (health score 5 of 8): it waits longer before it declares another host dead',
+    'warning: this host responds too slowly: it waits longer before it declares another host dead',
   ],
   [
     electionWith({ refusedLately: [{ why: 'malformed-version', from: '192.0.2.9' }] }),

@@ -363,7 +363,8 @@ function answerOf(told: Told, name: string, ip: Ip) {
   const [address = assert.fail()] = addresses;
   const line = renderStatus(status, plainPaint, { verbose: true })
     .split('\n')
-    .find((each) => each.includes(` ${ip} `));
+    .find((each) => each.includes(` ${ip} `))
+    ?.replace(/^((?:ERROR|WARNING) .*) \[[a-z-]+\]$/, '$1');
   const shown = rows[2]?.reason ?? '';
   assert.ok(line?.endsWith(shown), `lbctl status says ${line}, and the status page ${shown}`);
   if (problem !== undefined && shown !== '') {
