@@ -7,6 +7,7 @@ import {
 import { packetTestTable as packetTrialTable } from '../../src/daemon/features/connection-forwarding/test-packet.ts';
 import { replaceTables } from '../../src/daemon/features/dead-nodes/redirect-table.ts';
 import { replaceEgressTable } from '../../src/daemon/features/egress/egress-table.ts';
+import { RelayTable } from '../../src/daemon/features/mtu-relay/relay-table.ts';
 import { replaceArpTable } from '../../src/daemon/features/service-ports-only/arp-table.ts';
 import {
   changeFilter,
@@ -81,6 +82,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
     yield* replaceNodePorts(family, [
       { ip, protocol: IPPROTO_TCP, port: 80, localIp: here, node: host, nodePort: 30_080 },
     ]);
+    yield* new RelayTable(family).change(new Map([['', { ifIndex, hosts: [host], vips: new Set([ip]) }]]));
     const egress = {
       ownBlocks: [40_960, 50_176],
       activeBlocks: [40_960, 50_176],

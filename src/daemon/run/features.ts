@@ -4,6 +4,7 @@ import { buildFeatureHost, type CoreSources } from '../controllers/feature-core.
 import { connectionForwardingFeature } from '../features/connection-forwarding/feature.ts';
 import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
+import { mtuRelayFeature } from '../features/mtu-relay/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
 
@@ -17,5 +18,6 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     spreadFeature(core, forwarding.peers),
     egressFeature(core, forwarding.peers),
     deadNodesFeature(core),
+    mtuRelayFeature(core),
   ]);
 }

@@ -128,6 +128,18 @@ export class EligibleHosts {
     return this.#memoize(address, 'others serve', () => this.#someCandidate(address, serves));
   }
 
+  /**
+   * The other hosts to which routers may send the VIP's traffic: those that serve it, and drained ones, whose routes outlast the start
+   * of the drain. VIPs without constraints of their own share one array.
+   */
+  otherReceivers(address: VipConstraints): readonly HostState[] {
+    const mayReceive = (host: HostState) => {
+      const ineligibility = this.#ineligibilityOf(host, address);
+      return host !== this.snapshot.self && (ineligibility === undefined || ineligibility === 'drained');
+    };
+    return this.#memoize(address, 'receivers', () => this.#candidates(address).filter(mayReceive));
+  }
+
   /** Whether this host could serve the VIP if node selectors were ignored. */
   couldServeHere(address: VipConstraints): boolean {
     const withoutSelectors = { ...address, choice: undefined };

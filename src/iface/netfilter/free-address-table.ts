@@ -34,7 +34,7 @@ import {
   verdict,
 } from './nft-expressions.ts';
 import { NftTable } from './nft-table.ts';
-import { destination, FAMILIES } from './passing-rules.ts';
+import { AFTER_DNAT, destination, FAMILIES } from './passing-rules.ts';
 
 export type FreeAddressDrops = {
   readonly aggregates: readonly Prefix[];
@@ -49,8 +49,6 @@ const TABLE = 'lbd-aggregates';
 const HOOK_CHAIN = 'prerouting';
 const TO_AGGREGATE_CHAIN = 'to-aggregate';
 const TO_ROUTER_CHAIN = 'to-router';
-/** The prerouting hook, just after DNAT (NF_INET_PRE_ROUTING, and NF_IP_PRI_NAT_DST + 1). */
-const AFTER_DNAT = { number: 0, priority: -99 };
 /** The bit mask for `ct state established,related` (NF_CT_STATE_BIT in net/netfilter/nf_conntrack.h). */
 const ESTABLISHED_OR_RELATED = 2 | 4;
 /** The size of an interface name in a rule, which is zero-padded to IFNAMSIZ. */

@@ -3,6 +3,7 @@
  * the rule. `nft --debug=netlink list ruleset` shows a host's rules in the same form.
  */
 
+import { ByteWriter } from '../../lib/bytes.ts';
 import {
   NF_NAT_RANGE_PROTO_RANDOM_FULLY,
   NFT_CMP_EQ,
@@ -12,6 +13,7 @@ import {
   NFT_FIB_RESULT_ADDRTYPE,
   NFT_FIB_RESULT_OIFNAME,
   NFT_HASH_JENKINS,
+  NFT_LIMIT_F_INV,
   NFT_NAT_DNAT,
   NFT_NAT_SNAT,
   NFT_NG_RANDOM,
@@ -60,6 +62,10 @@ import {
   NFTA_HASH_TYPE,
   NFTA_IMMEDIATE_DATA,
   NFTA_IMMEDIATE_DREG,
+  NFTA_LIMIT_BURST,
+  NFTA_LIMIT_FLAGS,
+  NFTA_LIMIT_RATE,
+  NFTA_LIMIT_UNIT,
   NFTA_LIST_ELEM,
   NFTA_LOOKUP_DREG,
   NFTA_LOOKUP_SET,
@@ -223,7 +229,7 @@ export function immediate(register: number, value: Uint8Array): Attribute {
   );
 }
 
-/** Ends the rule with NF_DROP, or with NFT_GOTO and a chain. */
+/** Ends the rule with NF_DROP, or with NFT_GOTO or NFT_JUMP and a chain. */
 export function verdict(code: number, chain?: string): Attribute {
   const target: readonly Attribute[] = chain === undefined ? [] : [[NFTA_VERDICT_CHAIN, chain]];
   return expression(
@@ -337,6 +343,26 @@ export function renewInSet(set: string, key: number): Attribute {
   );
 }
 
+/** Matches the packets above a rate. A burst of one second's packets is within the rate. */
+export function exceedsRate(packetsPerS: number): Attribute {
+  return [NFTA_LIST_ELEM, limitBody(packetsPerS, NFT_LIMIT_F_INV)];
+}
+
+/** A rate limit for each element of a set (NFTA_SET_EXPR). Above the rate, a lookup does not find the element. */
+export function ratePerElement(packetsPerS: number): readonly Attribute[] {
+  return limitBody(packetsPerS, 0);
+}
+
+function limitBody(packetsPerS: number, flags: number): readonly Attribute[] {
+  return expressionBody(
+    'limit',
+    [NFTA_LIMIT_RATE, u64(packetsPerS)],
+    [NFTA_LIMIT_UNIT, u64(1)],
+    [NFTA_LIMIT_BURST, packetsPerS],
+    [NFTA_LIMIT_FLAGS, flags],
+  );
+}
+
 export function noTracking(): Attribute {
   return expression('notrack');
 }
@@ -348,6 +374,14 @@ function expression(name: string, ...data: readonly Attribute[]): Attribute {
 /** Encodes a number in host byte order, as nftables registers hold it. */
 export function u32Host(value: number): Uint8Array {
   return new Uint8Array(Uint32Array.of(value).buffer);
+}
+
+/** Encodes a 64-bit attribute, in network byte order. */
+export function u64(value: number): Uint8Array {
+  return new ByteWriter(8)
+    .u32(Math.floor(value / 2 ** 32))
+    .u32(value >>> 0)
+    .finish();
 }
 
 /** Encodes an nftables expression without its list element wrapper. Set elements need this form. */

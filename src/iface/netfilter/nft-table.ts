@@ -7,13 +7,14 @@
  * rule.
  */
 
-import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
+import { ByteReader } from '../../lib/bytes.ts';
 import { NetlinkAttributes } from '../netlink/netlink-attributes.ts';
 import { NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP } from '../netlink/netlink-constants.ts';
 import {
   NFNL_SUBSYS_NFTABLES,
   NFT_DATA_VERDICT,
   NFT_GOTO,
+  NFT_MSG_DELCHAIN,
   NFT_MSG_DELSETELEM,
   NFT_MSG_DELTABLE,
   NFT_MSG_GETRULE,
@@ -69,6 +70,7 @@ import {
   type NetfilterRequest,
   textAt,
 } from './netfilter-message.ts';
+import { u64 } from './nft-expressions.ts';
 import { commentData, type DataType, NFT_TYPE, setUserData, typeId } from './nft-types.ts';
 
 /**
@@ -158,6 +160,14 @@ export class NftTable {
       ...attributes,
       [NFTA_CHAIN_TYPE, type],
       [NFTA_CHAIN_HOOK, hookAttributes],
+    ]);
+  }
+
+  /** The request that deletes a chain with its rules. The kernel rejects it while a rule or map element refers to the chain. */
+  removeChain(name: string): NetfilterRequest {
+    return this.request(NFT_MSG_DELCHAIN, [
+      [NFTA_CHAIN_TABLE, this.#name],
+      [NFTA_CHAIN_NAME, name],
     ]);
   }
 
@@ -285,11 +295,4 @@ function dataOf(value: Uint8Array | string): Attribute {
       [NFTA_VERDICT_CHAIN, value],
     ],
   ];
-}
-
-function u64(value: number): Uint8Array {
-  return new ByteWriter(8)
-    .u32(Math.floor(value / 2 ** 32))
-    .u32(value >>> 0)
-    .finish();
 }

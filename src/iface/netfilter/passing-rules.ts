@@ -48,6 +48,8 @@ import { type DumpedElement, NFT_TYPE, type SetOptions } from './nft-table.ts';
 
 /** The prerouting hook at mangle priority: after conntrack, but before kube-proxy's DNAT (NF_INET_PRE_ROUTING, NF_IP_PRI_MANGLE). */
 export const AFTER_CONNTRACK = { number: 0, priority: -150 };
+/** The prerouting hook, just after DNAT (NF_INET_PRE_ROUTING, and NF_IP_PRI_NAT_DST + 1). */
+export const AFTER_DNAT = { number: 0, priority: -99 };
 
 export const MAX_FORWARDED_TTL = 15;
 /** The lowest TTL with which one host forwards a packet to another. It leaves enough hops for the last host to reach a pod. */
@@ -174,7 +176,6 @@ export function foreignConnectionMatches(family: Family): readonly {
   readonly isError: boolean;
   readonly expressions: readonly Attribute[];
 }[] {
-  const { icmp, icmpType } = FAMILIES[family];
   return [
     {
       comment: 'in the middle of a connection that began on another host',
@@ -191,13 +192,18 @@ export function foreignConnectionMatches(family: Family): readonly {
     {
       comment: 'a router says that packets of such a connection are too big',
       isError: true,
-      expressions: [
-        ...inState(STATE_INVALID),
-        ...ofProtocol(icmp),
-        payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 1 }, NFT_REG_1),
-        compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(icmpType)),
-      ],
+      expressions: [...inState(STATE_INVALID), ...hasMtuErrorType(family)],
     },
+  ];
+}
+
+/** Matches the ICMP type with which routers report a smaller MTU. For IPv4, that is every "destination unreachable". */
+export function hasMtuErrorType(family: Family): readonly Attribute[] {
+  const { icmp, icmpType } = FAMILIES[family];
+  return [
+    ...ofProtocol(icmp),
+    payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 1 }, NFT_REG_1),
+    compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(icmpType)),
   ];
 }
 
@@ -254,7 +260,12 @@ export function isFirstTrackedPacket(): readonly Attribute[] {
 
 /** Forwards the packet through its input NIC to the host whose IP is in NFT_REG_3. */
 export function forwardToHost(): readonly Attribute[] {
-  return [counter(), meta(NFT_META_IIF, NFT_REG_1), duplicate(NFT_REG_3, NFT_REG_1), verdict(NF_DROP)];
+  return [...copyToHost(), verdict(NF_DROP)];
+}
+
+/** Like `forwardToHost()`, but this host goes on processing the packet. */
+export function copyToHost(): readonly Attribute[] {
+  return [counter(), meta(NFT_META_IIF, NFT_REG_1), duplicate(NFT_REG_3, NFT_REG_1)];
 }
 
 /**

@@ -341,6 +341,12 @@ export const LOG_EVENTS = {
     text: 'packets to unallocated addresses in aggregates loop back to the router, because nf_tables cannot drop them: {error}',
     remedy: 'use a kernel with the modules `nf_tables`, `nft_fib_ipv4` and `nft_fib_ipv6`',
   },
+  'mtu-relay.unavailable': {
+    level: 'info',
+    text: '{family} path MTU errors for routed VIPs are not relayed to other hosts, because the kernel rejected the nftables rules: {error}',
+    remedy:
+      'if large responses hang, use a kernel with the modules `nf_tables`, `nft_limit`, `nft_dup_ipv4` and `nft_dup_ipv6`, or clamp the MSS on the router',
+  },
   'source-routing.failed': { level: 'warn', text: 'cannot set routing rules: {error}', remedy: RUN_STATUS },
   'neighbours.full': {
     level: 'warn',

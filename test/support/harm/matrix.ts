@@ -81,7 +81,11 @@ export type Arm = {
 export const ARMS = {
   defaults: { tables: { firewall: ['service_ports_only = true'] }, prefersNodes: true },
   off: {
-    tables: { dead_nodes: ['enabled = false'], local: ['keep_connections = false', 'verify_vips = false'] },
+    tables: {
+      dead_nodes: ['enabled = false'],
+      local: ['keep_connections = false', 'verify_vips = false'],
+      virtual: ['relay_mtu_errors = false'],
+    },
     prefersNodes: false,
   },
 } as const satisfies Record<string, Arm>;

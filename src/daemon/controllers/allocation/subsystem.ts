@@ -1,5 +1,5 @@
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
-import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { isLocalPortOpen, tryConnect } from '../../../sys/sockets/port-probe.ts';
@@ -83,7 +83,7 @@ function buildApiBypass(
       (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
     accepts: async (host, port) => (await tryConnect(host, port)) === 'accepted',
     // The nftables table that bypasses conntrack must not outlive this process, so its socket is not stored with systemd.
-    socket: new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} }),
+    socket: new TableSocket(NO_STORE),
     logger,
     now,
   });

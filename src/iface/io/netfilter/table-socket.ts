@@ -17,6 +17,9 @@ export type SocketStore = {
   readonly drop: () => void;
 };
 
+/** For a socket that systemd does not keep, so that its tables vanish with this process. */
+export const NO_STORE: SocketStore = { descriptor: undefined, keep: () => {}, drop: () => {} };
+
 /**
  * The socket that owns lbd's nftables tables. The kernel removes them when the last copy of the socket is closed, so nothing is left
  * behind however lbd exits. While systemd holds a copy, the rules survive a restart or a kill.

@@ -1,5 +1,5 @@
 import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
-import { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
+import { NO_STORE, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import { DUMP_ALL_ENTRIES, deleteEntry } from '../../../../iface/netfilter/conntrack-codec.ts';
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
@@ -14,7 +14,7 @@ const MAX_FLOWS_PER_DUMP = 16_384;
 /** Programs the nftables tables that redirect connections away from dead pods, and deletes the conntrack entries of those pods. */
 export class RedirectDriver {
   /** The socket that owns the rules. systemd must not keep it after lbd exits, or traffic would follow a stale list of pods. */
-  readonly #socket = new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} });
+  readonly #socket = new TableSocket(NO_STORE);
 
   /** Replaces all rules. If the kernel rejects them, removes the tables and resolves with the reason. Calls must not overlap. */
   async replace(redirects: readonly Redirect[]): Promise<string | undefined> {

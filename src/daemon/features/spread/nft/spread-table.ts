@@ -50,6 +50,7 @@ import { NFT_TYPE, NftTable, type SetElement } from '../../../../iface/netfilter
 import {
   destination,
   FAMILIES,
+  hasMtuErrorType,
   keyRegister,
   nicIndex,
   ofProtocol,
@@ -300,10 +301,9 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
 }
 
 function rulesOf(family: Family): readonly NetfilterRequest[] {
-  const { icmp, icmpType } = FAMILIES[family];
-  const quoted = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 1 };
   const { protocolAt, fragmentedAt } = HEADERS[family];
   const protocolField = { header: NFT_PAYLOAD_NETWORK_HEADER, offset: fragmentedAt, length: 1 };
+  const quotedProtocol = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: ICMP_BYTES + protocolAt };
   return [
     TABLE.rule(family, 'fragments, of which only the first has a port', [
       ...matchFamily(family),
@@ -323,11 +323,9 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
     ]),
     TABLE.rule(family, 'a router says that packets to a client are too big', [
       ...matchFamily(family),
-      ...ofProtocol(icmp),
-      payload(quoted, NFT_REG_1),
-      compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(icmpType)),
+      ...hasMtuErrorType(family),
       payload(destination(family), NFT_REG_1),
-      ...byteAsMark({ ...quoted, offset: ICMP_BYTES + protocolAt }, keyRegister(family, 0)),
+      ...byteAsMark(quotedProtocol, keyRegister(family, 0)),
       jumpByMap(`errors-${family}`, NFT_REG_1),
     ]),
   ];

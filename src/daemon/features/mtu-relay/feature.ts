@@ -1,0 +1,16 @@
+import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import { MtuRelay } from './io/mtu-relay.ts';
+
+/**
+ * `[virtual] relay_mtu_errors`. A router hashes an ICMP error by the error's own addresses, so under ECMP it often reaches another host
+ * than the connection that it is about. That host copies it to the VIP's other hosts.
+ */
+export function mtuRelayFeature(core: FeatureHost): Feature {
+  // systemd need not keep the rules during a restart: each retransmission of the large packet causes a new error.
+  const relays = (['v4', 'v6'] as const).map(
+    (family) => new MtuRelay({ ...core, family, socket: new TableSocket(NO_STORE) }),
+  );
+  for (const relay of relays) core.changes.on('members', () => relay.refreshPeers());
+  return { controllers: relays };
+}

@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import type { Config } from '../../../../../../src/config/types.ts';
+import { MtuRelay } from '../../../../../../src/daemon/features/mtu-relay/io/mtu-relay.ts';
+import type { Election } from '../../../../../../src/election/election.ts';
+import type { HostView } from '../../../../../../src/iface/host/nic-selection.ts';
+import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import { sleep, waitFor } from '../../../../../support/wait.ts';
+import { prefix } from '../../../../iface/routed-kernel.ts';
+import { DMZ, labelled, settled } from '../../../plan/routed-cluster.ts';
+
+/** Longer than the gap between two updates of the rules. */
+const QUIET_MS = 150;
+
+/** The relay of the host `a`, which serves a VIP together with `b`. `calls` has what it did to its socket and its log. */
+function start(t: TestContext, error?: string) {
+  const calls: string[] = [];
+  const segments = [{ ip: '10.0.0.2' }];
+  const host = { nics: [{ ifIndex: 2, subnets: [prefix('10.0.0.0/24')] }], ownAddresses: new Map() };
+  const swim = { members: () => new Map([['b', { name: 'b', meta: { segments } }]]) };
+  const relay = new MtuRelay({
+    family: 'v4',
+    currentConfig: () => ({}) as Config,
+    election: () => ({ swim }) as unknown as Election,
+    host: () => host as unknown as HostView,
+    logger: { ...SILENT_LOGGER, info: (_fields, event) => void calls.push(event) },
+    socket: {
+      change: async (requests) => {
+        Array.from(requests);
+        calls.push('change');
+        return error;
+      },
+      remove: async () => void calls.push('remove'),
+      close: async () => {},
+    },
+  });
+  t.after(() => relay.close());
+  const cluster = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab');
+  const apply = () => relay.apply(cluster.a.plan ?? assert.fail());
+  const hasCalled = async (...expected: readonly string[]) => {
+    await waitFor(() => calls.length >= expected.length, { describe: `${expected}` });
+    await sleep(QUIET_MS);
+    assert.deepEqual(calls.splice(0), expected);
+  };
+  return { relay, cluster, segments, apply, hasCalled };
+}
+
+test('the rules change with the address of a member, and go with the last routed VIP', async (t) => {
+  const { relay, cluster, segments, apply, hasCalled } = start(t);
+  apply();
+  await hasCalled('change');
+  apply();
+  relay.refreshPeers();
+  await hasCalled();
+
+  segments[0] = { ip: '10.0.0.3' };
+  relay.refreshPeers();
+  await hasCalled('change');
+
+  cluster.isRouted = false;
+  cluster.settle();
+  apply();
+  await hasCalled('remove');
+});
+
+test('rules that the kernel rejects are logged once, and are not sent again with each plan', async (t) => {
+  const { relay, apply, hasCalled } = start(t, 'ENOENT');
+  apply();
+  await hasCalled('change', 'remove', 'mtu-relay.unavailable');
+  apply();
+  await hasCalled();
+  relay.reconfigure();
+  await hasCalled('change', 'remove');
+});
