@@ -44,7 +44,7 @@ export function checkHost(
   return [
     describeNetwork(config, host, defaultRoutes, routes),
     describePools(config, host, speaksBgp),
-    describeReturnPaths(config, host, routes, hasStrictRpFilter),
+    describeReturnPaths(config, observed, hasStrictRpFilter),
     describeRouted(config, host, links, moduleState, isCalicoNode),
     describeSysctls(config, host, sysctlPlan, readOnlySysctls),
     describeManagers(findManagers(interfacesInUse(host)), config.local.lifetimeMs),

@@ -3,12 +3,9 @@ import { hostname } from 'node:os';
 import { parseConfig } from '../../config/parse.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config, ConfigListing } from '../../config/types.ts';
-import { sourceRoutingSettings } from '../../daemon/controllers/network/source-routing-settings.ts';
 import type { Topic } from '../../daemon/messages/problem-kind.ts';
 import { loadHostConfig } from '../../daemon/run/config-map/config-source.ts';
 import type { Problem, StatusDocument } from '../../daemon/types.ts';
-import { hasStrictRpFilter } from '../../iface/io/rp-filter.ts';
-import { sourceRouting } from '../../iface/source-routing.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
@@ -20,8 +17,8 @@ import { checkHost } from '../check/check-host.ts';
 import { checkHostExposure } from '../check/check-host-exposure.ts';
 import { checkHostPorts, hostPortSources } from '../check/check-host-ports.ts';
 import { checkLro } from '../check/check-spread.ts';
-import { describeReturnPaths, RETURN_PATH_TITLE } from '../check/describe-return-paths.ts';
-import { type ObservedHost, observeHost } from '../check/observe-host.ts';
+import { RETURN_PATH_TITLE } from '../check/describe-return-paths.ts';
+import { observeHost } from '../check/observe-host.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { asStatusDocument, fetchConfig, fetchStatus } from '../control-client.ts';
 import { renderConfig } from '../render/render-config.ts';
@@ -46,8 +43,7 @@ import { diagnoseOthers, hasRoutingDaemon, portConflictFinding } from './others.
 import { tracePath } from './path.ts';
 import { listeners, ownerOf, type Program, runningPrograms } from './processes.ts';
 import { probeMembers } from './reach.ts';
-import { diagnoseReturnPaths } from './return-path.ts';
-import { testReturnPaths } from './return-path-tests.ts';
+import { returnPathOf } from './return-path-tests.ts';
 import { diagnoseRouters } from './routers.ts';
 import { type DaemonState, diagnoseService, NOT_RUNNING } from './service.ts';
 import { type RunProgram, runProgram, unitState } from './unit-state.ts';
@@ -213,24 +209,6 @@ async function diagnoseWithConfig(
     ...(returnPath === undefined ? [] : [fromDaemon(RETURN_PATH_TITLE, () => returnPath)]),
     ...(routers === undefined ? [] : [routers]),
   ];
-}
-
-/** Tests the return paths of this host. Undefined if it has none, and no problem on a VIP network. */
-async function returnPathOf(
-  config: Config,
-  observed: ObservedHost,
-  status: StatusDocument | undefined,
-): Promise<Diagnosis | undefined> {
-  const { host, routes } = observed;
-  const paths = sourceRouting(sourceRoutingSettings(config), host, routes);
-  const networkProblems = status === undefined ? [] : ownNetworkProblems(status);
-  if (paths.length === 0 && networkProblems.length === 0) return undefined;
-  return diagnoseReturnPaths(
-    status === undefined ? [] : await testReturnPaths(config, observed, paths),
-    describeReturnPaths(config, host, routes, hasStrictRpFilter),
-    [...networkProblems, ...(status?.problems ?? []).filter(({ code }) => code === 'source-routing')],
-    status?.election?.networks ?? [],
-  );
 }
 
 /** The topics of `lbctl status` problems that doctor shows in a section of their own. */

@@ -58,7 +58,7 @@ export function findingsOf(sections: readonly Section[]): readonly Finding[] {
   return sections
     .flatMap(({ remarks }) => remarks)
     .filter(({ severity }) => severity !== 'note')
-    .map(({ severity, text }) => ({ severity, text: text.replace(/\.$/, '') }));
+    .map((remark) => ({ ...remark, text: remark.text.replace(/\.$/, '') }));
 }
 
 export function hasErrors(diagnoses: readonly Diagnosis[]): boolean {
@@ -113,10 +113,10 @@ export function renderDiagnoses(diagnoses: readonly Diagnosis[], paint: Paint): 
       return [`${paint('dim', SKIPPED)}${COLUMN_GAP}${printable(`${names}: ${each.cause}`)}`];
     }
     const shown = each.findings.length > 0 ? each.findings : [finding('note', each.summary)];
-    return shown.flatMap(({ severity, text, remedy }) => {
+    return shown.flatMap(({ severity, text, lines: toPaste = [], remedy }) => {
       const [label, style] = LABELS[severity];
-      const remedies = remedy === undefined ? [] : [`${indent}${printable(remedy)}`];
-      return [line(label, style, headingOf(each), text), ...remedies];
+      const below = remedy === undefined ? toPaste : [...toPaste, remedy];
+      return [line(label, style, headingOf(each), text), ...below.map((row) => `${indent}${printable(row)}`)];
     });
   });
   return `${lines.join('\n')}\n`;
