@@ -68,6 +68,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     interfaces: document.interface.map((table) => ({
       name: table.name,
       sourceRouting: table.source_routing,
+      ...omitUndefined({ replyViaGateway: table.reply_via_gateway || undefined }),
       gateways: table.gateways.map(toIp),
     })),
     virtual: {

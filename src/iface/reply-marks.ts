@@ -2,7 +2,7 @@
  * The marks and routing rules that send replies back by connection. A reply from a pod still has the pod's IP when it is routed, and
  * so has the reverse path check of a request. Each return path has two packet marks, which `netfilter/reply-mark-table.ts` sets:
  *
- *   10785: to SUBNET fwmark FORCED lookup TABLE                     only for a VIP network: its on-link clients
+ *   10785: to SUBNET fwmark FORCED lookup TABLE                     on-link clients of a VIP network; a hairpin path's only rule
  *   10786: fwmark FORCED iif NIC goto 10802                         a request, on the way to its pod
  *   10787: fwmark FORCED lookup TABLE                               a reply, or the reverse path check of a request
  *   10796: fwmark FALLBACK lookup main suppress_prefixlength 0      specific routes
@@ -95,7 +95,7 @@ export function markedNics(
   const hasDefaultRoute = () =>
     routes.some(({ family, destination }) => family === 'v4' && destination.length === 0);
   return paths
-    .filter((path) => mask !== 0 && path.family === 'v4' && hasRoutes(path))
+    .filter((path) => mask !== 0 && path.family === 'v4' && hasRoutes(path) && path.hairpin === undefined)
     .filter((path) => path.network !== undefined || isStrict(path.interface) || !hasDefaultRoute())
     .map((path) => path.interface);
 }
@@ -104,7 +104,7 @@ export function markedNics(
 export function usedMarks(rules: readonly SourceRule[]): PathMarks {
   return new Map(
     rules.flatMap(({ priority, from, mark, table }) =>
-      priority === FORCED_PRIORITY && mark
+      (priority === FORCED_PRIORITY || priority === ON_LINK_PRIORITY) && mark
         ? [[`${familyOf(from.network)} ${mark.value}`, table] as const]
         : [],
     ),
@@ -114,13 +114,15 @@ export function usedMarks(rules: readonly SourceRule[]): PathMarks {
 /** The routing rules for the marks, in the order in which to add them: no request may reach a path's table before it can skip it. */
 export function markRules(paths: readonly MarkedPath[]): readonly SourceRule[] {
   const noLookup = { table: 0, suppressPrefixLength: undefined };
-  const families = new Set(paths.map(({ family }) => family));
+  const families = new Set(paths.filter(({ hairpin }) => hairpin === undefined).map(({ family }) => family));
   const ends = [...families].map(
     (family): SourceRule => ({ ...noLookup, priority: END_PRIORITY, from: ANY[family], isNop: true }),
   );
   const ofPaths = paths.flatMap(({ family, mask, table, network, ...path }): readonly SourceRule[] => {
     const lookup = { from: ANY[family], table, suppressPrefixLength: undefined };
     const forced = { ...lookup, mark: { value: path.forcedMark, mask } };
+    if (path.hairpin !== undefined)
+      return path.subnets.map((to) => ({ ...forced, priority: ON_LINK_PRIORITY, to }));
     const fallback = { ...lookup, mark: { value: path.fallbackMark, mask } };
     const skip = { ...noLookup, incoming: path.interface, goto: END_PRIORITY };
     const to = network?.subnet;

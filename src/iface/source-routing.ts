@@ -24,6 +24,7 @@ import {
   prefixContains,
   prefixesOf,
 } from '../lib/ip.ts';
+import type { Mac } from '../lib/mac.ts';
 import { type Nic, toMatchable } from './host/nic.ts';
 import { nicMatcher } from './host/nic-rules.ts';
 import type { HostView } from './host/nic-selection.ts';
@@ -90,12 +91,14 @@ export type ReturnPath = {
   readonly gateway: Ip | undefined;
   /** Whether the host's default route also uses this NIC, but not only with this gateway. */
   readonly sharesDefaultRoute: boolean;
-  /** Absent for a NIC with `source_routing`. */
+  /** Only for a VIP network. */
   readonly network?: Pick<VipNetwork, 'name' | 'pools' | 'subnet'>;
   /** Set for the removed ranges of a pool that still contain VIPs, if the pool's `subnets` no longer cover them. */
   readonly formerRanges?: readonly IpRange[];
-  /** Only for a NIC with `source_routing`: the host's own addresses, whose connections get no mark. */
+  /** Absent for a VIP network: the host's own addresses, whose connections get no mark. */
   readonly ownIps?: readonly Ip[];
+  /** Only for a path of `hairpin-paths.ts`, whose `subnets` are those of its clients: the routers that forward their requests. */
+  readonly hairpin?: { readonly routers: readonly Ip[]; readonly macs: readonly Mac[] };
 };
 
 export function isOwnTable(table: number): boolean {
@@ -155,7 +158,7 @@ export function sourceRouting(
 }
 
 /** The host's own addresses that `nic` can receive packets for. Omits other links' link-local addresses, which change with each pod. */
-function ownIpsVia({ name }: Nic, family: Family, { ownAddresses }: HostView): readonly Ip[] {
+export function ownIpsVia({ name }: Nic, family: Family, { ownAddresses }: HostView): readonly Ip[] {
   return [...ownAddresses]
     .filter(([ip, link]) => familyOf(ip) === family && (link === name || !prefixContains(LINK_LOCAL, ip)))
     .map(([ip]) => ip)
@@ -172,14 +175,14 @@ function networkTable([first]: readonly Prefix[], taken: Set<number>): number {
 }
 
 /** The default routes with the lowest metric. Several of them form a multipath route. */
-function activeDefaultRoutes(family: Family, routes: readonly KernelRoute[]): readonly KernelRoute[] {
+export function activeDefaultRoutes(family: Family, routes: readonly KernelRoute[]): readonly KernelRoute[] {
   const defaults = routes.filter((route) => route.family === family && route.destination.length === 0);
   const lowest = Math.min(...defaults.map(({ metric }) => metric));
   return defaults.filter(({ metric }) => metric === lowest);
 }
 
 /** The gateway of the NIC's lowest-metric default route. Ties are broken by text order, so that the result is stable. */
-function defaultGateway(nic: Nic, family: Family, routes: readonly KernelRoute[]): Ip | undefined {
+export function defaultGateway(nic: Nic, family: Family, routes: readonly KernelRoute[]): Ip | undefined {
   const [best] = routes
     .filter((route) => route.family === family && route.ifIndex === nic.ifIndex)
     .filter((route) => route.destination.length === 0 && route.gateway !== undefined)
@@ -201,7 +204,8 @@ export function wantedSourceRoutes(paths: readonly ReturnPath[]): SourceRoutes {
   return { rules: paths.flatMap(rulesOf), routes: paths.flatMap(routesOf) };
 }
 
-function rulesOf({ subnets, table, gateway, network }: ReturnPath): readonly SourceRule[] {
+function rulesOf({ subnets, table, gateway, network, hairpin }: ReturnPath): readonly SourceRule[] {
+  if (hairpin !== undefined) return [];
   const lookup = { table, suppressPrefixLength: undefined };
   const subnet = network?.subnet;
   return [
@@ -286,11 +290,12 @@ export function isOwnRule(rule: KernelRule): boolean {
   return priority === MAIN_FIRST_PRIORITY && table === RT_TABLE_MAIN && suppressPrefixLength === 0;
 }
 
-/** The warning for a NIC that has source routing enabled but no known gateway. */
-export function unknownGatewayText({ interface: name, subnets }: ReturnPath): string {
+/** The warning for a NIC that has `source_routing` or `reply_via_gateway`, but no known gateway. */
+export function unknownGatewayText({ interface: name, subnets, hairpin }: ReturnPath): string {
+  const effect = hairpin === undefined ? "use the host's default route" : 'go directly to clients there';
   return (
     `source routing: no gateway is known on ${name} for ${subnets.map(formatPrefix).join(' and ')}, so replies ` +
-    "use the host's default route: set the gateway in [[interface]] gateways"
+    `${effect}: set the gateway in [[interface]] gateways`
   );
 }
 

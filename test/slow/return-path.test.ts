@@ -386,6 +386,27 @@ test('doctor tests the return path', OPTIONS, async () => {
   );
 });
 
+test(
+  "doctor advises source_routing for a second NIC, unless the host's own rules route the replies",
+  OPTIONS,
+  async () => {
+    await using lab = await ReturnPathLab.start();
+    await lab.h1.ipBatch(OWN_ADDRESSES);
+    await lab.startLbd(ON_ETH1);
+    assert.match(
+      await doctor(lab.h1),
+      /^WARNING +Return path .*\n +\[\[interface]]\n +name = "eth1"\n +source_routing = true$/m,
+    );
+    for (const { gateway, subnet } of [DMZ.v4, DMZ.v6]) {
+      const ip = gateway.includes(':') ? 'ip -6' : 'ip';
+      await lab.sh(
+        `${ip} route add default via ${gateway} table 1007; ${ip} rule add from ${subnet} lookup 1007`,
+      );
+    }
+    assert.doesNotMatch(await doctor(lab.h1), /Return path/);
+  },
+);
+
 for (const mode of ['iptables', 'nftables'] as const)
   test(`pods answer with both traffic policies behind kube-proxy in ${mode} mode`, {
     skip: SKIP || missingPrograms('kube-apiserver', 'etcd', 'kube-proxy'),

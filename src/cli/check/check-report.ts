@@ -7,6 +7,8 @@ export type Remark = {
   /** `unseen`: the check could not run, for example without root. `warning`: valid but suspicious. `error`: lbd would not work. */
   readonly severity: 'note' | 'unseen' | 'warning' | 'error';
   readonly text: string;
+  /** Lines to paste into the configuration, which are printed below the text. */
+  readonly lines?: readonly string[];
 };
 
 export type Section = { readonly title: string; readonly remarks: readonly Remark[] };
@@ -51,10 +53,11 @@ export function renderReport(sections: readonly Section[], paint: Paint = plainP
   return [...blocks, [summaryLine(sections, paint)]].map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
-function renderRemark({ severity, text }: Remark, paint: Paint): string {
+function renderRemark({ severity, text, lines = [] }: Remark, paint: Paint): string {
   const style = STYLES[severity];
   const line = printable(`${LABELS[severity]}${text}`);
-  return `  ${style === undefined ? line : paint(style, line)}`;
+  const toPaste = lines.map((each) => `\n    ${printable(each)}`).join('');
+  return `  ${style === undefined ? line : paint(style, line)}${toPaste}`;
 }
 
 export function countRemarks(sections: readonly Section[], severity: Remark['severity']): number {

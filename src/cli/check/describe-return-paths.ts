@@ -1,11 +1,12 @@
-/** Describes how replies will leave this host: for NICs with `source_routing`, and for VIP networks. Pure. */
+/** Describes how replies will leave this host: by its return paths, or through the wrong NIC for lack of one. Pure. */
 
 import type { Config } from '../../config/types.ts';
 import {
+  hairpinSettings,
   replyMarkMask,
   sourceRoutingSettings,
 } from '../../daemon/controllers/network/source-routing-settings.ts';
-import type { HostView } from '../../iface/host/nic-selection.ts';
+import { hairpinPaths } from '../../iface/hairpin-paths.ts';
 import { formatMark, markedNics, tooFewBitsText } from '../../iface/reply-marks.ts';
 import {
   hasRoutes,
@@ -14,24 +15,32 @@ import {
   sourceRouting,
   unknownGatewayText,
 } from '../../iface/source-routing.ts';
-import type { KernelRoute } from '../../iface/types.ts';
 import { FAMILY_NAMES, formatPrefix } from '../../lib/ip.ts';
+import { adviseSourceRouting, type HostRouting } from './advise-source-routing.ts';
 import { error, note, type Remark, type Section, warning } from './check-report.ts';
 
 export const RETURN_PATH_TITLE = 'Return path';
 
+/** The return paths that lbd would keep on this host, in the daemon's order. */
+export function returnPathsOf(config: Config, { host, routes }: HostRouting): readonly ReturnPath[] {
+  return [
+    ...hairpinPaths(hairpinSettings(config), host, routes),
+    ...sourceRouting(sourceRoutingSettings(config), host, routes),
+  ];
+}
+
 /** `isStrict` reports whether a NIC has `rp_filter` = 1. */
 export function describeReturnPaths(
   config: Config,
-  host: HostView,
-  routes: readonly KernelRoute[],
+  routing: HostRouting,
   isStrict: (nic: string) => boolean,
 ): Section {
-  const paths = sourceRouting(sourceRoutingSettings(config), host, routes);
+  const paths = returnPathsOf(config, routing);
   const remarks = paths.map((path) => describePath(path, isStrict));
   const mask = replyMarkMask(config);
-  const marks = describeMarks(paths, mask, markedNics(paths, mask, routes, isStrict));
-  return { title: RETURN_PATH_TITLE, remarks: [...remarks, ...marks] };
+  const marks = describeMarks(paths, mask, markedNics(paths, mask, routing.routes, isStrict));
+  const advice = adviseSourceRouting(config, routing, isStrict);
+  return { title: RETURN_PATH_TITLE, remarks: [...remarks, ...marks, ...advice] };
 }
 
 function describePath(path: ReturnPath, isStrict: (nic: string) => boolean): Remark {
@@ -40,6 +49,10 @@ function describePath(path: ReturnPath, isStrict: (nic: string) => boolean): Rem
   const sources = isOfPool
     ? `${network.name} (${FAMILY_NAMES[family]})`
     : path.subnets.map(formatPrefix).join(' and ');
+  if (gateway !== undefined && path.hairpin !== undefined)
+    return note(
+      `Replies to clients in ${sources} are routed via ${gateway} on ${nic} if their requests came through a router (table ${table}).`,
+    );
   if (gateway !== undefined)
     return note(`Replies from ${sources} are routed via ${gateway} on ${nic} (table ${table}).`);
   if (network === undefined) return warning(`${unknownGatewayText(path)}.`);

@@ -11,6 +11,7 @@ import { buildHostView, type HostView } from '../../iface/host/nic-selection.ts'
 import { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
 import { readNeighbours } from '../../iface/io/neighbours.ts';
 import { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
+import { type PolicyRule, readPolicyRules } from '../../iface/io/policy-routes.ts';
 import type { KernelAddress, KernelRoute, Link, Neighbour } from '../../iface/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { compareIps, type Family, type Ip, type Prefix } from '../../lib/ip.ts';
@@ -26,6 +27,7 @@ export type ObservedHost = {
   /** All IP addresses in the kernel's order, including lbd's VIPs. */
   readonly addresses: readonly KernelAddress[];
   readonly routes: readonly KernelRoute[];
+  readonly policyRules?: readonly PolicyRule[];
   /** This host's current IPv6 prefix, if any. It completes pool ranges that are configured without a prefix. */
   readonly v6Prefix?: Prefix | undefined;
   /** What BGP needs to know about this host in order to find its peers, such as its name and gateways. */
@@ -61,7 +63,15 @@ export async function observeHost(
     const routers = routersOf(neighbours.ok ? neighbours.value : [], kernelState.links);
     const bgpView = bgpHostViewOf({ name: config.host.name, kernelState, isVip, routers });
     const v6Prefix = currentPrefix(host, kernelState.addresses);
-    return { ...kernelState, host, defaultRoutes, v6Prefix, bgpView, neighbours };
+    return {
+      ...kernelState,
+      host,
+      defaultRoutes,
+      v6Prefix,
+      bgpView,
+      neighbours,
+      policyRules: await readPolicyRules(),
+    };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     return errorText(error);

@@ -8,7 +8,9 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../../config/types.ts';
 import { replyMarkMask } from '../../daemon/controllers/network/source-routing-settings.ts';
+import type { StatusDocument } from '../../daemon/types.ts';
 import { readNeighbours } from '../../iface/io/neighbours.ts';
+import { hasStrictRpFilter } from '../../iface/io/rp-filter.ts';
 import { SourceRoutingKernel } from '../../iface/io/source-routing-kernel.ts';
 import type { RouteQuery } from '../../iface/netlink/netlink-rule-requests.ts';
 import { formatMark, markPaths, usedMarks } from '../../iface/reply-marks.ts';
@@ -24,8 +26,10 @@ import {
   prefixRange,
   specialRoleIn,
 } from '../../lib/ip.ts';
+import { describeReturnPaths, returnPathsOf } from '../check/describe-return-paths.ts';
 import type { ObservedHost } from '../check/observe-host.ts';
-import type { PathTest, RouteTest } from './return-path.ts';
+import { type Diagnosis, ownNetworkProblems } from './findings.ts';
+import { diagnoseReturnPaths, firewallHints, type PathTest, type RouteTest } from './return-path.ts';
 
 /** Addresses that stand for remote clients in route lookups. They are reserved for benchmarks (RFC 2544, RFC 5180). */
 const REMOTE_CLIENT = { v4: '198.18.0.1' as Ip, v6: '2001:2::1' as Ip };
@@ -35,8 +39,28 @@ const UNUSED_PORT = 33_434;
 const RESOLVE_TIMEOUT_MS = 1_500;
 const RESOLVE_POLL_MS = 50;
 
+/** Doctor's section on the return paths. Undefined if this host has none, and there is no advice and no problem on a VIP network. */
+export async function returnPathOf(
+  config: Config,
+  observed: ObservedHost,
+  status: StatusDocument | undefined,
+): Promise<Diagnosis | undefined> {
+  const paths = returnPathsOf(config, observed);
+  const checked = describeReturnPaths(config, observed, hasStrictRpFilter);
+  const networkProblems = status === undefined ? [] : ownNetworkProblems(status);
+  const hints = status === undefined ? [] : firewallHints(status, observed, paths);
+  if (checked.remarks.length + networkProblems.length + hints.length === 0) return undefined;
+  return diagnoseReturnPaths(
+    status === undefined || paths.length === 0 ? [] : await testReturnPaths(config, observed, paths),
+    checked,
+    [...networkProblems, ...(status?.problems ?? []).filter(({ code }) => code === 'source-routing')],
+    status?.election?.networks ?? [],
+    hints,
+  );
+}
+
 /** Resolves with the results, or with the reason why the routing rules cannot be read. */
-export async function testReturnPaths(
+async function testReturnPaths(
   config: Config,
   observed: ObservedHost,
   paths: readonly ReturnPath[],
@@ -82,7 +106,13 @@ function queriesOf(
   mark: number | undefined,
   observed: ObservedHost,
 ) {
-  const { family, gateway, network } = path;
+  const { family, gateway, network, subnets } = path;
+  if (path.hairpin !== undefined)
+    return subnets.flatMap((subnet) => {
+      const to = clientIn(subnet, observed);
+      if (to === undefined || mark === undefined) return [];
+      return [{ subject: 'replies to requests that came through the router', gateway, query: { to, mark } }];
+    });
   const onLink = network?.subnet && clientIn(network.subnet, observed);
   const clients = [
     ...(gateway === undefined ? [] : [{ name: 'remote clients', to: REMOTE_CLIENT[family], gateway }]),

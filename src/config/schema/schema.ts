@@ -85,7 +85,7 @@ function createConfigSchema() {
     interface: withDefault(
       listOf(z.strictObject(interfaceKeys()), MAX_INTERFACES, 'tables'),
       [],
-      'Source routing for individual network interfaces. If several tables with source_routing match an interface, the first one applies.',
+      'Routing of replies for individual network interfaces. If several tables that match an interface enable the same key, the first one applies.',
     ),
     virtual: section(
       'Routed VIPs: VIPs outside the subnets of the hosts. Every host accepts their traffic, and routers need a route to them, usually from BGP.',
@@ -221,7 +221,7 @@ function localKeys() {
           if (message !== undefined) issues.push({ code: 'custom', message, input: value });
         }),
       ),
-      'The bits of the packet and connection marks with which lbd routes replies from pods, for source_routing and for pools with subnets. With 0, lbd sets no marks. Default: 0x7c, enough for 15 interfaces and subnets per address family.',
+      'The bits of the packet and connection marks with which lbd routes replies from pods, for source_routing, reply_via_gateway and pools with subnets. With 0, lbd sets no marks. Default: 0x7c, enough for 15 interfaces and subnets per address family.',
     ),
     spread: withDefault(
       z.boolean(),
@@ -249,10 +249,15 @@ function interfaceKeys() {
       false,
       "Route replies to requests that arrive on this interface through it and its gateway, instead of the host's other routes. Includes replies from pods.",
     ),
+    reply_via_gateway: withDefault(
+      z.boolean(),
+      false,
+      "Send replies to clients in this interface's own subnet through the gateway, if their requests to a VIP came through it. Needed if the router is a stateful firewall, which must see both directions.",
+    ),
     gateways: withDefault(
       z.array(checkedText(ipProblem)).check(z.maxLength(2, 'expected at most two')),
       [],
-      'The gateways for source_routing, at most one per address family. If empty, the gateway of the default route on this interface.',
+      'The gateways for source_routing and reply_via_gateway, at most one per address family. If empty, the gateway of the default route on this interface.',
     ),
   };
 }

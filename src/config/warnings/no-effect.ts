@@ -190,18 +190,34 @@ function unusedIpams({ ipam, pool }: ConfigDocument, { lacksConfigMap }: Warning
 }
 
 function unusedInterfaces(
-  { interface: tables }: ConfigDocument,
-  { locationOf }: WarningContext,
+  { interface: tables, local }: ConfigDocument,
+  { locationOf, rawDocument }: WarningContext,
 ): readonly Warning[] {
-  return tables.flatMap(({ name, source_routing }, index) => {
-    if (!source_routing) return warnIfMissing(true, ['interface', index], 'source_routing = true');
+  return tables.flatMap((table, index) => {
+    const { name } = table;
+    const path = ['interface', index];
+    const keys = (['source_routing', 'reply_via_gateway'] as const).filter((key) => table[key]);
+    // An explicit `source_routing = false` stops `lbctl check` from advising it.
+    if (keys.length === 0)
+      return warnIfMissing(
+        !isWritten(rawDocument, [...path, 'source_routing']),
+        path,
+        'source_routing = true',
+      );
+    if (table.reply_via_gateway && Number(local.reply_mark_mask) === 0)
+      return warnIfMissing(
+        true,
+        [...path, 'reply_via_gateway'],
+        'marks: remove reply_mark_mask = 0 from [local]',
+      );
     const isPlain = !/[*?/]/.test(name);
-    const first = tables.findIndex(
-      (other) => other.source_routing && (other.name === name || (isPlain && matchesAny([other.name], name))),
+    const isMatch = (other: string) => other === name || (isPlain && matchesAny([other], name));
+    const first = Math.max(
+      ...keys.map((key) => tables.findIndex((other) => other[key] && isMatch(other.name))),
     );
     if (first >= index) return [];
     const message = `has no effect, because the [[interface]] on ${locationOf(['interface', first])} matches ${quote(name)} first`;
-    return [{ path: ['interface', index], message }];
+    return [{ path, message }];
   });
 }
 

@@ -61,6 +61,7 @@ export const ROUTER_PROBLEM_KINDS = {
     topic: 'Routers',
     lines: [
       "source routing: no gateway is known on {nic} for {subnet}, so replies use the host's default route: {advice}",
+      'source routing: no gateway is known on {nic} for {subnet}, so replies go directly to clients there: {advice}',
       'source routing: cannot {reason}',
     ],
     meaning:

@@ -4,6 +4,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
+import { type HairpinSettings, hairpinPaths } from '../hairpin-paths.ts';
 import { type HostView, hasLbdTag } from '../host/nic-selection.ts';
 import type { KernelChanges } from '../host/observed.ts';
 import { RepairBackoff } from '../layer2/repair-backoff.ts';
@@ -32,11 +33,13 @@ import {
 import type { KernelAddress, KernelRoute } from '../types.ts';
 import type { FreeAddressDriver } from './netfilter/free-address-driver.ts';
 import type { ReplyMarkDriver } from './netfilter/reply-mark-driver.ts';
+import { RouterMacs } from './router-macs.ts';
 import { hasStrictRpFilter } from './rp-filter.ts';
 import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
 
 export type SourceRoutingDriverOptions = {
   readonly settings: () => readonly SourceRoutingSettings[];
+  readonly hairpinSettings?: () => readonly HairpinSettings[];
   readonly host: () => HostView;
   /** The host's own routes in the main table. */
   readonly routes: () => readonly KernelRoute[];
@@ -71,6 +74,7 @@ export class SourceRoutingDriver {
   readonly problemCode = 'source-routing';
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
+  readonly #routerMacs = new RouterMacs(() => this.#scheduleSync());
   /** The desired routing state at the last sync attempt, as JSON; undefined before the first attempt. */
   #attemptedJson: string | undefined;
   #desired: DesiredState = { paths: [], markMask: 0, bypass: NO_BYPASS };
@@ -125,7 +129,7 @@ export class SourceRoutingDriver {
 
   /** Whether `markedNics()` may change with `rp_filter`. */
   get followsRpFilter(): boolean {
-    return this.#desired.paths.some(({ network }) => network === undefined);
+    return this.#desired.paths.some(({ network, hairpin }) => (network ?? hairpin) === undefined);
   }
 
   /** Updates the kernel's rules and routes if the desired state has changed, and resolves when done. Undefined if nothing is to do. */
@@ -196,6 +200,7 @@ export class SourceRoutingDriver {
     clearTimeout(this.#resyncTimer);
     clearTimeout(this.#debounceTimer);
     this.#kernel.close();
+    this.#routerMacs.close();
     void this.#options.freeAddresses?.close();
     void this.#options.marks?.driver.close();
   }
@@ -206,9 +211,12 @@ export class SourceRoutingDriver {
   }
 
   #desiredPaths(): Omit<DesiredState, 'bypass'> {
-    const { settings, host, routes, marks } = this.#options;
-    const paths = this.#isRemovingAll ? [] : sourceRouting(settings(), host(), routes());
-    return { paths, markMask: marks?.mask() ?? 0 };
+    const { settings, hairpinSettings, host, routes, marks } = this.#options;
+    const markMask = marks?.mask() ?? 0;
+    if (this.#isRemovingAll) return { paths: [], markMask };
+    // Hairpin paths come first, because the other paths of their NIC would match their requests, too.
+    const hairpins = hairpinPaths(hairpinSettings?.() ?? [], host(), routes());
+    return { paths: [...hairpins, ...sourceRouting(settings(), host(), routes())], markMask };
   }
 
   get #needsRules(): boolean {
@@ -294,7 +302,7 @@ export class SourceRoutingDriver {
   async #updateMarks(present: readonly SourceRule[]): Promise<readonly SourceRule[]> {
     const { paths, markMask } = this.#desired;
     const used = new Map([...usedMarks(present), ...this.#usedMarks]);
-    const marked = markPaths(paths, markMask, used);
+    const marked = markPaths(await this.#routerMacs.follow(paths), markMask, used);
     this.#usedMarks = new Map([...used, ...usedMarks(markRules(marked))]);
     await this.#options.marks?.driver.update(marked);
     return markRules(marked);

@@ -11,11 +11,14 @@
  *             the host's route already uses the NIC         none, or FALLBACK if the default route has another gateway
  *             otherwise                                     FORCED
  *
+ * A hairpin path marks no request, and each reply FORCED. A connection has its mark only while the requests come from a router's MAC.
+ *
  * The packet mark is removed after routing, or else a tunnel's outer packet would follow it. A packet in which another program has
  * set one of the mask's bits is left alone.
  */
 
-import { type Family, ipToBytes, type Prefix } from '../../lib/ip.ts';
+import { type Family, familyOf, ipToBytes, type Prefix } from '../../lib/ip.ts';
+import { MAC_LENGTH, macToBytes } from '../mac.ts';
 import type { MarkedPath } from '../reply-marks.ts';
 import {
   IPS_DST_NAT,
@@ -26,7 +29,9 @@ import {
   NFT_CT_STATUS,
   NFT_GOTO,
   NFT_META_IIFNAME,
+  NFT_META_IIFTYPE,
   NFT_META_MARK,
+  NFT_PAYLOAD_LL_HEADER,
   NFT_REG_1,
 } from './netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from './netfilter-message.ts';
@@ -47,7 +52,7 @@ import {
   verdict,
 } from './nft-expressions.ts';
 import { type Hook, NftTable } from './nft-table.ts';
-import { destination, FAMILIES, isToThisHost, source } from './passing-rules.ts';
+import { destination, FAMILIES, inState, isToThisHost, source } from './passing-rules.ts';
 
 type Rule = readonly Attribute[];
 
@@ -57,6 +62,11 @@ const NFT_CT_MARK = 3;
 const NFT_META_OIFNAME = 7;
 const ORIGINAL = 0;
 const REPLY = 1;
+/** The `ct state` bit for `related`, such as an ICMP error. */
+const STATE_RELATED = 4;
+/** ARPHRD_ETHER as `meta iiftype` loads it: 16 bits in host byte order. */
+const ETHERNET = new Uint8Array(Uint16Array.of(1).buffer);
+const SOURCE_MAC = { header: NFT_PAYLOAD_LL_HEADER, offset: MAC_LENGTH, length: MAC_LENGTH };
 /** The size of an interface name in a rule, which is zero-padded to IFNAMSIZ. */
 const NAME_BYTES = 16;
 
@@ -71,7 +81,7 @@ const HOOKS = {
   postrouting: { number: 4, priority: -500 },
 } as const satisfies Record<string, Hook>;
 
-/** The requests that replace the tables. A family without paths gets none. */
+/** The requests that replace the tables. A family without paths gets none. A request takes the first path that matches it. */
 export function replaceReplyMarkTables(paths: readonly MarkedPath[]): readonly NetfilterRequest[] {
   return (['v4', 'v6'] as const).flatMap((family) => {
     const table = new NftTable(FAMILIES[family].family, TABLE);
@@ -110,11 +120,22 @@ function chainsOf(table: NftTable, path: MarkedPath): readonly NetfilterRequest[
     path.network === undefined
       ? [routeBy(mask, fallbackMark)]
       : replyRules(path, meta(NFT_META_OIFNAME, NFT_REG_1), []);
+  const marking =
+    path.hairpin === undefined
+      ? [
+          ...branch('requests', requestMatches(path), requestRules(path)),
+          ...branch('replies', [isReply], replyRules(path, outgoingNic(NFT_REG_1), [fromSameNic])),
+          ...branch('local-replies', [isReply], fromHost),
+        ]
+      : [
+          ...branch('requests', hairpinMatches(path), hairpinRules(path)),
+          ...directRequestRules(path, isOfPath).map((rule) => table.rule('requests', undefined, rule)),
+          ...branch('replies', [isReply], [routeBy(mask, forcedMark)]),
+          ...branch('local-replies', [isReply], [routeBy(mask, forcedMark)]),
+        ];
   return [
     ...ownIpSet(table, path),
-    ...branch('requests', requestMatches(path), requestRules(path)),
-    ...branch('replies', [isReply], replyRules(path, outgoingNic(NFT_REG_1), [fromSameNic])),
-    ...branch('local-replies', [isReply], fromHost),
+    ...marking,
     // With fwmark_reflect, an ICMP error for a pod copies the mark of the pod's reply.
     table.rule('local-replies', undefined, [...hasDirection(ORIGINAL), ...unmark(forcedMark)]),
     ...['input', 'postrouting'].flatMap((hook) =>
@@ -142,7 +163,6 @@ function originalDestination(family: Family): Attribute {
 
 /** A VIP network has the connections to its addresses. A NIC has all others that end at this host or a Service, but no transit traffic. */
 function requestMatches(path: MarkedPath): readonly Rule[] {
-  const arrives = [...isNic(meta(NFT_META_IIFNAME, NFT_REG_1), path), ...hasDirection(ORIGINAL)];
   const isTranslated = [
     conntrack(NFT_CT_STATUS, NFT_REG_1),
     ...hasBits(NFT_REG_1, u32Host(IPS_DST_NAT), true),
@@ -151,17 +171,63 @@ function requestMatches(path: MarkedPath): readonly Rule[] {
     path.network === undefined
       ? [isTranslated, isToThisHost(true)]
       : path.subnets.map((subnet) => isIn(originalDestination(path.family), subnet));
-  return destinations.map((match) => [...arrives, ...match]);
+  return destinations.map((match) => [...arrivesOn(path), ...match]);
+}
+
+function arrivesOn(path: MarkedPath): Rule {
+  return [...isNic(meta(NFT_META_IIFNAME, NFT_REG_1), path), ...hasDirection(ORIGINAL)];
+}
+
+/** The requests that a router has forwarded from a client in the NIC's own subnets. */
+function hairpinMatches(path: MarkedPath): readonly Rule[] {
+  const isFromRouter = (path.hairpin?.macs ?? []).map((mac) => [
+    ...[meta(NFT_META_IIFTYPE, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ETHERNET)],
+    ...[payload(SOURCE_MAC, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, macToBytes(mac))],
+  ]);
+  const isFromClient = path.subnets.map((subnet) => isIn(payload(source(path.family), NFT_REG_1), subnet));
+  return isFromRouter.flatMap((router) =>
+    isFromClient.flatMap((client) => requestMatches(path).map((match) => [...client, ...router, ...match])),
+  );
+}
+
+/** A router's own packets, such as health checks and ICMP redirects, have not been forwarded. */
+function hairpinRules(path: MarkedPath): readonly Rule[] {
+  const { family, mask, forcedMark, hairpin } = path;
+  const routers = (hairpin?.routers ?? []).filter((ip) => familyOf(ip) === family);
+  return [
+    ...routers.map((ip) => [
+      payload(source(family), NFT_REG_1),
+      compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(ip)),
+      verdict(NF_ACCEPT),
+    ]),
+    ...skipOwnIps(path),
+    setConnectionMark(mask, forcedMark),
+  ];
+}
+
+/** After an ICMP redirect, a client sends the rest of a connection directly, and the firewall would drop the replies. */
+function directRequestRules(path: MarkedPath, isOfPath: Rule): readonly Rule[] {
+  const isRequest = [...isOfPath, ...arrivesOn(path)];
+  return [
+    // An ICMP error says nothing about the client's route. Later paths must not mark the connection because of it.
+    [...isRequest, ...inState(STATE_RELATED), verdict(NF_ACCEPT)],
+    [...isRequest, ...setConnectionMark(path.mask, 0)],
+  ];
+}
+
+/** Other nodes and their pods use the host's own addresses, and the gateway may have no route back to them. */
+function skipOwnIps(path: MarkedPath): readonly Rule[] {
+  if (path.ownIps === undefined) return [];
+  const isToOwnIp = [originalDestination(path.family), lookup(ownIpSetName(path), NFT_REG_1, undefined)];
+  return [[...isToOwnIp, verdict(NF_ACCEPT)]];
 }
 
 function requestRules(path: MarkedPath): readonly Rule[] {
   const { family, mask, forcedMark } = path;
-  const isToOwnIp = [originalDestination(family), lookup(ownIpSetName(path), NFT_REG_1, undefined)];
   return [
-    // Other nodes and their pods use the host's own addresses, and the gateway may have no route back to them.
-    ...(path.ownIps === undefined ? [] : [[...isToOwnIp, verdict(NF_ACCEPT)]]),
+    ...skipOwnIps(path),
     // Set the connection mark with every packet, so that connections that are older than the table get it, too.
-    [conntrack(NFT_CT_MARK, NFT_REG_1), withBits(mask, forcedMark), setConntrack(NFT_CT_MARK, NFT_REG_1)],
+    setConnectionMark(mask, forcedMark),
     ...(family === 'v4' ? sameNicRules(path) : []),
     routeBy(mask, forcedMark),
   ];
@@ -201,6 +267,10 @@ function routeBy(mask: number, mark: number): Rule {
 
 function setMark(mask: number, mark: number): Rule {
   return [meta(NFT_META_MARK, NFT_REG_1), withBits(mask, mark), setMeta(NFT_META_MARK, NFT_REG_1)];
+}
+
+function setConnectionMark(mask: number, mark: number): Rule {
+  return [conntrack(NFT_CT_MARK, NFT_REG_1), withBits(mask, mark), setConntrack(NFT_CT_MARK, NFT_REG_1)];
 }
 
 function withBits(mask: number, mark: number): Attribute {

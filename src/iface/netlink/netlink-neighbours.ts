@@ -25,6 +25,7 @@ import {
   NLM_F_REPLACE,
   NLM_F_REQUEST,
   RTM_DELNEIGH,
+  RTM_GETNEIGH,
   RTM_NEWNEIGH,
 } from './netlink-constants.ts';
 import { beginMessage, endMessage, wireFamily, writeAttribute } from './netlink-message.ts';
@@ -48,6 +49,19 @@ export function staticNeighbourIp(mac: Mac, family: Family): Ip {
 /** Whether lbd added this entry: its IP is the one derived from its MAC. */
 export function isStaticNeighbour(entry: Neighbour): entry is Neighbour & StaticNeighbour {
   return entry.mac !== undefined && entry.ip === staticNeighbourIp(entry.mac, familyOf(entry.ip));
+}
+
+/** Encodes the request for one neighbour entry of any kind, as `ip neighbour get` does. */
+export function encodeNeighbourQuery(sequence: number, ifIndex: IfIndex, ip: Ip): Uint8Array {
+  const writer = new ByteWriter(64);
+  const start = beginMessage(writer, RTM_GETNEIGH, NLM_F_REQUEST | NLM_F_ACK, sequence);
+  writer
+    .u8(wireFamily(familyOf(ip)))
+    .zeros(3)
+    .u32Host(ifIndex)
+    .zeros(4);
+  writeAttribute(writer, NDA_DST, ipToBytes(ip));
+  return endMessage(writer, start).finish();
 }
 
 /** Encodes the request that adds or deletes a permanent neighbour entry (struct ndmsg in linux/neighbour.h). */

@@ -182,7 +182,7 @@ test('parseConfig() refuses unknown keys and names the nearest known one, or the
     ],
     [
       '[[interface]]\nname = "eth0"\navoid = 1\n',
-      '3: interface[0].avoid: expected a known key (name, source_routing, gateways), got "avoid"',
+      '3: interface[0].avoid: expected a known key (name, source_routing, reply_via_gateway, gateways), got "avoid"',
     ],
     [
       'interfaces = ["eth0"]\n',

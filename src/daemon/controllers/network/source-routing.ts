@@ -11,7 +11,7 @@ import {
 } from '../../../iface/io/source-routing-driver.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { AggregateBypass } from './aggregate-bypass.ts';
-import { replyMarkMask, sourceRoutingSettings } from './source-routing-settings.ts';
+import { hairpinSettings, replyMarkMask, sourceRoutingSettings } from './source-routing-settings.ts';
 
 export type SourceRouting = SourceRoutingDriver;
 
@@ -25,6 +25,7 @@ export function sourceRoutingOf(
 ): SourceRouting {
   return new SourceRoutingDriver({
     settings: () => sourceRoutingSettings(config()),
+    hairpinSettings: () => hairpinSettings(config()),
     host,
     routes: () => rtnetlink.observed().routes,
     bypass,

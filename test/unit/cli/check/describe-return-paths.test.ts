@@ -29,7 +29,7 @@ function lines(
     nicRules(config),
     hasLbdTag,
   );
-  const { remarks } = describeReturnPaths(config, host, routes, () => isStrict);
+  const { remarks } = describeReturnPaths(config, { host, routes }, () => isStrict);
   return remarks.map(({ severity, text }) => `${severity}: ${text}`).join('\n');
 }
 

@@ -117,6 +117,13 @@ describe('a setting without effect gets a warning', () => {
       `${POOL}[[interface]]\nname = "eth1"\ngateways = ["10.0.0.1"]`,
       'interface[0]: has no effect without source_routing = true',
       `${POOL}${ROUTING}name = "eth1"`,
+      `${POOL}[[interface]]\nname = "eth1"\nsource_routing = false`,
+      `${POOL}${ROUTING}name = "eth*"\n[[interface]]\nname = "eth1"\nreply_via_gateway = true`,
+    ],
+    [
+      `${POOL}[local]\nreply_mark_mask = 0\n[[interface]]\nname = "eth1"\nreply_via_gateway = true`,
+      'interface[0].reply_via_gateway: has no effect without marks: remove reply_mark_mask = 0 from [local]',
+      `${POOL}[[interface]]\nname = "eth1"\nreply_via_gateway = true`,
     ],
     [
       `${POOL}${ROUTING}name = "eth*"\n${ROUTING}name = "eth1"`,

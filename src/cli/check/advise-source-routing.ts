@@ -1,0 +1,94 @@
+/** Finds the NICs with layer 2 VIPs whose replies to remote clients would leave through another NIC, and advises `source_routing`. Pure. */
+
+import type { Config } from '../../config/types.ts';
+import { type Nic, toMatchable } from '../../iface/host/nic.ts';
+import { nicMatcher } from '../../iface/host/nic-rules.ts';
+import type { HostView } from '../../iface/host/nic-selection.ts';
+import { placeRange } from '../../iface/host/range-placement.ts';
+import type { PolicyRule } from '../../iface/io/policy-routes.ts';
+import { activeDefaultRoutes, defaultGateway } from '../../iface/source-routing.ts';
+import type { KernelRoute } from '../../iface/types.ts';
+import {
+  familyOf,
+  formatPrefix,
+  type Ip,
+  ipFromNumber,
+  ipToNumber,
+  type Prefix,
+  prefixContains,
+  prefixesOverlap,
+} from '../../lib/ip.ts';
+import { type Remark, warning } from './check-report.ts';
+
+export type HostRouting = {
+  readonly host: HostView;
+  readonly routes: readonly KernelRoute[];
+  readonly policyRules?: readonly PolicyRule[];
+};
+
+/** A subnet of a NIC, and the first VIP of a range in it. */
+type Placement = { readonly nic: Nic; readonly subnet: Prefix; readonly vip: Ip };
+
+/** One warning for each such NIC. It is not an error, because all clients may be in the NIC's subnet. */
+export function adviseSourceRouting(
+  config: Config,
+  routing: HostRouting,
+  isStrict: (nic: string) => boolean,
+): readonly Remark[] {
+  const decided = config.interfaces.filter((each) => each.sourceRouting || each.replyViaGateway !== true);
+  const isDecided = nicMatcher(decided.map(({ name }) => name));
+  const stranded = placementsOf(config, routing.host).filter(
+    (each) => !isDecided(toMatchable(each.nic)) && leavesElsewhere(each, routing),
+  );
+  return [...Map.groupBy(stranded, ({ nic }) => nic)].map(([nic, placements]) => {
+    const subnets = [...new Set(placements.map(({ subnet }) => subnet))];
+    const isDropped = isStrict(nic.name) && subnets.some(({ network }) => familyOf(network) === 'v4');
+    const effect = isDropped
+      ? `rp_filter = 1 on ${nic.name} drops their requests`
+      : 'a router or firewall may drop them';
+    const text =
+      `replies from the VIPs in ${subnets.map(formatPrefix).join(' and ')} to remote clients follow the default route instead of ` +
+      `${nic.name}, so ${effect}. Add these lines, or the same with source_routing = false if all clients are in that subnet.`;
+    return { ...warning(text), lines: linesFor(nic, subnets, routing.routes) };
+  });
+}
+
+/** Source routing does not apply to the host's own addresses, so a pool of them has no placement. */
+function placementsOf({ pools, addresses = [] }: Config, host: HostView): readonly Placement[] {
+  const ranges = [
+    ...pools.flatMap(({ ranges, rules }) => (rules?.isOfHost ? [] : ranges)),
+    ...addresses.flatMap(({ ips }) => ips.map((ip) => ({ first: ip, last: ip }))),
+  ];
+  return ranges
+    .flatMap((range) => placeRange(range, host))
+    .flatMap((part) => (part.kind === 'local' && part.nic.up ? [{ ...part, vip: part.range.first }] : []));
+}
+
+/** False without a default route, and if it uses the NIC or another one in the subnet, or if the host's own rules may route the replies. */
+function leavesElsewhere({ nic, subnet, vip }: Placement, { host, routes, policyRules = [] }: HostRouting) {
+  const onWire = host.nics.filter(({ subnets }) => subnets.some((other) => prefixesOverlap(subnet, other)));
+  const isOnWire = (route: KernelRoute) => onWire.some(({ ifIndex }) => ifIndex === route.ifIndex);
+  const defaults = activeDefaultRoutes(familyOf(vip), routes);
+  const hasOwnRule = policyRules.some(
+    ({ rule, routes: ofRule }) =>
+      prefixContains(rule.from, vip) &&
+      ofRule.some(({ ifIndex, gateway }) => ifIndex === nic.ifIndex && gateway !== undefined),
+  );
+  return defaults.length > 0 && !defaults.some(isOnWire) && !hasOwnRule;
+}
+
+/** `gateways` is needed for each family in which the NIC has a subnet but no default route. Routers usually have the subnet's first address. */
+function linesFor(nic: Nic, subnets: readonly Prefix[], routes: readonly KernelRoute[]): readonly string[] {
+  const guesses = (['v4', 'v6'] as const).flatMap((family) => {
+    const subnet = [...subnets, ...nic.subnets].find(({ network }) => familyOf(network) === family);
+    if (subnet === undefined || defaultGateway(nic, family, routes) !== undefined) return [];
+    return [`"${ipFromNumber(family, ipToNumber(subnet.network) + 1n)}"`];
+  });
+  const gateways = `gateways = [${guesses.join(', ')}]   # a guess: use your router's address on ${nic.name}`;
+  return [
+    '[[interface]]',
+    `name = ${JSON.stringify(nic.name)}`,
+    'source_routing = true',
+    ...(guesses.length === 0 ? [] : [gateways]),
+  ];
+}

@@ -1,0 +1,46 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  answers,
+  firewallLab,
+  get,
+  HOST_VIPS,
+  LAYER2_VIPS,
+  POD_VIPS,
+  REPLY_VIA_GATEWAY,
+  routesVia,
+  VIP_TABLES,
+} from '../../support/firewall-lab.ts';
+import { SKIP } from '../../support/scenario.ts';
+import { waitFor } from '../../support/wait.ts';
+
+test('with reply_via_gateway, replies pass a stateful firewall exactly if the requests did', {
+  skip: SKIP,
+}, async () => {
+  await using lab = await firewallLab();
+  const { cluster, h1, h2, client, firewall } = lab;
+  const lbd = await cluster.startLbd(h1, { toml: VIP_TABLES });
+  await answers(firewall, [...POD_VIPS, ...HOST_VIPS]);
+  assert.deepEqual(await Promise.all(POD_VIPS.map((vip) => get(client, vip))), ['', '']);
+
+  await lbd.reload(`${VIP_TABLES}${REPLY_VIA_GATEWAY}`);
+  await answers(client, POD_VIPS, ['h1', 'h2']);
+  await answers(client, HOST_VIPS);
+  await lab.serve('Local');
+  await answers(client, POD_VIPS);
+
+  await answers(client, [...LAYER2_VIPS, h1.ip, h1.ip6]);
+  for (const host of [h1, h2, firewall]) await answers(host, HOST_VIPS);
+  await answers(h1, HOST_VIPS, ['h1'], ['ip', 'netns', 'exec', 'pod-h1']);
+  for (const host of [client, h2]) await host.ipBatch(routesVia(h1));
+  await answers(client, [...POD_VIPS, ...HOST_VIPS]);
+  await answers(h2, HOST_VIPS);
+  await answers(h2, HOST_VIPS, ['h1'], ['ip', 'netns', 'exec', 'pod-h2']);
+
+  const state = async () =>
+    (await h1.run(['sh', '-c', 'ip rule; ip -6 rule; ip route show table all; nft list tables'])).stdout;
+  const traces = /10785:|table 113\d{6}|lbd-replies/g;
+  assert.equal((await state()).match(traces)?.length, 6);
+  await lbd.reload(VIP_TABLES);
+  await waitFor(async () => (await state()).match(traces) === null, { describe: 'no rule, route or table' });
+});
