@@ -104,6 +104,13 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
     return [
       { ...path, table: 117_000_001, sharesDefaultRoute: true, network },
       { ...path, table: 108_000_002, sharesDefaultRoute: false, ownIps: [here] },
+      {
+        ...path,
+        table: 113_000_002,
+        sharesDefaultRoute: false,
+        ownIps: [here],
+        hairpin: { routers: [here], macs: ['02:00:00:00:00:01' as Mac] },
+      },
     ];
   });
   yield* replaceReplyMarkTables(markPaths(returnPaths, 0x8000_007c, new Map()));
