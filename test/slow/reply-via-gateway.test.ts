@@ -63,7 +63,7 @@ for (const more of ['', 'source_routing = true\n'])
     },
   );
 
-test('a firewall that sends ICMP redirects does not break new connections', OPTIONS, async () => {
+test('a client that follows the ICMP redirects of the firewall is served', OPTIONS, async () => {
   await using lab = await firewallLab();
   const { cluster, h1, client, firewall } = lab;
   await firewall.run(['nft', 'flush chain inet firewall redirects']);
