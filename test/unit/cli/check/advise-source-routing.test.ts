@@ -68,7 +68,8 @@ test('a static VIP and IPv6 get the advice too, once for the NIC', () => {
 });
 
 test('a standby default route on the NIC carries no replies, but supplies the gateway', () => {
-  const [advice] = adviceOf(POOL, { routes: [VIA_ETH0, { ...VIA_ETH1, metric: 200 }] });
+  const routes = [VIA_ETH0, { ...VIA_ETH1, metric: 200 }, defaultRoute(ETH1, 'fe80::1' as Ip)];
+  const [advice] = adviceOf(POOL, { routes });
   assert.deepEqual(advice?.lines, ['[[interface]]', 'name = "eth1"', 'source_routing = true']);
 });
 
