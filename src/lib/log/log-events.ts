@@ -473,6 +473,20 @@ export const LOG_EVENTS = {
     ends: ['ports.stale'],
     text: 'the port filter is no longer stale',
   },
+  'ports.nic-closed': {
+    level: 'info',
+    ends: ['ports.nic-opened'],
+    text: '{interface} is closed: it accepts only traffic for its VIPs',
+  },
+  'ports.nic-opened': {
+    level: 'warn',
+    text: '{interface} is no longer closed, so its network can reach this host: {reason}',
+    remedy: 'run `lbctl check` if this is not intended',
+  },
+  'ports.nic-left': {
+    level: 'info',
+    text: 'lbd is exiting: {interface} stays closed during a restart, but is open while the service is stopped',
+  },
   'spread.refused': {
     level: 'warn',
     text: 'active-active is not in effect, so each owner serves all connections: the kernel rejected the nftables rules: {reason}',
