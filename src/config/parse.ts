@@ -29,6 +29,7 @@ import { parseToml, type TomlTable } from './toml/syntax.ts';
 import { commentedHeadersAbove, type KeyContext, type KnownTables } from './toml/unknown-keys.ts';
 import type { ConfigProblem, LoadedConfig } from './types.ts';
 import { configValues } from './values.ts';
+import type { WarningContext } from './warnings/types.ts';
 import { warningsOf } from './warnings/warnings.ts';
 
 /** One configuration file: the main file or a drop-in. */
@@ -39,11 +40,13 @@ export type ConfigText = {
   readonly isConfigMap?: true;
 };
 
+type HostFacts = ConfigDefaults & Pick<WarningContext, 'hostSubnets'>;
+
 /** Parses TOML into a configuration, or returns all its errors in line order (safety rule 8). Never throws. `file` is for messages. */
 export function parseConfig(
   text: string,
   file: string,
-  defaults: ConfigDefaults,
+  defaults: HostFacts,
 ): Result<LoadedConfig, readonly ConfigProblem[]> {
   return parseConfigFiles([{ file, text }], defaults);
 }
@@ -51,7 +54,7 @@ export function parseConfig(
 /** Parses a main file and its drop-ins, given in order of precedence (see `merge.ts`), into one configuration or a list of errors. */
 export function parseConfigFiles(
   texts: readonly ConfigText[],
-  defaults: ConfigDefaults,
+  defaults: HostFacts,
 ): Result<LoadedConfig, readonly ConfigProblem[]> {
   const syntaxProblems: ConfigProblem[] = [];
   const layers = texts.map((text) => toLayer(text, syntaxProblems));
@@ -154,7 +157,7 @@ function createReport({ originOf }: MergedDocument, texts: readonly ConfigText[]
 function checkDocument(
   document: TomlTable,
   report: Report,
-  defaults: ConfigDefaults,
+  defaults: HostFacts,
   { hasConfigMap, hasHostFile }: { readonly hasConfigMap: boolean; readonly hasHostFile: boolean },
 ): ConfigDocument | undefined {
   const parsed = configSchema().safeParse(document);
@@ -178,6 +181,7 @@ function checkDocument(
   const context = {
     ...report,
     hostName: host.name ?? defaults.hostName,
+    hostSubnets: defaults.hostSubnets,
     lacksConfigMap,
     hasHostFile,
     rawDocument: document,
@@ -279,7 +283,7 @@ function reportNoPool(pools: unknown, report: Report): void {
   report.warn(path, `expected ${expected}, got none: this host allocates no VIPs`);
 }
 
-function reportHostName(document: ConfigDocument, report: Report, defaults: ConfigDefaults): void {
+function reportHostName(document: ConfigDocument, report: Report, defaults: HostFacts): void {
   const name = document.host.name ?? defaults.hostName;
   if (document.gossip !== undefined && name.length > MAX_MEMBER_NAME_LENGTH) {
     const message = `expected at most ${MAX_MEMBER_NAME_LENGTH} characters with [gossip], got ${quote(name)}; set a shorter one here`;

@@ -1,5 +1,6 @@
 import { parseConfig } from '../../config/parse.ts';
 import type { ConfigProblem } from '../../config/types.ts';
+import type { Prefix } from '../../lib/ip.ts';
 import { WITHHOLD_ALL_RULE } from './bgp-rules.ts';
 import { disablePool } from './serving.ts';
 import { renderTables } from './toml.ts';
@@ -12,7 +13,11 @@ const MAX_CONFIG_BYTES = 1 << 20;
 const WIDEST_PROJECT_TITLE = 'kube-vip';
 
 /** Validates the imported configuration with lbd's parser. Warns about each TOML table that it rejects, and drops or restricts it. */
-export function validateTables(tables: Tables, warnings: ImportWarnings): Tables {
+export function validateTables(
+  tables: Tables,
+  nodeSubnets: readonly Prefix[],
+  warnings: ImportWarnings,
+): Tables {
   for (const { origin } of tables.pool.slice(MAX_POOLS))
     warnings.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
   let validTables: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
@@ -23,7 +28,7 @@ export function validateTables(tables: Tables, warnings: ImportWarnings): Tables
       validTables = shrinkTables(validTables, warnings);
       continue;
     }
-    const parsed = parseConfig(text, 'import', { hostName: 'host' });
+    const parsed = parseConfig(text, 'import', { hostName: 'host', hostSubnets: () => nodeSubnets });
     const errors = parsed.ok ? [] : parsed.error.filter(({ severity }) => severity === 'error');
     const reducedTables = withoutRejected(validTables, errors, warnings);
     if (reducedTables === undefined) {

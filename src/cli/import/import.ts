@@ -8,6 +8,7 @@ import { validateTables } from './accepted.ts';
 import { removePoolOverlaps } from './addresses.ts';
 import { CILIUM } from './cilium.ts';
 import { KUBE_VIP } from './kube-vip.ts';
+import { likelySubnets } from './layer2.ts';
 import { METALLB } from './metallb.ts';
 import { OPENELB } from './openelb.ts';
 import type { Project } from './project.ts';
@@ -69,7 +70,12 @@ export function convert(project: Project, resources: readonly Resource[], warnin
     const text = `${plural(length, 'object')} of this kind ${length === 1 ? 'is' : 'are'} not imported`;
     warnings.add(type, '', text);
   }
-  return validateTables({ ...tables, pool: removePoolOverlaps(tables.pool, warnings) }, warnings);
+  const nodeSubnets = likelySubnets(resources.filter(({ type }) => type === 'Node'));
+  return validateTables(
+    { ...tables, pool: removePoolOverlaps(tables.pool, warnings) },
+    nodeSubnets,
+    warnings,
+  );
 }
 
 export function renderWarnings(warnings: readonly ImportWarning[]): string {

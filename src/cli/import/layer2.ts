@@ -1,9 +1,9 @@
 /** Decides whether an imported pool gets `layer2 = true`, and says what the input cannot show about the pool's network. */
 
-import { familyOf, type Ip, parseIp, prefixRange } from '../../lib/ip.ts';
+import { familyOf, type Ip, type Prefix, parseIp, prefixRange } from '../../lib/ip.ts';
 import { isPattern } from '../../lib/text/glob.ts';
 import { likelySubnetOf } from '../likely-subnet.ts';
-import { familiesOf, overlapsAny } from './addresses.ts';
+import { overlapsAny } from './addresses.ts';
 import type { PoolTable, Resource } from './types.ts';
 import { type ImportWarnings, isMapping, valueAt } from './warnings.ts';
 
@@ -63,17 +63,23 @@ export function nodeInSubnetOf(
   return nodes.find((node) => nodeIps(node).some((ip) => overlaps(prefixRange(likelySubnetOf(ip)))))?.name;
 }
 
-/** The pool's ranges that are probably in no Node's subnet. Nothing is known about a family in which no Node has an IP. */
+/** The pool's ranges that are probably in no Node's subnet. */
 function rangesOutside({ addresses }: PoolTable, nodes: readonly Resource[]): readonly string[] {
-  const ips = nodes.flatMap(nodeIps);
-  const families = new Set(ips.map(familyOf));
-  const subnets = [
-    ...new Map(ips.map(likelySubnetOf).map((each) => [each.network, prefixRange(each)])).values(),
-  ];
-  return addresses.filter(
-    (entry) =>
-      familiesOf([entry]).every((family) => families.has(family)) && !subnets.some(overlapsAny([entry])),
+  const subnets = likelySubnets(nodes).map(prefixRange);
+  return addresses.filter((entry) => !subnets.some(overlapsAny([entry])));
+}
+
+/** The subnets that the Nodes probably have. In a family in which no Node has an IP, any address may be in one. */
+export function likelySubnets(nodes: readonly Resource[]): readonly Prefix[] {
+  const subnets = new Map(
+    nodes
+      .flatMap(nodeIps)
+      .map(likelySubnetOf)
+      .map((each) => [each.network, each]),
   );
+  const families = new Set(subnets.keys().map(familyOf));
+  const unknown = (['0.0.0.0', '::'] as Ip[]).filter((network) => !families.has(familyOf(network)));
+  return [...subnets.values(), ...unknown.map((network) => ({ network, length: 0 }))];
 }
 
 const nodeIpCache = new WeakMap<Resource, readonly Ip[]>();

@@ -1,7 +1,8 @@
 import { createHash } from 'node:crypto';
 import { closeSync, constants, fstatSync, openSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { hostname } from 'node:os';
+import { hostname, networkInterfaces } from 'node:os';
 import { basename, join } from 'node:path';
+import { type Prefix, parseIp, prefixOf } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { configMapTitle } from '../config-map.ts';
@@ -95,11 +96,25 @@ function parseLoaded(
 ): Result<ParsedFiles, readonly ConfigProblem[]> {
   const { texts, configMap } = sources;
   const configMapTexts = configMap === undefined ? [] : [toConfigText(configMap)];
-  const parsed = parseConfigFiles([...configMapTexts, ...texts], { hostName: hostname() });
+  const parsed = parseConfigFiles([...configMapTexts, ...texts], { hostName: hostname(), hostSubnets });
   if (!parsed.ok) return parsed;
   const [main] = sources.files;
   const warnings = [...parsed.value.warnings, ...(main === undefined ? [] : ignoredDropIns(main))];
   return ok({ ...parsed.value, ...sources, warnings });
+}
+
+function hostSubnets(): readonly Prefix[] {
+  try {
+    return Object.values(networkInterfaces()).flatMap((addresses = []) =>
+      addresses.flatMap(({ address, cidr }) => {
+        const ip = parseIp(address);
+        return ip === undefined || cidr === null ? [] : prefixOf(ip, Number(cidr.split('/')[1]));
+      }),
+    );
+  } catch {
+    // A sandbox may forbid netlink. The subnets only suppress a warning.
+    return [];
+  }
 }
 
 /** Warns about files that look like drop-ins but are not read because of their name or directory. */

@@ -1,11 +1,70 @@
-/** Warnings about settings that have no effect in a layer 2 pool. */
+/** Warnings about layer 2 pools: addresses that cannot be VIPs, and settings that have no effect. */
 
+import { isHostPart } from '../../lib/host-part.ts';
+import {
+  broadcastOf,
+  familyOf,
+  type Ip,
+  type Prefix,
+  parsePrefix,
+  prefixContains,
+  rangeContains,
+  specialRoleIn,
+} from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
 import { isLayer2Pool } from '../config.ts';
+import { parsedRanges } from '../pools.ts';
+import { quote } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
-export const LAYER2_POOL_CHECKS: readonly WarningCheck[] = [unusedAggregates, rulesWithoutRoutes];
+export const LAYER2_POOL_CHECKS: readonly WarningCheck[] = [
+  edgesOfBlocks,
+  unusedAggregates,
+  rulesWithoutRoutes,
+];
+
+/** A longer IPv6 prefix is part of a subnet (RFC 4291 2.5.4). */
+const MAX_V6_SUBNET_LENGTH = 64;
+
+/**
+ * A prefix outside the host's subnets is usually a provider's whole block, but lbd skips the ends only of subnets that it knows. It
+ * cannot just skip these too, because the prefix may be part of a larger subnet, and a pool must not shrink in an upgrade.
+ */
+function edgesOfBlocks({ pool: pools }: ConfigDocument, context: WarningContext): readonly Warning[] {
+  const blocks = pools.flatMap((pool, index) => {
+    if (!isLayer2Pool(pool) || pool.subnets.length > 0) return [];
+    const excluded = parsedRanges(pool.exclude);
+    const isAllocated = (ip: Ip) =>
+      !excluded.some(({ range }) => rangeContains(range, ip)) &&
+      !(pool.avoid_buggy_ips && /\.(?:0|255)$/.test(ip));
+    return (pool.addresses ?? []).flatMap((text, position) => {
+      const parsed = parsePrefix(text);
+      if (!parsed.ok) return [];
+      const edges = edgesOf(parsed.value).filter(isAllocated);
+      return edges.length === 0
+        ? []
+        : { block: parsed.value, text, edges, path: ['pool', index, 'addresses', position] };
+    });
+  });
+  const subnets = blocks.length === 0 ? [] : (context.hostSubnets?.() ?? []);
+  return blocks.flatMap(({ block, text, edges, path }) =>
+    warnIf(
+      !subnets.some((subnet) => subnet.length <= block.length && prefixContains(subnet, block.network)),
+      path,
+      `lbd allocates ${edges.map((ip) => `${ip}, the ${specialRoleIn(block, ip)}`).join(', and ')} of ${quote(text)}, where clients get no ` +
+        `answer if that is a whole subnet; add exclude = [${edges.map(quote).join(', ')}], or write the usable addresses as a range`,
+    ),
+  );
+}
+
+function edgesOf(block: Prefix): readonly Ip[] {
+  const { network, length } = block;
+  if (familyOf(network) === 'v6')
+    return length <= MAX_V6_SUBNET_LENGTH && !isHostPart(network) ? [network] : [];
+  const broadcast = broadcastOf(block);
+  return broadcast === undefined ? [] : [network, broadcast];
+}
 
 function unusedAggregates({ pool: pools }: ConfigDocument): readonly Warning[] {
   return pools.flatMap((pool, index) =>

@@ -1,3 +1,4 @@
+import type { Prefix } from '../../lib/ip.ts';
 import type { KeyLocator } from '../pools.ts';
 import type { KeyPath } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
@@ -7,6 +8,8 @@ export type Warning = { readonly path: KeyPath; readonly message: string };
 export type WarningContext = KeyLocator & {
   /** `host.name`, or the system's host name. */
   readonly hostName: string;
+  /** The subnets of the host, as far as they are known. Called only if a pool may need a warning. */
+  readonly hostSubnets?: (() => readonly Prefix[]) | undefined;
   /** True if the configuration names a ConfigMap that has not been read yet, and that may add tables or refer to existing ones. */
   readonly lacksConfigMap: boolean;
   /** False when a ConfigMap is checked without a host's files, so that host-only tables such as `[gossip]` are always absent. */

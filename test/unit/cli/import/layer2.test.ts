@@ -38,6 +38,12 @@ function run(project: Project, ...documents: readonly unknown[]) {
   return { table, notes, nicsOn, config };
 }
 
+test("a block outside the Nodes' subnets keeps all its addresses, with a warning about its ends", () => {
+  const { config, notes } = run(METALLB, pool(NEAR, FAR), advert('a', []), node('h1'));
+  assert.deepEqual([config.pools[0]?.addresses, config.pools[0]?.rules?.exclude], [[NEAR, FAR], undefined]);
+  assert.deepEqual(notes.match(/exclude = \[.*\]/g), ['exclude = ["203.0.113.0", "203.0.113.7"]']);
+});
+
 test('a layer 2 pool gets layer2, and a note only if the Nodes show that it is outside their subnets', () => {
   const cases: readonly (readonly [readonly unknown[], RegExp])[] = [
     [[pool(NEAR), advert('a', []), node('h1')], /^$/],
