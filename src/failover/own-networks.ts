@@ -1,6 +1,7 @@
 import type {
   IsolatedService,
   MemberMeta,
+  NetworkId,
   NetworkLink,
   NetworkScope,
   NetworkState,
@@ -10,7 +11,7 @@ import { metaBytes } from '../election/wire/codec.ts';
 import { networkEntries, networkIdOf } from '../election/wire/codec-networks.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
 import type { HostView } from '../iface/host/nic-selection.ts';
-import type { VipNetwork } from '../iface/host/vip-networks.ts';
+import { containsNetwork, type VipNetwork } from '../iface/host/vip-networks.ts';
 import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
 import { familyOf, type Ip, prefixContains, rangeContains } from '../lib/ip.ts';
 import type { OwnSegment } from './own-segments.ts';
@@ -23,15 +24,24 @@ export function ownNetworks(
   segments: ReadonlyMap<SegmentKey, OwnSegment>,
 ): readonly OwnNetwork[] {
   return vipNetworks.map((network) => {
-    const { family, name, nic } = network;
-    const ips = [...segments.values()].flatMap((own) => (own.ifIndex === nic?.ifIndex ? own.segment.ip : []));
+    const { family, nic, subnet } = network;
+    // No other host has the subnet of an extra address, so gossip there says nothing about this host's link.
+    const ips = [...segments.values()].flatMap(({ ifIndex, segment }) =>
+      ifIndex !== nic?.ifIndex || (subnet === undefined && containsNetwork(segment.subnet, network))
+        ? []
+        : segment.ip,
+    );
     const ip = ips.find((each) => familyOf(each) === family) ?? ips[0];
     return {
       ...network,
-      id: networkIdOf(`${family} ${name}`),
+      id: vipNetworkId(network),
       ...(ip && { ip }),
     };
   });
+}
+
+export function vipNetworkId({ family, name }: Pick<VipNetwork, 'family' | 'name'>): NetworkId {
+  return networkIdOf(`${family} ${name}`);
 }
 
 export function isVipOf({ ranges }: OwnNetwork, ip: Ip): boolean {

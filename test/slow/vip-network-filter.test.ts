@@ -1,12 +1,30 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { hasProblem } from '../support/cluster-waits.ts';
+import type { LabHost } from '../support/lab/lab-host.ts';
 import { SKIP } from '../support/scenario.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
-import { DMZ, VipNetworkLab } from '../support/vip-network-lab.ts';
+import { DMZ, dmzPool, VipNetworkLab } from '../support/vip-network-lab.ts';
 import { waitFor } from '../support/wait.ts';
+import { blocksOf, PAGES } from '../unit/docs/pages.ts';
 
 const SSHD = `require('node:http').createServer((_, answer) => answer.end('sshd')).listen(22, () => console.log('listening'))`;
 const NODE_PORT = 30_080;
+
+function sshAnswers(client: LabHost, ips: readonly string[], withinS: number): Promise<readonly string[]> {
+  return Promise.all(
+    ips.map(async (ip) => {
+      const url = `http://${ip.includes(':') ? `[${ip}]` : ip}:22/`;
+      return (await client.run(['curl', '-gs', '-m', String(withinS), url], { mayFail: true })).stdout;
+    }),
+  );
+}
+
+/** The NIC's link-local address, as a URL on a client's eth0 has it. */
+async function linkLocalOf(host: LabHost, nic: string): Promise<string> {
+  const { stdout } = await host.run(['ip', '-6', '-o', 'address', 'show', 'dev', nic, 'scope', 'link']);
+  return `${/fe80[^/]+/.exec(stdout)?.[0]}%25eth0`;
+}
 
 for (const [wire, toml] of [
   ['separate', ''],
@@ -42,7 +60,7 @@ for (const [wire, toml] of [
     await assertFiltered();
   });
 
-test('a closed NIC answers no ARP for the host, and completes SLAAC while lbd is paused', {
+test('a closed NIC answers no ARP for the host, and opens for a static address but not for SLAAC', {
   skip: SKIP,
 }, async () => {
   await using lab = await VipNetworkLab.start({ hosts: 1, wire: 'separate' });
@@ -59,8 +77,12 @@ test('a closed NIC answers no ARP for the host, and completes SLAAC while lbd is
   for (const ip of others)
     assert.doesNotMatch((await onLink.run(['ip', 'neighbour', 'show', ip])).stdout, /lladdr/);
 
-  cluster.lbd(host).kill('SIGSTOP');
-  await host.run(['sysctl', '-w', 'net.ipv6.conf.eth1.accept_ra=2', 'net.ipv6.conf.eth1.accept_ra_defrtr=0']);
+  // A return path that does not depend on the VIPs, so that only the filter hides the host.
+  await host.ipBatch([DMZ.v4.subnet, DMZ.v6.subnet].map((subnet) => `route add ${subnet} dev eth1 metric 9`));
+  await onLink.ipBatch([`route replace ${host.ip} via ${DMZ.v4.vip}`]);
+  const lbd = cluster.lbd(host);
+  lbd.kill('SIGSTOP');
+  await host.run(['sysctl', '-w', 'net.ipv6.conf.eth1.accept_ra=2']);
   const advertise = [
     '--no-daemon',
     '--conf-file=/dev/null',
@@ -76,6 +98,55 @@ test('a closed NIC answers no ARP for the host, and completes SLAAC while lbd is
     },
     { describe: 'an address from SLAAC' },
   );
-  assert.match((await host.run(['nft', 'list', 'ruleset'])).stdout, /chain closed/);
-  assert.equal((await onLink.run(['curl', '-gs', '-m', '20', `http://[${address}]:22/`])).stdout, 'sshd');
+  const targets = [address, host.ip, await linkLocalOf(host, 'eth1')];
+  assert.deepEqual(await sshAnswers(onLink, targets, 0.5), ['', '', '']);
+  lbd.kill('SIGCONT');
+  await hasProblem(lbd, `eth1 is closed, but got the address ${address}`);
+  assert.deepEqual(await sshAnswers(onLink, targets, 0.5), ['', '', '']);
+  await onLink.run(['ping', '-c1', '-i0.2', '-w20', DMZ.v6.vip]);
+
+  await host.ipBatch(['address add 2001:db8:5::99/64 dev eth1 nodad']);
+  await lbd.waitForLog('ports.nic-opened', { interface: 'eth1' });
+  assert.deepEqual(await sshAnswers(onLink, targets, 20), ['sshd', 'sshd', 'sshd']);
+});
+
+test("the manual's firewall table closes the NIC while lbd is stopped, and lets VIPs through", {
+  skip: SKIP,
+}, async () => {
+  await using lab = await VipNetworkLab.start({ hosts: 1, wire: 'separate', nicNames: { h1: 'vlan50' } });
+  const { cluster, remote, onLink } = lab;
+  const host = cluster.lab.host('h1');
+  const nodes = await Nodes.start([host]);
+  await (await host.spawn([process.execPath, '-e', SSHD])).waitForLine(/listening/);
+  // Without lbd, the host has no route to the network and answers ARP for all its addresses.
+  await host.ipBatch([`route add ${DMZ.v4.onLink} dev vlan50`]);
+  await onLink.ipBatch([`route add ${host.ip} dev eth0`]);
+  const targets = [host.ip, await linkLocalOf(host, 'vlan50')];
+  assert.deepEqual(await sshAnswers(onLink, targets, 20), ['sshd', 'sshd']);
+
+  const page = PAGES.find(({ path }) => path === 'docs/layer2.md');
+  const table = blocksOf(page?.text ?? '').find(({ language }) => language === 'nft');
+  await host.run(['nft', '-f', '-'], { stdin: table?.text ?? assert.fail('the page has no nftables table') });
+  assert.deepEqual(await sshAnswers(onLink, targets, 0.5), ['', '']);
+
+  const fixed = ['203.0.113.6', '2001:db8:5::1f'];
+  const pool = dmzPool({ wire: 'separate', nicNames: { h1: 'vlan50' } })
+    .replace('-203.0.113.29', '-203.0.113.5')
+    .replace('-2001:db8:5::2f', '-2001:db8:5::17');
+  const toml = `[[address]]\nname = "ssh"\nv4 = "${fixed[0]}"\nv6 = "${fixed[1]}"\n${pool}`;
+  const lbd = await cluster.startLbd(host, { toml });
+  await lbd.waitForLog('ports.nic-closed', { interface: 'vlan50' });
+  const vips = await lab.serve({ name: 'web' });
+  await nodes.serve(Object.fromEntries(vips.map((vip) => [vip, 'Cluster'])));
+  for (const ip of fixed) await cluster.ownerOf(ip);
+  for (const client of [remote, onLink]) {
+    for (const vip of vips) assert.equal(await lab.answer(vip, client), 'h1');
+    assert.deepEqual(await sshAnswers(client, fixed, 20), ['sshd', 'sshd']);
+  }
+
+  await lbd.stop();
+  assert.doesNotMatch((await host.run(['nft', 'list', 'tables'])).stdout, /lbd-ports/);
+  assert.deepEqual(await sshAnswers(onLink, targets, 0.5), ['', '']);
+  await host.run(['nft', 'delete table inet closed-nics']);
+  assert.deepEqual(await sshAnswers(onLink, targets.slice(1), 20), ['sshd']);
 });

@@ -181,3 +181,65 @@ test("a layer 2 pool in some hosts' subnet never goes to a host outside it, even
   assert.equal((await cluster.lbd(outsider).status()).election?.networks, undefined);
   assert.deepEqual(await cluster.holders(ip), []);
 });
+
+const TEST_ADDRESS = '203.0.113.28/27';
+
+/** Waits until every member knows whether `holder` has the subnet of the test address. */
+async function gossiped(lab: VipNetworkLab, holder: LabHost, hasSubnet: boolean): Promise<void> {
+  for (const host of lab.hosts)
+    await lab.cluster
+      .lbd(host)
+      .waitForStatus(
+        ({ election }) =>
+          election?.members.find(({ name }) => name === holder.name)?.segments.includes(DMZ.v4.subnet) ===
+          hasSubnet,
+        { describe: `${host.name} to see the change on ${holder.name}` },
+      );
+}
+
+test("a test address on the hosts' wire moves no VIP, which also fails over from its host", {
+  skip: SKIP,
+}, async () => {
+  await using running = await serving({ hosts: 3, wire: 'shared' });
+  const { lab } = running;
+  const { cluster } = lab;
+  const { vip } = DMZ.v4;
+  const claims = await agreedClaims(cluster);
+  const owner = await cluster.ownerOf(vip);
+  for (const host of [...cluster.others(owner).slice(0, 1), owner])
+    for (const action of ['add', 'delete']) {
+      await host.ipBatch([`address ${action} ${TEST_ADDRESS} dev eth0`]);
+      await gossiped(lab, host, action === 'add');
+      assert.equal(await lab.answer(vip), owner.name);
+      assert.deepEqual(await agreedClaims(cluster), claims);
+    }
+  await owner.ipBatch([`address add ${TEST_ADDRESS} dev eth0`]);
+  await cluster.lbd(owner).stop('SIGKILL');
+  await cluster.startLbd(owner);
+  await gossiped(lab, owner, true);
+  await cluster.settled();
+  await lab.segment.disconnect(owner);
+  assert.equal((await movedFrom(cluster, vip, owner)).name, await lab.answer(vip));
+});
+
+test('after a test address on a NIC that had none, every host can serve the VIP again', {
+  skip: SKIP,
+}, async () => {
+  await using lab = await VipNetworkLab.start({ hosts: 2, wire: 'separate' });
+  const { cluster } = lab;
+  const pool =
+    '[[pool]]\nname = "dmz"\naddresses = ["203.0.113.2-203.0.113.9"]\nlayer2 = true\ninterfaces = ["eth1"]\n';
+  for (const host of lab.hosts)
+    await cluster.startLbd(host, { toml: cluster.toml(host).replace(dmzPool({ wire: 'separate' }), pool) });
+  await cluster.joined();
+  const { ip, owner } = await cluster.serve({ name: 'web', annotations: { 'lbd.io/pool': 'dmz' } });
+  const [holder = assert.fail()] = cluster.others(owner);
+  await holder.ipBatch([`address add ${TEST_ADDRESS} dev eth1`]);
+  assert.equal(await movedFrom(cluster, ip, owner), holder);
+  await holder.ipBatch([`address delete ${TEST_ADDRESS} dev eth1`]);
+  await gossiped(lab, holder, false);
+  assert.equal(await cluster.ownerOf(ip), holder);
+  await cluster.drain(holder);
+  assert.equal(await movedFrom(cluster, ip, holder), owner);
+  assert.ok(!cluster.lbd(owner).logs.some(({ event }) => event === 'ports.nic-opened'));
+});

@@ -12,9 +12,10 @@ export const ADDRESSLESS = 'interfaces = ["eth1"]\nsubnets = ["203.0.113.0/27", 
 export type HostCase = {
   /** The lines of the pool after its addresses. */
   readonly pool?: string;
-  /** The host's own addresses, as `192.0.2.2/24`. */
+  /** The host's own addresses, as `192.0.2.2/24`. One with ` dynamic` after it expires, as from DHCP or SLAAC. */
   readonly onEth0?: readonly string[];
   readonly onEth1?: readonly string[];
+  /** Further addresses, such as lbd's VIPs. */
   readonly ours?: readonly KernelAddress[];
   readonly links?: readonly Link[];
   readonly routes?: readonly KernelRoute[];
@@ -34,8 +35,14 @@ export function dmzHost({
   assert.ok(parsed.ok);
   const { config } = parsed.value;
   const own = (ifIndex: IfIndex) => (text: string) => {
-    const [ip, length] = text.split('/');
-    return kernelAddress(ifIndex, ip as Ip, Number(length), undefined, 1);
+    const [ip, length, dynamic] = text.split(/[/ ]/);
+    return kernelAddress(
+      ifIndex,
+      ip as Ip,
+      Number(length),
+      undefined,
+      dynamic ? 600 : Number.POSITIVE_INFINITY,
+    );
   };
   const kernel = {
     links: [link(ETH0, 'eth0'), link(ETH1, 'eth1'), ...links],

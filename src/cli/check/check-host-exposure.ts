@@ -5,6 +5,8 @@ import type { Config } from '../../config/types.ts';
 import {
   closedNicOf,
   isOutsideOwnSubnets,
+  learnedAddresses,
+  type NetworkInput,
   networkFilters,
 } from '../../daemon/features/service-ports-only/network-filters.ts';
 import { familiesOf } from '../../iface/host/nic-selection.ts';
@@ -37,17 +39,18 @@ const SAFE_CALICO_METHODS = /^(?:none$|kubernetes-internal-ip$|can-reach=)/;
 export function checkHostExposure(
   config: Config,
   observed: Observed | string,
-  nodes: readonly Pick<Node, 'hasCalico'>[] | undefined,
+  nodes: readonly Partial<Pick<Node, 'name' | 'internalIps' | 'hasCalico'>>[] | undefined,
   readSettings: () => NodeIpSettings = readNodeIpSettings,
 ): Section {
   if (typeof observed === 'string' || observed.host.vipNetworks === undefined)
     return { title: TITLE, remarks: [] };
   const hasCalico =
     nodes?.some((node) => node.hasCalico === true) === true || observed.links.some(isCalicoLink);
+  const nodeIps = nodes?.find(({ name }) => name === config.host.node)?.internalIps;
   return {
     title: TITLE,
     remarks: [
-      ...describeFilter(config, observed),
+      ...describeFilter(config, { ...observed, nodeIps }),
       ...checkLinkLocal(observed),
       ...checkNodeIp(observed, hasCalico, readSettings()),
     ],
@@ -66,14 +69,14 @@ export function withoutClosedPools(config: Config, observed: Observed | string):
   return { ...config, pools };
 }
 
-function describeFilter(config: Config, observed: Observed): readonly Remark[] {
+function describeFilter(config: Config, observed: NetworkInput): readonly Remark[] {
   const { host } = observed;
   const filters = networkFilters(observed, config.pools);
   const nicNames = new Set(host.vipNetworks?.flatMap(({ nic }) => nic?.name ?? []));
   const nicNotes = [...nicNames].map((name) =>
     filters.closedNics.some((nic) => nic.name === name)
       ? note(
-          `${name} has no address of this host, so lbd drops everything there except traffic for the Service ports of its VIPs.`,
+          `${name} has no static address of this host, so lbd drops everything there except traffic for the Service ports of its VIPs.`,
         )
       : note(`${name} also carries this host's own traffic, so the host is reachable there.`),
   );
@@ -87,7 +90,10 @@ function describeFilter(config: Config, observed: Observed): readonly Remark[] {
         ),
       ),
   );
-  return [...nicNotes, ...openVips];
+  const learned = learnedAddresses(host, filters).map((text) =>
+    warning(`${text}. Turn off DHCP and router advertisements there, or configure a static address.`),
+  );
+  return [...nicNotes, ...learned, ...openVips];
 }
 
 /** Without a link-local address, the kernel solicits neighbours only for packets from a VIP that the host holds (ndisc_solicit). */

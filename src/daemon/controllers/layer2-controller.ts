@@ -16,15 +16,15 @@
 
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
-import { segmentsOf } from '../../election/member-segments.ts';
 import type { CoordinatorDriver } from '../../failover/io/coordinator-driver.ts';
+import type { OrdinarySubnets } from '../../iface/host/nic-rules.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
-import { KnownSubnets } from '../../iface/routed/known-subnets.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import type { Instant } from '../../lib/time.ts';
 import { problem, problemList } from '../messages/problem.ts';
 import { layer2PlanEventOf, type VipPlan } from '../plan/vip-plan.ts';
+import { OrdinarySubnetWatch } from '../state/ordinary-subnets.ts';
 import { type ClusterNetwork, clusterOverlap } from '../state/subnet-conflicts.ts';
 import { reachabilityProblems } from '../status/reachability-problems.ts';
 import type { Problem } from '../types.ts';
@@ -51,8 +51,9 @@ export class Layer2Controller implements Controller {
   readonly #options: Layer2ControllerOptions;
   /** The layer 2 VIPs that the last `VipPlan` gave to no host, kept for status. */
   #unservedVips: readonly AddressStatus[] = [];
-  /** The members' subnets, remembered so that their VIPs do not move to another wire while a switch is down. */
-  readonly #memberSubnets = new KnownSubnets();
+  readonly #subnetWatch = new OrdinarySubnetWatch();
+  #ordinarySubnets: OrdinarySubnets = { own: [], ofMembers: [] };
+  #appliedSubnets = this.#ordinarySubnets;
 
   constructor(options: Layer2ControllerOptions) {
     this.#options = options;
@@ -60,11 +61,11 @@ export class Layer2Controller implements Controller {
 
   reconfigure(config: Config): void {
     const { coordinator, clusterNetworks } = this.#options;
-    this.#updateMemberSubnets(config);
-    const memberSubnets = this.#memberSubnets.remembered().map(({ subnet }) => subnet);
+    this.#updateSubnets(config);
+    this.#appliedSubnets = this.#ordinarySubnets;
     coordinator.layer2Driver.reconfigure(config.local, {
       ...nicRules(config, clusterNetworks()),
-      memberSubnets,
+      ordinarySubnets: this.#ordinarySubnets,
     });
   }
 
@@ -75,7 +76,7 @@ export class Layer2Controller implements Controller {
   apply(plan: VipPlan): void {
     this.#unservedVips = plan.unserved;
     const config = this.#options.config();
-    if (this.#updateMemberSubnets(config) || this.#haveOverlapsChanged()) {
+    if (this.#updateSubnets(config) || this.#haveOverlapsChanged()) {
       this.reconfigure(config);
       this.#options.onNetworksChanged();
     }
@@ -84,14 +85,23 @@ export class Layer2Controller implements Controller {
     coordinator.dispatch({ ...event, plannedVips: markExpiredLeases(event.plannedVips) });
   }
 
-  /** Returns whether the members' subnets have changed, if a pool has `layer2 = true`. */
-  #updateMemberSubnets({ pools }: Config): boolean {
-    if (pools.every(({ layer2 }) => layer2 === undefined)) return false;
-    const { election, now } = this.#options;
-    const { generation } = this.#memberSubnets;
-    const segments = election()?.swim.members().values().flatMap(segmentsOf);
-    this.#memberSubnets.update(segments?.map(({ subnet }) => subnet) ?? [], now());
-    return this.#memberSubnets.generation !== generation;
+  /** Returns whether a member's change affects the VIP networks. The next `apply()` then updates them, outside the election's step. */
+  membersChanged(): boolean {
+    return this.#updateSubnets(this.#options.config());
+  }
+
+  /** Returns whether the subnets with ordinary VIPs have changed since `reconfigure()`, if a pool has `layer2 = true`. */
+  #updateSubnets(config: Config): boolean {
+    if (config.pools.every(({ layer2 }) => layer2 === undefined)) return false;
+    const { coordinator, election, now } = this.#options;
+    const members = election()?.swim.members().values() ?? [];
+    const inputs = {
+      host: coordinator.layer2Driver.host(),
+      rules: nicRules(config).vipNetworks ?? [],
+      members: [...members].filter(({ name }) => name !== config.host.name),
+    };
+    this.#ordinarySubnets = this.#subnetWatch.update(inputs, now());
+    return JSON.stringify(this.#ordinarySubnets) !== JSON.stringify(this.#appliedSubnets);
   }
 
   /** Whether a VIP network has begun or ceased to overlap a network of the cluster, for example because a Node joined. */
@@ -148,7 +158,7 @@ export function buildLayer2(
     readonly dhcp: Pick<Layer2ControllerOptions, 'markExpiredLeases'>;
   },
 ): Layer2Controller {
-  return new Layer2Controller({
+  const controller = new Layer2Controller({
     coordinator: network.coordinator,
     election,
     config: currentConfig,
@@ -157,4 +167,8 @@ export function buildLayer2(
     clusterNetworks: network.clusterNetworks,
     markExpiredLeases: (addresses) => dhcp.markExpiredLeases(addresses),
   });
+  changes.on('members', () => {
+    if (controller.membersChanged()) changes.emit('plan-input');
+  });
+  return controller;
 }

@@ -2,6 +2,19 @@ import type { ProblemKind } from './problem-kind.ts';
 
 /** The problem codes of VIP networks. `problem-codes.ts` includes them. */
 export const NETWORK_PROBLEM_KINDS = {
+  'closed-nic-address': {
+    severity: 'warning',
+    topic: 'NICs',
+    lines: [
+      '{nic} is closed, but got the address {address} from its network, and lbd drops traffic to it',
+      '{nic} is closed, but got the address {address} from its network, which can reach this host there',
+    ],
+    meaning:
+      'DHCP or a router advertisement has configured a [NIC that the host needs only for VIPs](../layer2.md#keep-the-nic-closed). lbd keeps filtering that NIC.',
+    action:
+      'Turn off DHCP and router advertisements on the NIC. If the host needs an address there, configure a static one, which removes the filter.',
+    remedy: 'lbctl check',
+  },
   'network-missing': {
     severity: 'error',
     topic: 'NICs',

@@ -22,8 +22,16 @@ export type NicRules = {
   /** Per-pool rules, which override `interfaces` for the pool's VIPs. */
   readonly pools?: readonly PoolNicRules[];
   readonly vipNetworks?: readonly VipNetworkRule[];
-  /** The subnets that gossip members have, or had within the last hour. */
-  readonly memberSubnets?: readonly Prefix[];
+  readonly ordinarySubnets?: OrdinarySubnets;
+  /** `[gossip] bind`. A NIC with such an address is never closed. */
+  readonly gossipBind?: readonly Prefix[];
+};
+
+/** The subnets in which a layer 2 pool without `subnets` has ordinary VIPs, and no VIP network. */
+export type OrdinarySubnets = {
+  readonly ofMembers: readonly Prefix[];
+  /** This host's subnets as last seen, and those that it has lost with a NIC. */
+  readonly own: readonly Prefix[];
 };
 
 /** For each family, the names of the NICs that had the default route when lbd first saw one. */

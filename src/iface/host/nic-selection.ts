@@ -20,6 +20,7 @@ import { IFF_LOOPBACK, IFF_NOARP, IFF_POINTOPOINT } from '../netlink/netlink-con
 import { isRoutedLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 import { hasCilium } from './ebpf-proxy.ts';
+import { type GuardedNics, guardedNics, ignoresV6, withoutV6 } from './guarded-nics.ts';
 import { isHelperLink } from './helper-links.ts';
 import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';
@@ -41,6 +42,8 @@ export type HostView = {
   readonly pools?: readonly PoolSelection[];
   /** The networks of pools with `layer2 = true`, in which the host needs no address. */
   readonly vipNetworks?: readonly VipNetwork[];
+  /** The NICs that the host needs only for VIP networks. */
+  readonly guarded?: GuardedNics;
   /** Links that have subnets but cannot carry VIPs, with the reason for messages. */
   readonly unusable?: readonly UnusableLink[];
   /** The host's own addresses (not lbd's), each with the name of its link. */
@@ -108,6 +111,7 @@ export function buildHostView(
     [...kernel.links].filter((link) => !isHelperLink(link)).map((link) => [link.index, link]),
   );
   const ownAddresses = new Map<Ip, string>();
+  const addresses: KernelAddress[] = [];
   const subnets = new HostSubnets();
   for (const address of kernel.addresses) {
     const link = links.get(address.ifIndex);
@@ -115,10 +119,11 @@ export function buildHostView(
     if (isProxyAddress(address, link)) continue;
     const otherLinkName = ownAddresses.get(address.ip);
     if (otherLinkName === undefined || link.name < otherLinkName) ownAddresses.set(address.ip, link.name);
+    addresses.push(address);
     subnets.addOwn(address);
   }
   for (const route of kernel.routes) if (!isOfVipNetwork(route, rules, ownAddresses)) subnets.addRoute(route);
-  const nics: Nic[] = [];
+  const allNics: Nic[] = [];
   const unusable: UnusableLink[] = [];
   for (const link of links.values()) {
     const why = unusableReason(link, links);
@@ -135,7 +140,7 @@ export function buildHostView(
     const up = isLinkUp(link);
     const displacedSubnets = subnets.withOwnSecondary(link.index);
     const formerName = formerNames.get(link.index);
-    nics.push({
+    allNics.push({
       ifIndex: link.index,
       name: link.name,
       mac: link.mac,
@@ -145,15 +150,18 @@ export function buildHostView(
       ...(formerName === undefined || formerName === link.name ? {} : { formerName }),
     });
   }
-  nics.sort((left, right) => left.ifIndex - right.ifIndex);
+  allNics.sort((left, right) => left.ifIndex - right.ifIndex);
   const selectBy = (interfaces: readonly NicRule[]) =>
-    selectedBy(interfaces, nics, kernel.routes, rules.chosen);
+    selectedBy(interfaces, allNics, kernel.routes, rules.chosen);
   const selected = selectBy(rules.interfaces);
-  const vipNetworks = placeVipNetworks(
-    rules.vipNetworks ?? [],
-    { nics, selected, unusable, ownAddresses },
-    rules.memberSubnets,
+  const gateways = new Set(
+    kernel.routes.flatMap((route) => (route.gateway === undefined ? [] : [route.gateway])),
   );
+  const hostNics = { nics: allNics, selected, unusable, ownAddresses, gateways };
+  const guarded = guardedNics(rules, hostNics, { addresses, routes: kernel.routes });
+  // The host is not reachable in the IPv6 subnets that these NICs learn, so it must not gossip there.
+  const nics = allNics.map((nic) => (ignoresV6(nic, guarded) ? withoutV6(nic) : nic));
+  const vipNetworks = placeVipNetworks(rules.vipNetworks ?? [], { ...hostNics, nics }, rules.ordinarySubnets);
   const pools = (rules.pools ?? []).flatMap(({ name, ranges, interfaces, isLayer2 }) => {
     if (interfaces.length > 0) return { name, ranges, selected: selectBy(interfaces) };
     const withSubnet = isLayer2 && rules.interfaces.length === 0 && withNicsInRanges(selected, nics, ranges);
@@ -165,9 +173,6 @@ export function buildHostView(
   );
   if (vipNetworks.length > 0 && !hasSelectedSubnet)
     pools.push({ name: '', ranges: [], selected: selectBy([]) });
-  const gateways = new Set(
-    kernel.routes.flatMap((route) => (route.gateway === undefined ? [] : [route.gateway])),
-  );
   const macs = new Set([...links.values()].flatMap((link) => (link.mac === undefined ? [] : [link.mac])));
   const hasConfiguredNics = rules.interfaces.length > 0;
   const isCiliumNode = rules.hadCilium === true || hasCilium(links.values());
@@ -178,6 +183,7 @@ export function buildHostView(
     signatureOf(selected),
     pools.map((pool) => [pool.name, pool.ranges, signatureOf(pool.selected)]),
     vipNetworks,
+    guarded,
     unusable,
     [...ownAddresses].sort(),
     [...gateways].sort(),
@@ -191,6 +197,7 @@ export function buildHostView(
     hasConfiguredNics,
     pools,
     ...(vipNetworks.length === 0 ? {} : { vipNetworks }),
+    ...(guarded && { guarded }),
     unusable,
     ownAddresses,
     gateways,
@@ -454,6 +461,7 @@ export function strictArpNics(host: HostView): readonly Nic[] {
   return host.nics.filter(
     (nic) =>
       inUse.includes(nic) ||
+      host.guarded?.ifIndexes.includes(nic.ifIndex) === true ||
       vipNetworksOn(nic, host).some(({ isAddressless }) => isAddressless) ||
       v4Subnets(nic).some((own) => subnetsInUse.some((other) => prefixesOverlap(own, other))),
   );

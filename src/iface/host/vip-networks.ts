@@ -5,6 +5,7 @@
 
 import {
   type Family,
+  familyOf,
   formatPrefix,
   type Ip,
   isSamePrefix,
@@ -17,7 +18,7 @@ import {
 import { rangesOutside } from '../../lib/ranges-outside.ts';
 import type { IfIndex } from '../types.ts';
 import { type Nic, toMatchable } from './nic.ts';
-import { nicMatcher, type VipNetworkRule } from './nic-rules.ts';
+import { nicMatcher, type OrdinarySubnets, type VipNetworkRule } from './nic-rules.ts';
 
 export type VipNetwork = VipNetworkRule & {
   /** The NIC for the network's VIPs, even while it is down; undefined if this host has none, see `whyNoNic`. */
@@ -30,11 +31,12 @@ export type VipNetwork = VipNetworkRule & {
 };
 
 /** The parts of the `HostView` that decide a network's NIC. */
-type HostNics = {
+export type HostNics = {
   readonly nics: readonly Nic[];
   readonly selected: Readonly<Record<Family, ReadonlySet<IfIndex>>>;
   readonly unusable: readonly Pick<Nic, 'name' | 'subnets'>[];
   readonly ownAddresses: ReadonlyMap<Ip, string>;
+  readonly gateways: ReadonlySet<Ip>;
 };
 
 type HostWithNetworks = { readonly vipNetworks?: readonly VipNetwork[] };
@@ -46,16 +48,15 @@ type HostWithNetworks = { readonly vipNetworks?: readonly VipNetwork[] };
 export function placeVipNetworks(
   rules: readonly VipNetworkRule[],
   host: HostNics,
-  memberSubnets: readonly Prefix[] = [],
+  { own, ofMembers }: OrdinarySubnets = { own: [], ofMembers: [] },
 ): readonly VipNetwork[] {
-  const hostSubnets = [
-    ...[...host.nics, ...host.unusable].flatMap(({ subnets }) => subnets),
-    ...memberSubnets,
-  ];
+  const ownSubnets = [...[...host.nics, ...host.unusable].flatMap(({ subnets }) => subnets), ...own];
   return rules
-    .map((rule) =>
-      rule.subnet === undefined ? { ...rule, ranges: rangesOutside(rule.ranges, hostSubnets) } : rule,
-    )
+    .map((rule) => {
+      if (rule.subnet !== undefined) return rule;
+      const ordinary = ownSubnets.filter((subnet) => !isExtraSubnet(subnet, rule, host, ofMembers));
+      return { ...rule, ranges: rangesOutside(rule.ranges, [...ordinary, ...ofMembers]) };
+    })
     .filter(({ ranges }) => ranges.length > 0)
     .map((rule) => {
       const [nic, ...others] = matchingNics(rule, host);
@@ -66,6 +67,37 @@ export function placeVipNetworks(
       const otherNics = rule.interfaces.length === 0 ? [] : others.map(({ name }) => name);
       return { ...rule, nic, isAddressless: isAddressless(nic, host), otherNics };
     });
+}
+
+/**
+ * Whether the host merely has an extra address on the network, as for a test: its NIC shares another subnet with members, and the host
+ * routes nothing through this one. The network then stays, unless a member has the subnet too.
+ */
+function isExtraSubnet(
+  subnet: Prefix,
+  rule: VipNetworkRule,
+  host: HostNics,
+  memberSubnets: readonly Prefix[],
+): boolean {
+  const nic = containsNetwork(subnet, rule) ? nicFor(rule, host) : undefined;
+  if (nic === undefined || !hasSubnet(nic, subnet)) return false;
+  return (
+    memberSubnets.some((other) => familyOf(other.network) === rule.family && hasSubnet(nic, other)) &&
+    !host.gateways.values().some((gateway) => prefixContains(subnet, gateway))
+  );
+}
+
+export function containsNetwork(subnet: Prefix, { ranges }: Pick<VipNetworkRule, 'ranges'>): boolean {
+  return ranges.every(({ first, last }) => prefixContains(subnet, first) && prefixContains(subnet, last));
+}
+
+export function hasSubnet({ subnets }: Nic, subnet: Prefix): boolean {
+  return subnets.some((own) => isSamePrefix(own, subnet));
+}
+
+/** The NIC that the configuration gives the network, even if the host cannot serve it there. */
+export function nicFor(rule: VipNetworkRule, host: Pick<HostNics, 'nics' | 'selected'>): Nic | undefined {
+  return matchingNics(rule, host)[0];
 }
 
 /** The VIP network that contains `ip`. This host may have an address there too, if the network names its subnet. */
@@ -90,12 +122,15 @@ function isAddressless({ name, subnets }: Nic, { ownAddresses }: HostNics): bool
 }
 
 /** The NICs that the configuration allows, best first. The order ignores their state: a failed NIC must not move VIPs to another wire. */
-function matchingNics(rule: VipNetworkRule, { nics, selected }: HostNics): readonly Nic[] {
+function matchingNics(
+  rule: VipNetworkRule,
+  { nics, selected }: Pick<HostNics, 'nics' | 'selected'>,
+): readonly Nic[] {
   const { subnet, interfaces, family } = rule;
   const matchers = interfaces.map((each) => nicMatcher([each]));
   const positionOf = (nic: Nic): number => matchers.findIndex((matches) => matches(toMatchable(nic)));
   const rankOf = (nic: Nic): number => {
-    if (subnet !== undefined && nic.subnets.some((own) => isSamePrefix(own, subnet))) return 0;
+    if (subnet !== undefined && hasSubnet(nic, subnet)) return 0;
     // A network with its own subnet and interface is usually a separate one. Any other shares the wire with the hosts.
     const prefersAddressless = subnet !== undefined && interfaces.length > 0;
     return (nic.subnets.length === 0) === prefersAddressless ? 1 : 2;

@@ -91,6 +91,8 @@ export const IFA_F_DADFAILED = 0x08;
 /** Existing connections keep using the address, but new ones pick another source. */
 export const IFA_F_DEPRECATED = 0x20;
 export const IFA_F_TENTATIVE = 0x40;
+/** IPv6: the source of privacy addresses. The kernel and systemd-networkd set it on addresses from SLAAC. */
+export const IFA_F_MANAGETEMPADDR = 0x100;
 export const IFA_F_NOPREFIXROUTE = 0x200;
 /** An infinite lifetime in struct ifa_cacheinfo. */
 export const INFINITY_LIFE_TIME = 0xffff_ffff;

@@ -12,6 +12,7 @@ export function nicRules(config: Config, clusterNetworks: readonly ClusterNetwor
   const pools = servingPools(config);
   return {
     interfaces: config.local.interfaces,
+    gossipBind: config.gossip?.bind ?? [],
     pools: pools.map((pool) => ({
       name: pool.name,
       ranges: pool.ranges,

@@ -1,5 +1,5 @@
 /**
- * The chains of `lbd-ports` that make the host unreachable through a NIC on which it has no address.
+ * The chains of `lbd-ports` that make the host unreachable through a NIC that it needs only for VIP networks.
  *
  *   closed-prerouting              every packet from such a NIC, before DNAT
  *   closed-input, closed-forward   instead, for a bridge: with br_netfilter, prerouting cannot tell the host's packets from those
@@ -7,7 +7,8 @@
  *   └─ closed                      accepts the NIC's VIPs, NDP, DHCP and established traffic
  *
  * The rules must not lock the operator out while lbd is not there to change them. So an address that the NIC gets later is reachable
- * at once. Packet sockets see frames before any of these hooks.
+ * at once. But any machine can make the kernel add an IPv6 address, so that stays closed on a host that has another uplink.
+ * Packet sockets see frames before any of these hooks.
  */
 
 import {
@@ -136,7 +137,7 @@ type Rule = readonly [comment: string, expressions: readonly Attribute[]];
 
 function closedRules(
   family: Family,
-  { closedRanges }: NetworkFilters,
+  { closedRanges, closesV6Addresses }: NetworkFilters,
   toListedPorts: readonly Attribute[],
 ): readonly Rule[] {
   const { dhcpPort, dhcpClient, helper } = SPECIAL[family];
@@ -162,6 +163,7 @@ function closedRules(
   ];
   const ndpTargets = family === 'v6' ? [to(MULTICAST), toThisNic] : [];
   const ranges = closedRanges.filter(({ first }) => familyOf(first) === family);
+  const ownTargets = family === 'v6' && closesV6Addresses === true ? [] : [toThisNic];
   return [
     ['established traffic', [...inState(ESTABLISHED_OR_RELATED), ...accept]],
     ['a VIP of this network', [...toVip, ...toListedPorts]],
@@ -171,7 +173,7 @@ function closedRules(
     ['DHCP', [...to(dhcpClient), ...isDhcp, ...accept]],
     ['link-local', [...to(helper), ...drop]],
     ...ranges.map((range): Rule => ['a VIP whose ports are not known yet', [...to(range), ...drop]]),
-    ['the NIC has an address now', [...toThisNic, ...accept]],
+    ...ownTargets.map((target): Rule => ['the NIC has an address now', [...target, ...accept]]),
     ['the host has no address on this network', drop],
   ];
 }

@@ -1,14 +1,24 @@
+import type { NodeName } from '../../../kube/types.ts';
+import { familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { FilterDriver } from './io/filter-driver.ts';
 import { PortFilter } from './io/port-filter.ts';
 
 /**
- * `[firewall] service_ports_only`: blocks the host's own ports, such as SSH, on the VIPs of Services. On a VIP network where the host
- * has no address, the filter is always on, and drops all other traffic too.
+ * `[firewall] service_ports_only`: blocks the host's own ports, such as SSH, on the VIPs of Services. On a NIC that the host needs only
+ * for VIP networks, the filter is always on, and drops all other traffic too.
  */
 export function servicePortsOnlyFeature(core: FeatureHost): Feature {
-  const filter = new PortFilter({ ...core, driver: new FilterDriver(core.socket('service-ports')) });
+  const driver = new FilterDriver(core.socket('service-ports'));
+  const filter = new PortFilter({ ...core, nodeIps: () => nodeIpsOf(core), driver });
   core.changes.on('kube-proxy', () => filter.reconfigure());
   core.changes.on('layer2-vips', () => filter.hostChanged());
   return { controllers: [filter], start: () => filter.start() };
+}
+
+/** Until the Nodes are listed, any IPv4 address of a node may be its Node's. Closing that NIC would cut off its pods (safety rule 7). */
+function nodeIpsOf({ nodes, isNode, host, config }: FeatureHost): readonly Ip[] {
+  const listed = nodes();
+  if (listed !== undefined) return listed.get(config.host.node as NodeName)?.internalIps ?? [];
+  return isNode() ? [...host().ownAddresses.keys()].filter((ip) => familyOf(ip) === 'v4') : [];
 }

@@ -1,10 +1,9 @@
 /** Decides what the host hides on its VIP networks. It depends only on the host and the configuration, not on who owns a VIP. */
 
 import type { PoolConfig } from '../../../config/types.ts';
-import { DAEMON_PROTOCOLS } from '../../../iface/host/next-hops.ts';
 import { type HostView, longestMatch } from '../../../iface/host/nic-selection.ts';
 import { type VipNetwork, vipNetworkOf } from '../../../iface/host/vip-networks.ts';
-import type { IfIndex, KernelAddress, KernelRoute, Link } from '../../../iface/types.ts';
+import type { IfIndex, KernelAddress, Link } from '../../../iface/types.ts';
 import {
   familyOf,
   type Ip,
@@ -16,11 +15,13 @@ import {
   unusableReason,
 } from '../../../lib/ip.ts';
 
-/** A NIC of a VIP network on which the host has no address. It accepts only traffic for the network's VIPs. */
+/** A NIC that the host needs only for VIP networks (`guarded-nics.ts`). It accepts only traffic for the network's VIPs. */
 export type ClosedNic = { readonly ifIndex: IfIndex; readonly name: string; readonly isBridge: boolean };
 
 export type NetworkFilters = {
   readonly closedNics: readonly ClosedNic[];
+  /** IPv6 addresses that `closedNics` get are closed too. Otherwise they are reachable at once, as IPv4 addresses always are. */
+  readonly closesV6Addresses?: boolean;
   /** The pools' ranges on `closedNics`. Unlike the rest of a subnet, they never contain an address of the host. */
   readonly closedRanges: readonly IpRange[];
   /** The IPv4 subnets of VIP networks on the other NICs, in which the host has no address for its ARP requests either. */
@@ -44,14 +45,18 @@ export type NetworkInput = {
   readonly host: HostView;
   readonly links: readonly Link[];
   readonly addresses: readonly KernelAddress[];
-  readonly routes: readonly KernelRoute[];
+  /** The IPs of this host's Node. Their NIC carries the cluster's traffic, even if they come from DHCP or SLAAC. */
+  readonly nodeIps?: readonly Ip[] | undefined;
 };
 
 export function networkFilters(input: NetworkInput, pools: readonly PoolConfig[]): NetworkFilters {
-  const { host, links } = input;
+  const { host, links, nodeIps = [] } = input;
   const networks = host.vipNetworks ?? [];
   const closedNics = host.nics
-    .filter(({ ifIndex }) => networks.some(({ nic }) => nic?.ifIndex === ifIndex) && mayClose(ifIndex, input))
+    .filter(
+      ({ ifIndex }) =>
+        host.guarded?.ifIndexes.includes(ifIndex) && !nodeIps.some((ip) => isOnlyOn(ifIndex, ip, input)),
+    )
     .map(({ ifIndex, name }) => ({
       ifIndex,
       name,
@@ -68,6 +73,7 @@ export function networkFilters(input: NetworkInput, pools: readonly PoolConfig[]
   const hasGlobalV6 = ownIps.some((ip) => familyOf(ip) === 'v6' && unusableReason(ip) === undefined);
   return {
     closedNics,
+    closesV6Addresses: host.guarded?.hasOtherUplink === true,
     closedRanges: ranges.filter(({ network }) => isClosed(network)).map(({ range }) => range),
     foreignSubnets: networks.flatMap((network) => {
       const { nic, subnet, family } = network;
@@ -80,20 +86,32 @@ export function networkFilters(input: NetworkInput, pools: readonly PoolConfig[]
   };
 }
 
-/**
- * Whether the host needs nothing but VIPs on the NIC. `isAddressless` is not enough: an on-link IPv6 route, which any machine there
- * can advertise, clears it. And with unnumbered BGP or OSPF, a NIC without an address carries the host's own traffic.
- */
-function mayClose(ifIndex: IfIndex, { host, addresses, routes }: NetworkInput): boolean {
-  const hasAddress = addresses.some(
-    (each) =>
-      each.ifIndex === ifIndex && host.ownAddresses.has(each.ip) && !prefixContains(LINK_LOCAL, each.ip),
-  );
-  const isUnnumberedUplink = routes.some(
-    (route) =>
-      route.ifIndex === ifIndex && route.destination.length === 0 && DAEMON_PROTOCOLS.has(route.protocol),
-  );
-  return !hasAddress && !isUnnumberedUplink;
+function isOnlyOn(ifIndex: IfIndex, ip: Ip, { host, addresses }: NetworkInput): boolean {
+  const copies = addresses.filter((address) => address.ip === ip);
+  return host.ownAddresses.has(ip) && copies.every((address) => address.ifIndex === ifIndex);
+}
+
+/** A warning for each address that a closed NIC has got from DHCP or SLAAC. */
+export function learnedAddresses(
+  { ownAddresses }: HostView,
+  { closedNics, closesV6Addresses }: NetworkFilters,
+): readonly string[] {
+  return [...ownAddresses]
+    .filter(([ip, nic]) => closedNics.some(({ name }) => name === nic) && !prefixContains(LINK_LOCAL, ip))
+    .map(([ip, nic]) => {
+      const isClosed = familyOf(ip) === 'v6' && closesV6Addresses === true;
+      const effect = isClosed ? 'and lbd drops traffic to it' : 'which can reach this host there';
+      return `${nic} is closed, but got the address ${ip} from its network, ${effect}`;
+    });
+}
+
+/** Why a NIC that was closed is not closed any longer. */
+export function whyOpen(name: string, { ownAddresses, vipNetworks = [] }: HostView): string {
+  const [ip] = [...ownAddresses].find(([own, nic]) => nic === name && !prefixContains(LINK_LOCAL, own)) ?? [];
+  if (ip !== undefined) return `the host uses the address ${ip} there`;
+  return vipNetworks.some(({ nic }) => nic?.name === name)
+    ? 'a routing daemon has a default route there'
+    : 'it has no VIP network';
 }
 
 /** The closed NIC through which `ip` is reached, if any. */

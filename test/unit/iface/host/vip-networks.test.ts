@@ -105,7 +105,9 @@ test("a pool without subnets has a network only for its addresses outside the ho
   const rules = nicRules(configOf(OUTSIDE_POOL)).vipNetworks ?? [];
   const host = { ...hostViewOf(configOf(OUTSIDE_POOL)), unusable: [] };
   const rangesWith = (subnet: string) =>
-    placeVipNetworks(rules, host, [prefix(subnet)]).flatMap(({ ranges }) => ranges.map(formatRange));
+    placeVipNetworks(rules, host, { own: [], ofMembers: [prefix(subnet)] }).flatMap(({ ranges }) =>
+      ranges.map(formatRange),
+    );
   assert.deepEqual(rangesWith('198.51.100.0/24'), []);
   assert.deepEqual(rangesWith('198.51.100.8/31'), ['198.51.100.10-198.51.100.11']);
 });

@@ -1,7 +1,7 @@
 import { type PoolsConfig, servingPools } from '../../../../config/serving-pools.ts';
 import type { Config } from '../../../../config/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
-import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
+import type { KernelState } from '../../../../iface/host/observed.ts';
 import type { ReflectorStatus, Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
@@ -10,7 +10,7 @@ import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
-import { problem } from '../../../messages/problem.ts';
+import { problem, problemList } from '../../../messages/problem.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
@@ -19,10 +19,12 @@ import {
   closedNicOf,
   isEmpty,
   isOutsideOwnSubnets,
+  learnedAddresses,
   type NetworkInput,
   NO_NETWORK_FILTERS,
   networkFilters,
   presentVips,
+  whyOpen,
 } from '../network-filters.ts';
 import { type FilteredVip, filteredVips } from '../vip-ports.ts';
 import type { FilterDriver } from './filter-driver.ts';
@@ -36,7 +38,8 @@ const STALE_CHECK_EVERY_S = 1;
 export type PortFilterOptions = {
   readonly currentConfig: () => Pick<Config, 'servicePortsOnly' | 'addresses'> & PoolsConfig;
   readonly host: () => HostView;
-  readonly observed: () => Pick<KernelState, 'links' | 'addresses' | 'routes'>;
+  readonly observed: () => Pick<KernelState, 'links' | 'addresses'>;
+  readonly nodeIps: () => readonly Ip[];
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly watches: () => readonly Pick<ReflectorStatus, 'resource' | 'synced' | 'error'>[];
   readonly lacksKubeProxy: () => boolean;
@@ -57,6 +60,8 @@ export class PortFilter implements Controller {
   #filteredVips: ReadonlyMap<Ip, FilteredVip> = new Map();
   #networks = NO_NETWORK_FILTERS;
   #hostSignature = '';
+  /** The names of the NICs that the log has last called closed. */
+  #loggedClosed: ReadonlySet<string> = new Set();
   #kernelError: string | undefined;
   #firstListDueAt: Instant = NEVER;
   #isLoggedAsStale = false;
@@ -79,25 +84,26 @@ export class PortFilter implements Controller {
 
   apply({ addresses }: Pick<VipPlan, 'addresses'>): void {
     this.#vips = addresses;
-    if (this.#filtersPorts) this.#queue.schedule();
+    if (this.#filtersPorts || this.#options.host().guarded !== undefined) this.#queue.schedule();
   }
 
   /** Follows NICs that come, go, or get or lose their address. Call it after the `HostView` may have changed. */
   hostChanged(): void {
-    const { signature, vipNetworks } = this.#options.host();
+    const { signature, vipNetworks, guarded } = this.#options.host();
     if (signature === this.#hostSignature) return;
     this.#hostSignature = signature;
-    if (vipNetworks !== undefined || !isEmpty(this.#networks) || this.#filteredVips.size > 0)
+    if ((vipNetworks ?? guarded) !== undefined || !isEmpty(this.#networks) || this.#filteredVips.size > 0)
       this.#queue.schedule();
-  }
-
-  kernelChanged({ routesChanged }: KernelChanges): void {
-    if (routesChanged && this.#options.host().vipNetworks !== undefined) this.#queue.schedule();
   }
 
   codedProblems(): readonly Problem[] {
     if (this.#kernelError === undefined)
-      return this.#isStale() ? [problem('port-filter-stale', this.#staleText)] : [];
+      return [
+        ...(this.#isStale() ? [problem('port-filter-stale', this.#staleText)] : []),
+        ...problemList(learnedAddresses(this.#options.host(), this.#networks), (text) =>
+          problem('closed-nic-address', text),
+        ),
+      ];
     const texts = [
       ...(this.#options.currentConfig().servicePortsOnly === true ? ['service_ports_only'] : []),
       ...(isEmpty(this.#networks) && !this.#filtersNetworks
@@ -117,10 +123,17 @@ export class PortFilter implements Controller {
     await this.#queue.close();
     this.#retryTimer.close();
     await this.#options.driver.close();
+    for (const name of this.#loggedClosed) this.#options.logger.info({ interface: name }, 'ports.nic-left');
   }
 
   get #serviceWatch() {
     return this.#options.watches().find(({ resource }) => resource === 'services');
+  }
+
+  get #awaitsNodes(): boolean {
+    return this.#options
+      .watches()
+      .some(({ resource, synced, error }) => resource === 'nodes' && !synced && error === undefined);
   }
 
   get #staleText(): string {
@@ -164,12 +177,15 @@ export class PortFilter implements Controller {
     const network = this.#networkInput();
     const networks = networkFilters(network, servingPools(config));
     this.#networks = networks;
+    // The previous process knew which NIC has the Node's IP.
+    if (driver.hasEarlierRules && network.host.guarded !== undefined && this.#awaitsNodes) return;
     const filtersAll = config.servicePortsOnly === true;
     const filtersNetworks = this.#filtersNetworks;
     if (!filtersAll && !filtersNetworks && isEmpty(networks)) {
       this.#filteredVips = new Map();
       this.#kernelError = undefined;
-      return driver.remove();
+      await driver.remove();
+      return this.#logClosedNics(network);
     }
     // Keep the previous process's rules until the Services are listed: the cache may lack Services whose VIPs this host has.
     if (driver.hasEarlierRules && (this.#vips === undefined || this.#serviceWatch?.synced === false)) return;
@@ -186,15 +202,31 @@ export class PortFilter implements Controller {
       }),
     );
     const error = await driver.update(this.#filteredVips, !lacksKubeProxy(), networks);
-    if (error === undefined) this.#kernelError = undefined;
-    else this.#recordFailure(error);
+    if (error !== undefined) return this.#recordFailure(error);
+    this.#kernelError = undefined;
+    this.#logClosedNics(network);
+  }
+
+  #logClosedNics({ host }: NetworkInput): void {
+    const { logger } = this.#options;
+    const closed = new Set(this.#networks.closedNics.map(({ name }) => name));
+    for (const name of closed.difference(this.#loggedClosed))
+      logger.info({ interface: name }, 'ports.nic-closed');
+    for (const name of this.#loggedClosed.difference(closed))
+      logger.warn({ interface: name, reason: whyOpen(name, host) }, 'ports.nic-opened');
+    this.#loggedClosed = closed;
   }
 
   #networkInput(): NetworkInput {
     const host = this.#options.host();
-    if (host.vipNetworks === undefined) return { host, links: [], addresses: [], routes: [] };
-    const { links, addresses, routes } = this.#options.observed();
-    return { host, links: [...links.values()], addresses: [...addresses.values()], routes };
+    if (host.guarded === undefined) return { host, links: [], addresses: [] };
+    const { links, addresses } = this.#options.observed();
+    return {
+      host,
+      links: [...links.values()],
+      addresses: [...addresses.values()],
+      nodeIps: this.#options.nodeIps(),
+    };
   }
 
   #recordFailure(reason: string): void {
