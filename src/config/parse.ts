@@ -40,13 +40,13 @@ export type ConfigText = {
   readonly isConfigMap?: true;
 };
 
-type HostFacts = ConfigDefaults & Pick<WarningContext, 'hostSubnets'>;
+type HostInputs = ConfigDefaults & Pick<WarningContext, 'hostSubnets'>;
 
 /** Parses TOML into a configuration, or returns all its errors in line order (safety rule 8). Never throws. `file` is for messages. */
 export function parseConfig(
   text: string,
   file: string,
-  defaults: HostFacts,
+  defaults: HostInputs,
 ): Result<LoadedConfig, readonly ConfigProblem[]> {
   return parseConfigFiles([{ file, text }], defaults);
 }
@@ -54,7 +54,7 @@ export function parseConfig(
 /** Parses a main file and its drop-ins, given in order of precedence (see `merge.ts`), into one configuration or a list of errors. */
 export function parseConfigFiles(
   texts: readonly ConfigText[],
-  defaults: HostFacts,
+  defaults: HostInputs,
 ): Result<LoadedConfig, readonly ConfigProblem[]> {
   const syntaxProblems: ConfigProblem[] = [];
   const layers = texts.map((text) => toLayer(text, syntaxProblems));
@@ -157,7 +157,7 @@ function createReport({ originOf }: MergedDocument, texts: readonly ConfigText[]
 function checkDocument(
   document: TomlTable,
   report: Report,
-  defaults: HostFacts,
+  defaults: HostInputs,
   { hasConfigMap, hasHostFile }: { readonly hasConfigMap: boolean; readonly hasHostFile: boolean },
 ): ConfigDocument | undefined {
   const parsed = configSchema().safeParse(document);
@@ -283,7 +283,7 @@ function reportNoPool(pools: unknown, report: Report): void {
   report.warn(path, `expected ${expected}, got none: this host allocates no VIPs`);
 }
 
-function reportHostName(document: ConfigDocument, report: Report, defaults: HostFacts): void {
+function reportHostName(document: ConfigDocument, report: Report, defaults: HostInputs): void {
   const name = document.host.name ?? defaults.hostName;
   if (document.gossip !== undefined && name.length > MAX_MEMBER_NAME_LENGTH) {
     const message = `expected at most ${MAX_MEMBER_NAME_LENGTH} characters with [gossip], got ${quote(name)}; set a shorter one here`;

@@ -179,7 +179,7 @@ test('parseConfig() shows a bad reply_mark_mask in hexadecimal', () => {
 
 test('"lbctl config show" prints the implied layer2, and its output gives the same pools', () => {
   const parsed = parseConfig(
-    `${DMZ_POOL}node_interfaces = { "h2.example" = ["ens5"] }\n${OUTSIDE_POOL}`,
+    `${DMZ_POOL}node_interfaces = { "h2.example" = ["ens5"] }\n${OUTSIDE_POOL}exclude = ["198.51.100.8", "198.51.100.11"]`,
     'f',
     { hostName: 'h1' },
   );

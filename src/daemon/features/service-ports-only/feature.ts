@@ -16,7 +16,7 @@ export function servicePortsOnlyFeature(core: FeatureHost): Feature {
   return { controllers: [filter], start: () => filter.start() };
 }
 
-/** Until the Nodes are listed, any IPv4 address of a node may be its Node's. Closing that NIC would cut off its pods (safety rule 7). */
+/** Until the Nodes are listed, any IPv4 address of a node may be its Node's. Closing that NIC would make its pods unreachable (safety rule 7). */
 function nodeIpsOf({ nodes, isNode, host, config }: FeatureHost): readonly Ip[] {
   const listed = nodes();
   if (listed !== undefined) return listed.get(config.host.node as NodeName)?.internalIps ?? [];
