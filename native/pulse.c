@@ -55,7 +55,7 @@ struct peer {
   bool has_key;    /* false until JavaScript knows the peer's key */
   uint64_t number;    /* sequence number of the peer's last packet; 0 if none */
   uint64_t from_beat; /* our heartbeat counter when we began to monitor this peer */
-  double since_ms; /* when we began to monitor this peer; CLOCK_BOOTTIME */
+  double timeout_start_ms; /* the peer's last packet, or when we began to monitor it; moved forward by our stalls. CLOCK_BOOTTIME */
   double last_seen_ms; /* when the peer's last packet arrived; NaN if none has */
   double gap_ms;   /* longest gap between the peer's packets since the last readPulse */
   bool silent;
@@ -74,7 +74,6 @@ struct pulse {
   double every_ms, silent_ms, late_ms;
   double due_ms;      /* when the next heartbeats are due to be sent */
   double last_read_ms; /* when the sockets were last read */
-  double stall_end_ms;    /* when our last stall ended; peer timeouts restart from then */
   double sent, received, refused, late;
   uint32_t count;
   struct peer peers[MAX_PEERS];
@@ -226,6 +225,7 @@ static bool handle_datagram(struct pulse *pulse, const struct lbd_socket *socket
       const bool has_recovered = peer->silent;
       if (at_ms - peer->last_seen_ms > peer->gap_ms) peer->gap_ms = at_ms - peer->last_seen_ms;
       peer->last_seen_ms = at_ms;
+      peer->timeout_start_ms = fmax(peer->timeout_start_ms, at_ms);
       peer->silent = false;
       return has_recovered;
     }
@@ -280,17 +280,20 @@ static bool read_all_sockets(struct pulse *pulse, double now_ms) {
 /* Whether sending the next heartbeats is so overdue that this process must have stalled. */
 static bool is_late(const struct pulse *pulse, double now_ms) { return now_ms - pulse->due_ms > pulse->late_ms; }
 
-/* If this process has stalled, restarts the send timer and the peers' timeouts from now. Notify JavaScript first. */
+/* If this process has stalled, restarts the send timer and extends the peers' timeouts by the stall. Notify JavaScript first. */
 static void end_stall(struct pulse *pulse, double now_ms) {
   if (!is_late(pulse, now_ms)) return;
-  pulse->due_ms = pulse->stall_end_ms = now_ms;
+  for (uint32_t at = 0; at < pulse->count; at++) {
+    struct peer *peer = &pulse->peers[at];
+    peer->timeout_start_ms = fmin(now_ms, peer->timeout_start_ms + (now_ms - pulse->due_ms));
+  }
+  pulse->due_ms = now_ms;
 }
 
 /* When the peer times out unless a heartbeat arrives; infinite if it already has, or if its key is unknown. */
 static double silent_from_ms(const struct pulse *pulse, const struct peer *peer) {
   if (peer->silent || !peer->has_key) return INFINITY;
-  const double last_seen_ms = isnan(peer->last_seen_ms) ? peer->since_ms : peer->last_seen_ms;
-  return fmax(last_seen_ms, pulse->stall_end_ms) + pulse->silent_ms;
+  return peer->timeout_start_ms + pulse->silent_ms;
 }
 
 static bool find_silent(struct pulse *pulse, double now_ms) {
@@ -434,7 +437,7 @@ static bool read_peer(napi_env env, napi_value element, napi_value sockets, uint
   napi_valuetype type;
   uint8_t *key = NULL;
   size_t length = 0;
-  *peer = (struct peer){.since_ms = clock_ms(CLOCK_BOOTTIME), .last_seen_ms = NAN};
+  *peer = (struct peer){.timeout_start_ms = clock_ms(CLOCK_BOOTTIME), .last_seen_ms = NAN};
   if (!napi_succeeded(env, napi_get_named_property(env, element, "socket", &value)) ||
       (peer->socket = read_handle_of(env, value)) == NULL || !napi_succeeded(env, napi_set_element(env, sockets, at, value)) ||
       !napi_succeeded(env, napi_get_named_property(env, element, "address", &value)) ||
@@ -467,7 +470,7 @@ static void keep_peer_state(const struct pulse *pulse, struct peer *peer) {
     }
     peer->number = existing->number;
     peer->from_beat = existing->from_beat;
-    peer->since_ms = existing->since_ms;
+    peer->timeout_start_ms = existing->timeout_start_ms;
     peer->last_seen_ms = existing->last_seen_ms;
     peer->gap_ms = existing->gap_ms;
     peer->silent = existing->silent;

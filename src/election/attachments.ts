@@ -6,7 +6,7 @@
 import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { segmentKey } from './segment-key.ts';
-import type { MemberMeta, NetworkId, NetworkLink, NetworkState, SegmentKey } from './types.ts';
+import type { MemberMeta, NetworkId, NetworkLink, NetworkScope, NetworkState, SegmentKey } from './types.ts';
 import { hashText } from './wire/rank.ts';
 
 /** A member's NIC in one subnet or VIP network. `ip` answers probes there while the member is up. */
@@ -66,6 +66,15 @@ export function macsOf({ segments, networks = [] }: Meta): readonly Mac[] {
 /** A VIP network's key in the maps that also hold subnets. */
 export function networkKey(id: NetworkId): SegmentKey {
   return `network ${id}` as SegmentKey;
+}
+
+/** The key of the VIP's network, if it is on a VIP network. */
+export function networkKeysOf({
+  network,
+}: {
+  readonly network: NetworkScope | undefined;
+}): readonly SegmentKey[] {
+  return network === undefined ? [] : [networkKey(network.id)];
 }
 
 /** The segments that decide whether a host is isolated on a VIP network: the one on the same NIC, or else all of them. */

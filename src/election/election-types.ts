@@ -83,4 +83,5 @@ export type ElectionEvent =
   | { readonly kind: 'remove-member'; readonly name: MemberName }
   /** lbd is exiting. With `restarting`, its VIPs stay in the kernel. With `leaving`, it has released them. */
   | { readonly kind: 'farewell'; readonly why: 'restarting' | 'leaving' }
-  | { readonly kind: 'time-passed' };
+  /** A timer is due. All packets up to the time `readSince` were read; by default, up to now. */
+  | { readonly kind: 'time-passed'; readonly readSince?: Instant };

@@ -56,6 +56,8 @@ export class Election {
   #nonDetectorDeadline: Instant;
   /** The time of the current step, for callbacks within it. */
   #stepTime: Instant;
+  /** The end of a stall after which the sockets have not been read yet. Timeouts wait for that, because replies may be queued. */
+  #unreadStallEndedAt: Instant | undefined;
   /** True if this host is isolated in one subnet, but members still reach it over a network that it does not gossip. */
   #hasOtherNetwork = false;
   readonly #antiEntropy = new AntiEntropy(this.#out);
@@ -121,7 +123,8 @@ export class Election {
     this.#stepTime = now;
     if (event.kind === 'pulses') this.#detector.setPulseDue(event.dueAt);
     // Check for a stall of this process before handling the event, because our VIPs may have failed over during the stall.
-    if (this.#detector.detectStall(now)) this.#onStall(now);
+    const stallMs = this.#detector.detectStall(now);
+    if (stallMs > 0) this.#onStall(stallMs, now);
     this.#handleEvent(event, now);
     // Fast path: heartbeats and pulse packets are 1,000 times more frequent than other events, and most only update a timestamp.
     const isLiveness =
@@ -144,6 +147,7 @@ export class Election {
   }
 
   #advanceTimers(now: Instant): void {
+    if (this.#unreadStallEndedAt !== undefined) return;
     if (now >= this.#swim.deadline()) this.#swim.advance(now);
     if (now >= this.#detector.deadline()) this.#detector.advance(now);
   }
@@ -163,6 +167,11 @@ export class Election {
     const segments = this.#livenessSegments(key);
     // Without a subnet, there is no failure detector that could forbid it.
     return segments.length === 0 || segments.some((segment) => this.#detector.mayRenew(segment));
+  }
+
+  /** Whether the last ban on renewals in the subnet or VIP network had no other cause than stalls of this process. */
+  wasOnlyStalled(key: SegmentKey): boolean {
+    return this.#livenessSegments(key).some((segment) => this.#detector.wasOnlyStalled(segment));
   }
 
   /** When this host last proved that its packets reach other machines in the subnet. For a VIP network, those that it gossips with. */
@@ -283,6 +292,8 @@ export class Election {
       case 'farewell':
         return this.#onFarewell(event.why, now);
       case 'time-passed':
+        if ((event.readSince ?? now) >= (this.#unreadStallEndedAt ?? NEVER))
+          this.#unreadStallEndedAt = undefined;
         return;
       default:
         event satisfies never;
@@ -353,7 +364,10 @@ export class Election {
   }
 
   /** Handles a stall of this process, during which its VIPs may have moved. From three hosts on, waits for a peer in each subnet. */
-  #onStall(now: Instant): void {
+  #onStall(forMs: number, now: Instant): void {
+    // Keep the first of several stalls, or a process that stalls in every turn of its event loop would run no timers.
+    this.#unreadStallEndedAt ??= now;
+    this.#ownership.resumed(forMs, now);
     const { expectsMajority } = this.#isolationPolicy;
     const segments = segmentKeysOf(this.#meta);
     for (const key of segments)

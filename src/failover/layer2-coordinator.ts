@@ -56,6 +56,8 @@ const CONFLICT_GOSSIP_INTERVAL_MS = 1_000;
 /** How many members lbd may probe by ARP or NDP, besides the gateways, to check that this host's link to a subnet works. */
 const MAX_LINK_TEST_MEMBERS = 4;
 const TIME_PASSED = { kind: 'time-passed' } as const;
+/** Lets the election notice a stall, while packets may still be queued in the sockets. */
+const TIME_PASSED_UNREAD = { kind: 'time-passed', readSince: instant(0) } as const;
 const NO_EFFECTS: readonly Effect[] = [];
 
 type ElectionState = {
@@ -309,7 +311,7 @@ export class Layer2Coordinator {
       case 'time-passed':
         // Run the election's timers first. The election may forbid VIP renewals that are due now.
         if (earliest(dueAt, this.#electionDeadline()) <= this.#now)
-          this.#stepElection(TIME_PASSED, this.#now);
+          this.#stepElection(event.readSince === undefined ? TIME_PASSED_UNREAD : event, this.#now);
         if (event.readSince === undefined) return;
         if (this.#layer2DueAt <= event.readSince || this.layer2Vips.canScanEarly(event.readSince))
           this.#stepLayer2(TIME_PASSED, latest(this.#layer2SteppedAt, event.readSince));
@@ -336,7 +338,7 @@ export class Layer2Coordinator {
 
   #onLayer2Event(event: DriverEvent | SenderEvent): void {
     // After a stall, run the election first. Another host may have taken VIPs meanwhile, which this host must not renew or add.
-    if (this.#hasStalled) this.#stepElection(TIME_PASSED, this.#now);
+    if (this.#hasStalled) this.#stepElection(TIME_PASSED_UNREAD, this.#now);
     if (event.kind === 'sender-seen') {
       const { sender, ifIndex } = event;
       this.#frames.push(...(this.#electionState?.networkCheck.replyTo(sender, ifIndex, this.#now) ?? []));
@@ -424,7 +426,13 @@ export class Layer2Coordinator {
     }
     if (renewals.length > 0)
       for (const [key, scope] of renewalScopes(electionState.own))
-        if (election.mayRenew(key) && this.#renewalBans.delete(key)) this.#allowRenewals(true, scope);
+        if (election.mayRenew(key) && this.#renewalBans.delete(key))
+          this.#stepLayer2({
+            kind: 'renewals',
+            allowed: true,
+            wasOnlyStalled: election.wasOnlyStalled(key),
+            ...scope,
+          });
     for (const effect of effects) {
       switch (effect.kind) {
         case 'grants-changed':

@@ -36,6 +36,11 @@ export function latest(first: Instant, second: Instant): Instant {
   return first > second ? first : second;
 }
 
+/** The new start of a timeout that began at `since`, so that a stall of `stallMs`, which ended at `now`, does not count towards it. */
+export function skipStall(since: Instant, stallMs: number, now: Instant): Instant {
+  return earliest(now, after(since, stallMs));
+}
+
 /** The delay after `failures` consecutive failures: `firstMs` after the first, then doubling up to `maxMs`. */
 export function exponentialBackoffMs(failures: number, firstMs: number, maxMs: number): number {
   // Cap the exponent to keep the result finite. 2^30 times any delay exceeds the maximum anyway.

@@ -3,7 +3,7 @@ import { detectorTiming } from '../../src/election/failure-detector/detector-tim
 import type { PulseUpdate } from '../../src/election/failure-detector/detector-types.ts';
 import type { ElectionSettings } from '../../src/election/settings.ts';
 import type { MemberName, PulseKey, SegmentKey } from '../../src/election/types.ts';
-import { after, earliest, type Instant, NEVER } from '../../src/lib/time.ts';
+import { after, earliest, type Instant, NEVER, skipStall } from '../../src/lib/time.ts';
 
 /**
  * The pulse of a process as in native/pulse.c and `src/election/io/transport/pulses.ts`, but with a simulated clock. The
@@ -15,8 +15,9 @@ export type PulseBeat = { readonly beat: number; readonly heardBeat: number | un
 
 type Peer = PulseNeighbour & {
   readonly segment: SegmentKey;
-  readonly since: Instant;
-  /** This process's own beat at that time. */
+  /** The peer's last pulse, or when this process began to monitor it. Stalls move it forward. */
+  since: Instant;
+  /** This process's own beat when it began to monitor the peer. */
   readonly sinceBeat: number;
   heardBeat: number | undefined;
   heardAt: Instant | undefined;
@@ -43,7 +44,6 @@ export class PulseModel {
   #beat = 0;
   #peers: Peer[] = [];
   #dueAt: Instant;
-  #awakeAt: Instant;
   #toldDueAt: Instant | undefined;
   #isHeardAgain = false;
 
@@ -55,8 +55,7 @@ export class PulseModel {
     this.#silentMs = detectorTiming(settings).directProbeAfterMs;
     this.#lateMs = settings.overrunMs;
     this.#answerBeats = 1 + Math.ceil(this.#silentMs / this.#everyMs);
-    this.#awakeAt = clock();
-    this.#dueAt = after(this.#awakeAt, this.#everyMs);
+    this.#dueAt = after(clock(), this.#everyMs);
   }
 
   set(segment: SegmentKey, neighbours: readonly PulseNeighbour[]): void {
@@ -85,7 +84,7 @@ export class PulseModel {
     if (this.#beat - (pulse.heardBeat ?? peer.sinceBeat) > this.#answerBeats) return false;
     const now = this.#options.clock();
     if (peer.heardAt !== undefined && now - peer.heardAt > peer.gapMs) peer.gapMs = now - peer.heardAt;
-    peer.heardAt = now;
+    peer.since = peer.heardAt = now;
     peer.isNews = true;
     if (peer.isSilent) this.#isHeardAgain = true;
     peer.isSilent = false;
@@ -144,11 +143,12 @@ export class PulseModel {
   }
 
   #wakeUp(now: Instant): void {
-    if (this.#isLate(now)) this.#dueAt = this.#awakeAt = now;
+    if (!this.#isLate(now)) return;
+    for (const peer of this.#peers) peer.since = skipStall(peer.since, now - this.#dueAt, now);
+    this.#dueAt = now;
   }
 
-  #silentFrom({ isSilent, since, heardAt = since }: Peer): Instant {
-    if (isSilent) return NEVER;
-    return after(heardAt > this.#awakeAt ? heardAt : this.#awakeAt, this.#silentMs);
+  #silentFrom({ isSilent, since }: Peer): Instant {
+    return isSilent ? NEVER : after(since, this.#silentMs);
   }
 }

@@ -259,11 +259,11 @@ export class FailureDetector {
     return (this.#stalls.totalMs(now) ?? 0) >= OVERLOAD_STALLS_MS;
   }
 
-  /** Returns whether this process stalled for over `overrunMs`, and handles the stall. Every event calls this: packets precede timers. */
-  detectStall(now: Instant): boolean {
+  /** Handles a stall of over `overrunMs`, and returns its length, or else 0. Every event calls this: packets precede timers. */
+  detectStall(now: Instant): number {
     this.#lastEventAt = now;
     const lateMs = now - (this.#pulseDueAt ?? this.#nextTickAt());
-    if (lateMs <= this.#settings.overrunMs) return false;
+    if (lateMs <= this.#settings.overrunMs) return 0;
     this.#stalls.add(Math.min(lateMs, MAX_COUNTED_STALL_MS), now);
     if (this.#pulseDueAt !== undefined) this.#pulseDueAt = now;
     this.#lastTickAt = after(now, -this.#settings.heartbeatMs);
@@ -271,7 +271,7 @@ export class FailureDetector {
       this.#context.heartbeatSender.emit({ kind: 'report', report: { kind: 'paused', forMs: lateMs } });
     }
     for (const { detector } of this.#segmentList) detector.resumed(lateMs, now);
-    return true;
+    return lateMs;
   }
 
   takeEvents(): readonly DetectorEvent[] {
@@ -299,6 +299,11 @@ export class FailureDetector {
     if (this.#pulseDueAt === undefined) return false;
     for (const { detector } of this.#segmentList) if (!detector.isIdle(this.#lastEventAt)) return false;
     return true;
+  }
+
+  /** Whether the last ban on renewals in the subnet had no other cause than stalls of this process. */
+  wasOnlyStalled(segment: SegmentKey): boolean {
+    return this.#detectors.get(segment)?.wasOnlyStalled === true;
   }
 
   hadPeers(segment: SegmentKey): boolean {

@@ -9,7 +9,7 @@
  * alone: there has never been a peer, so silence is normal. unheard: peers are expected but none was seen, so this host probes its gateways.
  */
 
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, NEVER, skipStall } from '../../lib/time.ts';
 import { type DetectorTiming, MIN_ISOLATION_ROUNDS } from './detector-timing.ts';
 
 /** How often a host that has not seen any peer yet probes its gateways. */
@@ -79,11 +79,9 @@ export class Isolation {
     this.#gatewayProbeAt = now;
   }
 
-  /** Call after this host has stalled. Restarts the isolation timeout, because the host could not read packets meanwhile. */
-  resumed(now: Instant): void {
-    if (this.#isIsolated) return;
-    this.#lastSeenAt = now;
-    this.#stopProbing();
+  /** Call after this host has stalled. Extends the isolation timeout, because the host could not probe meanwhile. */
+  resumed(forMs: number, now: Instant): void {
+    if (!this.#isIsolated) this.#lastSeenAt = skipStall(this.#lastSeenAt, forMs, now);
   }
 
   /** Call when the last peer has left the subnet. From now on, receiving nothing does not mean isolation. */
@@ -113,7 +111,7 @@ export class Isolation {
       return 'isolated';
     }
     if (!this.#hadPeers) return undefined;
-    if (now < after(this.#lastSeenAt, this.#timing.isolationProbeAfterMs)) return undefined;
+    if (this.#probeRounds === 0 && now < this.deadline()) return undefined;
     // A late timer may mean that a reply is queued in a socket. Probe for one more round, so that the sockets are read first.
     const isLate = now >= after(this.#nextProbeAt, this.#timing.probeEveryMs);
     const isTimedOut = now >= this.#isolationDueAt && this.#probeRounds >= MIN_ISOLATION_ROUNDS;

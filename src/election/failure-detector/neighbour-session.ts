@@ -1,5 +1,5 @@
 import { assert } from '../../lib/assert.ts';
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, NEVER, skipStall } from '../../lib/time.ts';
 import type { MemberFailure, PulseKey, SegmentKey } from '../types.ts';
 import { type AdvertisedLifetime, predictedExpiry } from '../wire/lifetime.ts';
 import type { Farewell } from '../wire/message.ts';
@@ -35,7 +35,7 @@ export class NeighbourSession {
   incarnation: number;
   phase: SessionPhase = 'quiet';
   hasHeartbeat = false;
-  /** When the neighbour was last seen, directly or through another member. Also reset when this host stalls or stops probing. */
+  /** When the neighbour was last seen, directly or through another member. Moved forward when this host stalls or stops probing. */
   lastSeenAt: Instant;
   udpSeenAt: Instant;
   /** The start of the current gap in the neighbour's packets: its last direct packet, or the end of this host's stall. */
@@ -209,8 +209,16 @@ export class NeighbourSession {
     this.indirectRounds = 0;
   }
 
-  /** Call after this host has stalled. Restarts the timeouts, because the missing packets are not the neighbour's fault. */
-  resumed(now: Instant): void {
+  /** Call after this host has stalled. The stall does not count as the neighbour's silence, but the silence and the probes before it do. */
+  resumed(forMs: number, now: Instant): void {
+    this.#gapStartedAt = now;
+    this.udpSeenAt = now;
+    this.lastSeenAt = skipStall(this.lastSeenAt, forMs, now);
+    if (this.isolatedSince !== undefined) this.isolatedSince = skipStall(this.isolatedSince, forMs, now);
+  }
+
+  /** Call after this host was isolated. Restarts the timeouts, because the missing packets are not the neighbour's fault. */
+  reconnected(now: Instant): void {
     this.#gapStartedAt = now;
     this.udpSeenAt = now;
     this.isolatedSince = undefined;
@@ -219,7 +227,7 @@ export class NeighbourSession {
 
   /** Restarts the timeouts, and keeps the neighbour from being declared failed until it has sent another heartbeat. */
   awaitHeartbeat(now: Instant): void {
-    this.resumed(now);
+    this.reconnected(now);
     this.hasHeartbeat = false;
   }
 

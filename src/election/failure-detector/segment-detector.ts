@@ -68,7 +68,12 @@ export class SegmentDetector {
     this.ring = new Ring(key, context.heartbeatSender.name);
     this.#connections = new WatchConnections(key, context.heartbeatSender, context.random);
     this.#segmentHealth = new SegmentHealth(
-      { ...context, key, probePeers: (at) => this.#probeForConfirmation(at) },
+      {
+        ...context,
+        key,
+        probePeers: (at) => this.#probeForConfirmation(at),
+        onConfirmed: (at) => this.#onConfirmed(at),
+      },
       now,
     );
     const { isolation } = this.#segmentHealth;
@@ -95,6 +100,10 @@ export class SegmentDetector {
 
   get isConfirmed(): boolean {
     return this.#segmentHealth.isConfirmed;
+  }
+
+  get wasOnlyStalled(): boolean {
+    return this.#segmentHealth.wasOnlyStalled;
   }
 
   get repliedUntil(): Instant | undefined {
@@ -290,14 +299,14 @@ export class SegmentDetector {
     if (afterMs === undefined) return;
     // After a long isolation, wait for a new heartbeat from each neighbour before that neighbour can be declared failed.
     const isBrief = afterMs < this.#timing.detectionMs;
-    for (const session of this.#sessions) isBrief ? session.resumed(now) : session.awaitHeartbeat(now);
+    for (const session of this.#sessions) isBrief ? session.reconnected(now) : session.awaitHeartbeat(now);
     this.#segmentHealth.reconnected(afterMs, now);
   }
 
   /** Call when this host's own clock shows that it stalled for `forMs`. */
   resumed(forMs: number, now: Instant): void {
     this.#stallEndedAt = now;
-    for (const session of this.#sessions) session.resumed(now);
+    for (const session of this.#sessions) session.resumed(forMs, now);
     this.#segmentHealth.resumed(forMs, now);
   }
 
@@ -311,6 +320,13 @@ export class SegmentDetector {
     this.#probeEscalation.probeRandomMembers(1, this.#sessions, now);
     // After a long isolation all members seem dead, so there are no neighbours. Probe the dead members: one may own our VIPs by now.
     if (this.#sessions.length === 0) this.#probeEscalation.probeLostMembers(now);
+  }
+
+  /** Checks at once the neighbours that have missed enough probes. By their next probe, this host may have stalled again. */
+  #onConfirmed(now: Instant): void {
+    for (const session of this.#sessions)
+      if (session.phase === 'probing-indirectly' && session.indirectRounds > this.#timing.minIndirectRounds)
+        session.probeAt = now;
   }
 
   #enterIsolation(now: Instant): void {
@@ -442,11 +458,10 @@ export class SegmentDetector {
     if (!session.hasHeartbeat || (session.restartUntil !== undefined && now < session.restartUntil)) return;
     const { lastSeenAt } = session;
     const { directProbeAfterMs, indirectProbeAfterMs, indirectProbeMs, probeEveryMs } = this.#timing;
-    if (now < after(lastSeenAt, directProbeAfterMs) || (session.phase !== 'quiet' && now < session.probeAt))
-      return;
+    if (now < (session.phase === 'quiet' ? after(lastSeenAt, directProbeAfterMs) : session.probeAt)) return;
     const indirectAt = after(lastSeenAt, indirectProbeAfterMs);
     session.probeAt = after(now, probeEveryMs);
-    if (now < indirectAt) {
+    if (now < indirectAt && session.phase !== 'probing-indirectly') {
       session.phase = 'probing';
       if (indirectAt < session.probeAt) session.probeAt = indirectAt;
       return this.#probeEscalation.probeDirectly(session, now);

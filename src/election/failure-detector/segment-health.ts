@@ -1,7 +1,7 @@
 /** This host's own health in a subnet: whether it receives, whether its packets arrive, and whether peers agree on its VIP claims. */
 
 import { assert } from '../../lib/assert.ts';
-import { after, earliest, type Instant, latest } from '../../lib/time.ts';
+import { earliest, type Instant, latest, skipStall } from '../../lib/time.ts';
 import type { SegmentKey } from '../types.ts';
 import type { Heartbeat } from '../wire/message.ts';
 import { ClaimConfirmation } from './confirmation.ts';
@@ -20,6 +20,7 @@ export type SegmentHealthOptions = {
   readonly releasesVips: () => boolean;
   /** Probes the peers in the subnet, to learn whether they agree on which VIPs this host owns. */
   readonly probePeers: (now: Instant) => void;
+  readonly onConfirmed: (now: Instant) => void;
 };
 
 export class SegmentHealth {
@@ -32,6 +33,7 @@ export class SegmentHealth {
   #peersSilentSince: Instant;
   /** Whether a gateway has sent a packet since the last packet from a peer. */
   #hasSeenGateway = false;
+  #wasOnlyStalled = false;
 
   constructor(options: SegmentHealthOptions, now: Instant) {
     this.#options = options;
@@ -50,6 +52,11 @@ export class SegmentHealth {
 
   get isConfirmed(): boolean {
     return !this.isolation.isIsolated && !this.#confirmation.isPending;
+  }
+
+  /** Whether this host last stopped renewing only because it stalled. Nothing then suggests that its earlier probes were lost. */
+  get wasOnlyStalled(): boolean {
+    return this.#wasOnlyStalled;
   }
 
   /** Until when this host's packets are known to have reached other machines; undefined if the subnet never had peers. */
@@ -82,6 +89,7 @@ export class SegmentHealth {
   reportIsolated(): void {
     const { key, heartbeatSender, events } = this.#options;
     this.#confirmation.end();
+    this.#wasOnlyStalled = false;
     events.push({ kind: 'isolated', segment: key });
     heartbeatSender.emit({ kind: 'report', report: { kind: 'isolated', segment: key } });
   }
@@ -99,17 +107,18 @@ export class SegmentHealth {
 
   /** Call when this host's own clock shows that it stalled for `forMs`. A peer must then confirm its claims. */
   resumed(forMs: number, now: Instant): void {
-    this.isolation.resumed(now);
+    const wasTrusted = this.state === 'trusted';
+    this.isolation.resumed(forMs, now);
     this.twoWayCheck.resumed();
-    this.#peersSilentSince = earliest(now, after(this.#peersSilentSince, forMs));
+    this.#peersSilentSince = skipStall(this.#peersSilentSince, forMs, now);
     // A confirmation of our VIP ownership is already pending. Do not restart it: hosts that share a CPU stall often, and would never
     // finish. A reply from before the stall is safe, because ARP or NDP probes follow every stall.
     if (this.#confirmation.isPending) {
       // Probe the gateways now: on a host that keeps stalling, the timer that normally does so may never fire.
       const { key, heartbeatSender } = this.#options;
       if (!this.#hasSeenGateway) heartbeatSender.emit({ kind: 'ask-reference', segment: key });
-      this.advance(now);
     } else if (this.isolation.hadPeers && !this.isolation.isIsolated) this.startConfirmation(forMs, now);
+    if (wasTrusted) this.#wasOnlyStalled = true;
   }
 
   /** Handles a neighbour's ack of our heartbeat. The ack may confirm which VIPs we own, or reveal that this host stalled. */
@@ -142,6 +151,7 @@ export class SegmentHealth {
     const { key, heartbeatSender, events } = this.#options;
     if (!this.#confirmation.isPending) events.push({ kind: 'unconfirmed', segment: key, forMs });
     this.#confirmation.start(heartbeatSender.seq + 1, now);
+    this.#wasOnlyStalled = false;
     this.#resetPeerSilence(now);
     this.advance(now);
   }
@@ -149,7 +159,10 @@ export class SegmentHealth {
   /** Handles a peer's ack of a new heartbeat. Confirms our claims if the peer agrees, and otherwise exchanges full state with it. */
   #onReply(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     if (!this.#confirmation.isPending) return;
-    if (beat.claimsMatch) return this.#confirmClaims();
+    if (beat.claimsMatch) {
+      this.#confirmClaims();
+      return this.#options.onConfirmed(now);
+    }
     if (peer !== undefined && this.#confirmation.tryStartExchange(now))
       this.#options.heartbeatSender.emit({ kind: 'exchange', with: peer.to });
   }
@@ -161,8 +174,9 @@ export class SegmentHealth {
 
   advance(now: Instant): void {
     if (!this.#confirmation.advance(now)) return;
-    if (this.#hasNoPeerLeft(now)) this.#confirmClaims();
-    else this.#options.probePeers(now);
+    if (!this.#hasNoPeerLeft(now)) return this.#options.probePeers(now);
+    this.#confirmClaims();
+    this.#options.onConfirmed(now);
   }
 
   /** Whether all peers seem to be gone: a gateway replies, but no peer does. This host then stops waiting for a peer's confirmation. */
@@ -170,7 +184,7 @@ export class SegmentHealth {
     const { detectionMs, isolationMs } = this.#timing;
     const silentMs = now - this.#peersSilentSince;
     if (this.#hasSeenGateway) return silentMs >= detectionMs;
-    // A host set to keep its VIPs when isolated needs no gateway reply. Use the peers' silence, as stalls restart the isolation timer.
+    // A host set to keep its VIPs when isolated needs no gateway reply.
     return !this.#options.releasesVips() && silentMs >= Math.max(detectionMs, isolationMs);
   }
 

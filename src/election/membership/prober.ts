@@ -37,9 +37,11 @@ type Probe = {
   readonly startedAt: Instant;
   stage: 'direct' | 'indirect' | 'tcp';
   stageEndsAt: Instant;
-  readonly endsAt: Instant;
+  endsAt: Instant;
   relays: readonly Member[];
   nackCount: number;
+  /** This host stalled during the probe, so the ack says nothing about the round-trip time. */
+  wasPostponed: boolean;
 };
 
 export type ProberOptions = {
@@ -97,7 +99,7 @@ export class Prober {
   acked(seq: number, from: MemberName, now: Instant): boolean {
     const probe = this.#currentProbe;
     if (probe === undefined || probe.seq !== seq) return false;
-    if (from === probe.target && probe.stage === 'direct') {
+    if (from === probe.target && probe.stage === 'direct' && !probe.wasPostponed) {
       this.#table.recordRtt(from, now - probe.startedAt);
     }
     this.#health.improve();
@@ -114,10 +116,14 @@ export class Prober {
     if (this.#currentProbe?.target === name) this.#currentProbe = undefined;
   }
 
-  /** Drops the current probe after this host stalled, because its result would be meaningless. */
-  abandon(now: Instant): void {
-    this.#currentProbe = undefined;
-    if (this.#nextProbeAt !== NEVER) this.#nextProbeAt = after(now, this.#settings.probeTimeoutMs);
+  /** Extends the timeouts by `ms`, because this host stalled, which must not count against the probed member. */
+  postpone(ms: number): void {
+    this.#nextProbeAt = after(this.#nextProbeAt, ms);
+    const probe = this.#currentProbe;
+    if (probe === undefined) return;
+    probe.stageEndsAt = after(probe.stageEndsAt, ms);
+    probe.endsAt = after(probe.endsAt, ms);
+    probe.wasPostponed = true;
   }
 
   #startProbe(now: Instant): ProbeStep | undefined {
@@ -142,6 +148,7 @@ export class Prober {
       endsAt,
       relays: [],
       nackCount: 0,
+      wasPostponed: false,
     };
     this.#nextProbeAt = endsAt;
     return { kind: 'ping', target, seq };

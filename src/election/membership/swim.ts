@@ -283,10 +283,10 @@ export class Swim {
     if (member !== undefined) this.#pushPull.request(member.meta.endpoint, now);
   }
 
-  /** Call when this host has stalled for `lateMs`. Worsens its own health score, and gives suspected members that much more time. */
+  /** Call when this host has stalled for `lateMs`. Worsens its own health score, and gives probed and suspected members that much more time. */
   resumed(lateMs: number, now: Instant): void {
     this.#health.worsen();
-    this.#prober.abandon(now);
+    this.#prober.postpone(lateMs);
     this.#membership.suspicions.postpone(lateMs);
     this.#piggybackSender.resumed(now);
   }

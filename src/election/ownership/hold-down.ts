@@ -5,7 +5,7 @@
  * - After a stall, until a peer has confirmed this host's claims.
  */
 
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, NEVER, skipStall } from '../../lib/time.ts';
 import { detectionMs } from '../failure-detector/detector-timing.ts';
 import type { StaleReason } from '../failure-detector/detector-types.ts';
 import type { ElectionSettings } from '../settings.ts';
@@ -88,6 +88,13 @@ export class HoldDown {
     );
   }
 
+  /** Like `mayAcquire()`, for a failover that has begun. A stall does not end it: `src/iface` adds no VIP until a peer has confirmed. */
+  mayContinue(keys: readonly SegmentKey[], sawOwnerFail: boolean): boolean {
+    const isOpen = (segment: SegmentHoldDown | undefined): boolean =>
+      segment === undefined || (segment.isOver && segment.staleReason !== 'unheard');
+    return (this.#isStartupOver || sawOwnerFail) && keys.some((key) => isOpen(this.#holdDowns.get(key)));
+  }
+
   /** The earliest time at which this host may acquire VIPs in one of these subnets. Lower-ranked hosts add their delay to it. */
   endsAt(keys: readonly SegmentKey[]): Instant {
     let earliestAt: Instant = NEVER;
@@ -131,6 +138,12 @@ export class HoldDown {
       this.#forgetIfIdle(key, segment);
     }
     return { hasChanged, hasRecovered };
+  }
+
+  /** Call when this host has stalled for `forMs`. That time does not count as waiting for a peer. */
+  resumed(forMs: number, now: Instant): void {
+    for (const segment of this.#holdDowns.values())
+      segment.staleSince = skipStall(segment.staleSince, forMs, now);
   }
 
   /** Records that this host is isolated in the subnet. Afterwards it waits for `liveMembers` to return before it acquires their VIPs. */

@@ -55,8 +55,12 @@ export type Event =
   | { readonly kind: 'released'; readonly ips: readonly Ip[] }
   /** The allocator is writing these IPs to Service statuses. lbd probes each once more, in case a machine has started to use it. */
   | { readonly kind: 'allocated'; readonly ips: readonly Ip[] }
-  /** Allows or forbids adding and renewing VIPs on a NIC or subnet. */
-  | ({ readonly kind: 'renewals'; readonly allowed: boolean } & RenewalScope)
+  /** Allows or forbids adding and renewing VIPs on a NIC or subnet. With `wasOnlyStalled`, the probes sent so far still count. */
+  | ({
+      readonly kind: 'renewals';
+      readonly allowed: boolean;
+      readonly wasOnlyStalled?: boolean;
+    } & RenewalScope)
   /** An ARP or NDP frame shows that another machine uses or probes an IP. `member` is set if the sender is a cluster member. */
   | {
       readonly kind: 'sender-seen';

@@ -74,7 +74,9 @@ export class Layer2Vips {
 
   constructor(settings: Layer2Settings, subnetInfo?: SubnetKnowledge) {
     this.#settings = settings;
-    this.#probes = new AddressProbes(this.#probeBudget, subnetInfo, this.#rateLimiter);
+    this.#probes = new AddressProbes(this.#probeBudget, subnetInfo, this.#rateLimiter, (ifIndex, ip) =>
+      this.#heldVips.renewals.isAllowed(ifIndex, ip),
+    );
     this.#probeAhead = new ProbeAhead(
       this.#probes.probing,
       (ip) => this.selectNic(ip),
@@ -295,7 +297,7 @@ export class Layer2Vips {
 
   #onRenewals(event: Extract<Event, { kind: 'renewals' }>, now: Instant): void {
     if (!this.#heldVips.allow(event.allowed, event, now)) return;
-    this.#probes.probing.discardNoReplyResults((ifIndex, ip) => isInScope(event, ifIndex, ip), now);
+    this.#probes.resume((ifIndex, ip) => isInScope(event, ifIndex, ip), event.wasOnlyStalled === true, now);
     this.#probeAhead.schedule(now);
     for (const [ip, vip] of [...this.entries()])
       if ('target' in vip && this.#heldVips.renewals.isAllowed(vip.target.ifIndex, ip))

@@ -25,6 +25,7 @@ import {
   type StillServed,
   type SubnetKnowledge,
 } from './failover-probes.ts';
+import type { AddressFilter } from './last-probe.ts';
 import { NicPolls } from './nic-polls.ts';
 import {
   CONFLICT_RETRY_MS,
@@ -96,10 +97,20 @@ export class AddressProbes {
   /** How this host acquires each VIP that it should hold, and how far probing has got. */
   readonly #acquisitions = new Map<Ip, AcquisitionState>();
 
-  constructor(budget = probeBudget(), subnetInfo?: SubnetKnowledge, rateLimiter = new FrameRateLimiter()) {
-    this.probing = new Probing(budget, rateLimiter);
+  /** `mayAdd` is false while this host has to confirm its claims. The probes of a VIP go on meanwhile, but do not end. */
+  constructor(
+    budget = probeBudget(),
+    subnetInfo?: SubnetKnowledge,
+    rateLimiter = new FrameRateLimiter(),
+    mayAdd: AddressFilter = () => true,
+  ) {
+    this.probing = new Probing(
+      budget,
+      rateLimiter,
+      (ifIndex, ip) => !this.#acquisitions.has(ip) || mayAdd(ifIndex, ip),
+    );
     this.#rateLimiter = rateLimiter;
-    this.#failoverProbes = new FailoverProbes(budget, subnetInfo);
+    this.#failoverProbes = new FailoverProbes(budget, subnetInfo, mayAdd);
     this.#subnetInfo = subnetInfo;
   }
 
@@ -238,6 +249,12 @@ export class AddressProbes {
   /** Drops the probes and results of addresses whose NIC changed. Failover probes are updated later, when each VIP is reconciled. */
   keepOnly(nicOf: (ip: Ip) => IfIndex | undefined): void {
     this.probing.keepOnly(nicOf);
+  }
+
+  /** Call when this host may add the VIPs in scope again. After an isolation, probes start over, because they may have been lost. */
+  resume(isInScope: AddressFilter, wasOnlyStalled: boolean, now: Instant): void {
+    this.probing.resume(isInScope, wasOnlyStalled, now);
+    this.#failoverProbes.resume(isInScope, wasOnlyStalled, now);
   }
 
   failoverState(ip: Ip): FailoverState | undefined {

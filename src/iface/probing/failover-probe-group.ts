@@ -60,6 +60,8 @@ export type FailoverPhase =
       /** The number of extra probes sent so far. lbd keeps probing while no other host replies, because this host may be isolated. */
       extraProbeCount: number;
       sentCount: number;
+      /** How often a stall has made lbd repeat the last probe. */
+      repeatCount: number;
       nextAt: Instant;
     }
   /** The VIPs' previous owner still answers, so lbd probes it by unicast, one VIP at a time. `sentAt` is set while a reply is pending. */
@@ -92,6 +94,8 @@ export type FailoverGroup = {
   yieldCount: number;
   /** True if a sample of the failed host's VIPs cannot stand for all: a third machine answered for one VIP, or only some VIPs expired. */
   needsProbesPerVip: boolean;
+  /** The probes have ended while this host may not add VIPs, as after a stall. They continue when it may. */
+  isSuspended: boolean;
 };
 
 export function startProbing(from: Instant, startedAt?: Instant): ProbingPhase {
@@ -104,6 +108,7 @@ export function startProbing(from: Instant, startedAt?: Instant): ProbingPhase {
     hasConnectivity: false,
     extraProbeCount: 0,
     sentCount: 0,
+    repeatCount: 0,
     nextAt: from,
   };
 }
@@ -117,6 +122,14 @@ export function startRecheck(group: FailoverGroup, now: Instant): ProbingPhase {
     ? [EXPIRY_RECHECK_PROBE_COUNT, EXPIRY_RECHECK_MS / EXPIRY_RECHECK_PROBE_COUNT]
     : [RECHECK_PROBE_COUNT, FAILOVER_PROBE_INTERVAL_MS];
   return { ...startProbing(after(now, intervalMs), now), probeCount, intervalMs, sentCount: 1 };
+}
+
+/** Call after a stall. If all probes were sent, the last one is due again at `at` (`last-probe.ts`). */
+export function repeatLastProbe({ phase }: FailoverGroup, at: Instant): void {
+  if (phase.status !== 'probing' || phase.sentCount < phase.probeCount) return;
+  phase.sentCount = phase.probeCount - 1;
+  phase.repeatCount += 1;
+  phase.nextAt = at;
 }
 
 /** The reply deadline for a unicast probe that lbd sends now to a VIP's previous owner. */
@@ -235,6 +248,7 @@ export function hasLifetimeExpired(group: FailoverGroup, now: Instant): boolean 
 
 export function dueAt(group: FailoverGroup): Instant {
   const { phase, ownerAnswersSince, nodeIpPoll } = group;
+  if (group.isSuspended) return NEVER;
   let at = phase.status === 'yielding' ? phase.until : phase.nextAt;
   if (ownerAnswersSince !== undefined) at = earliest(at, nodeIpPoll.nextAt);
   return isAnsweredBySwitch(group) ? earliest(at, proxyDeadline(group)) : at;

@@ -14,6 +14,7 @@
  *   between the first and the last probe (`ConnectivityOf`). Until then lbd keeps probing. With only two hosts, the expiry of the
  *   kernel lifetime is enough.
  * - A previous owner that stops answering altogether may be isolated, and gets time to release its VIPs (`earliestFailoverAt()`).
+ * - A stall of this process does not restart the probes, but the last one must follow it (`last-probe.ts`).
  * - A reply from any other MAC is a conflict. That VIP leaves the group, and the others are probed individually.
  *
  * Memory is bounded by the waiting VIPs, and frames by the host's shared probe budget.
@@ -49,10 +50,12 @@ import {
   pollTimeoutAt,
   probeUntil,
   proxyDeadline,
+  repeatLastProbe,
   startProbing,
   startRecheck,
 } from './failover-probe-group.ts';
-import { type ProbeFrame, probeBudget, STALL_THRESHOLD_MS } from './probing.ts';
+import { type AddressFilter, lastWaitMs, repeatAt, STALL_THRESHOLD_MS } from './last-probe.ts';
+import { type ProbeFrame, probeBudget } from './probing.ts';
 
 export const SAMPLE_COUNT = 3;
 /** The most VIPs of one failed host that lbd probes at once. The sample grows when another standby probes other VIPs of that host. */
@@ -115,9 +118,11 @@ export class FailoverProbes {
   readonly #foundFreeAt = new Map<Ip, Instant>();
   readonly #probeBudget: TokenBucket;
   readonly #subnetInfo: SubnetKnowledge;
+  readonly #mayAdd: AddressFilter;
   #stillServedEvents: StillServed[] = [];
 
-  constructor(budget = probeBudget(), subnetInfo: SubnetKnowledge = {}) {
+  constructor(budget = probeBudget(), subnetInfo: SubnetKnowledge = {}, mayAdd: AddressFilter = () => true) {
+    this.#mayAdd = mayAdd;
     this.#probeBudget = budget;
     this.#subnetInfo = subnetInfo;
   }
@@ -238,6 +243,17 @@ export class FailoverProbes {
     }
   }
 
+  /** Call when this host may add the VIPs in scope again, after a stall or isolation. Results from before that no longer count. */
+  resume(isInScope: AddressFilter, wasOnlyStalled: boolean, now: Instant): void {
+    this.#foundFreeAt.clear();
+    for (const group of this.#groups.values()) {
+      if (!group.sampledVips.values().some((ip) => isInScope(group.ifIndex, ip))) continue;
+      group.isSuspended = false;
+      if (wasOnlyStalled) repeatLastProbe(group, repeatAt(now));
+      else if (group.phase.status === 'probing') group.phase = startProbing(now);
+    }
+  }
+
   /** Returns the probes that are due and within the rate limit, and the VIPs that now have a result. */
   advance(now: Instant): FailoverProbeOutput {
     const output: PendingOutput = { frames: [], concluded: [] };
@@ -258,6 +274,7 @@ export class FailoverProbes {
   }
 
   #advanceGroup(group: FailoverGroup, now: Instant, output: PendingOutput): void {
+    if (group.isSuspended) return;
     if (isAnsweredBySwitch(group) && now >= proxyDeadline(group))
       return this.#concludeGroup(group, now, output);
     if (group.ownerAnswersSince !== undefined && group.nodeIpPoll.nextAt <= now)
@@ -268,7 +285,7 @@ export class FailoverProbes {
     if (phase.status === 'polling') return this.#pollOldOwner(group, phase, now, output);
     if (phase.sentCount < phase.probeCount) return this.#sendProbe(group, phase, now, output);
     if (now > after(phase.nextAt, STALL_THRESHOLD_MS)) {
-      group.phase = startProbing(now);
+      repeatLastProbe(group, now);
       return this.#advanceGroup(group, now, output);
     }
     const failoverAt = earliestFailoverAt(group);
@@ -321,7 +338,8 @@ export class FailoverProbes {
     phase.sentCount += 1;
     phase.startedAt ??= now;
     this.#updateConnectivity(group, phase);
-    phase.nextAt = after(now, phase.intervalMs);
+    const repeatCount = phase.sentCount < phase.probeCount ? 0 : phase.repeatCount;
+    phase.nextAt = after(now, lastWaitMs(phase.intervalMs, repeatCount));
   }
 
   #pollOldOwner(group: FailoverGroup, phase: PollingPhase, now: Instant, output: PendingOutput): void {
@@ -415,6 +433,8 @@ export class FailoverProbes {
 
   /** Ends the failover probes for a previous owner's VIPs. Each VIP is then either free to add, or needs its own probes. */
   #concludeGroup(group: FailoverGroup, now: Instant, output: PendingOutput): void {
+    group.isSuspended = group.sampledVips.values().some((ip) => !this.#mayAdd(group.ifIndex, ip));
+    if (group.isSuspended) return;
     const samplesCoverAll = !mayHoldOtherVips(group, now);
     const { startedAt: firstProbeAt = now } = group.phase.status === 'probing' ? group.phase : {};
     for (const [ip, joinedAt] of group.waitingVips) {
@@ -454,6 +474,7 @@ export class FailoverProbes {
       firstExpired: undefined,
       yieldCount: 0,
       needsProbesPerVip: false,
+      isSuspended: false,
     };
     // The previous owner came back with a different MAC. Move its waiting VIPs to the new group, and probe them again.
     for (const ip of existing?.waitingVips.keys() ?? []) {

@@ -25,6 +25,7 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
 import { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex, ProbeResult } from '../types.ts';
 import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
+import { type AddressFilter, lastWaitMs, repeatAt, STALL_THRESHOLD_MS } from './last-probe.ts';
 
 export const PROBE_COUNT = 3;
 
@@ -51,8 +52,6 @@ export const RESULT_VALID_MS = 60_000;
 const REFRESH_BEFORE_MS = 20_000;
 /** lbd releases a new VIP if another machine replies for it within this time after it was added. */
 export const LATE_REPLY_MS = 150;
-/** If lbd's timer fires this much too late, the process was stalled and may have missed a reply. lbd then repeats the probes. */
-export const STALL_THRESHOLD_MS = 200;
 export const CONFLICT_RETRY_MS = 60_000;
 /** The time within which a member is expected to remove a deleted Service's VIP. */
 export const MEMBER_RELEASE_MS = 1_000;
@@ -89,6 +88,8 @@ type ProbeSeries = {
   timing: ProbeTiming;
   /** The number of probes sent or skipped so far. */
   sentCount: number;
+  /** How often a stall has made lbd repeat the last probe. */
+  repeatCount: number;
   urgency: ProbeUrgency;
   /** True once at least one probe has actually been sent. */
   hasProbed: boolean;
@@ -121,8 +122,15 @@ export class Probing {
   readonly #ipsFoundInUse = new Set<Ip>();
   readonly #probeBudget: TokenBucket;
   readonly #rateLimiter: FrameRateLimiter;
+  readonly #mayConclude: AddressFilter;
 
-  constructor(budget = probeBudget(), rateLimiter = new FrameRateLimiter()) {
+  /** A series for which `mayConclude` is false waits after its last probe until `resume()`. */
+  constructor(
+    budget = probeBudget(),
+    rateLimiter = new FrameRateLimiter(),
+    mayConclude: AddressFilter = () => true,
+  ) {
+    this.#mayConclude = mayConclude;
     this.#probeBudget = budget;
     this.#rateLimiter = rateLimiter;
   }
@@ -194,7 +202,13 @@ export class Probing {
     series: Pick<ProbeSeries, 'ifIndex' | 'timing' | 'sentCount' | 'urgency'>,
     now: Instant,
   ): void {
-    this.#seriesByIp.set(ip, { hasProbed: false, hasSkipped: false, isPresumedFree: false, ...series });
+    this.#seriesByIp.set(ip, {
+      repeatCount: 0,
+      hasProbed: false,
+      hasSkipped: false,
+      isPresumedFree: false,
+      ...series,
+    });
     this.#nextProbeAt.set(ip, now);
   }
 
@@ -241,7 +255,20 @@ export class Probing {
     if (series === undefined) return;
     series.timing = timing ?? series.timing;
     series.sentCount = 0;
+    series.repeatCount = 0;
     series.hasProbed = false;
+    series.isPresumedFree = false;
+    this.#listenEnds.cancel(ip);
+    this.#nextProbeAt.set(ip, at);
+  }
+
+  /** Call after a stall. If all probes were sent, the last one is due again at `at` (`last-probe.ts`). */
+  #repeatLastProbe(ip: Ip, series: ProbeSeries, at: Instant): void {
+    // The rate limit must not skip the next probe.
+    series.hasProbed = false;
+    if (series.sentCount < PROBE_COUNT) return;
+    series.sentCount = PROBE_COUNT - 1;
+    series.repeatCount += 1;
     series.isPresumedFree = false;
     this.#listenEnds.cancel(ip);
     this.#nextProbeAt.set(ip, at);
@@ -284,11 +311,13 @@ export class Probing {
     for (const [ip, { ifIndex }] of this.#results) if (nicOf(ip) !== ifIndex) this.#results.delete(ip);
   }
 
-  /** Discards "no reply" results and restarts running probes for the IPs in scope, because this host may have been isolated. */
-  discardNoReplyResults(isInScope: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
-    for (const [ip, { ifIndex, sentCount }] of this.#seriesByIp) {
-      const isAtStart = sentCount === 0 && this.#nextProbeAt.get(ip) <= now;
-      if (!isAtStart && isInScope(ifIndex, ip)) this.restart(ip, now);
+  /** Discards "no reply" results for the IPs in scope, after a stall or isolation. After an isolation, running probes restart too. */
+  resume(isInScope: AddressFilter, wasOnlyStalled: boolean, now: Instant): void {
+    for (const [ip, series] of this.#seriesByIp) {
+      const isAtStart = series.sentCount === 0 && this.#nextProbeAt.get(ip) <= now;
+      if (isAtStart || !isInScope(series.ifIndex, ip)) continue;
+      if (wasOnlyStalled) this.#repeatLastProbe(ip, series, repeatAt(now));
+      else this.restart(ip, now);
     }
     for (const [ip, { kind, ifIndex }] of this.#results)
       if (kind === 'silent' && isInScope(ifIndex, ip)) this.#results.delete(ip);
@@ -377,7 +406,7 @@ export class Probing {
       if (series.sentCount < PROBE_COUNT) this.#nextProbeAt.set(ip, after(now, intervalMs));
       else {
         this.#nextProbeAt.cancel(ip);
-        this.#listenEnds.set(ip, after(now, presumeFreeMs));
+        this.#listenEnds.set(ip, after(now, lastWaitMs(presumeFreeMs, series.repeatCount)));
       }
     }
     return { frames, presumedFree, concluded };
@@ -412,7 +441,11 @@ export class Probing {
     for (let ip = this.#listenEnds.peekDue(now); ip !== undefined; ip = this.#listenEnds.peekDue(now)) {
       const series = this.#seriesByIp.get(ip);
       if (series !== undefined && now > after(this.#listenEnds.get(ip), STALL_THRESHOLD_MS)) {
-        this.restart(ip, now);
+        this.#repeatLastProbe(ip, series, now);
+        continue;
+      }
+      if (series !== undefined && !this.#mayConclude(series.ifIndex, ip)) {
+        this.#listenEnds.cancel(ip);
         continue;
       }
       if (series !== undefined && !series.isPresumedFree) {
@@ -420,7 +453,8 @@ export class Probing {
         series.isPresumedFree = true;
         if (this.resultOf(ip, now)?.kind !== 'silent') presumedFree.push(ip);
         if (listenMs > presumeFreeMs) {
-          this.#listenEnds.set(ip, after(this.#listenEnds.get(ip), listenMs - presumeFreeMs));
+          const restMs = lastWaitMs(listenMs - presumeFreeMs, series.repeatCount);
+          this.#listenEnds.set(ip, after(this.#listenEnds.get(ip), restMs));
           continue;
         }
       }

@@ -9,9 +9,9 @@
  *
  * While comparing, lbd probes each of the other VIPs once. It sends its election claims to a member that replies, and the lower epoch loses.
  *
- * Kernel lifetimes keep running meanwhile. So after `MAX_INTERRUPTIONS` consecutive checks that another pause cut short, a short
- * check is enough. If the NIC fails to send, lbd stops waiting after `MAX_SEND_RETRIES`, because a peer's packet has just arrived on
- * it.
+ * Kernel lifetimes keep running meanwhile. So after `MAX_INTERRUPTIONS` consecutive checks that another pause cut short, only the last
+ * probe is repeated (`last-probe.ts`). If the NIC fails to send, lbd stops waiting after `MAX_SEND_RETRIES`, because a peer's packet
+ * has just arrived on it.
  */
 
 import {
@@ -28,6 +28,7 @@ import type { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex } from '../types.ts';
 import { FAILOVER_PROBE_COUNT, FAILOVER_PROBE_INTERVAL_MS } from './failover-probe-group.ts';
 import { SAMPLE_COUNT } from './failover-probes.ts';
+import { lastWaitMs, repeatAt } from './last-probe.ts';
 import type { ProbeFrame } from './probing.ts';
 
 /** How long lbd probes its held VIPs after a stall or isolation before it renews them, if no machine replies. */
@@ -35,7 +36,6 @@ export const RESUME_CHECK_MS = FAILOVER_PROBE_COUNT * FAILOVER_PROBE_INTERVAL_MS
 /** How long renewals wait when another member also answers for a held VIP, so that the election can decide which host keeps it. */
 export const ELECTION_WAIT_MS = 200;
 export const MAX_INTERRUPTIONS = 3;
-const SHORT_CHECK_MS = 5;
 const UNSENT_RETRY_MS = 50;
 const MAX_SEND_RETRIES = 5;
 
@@ -89,16 +89,17 @@ export class ResumeChecks {
       this.#interruptionCounts.delete(key);
       return;
     }
-    const isShort = (this.#interruptionCounts.get(key) ?? 0) >= MAX_INTERRUPTIONS;
+    const interruptionCount = this.#interruptionCounts.get(key) ?? 0;
+    const isShort = interruptionCount >= MAX_INTERRUPTIONS;
     this.#sampleOffset += 1;
     this.#checks.set(key, {
       scope,
       startedAt: now,
       held,
       sampledVips: pickSamples(held, this.#sampleOffset),
-      intervalMs: isShort ? SHORT_CHECK_MS : FAILOVER_PROBE_INTERVAL_MS,
+      intervalMs: lastWaitMs(FAILOVER_PROBE_INTERVAL_MS, isShort ? interruptionCount : 0),
       probeRoundsLeft: isShort ? 1 : FAILOVER_PROBE_COUNT,
-      nextAt: now,
+      nextAt: isShort ? repeatAt(now) : now,
       unsentCount: 0,
       unprobedVips: undefined,
     });

@@ -54,6 +54,7 @@ export class SimHost {
   #clockFrom: number;
   readonly #clockRate: number;
   #pausedAt = 0;
+  #pausedAtClock = instant(0);
   /** How long the last pause of its process lasted; 0 if the host's clock did not show it. */
   pausedMs = 0;
   /** How long the last pause lasted, if the host's clock did not show it; else 0. */
@@ -190,6 +191,7 @@ export class SimHost {
   /** Pauses the process while the kernel keeps running, like SIGSTOP or a long garbage collection. */
   stopProcess(): void {
     this.#pausedAt = this.world.now;
+    this.#pausedAtClock = this.clock();
     this.#isStopped = true;
   }
 
@@ -203,6 +205,7 @@ export class SimHost {
   pause(): void {
     this.#power = 'paused';
     this.#pausedAt = this.world.now;
+    this.#pausedAtClock = this.clock();
     this.#allChanged();
   }
 
@@ -358,9 +361,9 @@ export class SimHost {
     if (!this.isRunning) return;
     this.world.invariants.woke(this);
     const { process } = this;
-    // The event loop runs timers before sockets, unless the pause began between the two.
+    // The event loop may go on with its timers, and has then read nothing since the pause began.
     const isTimerFirst = this.world.random() < 0.5;
-    if (isTimerFirst) process?.timePassed();
+    if (isTimerFirst) process?.timePassed(this.#pausedAtClock);
     const waiting = this.#waiting;
     this.#waiting = [];
     this.#waitingPackets = 0;

@@ -267,10 +267,11 @@ export class SimProcess {
       this.#step({ kind: 'sender-seen', ifIndex, sender });
   }
 
-  timePassed(): void {
+  /** `readSince` is until when the process has read its sockets. */
+  timePassed(readSince = this.#host.clock()): void {
     const now = this.#host.clock();
     if (this.#pulse !== undefined && this.#pulse.nextAt() <= now) this.#pulse.fire();
-    if (this.#failover.deadline() <= now) this.#step({ kind: 'time-passed', readSince: now });
+    if (this.#failover.deadline() <= now) this.#step({ kind: 'time-passed', readSince });
     else this.#arm();
   }
 
