@@ -14,7 +14,7 @@ import {
   spread,
 } from './support/scenario.ts';
 
-/** A paused standby restarts its failover, because silence during its own pause proves nothing. */
+/** A few pauses at any point of a failover. `starved-hosts.test.ts` has hosts that are paused all the time. */
 const PAUSES = 3;
 const SHORTEST_MS = 60;
 const LONGEST_MS = 120;

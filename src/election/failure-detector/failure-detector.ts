@@ -280,8 +280,7 @@ export class FailureDetector {
 
   /** Whether this host may renew the kernel lifetime of its VIPs in the subnet. */
   mayRenew(segment: SegmentKey): boolean {
-    const state = this.#detectors.get(segment)?.state;
-    return state === 'trusted' || (state === 'isolated' && !this.#releasesVips);
+    return this.#detectors.get(segment)?.mayRenew === true;
   }
 
   /** The subnets in which this host may have missed changes of VIP ownership, and why. */

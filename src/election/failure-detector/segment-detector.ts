@@ -102,6 +102,10 @@ export class SegmentDetector {
     return this.#segmentHealth.isConfirmed;
   }
 
+  get mayRenew(): boolean {
+    return this.#segmentHealth.mayRenew;
+  }
+
   get wasOnlyStalled(): boolean {
     return this.#segmentHealth.wasOnlyStalled;
   }
@@ -448,7 +452,11 @@ export class SegmentDetector {
 
   /** Probes an unresponsive neighbour, and declares it failed if no host reaches it. */
   #advanceSession(session: NeighbourSession, now: Instant): void {
-    if (now >= session.verifyUntil) this.#onProcessGone(session, now);
+    if (now >= session.verifyUntil) {
+      // Unlike a refused connection, a timeout may be this host's own fault.
+      if (this.isConfirmed) this.#onProcessGone(session, now);
+      else session.verifyUntil = after(now, this.#timing.probeEveryMs);
+    }
     if (session.phase === 'failed') {
       if (now < session.probeAt) return;
       session.probeAt = after(now, FAILED_PROBE_INTERVAL_MS);
@@ -536,10 +544,6 @@ export class SegmentDetector {
   }
 
   #onProcessGone(session: NeighbourSession, now: Instant): void {
-    if (!this.isConfirmed) {
-      session.verifyUntil = after(now, this.#timing.probeEveryMs);
-      return;
-    }
     this.#connections.closeUntilRetry(session, now);
     if (session.phase === 'failed') return;
     const { lastSeenAt, lifetimeEndsAt } = session;

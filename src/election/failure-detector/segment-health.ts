@@ -54,6 +54,11 @@ export class SegmentHealth {
     return !this.isolation.isIsolated && !this.#confirmation.isPending;
   }
 
+  get mayRenew(): boolean {
+    const { state } = this;
+    return state === 'trusted' || (state === 'isolated' && !this.#options.releasesVips());
+  }
+
   /** Whether this host last stopped renewing only because it stalled. Nothing then suggests that its earlier probes were lost. */
   get wasOnlyStalled(): boolean {
     return this.#wasOnlyStalled;
@@ -107,7 +112,7 @@ export class SegmentHealth {
 
   /** Call when this host's own clock shows that it stalled for `forMs`. A peer must then confirm its claims. */
   resumed(forMs: number, now: Instant): void {
-    const wasTrusted = this.state === 'trusted';
+    const wasRenewing = this.mayRenew;
     this.isolation.resumed(forMs, now);
     this.twoWayCheck.resumed();
     this.#peersSilentSince = skipStall(this.#peersSilentSince, forMs, now);
@@ -118,7 +123,7 @@ export class SegmentHealth {
       const { key, heartbeatSender } = this.#options;
       if (!this.#hasSeenGateway) heartbeatSender.emit({ kind: 'ask-reference', segment: key });
     } else if (this.isolation.hadPeers && !this.isolation.isIsolated) this.startConfirmation(forMs, now);
-    if (wasTrusted) this.#wasOnlyStalled = true;
+    if (wasRenewing) this.#wasOnlyStalled = true;
   }
 
   /** Handles a neighbour's ack of our heartbeat. The ack may confirm which VIPs we own, or reveal that this host stalled. */

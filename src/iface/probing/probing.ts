@@ -266,7 +266,7 @@ export class Probing {
   #repeatLastProbe(ip: Ip, series: ProbeSeries, at: Instant): void {
     // The rate limit must not skip the next probe.
     series.hasProbed = false;
-    if (series.sentCount < PROBE_COUNT) return;
+    if (this.#nextProbeAt.has(ip)) return;
     series.sentCount = PROBE_COUNT - 1;
     series.repeatCount += 1;
     series.isPresumedFree = false;

@@ -8,14 +8,13 @@ export type Turns = {
   readonly phase: 'together' | 'shifted' | 'random';
 };
 
-/** Pauses and resumes lbd on these hosts, until the returned function is called. */
-export function runInTurns(hosts: readonly SimHost[], { runMs, pauseMs, phase }: Turns): () => void {
-  let isOver = false;
+/** Pauses and resumes lbd on these hosts for as long as it runs there. */
+export function runInTurns(hosts: readonly SimHost[], { runMs, pauseMs, phase }: Turns): void {
   for (const [index, host] of hosts.entries()) {
     const { queue, random } = host.world;
     const vary = (ms: number): number => (phase === 'random' ? ms * (0.1 + 1.8 * random()) : ms);
     const pause = (): void => {
-      if (isOver || !host.isRunning) return;
+      if (!host.isRunning) return;
       host.stopProcess();
       queue.in(vary(pauseMs), () => {
         host.continueProcess();
@@ -24,7 +23,4 @@ export function runInTurns(hosts: readonly SimHost[], { runMs, pauseMs, phase }:
     };
     queue.in(phase === 'together' ? 0 : ((runMs + pauseMs) * index) / hosts.length, pause);
   }
-  return () => {
-    isOver = true;
-  };
 }

@@ -182,6 +182,21 @@ test('a process with a blocked event loop sends no heartbeats, and is notified o
   assert.equal(third.pulse.counters.sent, 0);
 });
 
+test("a peer's silence adds up across stalls, which themselves do not count", async () => {
+  const one = new Process(1, { everyMs: 10, lateMs: 5, silentMs: 60 });
+  one.hears(new Process(2));
+  const isSilentAfterStall = async (): Promise<boolean> => {
+    hang(70);
+    await sleep(1);
+    return one.read()?.isSilent === true;
+  };
+  let stallCount = 1;
+  // Each stall is noticed only from the next beat on, so up to 10 ms of it count.
+  while (!(await isSilentAfterStall()))
+    assert.ok(++stallCount < 100, 'the timeout starts over after each stall');
+  assert.ok(stallCount > 1);
+});
+
 test('Pulse rejects packets with a wrong key, an old number or a wrong header', async () => {
   const [one, other] = [new Process(1), udpSocket()];
   const key = new Uint8Array(16).fill(7);
