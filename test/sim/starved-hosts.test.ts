@@ -86,7 +86,7 @@ describe('hosts that are short of CPU', () => {
         const runningMs: number[] = [];
         forSeeds(seeds(630, 63, 2), (seed) => {
           // The tests begin at different patterns, so that few seeds cover all of them.
-          const variant = seed + 2 * hosts + 3 * faultIndex;
+          const variant = 53 + seed + 2 * hosts + 3 * faultIndex;
           const { cluster, world, owner, owned, turns, name } = starvedCluster(seed, hosts, variant);
           cause(owner);
           // Without lbd, the owner's kernel answers until the VIPs expire.
@@ -125,7 +125,12 @@ describe('hosts that are short of CPU', () => {
     forSeeds(seeds(140, 14), (seed) => {
       const { world, owner, owned, turns } = starvedCluster(seed, 3, 9 * seed + 6 + (seed % 3));
       world.lan.setPort(owner.port, { up: false });
-      world.runUntil(() => !owned.some((ip) => owner.kernel.has(ip)), limitMs(turns), 10);
+      world.run(limitMs(turns));
+      assert.equal(owner.process?.election.detector.isIsolated(SEGMENTS.data), true);
+      assert.deepEqual(
+        owned.filter((ip) => owner.kernel.has(ip)),
+        [],
+      );
     });
   });
 

@@ -452,11 +452,7 @@ export class SegmentDetector {
 
   /** Probes an unresponsive neighbour, and declares it failed if no host reaches it. */
   #advanceSession(session: NeighbourSession, now: Instant): void {
-    if (now >= session.verifyUntil) {
-      // Unlike a refused connection, a timeout may be this host's own fault.
-      if (this.isConfirmed) this.#onProcessGone(session, now);
-      else session.verifyUntil = after(now, this.#timing.probeEveryMs);
-    }
+    if (now >= session.verifyUntil) this.#onProcessGone(session, this.isConfirmed, now);
     if (session.phase === 'failed') {
       if (now < session.probeAt) return;
       session.probeAt = after(now, FAILED_PROBE_INTERVAL_MS);
@@ -539,11 +535,16 @@ export class SegmentDetector {
     const session = this.#sessionOf(peer);
     if (session === undefined) return;
     const next = this.#connections.closedByPeer(session, how, !this.isIsolated, now);
-    if (next === 'gone') this.#onProcessGone(session, now);
+    // The last of two hosts may have nobody to confirm its claims. For a host that keeps its VIPs then, the refusal is proof enough.
+    if (next === 'gone') this.#onProcessGone(session, this.isConfirmed || !this.#context.releasesVips(), now);
     else if (next === 'verify') this.#probeEscalation.probeDirectly(session, now);
   }
 
-  #onProcessGone(session: NeighbourSession, now: Instant): void {
+  #onProcessGone(session: NeighbourSession, mayDeclare: boolean, now: Instant): void {
+    if (!mayDeclare) {
+      session.verifyUntil = after(now, this.#timing.probeEveryMs);
+      return;
+    }
     this.#connections.closeUntilRetry(session, now);
     if (session.phase === 'failed') return;
     const { lastSeenAt, lifetimeEndsAt } = session;

@@ -46,7 +46,11 @@ export class WatchConnections {
     now: Instant,
   ): 'verify' | 'gone' | undefined {
     if (session.connection === 'closed') return undefined;
-    if (session.connection === 'verifying') return how === 'timeout' ? undefined : 'gone';
+    if (session.connection === 'verifying') {
+      if (how === 'timeout') return undefined;
+      session.verifyUntil = now;
+      return 'gone';
+    }
     const wasClosedByPeer = session.connection === 'open' && how !== 'timeout';
     session.openAt = after(now, RECONNECT_DELAY_MS * (0.5 + this.#random()));
     if (
