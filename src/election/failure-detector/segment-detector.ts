@@ -535,7 +535,7 @@ export class SegmentDetector {
     const session = this.#sessionOf(peer);
     if (session === undefined) return;
     const next = this.#connections.closedByPeer(session, how, !this.isIsolated, now);
-    // The last of two hosts may have nobody to confirm its claims. For a host that keeps its VIPs then, the refusal is proof enough.
+    // With two hosts, no peer is left to confirm our claims. For a host that keeps its VIPs when isolated, the refusal is enough.
     if (next === 'gone') this.#onProcessGone(session, this.isConfirmed || !this.#context.releasesVips(), now);
     else if (next === 'verify') this.#probeEscalation.probeDirectly(session, now);
   }
