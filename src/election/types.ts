@@ -229,6 +229,8 @@ export type PreviousOwner = {
   readonly mac: Mac;
   /** The previous owner's node IP. If this IP does not answer ARP, the host serves no VIP; a switch may still reply for the VIP. */
   readonly ip: Ip;
+  /** `ip` is answered by the owner's lbd and not by its kernel, so it is also silent while only lbd is down. */
+  readonly isIpOfLbd?: true;
   /** The earliest time at which the previous owner's VIPs may fail over. */
   readonly notBefore: Instant;
   /** Minimum delay from the previous owner's last ARP or NDP reply to the failover. A host may answer ARP after its gossip has stopped. */

@@ -34,6 +34,7 @@ const FAULTS = {
   'loses its cable': (owner: SimHost) => owner.setCarrier(false),
   'stops running lbd': (owner: SimHost) => owner.kill(),
 };
+const VIP_NETWORK = { isVipNetwork: true, management: 'segment', managementGateway: true } as const;
 /** A failover may take this much of the standby's running time, and a turn for each exchange with a host that is paused too. */
 const RUNNING_MS = 700;
 const EXCHANGES = 12;
@@ -42,9 +43,14 @@ function limitMs({ runMs, pauseMs }: Turns): number {
   return (RUNNING_MS / runMs + EXCHANGES) * (runMs + pauseMs);
 }
 
-/** A cluster that has run in turns for a while. 63 variants in a row cover all patterns, phases and choices of hosts. */
+/**
+ * A cluster that has run in turns for a while. With even seeds, its VIPs are on a VIP network. 63 variants in a row cover all patterns,
+ * phases and choices of hosts.
+ */
 function starvedCluster(seed: number, hosts: number, variant: number, gateway = true) {
-  const cluster = clusterAtRest({ seed, hosts, addresses: 2 * hosts, gateway, host: { reference: gateway } });
+  const network = gateway && seed % 2 === 0 && VIP_NETWORK;
+  const options = { seed, hosts, addresses: 2 * hosts, gateway, host: { reference: gateway } };
+  const cluster = clusterAtRest({ ...options, ...network });
   const { world } = cluster;
   const owner = ownerOf(world, cluster.first);
   const turns: Turns = { ...pick(PATTERNS, variant), phase: pick(PHASES, variant) };
@@ -124,9 +130,9 @@ describe('hosts that are short of CPU', () => {
   test('release their VIPs when they are isolated', () => {
     forSeeds(seeds(140, 14), (seed) => {
       const { world, owner, owned, turns } = starvedCluster(seed, 3, 9 * seed + 6 + (seed % 3));
-      world.lan.setPort(owner.port, { up: false });
+      world.lanOf(world.mainLink).setPort(owner.portOn(world.mainLink), { up: false });
       world.run(limitMs(turns));
-      assert.equal(owner.process?.election.detector.isIsolated(SEGMENTS.data), true);
+      assert.equal(owner.process?.election.detector.isIsolated(SEGMENTS[world.mainLink]), true);
       assert.deepEqual(
         owned.filter((ip) => owner.kernel.has(ip)),
         [],

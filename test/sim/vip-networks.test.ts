@@ -88,7 +88,7 @@ describe('a VIP network', () => {
       world.run(40_000);
       assert.deepEqual(ownedBy(cluster, owner), []);
       assert.equal(longest(cluster, ips, 'longestDoubleMs'), 0);
-      assert.ok(longest(cluster, ips, 'longestGapMs') < 600);
+      assert.ok(longest(cluster, ips, 'longestGapMs') < 350);
     });
   });
 

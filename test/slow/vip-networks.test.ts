@@ -71,6 +71,22 @@ for (const [hosts, namesGateways, healthy] of [
   });
 }
 
+test('one of two hosts that loses its cable for gossip gives up the VIPs of both families', {
+  skip: SKIP,
+}, async () => {
+  await using running = await serving({ hosts: 2, wire: 'separate' });
+  const { lab, vips } = running;
+  const { cluster } = lab;
+  for (const host of lab.hosts) await reaches(lab, host, 'gateway');
+  // Each host loses its cable once, so that each VIP has to move.
+  for (const host of lab.hosts) {
+    await cluster.lab.segment('lan').carrierDown(host);
+    for (const vip of vips) assert.equal((await movedFrom(cluster, vip, host)).name, await lab.answer(vip));
+    await cluster.lab.segment('lan').carrierUp(host);
+    await cluster.joined();
+  }
+});
+
 test('a gateway that is down moves no VIP, and every host reports it', { skip: SKIP }, async () => {
   await using running = await serving({ hosts: 3, wire: 'separate' });
   const { lab } = running;

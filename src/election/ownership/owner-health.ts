@@ -1,6 +1,14 @@
 import { prefixContains } from '../../lib/ip.ts';
 import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
-import { type Attachment, attachmentsOf, linkAttachment, linkOf, networkKey, REACH } from '../attachments.ts';
+import {
+  type Attachment,
+  attachmentsOf,
+  linkAttachment,
+  linkOf,
+  networkKey,
+  REACH,
+  witnessIpOf,
+} from '../attachments.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberFailure, MemberMeta, MemberName, PreviousOwner, SegmentKey } from '../types.ts';
@@ -135,7 +143,15 @@ export class OwnerHealth {
     const { mac, ip } = segment;
     const minDelayMs = settings.takeoverFloorMs;
     const { lifetimeMs } = member.meta;
-    const common = { name, mac, ip, minDelayMs, lifetimeLateMs: maxRemovalDelayMs(lifetimeMs) };
+    const lifetimeLateMs = maxRemovalDelayMs(lifetimeMs);
+    const common = {
+      name,
+      mac,
+      ip,
+      ...(ip === witnessIpOf(mac) && { isIpOfLbd: true as const }),
+      minDelayMs,
+      lifetimeLateMs,
+    };
     if (isGone && failure !== undefined && member.state !== 'left') {
       const notBefore = after(failure.lastSeenAt, minDelayMs);
       return { ...common, notBefore, lifetimeEndsAt: failure.lifetimeEndsAt };

@@ -158,8 +158,8 @@ export function probeUntil(
 }
 
 export function nextPollAt(group: FailoverGroup, from: Instant): Instant {
-  const { lifetimeEndsAt } = group.previousOwner;
-  if (isAnsweredBySwitch(group)) return after(from, PROXY_POLL_INTERVAL_MS);
+  const { lifetimeEndsAt, isIpOfLbd } = group.previousOwner;
+  if (isAnsweredBySwitch(group) && !isIpOfLbd) return after(from, PROXY_POLL_INTERVAL_MS);
   if (isNearExpiry(group, from)) return after(from, EXPIRY_POLL_INTERVAL_MS);
   const regularAt = after(from, POLL_INTERVAL_MS);
   const fastFrom = after(lifetimeEndsAt, -EXPIRY_MARGIN_MS);
@@ -236,8 +236,11 @@ export function isAnsweredBySwitch({ phase, nodeIpPoll }: FailoverGroup): boolea
 }
 
 /** When a failed host's VIPs have certainly expired. Later replies come from a switch's proxy ARP. `NEVER` for permanent VIPs. */
-export function proxyDeadline({ previousOwner: { lifetimeEndsAt, notBefore } }: FailoverGroup): Instant {
-  return latest(notBefore, after(lifetimeEndsAt, PROXY_GRACE_MS));
+export function proxyDeadline({ previousOwner }: FailoverGroup): Instant {
+  const { lifetimeEndsAt, lifetimeLateMs, notBefore, isIpOfLbd } = previousOwner;
+  // If only lbd is down, the replies come from a kernel that may be late.
+  const graceMs = isIpOfLbd ? Math.max(PROXY_GRACE_MS, lifetimeLateMs) : PROXY_GRACE_MS;
+  return latest(notBefore, after(lifetimeEndsAt, graceMs));
 }
 
 /** Whether a failed host's VIPs have certainly expired. A reply after the expiry time shows that the host is still renewing them. */

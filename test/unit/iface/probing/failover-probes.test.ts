@@ -540,6 +540,13 @@ test('a switch that answers for a dead host blocks the failover until a second a
   assert.deepEqual(bench.concluded, [{ at: 11_000, ip: X, how: 'free' }]);
 });
 
+test('the late kernel of a host whose IP only lbd answers for is not mistaken for a proxying switch', () => {
+  const bench = new Bench().joinWith({ ...PREVIOUS_OWNER, isIpOfLbd: true, lifetimeLateMs: 2_000 }, X);
+  bench.stations.set(X, OLD);
+  bench.run(20_000);
+  assert.deepEqual(bench.concluded, [{ at: 12_000, ip: X, how: 'free' }]);
+});
+
 test('a proxying switch that answers late is detected too', () => {
   const bench = new Bench();
   bench.roundTripMs = 12;
