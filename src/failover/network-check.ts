@@ -123,10 +123,9 @@ export class NetworkCheck {
 
   reports(): readonly NetworkReport[] {
     return Array.from(this.#entries.values(), (entry) => {
-      const { network, state, peers, witnesses, reach } = entry;
+      const { network, state, peers, witnesses } = entry;
       const isGatewaySilent = network.gateway !== undefined && this.#isSilent(entry, network.gateway);
-      const areMembersSilent =
-        reach !== 'gateway' && witnesses.length > 0 && witnesses.every(({ ip }) => this.#isSilent(entry, ip));
+      const areMembersSilent = witnesses.length > 0 && witnesses.every(({ ip }) => this.#isSilent(entry, ip));
       return { network, state, peers, isGatewaySilent, areMembersSilent };
     });
   }

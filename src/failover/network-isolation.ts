@@ -28,6 +28,7 @@ export class NetworkIsolation {
   readonly #releaseMs: number;
   #isIsolated = false;
   #releaseLeftMs = 0;
+  #wereMembersSilent = false;
   /** The VIPs that other members have taken during this isolation. Bounded by this host's claims. */
   readonly #lostVips = new Set<Ip>();
   service: IsolatedService | undefined;
@@ -55,7 +56,11 @@ export class NetworkIsolation {
     this.#isIsolated = facts.policy !== undefined;
     if (!this.#isIsolated) this.#releaseLeftMs = 0;
     else this.#releaseLeftMs = hasBegun ? this.#releaseMs : this.#releaseLeftMs - elapsedMs;
-    const vips = this.#releaseLeftMs > 0 ? 'none' : vipsServed(facts);
+    // A member that returns may have taken VIPs meanwhile. Releasing them for a moment makes this host probe for each one again.
+    const hasMemberReturned = this.#wereMembersSilent && facts.members === 'yes' && this.#isIsolated;
+    if (facts.members !== 'pending')
+      this.#wereMembersSilent = this.#isIsolated && facts.members === 'stopped';
+    const vips = this.#releaseLeftMs > 0 || hasMemberReturned ? 'none' : vipsServed(facts);
     if (!this.#isIsolated || (vips === 'all' && previous?.vips !== 'all')) this.#lostVips.clear();
     const isSame =
       vips === previous?.vips && (vips === 'none' || (previous?.except.size ?? 0) === this.#lostVips.size);
@@ -74,7 +79,6 @@ function vipsServed({
   // A switch that keeps hosts from each other also hides a standby's probes (safety rule 10).
   if (members === 'never') return policy === 'hold' ? 'own' : 'none';
   if (members !== 'stopped') return 'own';
-  if (gateway === 'stopped') return 'none';
-  if (policy === 'release') return gateway === 'never' ? 'none' : 'own';
+  if (policy === 'release') return gateway === 'never' || gateway === 'stopped' ? 'none' : 'own';
   return gateway === 'yes' || (gateway === 'never' && !hasCarrier) ? 'all' : 'own';
 }

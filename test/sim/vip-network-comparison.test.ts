@@ -58,9 +58,9 @@ function run({ seed, hosts, policy, faults, owners }: Case, isVipNetwork: boolea
     return owner !== undefined && podsOf(ip).some((pod) => reaches(world.host(owner), pod));
   };
   world.invariants.allowsIsolatedOwners = true;
-  // A host whose lbd is down cannot remove its VIPs (docs/internals/failures.md).
+  // A host whose lbd is down cannot remove its VIPs. One without gossip learns from its next probe that a port has returned.
   world.invariants.doubleLimit = (_, owners) =>
-    owners.some(({ process }) => process === undefined) ? Number.POSITIVE_INFINITY : 700;
+    owners.some(({ process }) => process === undefined) ? Number.POSITIVE_INFINITY : 1_200;
   world.measure();
   scheduleFaults(world, faults);
   const lost = ips.map(() => 0);

@@ -413,9 +413,25 @@ describe('a VIP network of two hosts', () => {
       owner.setCarrier(false, 'management');
       world.run(5_000);
       assert.equal(peer.kernel.has(first), false);
+      // The owner has taken the standby's VIPs meanwhile, and learns of its return from the next probe.
+      world.invariants.doubleLimit = () => 1_200;
       world.lan.setPort(peer.port, { up: true });
       world.run(15_000);
       assert.equal(ownerOf(world, first), peer);
+    });
+  });
+
+  test('keeps the VIPs of the last host for local clients while both gateways are down', () => {
+    forSeeds(seeds(100, 6), (seed) => {
+      const cluster = ofTwo(seed);
+      const { world, first } = cluster;
+      world.host(1 - ownerOf(world, first).index).powerOff();
+      world.run(5_000);
+      world.measure();
+      world.lan.setPort(world.gateway ?? assert.fail(), { up: false });
+      world.lanOf('management').setPort(world.managementGateway ?? assert.fail(), { up: false });
+      world.run(40_000);
+      assertUndisturbed(cluster);
     });
   });
 

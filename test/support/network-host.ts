@@ -5,6 +5,7 @@ import type { Config } from '../../src/config/types.ts';
 import { nicRules } from '../../src/daemon/controllers/network/nic-rules.ts';
 import type { ClusterNetwork } from '../../src/daemon/state/subnet-conflicts.ts';
 import { buildHostView, type HostView, hasLbdTag } from '../../src/iface/host/nic-selection.ts';
+import { IFF_UP } from '../../src/iface/netlink/netlink-constants.ts';
 import type { IfIndex } from '../../src/iface/types.ts';
 import { type Ip, type Prefix, parsePrefix } from '../../src/lib/ip.ts';
 import { defaultRoute, kernelAddress, link } from './fake-host.ts';
@@ -22,7 +23,7 @@ gateways = ["203.0.113.1"]
 
 export const OUTSIDE_POOL = '[[pool]]\nname = "outside"\naddresses = ["198.51.100.8/30"]\nlayer2 = true\n';
 
-/** The addresses of each NIC. `down` in the list takes the NIC down. */
+/** The addresses of each NIC. `down` in the list takes the NIC's carrier, and `disabled` takes the NIC down. */
 export type Nics = Readonly<Record<string, readonly string[]>>;
 
 export const TWO_NICS: Nics = { eth0: ['192.0.2.2/24'], eth1: [] };
@@ -52,11 +53,12 @@ export function hostViewOf(
   }));
   const links = entries.map(({ name, texts, ifIndex }) => ({
     ...link(ifIndex, name),
-    ...(texts.includes('down') && { flags: 0 }),
+    ...(texts.includes('down') && { flags: IFF_UP }),
+    ...(texts.includes('disabled') && { flags: 0 }),
   }));
   const addresses = entries.flatMap(({ texts, ifIndex }) =>
     texts
-      .filter((text) => text !== 'down')
+      .filter((text) => text !== 'down' && text !== 'disabled')
       .map((text) => {
         const [ip = '', length] = text.split('/');
         return kernelAddress(ifIndex, ip as Ip, Number(length), undefined, Number.POSITIVE_INFINITY);

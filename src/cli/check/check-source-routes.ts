@@ -3,7 +3,7 @@
 import type { Config } from '../../config/types.ts';
 import { SOURCE_LINK } from '../../iface/host/helper-links.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
-import { needsSourceRoute } from '../../iface/programming/source-routes.ts';
+import { needsSourceRoute, possibleSources } from '../../iface/programming/source-routes.ts';
 import type { Service } from '../../kube/types.ts';
 import { familyOf, type Ip, parseIp } from '../../lib/ip.ts';
 import type { HostPortSources } from './check-host-ports.ts';
@@ -17,8 +17,8 @@ type StrongHostRule = { readonly text: string; readonly fix: string };
 
 const NFT_RULE = /\bfib daddr(?: \. mark)? \. iif type (?:vmap )?(?:!= )?(?:\{[^}]*)?\blocal\b/;
 const IPTABLES_RULE = /^-A .*--dst-type \S*LOCAL.* --limit-iface-in\b/;
-/** The start of an nftables table that sees IPv4 packets. */
-const IPV4_TABLE = /^(?:ip|inet|netdev|bridge) /;
+/** The start of an nftables table that sees IPv4 packets, and is not one of lbd's. */
+const IPV4_TABLE = /^(?:ip|inet|netdev|bridge) (?!lbd[- ])/;
 
 export async function checkSourceRoutes(
   { local }: { readonly local: Pick<Config['local'], 'prefix'> },
@@ -45,11 +45,11 @@ export async function checkSourceRoutes(
     if (familyOf(ip) !== 'v4' || selection.kind !== 'nic') return false;
     return !hasSubnetPrefix || selection.network !== undefined;
   };
-  const ownIps = [...host.ownAddresses.keys()];
   const isAffected = ({ sourceRanges, ingress }: Service) =>
     sourceRanges !== undefined &&
-    ingress.flatMap(({ ip = '' }) => parseIp(ip) ?? []).some(hasAnchor) &&
-    needsSourceRoute(sourceRanges, ownIps);
+    ingress
+      .flatMap(({ ip = '' }) => parseIp(ip) ?? [])
+      .some((ip) => hasAnchor(ip) && needsSourceRoute(sourceRanges, possibleSources(ip, host)));
   const keys = listed.value.filter(isAffected).map(({ key }) => key);
   if (keys.length === 0)
     return section(
@@ -62,7 +62,7 @@ export async function checkSourceRoutes(
   return section(
     warning(
       `${subject} can block all clients of ${names} while this host owns the VIP. The loadBalancerSourceRanges include this host, so lbd ` +
-        `makes the VIP local on ${SOURCE_LINK.name} instead of the NIC. Exempt your pools from the rule, or ${rule.fix}.`,
+        `makes the VIP local on ${SOURCE_LINK.name} instead of the NIC. Unless an earlier rule accepts traffic to your pools, ${rule.fix}.`,
     ),
   );
 }

@@ -16,6 +16,7 @@ import { checkExternalIpams } from '../check/check-external-ipam.ts';
 import { checkHost } from '../check/check-host.ts';
 import { checkHostExposure } from '../check/check-host-exposure.ts';
 import { checkHostPorts, hostPortSources } from '../check/check-host-ports.ts';
+import { checkSourceRoutes } from '../check/check-source-routes.ts';
 import { checkLro } from '../check/check-spread.ts';
 import { RETURN_PATH_TITLE } from '../check/describe-return-paths.ts';
 import { observeHost } from '../check/observe-host.ts';
@@ -176,12 +177,14 @@ async function diagnoseWithConfig(
   // Suppress the warning that routed VIPs are not advertised. The daemon reports that itself, and knows the other hosts' routes.
   const hasRoutedVips = status?.addresses.some(({ kind }) => kind === 'virtual') === true;
   const mayBeAdvertised = config.bgp !== undefined || hasRoutingDaemon(programs) || hasRoutedVips;
+  const firewallSources = hostPortSources(config, false);
   const sections = [
     ...checkHost(config, observed, hasCalico, mayBeAdvertised).filter(
       ({ title }) => title !== RETURN_PATH_TITLE,
     ),
     checkLro(config, observed),
-    await checkHostPorts(config, kubeProxy, hostPortSources(config, false)),
+    await checkHostPorts(config, kubeProxy, firewallSources),
+    await checkSourceRoutes(config, observed, firewallSources),
     checkHostExposure(config, observed, nodes),
     checkCilium(config, observed, nodes),
   ];

@@ -6,7 +6,8 @@ export function networkRows(networks: readonly NetworkStatus[] = []): readonly (
   return networks.map((network) => ['  VIP network', networkCell(network)]);
 }
 
-function networkCell({ name, family, state, interface: nic, gateway, reason, members }: NetworkStatus): Cell {
+function networkCell(network: NetworkStatus): Cell {
+  const { name, family, state, interface: nic, gateway, reason, members, silent } = network;
   // A pool without subnets has a network for each family.
   const title = name.includes('/') || family === 'v4' ? name : `${name} (IPv6)`;
   switch (state) {
@@ -23,6 +24,11 @@ function networkCell({ name, family, state, interface: nic, gateway, reason, mem
     case 'members':
       return `${title} on ${nic}: other hosts answer`;
     case 'gateway':
-      return `${title} on ${nic}: the gateway ${gateway} answers`;
+      return silent.includes('members')
+        ? {
+            text: `${title} on ${nic}: the gateway ${gateway} answers, but no other host does; check the VLAN, unless the switch isolates ports`,
+            style: 'yellow',
+          }
+        : `${title} on ${nic}: the gateway ${gateway} answers`;
   }
 }

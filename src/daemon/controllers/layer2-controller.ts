@@ -22,6 +22,7 @@ import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import type { Instant } from '../../lib/time.ts';
+import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { problem, problemList } from '../messages/problem.ts';
 import { layer2PlanEventOf, type VipPlan } from '../plan/vip-plan.ts';
 import { OrdinarySubnetWatch } from '../state/ordinary-subnets.ts';
@@ -54,6 +55,7 @@ export class Layer2Controller implements Controller {
   readonly #subnetWatch = new OrdinarySubnetWatch();
   #ordinarySubnets: OrdinarySubnets = { own: [], ofMembers: [] };
   #appliedSubnets = this.#ordinarySubnets;
+  readonly #subnetTimer = new DeadlineTimer(() => this.#refreshNetworks());
 
   constructor(options: Layer2ControllerOptions) {
     this.#options = options;
@@ -75,14 +77,17 @@ export class Layer2Controller implements Controller {
 
   apply(plan: VipPlan): void {
     this.#unservedVips = plan.unserved;
-    const config = this.#options.config();
-    if (this.#updateSubnets(config) || this.#haveOverlapsChanged()) {
-      this.reconfigure(config);
-      this.#options.onNetworksChanged();
-    }
+    this.#refreshNetworks();
     const { coordinator, election, markExpiredLeases } = this.#options;
     const event = layer2PlanEventOf(plan, election());
     coordinator.dispatch({ ...event, plannedVips: markExpiredLeases(event.plannedVips) });
+  }
+
+  #refreshNetworks(): void {
+    const config = this.#options.config();
+    if (!this.#updateSubnets(config) && !this.#haveOverlapsChanged()) return;
+    this.reconfigure(config);
+    this.#options.onNetworksChanged();
   }
 
   /** Returns whether a member's change affects the VIP networks. The next `apply()` then updates them, outside the election's step. */
@@ -101,6 +106,7 @@ export class Layer2Controller implements Controller {
       members: [...members].filter(({ name }) => name !== config.host.name),
     };
     this.#ordinarySubnets = this.#subnetWatch.update(inputs, now());
+    this.#subnetTimer.set(this.#subnetWatch.deadline());
     return JSON.stringify(this.#ordinarySubnets) !== JSON.stringify(this.#appliedSubnets);
   }
 
@@ -136,6 +142,7 @@ export class Layer2Controller implements Controller {
   }
 
   close(): void {
+    this.#subnetTimer.close();
     this.#options.coordinator.close();
   }
 }

@@ -2,8 +2,8 @@
  * Finds the subnets in which the addresses of a layer 2 pool without `subnets` are ordinary VIPs, beyond those that this host has now.
  * A host in another rack must not take such a VIP, and no host may move it to another NIC while a switch is down (ADR 23). Pure.
  *
- * A subnet counts while a member has it, alive or not. If a host loses it together with its NIC, it counts until that NIC works again.
- * An address that is removed from a working NIC leaves nothing behind.
+ * A subnet counts while a member has it, alive or not. If a host loses it together with a NIC's carrier, it counts until that NIC
+ * works again. An address that is removed from a working NIC leaves nothing behind.
  */
 
 import { linkOf, macsOf } from '../../election/attachments.ts';
@@ -16,10 +16,12 @@ import { containsNetwork, hasSubnet, nicFor } from '../../iface/host/vip-network
 import { SUBNET_RETENTION_MS } from '../../iface/routed/known-subnets.ts';
 import type { IfIndex } from '../../iface/types.ts';
 import { formatPrefix, isSamePrefix, type Prefix } from '../../lib/ip.ts';
-import { after, type Instant, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 /** How long a NIC that is up again may take to get its address back. Spanning tree can block DHCP for 30 s. */
 export const ADDRESS_WAIT_MS = 60_000;
+/** How long a NIC that was taken down and has lost its address may stay so while a network manager restarts. */
+export const DISABLED_WAIT_MS = 10_000;
 
 /** `until` is NEVER while the host has the subnet. */
 type OwnSubnet = { readonly subnet: Prefix; readonly ifIndex: IfIndex; readonly until: Instant };
@@ -51,16 +53,20 @@ export class OrdinarySubnetWatch {
       ofMembers: distinct([...this.#ofMembers.values()].flat().map(({ segment }) => segment.subnet)),
     };
   }
+
+  /** When a lost subnet next stops counting, so that `update()` must run. */
+  deadline(): Instant {
+    const entries = [this.#own, ...this.#ofMembers.values()].flat();
+    return entries.reduce((at, { until }) => earliest(at, until), NEVER);
+  }
 }
 
 function ownSubnets(previous: readonly OwnSubnet[], host: HostView, now: Instant): readonly OwnSubnet[] {
   const lost = previous.flatMap((entry) => {
     const nic = host.nics.find(({ ifIndex }) => ifIndex === entry.ifIndex);
     if (nic === undefined || hasSubnet(nic, entry.subnet) || (nic.up && entry.until === NEVER)) return [];
-    const until = Math.min(
-      entry.until,
-      after(now, nic.up ? ADDRESS_WAIT_MS : SUBNET_RETENTION_MS),
-    ) as Instant;
+    const downMs = nic.isDisabled ? DISABLED_WAIT_MS : SUBNET_RETENTION_MS;
+    const until = earliest(entry.until, after(now, nic.up ? ADDRESS_WAIT_MS : downMs));
     return now < until ? { ...entry, until } : [];
   });
   const isExtra = (subnet: Prefix) =>

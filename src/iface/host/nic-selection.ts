@@ -16,7 +16,7 @@ import {
   specialRoleIn,
 } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
-import { IFF_LOOPBACK, IFF_NOARP, IFF_POINTOPOINT } from '../netlink/netlink-constants.ts';
+import { IFF_LOOPBACK, IFF_NOARP, IFF_POINTOPOINT, IFF_UP } from '../netlink/netlink-constants.ts';
 import { isRoutedLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 import { hasCilium } from './ebpf-proxy.ts';
@@ -145,6 +145,7 @@ export function buildHostView(
       name: link.name,
       mac: link.mac,
       up,
+      ...((link.flags & IFF_UP) === 0 && { isDisabled: true }),
       subnets: subnets.of(link.index),
       ...(displacedSubnets.length === 0 ? {} : { displacedSubnets }),
       ...(formerName === undefined || formerName === link.name ? {} : { formerName }),

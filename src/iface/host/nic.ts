@@ -12,6 +12,8 @@ export type Nic = {
   readonly mac: Mac;
   /** True if the NIC is administratively up and has a carrier. */
   readonly up: boolean;
+  /** Set if the NIC is administratively down. */
+  readonly isDisabled?: true;
   readonly subnets: readonly Prefix[];
   /** The IPv4 subnets in which another address was added before the host's own. The host's address is then secondary, and has no route. */
   readonly displacedSubnets?: readonly Prefix[];

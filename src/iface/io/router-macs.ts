@@ -1,7 +1,7 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
-import { encodeNeighbourQuery } from '../netlink/netlink-neighbours.ts';
+import { encodeNeighbourQuery, encodeNeighbourUse } from '../netlink/netlink-neighbours.ts';
 import type { ReturnPath } from '../source-routing.ts';
 import type { IfIndex } from '../types.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
@@ -11,7 +11,7 @@ const POLL_S = 1;
 
 type Router = { readonly ifIndex: IfIndex; readonly ip: Ip };
 
-/** Follows the MACs of the hairpin paths' routers in the kernel's neighbour table. Sends no packets, and is idle without such paths. */
+/** Follows the MACs of the hairpin paths' routers in the kernel's neighbour table. Idle without such paths. */
 export class RouterMacs {
   readonly #onChange: () => void;
   readonly #socket = new RequestSocket();
@@ -62,13 +62,20 @@ export class RouterMacs {
       const macs = new Map<string, Mac>();
       for (const router of this.#routers) {
         const mac = (await this.#query(router)) ?? before.get(keyOf(router));
-        if (mac !== undefined) macs.set(keyOf(router), mac);
+        if (mac === undefined) await this.#resolve(router);
+        else macs.set(keyOf(router), mac);
       }
       this.#macs = macs;
       return [...macs].some(([key, mac]) => before.get(key) !== mac);
     });
     this.#lastRead = read;
     return read;
+  }
+
+  /** Replies go directly while the router's MAC is unknown, so nothing else may ever make the kernel resolve it. */
+  async #resolve({ ifIndex, ip }: Router): Promise<void> {
+    const sequence = this.#socket.takeSequences(1);
+    await this.#socket.exchange(encodeNeighbourUse(sequence, ifIndex, ip), sequence, sequence);
   }
 
   async #query({ ifIndex, ip }: Router): Promise<Mac | undefined> {

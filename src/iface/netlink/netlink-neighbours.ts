@@ -33,6 +33,7 @@ import { beginMessage, endMessage, wireFamily, writeAttribute } from './netlink-
 export type StaticNeighbour = { readonly ifIndex: IfIndex; readonly ip: Ip; readonly mac: Mac };
 
 const NUD_PERMANENT = 0x80;
+const NTF_USE = 0x01;
 /** The IPs of static neighbours. IPv4's are reserved (RFC 1112), and have room for the last 27 bits of a MAC. IPv6's are link-local. */
 export const STATIC_NEIGHBOUR_PREFIXES: Readonly<Record<Family, Prefix>> = {
   v4: { network: '240.0.0.0' as Ip, length: 5 },
@@ -60,6 +61,21 @@ export function encodeNeighbourQuery(sequence: number, ifIndex: IfIndex, ip: Ip)
     .zeros(3)
     .u32Host(ifIndex)
     .zeros(4);
+  writeAttribute(writer, NDA_DST, ipToBytes(ip));
+  return endMessage(writer, start).finish();
+}
+
+/** Encodes the request that makes the kernel resolve a neighbour, as a packet to it would. */
+export function encodeNeighbourUse(sequence: number, ifIndex: IfIndex, ip: Ip): Uint8Array {
+  const writer = new ByteWriter(64);
+  const start = beginMessage(writer, RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REQUEST | NLM_F_ACK, sequence);
+  writer
+    .u8(wireFamily(familyOf(ip)))
+    .zeros(3)
+    .u32Host(ifIndex)
+    .zeros(2)
+    .u8(NTF_USE)
+    .zeros(1);
   writeAttribute(writer, NDA_DST, ipToBytes(ip));
   return endMessage(writer, start).finish();
 }

@@ -15,6 +15,7 @@
  */
 
 import { FAMILY_BITS, familyOf, type Ip, type Prefix, prefixContains, prefixOf } from '../../lib/ip.ts';
+import { type HostView, selectNic } from '../host/nic-selection.ts';
 import { IFA_F_SECONDARY, RT_SCOPE_UNIVERSE, RT_TABLE_LOCAL } from '../netlink/netlink-constants.ts';
 import {
   type AddressRequest,
@@ -34,6 +35,15 @@ export type SourceRouteNeed = 'needed' | 'unknown';
 export function needsSourceRoute(sourceRanges: readonly Prefix[], ownIps: readonly Ip[]): boolean {
   const admits = (ip: Ip) => familyOf(ip) === 'v4' && sourceRanges.some((range) => prefixContains(range, ip));
   return sourceRanges.length === 0 || (!admits(ANCHOR_IP) && ownIps.some(admits));
+}
+
+/** The addresses among which `sourceOf()` chooses for a VIP: those on its NIC, or else all. */
+export function possibleSources(vip: Ip, host: HostView): readonly Ip[] {
+  const selection = selectNic(vip, host);
+  const name = selection.kind === 'nic' ? selection.nic.name : undefined;
+  const all = [...host.ownAddresses].filter(([ip]) => familyOf(ip) === 'v4');
+  const onNic = all.filter(([, nic]) => nic === name);
+  return (onNic.length > 0 ? onNic : all).map(([ip]) => ip);
 }
 
 /** The lifetime of the helper link's address, as a fraction of the VIPs' lifetime. Every VIP has at least this much time left. */

@@ -59,6 +59,8 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
       stdout,
       /WARNING: The firewall rule ".*fib daddr \. iif.*" can block all clients of default\/web/,
     );
+    const diagnosis = await lbd.lbctl(['doctor'], { mayFail: true });
+    assert.match(diagnosis.stdout, /can block all clients of default\/web/);
 
     await api.patchService('web', { spec: { loadBalancerSourceRanges: null } });
     await waitForEqual(link, '', 'no link');

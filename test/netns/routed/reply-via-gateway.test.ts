@@ -23,6 +23,8 @@ test('with reply_via_gateway, replies pass a stateful firewall exactly if the re
   await answers(firewall, [...POD_VIPS, ...HOST_VIPS]);
   assert.deepEqual(await Promise.all(POD_VIPS.map((vip) => get(client, vip))), ['', '']);
 
+  // As after a boot: the firewall still knows the host's MAC, and the host has no reason to ask for the firewall's.
+  await h1.ipBatch(['neighbour flush dev eth0']);
   await lbd.reload(`${VIP_TABLES}${REPLY_VIA_GATEWAY}`);
   await answers(client, POD_VIPS, ['h1', 'h2']);
   await answers(client, HOST_VIPS);

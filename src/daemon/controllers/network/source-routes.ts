@@ -1,6 +1,10 @@
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import type { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
-import { needsSourceRoute, type SourceRouteNeed } from '../../../iface/programming/source-routes.ts';
+import {
+  needsSourceRoute,
+  possibleSources,
+  type SourceRouteNeed,
+} from '../../../iface/programming/source-routes.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { familyOf, type Ip, type Prefix } from '../../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
@@ -14,25 +18,25 @@ type Plan = Pick<VipPlan, 'areServicesListed'> & {
 export type SourceRouteControllerOptions = {
   readonly driver: Pick<SourceRouteDriver, 'plan'>;
   readonly services: () => ReadonlyMap<ServiceKey, Pick<Service, 'sourceRanges'>>;
-  readonly host: () => Pick<HostView, 'ownAddresses'>;
+  readonly host: () => HostView;
 };
 
 /** Finds the VIPs that need a source route. It includes those of other hosts, so that a VIP that moves here has its route at once. */
 export class SourceRouteController implements Controller {
   readonly #options: SourceRouteControllerOptions;
   #needs = new Map<Ip, SourceRouteNeed>();
-  #ownAddresses: HostView['ownAddresses'] = new Map();
-  /** The result of `needsSourceRoute()` for each Service's ranges, until the host's addresses change. */
-  #results = new WeakMap<readonly Prefix[], boolean>();
+  #host: HostView | undefined;
+  /** The last result of `needsSourceRoute()` for each Service's ranges, until the host changes. */
+  #results = new WeakMap<readonly Prefix[], { readonly ip: Ip; readonly isNeeded: boolean }>();
 
   constructor(options: SourceRouteControllerOptions) {
     this.#options = options;
   }
 
   *prepare({ addresses, areServicesListed }: Plan): Steps<void> {
-    const { ownAddresses } = this.#options.host();
-    if (ownAddresses !== this.#ownAddresses) this.#results = new WeakMap();
-    this.#ownAddresses = ownAddresses;
+    const host = this.#options.host();
+    if (host !== this.#host) this.#results = new WeakMap();
+    this.#host = host;
     const needs = new Map<Ip, SourceRouteNeed>();
     const restricted: (readonly [Ip, readonly Prefix[]])[] = [];
     yield* eachInSteps(addresses, ({ ip, kind, services }) => {
@@ -44,11 +48,11 @@ export class SourceRouteController implements Controller {
       }
     });
     for (const [ip, ranges] of restricted) {
-      if (!this.#results.has(ranges)) {
-        this.#results.set(ranges, needsSourceRoute(ranges, [...ownAddresses.keys()]));
+      if (this.#results.get(ranges)?.ip !== ip) {
+        this.#results.set(ranges, { ip, isNeeded: needsSourceRoute(ranges, possibleSources(ip, host)) });
         yield;
       }
-      if (this.#results.get(ranges) === true) needs.set(ip, 'needed');
+      if (this.#results.get(ranges)?.isNeeded === true) needs.set(ip, 'needed');
     }
     this.#needs = needs;
   }

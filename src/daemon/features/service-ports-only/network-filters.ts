@@ -107,8 +107,10 @@ export function learnedAddresses(
 
 /** Why a NIC that was closed is not closed any longer. */
 export function whyOpen(name: string, { ownAddresses, vipNetworks = [] }: HostView): string {
-  const [ip] = [...ownAddresses].find(([own, nic]) => nic === name && !prefixContains(LINK_LOCAL, own)) ?? [];
-  if (ip !== undefined) return `the host uses the address ${ip} there`;
+  const ips = [...ownAddresses].flatMap(([ip, nic]) =>
+    nic === name && !prefixContains(LINK_LOCAL, ip) ? ip : [],
+  );
+  if (ips.length > 0) return `the host uses the address ${ips.join(' or ')} there`;
   return vipNetworks.some(({ nic }) => nic?.name === name)
     ? 'a routing daemon has a default route there'
     : 'it has no VIP network';

@@ -383,7 +383,7 @@ function aggregatesOf({ ranges, aggregate }: PoolConfig): readonly IpRange[] {
 /** Builds a message such as "10.0.0.11 is an address of the host n1". For an unreachable host, it suggests `lbctl forget`. */
 function describeOwner({ ip, name, goneAt }: HostAddress): string {
   if (goneAt === undefined) return `${ip} is an address of the host ${name}`;
-  return `${ip} is an address of the host ${name}, which is unreachable (run "lbctl forget ${ip}" if it was removed permanently)`;
+  return `${ip} is an address of the host ${name}, which has removed it or is unreachable (run "lbctl forget ${ip}" if it was removed permanently)`;
 }
 
 function addressesOfHost(host: HostView): readonly ReportedAddress[] {

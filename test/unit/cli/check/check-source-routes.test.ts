@@ -59,6 +59,7 @@ test('checkSourceRoutes() ignores rules that a source route does not affect', as
     nft('fib daddr . iif type { broadcast, multicast } drop'),
     nft(`meta nfproto ipv6 ${NFT_RULE}`),
     nft(NFT_RULE, 'ip6'),
+    { nft: nft('fib daddr . iif type local accept').nft.replace('filter', 'lbd-ports') },
     { 'iptables-save': '-A KUBE-SERVICES -m addrtype --dst-type LOCAL -j KUBE-NODEPORTS' },
     { 'iptables-save': '-A cali-POSTROUTING -m addrtype ! --src-type LOCAL --limit-iface-out -j MASQUERADE' },
   ])

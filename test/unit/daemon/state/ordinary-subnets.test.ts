@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { nicRules } from '../../../../src/daemon/controllers/network/nic-rules.ts';
-import { ADDRESS_WAIT_MS, OrdinarySubnetWatch } from '../../../../src/daemon/state/ordinary-subnets.ts';
+import {
+  ADDRESS_WAIT_MS,
+  DISABLED_WAIT_MS,
+  OrdinarySubnetWatch,
+} from '../../../../src/daemon/state/ordinary-subnets.ts';
 import type { Member, MemberMeta } from '../../../../src/election/types.ts';
 import { ownNetworks, vipNetworkId } from '../../../../src/failover/own-networks.ts';
 import { chooseSegments } from '../../../../src/failover/own-segments.ts';
@@ -124,4 +128,15 @@ test('a subnet that is lost with its NIC counts while that is down, for at most 
     [false, false, false, false, true],
     'DHCP may take a while',
   );
+});
+
+test('a subnet that is removed from a NIC that was taken down counts only for seconds', () => {
+  const watch = new OrdinarySubnetWatch();
+  const ownAt = (eth1: readonly string[], atMs: number) => {
+    const host = viewOf({ ...PLAIN, eth1 }, { own: [], ofMembers: [] });
+    return watch.update({ host, rules: RULES, members: [] }, instant(atMs)).own.length;
+  };
+  assert.deepEqual([ownAt(['198.51.100.2/24'], 0), ownAt(['disabled'], 0)], [2, 2]);
+  assert.equal(watch.deadline(), DISABLED_WAIT_MS);
+  assert.equal(ownAt(['disabled'], DISABLED_WAIT_MS), 1);
 });

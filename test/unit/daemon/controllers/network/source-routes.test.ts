@@ -4,6 +4,7 @@ import { SourceRouteController } from '../../../../../src/daemon/controllers/net
 import type { ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
+import { configOf, hostViewOf, OUTSIDE_POOL } from '../../../../support/network-host.ts';
 import { prefix } from '../../../iface/routed-kernel.ts';
 
 const VIP = '10.0.0.200' as Ip;
@@ -12,6 +13,7 @@ const RANGES = {
   nodes: ['192.0.2.0/24', '10.0.0.0/24'],
   office: ['192.0.2.0/24'],
   everyone: ['0.0.0.0/0'],
+  docker: ['172.16.0.0/12'],
   ipv6: ['fd00::/64'],
   unreadable: [],
 };
@@ -23,8 +25,9 @@ const SERVICES = new Map(
 );
 
 function start() {
-  const ownAddresses = (...ips: string[]) => new Map(ips.map((ip) => [ip as Ip, 'eth0']));
-  const host = { ownAddresses: ownAddresses('10.0.0.1', 'fd00::1') };
+  const hostWith = (...eth0: string[]) =>
+    hostViewOf(configOf(OUTSIDE_POOL), { eth0, docker0: ['172.17.0.1/16'] });
+  let host = hostWith('10.0.0.1/24', 'fd00::1/64');
   let need: string | undefined;
   const controller = new SourceRouteController({
     driver: {
@@ -37,7 +40,7 @@ function start() {
   });
   return {
     renumber: (ip: string) => {
-      host.ownAddresses = ownAddresses(ip);
+      host = hostWith('10.0.0.1/24', `${ip}/24`);
     },
     needOf(services: readonly string[], { ip = VIP, isRouted = false, areServicesListed = true } = {}) {
       const addresses = [{ ip, services, kind: isRouted ? 'virtual' : 'local' } as const];

@@ -243,7 +243,7 @@ test('forget() frees the address of an absent host, and names the host when it i
   service.update([]);
   assert.match(
     service.whyHostOwned(OTHER) ?? '',
-    /which is unreachable \(run "lbctl forget 10\.0\.0\.12" if it was removed permanently\)/,
+    /which has removed it or is unreachable \(run "lbctl forget 10\.0\.0\.12" if it was removed permanently\)/,
   );
   assert.equal(service.whyInUse(OTHER), undefined);
   assert.equal(
