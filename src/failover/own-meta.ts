@@ -3,6 +3,7 @@ import { metaBytes } from '../election/wire/codec.ts';
 import {
   advertisedUnready,
   BOOT_TEST_FAILED_TAG,
+  BOOT_TEST_PASSED_TAG,
   CILIUM_PROXY_TAG,
   checkStateTags,
   type EgressTags,
@@ -40,11 +41,21 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
   readonly hasCiliumProxy?: boolean;
   /** The host's boot test has recently reached its time limit. Booting hosts do not hand their VIPs over to it. */
   readonly hasFailedBootTest?: boolean;
+  readonly hasPassedBootTest?: boolean;
 };
 
 /** Builds this host's gossip metadata. Optional parts are added in order of importance, as far as `MAX_META_BYTES` allows. */
 export function memberMeta(
-  { outage, serving = [], forget = [], isStopping, hasCiliumProxy, hasFailedBootTest, ...own }: OwnMeta,
+  {
+    outage,
+    serving = [],
+    forget = [],
+    isStopping,
+    hasCiliumProxy,
+    hasFailedBootTest,
+    hasPassedBootTest,
+    ...own
+  }: OwnMeta,
   lifetimeMs: number,
   unreadyVips: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
@@ -67,6 +78,7 @@ export function memberMeta(
     ...(isStopping ? [STOPPING_TAG] : []),
     ...(hasFailedBootTest ? [BOOT_TEST_FAILED_TAG] : []),
     ...forget,
+    ...(hasPassedBootTest ? [BOOT_TEST_PASSED_TAG] : []),
   ];
   return optionalTags.reduce(
     (fitting, tag) => withIfFits(fitting, withTags(fitting.unready, [tag])),

@@ -23,6 +23,7 @@ export function decodeTags(list: MemberMeta['unready']) {
     isUnreadyForAll: list === 'all' || hashes.has(ALL_VIPS_UNREADY_TAG),
     isStopping: hashes.has(STOPPING_TAG),
     hasFailedBootTest: hashes.has(BOOT_TEST_FAILED_TAG),
+    hasPassedBootTest: hashes.has(BOOT_TEST_PASSED_TAG),
     isStarting: hashes.has(STARTING_TAG),
     isRetired: hashes.has(NODE_DELETED_TAG),
     hasPeers: hashes.has(HAS_BGP_PEERS_TAG),
@@ -111,6 +112,8 @@ export function isStopping(meta: Pick<MemberMeta, 'drained' | 'unready'> | undef
 
 /** Gossip tag: the member no longer counts as booting only because the time limit of its boot test has passed. */
 export const BOOT_TEST_FAILED_TAG = hashText('boot test failed');
+/** Gossip tag: the member's boot test has reached a pod on another node. */
+export const BOOT_TEST_PASSED_TAG = hashText('boot test passed');
 
 /** Gossip tag: Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
 export const CILIUM_PROXY_TAG = hashText('cilium proxy');

@@ -56,6 +56,7 @@ export type GossipOptions = {
     | 'isStopping'
     | 'hasCiliumProxy'
     | 'hasFailedBootTest'
+    | 'hasPassedBootTest'
   >;
   readonly needsDeadMember?: ElectionOptions['isForwardedTo'];
   readonly lacksRules?: ElectionOptions['lacksNftRules'];

@@ -106,6 +106,7 @@ function join(
       forget: removal.tags,
       isStopping: hostWatches.drain.isForStop,
       hasFailedBootTest: hostWatches.forwarding.hasFailed,
+      hasPassedBootTest: hostWatches.forwarding.hasPassed,
       hasCiliumProxy: hostWatches.ciliumNodes().has(currentConfig().host.node),
     }),
     removedMembers: () => removal.removed,

@@ -12,6 +12,8 @@ import { type Connect, probe } from './probes.ts';
 /** How long a booted host may test its packet forwarding before lbd assumes that it works. Counts from lbd's first start. */
 export const MAX_BOOT_WAIT_MS = 120_000;
 const BOOT_POLL_EVERY_S = 1;
+/** How often a host whose test failed until the limit looks for another one that has passed, and then tests again. */
+const RETEST_EVERY_S = 3;
 /** How often lbd queries kube-proxy after the boot. The result tells the next boot whether to wait for kube-proxy. */
 const IDLE_POLL_EVERY_S = 60;
 /** After this long without a response, lbd assumes that kube-proxy was uninstalled and is not just restarting. */
@@ -28,7 +30,9 @@ export type ForwardingWatchOptions = {
   readonly findTargets: () => Promise<readonly ProbeTarget[] | undefined>;
   readonly connect: Connect;
   readonly logger: Logger;
-  /** Called when `isBooting` or `hasFailed` changes. */
+  /** Whether the boot test of another live host has reached a pod, which shows that no firewall blocks all such tests. */
+  readonly hasOtherPassed: () => boolean;
+  /** Called when `isBooting`, `hasFailed` or `hasPassed` changes. */
   readonly onChange: () => void;
   /** Called when lbd finds that this host has no kube-proxy, or has one again. */
   readonly onProxyChange?: () => void;
@@ -55,13 +59,18 @@ export class ForwardingWatch {
   /** When kube-proxy last responded, or when polling started. */
   #proxySeenAt: Instant;
   #proxyRules: ProxyRules | undefined;
-  /** The pods and ports that accepted a test connection. Bounded by the number of probes within `MAX_BOOT_WAIT_MS`. */
+  /** The pods and ports that accepted a test connection. Bounded by the targets, because each wait ends with one of them. */
   readonly #reachedTargets: ProbeTarget[] = [];
   #currentWait: BootWait | undefined;
   /** When the timeouts of the remaining boot conditions began to run. NEVER while a condition without a timeout remains. */
   #timeoutsFrom = NEVER;
   /** When the time limit ended the boot test. Cleared once the hosts that were booting then have reached their limits, too. */
   #failedAt: Instant | undefined;
+  /** The time limit ended the test, and it has not passed since. */
+  #isUnproven = false;
+  /** This host repeats the test, because another host has passed it. */
+  #isRetesting = false;
+  #failsRetest = false;
   #isPolling = false;
   #stopPolling: () => void = () => {};
   #isClosed = false;
@@ -96,7 +105,12 @@ export class ForwardingWatch {
   }
 
   get isBooting(): boolean {
-    return !this.#canForward;
+    return !this.#canForward || this.#failsRetest;
+  }
+
+  /** Whether this process has passed the boot test with a connection to a pod on another node. */
+  get hasPassed(): boolean {
+    return this.#canForward && !this.#isUnproven && this.#reachedTargets.some(({ kind }) => kind === 'pod');
   }
 
   /** Whether the boot test has recently reached its time limit. This host then forwards no better than one that is still booting. */
@@ -106,7 +120,7 @@ export class ForwardingWatch {
 
   /** What the host is waiting for, for the status; undefined once it can forward traffic. */
   get waitsFor(): string | undefined {
-    return this.#canForward ? undefined : this.#currentWait?.text;
+    return this.isBooting ? this.#currentWait?.text : undefined;
   }
 
   /** Whether the host has a replacement for kube-proxy, such as Cilium. False until that is known. */
@@ -115,7 +129,7 @@ export class ForwardingWatch {
   }
 
   codedProblems(): readonly Problem[] {
-    if (this.#canForward || !indicatesFault(this.#currentWait)) return [];
+    if (!this.isBooting || !indicatesFault(this.#currentWait)) return [];
     const text = `this host has booted and cannot forward traffic yet: waiting for ${this.waitsFor}`;
     return [problem('host-booting', text)];
   }
@@ -142,7 +156,8 @@ export class ForwardingWatch {
     this.#isPolling = true;
     await this.#queryProxy();
     if (!this.#canForward) await this.#testForwarding();
-    else this.#expireFailure();
+    else if (this.#isUnproven) await this.#retest(this.#options.hasOtherPassed());
+    this.#expireFailure();
     this.#isPolling = false;
   }
 
@@ -155,7 +170,7 @@ export class ForwardingWatch {
   }
 
   async #queryProxy(): Promise<void> {
-    const rules = await this.#options.queryRules(this.#canForward);
+    const rules = await this.#options.queryRules(this.#canForward && !this.#isRetesting);
     const { lacksProxy } = this;
     this.#proxyRules = rules;
     const now = this.#options.now();
@@ -166,8 +181,38 @@ export class ForwardingWatch {
     if (!this.#isClosed && this.lacksProxy !== lacksProxy) this.#options.onProxyChange?.();
   }
 
+  /** After the time limit, a failing test counts again while another host's has passed. Otherwise a firewall may block all tests. */
+  async #retest(hasOtherPassed: boolean): Promise<void> {
+    const { now, logger, onChange } = this.#options;
+    // The first round does not count, because it may have tried only dead pods.
+    const counts = hasOtherPassed && this.#isRetesting;
+    this.#isRetesting = hasOtherPassed;
+    if (hasOtherPassed) await this.#connect();
+    const wait = this.#currentWait;
+    const fails = counts && indicatesFault(wait);
+    if (this.#isClosed || (wait !== undefined && fails === this.#failsRetest)) return;
+    this.#failsRetest = fails;
+    if (wait === undefined) {
+      this.#isUnproven = this.#isRetesting = false;
+      this.#failedAt = undefined;
+      this.#setPollInterval(IDLE_POLL_EVERY_S);
+      logger.info({ uptimeMs: Math.round(now()) }, 'host.forwards');
+    }
+    onChange();
+  }
+
   async #testForwarding(): Promise<void> {
-    const { findTargets, connect, now, isNode } = this.#options;
+    const { now, isNode } = this.#options;
+    const hasTargets = await this.#connect();
+    // A host that is not a Kubernetes node has no CNI to wait for, so its timeout runs from the boot, not from lbd's start.
+    const timeoutFrom = !hasTargets || isNode() ? this.#startedAt : instant(0);
+    if (!this.#isClosed && (this.#currentWait === undefined || now() >= after(timeoutFrom, MAX_BOOT_WAIT_MS)))
+      this.#markForwarding();
+  }
+
+  /** Makes one round of test connections, and updates what the host waits for. Resolves with whether the targets are known. */
+  async #connect(): Promise<boolean> {
+    const { findTargets, connect } = this.#options;
     const targets = await findTargets();
     let wait = this.#nextWait(targets);
     // If test connections satisfy one boot condition, test the next one immediately instead of in the next poll.
@@ -177,10 +222,7 @@ export class ForwardingWatch {
       wait = this.#nextWait(targets);
     }
     this.#currentWait = wait;
-    // A host that is not a Kubernetes node has no CNI to wait for, so its timeout runs from the boot, not from lbd's start.
-    const timeoutFrom = targets === undefined || isNode() ? this.#startedAt : instant(0);
-    if (!this.#isClosed && (wait === undefined || now() >= after(timeoutFrom, MAX_BOOT_WAIT_MS)))
-      this.#markForwarding();
+    return targets !== undefined;
   }
 
   #nextWait(targets: readonly ProbeTarget[] | undefined): BootWait | undefined {
@@ -199,7 +241,8 @@ export class ForwardingWatch {
     const [wait, uptimeMs] = [this.#currentWait, Math.round(now())];
     this.#canForward = true;
     if (wait !== undefined) this.#failedAt = now();
-    this.#setPollInterval(IDLE_POLL_EVERY_S);
+    this.#isUnproven = indicatesFault(wait);
+    this.#setPollInterval(this.#isUnproven ? RETEST_EVERY_S : IDLE_POLL_EVERY_S);
     if (indicatesFault(wait)) logger.warn({ waitedFor: wait.text }, 'host.forwarding-unproven');
     const unproven = this.#reachedTargets.length === 0 ? 'no connection has tested it' : undefined;
     const note = wait === undefined ? unproven : `the limit ended the wait for ${wait.text}`;

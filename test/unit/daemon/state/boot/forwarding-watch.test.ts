@@ -34,6 +34,7 @@ const DEFAULTS = {
   accepting: [] as readonly ProbeTarget[],
   /** It accepts every connection, also with a TTL of 1. */
   hasProxyingGateway: false,
+  hasOtherPassed: false,
 };
 type Host = typeof DEFAULTS;
 
@@ -57,6 +58,7 @@ async function start(t: TestContext, known: SavedForwarding | undefined, given: 
       seen.connections += 1;
       return host.hasProxyingGateway || (ttl === undefined && host.accepting.some((each) => each.ip === ip));
     },
+    hasOtherPassed: () => host.hasOtherPassed,
     logger: { ...SILENT_LOGGER, info: log, warn: log },
     onChange: () => {
       seen.changes += 1;
@@ -104,6 +106,20 @@ describe('connections', () => {
     assert.deepEqual(await stateAfter(MAX_BOOT_WAIT_MS), ['nothing', true, 1]);
     assert.deepEqual(await stateAfter(MAX_BOOT_WAIT_MS - 1), ['nothing', true, 1]);
     assert.deepEqual(await stateAfter(1), ['nothing', false, 2]);
+  });
+
+  test('count again after the limit, but only while another host has passed', async (t) => {
+    const { after, watch, seen } = await start(t, REBOOTED, { rules: 'written', targets: [POD] });
+    assert.equal(await after(MAX_BOOT_WAIT_MS), 'nothing');
+    const { connections } = seen;
+    assert.equal(await after(60_000), 'nothing');
+    assert.deepEqual([seen.connections, watch.hasPassed], [connections, false]);
+    assert.equal(await after(1_000, { hasOtherPassed: true }), 'nothing');
+    assert.match(await after(3_000), /connection to a pod/);
+    assert.deepEqual([watch.isBooting, watch.codedProblems()[0]?.code], [true, 'host-booting']);
+    assert.equal(await after(60_000, { hasOtherPassed: false }), 'nothing');
+    assert.equal(await after(1_000, { hasOtherPassed: true, accepting: [POD] }), 'nothing');
+    assert.deepEqual([watch.isBooting, watch.hasPassed], [false, true]);
   });
 
   test('must reach a pod of each family and a NodePort, whatever the Node says', async (t) => {
