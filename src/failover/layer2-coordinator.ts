@@ -470,7 +470,7 @@ export class Layer2Coordinator {
     if (this.#electionState === undefined) return undefined;
     const { election, own, networkCheck } = this.#electionState;
     const network = own.vipNetworks?.find((each) => isVipOf(each, ip));
-    if (network !== undefined && networkCheck.isInDoubt(network.id))
+    if (network !== undefined && networkCheck.isLinkUnproven(network.id))
       return { isExpected: false, ...election.replyEvidence(networkKey(network.id)), until: instant(0) };
     for (const [key, scope] of renewalScopes(own))
       if (isInScope(scope, ifIndex, ip)) return election.replyEvidence(key);

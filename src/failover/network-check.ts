@@ -137,7 +137,7 @@ export class NetworkCheck {
   }
 
   /** Whether this host's own port may have failed. Unanswered failover probes then do not show that a VIP is free. */
-  isInDoubt(id: NetworkId): boolean {
+  isLinkUnproven(id: NetworkId): boolean {
     const { gateway = 'never', members } = this.#entries.get(id) ?? {};
     return gateway !== 'never' && gateway !== 'yes' && members !== 'yes';
   }
@@ -166,18 +166,18 @@ export class NetworkCheck {
   recordFrame(sender: ArpNdpSender, ifIndex: IfIndex, now: Instant): boolean {
     const prober = this.#probers.get(ifIndex);
     if (prober === undefined) return false;
-    let isNews = prober.onArpNdpSender(sender, ifIndex, now);
+    let hasUpdate = prober.onArpNdpSender(sender, ifIndex, now);
     for (const entry of this.#entries.values()) {
       const { network, isolation } = entry;
       if (network.nic?.ifIndex !== ifIndex) continue;
       const { ip, mac, kind } = sender;
       if (mac !== entry.outsider?.mac && isOnNetwork(sender, network) && !this.#isMember(mac))
         entry.outsider = { ip, mac };
-      if (sender.isReply && entry.reach === 'silent') isNews = true;
-      if (this.#isRival(sender, network) && isolation.recordFrame(kind, ip)) isNews = true;
+      if (sender.isReply && entry.reach === 'silent') hasUpdate = true;
+      if (this.#isContested(sender, network) && isolation.recordFrame(kind, ip)) hasUpdate = true;
     }
-    if (isNews) this.evaluateSoon(now);
-    return isNews || this.#isMemberProbe(sender, ifIndex);
+    if (hasUpdate) this.evaluateSoon(now);
+    return hasUpdate || this.#isMemberProbe(sender, ifIndex);
   }
 
   /** The reply to another member's probe of this host. The host has no address here for which its kernel could answer. */
@@ -187,7 +187,7 @@ export class NetworkCheck {
   }
 
   /** Whether another member probes or announces a VIP that this host owns, while gossip cannot tell this host why. */
-  #isRival({ ip, mac }: ArpNdpSender, network: OwnNetwork): boolean {
+  #isContested({ ip, mac }: ArpNdpSender, network: OwnNetwork): boolean {
     const { ownership, swim } = this.#options.election;
     if (ownership.claims().get(ip)?.owner !== swim.self.name || !isVipOf(network, ip)) return false;
     return ownership.isolationOn(network.id) !== undefined && this.#isMember(mac);
@@ -269,6 +269,8 @@ export class NetworkCheck {
     const needsWitnesses = entry.gateway !== 'yes' || entry.members === 'never' || policy !== undefined;
     entry.witnesses = needsWitnesses ? this.#witnessesOf(entry, peers) : [];
     entry.members = this.#answerOf(entry, entry.witnesses, entry.members);
+    // While members answer, the gateway is at fault. Its silence says nothing about this host's port until it has answered again.
+    if (entry.gateway === 'stopped' && entry.members === 'yes') entry.gateway = 'never';
     // Keep what was reached before while probes are pending. The rate limit can delay them.
     if (entry.gateway === 'yes' || (entry.gateway === 'pending' && reach === 'gateway'))
       entry.reach = 'gateway';
@@ -285,8 +287,8 @@ export class NetworkCheck {
     const givesUp = hasProof && (entry.behindMs > this.#graceMs || !holdsVipOn(network));
     entry.state = isBehind && (previous === 'unreachable' || givesUp) ? 'unreachable' : entry.reach;
     const members = peers.length === 0 ? undefined : entry.members;
-    const facts = { policy, gateway: entry.gateway, members, hasCarrier: election.segments().length > 0 };
-    return isolation.update(facts, elapsedMs) || entry.state !== previous;
+    const inputs = { policy, gateway: entry.gateway, members, hasCarrier: election.segments().length > 0 };
+    return isolation.update(inputs, elapsedMs) || entry.state !== previous;
   }
 
   #answerOf(entry: Entry, machines: readonly Machine[], previous: Answer): Answer {

@@ -14,7 +14,7 @@ import type { Ip } from '../lib/ip.ts';
 /** Whether a kind of machine answers this host's probes. `never`: it has not on this NIC, so its silence proves nothing. */
 export type Answer = 'yes' | 'pending' | 'stopped' | 'never';
 
-export type IsolationFacts = {
+export type IsolationInputs = {
   /** What `gossip.isolation` makes this host do with its other VIPs; undefined while it is not isolated. */
   readonly policy: 'release' | 'hold' | undefined;
   readonly gateway: Answer;
@@ -50,17 +50,17 @@ export class NetworkIsolation {
   }
 
   /** Returns whether `service` has changed. `elapsedMs` is the time since the last call, without pauses of this process. */
-  update(facts: IsolationFacts, elapsedMs: number): boolean {
+  update(inputs: IsolationInputs, elapsedMs: number): boolean {
     const previous = this.service;
-    const hasBegun = facts.policy === 'release' && !this.#isIsolated;
-    this.#isIsolated = facts.policy !== undefined;
+    const hasBegun = inputs.policy === 'release' && !this.#isIsolated;
+    this.#isIsolated = inputs.policy !== undefined;
     if (!this.#isIsolated) this.#releaseLeftMs = 0;
     else this.#releaseLeftMs = hasBegun ? this.#releaseMs : this.#releaseLeftMs - elapsedMs;
     // A member that returns may have taken VIPs meanwhile. Releasing them for a moment makes this host probe for each one again.
-    const hasMemberReturned = this.#wereMembersSilent && facts.members === 'yes' && this.#isIsolated;
-    if (facts.members !== 'pending')
-      this.#wereMembersSilent = this.#isIsolated && facts.members === 'stopped';
-    const vips = this.#releaseLeftMs > 0 || hasMemberReturned ? 'none' : vipsServed(facts);
+    const hasMemberReturned = this.#wereMembersSilent && inputs.members === 'yes' && this.#isIsolated;
+    if (inputs.members !== 'pending')
+      this.#wereMembersSilent = this.#isIsolated && inputs.members === 'stopped';
+    const vips = this.#releaseLeftMs > 0 || hasMemberReturned ? 'none' : vipsServed(inputs);
     if (!this.#isIsolated || (vips === 'all' && previous?.vips !== 'all')) this.#lostVips.clear();
     const isSame =
       vips === previous?.vips && (vips === 'none' || (previous?.except.size ?? 0) === this.#lostVips.size);
@@ -74,7 +74,7 @@ function vipsServed({
   gateway,
   members,
   hasCarrier,
-}: IsolationFacts): IsolatedService['vips'] | undefined {
+}: IsolationInputs): IsolatedService['vips'] | undefined {
   if (policy === undefined) return undefined;
   // A switch that keeps hosts from each other also hides a standby's probes (safety rule 10).
   if (members === 'never') return policy === 'hold' ? 'own' : 'none';

@@ -435,6 +435,18 @@ describe('a VIP network of two hosts', () => {
     });
   });
 
+  test('fails over at once while the gateway is known to be down', () => {
+    forSeeds(seeds(100, 6), (seed) => {
+      const cluster = ofTwo(seed);
+      const { world, ips, first } = cluster;
+      world.lan.setPort(world.gateway ?? assert.fail(), { up: false });
+      world.run(5_000);
+      ownerOf(world, first).powerOff();
+      world.run(5_000);
+      assert.ok(longest(cluster, ips, 'longestGapMs') < 300);
+    });
+  });
+
   test('leaves a Local VIP with the isolated owner until the other host has a pod', () => {
     forSeeds(seeds(100, 6), (seed) => {
       const { world, ips, first } = ofTwo(seed);

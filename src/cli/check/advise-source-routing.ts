@@ -35,8 +35,8 @@ export function adviseSourceRouting(
   routing: HostRouting,
   isStrict: (nic: string) => boolean,
 ): readonly Remark[] {
-  const decided = config.interfaces.filter((each) => each.sourceRouting || each.replyViaGateway !== true);
-  const isDecided = nicMatcher(decided.map(({ name }) => name));
+  // An [[interface]] table shows that the operator has chosen how the NIC's replies leave.
+  const isDecided = nicMatcher(config.interfaces.map(({ name }) => name));
   const stranded = placementsOf(config, routing.host).filter(
     (each) => !isDecided(toMatchable(each.nic)) && leavesElsewhere(each, routing),
   );

@@ -23,8 +23,13 @@ export const ADDRESS_WAIT_MS = 60_000;
 /** How long a NIC that was taken down and has lost its address may stay so while a network manager restarts. */
 export const DISABLED_WAIT_MS = 10_000;
 
-/** `until` is NEVER while the host has the subnet. */
-type OwnSubnet = { readonly subnet: Prefix; readonly ifIndex: IfIndex; readonly until: Instant };
+/** `until` is NEVER while the host has the subnet. `since` is undefined if it had the subnet when lbd started. */
+type OwnSubnet = {
+  readonly subnet: Prefix;
+  readonly ifIndex: IfIndex;
+  readonly since: Instant | undefined;
+  readonly until: Instant;
+};
 /** `meta` is the last metadata in which the member had the subnet. */
 type MemberSubnet = { readonly segment: Segment; readonly meta: MemberMeta; readonly until: Instant };
 
@@ -65,14 +70,25 @@ function ownSubnets(previous: readonly OwnSubnet[], host: HostView, now: Instant
   const lost = previous.flatMap((entry) => {
     const nic = host.nics.find(({ ifIndex }) => ifIndex === entry.ifIndex);
     if (nic === undefined || hasSubnet(nic, entry.subnet) || (nic.up && entry.until === NEVER)) return [];
-    const downMs = nic.isDisabled ? DISABLED_WAIT_MS : SUBNET_RETENTION_MS;
+    // A subnet that the host has had only briefly, as for a test, is kept only as long.
+    const heldMs = Math.min(
+      SUBNET_RETENTION_MS,
+      entry.since === undefined ? Number.POSITIVE_INFINITY : now - entry.since,
+    );
+    const downMs = nic.isDisabled ? DISABLED_WAIT_MS : Math.max(DISABLED_WAIT_MS, heldMs);
     const until = earliest(entry.until, after(now, nic.up ? ADDRESS_WAIT_MS : downMs));
     return now < until ? { ...entry, until } : [];
   });
   const isExtra = (subnet: Prefix) =>
     host.vipNetworks?.some((network) => network.subnet === undefined && containsNetwork(subnet, network));
+  const sinceOf = (subnet: Prefix) => {
+    const known = previous.find((entry) => isSamePrefix(entry.subnet, subnet));
+    return known === undefined && previous.length > 0 ? now : known?.since;
+  };
   const present = host.nics.flatMap(({ ifIndex, subnets }) =>
-    subnets.flatMap((subnet) => (isExtra(subnet) ? [] : { subnet, ifIndex, until: NEVER })),
+    subnets.flatMap((subnet) =>
+      isExtra(subnet) ? [] : { subnet, ifIndex, since: sinceOf(subnet), until: NEVER },
+    ),
   );
   return [...present, ...lost];
 }

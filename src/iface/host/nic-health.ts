@@ -10,7 +10,7 @@ import {
 import type { IfIndex } from '../types.ts';
 import type { Nic } from './nic.ts';
 import type { HostView } from './nic-selection.ts';
-import { type VipNetwork, vipNetworksOn } from './vip-networks.ts';
+import { containsNetwork, type VipNetwork, vipNetworksOn } from './vip-networks.ts';
 
 /** A fault of a NIC that carries layer 2 VIPs, or used to. */
 export type NicFault = {
@@ -124,7 +124,10 @@ function withVipNetworks(
 ): readonly NicFault[] {
   if (networks.length === 0) return faults;
   const networkSubnets = networks.flatMap(({ subnet }) => subnet ?? []);
-  const isHostSubnet = (subnet: Prefix) => !networkSubnets.some((each) => isSamePrefix(each, subnet));
+  const isHostSubnet = (subnet: Prefix) =>
+    !networks.some((network) =>
+      network.subnet === undefined ? containsNetwork(subnet, network) : isSamePrefix(network.subnet, subnet),
+    );
   if (!up) {
     const hostSubnets = faults.flatMap(({ subnets }) => subnets.filter(isHostSubnet));
     return [{ kind: 'down', ifIndex, name, subnets: [...hostSubnets, ...networkSubnets] }];

@@ -79,7 +79,10 @@ test('there is no advice where replies find their way, or the operator has decli
   assert.deepEqual(adviceOf(POOL, { eth0Ip: '10.1.0.3' }), []);
   assert.deepEqual(adviceOf('[[pool]]\naddresses = ["192.0.2.200/32", "203.0.113.0/24"]'), []);
   assert.deepEqual(adviceOf(`${POOL}[[interface]]\nname = "eth*"\nsource_routing = false`), []);
-  assert.equal(adviceOf(`${POOL}[[interface]]\nname = "eth1"\nreply_via_gateway = true`).length, 1);
+  assert.equal(
+    adviceOf(`${POOL}[[interface]]\nname = "eth1"\nreply_via_gateway = true\nsource_routing = false`).length,
+    0,
+  );
 });
 
 test("the host's own rules count if they cover the VIPs and lead through the NIC", () => {

@@ -130,6 +130,15 @@ test('a subnet that is lost with its NIC counts while that is down, for at most 
   );
 });
 
+test('a test address whose cable is pulled counts only for as long as the host had it', () => {
+  const [own, down] = [
+    { nics: { ...PLAIN, eth1: ['198.51.100.2/24'] } },
+    { nics: { ...PLAIN, eth1: ['down'] } },
+  ];
+  const steps = [{}, own, ...[30_000, 59_999, 60_000].map((atMs) => ({ ...down, atMs }))];
+  assert.deepEqual(hasNetwork(...steps), [true, false, false, false, true]);
+});
+
 test('a subnet that is removed from a NIC that was taken down counts only for seconds', () => {
   const watch = new OrdinarySubnetWatch();
   const ownAt = (eth1: readonly string[], atMs: number) => {

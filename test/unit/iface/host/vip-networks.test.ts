@@ -84,6 +84,15 @@ test('selectNic() blocks the gateway and the ends of a subnet, even on a host wi
   );
 });
 
+test('NicHealth does not report the loss of a test address in the range of a pool without subnets', () => {
+  const config = configOf(`${OUTSIDE_POOL}interfaces = ["eth1"]\n`);
+  const health = new NicHealth(new Set(['eth1']));
+  health.update(hostViewOf(config, { eth0: ETH0, eth1: ['198.51.100.2/24'] }), () => true);
+  const view = hostViewOf(config, TWO_NICS);
+  health.update(view, () => true);
+  assert.deepEqual(health.faults(view), []);
+});
+
 test('NicHealth reports the NIC of a VIP network when it is down, but not for lack of an address', () => {
   const faultsAfter = (...states: readonly Nics[]) => {
     const health = new NicHealth(new Set(['eth1']));
