@@ -15,7 +15,7 @@ const MAX_SERVICES_SHOWN = 3;
 /** A rule that asks whether the destination is local on the incoming NIC, as in the strong host model (RFC 1122 3.3.4.2). */
 type StrongHostRule = { readonly text: string; readonly fix: string };
 
-const NFT_RULE = /\bfib daddr(?: \. mark)? \. iif type (?:vmap )?(?:!= )?(?:\{[^}]*)?\blocal\b/;
+const NFT_RULE = /\bfib daddr(?: \. mark)? \. iif type (?:vmap )?(?:!= )?(?:\{[^}]*)?\b(?:local|unicast)\b/;
 const IPTABLES_RULE = /^-A .*--dst-type \S*LOCAL.* --limit-iface-in\b/;
 /** The start of an nftables table that sees IPv4 packets, and is not one of lbd's. */
 const IPV4_TABLE = /^(?:ip|inet|netdev|bridge) (?!lbd[- ])/;

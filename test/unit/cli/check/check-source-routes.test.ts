@@ -37,6 +37,7 @@ test('checkSourceRoutes() warns about a strong-host rule, and names the Service 
   for (const rule of [
     NFT_RULE,
     'fib daddr . iif type local accept',
+    'fib daddr . iif type unicast drop',
     'fib daddr . mark . iif type != local drop',
   ])
     assert.match(
