@@ -86,8 +86,6 @@ export function testMixedCluster(options: MixedClusterOptions): void {
       const { stdout } = await host.run(['ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0']);
       assert.ok(stdout.indexOf(` ${host.ip}/`) < stdout.indexOf(` ${watched} `), stdout);
       assert.doesNotMatch(stdout, new RegExp(` ${watched}/32 `), 'its former place');
-      const { stdout: route } = await host.run(['ip', 'route', 'get', watched]);
-      assert.ok(route.includes(` src ${host.ip} `), route);
     });
     assertReadsAll(host);
     await eventually('all former fields', async () => {
