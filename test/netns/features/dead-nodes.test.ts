@@ -134,7 +134,12 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     const text = `h3 does not answer probes for ${h3.ip} on eth0: new connections avoid its pods`;
     for (const host of living()) await hasProblem(cluster.lbd(host), text);
     const doctor = await cluster.lbd(h1).lbctl(['doctor'], { mayFail: true });
-    assert.ok(doctor.stdout.replaceAll(/\s+/g, ' ').includes(text), doctor.stdout);
+    // Text for people has one warning for a dead host: that of gossip, or else that of the probes.
+    assert.equal(
+      doctor.stdout.match(/h3 (is suspected|is dead|is not serving|does not answer probes)/g)?.length,
+      1,
+      doctor.stdout,
+    );
     await cluster.lab.segment().connect(h3);
     await long.closeAndAssert();
     await cluster.joined();
