@@ -19,6 +19,8 @@ export const FAMILY_NAMES: Readonly<Record<Family, string>> = { v4: 'IPv4', v6: 
 export const FAMILY_BITS: Readonly<Record<Family, number>> = { v4: 32, v6: 128 };
 
 export const LINK_LOCAL: Prefix = { network: 'fe80::' as Ip, length: 10 };
+/** IPv4's link-local addresses (RFC 3927). */
+export const V4_LINK_LOCAL: Prefix = { network: '169.254.0.0' as Ip, length: 16 };
 
 const MAX_ADDRESS_LENGTH = 64;
 

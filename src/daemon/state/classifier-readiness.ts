@@ -1,5 +1,5 @@
 import type { HostView } from '../../iface/host/nic-selection.ts';
-import { type Family, familyOf, type Ip, type Prefix, prefixContains, unusableReason } from '../../lib/ip.ts';
+import { type Family, familyOf, prefixContains, unusableReason, V4_LINK_LOCAL } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
 
 /**
@@ -16,7 +16,6 @@ export const MAX_BOOT_MS = 300_000;
 export const RESTART_WAIT_MS = 5_000;
 
 /** Link-local addresses, which a host assigns to itself when it gets no other (RFC 3927). */
-const LINK_LOCAL_V4: Prefix = { network: '169.254.0.0' as Ip, length: 16 };
 
 export type ReadinessInputs = {
   readonly host: HostView;
@@ -73,7 +72,7 @@ export class ClassifierReadiness {
 function ownFamilies({ ownAddresses }: HostView): ReadonlySet<Family> {
   const families = new Set<Family>();
   for (const ip of ownAddresses.keys()) {
-    if (unusableReason(ip) === undefined && !prefixContains(LINK_LOCAL_V4, ip)) families.add(familyOf(ip));
+    if (unusableReason(ip) === undefined && !prefixContains(V4_LINK_LOCAL, ip)) families.add(familyOf(ip));
   }
   return families;
 }

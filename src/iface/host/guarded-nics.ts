@@ -7,12 +7,11 @@
 
 import {
   familyOf,
-  type Ip,
   LINK_LOCAL,
-  type Prefix,
   prefixContains,
   prefixRange,
   rangesOverlap,
+  V4_LINK_LOCAL,
 } from '../../lib/ip.ts';
 import { IFA_F_MANAGETEMPADDR } from '../netlink/netlink-constants.ts';
 import type { IfIndex, KernelAddress, KernelRoute } from '../types.ts';
@@ -32,8 +31,6 @@ type Kernel = {
   readonly addresses: readonly KernelAddress[];
   readonly routes: readonly KernelRoute[];
 };
-
-const V4_LINK_LOCAL: Prefix = { network: '169.254.0.0' as Ip, length: 16 };
 
 export function guardedNics(rules: NicRules, host: HostNics, kernel: Kernel): GuardedNics | undefined {
   const { vipNetworks = [], ordinarySubnets } = rules;

@@ -1,4 +1,4 @@
-import { familyOf, type Ip, ipFromBytes, LINK_LOCAL, type Prefix, prefixContains } from '../../lib/ip.ts';
+import { familyOf, type Ip, ipFromBytes, LINK_LOCAL, prefixContains, V4_LINK_LOCAL } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { macToBytes } from '../mac.ts';
 import type { Nic } from './nic.ts';
@@ -6,7 +6,6 @@ import type { HostView } from './nic-selection.ts';
 import { sourceAddressFor } from './own-address.ts';
 import { vipNetworksOn } from './vip-networks.ts';
 
-const V4_LINK_LOCAL: Prefix = { network: '169.254.0.0' as Ip, length: 16 };
 const V4_UNSPECIFIED = '0.0.0.0' as Ip;
 
 /** Whether `target` is an address for which another host's lbd answers, and not its kernel (`witnessIpOf()`). */
