@@ -27,6 +27,8 @@ export type UninstallOptions = {
   readonly adminContext?: string;
   readonly keepVips: boolean;
   readonly dryRun: boolean;
+  /** Called before each removal. It stops the command by throwing. */
+  readonly beforeRemoval?: () => Promise<void>;
 };
 
 /** One object or status entry to delete from the cluster. `description` completes the message "removed …". */
@@ -66,6 +68,7 @@ export async function uninstall(
     }
     for (const lease of created.leases) await refuseWhileRunning(adminAccess, lease, print, polling);
     for (const { description, run } of removals) {
+      await options.beforeRemoval?.();
       await run().catch((cause: unknown) => {
         if (!(cause instanceof LbdError)) throw cause;
         const message = `cannot remove ${description}: ${errorText(cause)}; run this command again to remove the rest`;

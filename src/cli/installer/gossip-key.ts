@@ -1,19 +1,22 @@
 /** Gives all installers the same gossip key, through a Secret. Two keys would split the hosts into two clusters that compete for VIPs. */
 
-import { randomUUID } from 'node:crypto';
 import { keyFileText, keyText, newKey, parseKeys } from '../../election/io/crypto/key-ring.ts';
 import { ApiError } from '../../kube/io/api-client.ts';
 import type { ObjectName } from '../../kube/io/created-objects.ts';
 import { LEASE_NAME } from '../../kube/lease.ts';
-import { type RawRecord, recordOf } from '../../kube/raw.ts';
+import { recordOf } from '../../kube/raw.ts';
 import { objectText } from '../../kube/resource-paths.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { mayBeInstalled, type NodeRecord, readRecords } from './node-records.ts';
-import { GENERATED_SECRET, INSTALLER_NAME, LBD_NAMESPACE } from './permissions.ts';
+import { GENERATED_SECRET, INSTALLER_NAME, LBD_NAMESPACE, LEGACY_SECRET } from './permissions.ts';
 import type { PodApi } from './pod-api.ts';
+import { entryOf, readEntry } from './secret-entry.ts';
 
 const ENTRY = 'gossip.keys';
-export const KEY_SECRET: ObjectName = { kind: 'Secret', namespace: LBD_NAMESPACE, name: GENERATED_SECRET };
+const GENERATED: ObjectName = { kind: 'Secret', namespace: LBD_NAMESPACE, name: GENERATED_SECRET };
+const LEGACY: ObjectName = { ...GENERATED, name: LEGACY_SECRET };
+/** The Secrets in which installers may have stored a key. */
+export const KEY_SECRETS = [GENERATED, LEGACY];
 
 export type KeySources = {
   readonly node: string;
@@ -27,16 +30,11 @@ export type KeySources = {
 
 /** Returns the text of the key file for this host. Throws if there is none yet, or if it would cut the host off from its peers. */
 export async function chooseKeys(api: PodApi, sources: KeySources): Promise<string> {
-  const { existingSecret } = sources;
-  const name: ObjectName = existingSecret === undefined ? KEY_SECRET : { kind: 'Secret', ...existingSecret };
-  const title = objectText('Secret', name);
+  const readOnly = await readOnlySecret(api, sources);
+  const title = objectText('Secret', readOnly ?? GENERATED);
   const hostIds = idsOf(sources.hostKeys ?? '');
   const ownKeys = hostIds.length > 0 ? sources.hostKeys : undefined;
-  const secret = (await api.get(name)) ?? (existingSecret ? undefined : await createSecret(api, ownKeys));
-  if (secret === undefined) throw failure(`${title} does not exist`);
-  const entry = recordOf(secret['data'])[ENTRY];
-  if (typeof entry !== 'string') throw failure(`${title} has no entry ${ENTRY}`);
-  const text = keyFileText(Buffer.from(entry, 'base64'));
+  const text = keyFileText(await (readOnly ? readEntry(api, readOnly, ENTRY) : generatedKeys(api, ownKeys)));
   const parsed = parseKeys(text);
   if (!parsed.ok) throw failure(`${title}: ${ENTRY}: ${parsed.error}`);
   const ids = idsOf(text);
@@ -71,25 +69,37 @@ function canGossip(own: readonly string[], other: readonly string[]): boolean {
   return other[0] === undefined || (own.includes(other[0]) && other.includes(own[0] ?? ''));
 }
 
-/** Creates the Secret with the host's keys, or with a new key if lbd has never run here. The first installer wins. */
-async function createSecret(api: PodApi, hostKeys: string | undefined): Promise<RawRecord | undefined> {
-  if (hostKeys === undefined && (await hasOtherHosts(api))) {
-    // Another installer may have created the Secret and recorded its node in the meantime.
-    const secret = await api.get(KEY_SECRET);
-    if (secret !== undefined) return secret;
-    throw failure(
-      `${objectText('Secret', KEY_SECRET)} does not exist, but other hosts may have a gossip key, so none is generated. ` +
-        "Delete the installer pod on a host that has the key, or create the Secret from that host's file: " +
-        `kubectl -n ${LBD_NAMESPACE} create secret generic ${GENERATED_SECRET} --from-file=/etc/lbd/${ENTRY}. ` +
-        `If no host has lbd, delete the Lease ${LEASE_NAME} and the ConfigMap ${INSTALLER_NAME} in ${LBD_NAMESPACE}`,
-    );
+/** The Secret that takes the place of the chart's own, if any. */
+async function readOnlySecret(api: PodApi, { existingSecret }: KeySources): Promise<ObjectName | undefined> {
+  if (existingSecret !== undefined) return { kind: 'Secret', ...existingSecret };
+  return (await api.get(LEGACY)) && LEGACY;
+}
+
+/** Reads the chart's Secret. If it is empty, the first installer fills it: with its host's keys, or with a new key if lbd has never run. */
+async function generatedKeys(api: PodApi, hostKeys: string | undefined): Promise<Buffer> {
+  // Asked before the Secret is read, because the first installer fills the Secret before it records its node.
+  const mayFill = hostKeys !== undefined || !(await hasOtherHosts(api));
+  const secret = await api.get(GENERATED);
+  const title = objectText('Secret', GENERATED);
+  if (secret === undefined) {
+    if (hostKeys !== undefined) return Buffer.from(hostKeys);
+    throw failure(`${title} does not exist: create it again with "helm upgrade", or by applying the chart`);
   }
+  const stored = entryOf(secret, ENTRY);
+  if (stored !== undefined) return stored;
+  if (!mayFill)
+    throw failure(
+      `${title} is empty, but other hosts may have a gossip key, so none is generated. ` +
+        `Delete the installer pod on a host that has the key, or set existingSecret to a Secret with that host's /etc/lbd/${ENTRY}. ` +
+        `If no host has lbd, run: kubectl -n ${LBD_NAMESPACE} delete lease/${LEASE_NAME} configmap/${INSTALLER_NAME}`,
+    );
   const data = { [ENTRY]: Buffer.from(hostKeys ?? `${keyText(newKey())}\n`).toString('base64') };
-  // With a field manager of its own, this fails instead of replacing another installer's key.
-  await api.apply(KEY_SECRET, { data }, `${INSTALLER_NAME}-${randomUUID()}`).catch((error: unknown) => {
+  // With the resourceVersion, the patch fails instead of replacing another installer's key.
+  const { resourceVersion } = recordOf(secret['metadata']);
+  await api.patch(GENERATED, { metadata: { resourceVersion }, data }).catch((error: unknown) => {
     if (!(error instanceof ApiError && error.failure.status === 409)) throw error;
   });
-  return api.get(KEY_SECRET);
+  return readEntry(api, GENERATED, ENTRY);
 }
 
 /** The Lease stays until `lbctl uninstall`, so it also reveals hosts that are off, or that a package manages. */

@@ -48,6 +48,6 @@ export function updateRecord(api: PodApi, node: string, { state, reason }: NodeR
 /** Writes a node's record, and creates the ConfigMap if necessary. */
 export async function writeRecord(api: PodApi, node: string, record: NodeRecord): Promise<void> {
   if (await updateRecord(api, node, record)) return;
-  await api.apply(RECORDS, {}, INSTALLER_NAME);
+  await api.create(RECORDS);
   await updateRecord(api, node, record);
 }

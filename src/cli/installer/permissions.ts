@@ -13,7 +13,10 @@ import {
 export const LBD_NAMESPACE = DEFAULT_ACCESS.namespace;
 /** The name of the DaemonSet, and of the ConfigMap in which its pods record their nodes. */
 export const INSTALLER_NAME = 'lbd-installer';
-export const GENERATED_SECRET = 'lbd-gossip';
+/** The chart renders this Secret empty, and the installers put the gossip key into it. */
+export const GENERATED_SECRET = 'lbd-generated-key';
+/** The installers of 0.3.0 created this Secret. Helm cannot adopt it, so it stays in use, read-only, wherever it exists. */
+export const LEGACY_SECRET = 'lbd-gossip';
 /** A `post-delete` hook. Before an uninstall it exists only if the hooks were applied as ordinary objects. */
 export const GUARD_CONFIG_MAP = 'lbd-uninstall-guard';
 
@@ -22,16 +25,22 @@ const COORDINATION = 'coordination.k8s.io';
 /** Server-side apply needs both verbs. Unlike a POST, it lets RBAC limit `create` to one name. */
 const APPLY = ['create', 'patch'];
 
-/** `keySecret` is the Secret with the gossip key, if the user provides it. */
+/**
+ * `keySecret` is the Secret with the gossip key, if the user provides it. The chart adds `get` for the Secrets that `config` names.
+ * No rule may create a Secret: RBAC cannot limit its type, so Kubernetes would fill it with the token of any account in the namespace.
+ */
 export function installerRules(keySecret?: { namespace: string; name: string }): readonly AccessRule[] {
   return [
     rule('', 'serviceaccounts/token', ['create'], LBD_NAMESPACE, [ACCOUNT_NAME]),
     rule('', 'configmaps', ['get', ...APPLY], LBD_NAMESPACE, [INSTALLER_NAME]),
     rule('', 'nodes', ['get']),
     rule(COORDINATION, 'leases', ['get'], LBD_NAMESPACE, [LEASE_NAME]),
-    keySecret === undefined
-      ? rule('', 'secrets', ['get', ...APPLY], LBD_NAMESPACE, [GENERATED_SECRET])
-      : rule('', 'secrets', ['get'], keySecret.namespace, [keySecret.name]),
+    ...(keySecret === undefined
+      ? [
+          rule('', 'secrets', ['get', 'patch'], LBD_NAMESPACE, [GENERATED_SECRET]),
+          rule('', 'secrets', ['get'], LBD_NAMESPACE, [LEGACY_SECRET]),
+        ]
+      : [rule('', 'secrets', ['get'], keySecret.namespace, [keySecret.name])]),
     rule('discovery.k8s.io', 'endpointslices', ['get'], 'default', ['kubernetes']),
   ];
 }
@@ -42,7 +51,7 @@ export function uninstallRules(releaseNamespace: string): readonly AccessRule[] 
   return [
     rule('batch', 'jobs', ['get'], releaseNamespace),
     rule('', 'configmaps', ['get'], releaseNamespace, [GUARD_CONFIG_MAP]),
-    rule('apps', 'daemonsets', ['patch'], releaseNamespace, [INSTALLER_NAME]),
+    rule('apps', 'daemonsets', ['get', 'patch'], releaseNamespace, [INSTALLER_NAME]),
     rule('', 'nodes', ['get']),
     rule('', 'services', ['get', 'list']),
     rule('', 'services/status', ['patch']),
@@ -55,7 +64,7 @@ export function uninstallRules(releaseNamespace: string): readonly AccessRule[] 
     rule('', 'serviceaccounts', remove, LBD_NAMESPACE, [ACCOUNT_NAME]),
     rule(COORDINATION, 'leases', remove, LBD_NAMESPACE, [LEASE_NAME]),
     rule('', 'configmaps', remove, LBD_NAMESPACE, ['lbd', STATUS_CONFIG_MAP, INSTALLER_NAME]),
-    rule('', 'secrets', ['delete'], LBD_NAMESPACE, [GENERATED_SECRET]),
+    rule('', 'secrets', ['delete'], LBD_NAMESPACE, [GENERATED_SECRET, LEGACY_SECRET]),
   ];
 }
 

@@ -9,6 +9,7 @@ import { type RawRecord, recordOf } from '../../kube/raw.ts';
 import { resourcePath } from '../../kube/resource-paths.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import type { CliIo } from '../cli-io.ts';
+import { INSTALLER_NAME } from './permissions.ts';
 import { requiredSetting } from './settings.ts';
 
 const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount';
@@ -18,8 +19,8 @@ export const POD_KUBECONFIG = '/tmp/kubeconfig';
 export type PodApi = {
   /** Resolves with undefined if the object does not exist. */
   get(object: ObjectName): Promise<RawRecord | undefined>;
-  /** Creates a ConfigMap or Secret by server-side apply. Fails with status 409 if another `manager` has set a field differently. */
-  apply(object: ObjectName, content: RawRecord, manager: string): Promise<void>;
+  /** Creates an empty ConfigMap by server-side apply. An existing one keeps its data. */
+  create(object: ObjectName): Promise<void>;
   /** Sends a strategic merge patch. Resolves with false if the object does not exist. */
   patch(object: ObjectName, patch: RawRecord): Promise<boolean>;
   delete(object: ObjectName): Promise<void>;
@@ -61,10 +62,13 @@ function podApi(client: ApiClient): PodApi {
       const raw = await ignoreNotFound(client.request({ verb: 'get', method: 'GET', ...target }));
       return raw === undefined ? undefined : recordOf(raw);
     },
-    async apply(object, content, manager) {
+    async create(object) {
       const { kind, ...metadata } = object;
-      const body = { apiVersion: 'v1', kind, metadata, ...content };
-      await patch(object, `?fieldManager=${manager}`, { contentType: 'application/apply-patch+yaml', body });
+      const body = { apiVersion: 'v1', kind, metadata };
+      await patch(object, `?fieldManager=${INSTALLER_NAME}`, {
+        contentType: 'application/apply-patch+yaml',
+        body,
+      });
     },
     async patch(object, body) {
       const request = patch(object, '', { contentType: 'application/strategic-merge-patch+json', body });

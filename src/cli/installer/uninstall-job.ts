@@ -5,43 +5,47 @@ import { JSON_ENTRY } from '../../daemon/status/cluster/types.ts';
 import type { ObjectName } from '../../kube/io/created-objects.ts';
 import { STATUS_CONFIG_MAP } from '../../kube/permissions.ts';
 import { fullListOf, recordOf } from '../../kube/raw.ts';
-import { objectText } from '../../kube/resource-paths.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { CliIo } from '../cli-io.ts';
 import { uninstall } from '../commands/uninstall.ts';
 import { printable } from '../render/text.ts';
 import { givenServer } from './api-server.ts';
-import { KEY_SECRET } from './gossip-key.ts';
+import { KEY_SECRETS, type KeySources } from './gossip-key.ts';
 import { mayBeInstalled, type NodeRecord, type NodeRecords, RECORDS, readRecords } from './node-records.ts';
-import { GUARD_CONFIG_MAP, INSTALLER_NAME, LBD_NAMESPACE } from './permissions.ts';
+import { findOwnRelease, type JobIdentity, type OwnRelease } from './own-release.ts';
+import { LBD_NAMESPACE } from './permissions.ts';
 import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
-import { requiredSetting } from './settings.ts';
+import { existingSecretOf, requiredSetting } from './settings.ts';
 
 /** The wait for the hosts leaves time for the rest within Helm's default timeout of five minutes. */
 const HOST_POLLING = { timeoutMs: 150_000, everyMs: 1_000 };
+const POLLS_PER_PROGRESS_LINE = 10;
 const CONFIG_MAP: ObjectName = { kind: 'ConfigMap', namespace: LBD_NAMESPACE, name: 'lbd' };
 const STATUS: ObjectName = { kind: 'ConfigMap', namespace: LBD_NAMESPACE, name: STATUS_CONFIG_MAP };
 
-export type UninstallJob = {
-  readonly api: PodApi;
-  readonly namespace: string;
-  /** The Job's name, if it is a Helm hook. Undefined if the user asked for the uninstall with a value. */
-  readonly hookName: string | undefined;
+export type UninstallJob = JobIdentity & {
+  /** The user's Secret with the gossip key. It stays even if it has the name of a generated one. */
+  readonly existingSecret: KeySources['existingSecret'];
   /** Runs `lbctl uninstall`. */
-  readonly cleanCluster: () => Promise<void>;
+  readonly cleanCluster: (beforeRemoval: () => Promise<void>) => Promise<void>;
   readonly print: (text: string) => void;
 };
 
 export function runUninstallJob(io: CliIo): Promise<void> {
-  const { LBD_API_SERVER: given, JOB_NAME: hookName } = io.env;
+  const { LBD_API_SERVER: given, JOB_NAME: hookName, LBD_CLEAR_VIPS: clearsVips } = io.env;
   const server = inClusterServer(io.env);
-  const options = { adminKubeconfig: POD_KUBECONFIG, keepVips: false, dryRun: false };
+  const options = { adminKubeconfig: POD_KUBECONFIG, keepVips: clearsVips !== 'true', dryRun: false };
   return withPodApi(given ? givenServer(given, server) : server, (api) =>
     uninstallRelease({
       api,
       namespace: requiredSetting(io.env, 'POD_NAMESPACE'),
       hookName,
-      cleanCluster: () => uninstall(options, io),
+      existingSecret: existingSecretOf(io.env),
+      async cleanCluster(beforeRemoval) {
+        await uninstall({ ...options, beforeRemoval }, io);
+        if (options.keepVips)
+          io.out('each Service keeps its VIP in its status, and gets it back when lbd is installed again\n');
+      },
       print: (text) => io.out(`${printable(text)}\n`),
     }),
   );
@@ -49,40 +53,33 @@ export function runUninstallJob(io: CliIo): Promise<void> {
 
 /** Throws if a host could not be cleaned. Running it again finishes the job. */
 export async function uninstallRelease(job: UninstallJob, polling = HOST_POLLING): Promise<void> {
-  const { api, print } = job;
-  const refusal = await whyNotHelm(job);
-  if (refusal !== undefined)
-    return print(
-      `nothing was changed: ${refusal}. To uninstall without Helm, set the value uninstall to true`,
-    );
+  const { api, existingSecret, print } = job;
+  const found = await findOwnRelease(job);
+  if (!found.ok) return print(`nothing was changed: ${found.error}`);
+  const release = found.value;
   const members = await publishedHosts(api);
-  const records = await cleanHosts(job, polling);
+  const { records, nodes } = await awaitHosts(job, release, polling);
+  requireClean(job, records, nodes);
   // A host that the installer refused gives no answer while it is off.
   const remaining = new Set([
     ...members.filter((node) => (records.get(node)?.state ?? 'refused') === 'refused'),
     ...records.entries().flatMap(([node, { state }]) => (state === 'kept' ? [node] : [])),
   ]);
   const cause =
-    remaining.size > 0 ? `lbd remains on ${[...remaining].join(', ')}` : await tryCleanCluster(job);
+    remaining.size > 0 ? `lbd remains on ${[...remaining].join(', ')}` : await tryCleanCluster(job, release);
+  const secrets = KEY_SECRETS.filter(
+    ({ namespace, name }) => namespace !== existingSecret?.namespace || name !== existingSecret?.name,
+  );
   // The records go last, because a second run needs them.
-  for (const object of cause === undefined ? [CONFIG_MAP, KEY_SECRET, RECORDS] : [RECORDS])
+  for (const object of cause === undefined ? [CONFIG_MAP, ...secrets, RECORDS] : [RECORDS]) {
+    await release.confirm();
     await api.delete(object);
+  }
   print(
     cause === undefined
       ? 'removed lbd\'s ConfigMaps and generated key; the objects that Helm lists as "kept" are gone, too'
       : `kept lbd's ServiceAccount, roles, ConfigMap and gossip key, because ${cause}. When no host needs them, run "lbctl uninstall"`,
   );
-}
-
-/** `helm template` renders hooks like other objects, so this Job also runs when a user applies its output. */
-async function whyNotHelm({ api, namespace, hookName }: UninstallJob): Promise<string | undefined> {
-  if (hookName === undefined) return undefined;
-  const job = await api.get({ kind: 'Job', namespace, name: hookName });
-  const writers = fullListOf(recordOf(job?.['metadata'])['managedFields']).map(recordOf);
-  if (!writers.some(({ manager }) => /helm/i.test(String(manager)))) return 'Helm did not create this Job';
-  const guard: ObjectName = { kind: 'ConfigMap', namespace, name: GUARD_CONFIG_MAP };
-  if ((await api.get(guard)) === undefined) return undefined;
-  return `${objectText('ConfigMap', guard)} exists, so the chart's hooks were applied as ordinary objects`;
 }
 
 /** Returns the Nodes of the gossip members in the status ConfigMap that have not left. A host that is off still needs lbd's objects. */
@@ -102,17 +99,14 @@ async function publishedHosts(api: PodApi): Promise<readonly string[]> {
     );
 }
 
-/** Has the installer pods remove lbd, and returns their final records. Throws if lbd may be left on a Node. */
-async function cleanHosts(job: UninstallJob, polling: typeof HOST_POLLING): Promise<NodeRecords> {
-  const { api, namespace, print } = job;
-  const daemonSet: ObjectName = { kind: 'DaemonSet', namespace, name: INSTALLER_NAME };
+/** Has the installer pods remove lbd, and waits for them. Returns the last records, and the names among them that are Nodes. */
+async function awaitHosts({ api, print }: UninstallJob, release: OwnRelease, polling: typeof HOST_POLLING) {
   const end = performance.now() + polling.timeoutMs;
   const seen = new Set<string>();
   const nodes: string[] = [];
-  let records: NodeRecords;
-  let hasPods: boolean | undefined;
-  for (;;) {
-    records = await readRecords(api);
+  for (let polls = 0; ; polls++) {
+    if (polls > 0) await release.confirm();
+    const records = await readRecords(api);
     // An installer that was starting may add its node later.
     const added = [...records].filter(([name]) => !seen.has(name));
     for (const [name, record] of added) {
@@ -120,23 +114,29 @@ async function cleanHosts(job: UninstallJob, polling: typeof HOST_POLLING): Prom
       if ((await api.get({ kind: 'Node', name })) !== undefined) nodes.push(name);
       else if (mayBeInstalled(record)) print(`${name}: not cleaned, because its Node was deleted`);
     }
-    const isDone = nodes.every((node) => isFinal(records.get(node)));
-    if (hasPods === undefined || added.length > 0) hasPods = await api.patch(daemonSet, removalPatch(nodes));
-    else if (isDone || !hasPods || performance.now() > end) break;
+    const waiting = nodes.filter((node) => !isFinal(records.get(node)));
+    const leftMs = end - performance.now();
+    if (polls === 0 || added.length > 0) await release.patchDaemonSet(removalSpec(nodes));
+    else if (waiting.length === 0 || leftMs < 0) return { records, nodes };
+    if (polls % POLLS_PER_PROGRESS_LINE === 0 && waiting.length > 0)
+      print(
+        `waiting up to ${Math.ceil(leftMs / 1_000)} s for the installers to remove lbd from ${waiting.join(', ')}`,
+      );
     await sleep(polling.everyMs);
   }
-  const silence = hasPods
-    ? 'its installer pod did not answer'
-    : `${objectText('DaemonSet', daemonSet)} is gone`;
+}
+
+/** Prints the outcome for each Node. Throws if lbd may be left on one. */
+function requireClean({ print }: UninstallJob, records: NodeRecords, nodes: readonly string[]): void {
   const unclean: string[] = [];
   for (const [node, record] of records.entries().filter(([name]) => nodes.includes(name))) {
     const { state, reason } = record;
     if (mayBeInstalled(record)) {
       unclean.push(node);
-      print(`${node}: not cleaned: ${state === 'failed' ? reason : silence}`);
+      print(`${node}: not cleaned: ${state === 'failed' ? reason : 'its installer pod did not answer'}`);
     } else print(`${node}: ${state}${reason === undefined ? '' : `: ${reason}`}`);
   }
-  if (unclean.length === 0) return records;
+  if (unclean.length === 0) return;
   throw new LbdError(
     'installer.unclean',
     `lbd may still be on ${unclean.join(', ')}, so its objects stay in the cluster. ` +
@@ -149,7 +149,7 @@ function isFinal(record: NodeRecord | undefined): boolean {
 }
 
 /** Replaces all installer pods at once, on exactly these nodes, even if the chart's values no longer select them. */
-function removalPatch(nodes: readonly string[]) {
+function removalSpec(nodes: readonly string[]) {
   const terms = nodes.map((node) => ({
     matchFields: [{ key: 'metadata.name', operator: 'In', values: [node] }],
   }));
@@ -162,13 +162,16 @@ function removalPatch(nodes: readonly string[]) {
     affinity: { nodeAffinity, podAffinity: null, podAntiAffinity: null },
     tolerations: [{ operator: 'Exists' }],
   };
-  return { spec: { updateStrategy: { rollingUpdate: { maxUnavailable: '100%' } }, template: { spec } } };
+  return { updateStrategy: { rollingUpdate: { maxUnavailable: '100%' } }, template: { spec } };
 }
 
 /** Returns why `lbctl uninstall` refused, if it did. */
-async function tryCleanCluster({ cleanCluster }: UninstallJob): Promise<string | undefined> {
+async function tryCleanCluster(
+  { cleanCluster }: UninstallJob,
+  release: OwnRelease,
+): Promise<string | undefined> {
   try {
-    await cleanCluster();
+    await cleanCluster(release.confirm);
     return undefined;
   } catch (error) {
     const holder = error instanceof LbdError ? error.fields['holder'] : undefined;

@@ -46,7 +46,11 @@ metadata:
 spec:
   serviceAccountName: lbd-uninstall
   restartPolicy: Never
-  {{- include "lbd.podSpec" . | nindent 2 }}
+  {{- /* The Job's token can change the DaemonSet. Root on a control plane node gains nothing from that. */}}
+  {{- $spec := include "lbd.podSpec" . | fromYaml }}
+  {{- $controlPlane := dict "matchExpressions" (list (dict "key" "node-role.kubernetes.io/control-plane" "operator" "Exists")) }}
+  {{- $_ := set $spec.affinity.nodeAffinity "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "preference" $controlPlane)) }}
+  {{- toYaml $spec | nindent 2 }}
   # Not the installer's toleration of all taints: the scheduler could then choose a dead node.
   tolerations:
     - operator: Exists
@@ -75,6 +79,14 @@ spec:
         {{- with .Values.apiServer }}
         - name: LBD_API_SERVER
           value: {{ quote . }}
+        {{- end }}
+        {{- with include "lbd.keySecret" . }}
+        - name: LBD_KEY_SECRET
+          value: {{ quote . }}
+        {{- end }}
+        {{- if .Values.clearVipsOnUninstall }}
+        - name: LBD_CLEAR_VIPS
+          value: "true"
         {{- end }}
         {{- if not .Values.uninstall }}
         - name: JOB_NAME

@@ -5,7 +5,9 @@ import { writeRecord } from '../../../../src/cli/installer/node-records.ts';
 import { keyText, newKey, parseKeys } from '../../../../src/election/io/crypto/key-ring.ts';
 import { FakePodApi } from './fake-pod-api.ts';
 
-const SECRET = 'Secret kube-system/lbd-gossip';
+const SECRET = 'Secret kube-system/lbd-generated-key';
+const LEGACY = 'Secret kube-system/lbd-gossip';
+const EMPTY = { [SECRET]: { metadata: { resourceVersion: '1' } } };
 const LEASE = { 'Lease kube-system/lbd-allocator': {} };
 const NEW_HOST = { node: 'self', existingSecret: undefined, hostKeys: undefined, hasPeers: false };
 const [OLD = '', NEW = ''] = [newKey(), newKey()].map((key) => `${keyText(key)}\n`);
@@ -16,12 +18,17 @@ const secretWith = (content: string | Buffer) => ({
 const recordsWith = (data: Record<string, string>) => ({ 'ConfigMap kube-system/lbd-installer': { data } });
 
 test('installers that start together end up with one generated key', async () => {
-  const api = new FakePodApi(recordsWith({ a: 'pending', b: 'refused: no systemd', c: 'removed' }));
+  const api = new FakePodApi({
+    ...EMPTY,
+    ...recordsWith({ a: 'pending', b: 'refused: no systemd', c: 'removed' }),
+  });
+  let writes = 0;
+  api.onPatch = () => writes++;
   const texts = new Set(await Promise.all([1, 2, 3].map(() => chooseKeys(api, NEW_HOST))));
   const [text = ''] = texts;
-  assert.equal(texts.size, 1);
+  assert.deepEqual([texts.size, writes], [1, 1]);
   assert.ok(parseKeys(text).ok);
-  assert.deepEqual(api.objects.get(SECRET), secretWith(text));
+  assert.partialDeepStrictEqual(api.objects.get(SECRET), secretWith(text));
 });
 
 for (const [evidence, objects] of [
@@ -30,16 +37,33 @@ for (const [evidence, objects] of [
   ['a node whose removal failed', recordsWith({ a: 'failed: disk full' })],
 ] as const)
   test(`no key is generated while ${evidence} shows that a host may have one`, async () => {
-    const api = new FakePodApi(objects);
+    const api = new FakePodApi({ ...EMPTY, ...objects });
     await assert.rejects(chooseKeys(api, NEW_HOST), /other hosts may have a gossip key.*kubectl/);
     await assert.rejects(chooseKeys(api, { ...NEW_HOST, hostKeys: '' }), /other hosts may have/);
-    assert.equal(api.objects.has(SECRET), false);
+    assert.deepEqual(api.objects.get(SECRET), EMPTY[SECRET]);
   });
 
-test('a host with the key restores a deleted Secret for new hosts', async () => {
-  const api = new FakePodApi(LEASE);
+test('a host with the key fills an empty Secret for new hosts', async () => {
+  const api = new FakePodApi({ ...EMPTY, ...LEASE });
   assert.equal(await chooseKeys(api, { ...NEW_HOST, hostKeys: OLD, hasPeers: true }), OLD);
   assert.equal(await chooseKeys(api, NEW_HOST), OLD);
+});
+
+test('a deleted Secret is not created, and stops only hosts without the key', async () => {
+  const api = new FakePodApi();
+  assert.equal(await chooseKeys(api, { ...NEW_HOST, hostKeys: OLD }), OLD);
+  await assert.rejects(chooseKeys(api, NEW_HOST), /does not exist: .*helm upgrade/);
+  assert.equal(api.objects.size, 0);
+});
+
+test('the Secret of 0.3.0 stays in use until it is deleted, so that a rollback finds the current key', async () => {
+  const api = new FakePodApi({ ...EMPTY, ...LEASE, [LEGACY]: secretWith(OLD + NEW) });
+  for (const hostKeys of [undefined, OLD])
+    assert.equal(await chooseKeys(api, { ...NEW_HOST, hostKeys }), OLD + NEW);
+  assert.deepEqual(api.objects.get(SECRET), EMPTY[SECRET]);
+  api.objects.delete(LEGACY);
+  await chooseKeys(api, { ...NEW_HOST, hostKeys: OLD + NEW });
+  assert.equal(await chooseKeys(api, NEW_HOST), OLD + NEW);
 });
 
 test("the user's Secret is never created, and its mistakes are named without the key", async () => {

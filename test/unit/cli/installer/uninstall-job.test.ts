@@ -3,21 +3,34 @@ import { test } from 'node:test';
 import { updateRecord } from '../../../../src/cli/installer/node-records.ts';
 import { type UninstallJob, uninstallRelease } from '../../../../src/cli/installer/uninstall-job.ts';
 import { errorText, LbdError } from '../../../../src/lib/errors.ts';
+import { waitFor } from '../../../support/wait.ts';
 import { FakePodApi } from './fake-pod-api.ts';
 
 const DAEMON_SET = 'DaemonSet lbd/lbd-installer';
 const RECORDS = 'ConfigMap kube-system/lbd-installer';
 const STATUS = 'ConfigMap kube-system/lbd-status';
-const SHARED = ['ConfigMap kube-system/lbd', 'Secret kube-system/lbd-gossip'];
+const SHARED = [
+  'ConfigMap kube-system/lbd',
+  'Secret kube-system/lbd-generated-key',
+  'Secret kube-system/lbd-gossip',
+];
 
-const jobBy = (manager: string) => ({ metadata: { managedFields: [{ manager }] } });
+const atSecond = (second: number) => `2030-01-01T00:00:0${second}Z`;
+const jobBy = (manager: string) => ({
+  metadata: { creationTimestamp: atSecond(5), managedFields: [{ manager }] },
+});
+const daemonSet = (second: number, command = 'install') => ({
+  metadata: { uid: `uid-${second}`, creationTimestamp: atSecond(second) },
+  spec: { template: { spec: { containers: [{ args: ['installer', command] }] } } },
+});
 const statusWith = (hosts: readonly object[]) => ({ data: { 'status.json': JSON.stringify({ hosts }) } });
 
 /** A release on the nodes a and b. `answers` are the records that their pods write once they run `installer remove`. */
 function release(answers: Record<string, 'removed' | 'kept' | 'failed'> = { a: 'removed', b: 'removed' }) {
   const api = new FakePodApi({
-    ...Object.fromEntries([...SHARED, DAEMON_SET, 'Node a', 'Node b'].map((title) => [title, {}])),
+    ...Object.fromEntries([...SHARED, 'Node a', 'Node b'].map((title) => [title, {}])),
     [RECORDS]: { data: { a: 'installed', b: 'installed' } },
+    [DAEMON_SET]: daemonSet(1),
     'Job lbd/hook': jobBy('helm'),
   });
   api.onPatch = (title) => {
@@ -25,17 +38,26 @@ function release(answers: Record<string, 'removed' | 'kept' | 'failed'> = { a: '
     for (const [node, state] of Object.entries(answers))
       void updateRecord(api, node, { state, reason: state === 'failed' ? 'disk full' : undefined });
   };
-  const run = async (options: Partial<UninstallJob> = {}) => {
+  const progress: string[] = [];
+  const run = async (options: Partial<UninstallJob> = {}, timeoutMs = 20) => {
     const lines: string[] = [];
-    const print = (text: string) => void lines.push(text);
+    const print = (text: string) => void (text.startsWith('waiting') ? progress : lines).push(text);
     const cleanCluster = async () => print('lbctl uninstall');
-    const job = { api, namespace: 'lbd', hookName: 'hook', cleanCluster, print, ...options };
-    await uninstallRelease(job, { timeoutMs: 20, everyMs: 0 }).catch((error) =>
+    const job = {
+      api,
+      namespace: 'lbd',
+      hookName: 'hook',
+      existingSecret: undefined,
+      cleanCluster,
+      print,
+      ...options,
+    };
+    await uninstallRelease(job, { timeoutMs, everyMs: 0 }).catch((error) =>
       print(`ERROR ${errorText(error)}`),
     );
     return lines.join('\n');
   };
-  return { api, run, left: () => [...SHARED, RECORDS].filter((title) => api.objects.has(title)) };
+  return { api, run, progress, left: () => [...SHARED, RECORDS].filter((title) => api.objects.has(title)) };
 }
 
 test('Helm uninstalls the hosts first, then the cluster', async () => {
@@ -63,6 +85,7 @@ test('a hook that was applied as an ordinary object changes nothing', async () =
     const before = new Map(api.objects);
     assert.match(await run(), /^nothing was changed: [^\n]*$/);
     assert.deepEqual(api.objects, before);
+    api.objects.set(DAEMON_SET, daemonSet(5, 'remove'));
     assert.match(await run({ hookName: undefined }), /lbctl uninstall/, 'the explicit uninstall');
   }
 });
@@ -81,10 +104,69 @@ test('a node that is not cleaned is named, all objects stay, and a second run fi
   }
 });
 
-test('without the DaemonSet, no host counts as clean', async () => {
-  const { api, run } = release();
+test('without its DaemonSet, a Job changes nothing, and fails only if hosts have lbd', async () => {
+  const { api, run, left } = release();
   api.objects.delete(DAEMON_SET);
-  assert.match(await run(), /a: not cleaned: DaemonSet lbd\/lbd-installer is gone[\s\S]*ERROR .* on a, b,/);
+  assert.match(await run(), /^ERROR nothing was changed: hosts have lbd/);
+  api.objects.set(RECORDS, { data: { a: 'pending' } });
+  assert.match(await run(), /^nothing was changed: DaemonSet lbd\/lbd-installer does not exist$/);
+  assert.deepEqual(left(), [...SHARED, RECORDS]);
+});
+
+test('a Job that starts late leaves the next installation alone', async () => {
+  for (const [hookName, second] of [
+    ['hook', 9],
+    ['hook', 5],
+    [undefined, 9],
+    [undefined, 1],
+  ] as const) {
+    const { api, run } = release();
+    api.objects.set(DAEMON_SET, daemonSet(second));
+    const before = new Map(api.objects);
+    assert.match(await run({ hookName }), /^nothing was changed: .* a later installation/);
+    assert.deepEqual(api.objects, before);
+  }
+});
+
+for (const [how, next] of [
+  ['installed again', daemonSet(9)],
+  ['rolled back', daemonSet(1)],
+] as const) {
+  test(`a Job that waits for a node stops when lbd is ${how}`, async () => {
+    const { api, run, left } = release();
+    api.onPatch = () => {
+      api.objects.set(DAEMON_SET, next);
+      api.objects.set(RECORDS, { data: { a: 'removed', b: 'removed', c: 'pending' } });
+    };
+    assert.match(await run(), /^ERROR the uninstall was stopped/);
+    assert.deepEqual(left(), [...SHARED, RECORDS]);
+  });
+
+  test(`a Job that cleans the cluster stops when lbd is ${how}`, async () => {
+    const { api, run, left } = release();
+    const cleanCluster = async (beforeRemoval: () => Promise<void>) => {
+      await beforeRemoval();
+      api.objects.set(DAEMON_SET, next);
+      await assert.rejects(beforeRemoval());
+    };
+    assert.match(await run({ cleanCluster }), /ERROR the uninstall was stopped/);
+    assert.deepEqual(left(), [...SHARED, RECORDS]);
+  });
+}
+
+test('the log names the nodes that the Job still waits for', async () => {
+  const { api, run, progress } = release({ a: 'removed' });
+  const finished = run({}, 3_600_000);
+  await waitFor(() => progress.length > 1, { describe: 'a second line' });
+  await updateRecord(api, 'b', { state: 'removed' });
+  await finished;
+  assert.match(progress.join('\n'), /^waiting up to \d+ s .* from a, b\nwaiting .* from b$/m);
+});
+
+test('an existingSecret stays, even with the name of a generated one', async () => {
+  const { run, left } = release();
+  await run({ existingSecret: { namespace: 'kube-system', name: 'lbd-gossip' } });
+  assert.deepEqual(left(), ['Secret kube-system/lbd-gossip']);
 });
 
 test("a host that is not the chart's keeps the objects, whether it runs or not", async () => {
