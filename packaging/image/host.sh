@@ -16,6 +16,7 @@
 #
 #   00-installer.toml, gossip.keys   for install
 #   kubeconfig                       for install, if the host needs a new one
+#   secret.NAME                      for install: all files that /etc/lbd/from-secrets is to have
 #   release/                         the image's /release, if the host has another version. For remove, only install.sh
 #
 # These files in /var/lib/lbd-installer let a run continue where an interrupted one stopped:
@@ -32,6 +33,7 @@ stage=$(cd "$(dirname "$0")" && pwd)
 state=${stage%/*}
 release=$stage/release
 drop_in=/etc/lbd.d/00-installer.toml
+secrets=/etc/lbd/from-secrets
 library=/usr/lib/lbd/libatomic.so.1
 library_conf=/etc/ld.so.conf.d/zz-lbd.conf
 extension=/var/lib/extensions/lbd.raw
@@ -135,6 +137,15 @@ each_file() {
     "$1" "${drop_in##*/}" "${2-}$drop_in" 0 644
     "$1" kubeconfig "${2-}/etc/lbd/kubeconfig" lbd 640
     "$1" gossip.keys "${2-}/etc/lbd/gossip.keys" lbd 640
+    for staged in "$stage"/secret.*; do
+        [ ! -e "$staged" ] || "$1" "${staged##*/}" "${2-}$secrets/${staged##*/secret.}" lbd 640
+    done
+}
+
+unused_secrets() {
+    for copy in "$secrets"/*; do
+        [ ! -e "$copy" ] || [ -e "$stage/secret.${copy##*/}" ] || echo "$copy"
+    done
 }
 
 print_if_new() {
@@ -142,7 +153,7 @@ print_if_new() {
 }
 
 copy_staged() {
-    [ ! -e "$stage/$1" ] || install -o 0 -g "$3" -m "$4" "$stage/$1" "$2"
+    [ ! -e "$stage/$1" ] || install -D -o 0 -g "$3" -m "$4" "$stage/$1" "$2"
 }
 
 # Runs the new version's check with the new files, which only a private mount namespace sees.
@@ -167,11 +178,12 @@ install_lbd() {
     if [ ! -e "$state/started" ]; then
         # The check needs lbd's user and /etc/lbd.toml.
         put_release
-    elif [ ! -e "$state/restart" ] && [ ! -d "$release" ] && [ -z "$(each_file print_if_new)" ]; then
+    elif [ ! -e "$state/restart" ] && [ ! -d "$release" ] && [ -z "$(each_file print_if_new; unused_secrets)" ]; then
         return 0
     fi
     check_configuration
     each_file put
+    unused_secrets | while read -r copy; do rm -v "$copy"; done
     put_release
     if [ ! -e "$state/started" ]; then
         systemctl --quiet unmask --no-reload lbd
@@ -221,7 +233,7 @@ remove_lbd() {
     [ -s "$state/method" ] || return 0
     "remove_$(cat "$state/method")"
     each_file delete
-    rm -rf /var/lib/lbd /run/lbd /etc/lbd.toml.new
+    rm -rf $secrets /var/lib/lbd /run/lbd /etc/lbd.toml.new
     ! has_default_config || rm /etc/lbd.toml
     others=$(find /etc/lbd.toml /etc/lbd/ /etc/lbd.d/ ! -type d 2>/dev/null) || true
     if [ -z "$others" ]; then

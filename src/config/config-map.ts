@@ -1,4 +1,5 @@
 import * as z from 'zod/mini';
+import { PASSWORD_COPY_PREFIX, SECRET_COPIES_DIRECTORY } from './defaults.ts';
 import { type KeyPath, quote } from './problem.ts';
 import { schemaAt } from './schema/tables.ts';
 import type { Locator } from './toml/locate.ts';
@@ -16,6 +17,8 @@ const ALLOWED_TABLES_MESSAGE =
 
 /** Matches keys whose value is a path on the host. */
 const FILE_KEY = /(?:^|_)(?:file|directory|path|socket|kubeconfig)$/;
+/** The only paths that a ConfigMap may name: the BGP passwords that the chart has copied from Secrets for the ConfigMap's peers. */
+const PASSWORD_COPY = new RegExp(`^${SECRET_COPIES_DIRECTORY}/${PASSWORD_COPY_PREFIX}[-.a-z0-9]+$`);
 
 /** The label that messages use instead of a file name for the ConfigMap `namespace/name`. */
 export function configMapTitle(name: string): string {
@@ -68,6 +71,7 @@ function fileKeys(value: unknown, path: KeyPath): readonly KeyProblem[] {
   return Object.entries(value).flatMap(([key, inner]) => {
     const keyPath = [...path, Array.isArray(value) ? Number(key) : key];
     if (Array.isArray(value) || !FILE_KEY.test(key)) return fileKeys(inner, keyPath);
+    if (key === 'password_file' && typeof inner === 'string' && PASSWORD_COPY.test(inner)) return [];
     const message = `expected no file paths in a ConfigMap, got ${key}; move the whole table to the files of each host`;
     return [{ path: keyPath, message }];
   });

@@ -3,6 +3,9 @@ export const DEFAULT_CONFIG_FILE = '/etc/lbd.toml';
 export const DEFAULT_SOCKET = '/run/lbd/lbd.sock';
 export const DEFAULT_KUBECONFIG = '/etc/lbd/kubeconfig';
 export const DEFAULT_KEY_FILE = '/etc/lbd/gossip.keys';
+/** The chart's installer copies entries of Secrets to this directory. The names of BGP passwords begin with the prefix. */
+export const SECRET_COPIES_DIRECTORY = '/etc/lbd/from-secrets';
+export const PASSWORD_COPY_PREFIX = 'password-';
 /** The TCP port on which `lbctl invite` listens: the gossip port plus one. */
 export const DEFAULT_INVITE_PORT = 7947;
 export const DEFAULT_POOL = 'default';

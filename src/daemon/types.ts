@@ -223,6 +223,8 @@ export type MembersDocument = {
 export type ReadinessDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly reasons: readonly string[];
+  /** Why lbd does not use the ConfigMap's latest revision. The host stays ready with the previous one. Absent before 0.4.0. */
+  readonly configErrors?: readonly string[];
 };
 
 /** The response to `GET /v1/drain`, `POST /v1/drain` and `POST /v1/undrain`. */

@@ -18,7 +18,7 @@ export type HostCommand = {
   /** The files of the release to copy to the host: all of them for `.`. */
   readonly release?: '.' | 'install.sh' | undefined;
   /** Further files by name. Those without a text are left out. */
-  readonly files?: Readonly<Record<string, string | undefined>>;
+  readonly files?: Readonly<Record<string, string | Uint8Array | undefined>>;
 };
 
 /** An earlier pod's removal may finish after this container has started. Only a new container gets the directory back. */

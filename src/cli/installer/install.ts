@@ -26,6 +26,7 @@ import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-
 import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-state.ts';
 import { printLines, retry } from './retry.ts';
 import { type Baseline, baselineOf, rolloutBlockers } from './rollout-gate.ts';
+import { fetchSecretCopies } from './secret-copies.ts';
 import { dropInText, existingSecretOf, requiredSetting } from './settings.ts';
 
 const TOKEN_LIFETIME_MS = 720 * 3_600_000;
@@ -103,6 +104,7 @@ async function install(api: PodApi, node: string, server: string, io: CliIo): Pr
   const hostKeys = existsSync(keyFile) ? keyFileText(readFileSync(keyFile)) : undefined;
   const existingSecret = existingSecretOf(io.env);
   const keys = await chooseKeys(api, { node, existingSecret, hostKeys, hasPeers: baseline.hasPeers });
+  const secretCopies = await fetchSecretCopies(api, io.env);
   const kubeconfig = (await hasWorkingKubeconfig(server)) ? undefined : await newKubeconfig();
   // The ConfigMap may have changed a table that lbd reads only at startup.
   const running = await fetchConfig(HOST_SOCKET).catch(() => undefined);
@@ -110,7 +112,7 @@ async function install(api: PodApi, node: string, server: string, io: CliIo): Pr
   const outcome = await runOnHost({
     args: ['install', ...(running?.waiting.length ? ['--restart'] : [])],
     release: hasRelease() ? undefined : '.',
-    files: { '00-installer.toml': dropIn, 'gossip.keys': keys, kubeconfig },
+    files: { '00-installer.toml': dropIn, 'gossip.keys': keys, kubeconfig, ...secretCopies },
   });
   requireDone(outcome);
   printLines(outcome.output, io);

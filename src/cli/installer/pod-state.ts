@@ -1,6 +1,6 @@
 /** Implements the pod's readiness probe, `lbd installer ready`. It runs every few seconds, so it loads little. */
 
-import { writeFileSync } from 'node:fs';
+import { appendFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { DEFAULT_SOCKET } from '../../config/defaults.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
@@ -12,6 +12,8 @@ import { printable } from '../render/text.ts';
 export const HOST_ROOT = '/host';
 export const HOST_SOCKET = join(HOST_ROOT, DEFAULT_SOCKET);
 const STATE_FILE = '/tmp/state';
+/** The standard output of the container's first process. */
+const POD_LOG = '/proc/1/fd/1';
 
 /** The installer has finished, or `waitsFor` says why not. */
 export type PodState = 'installed' | 'removed' | { readonly waitsFor: string };
@@ -24,11 +26,29 @@ export function writePodState(state: PodState, file = STATE_FILE): void {
  * Prints why the pod is not ready, which kubelet puts into an Event. Once the installer has finished, only this host's own health
  * counts. A fault that all hosts share must not make all pods unready, because a DaemonSet replaces unready pods all at once.
  */
-export async function probe(io: CliIo, file = STATE_FILE, socket = HOST_SOCKET): Promise<number> {
+export async function probe(
+  io: CliIo,
+  file = STATE_FILE,
+  socket = HOST_SOCKET,
+  log = POD_LOG,
+): Promise<number> {
   const state = readOrEmpty(file);
   if (state === 'removed') return EXIT_OK;
-  const reasons =
-    state === 'installed' ? (await fetchReadiness(socket)).reasons : [state || 'the installer is starting'];
+  const readiness = state === 'installed' ? await fetchReadiness(socket) : undefined;
+  if (readiness !== undefined) logChanges(readiness.configErrors ?? [], `${file}.logged`, log);
+  const reasons = readiness?.reasons ?? [state || 'the installer is starting'];
   for (const reason of reasons) io.out(`${printable(reason)}\n`);
   return reasons.length === 0 ? EXIT_OK : EXIT_FAILURE;
+}
+
+/** A change of the ConfigMap replaces no pod, so only the probe can put its rejection into the pod's log. */
+function logChanges(configErrors: readonly string[], loggedFile: string, log: string): void {
+  const text = configErrors.map((error) => `${printable(error)}\n`).join('');
+  if (text === readOrEmpty(loggedFile)) return;
+  try {
+    appendFileSync(log, text || 'lbd uses the current ConfigMap again\n');
+    writeFileSync(loggedFile, text);
+  } catch {
+    // The next probe tries again. A failure to log must not make the pod unready.
+  }
 }

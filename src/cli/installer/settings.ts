@@ -33,7 +33,7 @@ export function existingSecretOf(env: Environment): { namespace: string; name: s
 /** Returns the text of the drop-in: the tables from the chart's values, and the settings that depend on the node. */
 export function dropInText(env: Environment): string {
   const node = requiredSetting(env, 'NODE_NAME');
-  const given = hostTablesOf(env);
+  const given = objectSetting(env, 'LBD_HOST_CONFIG', /^\w+$/, 'tables of lbd.toml');
   const tables = {
     ...given,
     host: { name: node.length <= MAX_MEMBER_NAME_LENGTH ? node : undefined, node },
@@ -51,16 +51,35 @@ export function dropInText(env: Environment): string {
   return [[HEADER], ...blocks].map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
-function hostTablesOf(env: Environment): Readonly<Record<string, unknown>> {
-  let tables: unknown;
+/** The entries of Secrets that the configuration needs on the host, by the name of their file. */
+export function secretEntriesOf(
+  env: Environment,
+): ReadonlyMap<string, Readonly<Record<'namespace' | 'name' | 'key', string>>> {
+  const files = objectSetting(env, 'LBD_SECRET_FILES', /^\w[-.\w]*$/, 'entries of Secrets by file name');
+  return new Map(
+    Object.entries(files).map(([file, entry]) => {
+      const { namespace, name, key } = recordOf(entry);
+      return [file, { namespace: String(namespace), name: String(name), key: String(key) }];
+    }),
+  );
+}
+
+/** Parses a variable with a JSON object, whose keys must match `keys`. */
+function objectSetting(
+  env: Environment,
+  name: string,
+  keys: RegExp,
+  content: string,
+): Readonly<Record<string, unknown>> {
+  let object: unknown;
   try {
     // TOML has no null, and in Helm it means that a key is not set.
-    tables = JSON.parse(env['LBD_HOST_CONFIG'] || '{}', (_key, value) => value ?? undefined);
+    object = JSON.parse(env[name] || '{}', (_key, value) => value ?? undefined);
   } catch (error) {
-    throw badSetting('LBD_HOST_CONFIG', `must be JSON: ${errorText(error)}`);
+    throw badSetting(name, `must be JSON: ${errorText(error)}`);
   }
-  if (isTable(tables) && Object.keys(tables).every((name) => /^\w+$/.test(name))) return tables;
-  throw badSetting('LBD_HOST_CONFIG', 'must be an object with tables of lbd.toml');
+  if (isTable(object) && Object.keys(object).every((key) => keys.test(key))) return object;
+  throw badSetting(name, `must be an object with ${content}`);
 }
 
 /** The Node's own IP, so that the port does not answer on VIPs. */

@@ -716,7 +716,7 @@ export const PROBLEM_KINDS = {
     meaning:
       "The ConfigMap is invalid or conflicts with this host's configuration files. lbd keeps running with the previous configuration.",
     action:
-      'Fix the ConfigMap, or the file and line named in the message. Validate changes before you apply them with `lbctl config check -f FILE`.',
+      'Fix the ConfigMap, or the file and line named in the message. With Helm, fix the values or run `helm rollback`. Validate changes before you apply them with `lbctl config check -f FILE`.',
     remedy: 'kubectl --namespace {namespace} edit configmap {name}',
   },
   'config-map-rolled-back': {

@@ -150,6 +150,14 @@ test('no key that names a file may be in a ConfigMap', () => {
   ]);
 });
 
+test("a ConfigMap may name the chart's copies of BGP passwords, but no file beside them", () => {
+  const withFile = (name: string) =>
+    `${POOL}[bgp]\nasn = 64512\n[[bgp.peer]]\npassword_file = "/etc/lbd/from-secrets/${name}"\n`;
+  assert.ok(parse(withFile('password-tor.1-0a1b2c3d'), '').ok);
+  for (const name of ['token-netbox-0a1b2c3d', 'password-a/../../gossip.keys', '../gossip.keys', ''])
+    assert.match(refused(withFile(name), '').join(), /expected no file paths/);
+});
+
 test('each key of these tables that takes an absolute path is refused, whatever is added to the schema', () => {
   const keys = configTables()
     .filter(({ path }) => CONFIG_MAP_TABLES.some((name) => name === path[0]))

@@ -1,6 +1,28 @@
-{{/* The text of the ConfigMap. The detour through JSON gives numbers one type, whether they come from a file or from --set. */}}
-{{- define "lbd.sharedConfig" -}}
+{{/*
+The value "config" as the hosts see it, as JSON with two fields. In "config", each key X_secret has become X_file, with the path to which
+the installer copies that entry of the Secret. "secrets" has the entries by file name.
+The detour through JSON gives numbers one type, whether they come from a file or from --set.
+*/}}
+{{- define "lbd.resolvedConfig" -}}
   {{- $config := .Values.config | toJson | fromJson -}}
+  {{- $secrets := dict -}}
+  {{- range $table := concat (dig "bgp" "peer" list $config) ($config.ipam | default list) -}}
+    {{- range $kind, $defaultKey := dict "password" "password" "token" "token" "ca" "ca.crt" -}}
+      {{- with get $table (print $kind "_secret") -}}
+        {{- $entry := dict "namespace" (.namespace | default $.Release.Namespace) "name" .name "key" (.key | default $defaultKey) -}}
+        {{- $file := printf "%s-%s-%s" $kind (trunc 63 .name) (toJson $entry | sha256sum | trunc 8) -}}
+        {{- $_ := set $secrets $file $entry -}}
+        {{- $_ := set $table (print $kind "_file") (print "/etc/lbd/from-secrets/" $file) -}}
+        {{- $_ := unset $table (print $kind "_secret") -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+  {{- toJson (dict "config" $config "secrets" $secrets) -}}
+{{- end -}}
+
+{{/* The text of the ConfigMap. */}}
+{{- define "lbd.sharedConfig" -}}
+  {{- $config := (include "lbd.resolvedConfig" . | fromJson).config -}}
   {{- $text := "" -}}
   {{- range (include "lbd.generated" . | fromYaml).sharedTables -}}
     {{- if and (hasKey $config .) (ne (get $config . | toJson) "[]") -}}
@@ -12,7 +34,7 @@
 
 {{/* The other tables, as JSON. Kubernetes would expand "$(NAME)" and "$$" in an environment variable, so "$" is escaped. */}}
 {{- define "lbd.hostConfig" -}}
-  {{- $config := .Values.config | toJson | fromJson -}}
+  {{- $config := (include "lbd.resolvedConfig" . | fromJson).config -}}
   {{- range (include "lbd.generated" . | fromYaml).sharedTables }}{{ $_ := unset $config . }}{{ end -}}
   {{- if and .Values.prometheus.podMonitor.enabled (not (hasKey $config "metrics")) }}{{ $_ := set $config "metrics" dict }}{{ end -}}
   {{- toJson $config | replace "$" `\u0024` -}}

@@ -1,11 +1,15 @@
-{{- $rules := (include "lbd.generated" . | fromYaml).rules }}
+{{- $rules := get (include "lbd.generated" . | fromYaml).rules (ternary "installer" "installerWithSecret" (empty .Values.existingSecret)) }}
+{{- $resolved := include "lbd.resolvedConfig" . | fromJson }}
+{{- range $resolved.secrets }}
+{{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets") "verbs" (list "get") "resourceNames" (list .name) "namespace" .namespace) }}
+{{- end }}
 {{- $object := dict "root" . "name" "lbd-installer" "namespace" .Release.Namespace "component" "installer" }}
 {{- $hasAppArmorField := semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
 {{- $uninstall := .Values.uninstall | default false -}}
 apiVersion: v1
 kind: ServiceAccount
 {{ include "lbd.metadata" $object }}
-{{- include "lbd.roles" (set $object "rules" (ternary $rules.installer $rules.installerWithSecret (empty .Values.existingSecret))) }}
+{{- include "lbd.roles" (set $object "rules" (uniq $rules)) }}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -24,8 +28,8 @@ spec:
       labels:
         {{- include "lbd.selectorLabels" "installer" | nindent 8 }}
       annotations:
-        # Some shared settings need a restart, and a rollout shows whether every host accepts them.
-        checksum/config: {{ include "lbd.sharedConfig" . | sha256sum | quote }}
+        # lbd applies the ConfigMap's other tables without a restart.
+        checksum/config: {{ $resolved.config.virtual | default dict | toJson | sha256sum | quote }}
         {{- if not $hasAppArmorField }}
         container.apparmor.security.beta.kubernetes.io/installer: unconfined
         {{- end }}
@@ -54,6 +58,10 @@ spec:
                   fieldPath: status.hostIP
             - name: LBD_HOST_CONFIG
               value: {{ include "lbd.hostConfig" . | quote }}
+            {{- with $resolved.secrets }}
+            - name: LBD_SECRET_FILES
+              value: {{ toJson . | quote }}
+            {{- end }}
             {{- with .Values.apiServer }}
             - name: LBD_API_SERVER
               value: {{ quote . }}

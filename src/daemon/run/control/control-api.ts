@@ -28,7 +28,7 @@ import type { ControlApi } from './control-server.ts';
 export type ControlHandlers = {
   readonly status: () => Iterator<void, StatusDocument>;
   readonly config: () => ConfigListing;
-  readonly unreadyReasons: () => readonly string[];
+  readonly readiness: () => Omit<ReadinessDocument, 'version'>;
   /** Explains a VIP or Service and, given a `client`, which host serves that client. Throws `ControlRefusal` for an unknown subject. */
   readonly explain: (subject: string, client: Client | undefined) => Explanation;
   /** Returns undefined if gossip is not configured. */
@@ -67,7 +67,7 @@ export function controlApi(host: ControlHandlers): ControlApi {
     documents: {
       '/v1/status': () => host.status(),
       '/v1/config': () => host.config(),
-      '/v1/ready': (): ReadinessDocument => ({ version: STATUS_VERSION, reasons: host.unreadyReasons() }),
+      '/v1/ready': (): ReadinessDocument => ({ version: STATUS_VERSION, ...host.readiness() }),
       '/v1/members': (): MembersDocument => ({
         version: STATUS_VERSION,
         election: gossipOf(host).overview(),

@@ -160,7 +160,12 @@ function controlHandlersOf(
   return {
     status: () => status.now(),
     config: () => configuration.origin.listing(),
-    unreadyReasons: () => unhealthyReasons(statusReporter.readiness()),
+    readiness: () => ({
+      reasons: unhealthyReasons(statusReporter.readiness()),
+      configErrors: configuration.origin.warnings
+        .filter(({ severity }) => severity === 'error')
+        .map(({ text }) => text),
+    }),
     explain: (subject, client) => statusReporter.explain(subject, client),
     gossip: gossip.gossip,
     drain: async (command) => {

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { type PodState, probe, writePodState } from '../../../../src/cli/installer/pod-state.ts';
@@ -22,4 +23,17 @@ test('the pod is ready when the installer has finished and lbd is ready', async 
   assert.deepEqual(await probeWith('removed', ['isolated']), [0, '']);
   writePodState('installed', file);
   await assert.rejects(probe(testIo(), file, `${file}.sock`), /lbd is not running/);
+});
+
+test('a rejected ConfigMap and its correction are logged once each, and the pod stays ready', async (t) => {
+  const file = join(temporaryDirectory(t), 'state');
+  writePodState('installed', file);
+  for (const configErrors of [[], ['overlap'], ['overlap'], [], []]) {
+    const socket = await listen(t, (_request, response) =>
+      response.end(JSON.stringify({ version: 1, reasons: [], configErrors })),
+    );
+    assert.equal(await probe(testIo(), file, socket, join(file, 'unwritable')), 0);
+    assert.equal(await probe(testIo(), file, socket, `${file}.log`), 0);
+  }
+  assert.equal(readFileSync(`${file}.log`, 'utf8'), 'overlap\nlbd uses the current ConfigMap again\n');
 });

@@ -13,7 +13,7 @@ function eventsAsked(query: string): readonly unknown[] {
   const host: ControlHandlers = {
     status: unused,
     config: unused,
-    unreadyReasons: unused,
+    readiness: unused,
     explain: unused,
     gossip: unused,
     drain: unused,
