@@ -3,14 +3,26 @@
 import { CONFIG_MAP_TABLES, forbiddenKeys } from '../../src/config/config-map.ts';
 import type { KeyPath } from '../../src/config/problem.ts';
 import { configJsonSchema } from '../../src/config/schema/json-schema.ts';
-import { type Schema, strict } from './json-schema.ts';
+import { type Schema, strict, text } from './json-schema.ts';
 import { keyFormat, stringFormat } from './string-formats.ts';
 
 /** The tables that the installer writes to each host. */
-const HOST_TABLES = ['gossip', 'metrics', 'firewall', 'dead_nodes', 'arp', 'log', 'interface', 'kubernetes'];
+const HOST_TABLES = [
+  'gossip',
+  'metrics',
+  'firewall',
+  'dead_nodes',
+  'arp',
+  'log',
+  'interface',
+  'kubernetes',
+  'ipam',
+];
 /** The installer sets these, or the chart's roles depend on their defaults. */
 const FIXED_KEYS = [
   'gossip.key_file',
+  'ipam.0.token_file',
+  'ipam.0.ca_file',
   'kubernetes.kubeconfig',
   'kubernetes.context',
   'kubernetes.lease_namespace',
@@ -33,6 +45,36 @@ const ADDITIONS: Readonly<Record<string, Schema>> = {
   },
 };
 
+const DNS_LABEL = '[a-z0-9](?:[-a-z0-9]*[a-z0-9])?';
+
+/** The chart's replacements for the keys that name a file, by table. */
+const SECRET_KEYS: Readonly<Record<string, Record<string, Schema>>> = {
+  'bgp.peer.0': { password_secret: secretReference("the session's password", 'password') },
+  'ipam.0': {
+    token_secret: secretReference('the API token, which NetBox requires', 'token'),
+    ca_secret: secretReference("the CA certificates (PEM) that verify the server's certificate", 'ca.crt'),
+  },
+};
+
+function secretReference(content: string, defaultKey: string): Schema {
+  const keys = {
+    name: {
+      ...text('expected the name of a Secret', String.raw`${DNS_LABEL}(?:\.${DNS_LABEL})*`),
+      maxLength: 253,
+    },
+    key: {
+      ...text(`expected the key of an entry in a Secret, such as ${defaultKey}`, String.raw`\.?[-\w][-\w.]*`),
+      maxLength: 253,
+      default: defaultKey,
+    },
+    namespace: { ...text('expected the name of a namespace', DNS_LABEL), maxLength: 63 },
+  };
+  return {
+    description: `The Secret with ${content}. Its namespace defaults to the release's.`,
+    ...strict(keys, ['name']),
+  };
+}
+
 export function configValuesSchema(): Schema {
   const { properties = {} } = configJsonSchema() as Schema;
   const tables = [...CONFIG_MAP_TABLES, ...HOST_TABLES];
@@ -49,7 +91,10 @@ function convert(original: Schema, path: KeyPath): Schema {
     ...schema,
     ...(isFreeText && stringFormat(path, pattern)),
     ...(properties && {
-      properties: Object.fromEntries(keys.map(([key, inner]) => [key, convert(inner, [...path, key])])),
+      properties: {
+        ...Object.fromEntries(keys.map(([key, inner]) => [key, convert(inner, [...path, key])])),
+        ...SECRET_KEYS[path.join('.')],
+      },
     }),
     ...(items && { items: convert(items, [...path, 0]) }),
     ...(propertyNames && { propertyNames: keyFormat(path, propertyNames.pattern) }),

@@ -35,6 +35,10 @@ export function explained(expected: string, source: string): Schema {
   return { pattern: `(${text}){0}${source}` };
 }
 
+export function text(expected: string, source: string): Schema {
+  return { type: 'string', ...explained(expected, `^${source}$`) };
+}
+
 /** Matches a whole string. lbd trims strings, and a YAML block scalar ends with a newline. */
 export function whole(source: string): string {
   return String.raw`^\s*(?:${source})\s*$`;

@@ -51,6 +51,7 @@ const FORMATS: readonly (readonly [keys: RegExp, source: string])[] = [
     /^bgp\.advertise\.communities$/,
     String.raw`${U16}:${U16}|(?:large:)?\d{1,10}(?::\d{1,10}){2}|[-_ ]*[A-Za-z][-_ A-Za-z46]*`,
   ],
+  [/^ipam\.url$/, '[Hh][Tt][Tt][Pp][Ss]?:/*[^/@?#]+(?:/[^?#]*)?[?]?#?'],
   [/^local\.reply_mark_mask$/, String.raw`0[xX][0-9a-fA-F]+|\d+`],
   [/^metrics\.listen$/, String.raw`(?:${V4}|\[${V6}\]):${PORT}`],
   [/^gossip\.seeds$/, String.raw`${V6}|(?:${V4}|\[${V6}\]|${DNS_NAME})(?::${PORT})?`],

@@ -1,7 +1,7 @@
 /** The chart's values.schema.json. Every map has a closed set of keys, so that a typo anywhere is an error. */
 
 import { configValuesSchema } from './config-schema.ts';
-import { explained, listOf, numbersFrom, type Schema, strict } from './json-schema.ts';
+import { listOf, numbersFrom, type Schema, strict, text } from './json-schema.ts';
 import { LABEL_KEY, LABEL_VALUE } from './string-formats.ts';
 
 const STRING = { type: 'string' };
@@ -87,6 +87,7 @@ export function valuesSchema(): Schema {
     ),
     existingSecret: text('expected the name of a Secret, or namespace/name', `(?:(?:${NAME}/)?${NAME})?`),
     uninstall: BOOLEAN,
+    clearVipsOnUninstall: BOOLEAN,
     prometheus: strict({ podMonitor: OPERATOR_OBJECT, rules: OPERATOR_OBJECT }, ['podMonitor', 'rules']),
     global: { type: 'object', description: 'Helm passes this to every subchart. It is not used.' },
     enabled: { const: true, description: 'For the condition of a parent chart.' },
@@ -97,8 +98,4 @@ export function valuesSchema(): Schema {
     $comment: 'Generated from the source by "make docs". Do not edit.',
     ...strict(values, ['config', 'image', 'maxUnavailable', 'prometheus']),
   };
-}
-
-function text(expected: string, source: string): Schema {
-  return { type: 'string', ...explained(expected, `^${source}$`) };
 }

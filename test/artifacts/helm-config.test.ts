@@ -186,7 +186,8 @@ hosts = []
       'control',
       'gossip.key_file',
       'host',
-      'ipam',
+      'ipam.ca_file',
+      'ipam.token_file',
       ...kubernetes,
       'state',
     ]);

@@ -6,7 +6,10 @@
 #         addresses: [10.0.0.100-10.0.0.120]
 #
 # pool, address, local, virtual, egress and bgp go to the ConfigMap kube-system/lbd. The installer writes gossip, metrics, firewall,
-# dead_nodes, arp, log, interface and kubernetes to each host. "metrics: {}" listens on port 7472 of the node's IP.
+# dead_nodes, arp, log, interface, kubernetes and ipam to each host. "metrics: {}" listens on port 7472 of the node's IP.
+#
+# Credentials come from Secrets: password_secret in bgp.peer, and token_secret and ca_secret in ipam. Each has a "name", a "key"
+# (default: password, token and ca.crt) and a "namespace" (default: the release's).
 config:
   firewall:
     service_ports_only: true
@@ -39,11 +42,13 @@ maxUnavailable: 1
 # The URL of the API server for the hosts. It must work without kube-proxy. Default: the one that each node's kubelet uses.
 apiServer: ""
 
-# A Secret with the entry gossip.keys, as "name" or "namespace/name". Default: the installers generate kube-system/lbd-gossip.
+# A Secret with the entry gossip.keys, as "name" or "namespace/name". Default: the installers generate a key.
 existingSecret: ""
 
 # Removes lbd from all hosts and from the cluster. For kubectl and Argo CD; "helm uninstall" does not need it.
 uninstall: false
+# Whether an uninstall also removes the VIPs from the status of the Services. If they stay, a new install gives each Service its old VIP.
+clearVipsOnUninstall: false
 
 # Objects for the Prometheus Operator. Set the labels that your Prometheus selects, such as "release: kube-prometheus-stack".
 prometheus:
