@@ -70,14 +70,11 @@ metadata:
   namespace: kube-system
 rules:
   # create: create the Lease that elects the allocator
-  - apiGroups: [coordination.k8s.io]
-    resources: [leases]
-    verbs: [create]
   # get: see which host is the allocator
   # patch: acquire, renew and release the Lease
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [get, patch]
+    verbs: [create, get, patch]
     resourceNames: [lbd-allocator]
   # create: renew its own token before it expires
   - apiGroups: [""]

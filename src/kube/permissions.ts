@@ -67,9 +67,9 @@ export const PERMISSIONS: readonly Permission[] = [
     'know the clusterIP ranges, so that no VIP is allocated from them',
     false,
   ),
-  inLeaseNamespace('create', undefined, 'create the Lease that elects the allocator'),
-  inLeaseNamespace('get', LEASE_NAME, 'see which host is the allocator'),
-  inLeaseNamespace('patch', LEASE_NAME, 'acquire, renew and release the Lease'),
+  onLease('create', 'create the Lease that elects the allocator'),
+  onLease('get', 'see which host is the allocator'),
+  onLease('patch', 'acquire, renew and release the Lease'),
   {
     group: '',
     resource: 'serviceaccounts/token',
@@ -123,7 +123,8 @@ function clusterWide(
   return { group, resource, verb, scope: 'cluster', name: undefined, reason, isRequired };
 }
 
-function inLeaseNamespace(verb: Permission['verb'], name: string | undefined, reason: string): Permission {
+function onLease(verb: Permission['verb'], reason: string): Permission {
+  const name = LEASE_NAME;
   return { group: COORDINATION, resource: 'leases', verb, scope: 'lease', name, reason, isRequired: true };
 }
 

@@ -58,17 +58,19 @@ contract('access', (context) => {
         status: { loadBalancer: { ingress: [{ ip: '192.0.2.1' }] } },
       }),
     );
-    created(
-      await lbd.post('/apis/coordination.k8s.io/v1/namespaces/kube-system/leases', {
-        metadata: { name: 'lbd-allocator' },
-      }),
-    );
-    ok(await lbd.get('/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/lbd-allocator'));
-    refused(
-      await lbd.post(`/apis/coordination.k8s.io/v1/namespaces/${ns}/leases`, { metadata: { name: 'other' } }),
-      403,
-      'Forbidden',
-    );
+    const leases = (inside: string) => `/apis/coordination.k8s.io/v1/namespaces/${inside}/leases`;
+    const lease = (name: string) => ({
+      apiVersion: 'coordination.k8s.io/v1',
+      kind: 'Lease',
+      metadata: { name },
+    });
+    const apply = (inside: string, name: string) =>
+      lbd.apply(`${leases(inside)}/${name}`, 'lbd', lease(name));
+    created(await apply('kube-system', 'lbd-allocator'));
+    ok(await lbd.get(`${leases('kube-system')}/lbd-allocator`));
+    refused(await apply(ns, 'lbd-allocator'), 403, 'Forbidden');
+    refused(await apply('kube-system', 'other'), 403, 'Forbidden');
+    refused(await lbd.post(leases('kube-system'), lease('other')), 403, 'Forbidden');
     refused(await lbd.patch(servicesPath(ns, 'a'), {}), 403, 'Forbidden');
     refused(await lbd.post(servicesPath(ns), service('b')), 403, 'Forbidden');
     refused(await lbd.get('/api/v1/configmaps'), 403, 'Forbidden');

@@ -33,6 +33,9 @@ export class ApiError extends LbdError {
   }
 }
 
+/** No object of lbd has this resourceVersion. An apply with it creates a missing object, but fails with 409 if the object exists. */
+export const ABSENT_VERSION = '1';
+
 export type ApiRequest = {
   /** The verb and resource as RBAC names them, such as `patch` and `services/status`. */
   readonly verb: string;

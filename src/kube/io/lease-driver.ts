@@ -17,7 +17,8 @@ import {
   stepLease,
 } from '../lease.ts';
 import { recordOf, shortTextOf } from '../raw.ts';
-import { type ApiClient, ApiError } from './api-client.ts';
+import { resourcePath } from '../resource-paths.ts';
+import { ABSENT_VERSION, type ApiClient, ApiError } from './api-client.ts';
 
 /** The timeout of a Lease request. The holder renews 6 s before its deadline, so this leaves time to read the Lease and retry. */
 const REQUEST_TIMEOUT_MS = 2_500;
@@ -152,7 +153,7 @@ export class LeaseDriver {
       verb: 'get',
       resource: 'leases',
       method: 'GET',
-      path: `${this.#leasesPath()}/${LEASE_NAME}`,
+      path: this.#path(),
       timeoutMs: REQUEST_TIMEOUT_MS,
     });
   }
@@ -169,13 +170,15 @@ export class LeaseDriver {
     const timeoutMs = this.#state.phase.kind === 'stopped' ? RELEASE_TIMEOUT_MS : REQUEST_TIMEOUT_MS;
     const { client, namespace } = this.#options;
     if (effect.resourceVersion === undefined) {
-      const metadata = { name: LEASE_NAME, namespace };
+      // Server-side apply, because RBAC cannot limit a POST to one name.
+      const metadata = { name: LEASE_NAME, namespace, resourceVersion: ABSENT_VERSION };
       const body = { apiVersion: 'coordination.k8s.io/v1', kind: 'Lease', metadata, spec };
       return client.request({
         verb: 'create',
         resource: 'leases',
-        method: 'POST',
-        path: this.#leasesPath(),
+        method: 'PATCH',
+        path: `${this.#path()}?fieldManager=lbd`,
+        contentType: 'application/apply-patch+yaml',
         body,
         timeoutMs,
       });
@@ -184,15 +187,15 @@ export class LeaseDriver {
       verb: 'patch',
       resource: 'leases',
       method: 'PATCH',
-      path: `${this.#leasesPath()}/${LEASE_NAME}`,
+      path: this.#path(),
       contentType: 'application/merge-patch+json',
       body: { metadata: { resourceVersion: effect.resourceVersion }, spec },
       timeoutMs,
     });
   }
 
-  #leasesPath(): string {
-    return `/apis/coordination.k8s.io/v1/namespaces/${encodeURIComponent(this.#options.namespace)}/leases`;
+  #path(): string {
+    return resourcePath('Lease', { namespace: this.#options.namespace, name: LEASE_NAME }).path;
   }
 
   #setTimer(): void {

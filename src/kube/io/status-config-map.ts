@@ -4,12 +4,10 @@ import { isMissingRbacRule } from '../api-failure.ts';
 import { STATUS_CONFIG_MAP } from '../permissions.ts';
 import { recordOf, shortTextOf } from '../raw.ts';
 import { resourcePath } from '../resource-paths.ts';
-import { type ApiClient, ApiError } from './api-client.ts';
+import { ABSENT_VERSION, type ApiClient, ApiError } from './api-client.ts';
 
 /** Asks the server to leave the ConfigMap's entries out of its response. They can have almost 1 MiB. */
 const METADATA_ONLY = 'application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json';
-/** No ConfigMap has this resourceVersion. An apply with it creates a missing one, but fails if another host was faster. */
-const ABSENT_VERSION = '1';
 const MAX_VERSION_LENGTH = 64;
 
 /** `stale`: this host is no longer the allocator, or another writer came between. `forbidden`: RBAC lacks the rule. */

@@ -55,3 +55,11 @@ export const LBD_RULES: readonly Rule[] = accessRules(DEFAULT_ACCESS, [
   ...PERMISSIONS,
   ...EGRESS_PERMISSIONS,
 ]);
+
+/** The roles up to 0.3.0 have this rule, because those versions create the Lease with a POST. */
+export const CREATE_ANY_LEASE: Rule = {
+  apiGroups: ['coordination.k8s.io'],
+  resources: ['leases'],
+  verbs: ['create'],
+  namespace: DEFAULT_ACCESS.leaseNamespace,
+};

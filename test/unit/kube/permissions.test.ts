@@ -63,7 +63,7 @@ test('accessManifests() has a Role in each namespace when the Lease and the Conf
       (rules as { resources: string[] }[]).map((rule) => rule.resources[0]),
     ]),
     [
-      ['leases', ['leases', 'leases', 'configmaps']],
+      ['leases', ['leases', 'configmaps']],
       ['lb', ['serviceaccounts/token']],
       ['config', ['configmaps']],
     ],

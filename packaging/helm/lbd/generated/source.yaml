@@ -9,8 +9,7 @@ rules:
     - {"apiGroups":["events.k8s.io"],"resources":["events"],"verbs":["create","patch"]}
     - {"apiGroups":[""],"resources":["namespaces"],"verbs":["list","watch"]}
     - {"apiGroups":["networking.k8s.io"],"resources":["servicecidrs"],"verbs":["list"]}
-    - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["create"],"namespace":"kube-system"}
-    - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get","patch"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
+    - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["create","get","patch"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["serviceaccounts/token"],"verbs":["create"],"resourceNames":["lbd"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","list","watch"],"resourceNames":["lbd"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","create","patch"],"resourceNames":["lbd-status"],"namespace":"kube-system"}
