@@ -11,9 +11,11 @@
 #   make bench [ONLY=name]     every benchmark, or one
 #   make binary                build/lbd and build/lbctl, the single executable
 #   make deb                   the Debian package, build/lbd_<version>_<architecture>.deb
+#   make chart                 the Helm chart, and its image for this machine's architecture: build/chart
 #   make apt-repo [KEY=file]   a signed repository with it for apt, build/apt
 #   make release KEY=file      all packages, the image and the chart, signed, with repositories for apt and dnf: build/release.
 #                              RELEASES=https://… is the place of the releases, for the documentation in the packages
+#                              REGISTRY_PREFIX=host/path makes host/path/lbd the chart's default image
 #   make docs                  write the reference pages that are generated from the source
 #   make format                write what `make check` would ask for
 #   make clean                 remove what was built (node_modules stays)
@@ -25,8 +27,9 @@ export PATH := $(CURDIR)/node_modules/.bin:$(PATH):/usr/sbin:/sbin
 
 NODE := node_modules/.bin/node
 BIN := node_modules/.bin
+BUILD_BINARY := flock .cache/binary.lock $(NODE) scripts/build-sea.mjs
 
-.PHONY: help setup setup-tests setup-all setup-kubernetes demo test test-all vm-test sim-full check check-types check-lint check-layers check-dead bench soak fuzz binary deb apt-repo release docs format clean
+.PHONY: help setup setup-tests setup-all setup-kubernetes demo test test-all vm-test sim-full check check-types check-lint check-layers check-dead bench soak fuzz binary deb chart apt-repo release docs format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -35,18 +38,28 @@ setup:
 	@scripts/setup.sh
 
 binary: setup
-	@flock .cache/binary.lock $(NODE) scripts/build-sea.mjs
+	@$(BUILD_BINARY)
 
 # DEB_ARGS are arguments of scripts/build-deb.ts, such as `--compression zstd`.
 deb: binary
 	@$(NODE) scripts/build-deb.ts $(DEB_ARGS)
+
+# It runs on users' nodes, so it avoids `setup`, which also installs the tools of the labs. The README finds the two files with
+# wildcards, so neither earlier versions nor the parts of the image may remain.
+chart:
+	@scripts/setup.sh chart
+	@$(BUILD_BINARY)
+	@rm -rf build/chart
+	@$(NODE) scripts/build-image.ts --quick --output build/chart
+	@$(NODE) scripts/build-chart.ts --output build/chart
+	@rm build/chart/{*.tar.gz,*.raw,.*.stamp}
 
 apt-repo: binary
 	@$(NODE) scripts/build-apt-repo.ts $(if $(KEY),--key '$(KEY)') "$$($(NODE) scripts/build-deb.ts $(DEB_ARGS))"
 
 release: setup
 	@scripts/setup.sh release
-	@$(if $(RELEASES),LBD_RELEASES='$(RELEASES)') flock .cache/binary-arm64.lock flock .cache/binary.lock $(NODE) scripts/release.ts $(if $(KEY),--key '$(KEY)') $(RELEASE_ARGS)
+	@$(if $(RELEASES),LBD_RELEASES='$(RELEASES)') flock .cache/binary-arm64.lock flock .cache/binary.lock $(NODE) scripts/release.ts $(if $(KEY),--key '$(KEY)') $(if $(REGISTRY_PREFIX),--registry-prefix '$(REGISTRY_PREFIX)') $(RELEASE_ARGS)
 
 demo: binary
 	@scripts/setup.sh demo

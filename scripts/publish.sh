@@ -1,7 +1,8 @@
 #!/bin/bash
 # The steps of .github/workflows/release.yml around `make release`. It is a shell script, so that no npm package runs beside the credentials.
 #
-#   publish.sh check               fails unless the tag and the settings allow a release. Prints releases=URL, that of the Pages site
+#   publish.sh check               fails unless the tag and the settings allow a release. Prints releases=URL, that of the Pages site,
+#                                  and prefix=PREFIX, that of the image and the chart in the registry
 #   publish.sh push DIRECTORY      pushes the image and the chart of `make release` to the registry
 #   publish.sh announce DIRECTORY  creates the GitHub release, with the version's files
 #
@@ -63,12 +64,18 @@ check() {
   site=$(gh api "repos/$GITHUB_REPOSITORY/pages" --jq 'select(.build_type == "workflow") | .html_url') || site=
   [[ -n $site ]] || missing 'the source "GitHub Actions" of GitHub Pages'
   echo "releases=${site%/}"
+  echo "prefix=$prefix"
 }
 
+# The chart is signed as `make release` packed it, so it cannot be corrected here.
 push() {
+  local chart=$1/$version/lbd-$version.tgz image
+  image=$(tar -xzOf "$chart" lbd/values.yaml | sed -n 's/^  repository: //p')
+  [[ $image == "$prefix/lbd" ]] ||
+    die "$chart names the image \"$image\", expected \"$prefix/lbd\": build it with make release REGISTRY_PREFIX=$prefix"
   log_in
   skopeo copy --all --preserve-digests "oci-archive:$1/$version/lbd-$version-image.tar" "docker://$prefix/lbd:$version"
-  helm push "$1/$version/lbd-$version.tgz" "oci://$prefix/charts"
+  helm push "$chart" "oci://$prefix/charts"
 }
 
 announce() {

@@ -1,6 +1,6 @@
 /**
- * Makes all that a release page needs: `node scripts/release.ts --key FILE [--output DIRECTORY] [--trial]`, from a tree whose
- * CHANGELOG.md gives the version its date. Prints the directory, by default build/release:
+ * Makes all that a release page needs: `node scripts/release.ts --key FILE [--registry-prefix PREFIX] [--output DIRECTORY] [--trial]`,
+ * from a tree whose CHANGELOG.md gives the version its date. Prints the directory, by default build/release:
  *
  *   0.2.0/       each package for each processor, the list of what is in them (CycloneDX), the Helm chart with its image, and
  *                SHA256SUMS with its signature
@@ -45,6 +45,7 @@ async function main(): Promise<void> {
     options: {
       key: { type: 'string' },
       output: { type: 'string' },
+      'registry-prefix': { type: 'string' },
       trial: { type: 'boolean', default: false },
     },
   });
@@ -67,12 +68,15 @@ async function main(): Promise<void> {
       process.exit(1);
     }
   }
-  // The README finds the files of a trial with a wildcard, which must match only one version.
+  // Each commit has its own version, so trials would pile up.
   if (output === releaseDirectory(true)) rmSync(output, { recursive: true, force: true });
   // A failed run leaves this directory. The dot keeps it out of the repositories, and the next run of any version removes it.
   const unfinished = join(output, '.unfinished');
   rmSync(unfinished, { recursive: true, force: true });
   mkdirSync(unfinished, { recursive: true });
+  // The chart comes first, so that an invalid prefix fails before the long builds.
+  const prefix = options['registry-prefix'];
+  await run('build-chart.ts', '--output', unfinished, ...(prefix ? ['--registry-prefix', prefix] : []));
   for (const architecture of ARCHITECTURES)
     for (const script of ['build-native.mjs', 'build-sea.mjs'])
       await run(script, '--architecture', architecture);
@@ -86,7 +90,6 @@ async function main(): Promise<void> {
   await Promise.all(packed);
   const platforms = ARCHITECTURES.flatMap((architecture) => ['--architecture', architecture]);
   await run('build-image.ts', ...platforms, '--output', unfinished, ...(options.trial ? ['--quick'] : []));
-  await run('build-chart.ts', '--output', unfinished);
   for (const stamp of globSync('.*.stamp', { cwd: unfinished })) rmSync(join(unfinished, stamp));
   const product = builtProduct({ architecture: process.arch });
   writeFileSync(join(unfinished, `lbd-${version}.cdx.json`), softwareList(ROOT, product));

@@ -2,7 +2,8 @@
 # Prepares a Debian 12 or 13 machine for all make targets: Debian packages, node_modules, the native addon. Each step first
 # checks whether it is needed, so a run with nothing to do takes a fraction of a second.
 #
-#   setup.sh          installs what every target needs; fails when something cannot be installed
+#   setup.sh          installs what the build and the labs need; fails when something cannot be installed
+#   setup.sh chart    installs only what `make chart` needs
 #   setup.sh demo     also installs BIRD for `make demo`, if it can
 #   setup.sh tests    also installs what `make test` needs
 #   setup.sh all      the same for `make test-all` and `make bench`
@@ -29,13 +30,27 @@ missing_of() {
   done
 }
 
-missing_packages() {
+missing_build_packages() {
   missing_of <<'LIST'
 nodejs node
 npm npm
 gcc gcc
 libc6-dev /usr/include/stdlib.h
 git git
+util-linux unshare
+ca-certificates /etc/ssl/certs/ca-certificates.crt
+LIST
+}
+
+# The chart's image contains the sysext image.
+missing_chart_packages() {
+  missing_build_packages
+  missing_of <<<'squashfs-tools mksquashfs'
+}
+
+missing_packages() {
+  missing_build_packages
+  missing_of <<'LIST'
 iproute2 ip
 nftables nft
 tcpdump tcpdump
@@ -44,9 +59,7 @@ iputils-ping ping
 openssl openssl
 curl curl
 procps ps
-util-linux unshare
 mount mount
-ca-certificates /etc/ssl/certs/ca-certificates.crt
 kubernetes-client kubectl
 LIST
 }
@@ -117,9 +130,10 @@ skopeo skopeo
 LIST
 }
 
+# The argument is the function that lists the missing packages.
 install_packages() {
   local missing
-  missing=$(missing_packages | tr '\n' ' ')
+  missing=$("$1" | tr '\n' ' ')
   missing=${missing% }
   [[ -n $missing ]] || return 0
   if ! command -v apt-get >/dev/null; then
@@ -277,7 +291,10 @@ build_native() {
 mkdir -p .cache
 (
   flock 8
-  install_packages 8>&-
+  case ${1-} in
+    chart) install_packages missing_chart_packages 8>&- ;;
+    *) install_packages missing_packages 8>&- ;;
+  esac
 ) 8>.cache/packages.lock
 case ${1-} in
   demo) install_test_packages missing_demo_packages || say 'BIRD could not be installed (above): the demo skips its BGP step' ;;

@@ -29,6 +29,7 @@ jobs:
       pages: read
     outputs:
       releases: ${{ steps.check.outputs.releases }}
+      prefix: ${{ steps.check.outputs.prefix }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -75,13 +76,14 @@ jobs:
       - name: Build and sign
         env:
           RELEASES: ${{ needs.check.outputs.releases }}
+          REGISTRY_PREFIX: ${{ needs.check.outputs.prefix }}
           SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
         run: |
           key=$(mktemp)
           trap 'rm -f "$key"' EXIT
           printenv SIGNING_KEY >"$key"
           unset SIGNING_KEY
-          make release KEY="$key" RELEASES="$RELEASES"
+          make release KEY="$key" RELEASES="$RELEASES" REGISTRY_PREFIX="$REGISTRY_PREFIX"
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
           path: build/release

@@ -15,7 +15,6 @@ import {
 import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { IMAGE_REPOSITORY } from '../../scripts/packages/image-name.ts';
-import { releaseDirectory } from '../../scripts/packages/release-obstacle.ts';
 import { built, scratchDirectory, skipWithout } from '../package/support/built.ts';
 import { buildForArm64, IMAGE_TOOLS, unpackImage } from '../package/support/image.ts';
 import { MANUAL_VERSION } from '../package/support/manual.ts';
@@ -122,7 +121,14 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
   }, async () => {
     await lab.host('server').writeFile('/etc/htpasswd', HTPASSWD);
     const type = await startRegistry(5000, { htpasswd: { realm: 'lab', path: '/etc/htpasswd' } });
-    const chart = built('build-chart.ts', ['--version', MANUAL_VERSION, '--output', scratch.path]);
+    const published = ['--registry-prefix', `${lab.host('server').ip}:5000/some-org/lbd`];
+    const chart = built('build-chart.ts', [
+      '--version',
+      MANUAL_VERSION,
+      '--output',
+      scratch.path,
+      ...published,
+    ]);
     // `make release` has a directory for each version.
     symlinkSync('.', join(scratch.path, MANUAL_VERSION));
     const push = (password: string) =>
@@ -164,9 +170,9 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
     const name = `${IMAGE_REPOSITORY}:${MANUAL_VERSION}`;
     assert.equal(await type('ctr -n k8s.io images list --quiet'), `${name}\n`);
 
-    // The README's commands, after the one that builds a trial release. This host stands for each node.
+    // The README's commands, after `make chart`. This host stands for each node.
     await type(`ctr -n k8s.io images remove ${name}`);
-    const release = join(scratch.path, releaseDirectory(true), MANUAL_VERSION);
+    const release = join(scratch.path, 'build/chart');
     mkdirSync(release, { recursive: true });
     symlinkSync(archive, join(release, basename(archive)));
     built('build-chart.ts', ['--version', MANUAL_VERSION, '--output', release]);

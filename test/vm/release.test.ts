@@ -35,11 +35,20 @@ describe('make release', { skip: SKIP || skipWithout(...TOOLS) }, () => {
   const key = join(scratch.path, 'secret-key.asc');
   let keyring: string;
   const make = (): void => {
-    execFileSync('make', ['release', `KEY=${key}`, `RELEASE_ARGS=--trial --output ${release}`], {
-      cwd: ROOT,
-      env: { ...process.env, MAKEFLAGS: '', MAKELEVEL: '' },
-      stdio: ['ignore', 'ignore', 'pipe'],
-    });
+    execFileSync(
+      'make',
+      [
+        'release',
+        `KEY=${key}`,
+        'REGISTRY_PREFIX=registry.example/team',
+        `RELEASE_ARGS=--trial --output ${release}`,
+      ],
+      {
+        cwd: ROOT,
+        env: { ...process.env, MAKEFLAGS: '', MAKELEVEL: '' },
+        stdio: ['ignore', 'ignore', 'pipe'],
+      },
+    );
   };
   const inVersion = (name: string): string => join(release, version, name);
 
@@ -79,6 +88,12 @@ describe('make release', { skip: SKIP || skipWithout(...TOOLS) }, () => {
       'Architecture: arm64',
     ]);
     assert.equal(globSync('dnf/*.rpm', { cwd: release }).length, 2);
+  });
+
+  test('makes a chart that names the image in the registry of REGISTRY_PREFIX=', () => {
+    const chart = inVersion(`lbd-${semanticVersion(version)}.tgz`);
+    const values = execFileSync('tar', ['-xOf', chart, 'lbd/values.yaml'], { encoding: 'utf8' });
+    assert.match(values, /^ {2}repository: registry\.example\/team\/lbd$/m);
   });
 
   test('signs the sums and both repositories with the key of KEY=, and publishes that key', () => {

@@ -1,8 +1,5 @@
 import assert from 'node:assert/strict';
-import { matchesGlob } from 'node:path';
 import { test } from 'node:test';
-import { releaseDirectory } from '../../../scripts/packages/release-obstacle.ts';
-import { semanticVersion } from '../../../scripts/version.ts';
 import { installSteps, manualCommands, shellBlocksOf } from '../../support/quick-start.ts';
 import { readmeCommands } from '../../vm/support/readme.ts';
 import { textOf } from './pages.ts';
@@ -49,21 +46,8 @@ test('the README and docs/quick-start.md need no server that the reader has to p
   for (const text of [textOf('README.md'), PAGE]) assert.doesNotMatch(text, /\.example\b/);
 });
 
-test('the commands for Helm find the image and the chart that they build, also between two releases', () => {
-  const [build, ...others] = installSteps().helm;
-  assert.equal(build, 'make release RELEASE_ARGS=--trial');
-  const patterns = others.join(' ').match(/build\/\S+/g) ?? [];
-  for (const version of ['0.3.0', '0.4.0~20270101000000.gabcdef0']) {
-    const [image, chart, tarball] = [
-      `lbd-${version}-image.tar`,
-      `lbd-${semanticVersion(version)}.tgz`,
-      `lbd-${version}-linux-amd64.tar.gz`,
-    ].map((name) => `${releaseDirectory(true)}/${version}/${name}`);
-    assert.deepEqual(
-      patterns.map((pattern) => [image, chart, tarball].filter((path = '') => matchesGlob(path, pattern))),
-      [[image], [chart]],
-    );
-  }
+test('the commands for Helm build only the chart and its image', () => {
+  assert.equal(installSteps().helm[0], 'make chart');
 });
 
 test('the README says why before how', () => {

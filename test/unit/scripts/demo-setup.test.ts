@@ -12,6 +12,7 @@ const RECORDED = [
   'node',
   'esbuild',
   'npm',
+  'rm',
   'apt-get',
   'dpkg-query',
   'systemctl',
@@ -32,7 +33,7 @@ type Machine = {
   readonly uid?: number;
 };
 
-function makeDemo(t: TestContext, { lacks, fails = 'nothing', uid = 0 }: Machine) {
+function make(t: TestContext, target: string, { lacks, fails = 'nothing', uid = 0 }: Machine) {
   const tree = mkdtempSync(join(tmpdir(), 'lbd-demo-setup-'));
   t.after(() => rmSync(tree, { recursive: true }));
   const write = (path: string, text: string): void => {
@@ -50,9 +51,14 @@ function makeDemo(t: TestContext, { lacks, fails = 'nothing', uid = 0 }: Machine
   // setup.sh always searches sbin, so PATH cannot hide this machine's BIRD from `command -v`.
   write('bash-env', `command() { [[ ' ${lacks.join(' ')} ' != *" $2 "* ]]; }\n`);
   const env = { PATH: process.env['PATH'], BASH_ENV: join(tree, 'bash-env') };
-  const { status, stderr } = spawnSync('make', ['demo'], { cwd: tree, env, encoding: 'utf8' });
+  const { status, stderr } = spawnSync('make', [target], { cwd: tree, env, encoding: 'utf8' });
   assert.equal(status, 0, stderr);
-  const [build, ...commands] = readFileSync(join(tree, 'log'), 'utf8').trimEnd().split('\n');
+  return { log: readFileSync(join(tree, 'log'), 'utf8').trimEnd().split('\n'), stderr };
+}
+
+function makeDemo(t: TestContext, machine: Machine) {
+  const { log, stderr } = make(t, 'demo', machine);
+  const [build, ...commands] = log;
   assert.equal(build, 'node scripts/build-sea.mjs');
   assert.equal(commands.pop(), RUNS_DEMO);
   return { commands, stderr };
@@ -82,4 +88,18 @@ test('make demo does not touch a BIRD that the user already has', (t) => {
 test('make demo installs nothing without apt-get or without root', (t) => {
   assert.deepEqual(makeDemo(t, { lacks: ['bird', 'apt-get'] }).commands, []);
   assert.deepEqual(makeDemo(t, { lacks: ['bird'], uid: 1000 }).commands, []);
+});
+
+test('make chart installs no tools for other architectures, other packages or labs', (t) => {
+  const others = [
+    'aarch64-linux-gnu-gcc',
+    'qemu-aarch64-static',
+    'rpmbuild',
+    'gpg',
+    'tcpdump',
+    'nft',
+    'kubectl',
+  ];
+  const { log } = make(t, 'chart', { lacks: ['npm', 'gcc', 'mksquashfs', ...others] });
+  assert.deepEqual(log.join('\n').match(/(?<=--no-install-recommends ).*/g), ['npm gcc squashfs-tools']);
 });

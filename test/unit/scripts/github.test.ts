@@ -112,6 +112,16 @@ test('the build gets the signing key as a private file outside the tree, which i
   assert.deepEqual([dirname(file), existsSync(file)], ['/tmp', false]);
 });
 
+test('the build gets the registry prefix that the check prints', () => {
+  const workflow = read('.github/workflows/release.yml');
+  assert.match(workflow, /^ +prefix: \$\{\{ steps\.check\.outputs\.prefix \}\}$/m);
+  assert.match(
+    JSON.stringify(stepWith('make release')),
+    /"REGISTRY_PREFIX":"\$\{\{ needs\.check\.outputs\.prefix \}\}"/,
+  );
+  assert.match(stepWith('make release').run ?? '', / REGISTRY_PREFIX="\$REGISTRY_PREFIX"/);
+});
+
 test('the Pages site is the directory that `make release` fills', () => {
   assert.equal(stepWith('actions/upload-pages-artifact').with?.['path'], releaseDirectory(false));
 });

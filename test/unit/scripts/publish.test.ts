@@ -1,7 +1,7 @@
 /** scripts/publish.sh with stand-ins for its programs. test/slow/package-image.test.ts has it push to a real registry. */
 
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { type TestContext, test } from 'node:test';
@@ -42,6 +42,8 @@ const FILES = {
   'out/0.10.0/SHA256SUMS': '',
 };
 
+const chartWith = (image: string) => ({ 'lbd/values.yaml': `image:\n  repository: ${image}\n` });
+
 type Changes = Partial<typeof SETTINGS & typeof ANSWERS>;
 
 function publish(context: TestContext, command: string, changes: Changes = {}, files: object = {}) {
@@ -50,6 +52,7 @@ function publish(context: TestContext, command: string, changes: Changes = {}, f
     mkdirSync(dirname(join(cwd, path)), { recursive: true });
     writeFileSync(join(cwd, path), text, { mode: 0o755 });
   }
+  if ('lbd/values.yaml' in files) execFileSync('tar', ['-czf', 'out/0.10.0/lbd-0.10.0.tgz', 'lbd'], { cwd });
   const { status, stdout, stderr } = spawnSync(join(ROOT, 'scripts/publish.sh'), command.split(' '), {
     cwd,
     encoding: 'utf8',
@@ -60,10 +63,14 @@ function publish(context: TestContext, command: string, changes: Changes = {}, f
   return { status, stdout, stderr, calls };
 }
 
-test('check prints only the URL of the Pages site, for the first release and for a later one', (context) => {
+test('check prints only the URL of the Pages site and the registry prefix, for the first release and for a later one', (context) => {
   for (const changes of [{ LIST_RELEASES: 'true' }, {}]) {
     const { status, stdout, stderr } = publish(context, 'check', changes);
-    assert.deepEqual([status, stdout], [0, 'releases=https://pages.example/LBD\n'], stderr);
+    assert.deepEqual(
+      [status, stdout],
+      [0, 'releases=https://pages.example/LBD\nprefix=registry.example/some-org/lbd\n'],
+      stderr,
+    );
   }
 });
 
@@ -100,12 +107,23 @@ test("push uses the repository's name in lower case, unless the registry has a p
     [' Registry.example/ \r\n', 'registry.example/some-org/lbd'],
     ['registry.example/Team/', 'registry.example/team'],
   ] as const)
-    assert.deepEqual(publish(context, 'push out', { REGISTRY: registry }).calls, [
+    assert.deepEqual(publish(context, 'push out', { REGISTRY: registry }, chartWith(`${prefix}/lbd`)).calls, [
       `skopeo ${LOGIN}`,
       `helm registry ${LOGIN}`,
       `skopeo copy --all --preserve-digests oci-archive:out/0.10.0/lbd-0.10.0-image.tar docker://${prefix}/lbd:0.10.0`,
       `helm push out/0.10.0/lbd-0.10.0.tgz oci://${prefix}/charts`,
     ]);
+});
+
+test('push sends nothing if the chart names another image', (context) => {
+  for (const image of ['localhost/lbd', 'registry.example/other/lbd', 'registry.example/some-org/lbd/lbd2']) {
+    const { status, stderr, calls } = publish(context, 'push out', {}, chartWith(image));
+    assert.ok(
+      stderr.includes(`names the image "${image}", expected "registry.example/some-org/lbd/lbd"`),
+      stderr,
+    );
+    assert.deepEqual([status, calls], [1, []]);
+  }
 });
 
 test("announce attaches the version's files and the key, and gives the fingerprint and the manual's placeholders", (context) => {
