@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
+import { GENERATED_SECRET } from '../../src/cli/installer/permissions.ts';
 import { startRealApiServer } from '../support/apiserver/real.ts';
 import {
   at,
@@ -23,10 +24,16 @@ import { INSTALLED, missingPrograms } from '../support/kubernetes-programs.ts';
 import { waitFor } from '../support/wait.ts';
 
 const KINDS =
-  'daemonsets,jobs,configmaps,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings';
-const OWN = ['ClusterRole', 'ClusterRoleBinding', 'ConfigMap', 'Role', 'RoleBinding', 'ServiceAccount'].map(
-  (kind) => `${kind}/lbd`,
-);
+  'daemonsets,jobs,configmaps,secrets,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings';
+const OWN = [
+  'ClusterRole',
+  'ClusterRoleBinding',
+  'ConfigMap',
+  'Role',
+  'RoleBinding',
+  'Secret',
+  'ServiceAccount',
+].map((kind) => `${kind}/${kind === 'Secret' ? GENERATED_SECRET : 'lbd'}`);
 const SMALLEST = { config: ONE_POOL };
 const CHANGED = {
   config: { ...ONE_POOL, bgp: { asn: 4_200_000_000 } },
@@ -122,6 +129,22 @@ describe('the chart on kube-apiserver', {
     await apply({ ...CHANGED, uninstall: true });
     await kubectl('delete -f -', outputOf(await template({ ...CHANGED, uninstall: true })));
     assert.deepEqual(namesOf(await liveObjects()), OWN);
+  });
+
+  test('the generated key survives upgrades, a rollback, a reinstall, and both ways to apply manifests', async (t) => {
+    await startCluster(t);
+    const release = ['lbd', '-n', 'kube-system'];
+    const data = JSON.stringify({ 'gossip.keys': 'a2V5' });
+    outputOf(await helm(['install', ...release, CHART], SMALLEST));
+    await kubectl(`-n kube-system patch secret ${GENERATED_SECRET} --field-manager=lbd -p {"data":${data}}`);
+    outputOf(await helm(['upgrade', ...release, CHART], { ...CHANGED, existingSecret: '' }));
+    outputOf(await helm(['rollback', ...release]));
+    outputOf(await helm(['uninstall', ...release, '--no-hooks']));
+    outputOf(await helm(['install', ...release, CHART], SMALLEST));
+    const manifests = outputOf(await template(SMALLEST, ['--no-hooks']));
+    await kubectl('apply -f -', manifests);
+    await kubectl('apply --server-side --force-conflicts --field-manager=gitops -f -', manifests);
+    assert.equal(JSON.stringify(at(find(await liveObjects(), 'Secret'), 'data')), data);
   });
 
   test("after admission, the Job's pod does not tolerate an unreachable node", async (t) => {

@@ -127,7 +127,7 @@ describe('the chart', { skip: NO_HELM }, () => {
       );
       for (const { metadata } of own) assert.equal(metadata.annotations?.['helm.sh/resource-policy'], 'keep');
       const access = own
-        .filter(({ kind }) => kind !== 'ConfigMap')
+        .filter(({ kind }) => kind !== 'ConfigMap' && kind !== 'Secret')
         .map(({ metadata: { labels: _, annotations: __, ...metadata }, ...rest }) => ({ ...rest, metadata }));
       assert.deepEqual(new Set(access), new Set(accessManifests({ ...DEFAULT_ACCESS, egress })));
     }

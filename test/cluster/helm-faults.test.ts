@@ -16,11 +16,16 @@ import { Traffic } from './support/traffic.ts';
 const HELD = 10;
 /** Longer than a probe's period plus `minReadySeconds`, after which a rollout would go on. */
 const ROLLOUT_STEP_MS = 22_000;
+/** Helm finds overlaps only in IPv4. */
+const OVERLAPPING = [
+  ...MANUAL_VALUES.config.pool,
+  ...['a', 'b'].map((name) => ({ name, addresses: ['fd00:10::100-fd00:10::120'] })),
+];
 const OWN_OBJECTS = [
   'ServiceAccount lbd',
   'ClusterRoleBinding lbd',
   'ConfigMap lbd',
-  'Secret lbd-gossip',
+  'Secret lbd-generated-key',
   'Lease lbd-allocator',
 ];
 
@@ -81,22 +86,40 @@ test('a rollout stops at a fault, and an uninstall waits for a dead node', {
     },
   );
 
-  await context.test('so do overlapping pools, and the status ConfigMap has the error', async (step) => {
-    const pids = await pidsOf(cluster.nodes);
-    using traffic = await Traffic.start(cluster.client, vip, HELD);
-    const overlapping = ['a', 'b'].map((name) => ({ name, addresses: ['fd00:10::100-fd00:10::120'] }));
-    await stoppedRollout(
-      { config: { pool: [...MANUAL_VALUES.config.pool, ...overlapping] } },
-      /in no other pool/,
-    );
-    await admin.awaitStatus('the error', ({ rejectedConfigs }) =>
-      /in no other pool/.test(JSON.stringify(rejectedConfigs)),
-    );
-    await rollBack();
-    await admin.awaitStatus('no error', ({ rejectedConfigs }) => rejectedConfigs.length === 0);
-    await traffic.assertNoFailure(step);
-    assert.deepEqual(await pidsOf(cluster.nodes), pids);
-  });
+  await context.test(
+    'rejected pools replace no pod, and show in the check, the logs and the status',
+    async (step) => {
+      const pids = await pidsOf(cluster.nodes);
+      using traffic = await Traffic.start(cluster.client, vip, HELD);
+      const pods = await admin.podNames();
+      await admin.writeValues({ config: { pool: OVERLAPPING } });
+      await assert.rejects(admin.follow('Apply a change', release), /in no other pool/);
+      for (const node of cluster.nodes) await admin.awaitLog(node, /in no other pool/);
+      assert.match(await admin.kubectl('events --for configmap/lbd'), /in no other pool/);
+      await admin.awaitStatus('the error', ({ rejectedConfigs }) =>
+        /in no other pool/.test(JSON.stringify(rejectedConfigs)),
+      );
+      await rollBack();
+      await admin.awaitStatus('no error', ({ rejectedConfigs }) => rejectedConfigs.length === 0);
+      await admin.awaitLog(cluster.first, /uses the current ConfigMap again\n$/);
+      assert.deepEqual(await admin.podNames(), pods);
+      await traffic.assertNoFailure(step);
+      assert.deepEqual(await pidsOf(cluster.nodes), pids);
+    },
+  );
+
+  await context.test(
+    'a change that needs a restart takes effect when an error beside it is corrected',
+    async () => {
+      const virtual = { external_routing: true };
+      await stoppedRollout({ config: { virtual, pool: OVERLAPPING } }, /in no other pool/);
+      await admin.writeValues({ config: { virtual } });
+      await admin.follow('Apply a change', release, 'helm');
+      await admin.rolledOut();
+      for (const node of cluster.nodes)
+        assert.doesNotMatch(JSON.stringify((await node.status()).problems), /restart-needed/);
+    },
+  );
 
   await context.test('an unhealthy host stops a rollout', async () => {
     const [unhealthy = cluster.first] = cluster.others(cluster.first, await settledOwner(cluster, vip));
@@ -130,9 +153,22 @@ test('a rollout stops at a fault, and an uninstall waits for a dead node', {
     await forwards(cluster.others(dead), vip);
   });
 
-  await context.test("an uninstall names the dead node and spares lbd's objects", async () => {
+  await context.test('a pool change replaces no pod, and succeeds while a node is dead', async () => {
     await cluster.kubectl(`wait --for=condition=Ready=Unknown node ${dead.name} --timeout=10m`);
+    const pods = await admin.podNames();
+    const pool = [...MANUAL_VALUES.config.pool, { name: 'more', addresses: ['10.0.0.230'] }];
+    await admin.writeValues({ config: { metrics: {}, pool }, clearVipsOnUninstall: true });
+    await admin.follow('Apply a change', release);
+    await admin.awaitStatus('the new pool', ({ pools }) => pools.some(({ name }) => name === 'more'));
+    assert.deepEqual(await admin.podNames(), pods);
+  });
+
+  await context.test("an uninstall names the dead node and spares lbd's objects", async () => {
     await assert.rejects(admin.follow('Uninstall', release), new RegExp(`${dead.name}: not cleaned`));
+    assert.match(
+      await admin.kubectl('logs --tail=-1 -l app.kubernetes.io/component=uninstall'),
+      new RegExp(`^waiting .* from ${dead.name}$`, 'm'),
+    );
     const left = await traces(cluster);
     assert.deepEqual(
       OWN_OBJECTS.filter((object) => !left.includes(object)),

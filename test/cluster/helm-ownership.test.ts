@@ -14,7 +14,7 @@ import { traces } from './support/traces.ts';
 import { Traffic } from './support/traffic.ts';
 
 const HELD = 10;
-const IMPORTED = { image: undefined };
+const IMPORTED = { image: undefined, clearVipsOnUninstall: true };
 const CREDENTIALS = ['/etc/lbd/kubeconfig', '/etc/lbd/gossip.keys'];
 
 const keyOn = (node: Node) => node.type('cat /etc/lbd/gossip.keys');
@@ -88,10 +88,12 @@ test('the chart removes and replaces only what is its own, and only when asked',
     await admin.rolledOut();
     await admin.awaitStatus('node3 without lbd', ({ nodesWithoutLbd }) => nodesWithoutLbd.join() === 'node3');
     const key = await keyOn(first);
-    await admin.kubectl('delete secret lbd-gossip');
+    await admin.kubectl('delete secret lbd-generated-key');
     await cluster.kubectl('label node node3 balancer=yes');
+    await admin.awaitLog(third, /does not exist: .*helm upgrade/);
+    await admin.run(helm('upgrade'));
     await admin.awaitLog(third, /none is generated/);
-    assert.equal(await admin.kubectl('get secret lbd-gossip --ignore-not-found'), '');
+    assert.equal(await admin.kubectl('get secret lbd-generated-key -o jsonpath={.data}'), '');
     // The remedy in that log.
     await admin.kubectl(`delete pod ${(await admin.installerOn(second)).name}`);
     await joined(cluster);
@@ -104,18 +106,21 @@ test('the chart removes and replaces only what is its own, and only when asked',
     const [old, key] = [await keyOn(first), `${randomBytes(32).toString('base64')}\n`];
     const edit = (keys: string) =>
       admin.kubectl(
-        `patch secret lbd-gossip -p '${JSON.stringify({ stringData: { 'gossip.keys': keys } })}'`,
+        `patch secret lbd-generated-key -p '${JSON.stringify({ stringData: { 'gossip.keys': keys } })}'`,
       );
     using traffic = await Traffic.start(cluster.client, vip, HELD);
     await edit(key);
     await admin.kubectl(`delete pod ${(await admin.installerOn(second)).name}`);
     await admin.awaitLog(second, /would cut this host off/);
     assert.equal(await keyOn(second), old);
-    for (const keys of [old + key, key + old, key]) {
-      await edit(keys);
-      await admin.follow('Manage the gossip key', release);
-      for (const node of cluster.nodes) assert.equal(await keyOn(node), keys);
-    }
+    await edit(old);
+    await admin.follow('Manage the gossip key', release);
+    const rotated = await admin.kubectl(
+      "get secret lbd-generated-key -o jsonpath='{.data.gossip\\.keys}' | base64 -d",
+    );
+    assert.match(rotated, /^\S{44}\n$/);
+    assert.notEqual(rotated, old);
+    for (const node of cluster.nodes) assert.equal(await keyOn(node), rotated);
     await traffic.assertNoFailure(step);
   });
 
@@ -164,7 +169,7 @@ test('the chart removes and replaces only what is its own, and only when asked',
       await admin.awaitLog(node, /lbd runs on this host/);
       assert.equal(await keyOn(node), key);
     }
-    assert.ok(!(await traces(cluster)).includes('Secret lbd-gossip'));
+    assert.ok(!(await traces(cluster)).includes('Secret lbd-generated-key'));
   });
 
   await context.test('a node where the package owns lbd is refused with the reason', async () => {

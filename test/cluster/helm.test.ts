@@ -36,7 +36,7 @@ test('Helm installs, upgrades and removes lbd with no command on any node', {
   });
 
   await context.test('after an installation with one pool, a Service answers', async () => {
-    await admin.writeValues();
+    await admin.writeValues({ clearVipsOnUninstall: true });
     await admin.follow('Install', current);
     await joined(cluster);
     // kubeadm's label keeps the VIP off the control plane node, so the pod outlives each fault of the VIP's owner.

@@ -79,6 +79,16 @@ contract('uninstall', (context) => {
     return io.stdout().trimEnd().split('\n').slice(1);
   }
 
+  it('removes nothing once its caller objects', async () => {
+    await install();
+    await assert.rejects(
+      run({ beforeRemoval: () => Promise.reject(new Error('reinstalled')) }),
+      /reinstalled/,
+    );
+    ok(await context().admin.get(ACCOUNT));
+    await run();
+  });
+
   it('removes what lbd created and nothing else, as its dry run says', async () => {
     const { admin, namespace } = context();
     const { ns, lease } = await install();

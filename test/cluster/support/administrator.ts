@@ -96,6 +96,10 @@ export class Administrator {
     return new Map(current.map((pod) => [pod.spec.nodeName, installerOf(pod)]));
   }
 
+  async podNames(): Promise<readonly string[]> {
+    return [...(await this.installers()).values()].map(({ name }) => name).sort();
+  }
+
   installerOn({ name }: Node): Promise<InstallerPod> {
     return until(`an installer pod on ${name}`, async () => (await this.installers()).get(name));
   }

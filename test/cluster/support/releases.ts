@@ -2,8 +2,9 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { semanticVersion, treeVersion } from '../../../scripts/version.ts';
+import { releasedBinary, releasedTree } from '../../support/released.ts';
 
-/** The image and the chart of this tree, and of a later version. They stay in build/test, because building them takes a minute. */
+/** The image and the chart of this tree, and of other versions. They stay in build/test, because building them takes a minute. */
 
 export type Release = {
   /** What its lbd reports. */
@@ -23,6 +24,13 @@ const SOURCES =
 /** Packs build/lbd, which `make test-all` has built. */
 export function currentRelease(): Release {
   return packed(ROOT, treeVersion());
+}
+
+/** Packs the released version with its own scripts. */
+export function previousRelease(): Release {
+  releasedBinary();
+  const tree = releasedTree();
+  return packed(tree, JSON.parse(readFileSync(join(tree, 'package.json'), 'utf8')).version);
 }
 
 /** Builds a copy of this tree as the next patch version, so that an upgrade has another executable to install. */

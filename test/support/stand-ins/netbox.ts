@@ -67,9 +67,9 @@ export class NetBoxServer {
   });
   #nextId = 1;
 
-  async listen(): Promise<string> {
-    await new Promise<void>((resolve) => this.#server.listen(0, '127.0.0.1', resolve));
-    return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
+  async listen(ip = '127.0.0.1'): Promise<string> {
+    await new Promise<void>((resolve) => this.#server.listen(0, ip, resolve));
+    return `http://${ip}:${(this.#server.address() as AddressInfo).port}`;
   }
 
   close(): void {

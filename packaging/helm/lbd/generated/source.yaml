@@ -20,7 +20,8 @@ rules:
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","create","patch"],"resourceNames":["lbd-installer"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["nodes"],"verbs":["get"]}
     - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
-    - {"apiGroups":[""],"resources":["secrets"],"verbs":["get","create","patch"],"resourceNames":["lbd-gossip"],"namespace":"kube-system"}
+    - {"apiGroups":[""],"resources":["secrets"],"verbs":["get","patch"],"resourceNames":["lbd-generated-key"],"namespace":"kube-system"}
+    - {"apiGroups":[""],"resources":["secrets"],"verbs":["get"],"resourceNames":["lbd-gossip"],"namespace":"kube-system"}
     - {"apiGroups":["discovery.k8s.io"],"resources":["endpointslices"],"verbs":["get"],"resourceNames":["kubernetes"],"namespace":"default"}
   installerWithSecret:
     - {"apiGroups":[""],"resources":["serviceaccounts/token"],"verbs":["create"],"resourceNames":["lbd"],"namespace":"kube-system"}
@@ -32,7 +33,7 @@ rules:
   uninstall:
     - {"apiGroups":["batch"],"resources":["jobs"],"verbs":["get"],"namespace":"$RELEASE_NAMESPACE"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get"],"resourceNames":["lbd-uninstall-guard"],"namespace":"$RELEASE_NAMESPACE"}
-    - {"apiGroups":["apps"],"resources":["daemonsets"],"verbs":["patch"],"resourceNames":["lbd-installer"],"namespace":"$RELEASE_NAMESPACE"}
+    - {"apiGroups":["apps"],"resources":["daemonsets"],"verbs":["get","patch"],"resourceNames":["lbd-installer"],"namespace":"$RELEASE_NAMESPACE"}
     - {"apiGroups":[""],"resources":["nodes"],"verbs":["get"]}
     - {"apiGroups":[""],"resources":["services"],"verbs":["get","list"]}
     - {"apiGroups":[""],"resources":["services/status"],"verbs":["patch"]}
@@ -45,4 +46,4 @@ rules:
     - {"apiGroups":[""],"resources":["serviceaccounts"],"verbs":["get","delete"],"resourceNames":["lbd"],"namespace":"kube-system"}
     - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get","delete"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","delete"],"resourceNames":["lbd","lbd-status","lbd-installer"],"namespace":"kube-system"}
-    - {"apiGroups":[""],"resources":["secrets"],"verbs":["delete"],"resourceNames":["lbd-gossip"],"namespace":"kube-system"}
+    - {"apiGroups":[""],"resources":["secrets"],"verbs":["delete"],"resourceNames":["lbd-generated-key","lbd-gossip"],"namespace":"kube-system"}
