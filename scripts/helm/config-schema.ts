@@ -4,7 +4,7 @@ import { CONFIG_MAP_TABLES, forbiddenKeys } from '../../src/config/config-map.ts
 import type { KeyPath } from '../../src/config/problem.ts';
 import { configJsonSchema } from '../../src/config/schema/json-schema.ts';
 import { type Schema, strict, text } from './json-schema.ts';
-import { keyFormat, stringFormat } from './string-formats.ts';
+import { DNS_LABEL, keyFormat, stringFormat } from './string-formats.ts';
 
 /** The tables that the installer writes to each host. */
 const HOST_TABLES = [
@@ -44,8 +44,6 @@ const ADDITIONS: Readonly<Record<string, Schema>> = {
       'The address and port for GET /metrics, such as "0.0.0.0:7472". Default: port 7472 of the node\'s IP.',
   },
 };
-
-const DNS_LABEL = '[a-z0-9](?:[-a-z0-9]*[a-z0-9])?';
 
 /** The chart's replacements for the keys that name a file, by table. */
 const SECRET_KEYS: Readonly<Record<string, Record<string, Schema>>> = {

@@ -6,6 +6,7 @@ import { dump } from 'js-yaml';
 import { installerRules, uninstallRules } from '../../src/cli/installer/permissions.ts';
 import { CONFIG_MAP_TABLES } from '../../src/config/config-map.ts';
 import { accessRules, DEFAULT_ACCESS, EGRESS_PERMISSIONS } from '../../src/kube/permissions.ts';
+import { splitSchema } from './split-schema.ts';
 import { valuesSchema } from './values-schema.ts';
 
 export const CHART_DIRECTORY = 'packaging/helm/lbd';
@@ -16,9 +17,13 @@ const NOTICE = '# Generated from the source by "make docs". Do not edit.\n';
 /** The text of each generated file, by its path in the chart. */
 export function generatedChartFiles(version = packageVersion()): ReadonlyMap<string, string> {
   const alerts = readFileSync(join(ROOT, 'packaging/prometheus/lbd.rules.yml'), 'utf8');
+  const alertNames = alerts.match(/(?<=^ +- alert: )\w+/gm) ?? [];
+  const { forHelm, forTemplate } = splitSchema(valuesSchema(alertNames));
   return new Map([
     ['Chart.yaml', NOTICE + dump(metadata(version), { lineWidth: -1 })],
-    ['values.schema.json', `${JSON.stringify(valuesSchema(), undefined, 2)}\n`],
+    ['values.schema.json', `${JSON.stringify(forHelm, undefined, 2)}\n`],
+    ['generated/checks.json', `${JSON.stringify(forTemplate, undefined, 2)}\n`],
+    ['generated/dashboard.json', readFileSync(join(ROOT, 'packaging/grafana/lbd.json'), 'utf8')],
     ['generated/source.yaml', NOTICE + source()],
     ['generated/alerts.yaml', NOTICE + alerts.slice(alerts.search(/^groups:/m))],
   ]);

@@ -1,4 +1,13 @@
-/** The part of JSON Schema (draft 7) that the chart uses, and patterns that Helm can compile and explain. */
+/** The part of JSON Schema (draft 7) that the chart uses, and patterns that Helm can compile. */
+
+/** A rule for a string. The pattern must be valid in JavaScript and in Go, which has no lookahead. */
+export type Format = {
+  /** The message for a string that breaks the rule. */
+  readonly expected: string;
+  readonly pattern: string;
+  /** The string must not match. */
+  readonly isForbidden?: true;
+};
 
 export type Schema = {
   readonly type?: string | readonly string[];
@@ -7,7 +16,8 @@ export type Schema = {
   readonly propertyNames?: Schema;
   readonly items?: Schema;
   readonly anyOf?: readonly Schema[];
-  readonly allOf?: readonly Schema[];
+  /** Not a keyword of JSON Schema: `splitSchema()` passes these to a template. */
+  readonly formats?: readonly Format[];
   readonly pattern?: string;
   readonly [keyword: string]: unknown;
 };
@@ -26,17 +36,8 @@ export function listOf(items: Schema): Schema {
   return { type: 'array', items };
 }
 
-/**
- * Helm's only message for a string that does not match is the pattern itself. So the pattern begins with what was expected, in a group
- * that is repeated zero times. `source` must be valid in JavaScript and in Go, which has no lookahead.
- */
-export function explained(expected: string, source: string): Schema {
-  const text = expected.replaceAll('"', '').replaceAll(/[\\^$*+?()[\]{}|]/g, '\\$&');
-  return { pattern: `(${text}){0}${source}` };
-}
-
-export function text(expected: string, source: string): Schema {
-  return { type: 'string', ...explained(expected, `^${source}$`) };
+export function text(expected: string, source: string, ...more: readonly Format[]): Schema {
+  return { type: 'string', formats: [{ expected, pattern: `^${source}$` }, ...more] };
 }
 
 /** Matches a whole string. lbd trims strings, and a YAML block scalar ends with a newline. */

@@ -8,7 +8,7 @@ import { DURATION_PATTERN, FINE_DURATION_PATTERN } from '../../src/config/durati
 import type { KeyPath } from '../../src/config/problem.ts';
 import { NAME_PATTERN } from '../../src/config/schema/schema-text.ts';
 import { schemaAt } from '../../src/config/schema/tables.ts';
-import { explained, numbersFrom, type Schema, whole } from './json-schema.ts';
+import { type Format, numbersFrom, type Schema, whole } from './json-schema.ts';
 
 const OCTET = String.raw`(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)`;
 const V4 = String.raw`${OCTET}(?:\.${OCTET}){3}`;
@@ -25,6 +25,7 @@ const U16 = `0*${numbersFrom(0, 65_535)}`;
 const LOOPBACK = String.raw`[Ll][Oo][Cc][Aa][Ll][Hh][Oo][Ss][Tt]|127\.[\d.]+|\[[0:.]+1\]`;
 const DNS_NAME = String.raw`[\w.-]*[A-Za-z_-][\w.-]*`;
 
+export const DNS_LABEL = '[a-z0-9](?:[-a-z0-9]*[a-z0-9])?';
 const LABEL_NAME = String.raw`[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?`;
 export const LABEL_KEY = `(?:[a-z0-9](?:[-.a-z0-9]*[a-z0-9])?/)?${LABEL_NAME}`;
 export const LABEL_VALUE = `(?:${LABEL_NAME})?`;
@@ -70,28 +71,30 @@ export function stringFormat(path: KeyPath, ownPattern: string | undefined): Sch
     throw new Error(`expected a format for ${key} in ${import.meta.filename}, got none`);
   const isDuration = source === DURATION_PATTERN.source || source === FINE_DURATION_PATTERN.source;
   const expected = expectedAt(path, '\0 /');
-  return { allOf: [...withoutLookaheads(expected, source), ...(isDuration ? [durationRange(path)] : [])] };
+  return { formats: [...withoutLookaheads(expected, source), ...(isDuration ? [durationRange(path)] : [])] };
 }
 
 /** The constraints for the keys of a table whose keys the user chooses. lbd does not trim keys. */
 export function keyFormat(path: KeyPath, ownPattern = NAME_PATTERN.source): Schema {
-  return explained(expectedAt(path, { '\0': [] }), ownPattern.replaceAll(LOOKAHEAD, ''));
+  return {
+    formats: [{ expected: expectedAt(path, { '\0': [] }), pattern: ownPattern.replaceAll(LOOKAHEAD, '') }],
+  };
 }
 
 const LOOKAHEAD = /\(\?([=!])([^()]*)\)/g;
 
 /** Turns a lookahead at the start into a constraint of its own, and drops the others. */
-function withoutLookaheads(expected: string, source: string): readonly Schema[] {
+function withoutLookaheads(expected: string, source: string): readonly Format[] {
   const rest = source.replaceAll(LOOKAHEAD, '').replaceAll(/(?<=^|\|)\^|\$(?=$|\|\^)/g, '');
   const [first] = source.matchAll(LOOKAHEAD);
-  const main = explained(expected, whole(rest));
+  const main = { expected, pattern: whole(rest) };
   if (first?.index !== 1) return [main];
   const ahead = String.raw`^\s*(?:${first[2]?.replaceAll('$', String.raw`\s*$`)})`;
-  return [main, first[1] === '=' ? explained(expected, ahead) : { not: { pattern: ahead } }];
+  return [main, { expected, pattern: ahead, ...(first[1] === '!' && { isForbidden: true }) }];
 }
 
 /** Limits a duration with one unit, such as "90s". Those with several units or a fraction pass. */
-function durationRange(path: KeyPath): Schema {
+function durationRange(path: KeyPath): Format {
   const limitsMs = Object.entries(UNITS_MS).flatMap(([unit, unitMs]) =>
     amountLimits((amount) => problemAt(path, `${amount}${unit}`) === undefined).map(
       (amount) => amount * unitMs,
@@ -105,7 +108,7 @@ function durationRange(path: KeyPath): Schema {
   const zero = problemAt(path, '0s') === undefined ? ['0+[a-z]*'] : [];
   const others = String.raw`.*(?:[a-z]\d|\.).*`;
   const messages = new Set(['0s', '1s', '9999h'].flatMap((value) => problemAt(path, value) ?? []));
-  return explained([...messages].join('; '), whole([...zero, ...ranges, others].join('|')));
+  return { expected: [...messages].join('; '), pattern: whole([...zero, ...ranges, others].join('|')) };
 }
 
 /** Finds the lowest and the highest positive amount that lbd accepts, so that the limits have one source. */

@@ -225,7 +225,7 @@ hosts = []
       { pool: [{ addresses: ['10.0.0.1'], reserve: { web: ['10.0.0.1'] } }] },
       /expected the namespace and name/,
     ],
-    [pools(['10.0.0.1-20']), /expected an address, a prefix/],
+    [pools(['10.0.0.1-256']), /expected an address, a prefix/],
     [pools(['10.0.0.100/24']), /pool\[0\]\.addresses\[0\]: expected a prefix without host bits/],
     [pools(['10.0.0.20-10.0.0.3']), /expected the lower address first/],
     [

@@ -29,8 +29,6 @@ import {
   template,
 } from '../support/helm.ts';
 import { ROOT } from '../unit/docs/pages.ts';
-import { SKIP as NO_PROMTOOL } from '../unit/monitoring/promtool.ts';
-import { RULES_FILE } from '../unit/monitoring/rules.ts';
 
 const SMALLEST = { config: ONE_POOL };
 const MONITORED = {
@@ -236,57 +234,5 @@ describe('the chart', { skip: NO_HELM }, () => {
     assert.equal(at(find(explicit, 'Job'), 'spec.ttlSecondsAfterFinished'), undefined);
     assert.deepEqual(at(find(explicit, 'DaemonSet'), `${CONTAINER}.args`), ['installer', 'remove']);
     assert.equal(at(find(explicit, 'DaemonSet'), 'spec.updateStrategy.rollingUpdate.maxUnavailable'), '100%');
-  });
-
-  test('brings the shipped alerts, and scrapes the port on which lbd listens', async () => {
-    assert.deepEqual(ofComponent(await render(SMALLEST), 'monitoring'), []);
-    const objects = await render(MONITORED);
-    assert.deepEqual(at(find(objects, 'PrometheusRule'), 'spec'), load(readFileSync(RULES_FILE, 'utf8')));
-    assert.equal(find(objects, 'PrometheusRule').metadata.labels['release'], 'a');
-    assert.equal(find(objects, 'PodMonitor').metadata.labels['release'], undefined);
-    const daemonSet = find(objects, 'DaemonSet');
-    assert.deepEqual(at(find(objects, 'PodMonitor'), 'spec.selector'), at(daemonSet, 'spec.selector'));
-    assert.deepEqual(JSON.parse(environmentOf(daemonSet)['LBD_HOST_CONFIG'] ?? '').metrics, {});
-    assert.deepEqual(at(daemonSet, `${CONTAINER}.ports`), [
-      { name: 'metrics', containerPort: 7_472, protocol: 'TCP' },
-    ]);
-    const moved = await render({ ...MONITORED, config: { ...ONE_POOL, metrics: { listen: '[::]:9100' } } });
-    assert.equal(at(find(moved, 'DaemonSet'), `${CONTAINER}.ports.0.containerPort`), 9_100);
-  });
-
-  test('leaves "instance" as the only target label that differs between hosts', {
-    skip: NO_PROMTOOL,
-  }, async () => {
-    const relabelings = at(
-      find(await render(MONITORED), 'PodMonitor'),
-      'spec.podMetricsEndpoints.0.relabelings',
-    ) as Record<string, unknown>[];
-    // What the operator has set before it applies the PodMonitor's relabelings (generatePodMonitorConfig).
-    const labels = {
-      namespace: 'kube-system',
-      container: 'installer',
-      pod: 'lbd-installer-x',
-      job: 'kube-system/lbd',
-      endpoint: 'metrics',
-      __meta_kubernetes_pod_node_name: 'n1',
-    };
-    const job = {
-      job_name: 'pods',
-      static_configs: [{ targets: ['127.0.0.1:7472'], labels }],
-      relabel_configs: relabelings.map(({ sourceLabels, targetLabel, ...rest }) => ({
-        ...rest,
-        source_labels: sourceLabels,
-        target_label: targetLabel,
-      })),
-    };
-    const file = join(HOME, 'prometheus.yml');
-    writeFileSync(file, JSON.stringify({ scrape_configs: [job] }));
-    const found = execFileSync('promtool', ['check', 'service-discovery', '--timeout=2s', file, 'pods'], {
-      encoding: 'utf8',
-    });
-    const kept = Object.entries(at(JSON.parse(found), '0.labels') as object).filter(
-      ([name]) => !name.startsWith('__'),
-    );
-    assert.deepEqual(Object.fromEntries(kept), { instance: 'n1', job: 'lbd', namespace: 'kube-system' });
   });
 });

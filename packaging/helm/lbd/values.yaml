@@ -15,12 +15,22 @@ config:
     service_ports_only: true
 
 image:
-  # The name under which containerd imports the image. Change it if you push the image to a registry.
+  # The image's name without a tag. A name that begins with "localhost/" is never pulled: import that image on each node.
+  # global.imageRegistry, if set, replaces the registry in this name.
   repository: localhost/lbd
   # Default: the chart's appVersion.
   tag: ""
+  # Pins an image from a registry: "sha256:" and 64 hexadecimal digits.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+
+# For all objects of the chart. The pods get these labels too.
+commonLabels: {}
+commonAnnotations: {}
+# For the pods of the installer and of the uninstall Job.
+podLabels: {}
+podAnnotations: {}
 
 # The nodes that get lbd. The chart always restricts them to Linux on amd64 and arm64.
 nodeSelector: {}
@@ -55,6 +65,22 @@ prometheus:
   podMonitor:
     enabled: false
     labels: {}
+    # The alerts need a sample at least once a minute.
+    interval: 30s
+    # Applied after the chart's own relabelings.
+    relabelings: []
+    metricRelabelings: []
   rules:
     enabled: false
     labels: {}
+    # The alerts to leave out, such as "LbdHostDrained: true".
+    disabled: {}
+
+grafana:
+  # The dashboard as a ConfigMap, for Grafana's sidecar. It has the label grafana_dashboard: "1", unless you set another value.
+  dashboard:
+    enabled: false
+    # Default: the release's namespace.
+    namespace: ""
+    labels: {}
+    annotations: {}

@@ -20,7 +20,7 @@ const AGGREGATE_ALIASES: AliasRow = [
 ];
 
 /** The hints for unknown keys, by the name of the table in which the key appears. '' is the top level of the file. */
-const KEY_ALIASES: Readonly<Record<string, readonly AliasRow[]>> = {
+export const KEY_ALIASES: Readonly<Record<string, readonly AliasRow[]>> = {
   '': [
     [
       'IPAddressPool IPAddressPools address_pool address_pools ip_pool ip_pools ServiceGroup',

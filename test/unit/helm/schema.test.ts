@@ -3,11 +3,13 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import * as z from 'zod/mini';
 import { numbersFrom, type Schema } from '../../../scripts/helm/json-schema.ts';
+import { splitSchema } from '../../../scripts/helm/split-schema.ts';
 import { valuesSchema } from '../../../scripts/helm/values-schema.ts';
 import type { KeyPath } from '../../../src/config/problem.ts';
 import { schemaAt } from '../../../src/config/schema/tables.ts';
+import { textOf } from '../docs/pages.ts';
 
-const VALUES = valuesSchema();
+const VALUES = valuesSchema([]);
 
 function* walk(schema: Schema, path: KeyPath = []): Generator<readonly [KeyPath, Schema]> {
   yield [path, schema];
@@ -17,12 +19,12 @@ function* walk(schema: Schema, path: KeyPath = []): Generator<readonly [KeyPath,
 }
 
 /** Each string of `config` that is not an enum, with the verdicts of the chart and of lbd. */
-const STRINGS = [...walk(VALUES.properties?.['config'] ?? {})].flatMap(([path, { allOf }]) => {
+const STRINGS = [...walk(VALUES.properties?.['config'] ?? {})].flatMap(([path, { formats }]) => {
   const own = schemaAt(path);
-  if (allOf === undefined || own === undefined) return [];
-  const rules = allOf.map((rule) => ({
-    pattern: new RegExp(rule.pattern ?? (rule['not'] as Schema).pattern ?? '', 'u'),
-    shouldMatch: rule.pattern !== undefined,
+  if (formats === undefined || own === undefined) return [];
+  const rules = formats.map(({ pattern, isForbidden }) => ({
+    pattern: new RegExp(pattern, 'u'),
+    shouldMatch: !isForbidden,
   }));
   return {
     key: path.filter((part) => part !== 0).join('.'),
@@ -124,6 +126,7 @@ test('the chart refuses malformed strings, and durations out of range', () => {
     'pool.keep_released': ['', '721h', '31d', '1.5h', '1 h'],
     'address.v4': ['::1', '10.0.0.1/32'],
     'address.check': ['https://10.0.0.1:6443/', 'tcp://:65536', ':6443'],
+    'ipam.url': ['netbox', 'https://user:password@netbox', 'https://netbox/?a=b'],
     'local.lifetime': ['1s', '25h', '86401s', '30', '500ms'],
     'virtual.interface': ['all', '..'],
     'bgp.peer.address': ['router', '10.0.0.1:179'],
@@ -158,6 +161,31 @@ test('only "global" and maps of names accept unknown keys', () => {
 
 test("the schema needs no download, and no syntax that Go's regular expressions lack", () => {
   assert.doesNotMatch(JSON.stringify(VALUES), /"\$ref"|\(\?<?[=!]|\\\\[1-9u]/);
+});
+
+test('Helm gets no pattern, because it would print it', () => {
+  assert.doesNotMatch(JSON.stringify(splitSchema(VALUES).forHelm), /"(?:pattern|formats)":/);
+});
+
+test("the chart's README has a row for each value, and for nothing else", () => {
+  const rows: readonly string[] = textOf('packaging/helm/lbd/README.md').match(/(?<=^\| `)[^`]+/gm) ?? [];
+  const values = [...walk(VALUES)].map(([path]) => path.join('.').replaceAll('.0', '[]'));
+  const groups = [
+    '',
+    'config',
+    'global',
+    'image',
+    'prometheus',
+    'prometheus.podMonitor',
+    'prometheus.rules',
+    'grafana',
+    'grafana.dashboard',
+  ];
+  const expected = values.filter(
+    (path) =>
+      path.endsWith('_secret') || (!groups.includes(path) && groups.includes(path.replace(/\.?\w+$/, ''))),
+  );
+  assert.deepEqual(rows.toSorted(), [...expected, 'global.imageRegistry'].sort());
 });
 
 test('numbersFrom() matches exactly the numbers of its range', () => {

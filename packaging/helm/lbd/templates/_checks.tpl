@@ -55,3 +55,43 @@
     {{- $previous = . -}}
   {{- end -}}
 {{- end -}}
+
+{{/*
+Prints a line for each malformed string and each wrong key in a value. Helm has already checked the types.
+Arguments: "value", its "path", and "checks" with its part of generated/checks.json.
+*/}}
+{{- define "lbd.checkValue" -}}
+  {{- $checks := .checks | default dict -}}
+  {{- if and $checks (kindIs "map" .value) -}}
+    {{- range $key, $value := .value -}}
+      {{- $path := printf "%s.%s" $.path $key | trimPrefix "." -}}
+      {{- with dig "hints" $key "" $checks }}{{ printf "%s: unknown key; %s\n" $path . }}{{ end -}}
+      {{- include "lbd.checkValue" (dict "value" $key "checks" $checks.propertyNames "path" $.path) -}}
+      {{- include "lbd.checkValue" (dict "value" $value "checks" (dig "properties" $key $checks.additionalProperties $checks) "path" $path) -}}
+    {{- end -}}
+  {{- else if kindIs "slice" .value -}}
+    {{- range $index, $item := .value -}}
+      {{- include "lbd.checkValue" (dict "value" $item "checks" $checks.items "path" (printf "%s[%d]" $.path $index)) -}}
+    {{- end -}}
+  {{- else if kindIs "string" .value -}}
+    {{- range $checks.formats -}}
+      {{- if eq (mustRegexMatch .pattern $.value) (.isForbidden | default false) -}}
+        {{- printf "%s: %s\n" $.path (include "lbd.formatProblem" (set $ "format" .)) -}}
+        {{- break -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{/* Says what is wrong with a string. Arguments: "value", "path", and the "format" that the string does not have. */}}
+{{- define "lbd.formatProblem" -}}
+  {{- $fullRange := regexReplaceAll `^\s*((?:\d+\.){3})(\d+)\s*-\s*(\d+)\s*$` .value "${1}${2}-${1}${3}" -}}
+  {{- if or (contains "_secret." .path) (regexMatch `:.*@` .value) (hasSuffix ".url" .path) -}}
+    {{- /* The string may contain a password or a token. */ -}}
+    {{- .format.expected -}}
+  {{- else if and (ne $fullRange .value) (regexMatch .format.pattern $fullRange) -}}
+    {{- printf "expected a range of two full addresses, got %q; did you mean %q?" .value $fullRange -}}
+  {{- else -}}
+    {{- printf "%s, got %q" .format.expected .value -}}
+  {{- end -}}
+{{- end -}}

@@ -5,10 +5,34 @@ The metadata of an object. Arguments: "root", "name", "component", and optionall
   {{- $labels := include "lbd.selectorLabels" .component | fromYaml -}}
   {{- $_ := set $labels "app.kubernetes.io/instance" .root.Release.Name -}}
   {{- $_ := set $labels "app.kubernetes.io/managed-by" .root.Release.Service -}}
-  {{- $metadata := dict "name" .name "labels" (merge dict (.labels | default dict) $labels) -}}
-  {{- with .namespace }}{{ $_ := set $metadata "namespace" . }}{{ end -}}
-  {{- with .annotations }}{{ $_ := set $metadata "annotations" . }}{{ end -}}
-  {{- toYaml (dict "metadata" $metadata) -}}
+metadata:
+  name: {{ .name }}
+  {{- with .namespace }}
+  namespace: {{ quote . }}
+  {{- end }}
+  labels:
+    {{- include "lbd.entries" (list .root.Values.commonLabels $labels .labels) | nindent 4 }}
+  {{- with include "lbd.entries" (list .root.Values.commonAnnotations .annotations) }}
+  annotations:
+    {{- nindent 4 . }}
+  {{- end }}
+{{- end -}}
+
+{{/*
+Merges a list of maps of strings, and writes the entries as YAML. A later map wins, and a map may be nil.
+lbd.toml.value is also valid YAML, and unlike toYaml it keeps every character of a string.
+*/}}
+{{- define "lbd.entries" -}}
+  {{- $lines := dict -}}
+  {{- range compact . -}}
+    {{- range $key, $value := . }}{{ $_ := set $lines $key (printf "%q: %s" $key (include "lbd.toml.value" $value)) }}{{ end -}}
+  {{- end -}}
+  {{- values $lines | sortAlpha | join "\n" -}}
+{{- end -}}
+
+{{/* Arguments: "root" and "component". */}}
+{{- define "lbd.podLabels" -}}
+  {{- include "lbd.entries" (list .root.Values.commonLabels .root.Values.podLabels (include "lbd.selectorLabels" .component | fromYaml)) -}}
 {{- end -}}
 
 {{- define "lbd.selectorLabels" -}}
@@ -51,8 +75,29 @@ subjects:
 {{- end -}}
 
 {{- define "lbd.image" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-imagePullPolicy: {{ .Values.image.pullPolicy | default "IfNotPresent" }}
+  {{- $repository := include "lbd.repository" . -}}
+  {{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
+  {{- with .Values.image.digest }}{{ $tag = printf "%s@%s" (splitList "@" $tag | first) . }}{{ end -}}
+  {{- /* containerd would pull such a name from whatever listens on the node's port 443 or 80, without verifying it. */ -}}
+  {{- $isImported := hasPrefix "localhost/" (lower $repository) -}}
+image: {{ printf "%s:%s" $repository $tag | quote }}
+imagePullPolicy: {{ ternary "Never" (.Values.image.pullPolicy | default "IfNotPresent") $isImported }}
+{{- end -}}
+
+{{/*
+image.repository, with global.imageRegistry in place of its registry. The first part of a name is a registry if it is "localhost" or has a
+dot or a colon. Other charts share "global", so imageRegistry can have any type.
+*/}}
+{{- define "lbd.repository" -}}
+  {{- $repository := .Values.image.repository -}}
+  {{- $registry := (.Values.global | default dict).imageRegistry -}}
+  {{- if and $registry (kindIs "string" $registry) -}}
+    {{- $prefix := print (trimSuffix "/" $registry) "/" -}}
+    {{- if not (hasPrefix $prefix $repository) -}}
+      {{- $repository = print $prefix (regexReplaceAll `^(?i:localhost|[^/]*[.:][^/]*)/` $repository "") -}}
+    {{- end -}}
+  {{- end -}}
+  {{- $repository -}}
 {{- end -}}
 
 {{/* The part of the pod spec that the installer and the uninstall Job share. An imported image may be only on the selected nodes. */}}

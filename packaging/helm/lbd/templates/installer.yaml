@@ -22,13 +22,14 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "lbd.selectorLabels" "installer" | nindent 8 }}
+        {{- include "lbd.podLabels" $object | nindent 8 }}
       annotations:
         # Some shared settings need a restart, and a rollout shows whether every host accepts them.
         checksum/config: {{ include "lbd.sharedConfig" . | sha256sum | quote }}
         {{- if not $hasAppArmorField }}
         container.apparmor.security.beta.kubernetes.io/installer: unconfined
         {{- end }}
+        {{- with .Values.podAnnotations }}{{ include "lbd.entries" (list .) | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: lbd-installer
       # The pod has nothing to finish, and misses a SIGTERM that arrives while it starts.
@@ -62,13 +63,6 @@ spec:
             - name: LBD_KEY_SECRET
               value: {{ quote . }}
             {{- end }}
-          {{- if .Values.prometheus.podMonitor.enabled }}
-          # The host's lbd listens here. The pod has the host's IP, so Prometheus finds lbd through it.
-          ports:
-            - name: metrics
-              containerPort: {{ include "lbd.metricsPort" . }}
-              protocol: TCP
-          {{- end }}
           readinessProbe:
             exec:
               command: [lbd, installer, ready]

@@ -42,7 +42,11 @@ data:
 {{- define "lbd.uninstallPod" -}}
 metadata:
   labels:
-    {{- include "lbd.selectorLabels" "uninstall" | nindent 4 }}
+    {{- include "lbd.podLabels" (dict "root" . "component" "uninstall") | nindent 4 }}
+  {{- with .Values.podAnnotations }}
+  annotations:
+    {{- include "lbd.entries" (list .) | nindent 4 }}
+  {{- end }}
 spec:
   serviceAccountName: lbd-uninstall
   restartPolicy: Never

@@ -1,0 +1,7 @@
+{{- /* Helm renders templates in reverse alphabetical order, so no other template sees a malformed value. */ -}}
+{{- $checks := .Files.Get "generated/checks.json" | fromJson -}}
+{{- with include "lbd.checkValue" (dict "value" .Values "checks" $checks "path" "") | trim -}}
+  {{- fail . -}}
+  {{- /* "helm lint" only logs a failure and continues. It does reject this line, which is not an object. */ -}}
+  The values are invalid.
+{{- end -}}
