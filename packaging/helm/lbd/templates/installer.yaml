@@ -26,13 +26,14 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "lbd.selectorLabels" "installer" | nindent 8 }}
+        {{- include "lbd.podLabels" $object | nindent 8 }}
       annotations:
         # lbd applies the ConfigMap's other tables without a restart.
         checksum/config: {{ $resolved.config.virtual | default dict | toJson | sha256sum | quote }}
         {{- if not $hasAppArmorField }}
         container.apparmor.security.beta.kubernetes.io/installer: unconfined
         {{- end }}
+        {{- with .Values.podAnnotations }}{{ include "lbd.entries" (list .) | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: lbd-installer
       # The pod has nothing to finish, and misses a SIGTERM that arrives while it starts.
@@ -70,13 +71,6 @@ spec:
             - name: LBD_KEY_SECRET
               value: {{ quote . }}
             {{- end }}
-          {{- if .Values.prometheus.podMonitor.enabled }}
-          # The host's lbd listens here. The pod has the host's IP, so Prometheus finds lbd through it.
-          ports:
-            - name: metrics
-              containerPort: {{ include "lbd.metricsPort" . }}
-              protocol: TCP
-          {{- end }}
           readinessProbe:
             exec:
               command: [lbd, installer, ready]
