@@ -1,7 +1,6 @@
 /** The chart's `config`: what Helm refuses, and that the hosts get exactly what it accepts. */
 
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
@@ -13,7 +12,6 @@ import { dropInText } from '../../src/cli/installer/settings.ts';
 import { parseConfigFiles } from '../../src/config/parse.ts';
 import { formatProblem } from '../../src/config/problem.ts';
 import {
-  at,
   environmentOf,
   find,
   helm,
@@ -119,8 +117,6 @@ hosts = []
 `;
     assert.equal(sharedTextOf(objects), expected);
     assert.deepEqual(errorsOf(objects), []);
-    const annotations = at(find(objects, 'DaemonSet'), 'spec.template.metadata.annotations') as Table;
-    assert.equal(annotations['checksum/config'], createHash('sha256').update(expected).digest('hex'));
   });
 
   test('keeps every character of a string', async () => {

@@ -120,6 +120,14 @@ describe("the chart's installers", { skip: NO_HELM }, () => {
     );
   });
 
+  test('NetBox without a token is refused with the name of the value', async () => {
+    const ipam = [{ ...WITH_SECRETS.ipam[0], token_secret: undefined }];
+    await assert.rejects(
+      render({ config: { ...ONE_POOL, ipam } }),
+      /config\.ipam\[0\]\.token_secret: expected/,
+    );
+  });
+
   test('a table of the ConfigMap replaces the pods only if it needs a restart or another Secret', async () => {
     const config = { ...ONE_POOL, bgp: { asn: 64_512, peer: [PEER] } };
     const changes: Record<(typeof CONFIG_MAP_TABLES)[number], unknown> = {

@@ -12,6 +12,11 @@
       {{- $_ := set $names $name true -}}
     {{- end -}}
   {{- end -}}
+  {{- range $index, $ipam := $config.ipam -}}
+    {{- if and (eq $ipam.type "netbox") (not $ipam.token_secret) -}}
+      {{- fail (printf "config.ipam[%d].token_secret: expected the Secret with NetBox's token, got none" $index) -}}
+    {{- end -}}
+  {{- end -}}
   {{- include "lbd.checkPools" ($config.pool | default list) -}}
   {{- $listen := dig "metrics" "listen" "" $config | trim -}}
   {{- if and .Values.prometheus.podMonitor.enabled (regexMatch `^(127\.|\[::1\])` $listen) -}}
