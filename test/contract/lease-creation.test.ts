@@ -107,7 +107,7 @@ for (const [role, rulesIn] of [
     it('lbctl check and doctor miss no permission', async (t) => {
       const { namespace, kubeconfig } = await prepare(t);
       const { api } = await checkAccess({
-        config: { kubeconfig, context: undefined, leaseNamespace: namespace, configMap: undefined },
+        config: { kubeconfig, context: undefined, leaseNamespace: namespace },
         stateDirectory: temporaryDirectory(t),
         isOffline: false,
         timeoutMs: 60_000,
