@@ -1,0 +1,50 @@
+/** The manual also serves readers who installed with Helm and never log in to a node. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { installSteps } from '../../support/quick-start.ts';
+import { blocksOf, textOf, USER_PAGES } from './pages.ts';
+
+/** These have separate sections for Helm, or are about one way to run lbd. */
+const EXEMPT_PAGES = [
+  'README.md',
+  'docs/quick-start.md',
+  'docs/packages.md',
+  'docs/helm.md',
+  'docs/monitoring.md',
+  'docs/demo.md',
+];
+
+for (const [step, link] of [
+  [/\/etc\/lbd\.toml|lbctl reload|restart lbd\b/, 'helm.md#configure'],
+  [/lbctl reload|restart lbd\b/, 'helm.md#apply-a-change'],
+  [/(?:password|token)_file/, 'helm.md#use-secrets'],
+  [/lbctl keys/, 'helm.md#manage-the-gossip-key'],
+  [/packages\.md#upgrade/, 'helm.md#upgrade-and-roll-back'],
+] as const)
+  test(`a page with ${step} sends Helm users to ${link}`, () => {
+    const pages = USER_PAGES.filter(({ path, text }) => !EXEMPT_PAGES.includes(path) && step.test(text));
+    assert.ok(pages.length > 0);
+    assert.deepEqual(
+      pages.filter(({ text }) => !text.includes(`](${link})`)).map(({ path }) => path),
+      [],
+    );
+  });
+
+test('troubleshooting begins with commands of docs/kubectl.md', () => {
+  const [first] = blocksOf(textOf('docs/troubleshooting.md'));
+  assert.ok(first);
+  for (const command of first.text.trim().split('\n')) {
+    assert.match(command, /^kubectl /);
+    assert.ok(textOf('docs/kubectl.md').includes(`\n${command}\n`), command);
+  }
+});
+
+test("each distribution has a command that can replace the README's import", () => {
+  const rows = [...textOf('docs/distributions.md').matchAll(/^\| (\w+)[^|]*\| `(.* images import -)` \|$/gm)];
+  assert.deepEqual(
+    rows.map(([, name]) => name),
+    ['kubeadm', 'k3s', 'RKE2', 'k0s', 'MicroK8s'],
+  );
+  assert.ok(installSteps().helm.some((command) => command.includes(` ${rows[0]?.[2]};`)));
+});
