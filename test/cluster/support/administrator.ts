@@ -63,7 +63,7 @@ export class Administrator {
     return (await this.run(`kubectl -n ${this.namespace} ${args}`, options)).stdout;
   }
 
-  /** Types the commands under a heading of docs/helm.md that begin with `start`. Resolves with all that they print. */
+  /** Types the commands under a heading of the Helm pages that begin with `start`. Resolves with all that they print. */
   async follow(heading: string, release: Release, start = ''): Promise<string> {
     const commands = commandsFor(release, heading, start).map((command) =>
       command
@@ -135,10 +135,11 @@ export async function importImage(node: Node, release: Release): Promise<void> {
 
 /** The manual's commands, with the lab's registry and the files of this release. */
 function commandsFor({ image, chart, tag }: Release, heading: string, start: string): readonly string[] {
-  const commands = manualCommands('helm.md', heading)
+  const page = MANUAL.includes(`# ${heading}\n`) ? 'helm.md' : 'helm-secrets.md';
+  const commands = manualCommands(page, heading)
     .flat()
     .filter((command) => command.startsWith(start));
-  assert.ok(commands.length > 0, `docs/helm.md has no "${start}" under "${heading}"`);
+  assert.ok(commands.length > 0, `docs/${page} has no "${start}" under "${heading}"`);
   return commands.map((command) =>
     command
       .replace('registry.example', REGISTRY_ADDRESS)

@@ -18,8 +18,8 @@ const EXEMPT_PAGES = [
 for (const [step, link] of [
   [/\/etc\/lbd\.toml|lbctl reload|restart lbd\b/, 'helm.md#configure'],
   [/lbctl reload|restart lbd\b/, 'helm.md#apply-a-change'],
-  [/(?:password|token)_file/, 'helm.md#use-secrets'],
-  [/lbctl keys/, 'helm.md#manage-the-gossip-key'],
+  [/(?:password|token)_file/, 'helm-secrets.md#use-secrets'],
+  [/lbctl keys/, 'helm-secrets.md#manage-the-gossip-key'],
   [/packages\.md#upgrade/, 'helm.md#upgrade-and-roll-back'],
 ] as const)
   test(`a page with ${step} sends Helm users to ${link}`, () => {
