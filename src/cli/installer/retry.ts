@@ -9,6 +9,11 @@ import { StaleMountError } from './host-script.ts';
 import { type PodState, writePodState } from './pod-state.ts';
 
 const FIRST_RETRY_MS = 1_000;
+/**
+ * How many health checks in a row may fail before their reason is reported: about half a minute. A starting lbd looks isolated until a
+ * peer has replied, and has no allocator or BGP session yet.
+ */
+export const MAX_QUIET_CHECKS = 7;
 
 /** Repeats `work` until it succeeds. Each new error goes to the log, and its last line to the readiness probe. */
 export async function retry<T>(
@@ -18,13 +23,18 @@ export async function retry<T>(
   setState: (state: PodState) => void = writePodState,
 ): Promise<T> {
   let lastText: string | undefined;
+  let failedChecks = 0;
   for (let failures = 1; ; failures++) {
     try {
       return await work();
     } catch (error) {
       if (!(error instanceof LbdError) || error instanceof StaleMountError) throw error;
+      failedChecks = error.code === 'installer.unhealthy' ? failedChecks + 1 : 0;
+      const isStarting = failedChecks > 0 && failedChecks <= MAX_QUIET_CHECKS;
       // errorText() joins lines. The output of host.sh has no cause, and must keep them.
-      const text = error.cause === undefined ? error.message : errorText(error);
+      const reason = error.cause === undefined ? error.message : errorText(error);
+      // In a crash loop, the cause of the last crash stays while lbd starts again.
+      const text = isStarting ? (lastText ?? 'waiting for lbd to become healthy') : reason;
       if (text !== lastText) printLines(text, io);
       lastText = text;
       setState({ waitsFor: text.split('\n').at(-1) ?? text });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { StaleMountError } from '../../../../src/cli/installer/host-script.ts';
 import type { PodState } from '../../../../src/cli/installer/pod-state.ts';
-import { retry } from '../../../../src/cli/installer/retry.ts';
+import { MAX_QUIET_CHECKS, retry } from '../../../../src/cli/installer/retry.ts';
 import { LbdError } from '../../../../src/lib/errors.ts';
 import { testIo } from '../support/test-io.ts';
 
@@ -37,4 +37,25 @@ test("retry() logs the lines of the host's output, and gives the probe the last 
 test('retry() gives up on a bug, and on a mount that only a new container can repair', async () => {
   await assert.rejects(retryAfter(new TypeError()), TypeError);
   await assert.rejects(retryAfter(new StaleMountError()), StaleMountError);
+});
+
+const ISOLATED = new LbdError('installer.unhealthy', 'this host is isolated');
+const STARTING = Array.from({ length: MAX_QUIET_CHECKS }, () => ISOLATED);
+
+test('retry() reports failed health checks only when they last longer than a start', async () => {
+  const waitsFor = 'waiting for lbd to become healthy';
+  assert.deepEqual(await retryAfter(...STARTING), {
+    log: `${waitsFor}\n`,
+    states: STARTING.map(() => ({ waitsFor })),
+  });
+  const { log, states } = await retryAfter(...STARTING, ISOLATED);
+  assert.deepEqual(
+    [log, states.at(-1)],
+    [`${waitsFor}\n${ISOLATED.message}\n`, { waitsFor: ISOLATED.message }],
+  );
+});
+
+test('retry() logs the cause of a crash loop once, and not the starts in between', async () => {
+  const crash = new LbdError('installer.host', 'lbd crashed');
+  assert.equal((await retryAfter(crash, ...STARTING, crash, ...STARTING)).log, 'lbd crashed\n');
 });
