@@ -11,6 +11,7 @@
 #   1   failed
 #   3   this host has an lbd that the installer did not put there, so nothing was changed
 #   4   lbd is removed, but files of others remain. The last line of the output names them
+#   5   lbd did not start. The pod reads the cause from the journal
 #
 # The pod copies this script to a new directory in /var/lib/lbd-installer, which is deleted at the end. Beside it are:
 #
@@ -177,11 +178,11 @@ install_lbd() {
         systemctl --quiet unmask --no-reload lbd
         systemctl --quiet enable lbd
         # An interrupted run may have started lbd with other files.
-        systemctl restart lbd
+        systemctl --quiet restart lbd || finish 5
         touch "$state/started"
     elif [ -e "$state/restart" ]; then
         # An lbd that an administrator has stopped stays stopped.
-        systemctl try-restart lbd
+        systemctl --quiet try-restart lbd || finish 5
     fi
     rm -f "$state/restart"
 }
@@ -236,7 +237,7 @@ remove_lbd() {
 
 if [ "${1-}" = --locked ]; then
     shift
-    # "set -e" passes on the status of a failed command, and systemctl has its own meanings for 3 and 4.
+    # "set -e" passes on the status of a failed command, and systemctl has its own meanings for 3 to 5.
     trap 'exit 1' EXIT
     for other in "$state"/stage.*; do [ "$other" = "$stage" ] || rm -rf "$other"; done
     refuse_other_lbd
@@ -249,6 +250,8 @@ if [ "${1-}" = --locked ]; then
     finish 0
 fi
 
+# on-host sends SIGHUP when the pod is deleted.
+trap '' HUP
 # The output is printed at the end, so that the work does not fail on the closed pipe of a deleted pod.
 status=0
 output=$(flock --close "$state" sh "$0" --locked "$@" 2>&1 </dev/null) || status=$?

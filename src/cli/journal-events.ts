@@ -123,7 +123,7 @@ function subjectsIn(entry: JsonObject): LogSubjects {
   };
 }
 
-function parseJsonObject(text: string): JsonObject | undefined {
+export function parseJsonObject(text: string): JsonObject | undefined {
   if (!text.startsWith('{')) return undefined;
   try {
     const value: unknown = JSON.parse(text);

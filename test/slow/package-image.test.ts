@@ -255,11 +255,15 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
     mkdirSync(join(host, 'run/systemd/system'), { recursive: true });
     await assertRefuses(/^lbctl: this host has no D-Bus system bus/);
     writeFileSync(join(host, 'run/dbus/system_bus_socket'), '');
+    await assertRefuses(/^lbctl: cannot read the host's \/proc/);
+    mkdirSync(join(host, 'proc'));
+    symlinkSync('1', join(host, 'proc/self'));
     await assertRefuses(/^lbctl: this host has no systemd-run/);
     cpSync(pathOf('busybox'), join(host, 'bin/sh'), { dereference: true });
     writeFileSync(join(host, 'bin/systemd-run'), '#!/bin/sh\necho "$SECRET" "$@"\n', { mode: 0o755 });
     const { stdout } = await inImage('/usr/bin/lbctl', 'explain', '$HOME');
-    assert.match(stdout, /^ --quiet .* -- lbctl explain \$\$HOME\n$/);
+    assert.match(stdout, /^ --quiet .* -- sh -c .* lbctl explain \$\$HOME\n$/);
+    assert.doesNotMatch(stdout, /--pipe|--pty/);
   });
 
   test('pause, as PID 1, reaps children and exits with 0 on SIGTERM', async () => {

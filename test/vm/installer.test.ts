@@ -111,8 +111,8 @@ describe("the chart's installer on a host", { skip }, () => {
     const expected = `input\n${words.map((word) => `[${word}]`).join('')}`;
     assert.deepEqual({ code, stdout, stderr }, { code: 42, stdout: expected, stderr: 'error\n' });
     assert.equal((await inPod(`/root/in-pod on-host sh -c 'kill $$'`)).code, 255);
-    const terminal = `script -qc "/root/in-pod on-host sh -c 'tty; exit 7'; echo status \\$?" /dev/null`;
-    assert.match(await machine.output(terminal), /\/dev\/pts\/\d[\s\S]*status 7/);
+    const terminal = `script -qc "/root/in-pod on-host sh -c 'test -t 0 -a -t 1 && echo terminal; exit 7'; echo status \\$?" /dev/null`;
+    assert.match(await machine.output(terminal), /terminal[\s\S]*status 7/);
     assert.equal(await machine.output("journalctl --quiet --grep 'exit 42' || true"), '');
   };
 
@@ -168,7 +168,7 @@ describe("the chart's installer on a host", { skip }, () => {
     test('a rollback restores the old version after an upgrade in which lbd did not start', async () => {
       const fault = '/run/systemd/system/lbd.service.d';
       await machine.writeFile(`${fault}/fault.conf`, '[Service]\nExecStartPre=false\nRestartSec=10s\n');
-      assert.equal((await tryInstall(SECOND)).code, 1);
+      assert.equal((await tryInstall(SECOND)).code, 5);
       await machine.run(`rm -r ${fault}`);
       await install(FIRST);
       await holds(machine, VIP);

@@ -6,16 +6,18 @@ import type { NodeRecord } from './node-records.ts';
  * | kind       | meaning                                                               |
  * | other-lbd  | the host has an lbd that the installer did not put there; no change   |
  * | no-systemd | the host cannot run the script; no change                             |
+ * | no-start   | lbd's files are in place, but lbd did not start                       |
  * | kept-files | lbd is removed, but files of others remain, which `summary` describes |
  */
 export type HostOutcome =
-  | { readonly kind: 'done' | 'failed' | 'other-lbd' | 'no-systemd'; readonly output: string }
+  | { readonly kind: 'done' | 'failed' | 'other-lbd' | 'no-systemd' | 'no-start'; readonly output: string }
   | { readonly kind: 'kept-files'; readonly output: string; readonly summary: string };
 
 const KINDS: Readonly<Record<number, HostOutcome['kind']>> = {
   0: 'done',
   3: 'other-lbd',
   4: 'kept-files',
+  5: 'no-start',
   125: 'no-systemd',
 };
 

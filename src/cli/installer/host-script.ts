@@ -8,6 +8,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
 import { type HostOutcome, outcomeOf } from './host-outcome.ts';
 import { HOST_ROOT } from './pod-state.ts';
+import { readServiceFailure } from './service-failure.ts';
 
 /** The only directory of the host that the pod can write. It has the same path in both. */
 export const STATE_DIRECTORY = '/var/lib/lbd-installer';
@@ -52,7 +53,10 @@ export async function runOnHost(command: HostCommand): Promise<HostOutcome> {
     await stage(directory, command).catch((cause: unknown) => {
       throw writeFailure(cause);
     });
-    return await runScript(join(directory, 'host.sh'), command.args);
+    const outcome = await runScript(join(directory, 'host.sh'), command.args);
+    if (outcome.kind !== 'no-start') return outcome;
+    const failure = (await readServiceFailure()) ?? 'lbd did not start';
+    throw new LbdError('installer.host', `${outcome.output}\n${failure}`.trim());
   } finally {
     // The script deletes the directory too, but only if it starts.
     await rm(directory, { recursive: true, force: true });

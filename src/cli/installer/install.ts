@@ -26,6 +26,7 @@ import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-
 import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-state.ts';
 import { printLines, retry } from './retry.ts';
 import { type Baseline, baselineOf, rolloutBlockers } from './rollout-gate.ts';
+import { explainNoResponse } from './service-failure.ts';
 import { dropInText, existingSecretOf, requiredSetting } from './settings.ts';
 
 const TOKEN_LIFETIME_MS = 720 * 3_600_000;
@@ -144,8 +145,8 @@ async function hostStatus(): Promise<StatusDocument> {
 }
 
 async function requireHealth(baseline: Baseline): Promise<void> {
-  const { reasons } = await fetchReadiness(HOST_SOCKET);
-  const blockers = [...reasons, ...rolloutBlockers(await hostStatus(), baseline)];
+  const { reasons } = await fetchReadiness(HOST_SOCKET).catch(explainNoResponse);
+  const blockers = [...reasons, ...rolloutBlockers(await hostStatus().catch(explainNoResponse), baseline)];
   if (blockers.length > 0) throw new LbdError('installer.unhealthy', `not healthy: ${blockers.join('; ')}`);
 }
 

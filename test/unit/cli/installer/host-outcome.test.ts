@@ -61,7 +61,7 @@ test("a package's lbd is recorded as kept", (context) => {
 });
 
 test('a command that fails with a status of the contract fails the removal, which can be repeated', (context) => {
-  for (const status of [3, 4, 125]) {
+  for (const status of [3, 4, 5, 125]) {
     const { outcome, hasState } = remove(context, {
       [`${STATE}/stage.1/release/install.sh`]: `exit ${status}`,
     });
