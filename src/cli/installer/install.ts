@@ -27,6 +27,7 @@ import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-stat
 import { printLines, retry } from './retry.ts';
 import { type Baseline, baselineOf, rolloutBlockers } from './rollout-gate.ts';
 import { fetchSecretCopies } from './secret-copies.ts';
+import { explainNoResponse } from './service-failure.ts';
 import { dropInText, existingSecretOf, requiredSetting } from './settings.ts';
 
 const TOKEN_LIFETIME_MS = 720 * 3_600_000;
@@ -146,8 +147,8 @@ async function hostStatus(): Promise<StatusDocument> {
 }
 
 async function requireHealth(baseline: Baseline): Promise<void> {
-  const { reasons } = await fetchReadiness(HOST_SOCKET);
-  const blockers = [...reasons, ...rolloutBlockers(await hostStatus(), baseline)];
+  const { reasons } = await fetchReadiness(HOST_SOCKET).catch(explainNoResponse);
+  const blockers = [...reasons, ...rolloutBlockers(await hostStatus().catch(explainNoResponse), baseline)];
   if (blockers.length > 0) throw new LbdError('installer.unhealthy', `not healthy: ${blockers.join('; ')}`);
 }
 
