@@ -97,7 +97,7 @@ describe("the chart's installers", { skip: NO_HELM }, () => {
     const objects = await render({ config: WITH_SECRETS }, ['-n', 'own']);
     const env = { ...environmentOf(find(objects, 'DaemonSet')), NODE_NAME: 'node1' };
     const files = [
-      { file: 'shared', text: sharedTextOf(objects), isConfigMap: true },
+      { file: 'shared', text: sharedTextOf(objects), isConfigMap: true as const },
       { file: 'drop-in', text: dropInText(env) },
     ];
     const parsed = parseConfigFiles(files, { hostName: 'node1' });

@@ -101,7 +101,7 @@ test('a rollout stops at a fault, and an uninstall waits for a dead node', {
       );
       await rollBack();
       await admin.awaitStatus('no error', ({ rejectedConfigs }) => rejectedConfigs.length === 0);
-      await admin.awaitLog(cluster.first, /uses the current ConfigMap again\n$/);
+      await admin.awaitLog(cluster.first, /with the current ConfigMap again\n$/);
       assert.deepEqual(await admin.podNames(), pods);
       await traffic.assertNoFailure(step);
       assert.deepEqual(await pidsOf(cluster.nodes), pids);
@@ -128,10 +128,11 @@ test('a rollout stops at a fault, and an uninstall waits for a dead node', {
       'its pod to be unready',
       async () => (await admin.installerOn(unhealthy)).readyMs === undefined,
     );
+    await admin.awaitLog(unhealthy, /an administrator has stopped it/);
     const pids = await pidsOf(cluster.nodes);
     assert.equal(await stoppedRollout({ config: { metrics: {} } }, /not running/), unhealthy);
     assert.deepEqual(await pidsOf(cluster.nodes), pids);
-    await unhealthy.type('systemctl start lbd');
+    await admin.kubectl(`exec ${(await admin.installerOn(unhealthy)).name} -- on-host systemctl start lbd`);
     await admin.rolledOut();
     for (const { ip } of cluster.nodes) await admin.run(`curl -sf http://${ip}:7472/readyz`);
   });

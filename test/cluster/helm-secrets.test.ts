@@ -76,7 +76,7 @@ test('a BGP password and an IPAM token come from Secrets, and are rotated', {
     await admin.awaitLog(cluster.first, /Secret kube-system\/bgp does not exist/);
     await setSecret('bgp', { password: `${MARK} $1\r\n` });
     await assertNewServiceAnswers('first');
-    assert.doesNotMatch(await logs(), /isolated|not healthy/);
+    assert.doesNotMatch(await logs(), /isolated/);
   });
 
   await context.test('a password that the router does not have stops the rollout at one host', async () => {

@@ -26,7 +26,7 @@ import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-
 import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-state.ts';
 import { printLines, retry } from './retry.ts';
 import { type Baseline, baselineOf, rolloutBlockers } from './rollout-gate.ts';
-import { fetchSecretCopies } from './secret-copies.ts';
+import { fetchSecretCopies, hasNewPassword, unprovenPasswords } from './secret-copies.ts';
 import { explainNoResponse } from './service-failure.ts';
 import { dropInText, existingSecretOf, requiredSetting } from './settings.ts';
 
@@ -37,11 +37,16 @@ const BASELINE_FILE = join(STATE_DIRECTORY, 'baseline.json');
 
 export async function installOnNode(io: CliIo): Promise<void> {
   const node = begin(io);
-  const baseline = await retry(io, MAX_RETRY_MS, async () => {
-    const server = await chooseServer(io);
-    return withPodApi(server, (api) => install(api, node, server, io));
-  });
-  await retry(io, MAX_HEALTH_RETRY_MS, () => requireHealth(baseline));
+  const pass = async () => {
+    const baseline = await retry(io, MAX_RETRY_MS, async () => {
+      const server = await chooseServer(io);
+      return withPodApi(server, (api) => install(api, node, server, io));
+    });
+    await retry(io, MAX_HEALTH_RETRY_MS, () => requireHealth(baseline));
+  };
+  await pass();
+  // lbd may have accepted the ConfigMap only while this pod was waiting, after a correction that replaced no pod.
+  if (await needsRestart()) await pass();
   rmSync(BASELINE_FILE, { force: true });
   finish('installed', 'lbd runs on this host', io);
 }
@@ -107,11 +112,9 @@ async function install(api: PodApi, node: string, server: string, io: CliIo): Pr
   const keys = await chooseKeys(api, { node, existingSecret, hostKeys, hasPeers: baseline.hasPeers });
   const secretCopies = await fetchSecretCopies(api, io.env);
   const kubeconfig = (await hasWorkingKubeconfig(server)) ? undefined : await newKubeconfig();
-  // The ConfigMap may have changed a table that lbd reads only at startup.
-  const running = await fetchConfig(HOST_SOCKET).catch(() => undefined);
   await writeRecord(api, node, installedRecord(hostKeys ?? keys));
   const outcome = await runOnHost({
-    args: ['install', ...(running?.waiting.length ? ['--restart'] : [])],
+    args: ['install', ...((await needsRestart()) ? ['--restart'] : [])],
     release: hasRelease() ? undefined : '.',
     files: { '00-installer.toml': dropIn, 'gossip.keys': keys, kubeconfig, ...secretCopies },
   });
@@ -119,6 +122,12 @@ async function install(api: PodApi, node: string, server: string, io: CliIo): Pr
   printLines(outcome.output, io);
   if (hostKeys !== undefined && hostKeys !== keys) await writeRecord(api, node, installedRecord(keys));
   return baseline;
+}
+
+/** Whether the ConfigMap has changed a table that lbd reads only at startup. */
+async function needsRestart(): Promise<boolean> {
+  const running = await fetchConfig(HOST_SOCKET).catch(() => undefined);
+  return running !== undefined && running.waiting.length > 0;
 }
 
 function requireDone({ kind, output }: HostOutcome): void {
@@ -148,7 +157,9 @@ async function hostStatus(): Promise<StatusDocument> {
 
 async function requireHealth(baseline: Baseline): Promise<void> {
   const { reasons } = await fetchReadiness(HOST_SOCKET).catch(explainNoResponse);
-  const blockers = [...reasons, ...rolloutBlockers(await hostStatus().catch(explainNoResponse), baseline)];
+  const status = await hostStatus().catch(explainNoResponse);
+  const unproven = hasNewPassword(HOST_ROOT) ? unprovenPasswords(status, await fetchConfig(HOST_SOCKET)) : [];
+  const blockers = [...reasons, ...rolloutBlockers(status, baseline), ...unproven];
   if (blockers.length > 0) throw new LbdError('installer.unhealthy', `not healthy: ${blockers.join('; ')}`);
 }
 

@@ -34,19 +34,33 @@ export async function probe(
 ): Promise<number> {
   const state = readOrEmpty(file);
   if (state === 'removed') return EXIT_OK;
-  const readiness = state === 'installed' ? await fetchReadiness(socket) : undefined;
-  if (readiness !== undefined) logChanges(readiness.configErrors ?? [], `${file}.logged`, log);
-  const reasons = readiness?.reasons ?? [state || 'the installer is starting'];
+  const { reasons, errors } =
+    state === 'installed'
+      ? await hostHealth(socket)
+      : { reasons: [state || 'the installer is starting'], errors: undefined };
+  if (errors !== undefined) logChanges(errors, `${file}.logged`, log);
   for (const reason of reasons) io.out(`${printable(reason)}\n`);
   return reasons.length === 0 ? EXIT_OK : EXIT_FAILURE;
 }
 
-/** A change of the ConfigMap replaces no pod, so only the probe can put its rejection into the pod's log. */
-function logChanges(configErrors: readonly string[], loggedFile: string, log: string): void {
-  const text = configErrors.map((error) => `${printable(error)}\n`).join('');
+/** `reasons` make the pod unready. `errors` belong in its log, and are undefined while they are unknown, as during a restart. */
+async function hostHealth(socket: string) {
+  try {
+    const { reasons, configErrors = [] } = await fetchReadiness(socket);
+    return { reasons, errors: configErrors };
+  } catch (error) {
+    const { noResponseText, readServiceFailure } = await import('./service-failure.ts');
+    const errors = (await readServiceFailure())?.split('\n');
+    return { reasons: errors?.slice(-1) ?? [noResponseText(error)], errors };
+  }
+}
+
+/** The installer has finished, so only the probe can put a rejected ConfigMap or a failure of lbd into the pod's log. */
+function logChanges(errors: readonly string[], loggedFile: string, log: string): void {
+  const text = errors.map((error) => `${printable(error)}\n`).join('');
   if (text === readOrEmpty(loggedFile)) return;
   try {
-    appendFileSync(log, text || 'lbd uses the current ConfigMap again\n');
+    appendFileSync(log, text || 'lbd runs with the current ConfigMap again\n');
     writeFileSync(loggedFile, text);
   } catch {
     // The next probe tries again. A failure to log must not make the pod unready.

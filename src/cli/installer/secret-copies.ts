@@ -37,13 +37,13 @@ export function hasNewPassword(root: string): boolean {
  * established until its hold time expires. By then, the rollout would have gone on to end the sessions of all hosts.
  */
 export function unprovenPasswords(
-  { lbd, bgp }: StatusDocument,
+  { host, bgp }: StatusDocument,
   { values }: Pick<ConfigListing, 'values'>,
 ): readonly string[] {
   const holdTimesMs = values.flatMap(({ path, value }) =>
     path.at(-1) === 'hold_time' ? (parseFineDuration(String(value)) ?? 0) : [],
   );
-  if (lbd.uptimeMs > Math.max(0, ...holdTimesMs) + RESUME_MARGIN_MS) return [];
+  if (host.uptimeMs > Math.max(0, ...holdTimesMs) + RESUME_MARGIN_MS) return [];
   return (bgp?.peers ?? [])
     .filter(({ state, sessions }) => state === 'established' && sessions === 0)
     .map(

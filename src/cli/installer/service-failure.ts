@@ -2,7 +2,7 @@
 
 import { execFile } from 'node:child_process';
 import { publicConfigText } from '../../daemon/status/cluster/public-text.ts';
-import { LbdError } from '../../lib/errors.ts';
+import { errorText, LbdError } from '../../lib/errors.ts';
 import { sentenceOf } from '../../lib/log/log-sentence.ts';
 import { parseJsonObject } from '../journal-events.ts';
 
@@ -23,7 +23,12 @@ export async function explainNoResponse(error: unknown): Promise<never> {
   if (!(error instanceof LbdError)) throw error;
   const failure = await readServiceFailure();
   if (failure !== undefined) throw new LbdError('installer.host', failure);
-  throw new LbdError('installer.unhealthy', error.message.replace(/; see "systemctl .*/, ''));
+  throw new LbdError('installer.unhealthy', noResponseText(error));
+}
+
+/** An error of the control socket, without its advice. */
+export function noResponseText(error: unknown): string {
+  return errorText(error).replace(/; see "systemctl .*/, '');
 }
 
 /** Resolves with undefined if lbd is running, or if the cause is unknown. Never rejects. */

@@ -22,7 +22,9 @@ test('the pod is ready when the installer has finished and lbd is ready', async 
   assert.deepEqual(await probeWith('installed', ['isolated']), [1, 'isolated\n']);
   assert.deepEqual(await probeWith('removed', ['isolated']), [0, '']);
   writePodState('installed', file);
-  await assert.rejects(probe(testIo(), file, `${file}.sock`), /lbd is not running/);
+  const io = testIo();
+  assert.equal(await probe(io, file, `${file}.sock`, `${file}.log`), 1);
+  assert.match(io.stdout(), /lbd is not running(?!.*systemctl)/);
 });
 
 test('a rejected ConfigMap and its correction are logged once each, and the pod stays ready', async (t) => {
@@ -35,5 +37,5 @@ test('a rejected ConfigMap and its correction are logged once each, and the pod 
     assert.equal(await probe(testIo(), file, socket, join(file, 'unwritable')), 0);
     assert.equal(await probe(testIo(), file, socket, `${file}.log`), 0);
   }
-  assert.equal(readFileSync(`${file}.log`, 'utf8'), 'overlap\nlbd uses the current ConfigMap again\n');
+  assert.equal(readFileSync(`${file}.log`, 'utf8'), 'overlap\nlbd runs with the current ConfigMap again\n');
 });

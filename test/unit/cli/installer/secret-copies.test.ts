@@ -49,7 +49,7 @@ test('a new session proves a password at once, and a resumed one after its hold 
     const loaded = loadConfig(file);
     assert.ok(loaded.ok);
     const peers = [{ name: 'tor', state: 'established', sessions } as BgpPeerStatus];
-    const status = statusDocument({ lbd: { ...statusDocument().lbd, uptimeMs }, bgp: { peers } });
+    const status = statusDocument({ host: { ...statusDocument().host, uptimeMs }, bgp: { peers } });
     return unprovenPasswords(status, listConfig(loaded.value)).length > 0;
   };
   assert.deepEqual([waits('', 9_000), waits('', 15_000), waits('', 0, 1)], [true, false, false]);
