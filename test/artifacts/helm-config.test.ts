@@ -166,7 +166,12 @@ hosts = []
     );
     const [schema, removed] = [configValuesSchema(), new Set<string>()];
     for (const text of [example, ...snippets.map((block) => block.text)]) {
-      const tables = offered(plain(text), schema, removed) as Table;
+      // NetBox needs a token, whose file is removed here.
+      const tables = offered(
+        plain(text.replace('type = "netbox"', 'type = "http"')),
+        schema,
+        removed,
+      ) as Table;
       const config = {
         ...ONE_POOL,
         ...tables,

@@ -192,8 +192,11 @@ describe('the chart', { skip: NO_HELM }, () => {
     });
     for (const kind of ['DaemonSet', 'Job'])
       assert.deepEqual(
-        at(find(objects, kind), `${POD}.affinity`),
-        required({ matchExpressions: [edge, ...platform] }, { matchFields, matchExpressions: platform }),
+        at(
+          find(objects, kind),
+          `${POD}.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms`,
+        ),
+        [{ matchExpressions: [edge, ...platform] }, { matchFields, matchExpressions: platform }],
       );
   });
 

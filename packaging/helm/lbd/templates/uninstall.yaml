@@ -53,7 +53,7 @@ spec:
   {{- /* The Job's token can change the DaemonSet. Root on a control plane node gains nothing from that. */}}
   {{- $spec := include "lbd.podSpec" . | fromYaml }}
   {{- $controlPlane := dict "matchExpressions" (list (dict "key" "node-role.kubernetes.io/control-plane" "operator" "Exists")) }}
-  {{- $_ := set $spec.affinity.nodeAffinity "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "preference" $controlPlane)) }}
+  {{- $_ := merge $spec.affinity.nodeAffinity (dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "preference" $controlPlane))) }}
   {{- toYaml $spec | nindent 2 }}
   # Not the installer's toleration of all taints: the scheduler could then choose a dead node.
   tolerations:
