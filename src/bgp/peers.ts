@@ -52,7 +52,12 @@ export function isSameRouter(
 }
 
 /** A configured peer, and why this host cannot start a session with it. */
-export type PeerProblem = { readonly name: string; readonly problem: string };
+export type PeerProblem = {
+  readonly name: string;
+  readonly problem: string;
+  /** The peer keeps its session despite the problem. */
+  readonly hasSession?: true;
+};
 
 export type Peers = { readonly targets: readonly PeerTarget[]; readonly problems: readonly PeerProblem[] };
 

@@ -82,9 +82,11 @@ test('a BGP password and an IPAM token come from Secrets, and are rotated', {
   await context.test('a password that the router does not have stops the rollout at one host', async () => {
     netbox.write(`${MARK}-b\n`);
     await setSecret('netbox', { token: `${MARK}-b` });
-    await setSecret('bgp', { password: `${MARK} $2` });
+    await setSecret('bgp', { password: `${MARK} typo` });
     await admin.follow('Use Secrets', release, 'kubectl -n kube-system rollout restart');
-    await until('an installer to report the session', async () => /is not established/.test(await logs()));
+    await until('an installer to report the session', async () =>
+      /is not established: .*password/.test(await logs()),
+    );
     assert.equal(await established(), 2);
     assert.equal(
       await admin.kubectl('get daemonset lbd-installer -o jsonpath={.status.updatedNumberScheduled}'),
@@ -92,7 +94,8 @@ test('a BGP password and an IPAM token come from Secrets, and are rotated', {
     );
   });
 
-  await context.test('the rotation completes once the router has the password', async () => {
+  await context.test('the rotation completes once the Secret and the router agree', async () => {
+    await setSecret('bgp', { password: `${MARK} $2` });
     await router.stop();
     await startRouter(`${MARK} $2`);
     await assertNewServiceAnswers('second');

@@ -9,7 +9,8 @@ const PASSWORD_FILE: SecretKind = {
   content: 'a password',
   // The maximum file size. It leaves room for UTF-16 and for white space around the password.
   maxBytes: 1_024,
-  adviceIfAbsent: "write the router's password to it (owner root:lbd, mode 0640)",
+  adviceIfAbsent:
+    "write the router's password to it (owner root:lbd, mode 0640), or with Helm, see the log of the newest installer pod",
   adviceIfExposed: 'change the password if others could have read it',
 };
 

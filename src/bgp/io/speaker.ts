@@ -208,7 +208,7 @@ export class Speaker {
     });
     session.hostChanged();
     if (existing !== undefined && existing.isFormerGateway !== isFormerGateway) this.#options.onChange();
-    return problem;
+    return problem && { ...problem, hasSession: true };
   }
 
   /** Adds running sessions to `wanted` in two cases: the Node's labels are unknown, or the `node_selector` has just stopped matching. */

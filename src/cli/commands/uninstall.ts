@@ -76,7 +76,7 @@ export async function uninstall(
       });
       print(`removed ${description}`);
     }
-    print('lbd is removed from the cluster; next, remove the package from each host that still has it');
+    print('lbd is removed from the cluster; if a host still has lbd from a package, remove that next');
   } finally {
     credentials.close();
   }

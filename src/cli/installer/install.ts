@@ -26,7 +26,7 @@ import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-
 import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-state.ts';
 import { printLines, retry } from './retry.ts';
 import { type Baseline, baselineOf, rolloutBlockers } from './rollout-gate.ts';
-import { fetchSecretCopies, hasNewPassword, unprovenPasswords } from './secret-copies.ts';
+import { fetchSecretCopies, hasNewPassword, hasOutdatedCopy, unprovenPasswords } from './secret-copies.ts';
 import { explainNoResponse } from './service-failure.ts';
 import { dropInText, existingSecretOf, requiredSetting } from './settings.ts';
 
@@ -37,16 +37,9 @@ const BASELINE_FILE = join(STATE_DIRECTORY, 'baseline.json');
 
 export async function installOnNode(io: CliIo): Promise<void> {
   const node = begin(io);
-  const pass = async () => {
-    const baseline = await retry(io, MAX_RETRY_MS, async () => {
-      const server = await chooseServer(io);
-      return withPodApi(server, (api) => install(api, node, server, io));
-    });
-    await retry(io, MAX_HEALTH_RETRY_MS, () => requireHealth(baseline));
-  };
-  await pass();
+  await installUntilHealthy(node, io);
   // lbd may have accepted the ConfigMap only while this pod was waiting, after a correction that replaced no pod.
-  if (await needsRestart()) await pass();
+  if (await needsRestart()) await installUntilHealthy(node, io);
   rmSync(BASELINE_FILE, { force: true });
   finish('installed', 'lbd runs on this host', io);
 }
@@ -89,6 +82,23 @@ async function chooseServer({ env }: CliIo): Promise<string> {
     api.get({ kind: 'EndpointSlice', namespace: 'default', name: 'kubernetes' }),
   );
   return endpointServer(slice, serverIn(HOST_ROOT, [DEFAULT_KUBECONFIG]));
+}
+
+/** Starts again if a Secret changes while the host is unhealthy, because the operator has probably corrected a password. */
+async function installUntilHealthy(node: string, io: CliIo): Promise<void> {
+  const { server, baseline } = await retry(io, MAX_RETRY_MS, async () => {
+    const server = await chooseServer(io);
+    return { server, baseline: await withPodApi(server, (api) => install(api, node, server, io)) };
+  });
+  await retry(io, MAX_HEALTH_RETRY_MS, () =>
+    requireHealth(baseline).catch(async (error: unknown) => {
+      const isOutdated = await withPodApi(server, (api) => hasOutdatedCopy(api, io.env, HOST_ROOT)).catch(
+        () => false,
+      );
+      if (!isOutdated) throw error;
+      await installUntilHealthy(node, io);
+    }),
+  );
 }
 
 /** Brings the host up to date. Returns what worked there before. */

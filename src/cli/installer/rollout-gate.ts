@@ -35,7 +35,9 @@ export function rolloutBlockers(status: StatusDocument, before: Baseline): reado
   return [
     ...configMapBlockers(status),
     ...(gossipProblem ? [`${gossipProblem}: check the gossip key and port`] : []),
-    ...missing.map(({ name }) => `the BGP session with ${name} is not established`),
+    ...missing.map(
+      ({ name, reason = 'no answer yet' }) => `the BGP session with ${name} is not established: ${reason}`,
+    ),
   ];
 }
 

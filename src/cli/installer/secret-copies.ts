@@ -1,6 +1,6 @@
 /** Copies BGP passwords and the credentials of external IPAMs from Secrets to the host, where lbd needs them even without a cluster. */
 
-import { globSync, statSync } from 'node:fs';
+import { existsSync, globSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { PASSWORD_COPY_PREFIX, SECRET_COPIES_DIRECTORY } from '../../config/defaults.ts';
 import { parseFineDuration } from '../../config/duration.ts';
@@ -12,6 +12,8 @@ import type { PodApi } from './pod-api.ts';
 import { readEntry } from './secret-entry.ts';
 import { secretEntriesOf } from './settings.ts';
 
+/** Marks the copies among the files for host.sh. */
+const STAGED_PREFIX = 'secret.';
 /** lbd restarts a session's hold timer when it resumes the session, shortly after its own start. */
 const RESUME_MARGIN_MS = 3_000;
 
@@ -22,8 +24,16 @@ export async function fetchSecretCopies(
 ): Promise<Readonly<Record<string, Uint8Array>>> {
   const files: Record<string, Uint8Array> = {};
   for (const [file, { key, ...secret }] of secretEntriesOf(env))
-    files[`secret.${file}`] = await readEntry(api, { kind: 'Secret', ...secret }, key);
+    files[STAGED_PREFIX + file] = await readEntry(api, { kind: 'Secret', ...secret }, key);
   return files;
+}
+
+/** Whether a Secret has changed since it was copied to the host below `root`. */
+export async function hasOutdatedCopy(api: PodApi, env: CliIo['env'], root: string): Promise<boolean> {
+  return Object.entries(await fetchSecretCopies(api, env)).some(([staged, content]) => {
+    const file = join(root, SECRET_COPIES_DIRECTORY, staged.slice(STAGED_PREFIX.length));
+    return existsSync(file) && !readFileSync(file).equals(content);
+  });
 }
 
 /** Whether an installer has recently written a BGP password below `root`. It may have been an earlier pod. */

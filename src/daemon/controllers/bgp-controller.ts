@@ -51,7 +51,7 @@ import {
   peerStatus,
   routeStatus,
   type SettingLocator,
-  unreachablePeer,
+  withPeerProblems,
 } from '../status/bgp-status.ts';
 import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSION } from '../types.ts';
 import type { Controller } from './controller.ts';
@@ -326,7 +326,7 @@ export class BgpController implements Controller {
   peers(locationOf?: SettingLocator): readonly BgpPeerStatus[] {
     const now = bootTimeMs();
     const peerStatuses = this.#speaker?.status.peers().map((peer) => peerStatus(peer, now, locationOf)) ?? [];
-    return [...peerStatuses, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
+    return withPeerProblems(peerStatuses, this.#speaker?.problems() ?? []);
   }
 
   /** Returns a lookup of which peers would get a VIP's route, for one reconciliation. `canHold`: this host can add routed VIPs. */

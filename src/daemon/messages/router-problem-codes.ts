@@ -24,8 +24,10 @@ export const ROUTER_PROBLEM_KINDS = {
     severity: 'error',
     topic: 'Routers',
     lines: ['BGP: {router}: {reason}'],
-    meaning: 'The BGP session is established, but some routes are not advertised to the peer.',
-    action: 'The message names the address family or the limit. Compare the settings on both sides.',
+    meaning:
+      'The BGP session is established, but some routes are not advertised to the peer, or lbd cannot read its new password.',
+    action:
+      'The message names the address family, the limit or the file. Compare the settings on both sides.',
     remedy: 'lbctl bgp routes',
   },
   'not-advertised': {

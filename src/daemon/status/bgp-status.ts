@@ -46,8 +46,22 @@ function sessionEndText(
   return location === undefined ? reason : reason?.replace(cause.text, (text) => `${text} (${location})`);
 }
 
+/** Adds each problem to the status of its session, or lists its peer as unreachable if it has none. */
+export function withPeerProblems(
+  sessions: readonly BgpPeerStatus[],
+  problems: readonly PeerProblem[],
+): readonly BgpPeerStatus[] {
+  const withReasons = sessions.map((session) => {
+    const own = problems.find(({ name, hasSession }) => hasSession && name === session.name);
+    return own === undefined
+      ? session
+      : { ...session, reason: [own.problem, session.reason ?? []].flat().join('; ') };
+  });
+  return [...withReasons, ...problems.filter(({ hasSession }) => !hasSession).map(unreachablePeer)];
+}
+
 /** The status of a peer with which this host cannot have a session, such as one without a known address. */
-export function unreachablePeer({ name, problem }: PeerProblem): BgpPeerStatus {
+function unreachablePeer({ name, problem }: PeerProblem): BgpPeerStatus {
   return {
     name,
     address: undefined,

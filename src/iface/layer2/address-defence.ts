@@ -4,6 +4,7 @@ import type { ConflictingMachine, HeldVip } from './layer2-types.ts';
 
 /** Advice for the operator when a machine outside the cluster also answers ARP or NDP for a VIP. */
 export const CONFLICT_ADVICE =
+  'if that machine runs lbd in this cluster, open the gossip port; otherwise ' +
   'remove the address from that machine; if it is a host of another cluster with the same pool, separate the pools, ' +
   'then request a different VIP for the Service (annotation lbd.io/addresses)';
 

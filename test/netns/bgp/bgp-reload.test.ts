@@ -156,6 +156,15 @@ ${POOL}`;
     await Promise.all([learn(split, WEB), split.routes.until('fd55::1', [host])]);
     assert.doesNotMatch((await lbd.lbctl(['status'], { mayFail: true })).stdout, /BGP: .* does not accept/);
 
+    // As when the ConfigMap names a Secret that the chart has not copied to this host yet.
+    await host.run(['rm', PASSWORD_FILE]);
+    await lbd.reload();
+    const waiting = (await lbd.status()).bgp?.peers.filter(({ reason }) => reason?.includes(PASSWORD_FILE));
+    assert.deepEqual(
+      waiting?.map(({ state }) => state),
+      ['established', 'established'],
+    );
+
     await setPassword('second');
     // TCP retransmits what was sent meanwhile, signed with the old password, which the router still has.
     await setPassword('first');
