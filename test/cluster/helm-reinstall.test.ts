@@ -33,6 +33,14 @@ test("lbd is installed as the README says, and no reinstall changes a Service's 
     (await cluster.kubectl('get service a b web -o "jsonpath={..ingress[*].ip}"')).split(' ');
   let before: readonly string[] = [];
 
+  /** Kills Helm as soon as `kubectl CONDITION` succeeds. */
+  async function interruptUninstall(condition: string): Promise<void> {
+    const { namespace } = admin;
+    await admin.run(
+      `helm uninstall lbd -n ${namespace} & until kubectl -n ${namespace} ${condition}; do sleep 1; done; kill -KILL $!`,
+    );
+  }
+
   async function assertServed(): Promise<void> {
     await admin.rolledOut();
     await joined(cluster);
@@ -80,9 +88,7 @@ test("lbd is installed as the README says, and no reinstall changes a Service's 
     await cluster.kubectl('create namespace balancer');
     await cluster.kubectl(`label namespace balancer ${ENFORCE}=baseline`);
     await helmInstall();
-    await admin.run(
-      `helm uninstall lbd -n balancer & until kubectl -n balancer get job ${JOB} -o name | grep .; do sleep 1; done; kill -KILL $!`,
-    );
+    await interruptUninstall(`get job ${JOB} -o name | grep .`);
     const job = (await admin.kubectl(`get job ${JOB} -o name`)).trim();
     // Otherwise the Job controller's backoff would decide when the pod starts.
     const suspend = (isSuspended: boolean) =>
@@ -106,6 +112,14 @@ test("lbd is installed as the README says, and no reinstall changes a Service's 
     await assert.rejects(helmInstall(), /ownership/);
     await admin.run(manualCommands('helm.md', 'After a failed install').flat().join('\n'));
     assert.equal(await admin.kubectl(`get job,serviceaccount,clusterrolebinding -A ${JOB}`), '');
+    await helmInstall();
+    await assertServed();
+  });
+
+  await context.test('an install right after an interrupted uninstall brings all VIPs back', async () => {
+    await interruptUninstall(`logs ${JOB} | grep ^waiting`);
+    await until('a host without lbd', async () => (await pidsOf(cluster.nodes)).includes(0));
+    await admin.run('helm uninstall lbd -n kube-system --no-hooks');
     await helmInstall();
     await assertServed();
   });

@@ -35,12 +35,17 @@ export async function retry<T>(
       const reason = error.cause === undefined ? error.message : errorText(error);
       // In a crash loop, the cause of the last crash stays while lbd starts again.
       const text = isStarting ? (lastText ?? 'waiting for lbd to become healthy') : reason;
-      if (text !== lastText) printLines(text, io);
+      if (withoutTimings(text) !== withoutTimings(lastText)) printLines(text, io);
       lastText = text;
       setState({ waitsFor: text.split('\n').at(-1) ?? text });
     }
     await sleep(exponentialBackoffMs(failures, FIRST_RETRY_MS, maxDelayMs));
   }
+}
+
+/** The report of `lbd check` has response times, which differ in each attempt. */
+function withoutTimings(text = ''): string {
+  return text.replaceAll(/\d+ ms\b/g, '');
 }
 
 export function printLines(text: string, io: CliIo): void {

@@ -77,7 +77,7 @@ export async function uninstallRelease(job: UninstallJob, polling = HOST_POLLING
   }
   print(
     cause === undefined
-      ? 'removed lbd\'s ConfigMaps and generated key; the objects that Helm lists as "kept" are gone, too'
+      ? `removed lbd's ConfigMaps${existingSecret ? '' : ' and generated key'}; the objects that Helm lists as "kept" are gone, too`
       : `kept lbd's ServiceAccount, roles, ConfigMap and gossip key, because ${cause}. When no host needs them, run "lbctl uninstall"`,
   );
 }
