@@ -135,7 +135,7 @@ export function valuesSchema(alertNames: readonly string[]): Schema {
     existingSecret: text('expected the name of a Secret, or namespace/name', `(?:(?:${NAME}/)?${NAME})?`),
     uninstall: BOOLEAN,
     clearVipsOnUninstall: BOOLEAN,
-    prometheus: strict({ podMonitor: POD_MONITOR, rules }, ['podMonitor', 'rules']),
+    prometheus: strict({ podMonitor: POD_MONITOR, rules }),
     grafana: strict({ dashboard: DASHBOARD }),
     global: {
       type: 'object',
@@ -147,7 +147,7 @@ export function valuesSchema(alertNames: readonly string[]): Schema {
     // The newest draft that Helm 3.14 knows. All versions have it built in, so none downloads it.
     $schema: 'http://json-schema.org/draft-07/schema#',
     $comment: 'Generated from the source by "make docs". Do not edit.',
-    ...strict(values, ['config', 'image', 'maxUnavailable', 'prometheus']),
+    ...strict(values, ['config', 'maxUnavailable']),
   };
 }
 

@@ -96,6 +96,7 @@ describe('the chart', { skip: NO_HELM }, () => {
   test('refuses a typo or a bad value outside of config', async () => {
     const refused: readonly (readonly [object, RegExp])[] = [
       [{ confg: {} }, /confg/],
+      [{ image: null }, /got an empty key/],
       [{ image: { repo: 'a' } }, /repo/],
       [{ image: { tag: 1.1 } }, /string/],
       [{ image: { repository: 'registry.example:5000/lbd:1.0' } }, /without a tag/],
@@ -211,9 +212,14 @@ describe('the chart', { skip: NO_HELM }, () => {
       'apiServer',
       'existingSecret',
       'uninstall',
+      'prometheus',
     ];
     const objects = await render({ ...SMALLEST, ...Object.fromEntries(optional.map((key) => [key, null])) });
     assert.equal(sharedTextOf(objects), sharedTextOf(await render(SMALLEST)));
+    assert.deepEqual(
+      await render({ ...SMALLEST, prometheus: { podMonitor: null, rules: null } }),
+      await render(SMALLEST),
+    );
   });
 
   test('uninstalls by a guarded hook, or by ordinary objects with uninstall: true', async () => {

@@ -19,7 +19,7 @@
   {{- end -}}
   {{- include "lbd.checkPools" ($config.pool | default list) -}}
   {{- $listen := dig "metrics" "listen" "" $config | trim -}}
-  {{- if and .Values.prometheus.podMonitor.enabled (regexMatch `^(127\.|\[::1\])` $listen) -}}
+  {{- if and ((.Values.prometheus).podMonitor).enabled (regexMatch `^(127\.|\[::1\])` $listen) -}}
     {{- fail (printf "config.metrics.listen: expected an address that Prometheus can reach, because prometheus.podMonitor is enabled, got %q" $listen) -}}
   {{- end -}}
 {{- end -}}

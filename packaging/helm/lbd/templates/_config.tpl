@@ -36,7 +36,7 @@ The detour through JSON gives numbers one type, whether they come from a file or
 {{- define "lbd.hostConfig" -}}
   {{- $config := (include "lbd.resolvedConfig" . | fromJson).config -}}
   {{- range (include "lbd.generated" . | fromYaml).sharedTables }}{{ $_ := unset $config . }}{{ end -}}
-  {{- if and .Values.prometheus.podMonitor.enabled (not (hasKey $config "metrics")) }}{{ $_ := set $config "metrics" dict }}{{ end -}}
+  {{- if and ((.Values.prometheus).podMonitor).enabled (not (hasKey $config "metrics")) }}{{ $_ := set $config "metrics" dict }}{{ end -}}
   {{- toJson $config | replace "$" `\u0024` -}}
 {{- end -}}
 

@@ -1,5 +1,5 @@
 {{- $object := dict "root" . "name" "lbd" "namespace" .Release.Namespace "component" "monitoring" }}
-{{- $monitor := .Values.prometheus.podMonitor }}
+{{- $monitor := (.Values.prometheus).podMonitor | default dict }}
 {{- if $monitor.enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -44,7 +44,7 @@ spec:
       metricRelabelings: {{ toJson . }}
       {{- end }}
 {{- end }}
-{{- if .Values.prometheus.rules.enabled }}
+{{- if ((.Values.prometheus).rules).enabled }}
 {{- $disabled := .Values.prometheus.rules.disabled | default dict }}
 {{- $alerts := .Files.Get "generated/alerts.yaml" | fromYaml }}
 {{- range $alerts.groups }}

@@ -27,6 +27,11 @@ test('retry() gives the log and the probe the cause of an error, and logs it aga
   });
 });
 
+test('retry() does not log a report again because a response time in it has changed', async () => {
+  const reports = [12, 7].map((ms) => new LbdError('installer.host', `responded in ${ms} ms.`));
+  assert.equal((await retryAfter(...reports)).log, 'responded in 12 ms.\n');
+});
+
 test("retry() logs the lines of the host's output, and gives the probe the last one", async () => {
   assert.deepEqual(await retryAfter(new LbdError('installer.host', 'unknown key\nlbd was not started')), {
     log: 'unknown key\nlbd was not started\n',
