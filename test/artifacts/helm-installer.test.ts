@@ -85,11 +85,11 @@ describe("the chart's installers", { skip: NO_HELM }, () => {
     );
   });
 
-  test('the Secret for the key is Opaque and has no data, and existingSecret replaces it', async () => {
+  test('the Secret for the key is Opaque and has no data, and is read-only with existingSecret', async () => {
     const { metadata: _, ...secret } = find(await render({ config: ONE_POOL }), 'Secret', GENERATED_SECRET);
     assert.deepEqual(secret, { apiVersion: 'v1', kind: 'Secret', type: 'Opaque' });
     const objects = await render({ config: ONE_POOL, existingSecret: 'keys' });
-    assert.ok(objects.every(({ kind }) => kind !== 'Secret'));
+    assert.ok(permissionsOf(objects).every((each) => !each.includes('patch secrets')));
     assert.equal(environmentOf(find(objects, 'Job'))['LBD_KEY_SECRET'], 'kube-system/keys');
   });
 

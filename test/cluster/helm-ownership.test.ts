@@ -169,7 +169,10 @@ test('the chart removes and replaces only what is its own, and only when asked',
       await admin.awaitLog(node, /lbd runs on this host/);
       assert.equal(await keyOn(node), key);
     }
-    assert.ok(!(await traces(cluster)).includes('Secret lbd-generated-key'));
+    assert.equal(
+      await cluster.kubectl('-n kube-system get secret lbd-generated-key -o jsonpath={.data}'),
+      '',
+    );
   });
 
   await context.test('a node where the package owns lbd is refused with the reason', async () => {

@@ -10,14 +10,13 @@ kind: ConfigMap
 data:
   lbd.toml: |
     {{- include "lbd.sharedConfig" . | trim | nindent 4 }}
-{{- if not .Values.existingSecret }}
 ---
 # The installers add the gossip key. Without a "data" field here, upgrades, rollbacks and GitOps tools leave it alone.
+# It exists even with existingSecret, because Helm 3 cannot roll back to an object that it has kept.
 apiVersion: v1
 kind: Secret
 {{ include "lbd.metadata" (merge (dict "name" "lbd-generated-key") $object) }}
 type: Opaque
-{{- end }}
 ---
 apiVersion: v1
 kind: ServiceAccount
