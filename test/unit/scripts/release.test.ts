@@ -32,7 +32,7 @@ test('releaseObstacle() refuses changed files, an unreleased version, and one th
   assert.match(releaseObstacle({ ...READY, commit: undefined }) ?? '', /release from a clone$/);
 });
 
-/** A repository with the real scripts, in which 0.2.0 is ready. The first step of the build says "building", and fails. */
+/** A repository with the real scripts, in which 0.2.0 is ready. The build of the addon says "building", and fails. */
 function repository(context: TestContext) {
   const root = temporaryDirectory(context);
   // Without the settings of this user's git, and without $LBD_COMMIT.
@@ -49,6 +49,7 @@ function repository(context: TestContext) {
   };
   cpSync(join(ROOT, 'scripts'), join(root, 'scripts'), { recursive: true });
   for (const name of ['src', 'node_modules']) symlinkSync(join(ROOT, name), join(root, name));
+  write('scripts/build-chart.ts', '');
   write('scripts/build-native.mjs', "console.error('building');\nprocess.exit(1);\n");
   write('package.json', '{ "version": "0.2.0", "type": "module" }\n');
   write('CHANGELOG.md', '## 0.2.0, 2027-03-01\n');
