@@ -43,7 +43,7 @@ const IGNORED = ['description', 'default', 'pattern', 'allOf', 'propertyNames', 
 function constraintsOf(
   { properties = {}, items, additionalProperties, ...own }: Schema,
   path = '',
-): readonly (readonly [string, object])[] {
+): readonly (readonly [string, Schema])[] {
   const children = Object.entries({ ...properties, '[]': items, '*': additionalProperties });
   return [
     [path, Object.fromEntries(Object.entries(own).filter(([keyword]) => !IGNORED.includes(keyword)))],
@@ -58,10 +58,13 @@ function schemaOf(chart: string): Schema {
 describe('the values of the released chart', { skip: NO_HELM || NO_RELEASED }, () => {
   const released = () => join(releasedTree(), CHART_DIRECTORY);
 
-  test('all exist, with the same types and limits', () => {
+  test('all exist, with the same types and limits, and no further key is required', () => {
     const present = new Map(constraintsOf(schemaOf(CHART)));
-    for (const [path, constraints] of constraintsOf(schemaOf(released())))
-      assert.deepEqual(present.get(path), constraints, path);
+    for (const [path, { required: before, ...limits }] of constraintsOf(schemaOf(released()))) {
+      const { required, ...presentLimits } = present.get(path) ?? assert.fail(path);
+      assert.deepEqual(presentLimits, limits, path);
+      assert.ok(new Set(required as string[]).isSubsetOf(new Set(before as string[])), path);
+    }
   });
 
   test('give the hosts the same configuration', async () => {
