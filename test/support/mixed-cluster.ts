@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
 import { isBefore030 } from '../../src/lib/version.ts';
 import type { SeenByClients } from './clients/clients.ts';
 import { Cluster } from './cluster.ts';
@@ -9,6 +10,13 @@ import type { LbdOptions } from './lab/lab-lbd.ts';
 import { labTimeMs } from './lab/lab-time.ts';
 
 const METRICS = '[metrics]\nlisten = "127.0.0.1:7472"';
+/**
+ * After a stall or a restart, hosts of the same version also reject a few packets: a late anti-replay challenge or echo, or a heartbeat
+ * whose new key has not arrived yet. These reasons show an incompatibility only if they persist.
+ */
+const TRANSIENT_REASONS = ['unasked', 'replayed', 'pulse'];
+/** A few seconds of traffic, which include each peer's heartbeats and probes. */
+const PACKETS_IN_A_ROW = 150;
 
 export type MixedClusterOptions = {
   /** Builds the released version; returns its executable. */
@@ -102,8 +110,8 @@ export function testMixedCluster(options: MixedClusterOptions): void {
         election?.members.map(({ drift }) => drift),
         [undefined, undefined, undefined],
       );
-      assert.deepEqual(election?.traffic?.refused ?? {}, {});
     }
+    await Promise.all(cluster.hosts.map(assertAcceptsPackets));
   });
 
   test('each hands over to the other version when it is drained', async () => {
@@ -188,6 +196,26 @@ export function testMixedCluster(options: MixedClusterOptions): void {
     for (const other of cluster.others(host)) await cluster.drain(other);
     for (const ip of owners.keys()) await onlyOn(cluster, ip, host);
     for (const other of cluster.others(host)) await cluster.undrain(other);
+  }
+
+  async function assertAcceptsPackets(host: LabHost): Promise<void> {
+    let atLastRejection = await trafficOf(host);
+    await eventually(`${PACKETS_IN_A_ROW} accepted packets in a row on ${host.name}`, async () => {
+      const traffic = await trafficOf(host);
+      if (!isDeepStrictEqual(traffic.refused, atLastRejection.refused)) atLastRejection = traffic;
+      assert.ok(traffic.received - atLastRejection.received >= PACKETS_IN_A_ROW, JSON.stringify(traffic));
+    });
+    const reasons = Object.keys(atLastRejection.refused);
+    assert.deepEqual(
+      reasons.filter((reason) => !TRANSIENT_REASONS.includes(reason)),
+      [],
+    );
+  }
+
+  async function trafficOf(host: LabHost) {
+    const { election } = await cluster.lbd(host).status();
+    assert.ok(election);
+    return election.traffic;
   }
 
   function assertReadsAll(host: LabHost): void {
