@@ -11,6 +11,9 @@ import { fileURLToPath } from 'node:url';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import { type BundleOptions, makeSupportBundle } from '../../../../src/cli/support-bundle/support-bundle.ts';
 import { listConfig, loadConfig } from '../../../../src/config/io/load.ts';
+// lbctl imports this module on demand. From source, that blocks the event loop for seconds on a busy machine, so the bundle's other
+// requests would time out.
+import '../../../../src/daemon/run/config-map/config-source.ts';
 import { listen, temporaryDirectory } from '../support/fake-daemon.ts';
 import { statusDocument } from '../support/status-document.ts';
 import { testIo } from '../support/test-io.ts';
