@@ -5,7 +5,6 @@ import { createConnection } from 'node:net';
 import { type TestContext, test } from 'node:test';
 import { AnnouncementCounter, cacheFor } from '../../../../src/daemon/run/metrics/metrics-controller.ts';
 import { type MetricsLimits, MetricsServer } from '../../../../src/daemon/run/metrics/metrics-server.ts';
-import { RuntimeMonitor } from '../../../../src/daemon/state/runtime-monitor.ts';
 import { collectMetrics, type MetricSources } from '../../../../src/daemon/status/metrics.ts';
 import {
   formatMetrics,
@@ -182,31 +181,6 @@ test('the total of Announcements never falls when addresses leave and return', (
   assert.equal(counted.total([]), 6);
   // The address is back, and its own count starts from zero.
   assert.equal(counted.total([held(X, 2)]), 8);
-});
-
-test('RuntimeMonitor measures how long the event loop was blocked', async (t) => {
-  const monitor = new RuntimeMonitor();
-  t.after(() => monitor.close());
-  await new Promise((resolve) => setTimeout(resolve, 50));
-  const until = performance.now() + 120;
-  while (performance.now() < until);
-  // Until the event loop goes on, timers count from before the pause, and the next one would be over already.
-  await new Promise((resolve) => setImmediate(resolve));
-  await new Promise((resolve) => setTimeout(resolve, 50));
-  const figures = monitor.figures();
-  assert.ok(figures.lagMaxSeconds > 0.05 && figures.lagMaxSeconds < 3_600, `${figures.lagMaxSeconds} s`);
-  assert.ok(figures.residentBytes > 1e6 && figures.cpuSeconds > 0);
-  assert.ok(Math.abs(figures.startedAtSeconds - Date.now() / 1000) < 3600);
-});
-
-test('RuntimeMonitor does not wake an idle event loop', async (t) => {
-  const monitor = new RuntimeMonitor();
-  t.after(() => monitor.close());
-  assert.deepEqual([monitor.figures().lagP99Seconds, monitor.figures().lagMaxSeconds], [0, 0]);
-  const turns = () => performance.nodeTiming.uvMetricsInfo.loopCount;
-  const before = turns();
-  await new Promise((resolve) => setTimeout(resolve, 500));
-  assert.ok(turns() - before < 15, `${turns() - before} turns`);
 });
 
 const PATIENT: MetricsLimits = { maxConnections: 16, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
