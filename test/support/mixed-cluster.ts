@@ -15,8 +15,8 @@ const METRICS = '[metrics]\nlisten = "127.0.0.1:7472"';
  * whose new key has not arrived yet. These reasons show an incompatibility only if they persist.
  */
 const TRANSIENT_REASONS = ['unasked', 'replayed', 'pulse'];
-/** A few seconds of traffic, which include each peer's heartbeats and probes. */
-const PACKETS_IN_A_ROW = 150;
+/** A few seconds of traffic. If two versions cannot complete a challenge, about one packet in five is rejected. */
+const PACKETS_IN_A_ROW = 40;
 
 export type MixedClusterOptions = {
   /** Builds the released version; returns its executable. */
