@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import {
   fetchSecretCopies,
   hasNewPassword,
+  hasOutdatedCopy,
   unprovenPasswords,
 } from '../../../../src/cli/installer/secret-copies.ts';
 import { SECRET_COPIES_DIRECTORY } from '../../../../src/config/defaults.ts';
@@ -26,6 +27,22 @@ test('an entry is copied byte for byte, and a mistake is named without the secre
     message: 'Secret net/tor has no entry password, only md5',
   });
   await assert.rejects(copies('tor', 'md5', 'a/b'), /LBD_SECRET_FILES must be/);
+});
+
+test('a copy is outdated only if it exists and differs from its Secret', async (t) => {
+  const root = temporaryDirectory(t);
+  const directory = join(root, SECRET_COPIES_DIRECTORY);
+  const api = new FakePodApi({ 'Secret net/tor': { data: { md5: btoa('new') } } });
+  const entry = { namespace: 'net', name: 'tor', key: 'md5' };
+  const isOutdated = (others = {}) =>
+    hasOutdatedCopy(api, { LBD_SECRET_FILES: JSON.stringify({ 'password-tor': entry, ...others }) }, root);
+  assert.equal(await isOutdated(), false);
+  mkdirSync(directory, { recursive: true });
+  writeFileSync(join(directory, 'password-tor'), 'new');
+  assert.equal(await isOutdated(), false);
+  writeFileSync(join(directory, 'password-tor'), 'old');
+  assert.equal(await isOutdated(), true);
+  await assert.rejects(isOutdated({ 'password-spine': { ...entry, name: 'spine' } }), /does not exist/);
 });
 
 test('only a BGP password that was written recently counts as new', (t) => {
