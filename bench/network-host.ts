@@ -1,5 +1,4 @@
 import { execFileSync } from 'node:child_process';
-import { CoordinatorDriver } from '../src/failover/io/coordinator-driver.ts';
 import { ManagedAddresses } from '../src/iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../src/iface/io/netlink/rtnetlink.ts';
 import { RoutedDriver } from '../src/iface/io/routed-driver.ts';
@@ -7,6 +6,7 @@ import { Wire } from '../src/iface/io/wire.ts';
 import { peerOf, toRemoval } from '../src/iface/programming/anchor.ts';
 import type { AddressRequest, DesiredAddress, IfIndex, ProbeCandidate } from '../src/iface/types.ts';
 import { arpNdpSenderOf } from '../src/iface/wire/arp-ndp-sender.ts';
+import { CoordinatorDriver } from '../src/layer2-coordinator/io/coordinator-driver.ts';
 import { FAMILY_BITS, type Ip, ipFromNumber, ipToNumber } from '../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../src/lib/log/logger.ts';
 import { median } from './harness.ts';
@@ -76,7 +76,7 @@ const failover = new CoordinatorDriver({
     if (report.kind === 'held') heldLocal += 1;
     onAdvertised();
   },
-  onChange: () => onAdvertised(),
+  onVipsChanged: () => onAdvertised(),
   onReachability: () => {},
   onAddressFree: () => onAdvertised(),
 });
@@ -190,7 +190,7 @@ function takeOver(): void {
 
 function plan(plannedVips: readonly DesiredAddress[], ipsToProbe: readonly ProbeCandidate[]): void {
   const electionInput = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
-  failover.dispatch({ kind: 'planned', electionInput, plannedVips, ipsToProbe });
+  failover.dispatch({ kind: 'plan-changed', electionInput, plannedVips, ipsToProbe });
 }
 
 function desiredLocal(): readonly DesiredAddress[] {

@@ -64,7 +64,7 @@ export type ElectionEvent =
     }
   /** An ARP or NDP packet came from a reference address, such as a gateway. `isReply`: it answers our probe. */
   | { readonly kind: 'reference-heard'; readonly segment: SegmentKey; readonly isReply: boolean }
-  | { readonly kind: 'wanted-changed'; readonly wanted: Wanted }
+  | { readonly kind: 'plan-changed'; readonly wanted: Wanted }
   /** This host's NICs, weight or configuration changed. */
   | {
       readonly kind: 'meta-changed';

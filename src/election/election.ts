@@ -267,8 +267,8 @@ export class Election {
         return this.#detector.watchClosed(event.peer, event.segment, event.how, now);
       case 'reference-heard':
         return this.#detector.recordGatewayPacket(event.segment, event.isReply, now);
-      case 'wanted-changed':
-        return this.#ownership.wantedChanged(event.wanted, now);
+      case 'plan-changed':
+        return this.#ownership.planChanged(event.wanted, now);
       case 'meta-changed':
         return this.#onMetaChanged(event, now);
       case 'layer2-changed':

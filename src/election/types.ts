@@ -21,7 +21,7 @@ export type Segment = {
 export type NetworkId = number & { readonly __brand: 'NetworkId' };
 
 /**
- * What a member reaches on a VIP network (`failover/network-check.ts`): the `gateway`, only other `members`, or nothing (`silent`). It
+ * What a member reaches on a VIP network (`layer2-coordinator/network-check.ts`): the `gateway`, only other `members`, or nothing (`silent`). It
  * serves no VIP there if its NIC is `down`, or if the network is `unreachable`: another member reaches more.
  */
 export type NetworkState = 'down' | 'unreachable' | 'silent' | 'members' | 'gateway';
@@ -36,7 +36,7 @@ export type NetworkLink = {
   readonly isolated?: IsolatedService;
 };
 
-/** The VIPs that an isolated host serves on a VIP network (`failover/network-isolation.ts`). */
+/** The VIPs that an isolated host serves on a VIP network (`layer2-coordinator/network-isolation.ts`). */
 export type IsolatedService = { readonly vips: 'none' | 'own' | 'all'; readonly except: ReadonlySet<Ip> };
 
 /** The addresses of a VIP network, from this host's configuration. */

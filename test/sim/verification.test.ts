@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { reachabilityProblems } from '../../src/daemon/status/reachability-problems.ts';
 import type { MemberName } from '../../src/election/types.ts';
-import { HISTORY_RETENTION_MS } from '../../src/failover/silence-history.ts';
-import { OVERLOAD_GRACE_MS } from '../../src/failover/vip-verifier.ts';
+import { HISTORY_RETENTION_MS } from '../../src/layer2-coordinator/silence-history.ts';
+import { OVERLOAD_GRACE_MS } from '../../src/layer2-coordinator/vip-verifier.ts';
 import { PAUSE_WINDOW_MS } from '../../src/lib/recent-pauses.ts';
 import type { SimHost } from './support/host.ts';
 import {

@@ -106,7 +106,7 @@ export class FakeHost {
   }
 
   planCandidates(addresses: readonly DesiredAddress[], candidates: readonly ProbeCandidate[]): this {
-    this.deliver({ kind: 'desired-changed', addresses, candidates });
+    this.deliver({ kind: 'grants-changed', addresses, candidates });
     return this;
   }
 

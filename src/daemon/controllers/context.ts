@@ -27,7 +27,7 @@ export type Changes = {
   /** The kernel's links, addresses or routes changed. */
   kernel: [changes: KernelChanges];
   /** A NIC changed, or a layer 2 VIP has a new owner, probe result or state. */
-  'layer2-vips': [];
+  'vips-changed': [];
   /** A layer 2 VIP was added, lost, repaired or found in conflict. This goes to the log and into a Kubernetes Event. */
   'vip-report': [report: NamedReport];
   /** This host is about to remove these layer 2 VIPs. */

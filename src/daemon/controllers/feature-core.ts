@@ -41,7 +41,7 @@ export function buildFeatureHost(
     host: network.host,
     observed: network.observed,
     isHeld: network.isHeld,
-    lifetimeMs: () => network.layer2.lifetimeMs(),
+    lifetimeMs: () => network.layer2Driver.lifetimeMs(),
     reachability: network.reachability,
     dispatch: (event) => network.coordinator.dispatch(event),
     nodeAddresses: () => hostWatches.addresses.nodeAddresses(),

@@ -1,11 +1,11 @@
 import type { EbpfProxy, MemberName } from '../../election/types.ts';
-import type { HostProbes } from '../../failover/io/coordinator-driver.ts';
-import type { OwnMeta } from '../../failover/own-meta.ts';
-import type { Event } from '../../failover/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelState } from '../../iface/host/observed.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { EgressCondition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
+import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
+import type { OwnMeta } from '../../layer2-coordinator/own-meta.ts';
+import type { Event } from '../../layer2-coordinator/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';

@@ -2,7 +2,7 @@
  * How a layer 2 VIP gets from the `VipPlan` onto a NIC.
  *
  *   1. `Layer2Controller.apply()` passes the plan's layer 2 VIPs to `CoordinatorDriver.dispatch()`, which calls `Layer2Coordinator.step()`.
- *   2. The election gets them in `Ownership.wantedChanged()`. `AddressRules` decides which host owns each (election/ownership/).
+ *   2. The election gets them in `Ownership.planChanged()`. `AddressRules` decides which host owns each (election/ownership/).
  *   3. `GrantedVips` passes the VIPs that this host has won on to `Layer2Vips` (iface/layer2/layer2-vips.ts).
  *   4. `Layer2Vips` picks the NIC, and checks with ARP or NDP probes that no other machine uses the IP. For a new VIP, the result
  *      is usually cached from probing ahead (iface/probing/probe-ahead.ts).
@@ -16,11 +16,11 @@
 
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
-import type { CoordinatorDriver } from '../../failover/io/coordinator-driver.ts';
 import type { OrdinarySubnets } from '../../iface/host/nic-rules.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
+import type { CoordinatorDriver } from '../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Instant } from '../../lib/time.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { problem, problemList } from '../messages/problem.ts';

@@ -18,8 +18,8 @@ export type BgpSources = {
   readonly config: Config;
   readonly store: DescriptorStore;
   readonly rtnetlink: Rtnetlink;
-  readonly ownership: ManagedAddresses;
-  readonly layer2: Layer2Driver;
+  readonly managedAddresses: ManagedAddresses;
+  readonly layer2Driver: Layer2Driver;
   readonly routed: RoutedController;
   readonly vipModes: Pick<VipModes, 'poolOf'>;
   readonly cluster: Pick<KubeCluster, 'services' | 'nodeLabels'>;
@@ -30,9 +30,19 @@ export type BgpSources = {
 };
 
 export function makeBgpController(sources: BgpSources): BgpController {
-  const { config, store, rtnetlink, ownership, layer2, routed, vipModes, cluster, endpointsOf, logger } =
-    sources;
-  const isVip = (address: KernelAddress) => ownership.isOurs(address);
+  const {
+    config,
+    store,
+    rtnetlink,
+    managedAddresses,
+    layer2Driver,
+    routed,
+    vipModes,
+    cluster,
+    endpointsOf,
+    logger,
+  } = sources;
+  const isVip = (address: KernelAddress) => managedAddresses.isOurs(address);
   return new BgpController({
     config,
     store,
@@ -44,7 +54,7 @@ export function makeBgpController(sources: BgpSources): BgpController {
     },
     labels: () => ownLabels(cluster.nodeLabels(), config.host.node),
     links: () => rtnetlink.observed().links.values(),
-    nicsWithCarrier: () => layer2.host().nics.flatMap(({ name, up }) => (up ? [name] : [])),
+    nicsWithCarrier: () => layer2Driver.host().nics.flatMap(({ name, up }) => (up ? [name] : [])),
     ifIndexOf: (nic) => {
       const { links } = rtnetlink.observed();
       return links.values().find(({ name }) => name === nic)?.index ?? 0;

@@ -51,7 +51,7 @@ export function buildReconciler(
     endpointsOf: cluster.endpointsOf,
     formerAddresses: cluster.formerAddresses,
     nodeWatch: cluster.nodeWatch,
-    layer2: network.layer2,
+    layer2Driver: network.layer2Driver,
     hostAddresses: hostWatches.addresses,
     prefixPool: hostWatches.prefixPool,
     ciliumNodes: hostWatches.ciliumNodes,
@@ -108,7 +108,7 @@ export function buildReconciler(
   changes.onAny(['plan-input', 'config'], () => scheduler.soon());
   changes.on('cluster', (change) => triggers.clusterChanged(change));
   changes.on('api-recovered', () => triggers.serverRecovered());
-  changes.on('layer2-vips', () => triggers.addressesChanged());
+  changes.on('vips-changed', () => triggers.vipsChanged());
   changes.on('address-free', () => triggers.addressFoundFree());
   changes.onAny(['claims', 'members', 'routed-vips'], () => reconciler.conditions.schedule());
   changes.on('vip-report', report);

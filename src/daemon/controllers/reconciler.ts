@@ -51,7 +51,7 @@ export class Reconciler {
   constructor(deps: ReconcilerDeps) {
     this.#deps = deps;
     this.events = new EventReporter((note) => deps.cluster.event(note), deps.config().host.name);
-    const statuses = new StatusStage(deps, this.events, () => this.triggers.addressesChanged());
+    const statuses = new StatusStage(deps, this.events, () => this.triggers.vipsChanged());
     const allocation = new AllocateStage(deps, statuses.writes);
     const placement = new PlacementStage(deps, () => this.ledger.pools);
     const reports = new ReportStage(deps, { allocation, statuses, placement }, this.events);

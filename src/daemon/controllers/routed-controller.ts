@@ -22,7 +22,7 @@ import type { AggregateBypass } from './network/aggregate-bypass.ts';
 export type RoutedControllerOptions = {
   readonly config: Config;
   readonly rtnetlink: Rtnetlink;
-  readonly ownership: ManagedAddresses;
+  readonly managedAddresses: ManagedAddresses;
   readonly host: () => HostView;
   readonly vipModes: Pick<
     VipModes,
@@ -51,11 +51,11 @@ export class RoutedController implements Controller {
 
   constructor(options: RoutedControllerOptions) {
     this.#options = options;
-    const { config, rtnetlink, ownership, mayRemove, onProgrammed, logger } = options;
+    const { config, rtnetlink, managedAddresses, mayRemove, onProgrammed, logger } = options;
     const settings = config.virtual;
     this.#driver = new RoutedDriver({
       rtnetlink,
-      managedAddresses: ownership,
+      managedAddresses,
       settings,
       mayRemove,
       onProgrammed,

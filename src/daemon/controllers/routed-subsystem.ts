@@ -27,7 +27,7 @@ type Sources = {
 /** Builds everything for routed VIPs: classifying VIPs as routed or layer 2, the dummy interface `kube-lb0`, routing rules and BGP. */
 export function buildRouted(context: Context, { cluster, network, hostWatches }: Sources) {
   const { config, currentConfig, logger, changes, descriptors } = context;
-  const { rtnetlink, ownership, layer2, host } = network;
+  const { rtnetlink, managedAddresses, layer2Driver, host } = network;
   const bypass = new AggregateBypass({
     config: currentConfig,
     host,
@@ -48,7 +48,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     ...context,
     rtnetlink,
     host,
-    chosenNics: layer2.chosenNics,
+    chosenNics: layer2Driver.chosenNics,
     forwarding: hostWatches.forwarding,
     isDrained: () => hostWatches.drain.isDraining,
     isStopping: () => hostWatches.drain.isForStop,
@@ -57,7 +57,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
   const routedVips = new RoutedController({
     ...context,
     rtnetlink,
-    ownership,
+    managedAddresses,
     host,
     vipModes,
     bypass,
@@ -68,8 +68,8 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     config,
     store: descriptors.bgpStore,
     rtnetlink,
-    ownership,
-    layer2,
+    managedAddresses,
+    layer2Driver,
     routed: routedVips,
     vipModes,
     cluster: cluster.client,
@@ -116,7 +116,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     controllers: [bgp, vipModes, routedVips, selectors, standby],
     /** Whether a Service may get the IP. It must not be reserved by an aggregate, belong to a host, or answer ARP or NDP probes. */
     availabilityOf: (ip: Ip): AddressAvailability => {
-      const availability = vipModes.availabilityOf(ip) ?? layer2.availabilityOf(ip);
+      const availability = vipModes.availabilityOf(ip) ?? layer2Driver.availabilityOf(ip);
       return availability.kind === 'blocked'
         ? availability
         : (hostWatches.addresses.availabilityOf(ip) ?? availability);

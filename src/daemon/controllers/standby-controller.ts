@@ -11,8 +11,8 @@ import {
   STARTING_TAG,
   waitTags,
 } from '../../election/wire/route-tags.ts';
-import type { HostProbes } from '../../failover/io/coordinator-driver.ts';
 import type { Target } from '../../iface/probing/reachability.ts';
+import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
 import { isSameList } from '../../lib/comparison.ts';
 import { prefixContains } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';

@@ -281,7 +281,7 @@ export function layer2PlanEventOf(plan: VipPlan, election: Election | undefined)
   const ownership = election?.ownership.inspect();
   const wouldOwn = ({ ip }: ProbeCandidate) => election?.ownership.firstOwnerOf(ip) === ownership?.name;
   return {
-    kind: 'planned',
+    kind: 'plan-changed',
     electionInput,
     plannedVips: plannedLayer2Vips(plan),
     ipsToProbe: isAllocator || ownership === undefined ? ipsToProbe : ipsToProbe.filter(wouldOwn),

@@ -9,12 +9,12 @@
 import { linkOf, macsOf } from '../../election/attachments.ts';
 import { segmentsOf } from '../../election/member-segments.ts';
 import type { Member, MemberMeta, MemberName, Segment } from '../../election/types.ts';
-import { vipNetworkId } from '../../failover/own-networks.ts';
 import type { OrdinarySubnets, VipNetworkRule } from '../../iface/host/nic-rules.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { containsNetwork, hasSubnet, nicFor } from '../../iface/host/vip-networks.ts';
 import { SUBNET_RETENTION_MS } from '../../iface/routed/known-subnets.ts';
 import type { IfIndex } from '../../iface/types.ts';
+import { vipNetworkId } from '../../layer2-coordinator/own-networks.ts';
 import { formatPrefix, isSamePrefix, type Prefix } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 

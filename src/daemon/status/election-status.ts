@@ -15,7 +15,7 @@ import { countBlocks } from '../../election/ownership/port-blocks.ts';
 import { segmentKey } from '../../election/segment-key.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName } from '../../election/types.ts';
 import { hasConflict, isDefending, isStopping } from '../../election/wire/member-tags.ts';
-import type { NetworkReport } from '../../failover/network-check.ts';
+import type { NetworkReport } from '../../layer2-coordinator/network-check.ts';
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { noEligibleHostText } from '../messages/endpoint-messages.ts';

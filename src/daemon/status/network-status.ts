@@ -2,7 +2,7 @@
 
 import { isUsableLink, linkOf } from '../../election/attachments.ts';
 import type { Election } from '../../election/election.ts';
-import type { NetworkReport } from '../../failover/network-check.ts';
+import type { NetworkReport } from '../../layer2-coordinator/network-check.ts';
 import { problem } from '../messages/problem.ts';
 import type { ElectionOverview, NetworkStatus, Problem } from '../types.ts';
 

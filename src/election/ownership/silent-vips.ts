@@ -1,5 +1,5 @@
 /**
- * Tracks silent VIPs: members report that their live owner does not answer ARP or NDP for them (`failover/vip-verifier.ts`). A
+ * Tracks silent VIPs: members report that their live owner does not answer ARP or NDP for them (`layer2-coordinator/vip-verifier.ts`). A
  * standby acquires such a VIP (safety rule 12). If it stays silent there, the network is the likely cause, and further moves are
  * damped.
  *

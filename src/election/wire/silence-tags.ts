@@ -26,7 +26,7 @@ export const VERIFICATION_OFF_TAG = hashText('verifies nothing');
 /** Gossip tag: the member's ARP or NDP probes in this subnet get no reply, not even from a gateway or another member. */
 export const cannotVerifyTag = (key: SegmentKey): number => hashText(`cannot verify ${key}`);
 
-/** Gossip tag: the member recently failed to answer ARP or NDP for its own VIPs (`failover/silence-history.ts`). */
+/** Gossip tag: the member recently failed to answer ARP or NDP for its own VIPs (`layer2-coordinator/silence-history.ts`). */
 export const WAS_SILENT_TAG = hashText('was silent');
 export const wasSilentTag = (subject: Ip | SegmentKey): number => hashText(`was silent for ${subject}`);
 

@@ -41,7 +41,7 @@ import type { ManagedAddresses } from './managed-addresses.ts';
 import type { Rtnetlink } from './netlink/rtnetlink.ts';
 import { failedOutcome, findBrokenAddresses, pairOutcomes } from './program-outcomes.ts';
 import { allowPromotions } from './promotion.ts';
-import type { SourceRouteDriver } from './source-route-driver.ts';
+import type { VipWriter } from './vip-writer.ts';
 import type { Wire } from './wire.ts';
 
 /** An event for the log about a VIP, with the names of the NIC, machine and program involved. */
@@ -58,7 +58,7 @@ export type Layer2DriverOptions = {
   readonly wire: Wire;
   readonly managedAddresses: ManagedAddresses;
   /** Adds VIPs to the kernel, some with a route that sets the source IP of this host's connections to them. The daemon always sets this. */
-  readonly writer?: SourceRouteDriver;
+  readonly writer?: VipWriter;
   readonly rules: NicRules;
   readonly logger: Logger;
   /** The layer 2 VIP state machine. The driver only reads it, and changes it through `dispatch`. */
@@ -66,7 +66,7 @@ export type Layer2DriverOptions = {
   /** Sends an event to the layer 2 VIP state machine. If that is still handling another event, this one is queued. */
   readonly dispatch: (event: DriverEvent) => void;
   /** Called when the host's network has changed, which may affect allocation. */
-  readonly onChange: () => void;
+  readonly onVipsChanged: () => void;
   /** Called just before released VIPs are removed from the kernel. */
   readonly onRemoving?: (ips: readonly Ip[]) => void;
 };
@@ -75,7 +75,7 @@ export type Layer2DriverOptions = {
 export class Layer2Driver {
   readonly #options: Layer2DriverOptions;
   readonly #vips: Layer2Vips;
-  readonly #writer: Pick<SourceRouteDriver, 'write'>;
+  readonly #writer: Pick<VipWriter, 'write'>;
   #nicRules: NicRules;
   readonly #nicNames = new NicNames();
   /** The NICs that carry VIPs if the configuration names none. */
@@ -292,7 +292,7 @@ export class Layer2Driver {
     if (host.signature === this.#vips.host().signature) return;
     this.#listenOnNics(interfacesInUse(host));
     this.#dispatch({ kind: 'host-changed', host });
-    this.#options.onChange();
+    this.#options.onVipsChanged();
   }
 
   #listenOnNics(nics: readonly Nic[]): void {

@@ -36,7 +36,7 @@ export type HeldAddressesOptions = {
   readonly vipStates: AddressStates;
   readonly kernel: KernelRequests;
   readonly announcing: AnnouncementScheduler;
-  readonly reconcileAt: Alarms<Ip>;
+  readonly convergeAt: Alarms<Ip>;
   /** The rate limit that all of this host's ARP and NDP probes share. */
   readonly probeBudget: TokenBucket;
   readonly rateLimiter: FrameRateLimiter;
@@ -113,9 +113,9 @@ export class HeldAddresses {
 
   /** Returns the urgent probes for held VIPs. They check for a new owner after a stall or isolation, and recheck conflicting machines. */
   takeUrgentProbes(now: Instant): readonly ProbeFrame[] {
-    const { vipStates, reconcileAt } = this.#options;
+    const { vipStates, convergeAt } = this.#options;
     const { frames, endedScopes } = this.#resumeChecks.advance(now);
-    for (const scope of endedScopes) for (const { ip } of this.#heldVipsIn(scope)) reconcileAt.set(ip, now);
+    for (const scope of endedScopes) for (const { ip } of this.#heldVipsIn(scope)) convergeAt.set(ip, now);
     if (endedScopes.length > 0) {
       this.#announceDeferred(now);
       if (vipStates.heldCount > 0) this.renewals.renewNoLaterThan(now);
@@ -230,13 +230,13 @@ export class HeldAddresses {
 
   /** Compares a held VIP with the kernel's address, and renews, repairs or releases it as needed. */
   maintain(ip: Ip, vip: HeldVip, now: Instant): void {
-    const { kernel, announcing, reconcileAt, report, onExpired } = this.#options;
+    const { kernel, announcing, convergeAt, report, onExpired } = this.#options;
     const { target } = vip;
     const inKernel = kernel.get(ip, target);
     const action = maintenanceFor(vip, inKernel, isSecondary(ip, target), this.lifetimeMs, now);
     if (action.kind === 'nothing') return;
     if (action.kind === 'lost') return onExpired(ip, vip, now);
-    if (action.kind === 'wait') return reconcileAt.set(ip, action.until);
+    if (action.kind === 'wait') return convergeAt.set(ip, action.until);
     // This host may have lost the VIP, so leave it alone. It is reconciled again when renewals are allowed.
     if (!this.mayRenew(ip, vip)) return;
     if (action.kind === 'renew') {
@@ -262,7 +262,7 @@ export class HeldAddresses {
 
   /** Changes a held VIP's prefix length without an outage. It first adds the VIP with the new length, and then removes the old address. */
   changePrefix(ip: Ip, vip: HeldVip, target: NicAndPrefix, now: Instant): void {
-    const { kernel, reconcileAt, onExpired } = this.#options;
+    const { kernel, convergeAt, onExpired } = this.#options;
     const added = kernel.get(ip, target);
     if (added !== undefined) {
       kernel.remove(ip, vip.target);
@@ -280,7 +280,7 @@ export class HeldAddresses {
       vip.prefixChange = { target, attempts, retryAt: retryAtAfterFailure(attempts, now) };
       kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(vip));
     }
-    reconcileAt.set(ip, vip.prefixChange.retryAt);
+    convergeAt.set(ip, vip.prefixChange.retryAt);
   }
 
   /** Adds a suspended VIP to the kernel again. lbd suspends a VIP while the host's own address is missing from the NIC. */
@@ -322,11 +322,11 @@ export class HeldAddresses {
 
   /** Handles a renewal or repair that the kernel rejected: schedules a retry, or releases the VIP if it is too late to renew. */
   onRenewFailed(ip: Ip, vip: HeldVip, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {
-    const { reconcileAt, report, onExpired } = this.#options;
+    const { convergeAt, report, onExpired } = this.#options;
     if (now >= renewDeadline(vip)) return onExpired(ip, vip, now);
     // The repair found an existing address. The netlink notification that follows shows whether it is lbd's.
     if (outcome.errno === 'EEXIST') return;
-    reconcileAt.set(ip, after(now, renewRetryMs(this.lifetimeMs)));
+    convergeAt.set(ip, after(now, renewRetryMs(this.lifetimeMs)));
     if (vip.renewError !== outcome.message && outcome.errno !== 'ETIME') {
       report({ kind: 'renew-failed', ip, ifIndex: vip.target.ifIndex, reason: outcome.message });
     }

@@ -33,7 +33,7 @@ export type AnnouncementFrame = { readonly ip: Ip; readonly form: 'first' | 'sec
 export type Event =
   /** The desired state: the VIPs that this host should hold, and the free IPs to probe because a Service might get them next. */
   | {
-      readonly kind: 'desired-changed';
+      readonly kind: 'grants-changed';
       readonly addresses: readonly DesiredAddress[];
       readonly candidates: readonly ProbeCandidate[];
     }
@@ -47,7 +47,7 @@ export type Event =
       readonly gone: readonly PlacedAddress[];
       readonly hostV6Count?: number;
     }
-  /** Removes VIPs at once, because another host may own them. They stay removed until the next `desired-changed` event. */
+  /** Removes VIPs at once, because another host may own them. They stay removed until the next `grants-changed` event. */
   | { readonly kind: 'withdraw'; readonly ips: readonly Ip[] }
   /** Announces these VIPs, if they are held, because another machine has stopped answering for them. */
   | { readonly kind: 'announce'; readonly ips: readonly Ip[] }

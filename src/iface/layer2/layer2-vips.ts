@@ -1,6 +1,6 @@
 /**
  * The state machine for one host's layer 2 VIPs. For each VIP it selects the NIC, probes the subnet, adds the address with a kernel
- * lifetime, and then renews and announces it. It is level-triggered: an event only says which VIPs to pass to `#reconcile()`.
+ * lifetime, and then renews and announces it. It is level-triggered: an event only says which VIPs to pass to `#converge()`.
  *
  *   waiting ──NIC found──► probing ──no reply──► adding ──done──► held ──renewed too late──► probing
  *                             └──reply──► conflict   └──error──► failed
@@ -68,7 +68,7 @@ export class Layer2Vips {
   #desired: Map<Ip, DesiredAddress> | undefined;
   readonly #probeAhead: ProbeAhead;
   /** When to reconcile each VIP again, for retries, grace periods and repairs. */
-  readonly #reconcileAt = new Alarms<Ip>();
+  readonly #convergeAt = new Alarms<Ip>();
   #effects: Effect[] = [];
   readonly #heldVips: HeldAddresses;
 
@@ -87,7 +87,7 @@ export class Layer2Vips {
         vipStates: this.#addressStates,
         kernel: this.#kernel,
         announcing: this.#announcer,
-        reconcileAt: this.#reconcileAt,
+        convergeAt: this.#convergeAt,
         probeBudget: this.#probeBudget,
         rateLimiter: this.#rateLimiter,
         report: (report) => this.#report(report),
@@ -114,7 +114,7 @@ export class Layer2Vips {
     return earliest(
       this.#heldVips.renewals.nextAt,
       this.#heldVips.nextProbeAt,
-      this.#reconcileAt.first(),
+      this.#convergeAt.first(),
       this.#probeAhead.deadline(),
       this.#probes.deadline(),
       this.#announcer.deadline(),
@@ -212,7 +212,7 @@ export class Layer2Vips {
 
   #handle(event: Event, now: Instant): void {
     switch (event.kind) {
-      case 'desired-changed':
+      case 'grants-changed':
         return this.#onDesired(event.addresses, event.candidates, now);
       case 'host-changed':
         return this.#onHostChanged(event.host, now);
@@ -267,9 +267,9 @@ export class Layer2Vips {
         acquisition ?? NEW_VIP_ACQUISITION,
         state?.status === 'held',
       );
-      if (hasChanged || previous?.has(ip) !== true || state === undefined) this.#reconcile(ip, now);
+      if (hasChanged || previous?.has(ip) !== true || state === undefined) this.#converge(ip, now);
     }
-    for (const ip of [...this.entries().keys()]) if (!this.#desired.has(ip)) this.#reconcile(ip, now);
+    for (const ip of [...this.entries().keys()]) if (!this.#desired.has(ip)) this.#converge(ip, now);
     if (previous === undefined) this.#removeOrphans(this.#kernel.all());
   }
 
@@ -301,7 +301,7 @@ export class Layer2Vips {
     this.#probeAhead.schedule(now);
     for (const [ip, vip] of [...this.entries()])
       if ('target' in vip && this.#heldVips.renewals.isAllowed(vip.target.ifIndex, ip))
-        this.#reconcile(ip, now);
+        this.#converge(ip, now);
   }
 
   #onHostChanged(host: HostView, now: Instant): void {
@@ -309,11 +309,10 @@ export class Layer2Vips {
     if (nicsToReannounce === undefined) return;
     for (const ifIndex of nicsToReannounce) this.#heldVips.announceAll(ifIndex, now);
     this.#probes.keepOnly((ip) => this.#nicAssignment.nicOf(ip));
-    for (const ip of this.#desired?.keys() ?? []) this.#reconcile(ip, now);
-    for (const ip of [...this.entries().keys()])
-      if (this.#desired?.has(ip) !== true) this.#reconcile(ip, now);
+    for (const ip of this.#desired?.keys() ?? []) this.#converge(ip, now);
+    for (const ip of [...this.entries().keys()]) if (this.#desired?.has(ip) !== true) this.#converge(ip, now);
     for (const { ip } of this.#kernel.all())
-      if (this.#addressStates.get(ip) === undefined) this.#reconcile(ip, now);
+      if (this.#addressStates.get(ip) === undefined) this.#converge(ip, now);
     this.#probeAhead.schedule(now);
   }
 
@@ -321,15 +320,15 @@ export class Layer2Vips {
     this.#settings = settings;
     this.#heldVips.configure(settings.lifetimeMs);
     this.#heldVips.announceEvery(settings.announceIntervalMs ?? 0, now);
-    for (const ip of [...this.entries().keys()]) this.#reconcile(ip, now);
+    for (const ip of [...this.entries().keys()]) this.#converge(ip, now);
     this.#heldVips.renewals.renewNoLaterThan(now);
   }
 
   #onKernelAddresses(present: readonly KernelAddress[], gone: readonly PlacedAddress[], now: Instant): void {
     for (const address of gone) this.#kernel.onRemoved(address.ip, address);
     for (const address of present) this.#kernel.onNotified(address, now);
-    for (const address of gone) this.#reconcile(address.ip, now);
-    for (const address of present) this.#reconcile(address.ip, now);
+    for (const address of gone) this.#converge(address.ip, now);
+    for (const address of present) this.#converge(address.ip, now);
     if (this.#desired !== undefined) this.#removeOrphans(present);
   }
 
@@ -369,7 +368,7 @@ export class Layer2Vips {
     if (isMemberReleasing) this.#probeAhead.onMemberReply(ip, previous, now);
     if ((previous?.kind !== 'answered' || isMemberReleasing) && (isConfirming || this.#probeAhead.has(ip)))
       this.#effects.push({ kind: 'probe-result-changed' });
-    this.#reconcile(ip, now);
+    this.#converge(ip, now);
   }
 
   #onKernelResponses(outcomes: readonly VipOutcome[], sentAt: Instant, now: Instant): void {
@@ -391,10 +390,10 @@ export class Layer2Vips {
       if (request.op === 'add') this.#kernel.onAdded(address);
       else this.#kernel.onRenewed(address);
       // If the kernel accepted a held VIP's new prefix length, switch to that length now. The code below then handles it as a renewal.
-      if (isPrefixChange(this.#addressStates.get(ip), request)) this.#reconcile(ip, now);
+      if (isPrefixChange(this.#addressStates.get(ip), request)) this.#converge(ip, now);
       const vip = this.#addressStates.getAt(ip, request);
       if (vip === undefined) {
-        this.#reconcile(request.ip, now);
+        this.#converge(request.ip, now);
         this.#removeOrphans([request]);
         continue;
       }
@@ -437,19 +436,19 @@ export class Layer2Vips {
     if (outcome.errno === 'EEXIST') {
       // Another program seems to have added the address first. Leave it alone until the netlink notification shows who added it.
       this.#removeAndWait(ip, 'foreign', `${ip} is already on this NIC and was not added by lbd`);
-      this.#reconcileAt.set(ip, after(now, RETRY_FIRST_MS));
+      this.#convergeAt.set(ip, after(now, RETRY_FIRST_MS));
       return;
     }
     const attempts = vip.attempts + 1;
     const retryAt = retryAtAfterFailure(attempts, now);
     this.#addressStates.set(ip, { status: 'failed', reason: outcome.message, attempts, retryAt });
-    this.#reconcileAt.set(ip, retryAt);
+    this.#convergeAt.set(ip, retryAt);
     this.#report({ kind: 'add-failed', ip, ifIndex, reason: outcome.message });
   }
 
   /** Compares one VIP's desired state with the host and the kernel, and takes the next step. Safe to call at any time. */
-  #reconcile(ip: Ip, now: Instant): void {
-    this.#reconcileAt.cancel(ip);
+  #converge(ip: Ip, now: Instant): void {
+    this.#convergeAt.cancel(ip);
     const vip = this.#addressStates.get(ip);
     if (this.#desired === undefined ? !this.#kernel.has(ip) : !this.#desired.has(ip))
       return this.#release(ip, now);
@@ -459,7 +458,7 @@ export class Layer2Vips {
     if (placement.kind === 'none') return this.#onNicMissing(ip, vip, placement.reason, now);
     const { target } = placement;
     if (vip?.status === 'held') {
-      if (this.#reconcileHeld(ip, vip, target, now)) return;
+      if (this.#convergeHeld(ip, vip, target, now)) return;
       this.#kernel.remove(ip, vip.target);
       this.#forget(ip);
     }
@@ -473,11 +472,11 @@ export class Layer2Vips {
     // An earlier lbd process left the VIP with a different prefix length. Adopt it as it is, and then change the length.
     const { ifIndex, prefixLength, validUntil } = oldAddress;
     this.#hold(ip, { ifIndex, prefixLength }, validUntil, now, 'adopted');
-    this.#reconcile(ip, now);
+    this.#converge(ip, now);
   }
 
   /** Renews or repairs a held VIP, or changes its prefix length. Returns false if the VIP must instead be removed and probed again. */
-  #reconcileHeld(ip: Ip, vip: HeldVip, target: NicAndPrefix, now: Instant): boolean {
+  #convergeHeld(ip: Ip, vip: HeldVip, target: NicAndPrefix, now: Instant): boolean {
     vip.graceUntil = undefined;
     if (isSameTarget(vip.target, target)) {
       vip.prefixChange = undefined;
@@ -494,7 +493,7 @@ export class Layer2Vips {
   #acquire(ip: Ip, target: NicAndPrefix, now: Instant): void {
     const vip = this.#addressStates.get(ip);
     if (vip?.status === 'failed' && now < vip.retryAt) {
-      this.#reconcileAt.set(ip, vip.retryAt);
+      this.#convergeAt.set(ip, vip.retryAt);
       return;
     }
     const attempts = vip !== undefined && 'attempts' in vip ? vip.attempts : 0;
@@ -502,7 +501,7 @@ export class Layer2Vips {
     if (outcome.kind === 'answered') {
       const isKnownConflict = vip?.status === 'conflict' && vip.mac === outcome.mac;
       this.#addressStates.set(ip, { status: 'conflict', target, mac: outcome.mac, retryAt: outcome.retryAt });
-      this.#reconcileAt.set(ip, outcome.retryAt);
+      this.#convergeAt.set(ip, outcome.retryAt);
       if (isKnownConflict) return;
       this.#report({ kind: 'conflict', ip, mac: outcome.mac, ifIndex: target.ifIndex });
       this.#effects.push({ kind: 'probe-result-changed' });
@@ -534,7 +533,7 @@ export class Layer2Vips {
     if (vip?.status === 'held' && this.#nicAssignment.isUp(vip.target.ifIndex)) {
       vip.graceUntil ??= after(now, SUBNET_GRACE_MS);
       if (now < vip.graceUntil) {
-        this.#reconcileAt.set(ip, vip.graceUntil);
+        this.#convergeAt.set(ip, vip.graceUntil);
         if (!isSecondary(ip, vip.target)) return this.#heldVips.maintain(ip, vip, now);
         vip.suspendReason = reason;
         return this.#kernel.removeAllOf(ip);
@@ -585,7 +584,7 @@ export class Layer2Vips {
 
   #forget(ip: Ip): void {
     this.#addressStates.delete(ip);
-    this.#reconcileAt.cancel(ip);
+    this.#convergeAt.cancel(ip);
     this.#announcer.stop(ip);
     this.#heldVips.forget(ip);
     this.#probes.forget(ip);
@@ -608,14 +607,14 @@ export class Layer2Vips {
 
   #advance(now: Instant): void {
     const urgentProbes = this.#heldVips.takeUrgentProbes(now);
-    for (const ip of this.#reconcileAt.takeDue(now)) this.#reconcile(ip, now);
+    for (const ip of this.#convergeAt.takeDue(now)) this.#converge(ip, now);
     if (this.#kernel.nextRetryAt <= now) this.#removeOrphans(this.#kernel.takeRemovalRetries(now));
     if (this.#heldVips.renewals.nextAt <= now) this.#heldVips.renewAll(now);
     // Announcements go before background probes, so that VIPs with clients have priority under the rate limit.
     const announcements = this.#heldVips.announceDue(now);
     this.#probeAhead.advance(now, (ip) => this.#addressStates.get(ip) !== undefined);
     const output = this.#probes.advance(now);
-    for (const ip of output.concluded) this.#reconcile(ip, now);
+    for (const ip of output.concluded) this.#converge(ip, now);
     if (output.concluded.length > 0) this.#probeAhead.schedule(now);
     if (output.presumedFree.some((ip) => this.#probeAhead.has(ip)))
       this.#effects.push({ kind: 'probe-result-changed', isFree: true });

@@ -12,11 +12,6 @@ import type {
   SegmentKey,
 } from '../../../src/election/types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
-import { Layer2Coordinator } from '../../../src/failover/layer2-coordinator.ts';
-import type { OwnMeta } from '../../../src/failover/own-meta.ts';
-import { ownNetworks } from '../../../src/failover/own-networks.ts';
-import type { OwnSegment } from '../../../src/failover/own-segments.ts';
-import type { Effect, Event } from '../../../src/failover/types.ts';
 import type { Nic } from '../../../src/iface/host/nic.ts';
 import type { HostView } from '../../../src/iface/host/nic-selection.ts';
 import { isAnsweredByLbd } from '../../../src/iface/host/request-source.ts';
@@ -31,6 +26,11 @@ import type {
 import type { Target } from '../../../src/iface/probing/reachability.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
 import type { ArpNdpSender } from '../../../src/iface/wire/arp-ndp-sender.ts';
+import { Layer2Coordinator } from '../../../src/layer2-coordinator/layer2-coordinator.ts';
+import type { OwnMeta } from '../../../src/layer2-coordinator/own-meta.ts';
+import { ownNetworks } from '../../../src/layer2-coordinator/own-networks.ts';
+import type { OwnSegment } from '../../../src/layer2-coordinator/own-segments.ts';
+import type { Effect, Event } from '../../../src/layer2-coordinator/types.ts';
 import { type Ip, prefixRange } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { earliest, type Instant, NEVER } from '../../../src/lib/time.ts';
@@ -206,7 +206,7 @@ export class SimProcess {
   }
 
   planned({ electionInput, plannedVips, ipsToProbe = [] }: Plan): void {
-    this.#step({ kind: 'planned', electionInput, plannedVips, ipsToProbe });
+    this.#step({ kind: 'plan-changed', electionInput, plannedVips, ipsToProbe });
   }
 
   /** Whether a Service may get the address. */
@@ -342,7 +342,7 @@ export class SimProcess {
         return this.#keep(effect.report);
       case 'reachability-changed':
         return;
-      case 'reconcile-needed':
+      case 'vips-changed':
       case 'address-free':
         return host.world.onPlan?.(host);
       default:

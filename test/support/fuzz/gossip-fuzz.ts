@@ -86,7 +86,7 @@ export class GossipFuzz {
       pulseKey: PULSE_KEY,
       now: this.#now,
     });
-    this.#step({ kind: 'wanted-changed', wanted: wanted() });
+    this.#step({ kind: 'plan-changed', wanted: wanted() });
   }
 
   get result(): FuzzResult {

@@ -14,7 +14,7 @@ const PEER = 'h1' as MemberName;
 test('results for many VIPs are one step: one write of the state file and one reconciliation', () => {
   const election = oneElection({ meta: metaOf(0), now: NOW });
   const ips = Array.from({ length: 200 }, (_, index) => address(index));
-  election.step({ kind: 'wanted-changed', wanted: wantedOf(ips) }, NOW);
+  election.step({ kind: 'plan-changed', wanted: wantedOf(ips) }, NOW);
   const peer = { kind: 'member', name: PEER, incarnation: 1, state: 'alive', meta: metaOf(1) } as const;
   const members = [{ ...peer, by: undefined, failure: undefined }];
   const message = { kind: 'state', from: PEER, wantsReply: false, members, claims: [] } as const;

@@ -27,7 +27,7 @@ class Neighbour {
   #ackSeq = 0;
 
   constructor() {
-    this.election.step({ kind: 'wanted-changed', wanted: wantedOf([IP]) }, T0);
+    this.election.step({ kind: 'plan-changed', wanted: wantedOf([IP]) }, T0);
     const rest = {
       kind: 'member',
       incarnation: 1,

@@ -18,7 +18,7 @@ const { settleMs } = PROFILES.lan;
 function lateHost(lateMs: number): { readonly election: Election; readonly at: Instant } {
   const meta = metaOf(0);
   const election = oneElection({ meta: { ...meta, segments: [] }, now: NOW });
-  election.step({ kind: 'wanted-changed', wanted: wantedOf([IP]) }, NOW);
+  election.step({ kind: 'plan-changed', wanted: wantedOf([IP]) }, NOW);
   const at = after(NOW, lateMs);
   election.step({ kind: 'time-passed' }, at);
   election.step({ kind: 'meta-changed', meta }, at);

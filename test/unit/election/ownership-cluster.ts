@@ -187,7 +187,7 @@ export class Cluster {
   }
 
   want(wanted: Wanted, hosts: readonly Host[] = this.hosts): void {
-    for (const host of hosts) this.do(host, () => host.ownership.wantedChanged(wanted, this.now));
+    for (const host of hosts) this.do(host, () => host.ownership.planChanged(wanted, this.now));
   }
 
   /** Runs one step of a host and carries out its effects. */

@@ -14,15 +14,19 @@ import type {
   Segment,
   SegmentKey,
 } from '../../../election/types.ts';
-import type { CoordinatorDriver, ElectionIo } from '../../../failover/io/coordinator-driver.ts';
-import { type OtherAddress, otherAddresses } from '../../../failover/other-addresses.ts';
-import type { OwnMeta } from '../../../failover/own-meta.ts';
-import { type OwnNetwork, ownNetworks } from '../../../failover/own-networks.ts';
-import { chooseSegments, type OmittedSegment, type OwnSegment } from '../../../failover/own-segments.ts';
-import type { MemberEffect } from '../../../failover/types.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { IfIndex } from '../../../iface/types.ts';
 import type { ArpNdpSender } from '../../../iface/wire/arp-ndp-sender.ts';
+import type { CoordinatorDriver, ElectionIo } from '../../../layer2-coordinator/io/coordinator-driver.ts';
+import { type OtherAddress, otherAddresses } from '../../../layer2-coordinator/other-addresses.ts';
+import type { OwnMeta } from '../../../layer2-coordinator/own-meta.ts';
+import { type OwnNetwork, ownNetworks } from '../../../layer2-coordinator/own-networks.ts';
+import {
+  chooseSegments,
+  type OmittedSegment,
+  type OwnSegment,
+} from '../../../layer2-coordinator/own-segments.ts';
+import type { MemberEffect } from '../../../layer2-coordinator/types.ts';
 import { LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix, type Ip, LINK_LOCAL, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
@@ -87,7 +91,7 @@ const SHOW_REJECTIONS_MS = 60_000;
 export class Gossip {
   readonly election: Election;
   readonly #options: GossipOptions;
-  readonly #layer2: Layer2Driver;
+  readonly #layer2Driver: Layer2Driver;
   readonly #transport: Transport;
   /** The host's NICs and addresses at the last `hostChanged()`, compared by identity. */
   #lastHostView: ReturnType<Layer2Driver['host']> | undefined;
@@ -111,13 +115,13 @@ export class Gossip {
   constructor(options: GossipOptions) {
     this.#options = options;
     const { name, coordinator, logger, settings, isolation, random, restored } = options;
-    this.#layer2 = coordinator.layer2Driver;
+    this.#layer2Driver = coordinator.layer2Driver;
     const pulse = pulseTiming(settings);
     const pulseKey = pulse && newPulseKey();
     this.#sharedConfig = sharedOf(options.meta);
     this.#usesV6 = hasV6(options.addresses);
     this.#segments = this.#ownSegments();
-    this.#vipNetworks = ownNetworks(this.#layer2.host(), this.#segments);
+    this.#vipNetworks = ownNetworks(this.#layer2Driver.host(), this.#segments);
     this.#otherIps = this.#otherAddresses(this.#segments);
     this.#listenIps = this.#boundAddresses();
     this.#transport = new Transport({
@@ -193,7 +197,7 @@ export class Gossip {
   #onArpOrNdp(ifIndex: IfIndex, sender: ArpNdpSender): void {
     if (sender.kind !== 'has') return;
     // Return early: most ARP and NDP packets are not from a gateway or a `gossip.reference` IP.
-    if (!(this.#options.reference ?? this.#layer2.gateways(ifIndex)).includes(sender.ip)) return;
+    if (!(this.#options.reference ?? this.#layer2Driver.gateways(ifIndex)).includes(sender.ip)) return;
     for (const [key, own] of this.#segments) {
       if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(sender.ip)) continue;
       if (!this.#referenceIps(own).includes(sender.ip)) continue;
@@ -204,7 +208,7 @@ export class Gossip {
 
   /** Gossips changes to the host's NICs or IPs. Usually there are none, because every VIP renewal also calls this. */
   hostChanged(): void {
-    const [host, nics] = [this.#layer2.host(), this.#layer2.nics()];
+    const [host, nics] = [this.#layer2Driver.host(), this.#layer2Driver.nics()];
     if (host === this.#lastHostView && nics === this.#lastNics) return;
     this.#lastHostView = host;
     this.#lastNics = nics;
@@ -284,11 +288,11 @@ export class Gossip {
 
   #probeReferences(key: SegmentKey): void {
     const own = this.#segments.get(key);
-    if (own !== undefined) this.#layer2.sendRequests(own.ifIndex, this.#referenceIps(own));
+    if (own !== undefined) this.#layer2Driver.sendRequests(own.ifIndex, this.#referenceIps(own));
   }
 
   #referenceIps({ segment, ifIndex }: { segment: Pick<Segment, 'subnet'>; ifIndex: IfIndex }): readonly Ip[] {
-    return referencesOf(segment.subnet, this.#options.reference, this.#layer2.gateways(ifIndex));
+    return referencesOf(segment.subnet, this.#options.reference, this.#layer2Driver.gateways(ifIndex));
   }
 
   /** This host's gossip IP. Prefers an IP within `gossip.bind`, then one in a gossiped subnet. */
@@ -304,7 +308,7 @@ export class Gossip {
 
   /** The host's IPs, except loopback and link-local ones, which other hosts cannot reach. */
   #routableIps(): readonly Ip[] {
-    return [...this.#layer2.host().ownAddresses.keys()].filter(
+    return [...this.#layer2Driver.host().ownAddresses.keys()].filter(
       (ip) => ip !== '::1' && !ip.startsWith('127.') && !prefixContains(LINK_LOCAL, ip),
     );
   }
@@ -312,8 +316,8 @@ export class Gossip {
   #ownSegments(): ReadonlyMap<SegmentKey, OwnSegment> {
     const { bind, logger } = this.#options;
     const { segments, omitted } = chooseSegments(
-      this.#layer2.host(),
-      this.#layer2.nics(),
+      this.#layer2Driver.host(),
+      this.#layer2Driver.nics(),
       bind,
       this.#usesV6,
     );
@@ -359,7 +363,7 @@ export class Gossip {
   }
 
   #otherAddresses(segments: ReadonlyMap<SegmentKey, OwnSegment>): readonly OtherAddress[] {
-    return otherAddresses(this.#layer2.host(), [...segments.values()]);
+    return otherAddresses(this.#layer2Driver.host(), [...segments.values()]);
   }
 }
 

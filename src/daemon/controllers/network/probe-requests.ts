@@ -6,7 +6,6 @@
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import { attachmentsOf, linkOf, networkKey } from '../../../election/attachments.ts';
 import type { Election } from '../../../election/election.ts';
-import type { CoordinatorDriver } from '../../../failover/io/coordinator-driver.ts';
 import type { Nic } from '../../../iface/host/nic.ts';
 import { selectNic } from '../../../iface/host/nic-selection.ts';
 import { requestSourceFor } from '../../../iface/host/request-source.ts';
@@ -16,6 +15,7 @@ import type { ArpMessage } from '../../../iface/wire/arp-codec.ts';
 import { requestFrame } from '../../../iface/wire/frames.ts';
 import type { NdMessage } from '../../../iface/wire/nd-codec.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
+import type { CoordinatorDriver } from '../../../layer2-coordinator/io/coordinator-driver.ts';
 import { formatPrefix, type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';

@@ -1,5 +1,5 @@
 import type { HostView } from '../../../iface/host/nic-selection.ts';
-import type { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
+import type { VipWriter } from '../../../iface/io/vip-writer.ts';
 import {
   needsSourceRoute,
   possibleSources,
@@ -16,7 +16,7 @@ type Plan = Pick<VipPlan, 'areServicesListed'> & {
 };
 
 export type SourceRouteControllerOptions = {
-  readonly driver: Pick<SourceRouteDriver, 'plan'>;
+  readonly driver: Pick<VipWriter, 'plan'>;
   readonly services: () => ReadonlyMap<ServiceKey, Pick<Service, 'sourceRanges'>>;
   readonly host: () => HostView;
 };

@@ -1,10 +1,10 @@
-import { CoordinatorDriver } from '../../../failover/io/coordinator-driver.ts';
 import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
 import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
-import { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
+import { VipWriter } from '../../../iface/io/vip-writer.ts';
 import { Wire } from '../../../iface/io/wire.ts';
 import { arpNdpSenderOf } from '../../../iface/wire/arp-ndp-sender.ts';
+import { CoordinatorDriver } from '../../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { staticAddresses } from '../../plan/static-addresses.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';
@@ -35,7 +35,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     },
   });
   const lifetimeMs = () => coordinator.layer2Driver.lifetimeMs();
-  const writer = new SourceRouteDriver({ rtnetlink, managedAddresses, logger, lifetimeMs });
+  const writer = new VipWriter({ rtnetlink, managedAddresses, logger, lifetimeMs });
   const coordinator: CoordinatorDriver = new CoordinatorDriver({
     rtnetlink,
     wire,
@@ -48,14 +48,14 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     onRemoving: changes.emitter('vips-leaving'),
     onAddressFree: changes.emitter('address-free'),
     onReachability: changes.emitter('host-answers'),
-    onChange: changes.emitter('layer2-vips'),
+    onVipsChanged: changes.emitter('vips-changed'),
   });
   const probeRequests: ProbeRequests = buildProbeRequests(config.host.name, wire, coordinator, {
     services: () => cluster.client.services(),
     isStatic: (ip) => staticAddresses(context.currentConfig().addresses).has(ip),
     election: context.election,
   });
-  const { layer2Driver: layer2 } = coordinator;
+  const { layer2Driver } = coordinator;
   const cilium = new CiliumRecord({
     directory: config.state.directory,
     links: () => rtnetlink.observed().links.values(),
@@ -64,11 +64,11 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   });
   changes.on('kernel', ({ links }) => cilium.noteLinks(links.present));
   return {
-    ownership: managedAddresses,
+    managedAddresses,
     rtnetlink,
     wire,
     coordinator,
-    layer2,
+    layer2Driver,
     probeRequests,
     ipvsRoutes: ipvsRouteController({ rtnetlink, managedAddresses, logger, now: context.now }, () =>
       cluster.client.services(),
@@ -76,19 +76,19 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     sourceRoutes: new SourceRouteController({
       driver: writer,
       services: () => cluster.client.services(),
-      host: () => layer2.host(),
+      host: () => layer2Driver.host(),
     }),
     reachability: coordinator.reachability,
     clusterNetworks: cluster.networks,
-    host: () => layer2.host(),
+    host: () => layer2Driver.host(),
     observed: () => rtnetlink.observed(),
     /** Whether this host holds the layer 2 VIP. */
-    isHeld: (ip: Ip) => layer2.state(ip) === 'held',
+    isHeld: (ip: Ip) => layer2Driver.state(ip) === 'held',
     /** Reads the kernel's state, and adopts the VIPs that the previous lbd process left. */
     async start(): Promise<void> {
       await moveToAnchor({ managedAddresses, logger });
       await rtnetlink.start();
-      layer2.start(cilium.start());
+      layer2Driver.start(cilium.start());
     },
     close(): void {
       cilium.close();

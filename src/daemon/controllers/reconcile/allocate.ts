@@ -49,7 +49,7 @@ export type AllocateDeps = CommonDeps & {
   readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'gateAvailability'>;
   /** The addresses of layer 2 pools that no Service may newly get for now. */
   readonly suspendedRanges?: () => readonly SuspendedRange[];
-  readonly layer2: Pick<Layer2Driver, 'availabilityOf' | 'isTakenByOther'>;
+  readonly layer2Driver: Pick<Layer2Driver, 'availabilityOf' | 'isTakenByOther'>;
 };
 
 type AllocationResult = AllocationRun &
@@ -87,7 +87,7 @@ export class AllocateStage {
     this.#statusWrites = statusWrites;
     this.#provenance = new Provenance(
       () => deps.formerAddresses.addresses,
-      (ip) => deps.layer2.isTakenByOther(ip),
+      (ip) => deps.layer2Driver.isTakenByOther(ip),
     );
   }
 
@@ -154,7 +154,7 @@ export class AllocateStage {
 
   /** Whether a machine outside the cluster answers ARP or NDP for the IP. lbd hosts do not count: one may already own it as a VIP. */
   isUsedByNonMember(ip: Ip): boolean {
-    return this.#deps.layer2.isTakenByOther(ip, { ignoreMembers: true });
+    return this.#deps.layer2Driver.isTakenByOther(ip, { ignoreMembers: true });
   }
 
   #ipamInput(
@@ -195,7 +195,7 @@ export class AllocateStage {
     const lossReason = this.#deps.hostPool.lossReasonOf(service, ip);
     if (lossReason !== undefined) return lossReason;
     if (!this.#statusWrites.isNewVip(service, ip) || !this.isUsedByNonMember(ip)) return undefined;
-    const availability = this.#deps.layer2.availabilityOf(ip);
+    const availability = this.#deps.layer2Driver.availabilityOf(ip);
     return availability.kind === 'blocked' ? availability.reason : undefined;
   }
 }

@@ -67,7 +67,7 @@ export type PlacementDeps = CommonDeps &
   EligibilityDeps &
   HealthDeps &
   RoutingDeps & {
-    readonly layer2: Pick<Layer2Driver, 'state' | 'statuses'>;
+    readonly layer2Driver: Pick<Layer2Driver, 'state' | 'statuses'>;
     readonly hostAddresses: Pick<HostAddressWatch, 'nodesAnswered' | 'withhold' | 'inAggregates'>;
     readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'isStarting'>;
   };
@@ -130,7 +130,7 @@ export class PlacementStage {
   /** Adds the layer 2 VIPs that this host holds to `desired`. A VIP must not be removed just because the Service cache on disk lacks it. */
   #withHeldVips(desired: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const desiredIps = new Set(desired.map(({ ip }) => ip));
-    const adopted = this.#deps.layer2
+    const adopted = this.#deps.layer2Driver
       .statuses()
       .filter(({ ip, state }) => state === 'held' && !desiredIps.has(ip) && !this.mayRemoveUnplanned(ip));
     return [...desired, ...adopted.map(({ ip }) => ({ ip, services: [] }))];
@@ -243,7 +243,7 @@ function hostInputs(
     fault: outages.fault,
     isHeld: (ip) => {
       routedIps ??= deps.routed.presentVips();
-      return routedIps.has(ip) || deps.layer2.state(ip) === 'held';
+      return routedIps.has(ip) || deps.layer2Driver.state(ip) === 'held';
     },
     delaysWithdrawal: (ip, departure) => deps.delayedWithdrawals.keepsServing(ip, departure, now()),
     host: name,

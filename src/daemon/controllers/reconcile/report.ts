@@ -28,7 +28,7 @@ const HELD = { state: 'held', reason: undefined } as const;
 export type ReportDeps = CommonDeps & {
   /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
-  readonly layer2: Pick<Layer2Driver, 'state' | 'isStillServed'>;
+  readonly layer2Driver: Pick<Layer2Driver, 'state' | 'isStillServed'>;
   readonly routed: Pick<RoutedController, 'presentVips'>;
   readonly bgp: Pick<BgpController, 'whyUnsent'>;
   readonly hostPool: Pick<HostPool, 'whereIs'>;
@@ -88,7 +88,7 @@ export class ReportStage {
 
   /** The Services and their desired conditions. Undefined unless this host is the allocator and knows the owner of each VIP. */
   #conditionSource(): ConditionSource | undefined {
-    const { cluster, config, layer2, routed, bgp, hostPool, features, sourceRecords, now } = this.#deps;
+    const { cluster, config, layer2Driver, routed, bgp, hostPool, features, sourceRecords, now } = this.#deps;
     const { allocation, statuses, placement } = this.#stages;
     const { vipPlan } = placement;
     const election = this.#deps.election();
@@ -104,7 +104,9 @@ export class ReportStage {
       bgp: this.#serviceEndpointsForBgp(),
       whyUnsent: hasExternalRouting ? undefined : (ip: Ip) => bgp.whyUnsent(ip),
       planned: new Map(vipPlan.addresses.map((address) => [address.ip, address])),
-      addresses: { get: (ip: Ip) => (routedIps.has(ip) || layer2.state(ip) === 'held' ? HELD : undefined) },
+      addresses: {
+        get: (ip: Ip) => (routedIps.has(ip) || layer2Driver.state(ip) === 'held' ? HELD : undefined),
+      },
       owners: election && ownerLookup(election, now()),
       unserved: placement.unservedServices,
       locateHostVip: hostPool.whereIs,
@@ -128,10 +130,10 @@ export class ReportStage {
 
   /** Returns a function that checks whether an unreachable host may still serve a VIP. lbd does not report such a VIP as unserved. */
   #unseenOwnerCheck(): (ip: Ip) => boolean {
-    const { cluster, config, layer2 } = this.#deps;
+    const { cluster, config, layer2Driver } = this.#deps;
     const election = this.#deps.election();
     const wanted = this.#stages.placement.vipPlan?.wanted;
-    if (election === undefined || wanted === undefined) return (ip) => layer2.isStillServed(ip);
+    if (election === undefined || wanted === undefined) return (ip) => layer2Driver.isStillServed(ip);
     const unreachableNodes = possiblyServingNodes(election, config().host.name, cluster.nodes()).difference(
       wanted.excludedNodes,
     );
@@ -139,7 +141,8 @@ export class ReportStage {
       const { nodes, choice } = wanted.addresses.get(ip) ?? {};
       const suspects = nodes?.intersection(unreachableNodes) ?? unreachableNodes;
       return (
-        layer2.isStillServed(ip) || (suspects.size > 0 && allowsAnyNode(choice, wanted.labels, suspects))
+        layer2Driver.isStillServed(ip) ||
+        (suspects.size > 0 && allowsAnyNode(choice, wanted.labels, suspects))
       );
     };
   }

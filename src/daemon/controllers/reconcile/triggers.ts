@@ -52,13 +52,13 @@ export class ReconcileTriggers {
     if (change.isConditionsOnly && key !== undefined && !this.#statusWrites.hasAttemptFor(key))
       return this.#conditions.schedule();
     scheduler.serviceChanged();
-    if (scheduler.isServiceFlood) this.addressesChanged();
+    if (scheduler.isServiceFlood) this.vipsChanged();
     else if (this.#isUrgent(change)) scheduler.soon();
     else scheduler.later();
   }
 
   /** Reconciles after a NIC or a VIP's state changed. During a flood of Service changes, only a conflict for a new VIP is urgent. */
-  addressesChanged(): void {
+  vipsChanged(): void {
     const { scheduler } = this.#deps;
     if (!scheduler.isServiceFlood) return scheduler.soon();
     scheduler.later();
@@ -72,8 +72,7 @@ export class ReconcileTriggers {
   addressFoundFree(): void {
     const { current } = this.#allocation;
     const isUnblocked = (ip: Ip) => this.#allocation.availabilityOf(ip).kind !== 'blocked';
-    if (!current?.hasAllRequestedVips || current.blockedIps.values().some(isUnblocked))
-      this.addressesChanged();
+    if (!current?.hasAllRequestedVips || current.blockedIps.values().some(isUnblocked)) this.vipsChanged();
   }
 
   /** Retries the failed status and condition writes, because the API server is reachable again. */

@@ -25,7 +25,7 @@ export type StatusDeps = CommonDeps & {
   readonly hostPool: Pick<HostPool, 'areHostVips'>;
   readonly prefixPool: Pick<PrefixPool, 'areFromHostParts'>;
   readonly vipModes: Pick<VipModes, 'isRouted'>;
-  readonly layer2: Pick<Layer2Driver, 'confirmAllocated'>;
+  readonly layer2Driver: Pick<Layer2Driver, 'confirmAllocated'>;
 };
 
 export class StatusStage {
@@ -54,7 +54,7 @@ export class StatusStage {
       onAllocated: (ips) => {
         const layer2Ips = ips.filter((ip) => !deps.vipModes.isRouted(ip));
         // Send one more ARP or NDP probe for the new VIPs. Defer it, so that it does not delay the status write's HTTP request.
-        if (layer2Ips.length > 0) setImmediate(() => deps.layer2.confirmAllocated(layer2Ips));
+        if (layer2Ips.length > 0) setImmediate(() => deps.layer2Driver.confirmAllocated(layer2Ips));
       },
       onChange,
     });

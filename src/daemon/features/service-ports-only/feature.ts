@@ -12,7 +12,7 @@ export function servicePortsOnlyFeature(core: FeatureHost): Feature {
   const driver = new FilterDriver(core.socket('service-ports'));
   const filter = new PortFilter({ ...core, nodeIps: () => nodeIpsOf(core), driver });
   core.changes.on('kube-proxy', () => filter.reconfigure());
-  core.changes.on('layer2-vips', () => filter.hostChanged());
+  core.changes.on('vips-changed', () => filter.hostChanged());
   return { controllers: [filter], start: () => filter.start() };
 }
 

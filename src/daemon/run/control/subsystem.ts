@@ -112,7 +112,7 @@ function buildStatusReporter(
     endpointsOf: cluster.endpointsOf,
     formerVips: cluster.formerAddresses,
     nodeWatch: cluster.nodeWatch,
-    layer2Driver: network.layer2,
+    layer2Driver: network.layer2Driver,
     rtnetlink: network.rtnetlink,
     wire: network.wire,
     drain: hostWatches.drain,

@@ -92,9 +92,9 @@ type RemovalCounts = { readonly found: number; readonly failures: number };
 async function removeLinks(
   rtnetlink: Rtnetlink,
   observed: KernelState,
-  ownership: ManagedAddresses,
+  managedAddresses: ManagedAddresses,
 ): Promise<RemovalCounts & { readonly removedLinks: ReadonlySet<IfIndex> }> {
-  const isOurs = (address: KernelAddress) => ownership.isOurs(address);
+  const isOurs = (address: KernelAddress) => managedAddresses.isOurs(address);
   const links = [...observed.links.values()].filter(isRoutedLink);
   const removedLinks = new Set<IfIndex>();
   let failures = 0;
@@ -114,7 +114,7 @@ async function removeLinks(
       continue;
     }
     removedLinks.add(index);
-    ownership.onRemoved(addresses);
+    managedAddresses.onRemoved(addresses);
     const held = addresses.filter(isOurs).map(({ ip, prefixLength }) => `${ip}/${prefixLength}`);
     process.stdout.write(`removed ${name}, a ${kind}, with ${formatList(held)}\n`);
   }
@@ -200,11 +200,11 @@ function formatList(addresses: readonly string[]): string {
 async function removeAddresses(
   rtnetlink: Rtnetlink,
   observed: KernelState,
-  ownership: ManagedAddresses,
+  managedAddresses: ManagedAddresses,
   skippedLinks: ReadonlySet<IfIndex>,
 ): Promise<RemovalCounts> {
   const all = [...observed.addresses.values()].filter(
-    (address) => ownership.isOurs(address) && !skippedLinks.has(address.ifIndex),
+    (address) => managedAddresses.isOurs(address) && !skippedLinks.has(address.ifIndex),
   );
   const anchors = all.filter(isAnchor);
   const vips = all.filter((address) => !isAnchor(address));
@@ -232,7 +232,7 @@ async function removeAddresses(
     failures += 1;
     process.stderr.write(`cannot remove ${what}: ${outcome?.message ?? 'no response from the kernel'}\n`);
   }
-  ownership.onRemoved([...removable, ...anchors].filter((_, index) => outcomes[index]?.ok === true));
+  managedAddresses.onRemoved([...removable, ...anchors].filter((_, index) => outcomes[index]?.ok === true));
   return { found: vips.length, failures };
 }
 

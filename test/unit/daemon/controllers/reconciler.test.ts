@@ -83,7 +83,7 @@ test('in a flood, new Services and their endpoints wait, unless a new VIP has a 
   host.flood.isOn = true;
   const change = () => {
     host.reconciler.triggers.clusterChanged({ before: undefined, after: web });
-    host.reconciler.triggers.addressesChanged();
+    host.reconciler.triggers.vipsChanged();
     t.mock.timers.tick(50);
   };
   change();
@@ -346,8 +346,8 @@ function started(
   const reconciler: Reconciler = new Reconciler({
     ...deps,
     cluster: { ...deps.cluster, ...cluster },
-    layer2: {
-      ...deps.layer2,
+    layer2Driver: {
+      ...deps.layer2Driver,
       availabilityOf,
       isTakenByOther: (ip, options) =>
         wire.blocked.has(ip) && !(options?.ignoreMembers && wire.ofMembers.has(ip)),

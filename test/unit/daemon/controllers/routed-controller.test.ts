@@ -101,7 +101,7 @@ function setUp(
   const service = new RoutedController({
     ...common,
     vipModes,
-    ownership: {
+    managedAddresses: {
       isOurs: () => true,
       hasProtocolTags: true,
       record: () => undefined,

@@ -7,11 +7,11 @@ import {
   OrdinarySubnetWatch,
 } from '../../../../src/daemon/state/ordinary-subnets.ts';
 import type { Member, MemberMeta } from '../../../../src/election/types.ts';
-import { ownNetworks, vipNetworkId } from '../../../../src/failover/own-networks.ts';
-import { chooseSegments } from '../../../../src/failover/own-segments.ts';
 import type { OrdinarySubnets } from '../../../../src/iface/host/nic-rules.ts';
 import { placeVipNetworks } from '../../../../src/iface/host/vip-networks.ts';
 import { SUBNET_RETENTION_MS } from '../../../../src/iface/routed/known-subnets.ts';
+import { ownNetworks, vipNetworkId } from '../../../../src/layer2-coordinator/own-networks.ts';
+import { chooseSegments } from '../../../../src/layer2-coordinator/own-segments.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { instant } from '../../../../src/lib/time.ts';
 import { configOf, hostViewOf, type Nics, OUTSIDE_POOL, prefix } from '../../../support/network-host.ts';

@@ -71,7 +71,7 @@ function election(keyMismatchOf?: ElectionOptions['keyMismatchOf']): Election {
     wanted(NOBODYS, []),
     wanted(VIRTUAL),
   ]);
-  one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes: new Set(), isFresh: true } }, NOW);
+  one.step({ kind: 'plan-changed', wanted: { addresses, excludedNodes: new Set(), isFresh: true } }, NOW);
   const claims = [
     { ip: MINE, owner: 'h0' as MemberName, epoch: 3 },
     { ip: THEIRS, owner: 'h1' as MemberName, epoch: 4 },
@@ -279,7 +279,7 @@ test('unplacedLayer2Vips() gives the reason for each host when all are excluded 
   const one = election();
   const addresses = new Map([wanted(FREE), wanted(NOBODYS, ['n1'])]);
   const excludedNodes = new Set(['n0', 'n1', 'n2']);
-  one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes, isFresh: true } }, LATER);
+  one.step({ kind: 'plan-changed', wanted: { addresses, excludedNodes, isFresh: true } }, LATER);
   const excluded = (host: number) => `h${host}: its node n${host} is excluded from load balancing`;
   assert.deepEqual(
     unplacedLayer2Vips(one, LATER).map(({ reason }) => reason),

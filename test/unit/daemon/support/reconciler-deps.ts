@@ -49,7 +49,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
       event: () => {},
     },
     endpointsOf: () => undefined,
-    layer2: {
+    layer2Driver: {
       state: () => 'absent',
       statuses: () => [],
       confirmAllocated: () => {},

@@ -299,8 +299,8 @@ class ToldHost {
       cluster,
       endpointsOf,
       election: () => (isAlone ? undefined : election),
-      layer2: {
-        ...deps.layer2,
+      layer2Driver: {
+        ...deps.layer2Driver,
         ...local,
         state: (ip) => (this.#held().some((address) => address.ip === ip) ? 'held' : 'absent'),
         availabilityOf: verdict,
@@ -463,7 +463,7 @@ class ToldHost {
   /** What the parts of the daemon would do: the kernel grants everything at once. */
   #carryOut(plan: VipPlan): void {
     const [election, now] = [this.#election, this.#now];
-    election.step({ kind: 'wanted-changed', wanted: layer2PlanEventOf(plan, election).electionInput }, now);
+    election.step({ kind: 'plan-changed', wanted: layer2PlanEventOf(plan, election).electionInput }, now);
     election.step({ kind: 'time-passed' }, now);
     this.#hear(election, now);
     election.step(

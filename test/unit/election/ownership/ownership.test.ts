@@ -345,7 +345,7 @@ function restart(cluster: Cluster, host: Host, isFresh = true): readonly Ip[] {
   const own = [...host.held];
   host.ownership = Host.machine(cluster, host, host.ownership.claims().list());
   cluster.do(host, () => {
-    host.ownership.wantedChanged(wantedOf(IPS, { isFresh }), cluster.now);
+    host.ownership.planChanged(wantedOf(IPS, { isFresh }), cluster.now);
     host.ownership.vipStatesChanged(
       own.map((ip) => [ip, 'held'] as const),
       cluster.now,

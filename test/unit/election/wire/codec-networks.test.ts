@@ -4,7 +4,7 @@ import type { MemberMeta, MemberName, NetworkLink, Segment } from '../../../../s
 import * as codec from '../../../../src/election/wire/codec.ts';
 import { networkIdOf } from '../../../../src/election/wire/codec-networks.ts';
 import { MAX_META_BYTES, type Message } from '../../../../src/election/wire/message.ts';
-import { withNetworks } from '../../../../src/failover/own-networks.ts';
+import { withNetworks } from '../../../../src/layer2-coordinator/own-networks.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { FIRST_RELEASE, NO_RELEASED, OLDER_RELEASES, RELEASED } from '../../../support/released.ts';

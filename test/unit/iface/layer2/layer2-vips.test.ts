@@ -333,7 +333,7 @@ test('lbd defends a held address against a foreign claim once per ten seconds, a
 test('lbd releases a VIP whose DHCP lease has expired, once another machine claims it', () => {
   const host = held(VIP).advance(5_000);
   const isLost = { ip: VIP as Ip, services: [], isLeaseLost: true } as const;
-  host.deliver({ kind: 'desired-changed', addresses: [isLost], candidates: [] });
+  host.deliver({ kind: 'grants-changed', addresses: [isLost], candidates: [] });
   host.advance(60_000);
   assert.ok(host.holds(VIP));
   host.neighbours.set(VIP as Ip, NEIGHBOUR);
@@ -644,6 +644,6 @@ test('a late response to a renewal does not restore an address that is being rem
   const request = { op: 'renew', ip, ifIndex, prefixLength: 32, lifetimeMs: 30_000 } as const;
   host.machine.step({ kind: 'programmed', outcomes: [{ ok: true, request }], sentAt: host.now }, host.now);
   const addresses = [{ ip, services: [], acquisition: { kind: 'return' } as const }];
-  host.machine.step({ kind: 'desired-changed', addresses, candidates: [] }, host.now);
+  host.machine.step({ kind: 'grants-changed', addresses, candidates: [] }, host.now);
   assert.equal(host.machine.state(ip), 'taking');
 });

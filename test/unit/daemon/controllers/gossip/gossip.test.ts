@@ -5,11 +5,14 @@ import type { Election } from '../../../../../src/election/election.ts';
 import { segmentKey } from '../../../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../../../src/election/settings.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
-import type { CoordinatorDriver, ElectionIo } from '../../../../../src/failover/io/coordinator-driver.ts';
-import type { Event } from '../../../../../src/failover/types.ts';
 import type { Nic } from '../../../../../src/iface/host/nic.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
+import type {
+  CoordinatorDriver,
+  ElectionIo,
+} from '../../../../../src/layer2-coordinator/io/coordinator-driver.ts';
+import type { Event } from '../../../../../src/layer2-coordinator/types.ts';
 import type { Ip, Prefix } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';

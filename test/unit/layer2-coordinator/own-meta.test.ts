@@ -10,8 +10,8 @@ import {
   tagsOf,
 } from '../../../src/election/wire/member-tags.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS, MAX_UNREADY } from '../../../src/election/wire/message.ts';
-import { memberMeta, type OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
+import { memberMeta, type OwnMeta } from '../../../src/layer2-coordinator/own-meta.ts';
 import { type Ip, parsePrefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 

@@ -41,7 +41,7 @@ export type Event =
   | SenderEvent
   /** A new `VipPlan`: the hosts that may serve each layer 2 VIP, the VIPs that this host may hold, and free IPs to probe in advance. */
   | {
-      readonly kind: 'planned';
+      readonly kind: 'plan-changed';
       readonly electionInput: Wanted;
       readonly plannedVips: readonly DesiredAddress[];
       readonly ipsToProbe: readonly ProbeCandidate[];
@@ -77,7 +77,7 @@ export type Effect =
   | { readonly kind: 'report'; readonly report: ElectionReport }
   | ({ readonly kind: 'report-address' } & AddressReport)
   /** The daemon must reconcile, because an input of the plan has changed. */
-  | { readonly kind: 'reconcile-needed' }
+  | { readonly kind: 'vips-changed' }
   /** An IP that lbd probes for a `targets-changed` caller has stopped or resumed replying to ARP or NDP. */
   | { readonly kind: 'reachability-changed' }
   /** The ARP or NDP probes for an unallocated IP got no reply, so a Service may get it. */

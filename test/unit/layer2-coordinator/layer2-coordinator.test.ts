@@ -6,12 +6,12 @@ import { segmentKey } from '../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey, Wanted } from '../../../src/election/types.ts';
 import { hasConflict, isDefending } from '../../../src/election/wire/member-tags.ts';
-import { Layer2Coordinator } from '../../../src/failover/layer2-coordinator.ts';
-import type { OwnMeta } from '../../../src/failover/own-meta.ts';
-import type { Effect, Event, StepContext } from '../../../src/failover/types.ts';
 import { buildHostView } from '../../../src/iface/host/nic-selection.ts';
 import type { Event as LocalEvent, VipRequest } from '../../../src/iface/layer2/layer2-types.ts';
 import { PROBE_COUNT } from '../../../src/iface/probing/probing.ts';
+import { Layer2Coordinator } from '../../../src/layer2-coordinator/layer2-coordinator.ts';
+import type { OwnMeta } from '../../../src/layer2-coordinator/own-meta.ts';
+import type { Effect, Event, StepContext } from '../../../src/layer2-coordinator/types.ts';
 import type { Ip, Prefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, type Instant, instant } from '../../../src/lib/time.ts';
@@ -93,7 +93,7 @@ class Host {
       isFresh: true,
     };
     const plannedVips = ips.map((ip) => ({ ip, services: [`default/${ip}`] }));
-    return this.tell({ kind: 'planned', electionInput, plannedVips, ipsToProbe: [] });
+    return this.tell({ kind: 'plan-changed', electionInput, plannedVips, ipsToProbe: [] });
   }
 
   /** Lets time pass, with a step at each deadline. */
@@ -263,13 +263,13 @@ test("a plan gossips this host's unready VIPs before the election learns the wan
     isFresh: true,
     unready: new Map([[X, 'kube-proxy is not ready']]),
   };
-  host.tell({ kind: 'planned', electionInput, plannedVips: [], ipsToProbe: [] });
+  host.tell({ kind: 'plan-changed', electionInput, plannedVips: [], ipsToProbe: [] });
   assert.deepEqual(
     heard.map(({ event }) => event.kind),
-    ['meta-changed', 'wanted-changed'],
+    ['meta-changed', 'plan-changed'],
   );
-  host.tell({ kind: 'planned', electionInput, plannedVips: [], ipsToProbe: [] });
-  assert.equal(heard.at(-2)?.event.kind, 'wanted-changed', 'it is announced once');
+  host.tell({ kind: 'plan-changed', electionInput, plannedVips: [], ipsToProbe: [] });
+  assert.equal(heard.at(-2)?.event.kind, 'plan-changed', 'it is announced once');
 });
 
 test('the kernel gets one batch at a time, without requests that are outdated by then', () => {

@@ -3,6 +3,19 @@
  * the election and `Layer2Vips` into one state machine, which both the daemon and the simulation run. Without an election, the host
  * holds every VIP in the plan. `daemon/controllers/layer2-controller.ts` follows a new VIP through it.
  *
+ * A failover has five steps. This file is only the fourth.
+ *
+ *   1. Detect. A neighbour misses the owner's heartbeats, probes it, and reaches a `verdict`
+ *      (`election/failure-detector/segment-detector.ts`, `election/failure-detector/probe-escalation.ts`).
+ *   2. Report. `election/election.ts` passes that to `election/failure-reports.ts`, which informs SWIM and the other members.
+ *   3. Decide. `election/ownership/owner-health.ts` marks the owner as gone, and `election/ownership/address-rules.ts` grants each of
+ *      its VIPs to the standby, as a `take-over`.
+ *   4. Apply. On the standby, `#stepElection()` passes the grants through `layer2-coordinator/granted-vips.ts` to `Layer2Vips`.
+ *   5. Probe. `iface/probing/failover-probes.ts` waits until the old owner no longer answers ARP or NDP. Then
+ *      `iface/layer2/layer2-vips.ts` adds and announces the VIP, and the election claims it with a higher epoch.
+ *
+ * The parts are connected as follows:
+ *
  *   message, watch, seeds … ──► election ──commands──► layer 2 VIPs ──► kernel, ARP/NDP
  *   host, kernel, ARP/NDP ────► layer 2 VIPs ──updates──► election ──► other hosts, state file
  *   ARP/NDP ──► reachability ─► verifier ──silent VIPs of neighbours──► election
@@ -115,7 +128,7 @@ export class Layer2Coordinator {
   #hasStalled = false;
   #frames: Frame[] = [];
   #effects: Effect[] = [];
-  #needsReconcile = false;
+  #haveVipsChanged = false;
 
   constructor(settings: Layer2Settings) {
     this.layer2Vips = new Layer2Vips(settings, {
@@ -300,7 +313,7 @@ export class Layer2Coordinator {
         this.#verifiesVips = event.settings.skipsVerification !== true;
         this.#silenceChanged();
         return this.#onLayer2Event(event);
-      case 'planned':
+      case 'plan-changed':
         return this.#onPlan(event);
       case 'own-meta-changed':
         return this.#onOwnMeta(event.own);
@@ -349,11 +362,11 @@ export class Layer2Coordinator {
     this.#stepLayer2({ ...event, outcomes: [...event.outcomes, ...this.#staleOutcomes.splice(0)] });
   }
 
-  #onPlan({ electionInput, plannedVips, ipsToProbe }: Extract<Event, { kind: 'planned' }>): void {
+  #onPlan({ electionInput, plannedVips, ipsToProbe }: Extract<Event, { kind: 'plan-changed' }>): void {
     const electionState = this.#electionState;
     if (electionState === undefined) {
       if (!this.#isStopped)
-        this.#stepLayer2({ kind: 'desired-changed', addresses: plannedVips, candidates: ipsToProbe });
+        this.#stepLayer2({ kind: 'grants-changed', addresses: plannedVips, candidates: ipsToProbe });
       return;
     }
     const unready = new Set(electionInput.unready?.keys());
@@ -362,7 +375,7 @@ export class Layer2Coordinator {
     // First gossip the VIPs for which this host's kube-proxy is not ready, so that the election gives this host none of them.
     if (hasChanged) this.#advertiseMeta(electionState);
     this.#grantedVips.setPlan(plannedVips, ipsToProbe);
-    this.#stepElection({ kind: 'wanted-changed', wanted: electionInput }, this.#now);
+    this.#stepElection({ kind: 'plan-changed', wanted: electionInput }, this.#now);
     if (!this.#isStopped)
       for (const layer2Event of this.#grantedVips.pendingEvents()) this.#stepLayer2(layer2Event);
   }
@@ -420,7 +433,7 @@ export class Layer2Coordinator {
     if (renewals.length > 0)
       this.#forbidRenewals(electionState, new Set(renewals.flatMap(({ staleSegments }) => staleSegments)));
     if (effects.some(({ kind }) => kind === 'grants-changed')) {
-      this.#needsReconcile = true;
+      this.#haveVipsChanged = true;
       if (!this.#isStopped)
         for (const layer2Event of this.#grantedVips.grantsChanged()) this.#stepLayer2(layer2Event);
     }
@@ -517,7 +530,7 @@ export class Layer2Coordinator {
           break;
         case 'probe-result-changed':
           if (effect.isFree) this.#effects.push({ kind: 'address-free' });
-          else this.#needsReconcile = true;
+          else this.#haveVipsChanged = true;
           break;
         case 'report': {
           const { report } = effect;
@@ -610,8 +623,8 @@ export class Layer2Coordinator {
   }
 
   #takeEffects(): readonly Effect[] {
-    if (this.#needsReconcile) this.#effects.push({ kind: 'reconcile-needed' });
-    this.#needsReconcile = false;
+    if (this.#haveVipsChanged) this.#effects.push({ kind: 'vips-changed' });
+    this.#haveVipsChanged = false;
     const program = this.#isNetlinkBusy ? undefined : this.#nextBatch();
     if (program === undefined && this.#frames.length === 0) {
       if (this.#effects.length === 0) return NO_EFFECTS;

@@ -4,9 +4,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock, type TestContext, test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
-import { CoordinatorDriver, MAX_FOLLOW_UP_EVENTS } from '../../../src/failover/io/coordinator-driver.ts';
-import { Layer2Coordinator } from '../../../src/failover/layer2-coordinator.ts';
-import type { JoinOptions } from '../../../src/failover/types.ts';
 import { type AddressKey, addressKey, type KernelState } from '../../../src/iface/host/observed.ts';
 import type { Layer2Driver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
@@ -22,6 +19,12 @@ import type {
   ProbeCandidate,
 } from '../../../src/iface/types.ts';
 import { decodeArp } from '../../../src/iface/wire/arp-codec.ts';
+import {
+  CoordinatorDriver,
+  MAX_FOLLOW_UP_EVENTS,
+} from '../../../src/layer2-coordinator/io/coordinator-driver.ts';
+import { Layer2Coordinator } from '../../../src/layer2-coordinator/layer2-coordinator.ts';
+import type { JoinOptions } from '../../../src/layer2-coordinator/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -95,7 +98,7 @@ class OldKernel {
       rules: { interfaces: [] },
       logger: SILENT_LOGGER,
       onReport: (report) => void this.reports.push(report),
-      onChange: () => {},
+      onVipsChanged: () => {},
       onReachability: () => {},
       onAddressFree: () => {},
     });
@@ -122,7 +125,7 @@ class OldKernel {
 
   plan(plannedVips: readonly DesiredAddress[], ipsToProbe: readonly ProbeCandidate[] = []): void {
     const electionInput = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
-    this.failover.dispatch({ kind: 'planned', electionInput, plannedVips, ipsToProbe });
+    this.failover.dispatch({ kind: 'plan-changed', electionInput, plannedVips, ipsToProbe });
   }
 
   put(address: KernelAddress): void {

@@ -43,7 +43,7 @@ export class GrantedVips {
       if (grant !== undefined)
         addresses.push({ ip, services, acquisition: grant.acquisition, ...(isLeaseLost && { isLeaseLost }) });
     }
-    events.push({ kind: 'desired-changed', addresses, candidates: this.#ipsToProbe });
+    events.push({ kind: 'grants-changed', addresses, candidates: this.#ipsToProbe });
     return events;
   }
 }

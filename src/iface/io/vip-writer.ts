@@ -29,7 +29,7 @@ const RETRY_MS = 10_000;
 /** The minimum time between deletions of the helper link. Each blocks netlink for a while, and a tenant can cause them. */
 const MIN_DELETION_GAP_MS = 10_000;
 
-export type SourceRouteOptions = {
+export type VipWriterOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly managedAddresses: ManagedAddresses;
   readonly logger: Logger;
@@ -44,8 +44,8 @@ type WriteOptions = { readonly deadline?: Instant };
  * connects to the VIP (`source-routes.ts`). lbd repairs these routes at startup, when the needs or the host's address change, and after
  * another program removes them. The helper link exists from the first route until no VIP needs one.
  */
-export class SourceRouteDriver {
-  readonly #options: SourceRouteOptions;
+export class VipWriter {
+  readonly #options: VipWriterOptions;
   readonly #writer: AddressWriter;
   /** The source IP (`src`) of lbd's local route to each VIP. A VIP briefly has two routes while its source IP changes. */
   readonly #sourcesByVip = new Map<Ip, readonly Ip[]>();
@@ -63,7 +63,7 @@ export class SourceRouteDriver {
   #earliestDeletionAt = instant(0);
   #isClosed = false;
 
-  constructor(options: SourceRouteOptions) {
+  constructor(options: VipWriterOptions) {
     this.#options = options;
     this.#writer = new AddressWriter(options.rtnetlink, options.managedAddresses);
   }

@@ -167,8 +167,8 @@ export class CoordinatorDriver {
         case 'report':
           this.#electionIo?.report(effect.report);
           break;
-        case 'reconcile-needed':
-          this.#options.onChange();
+        case 'vips-changed':
+          this.#options.onVipsChanged();
           break;
         case 'reachability-changed':
           this.#options.onReachability();

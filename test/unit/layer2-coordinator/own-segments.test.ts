@@ -3,10 +3,10 @@ import { test } from 'node:test';
 import type { MemberMeta } from '../../../src/election/types.ts';
 import { metaBytes } from '../../../src/election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../../../src/election/wire/message.ts';
-import { chooseSegments } from '../../../src/failover/own-segments.ts';
 import type { Nic } from '../../../src/iface/host/nic.ts';
 import { EMPTY_HOST, type HostView } from '../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
+import { chooseSegments } from '../../../src/layer2-coordinator/own-segments.ts';
 import { type Ip, type Prefix, parseIp, parsePrefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 
