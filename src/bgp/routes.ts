@@ -6,7 +6,7 @@
  * nothing.
  */
 
-import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
+import { FAMILY_BITS, familyOf, formatPrefix, hostPrefixOf, type Ip, type Prefix } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 
 /** The properties of an aggregate route that the export rules need. */
@@ -114,7 +114,7 @@ function singleVipRoutesOf(address: RoutedAddress): SingleVipRoutes {
 
 function hostRouteOf(address: RoutedAddress): KeyedRoute {
   const { ip } = address;
-  const asHostRoute = { ...address, route: { network: ip, length: FAMILY_BITS[familyOf(ip)] } };
+  const asHostRoute = { ...address, route: hostPrefixOf(ip) };
   return {
     key: formatPrefix(asHostRoute.route),
     route: { ...toRoute(asHostRoute, [asHostRoute]), replacesAggregate: true },

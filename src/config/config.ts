@@ -9,8 +9,7 @@ import { assert } from '../lib/assert.ts';
 import type { Prefix } from '../lib/ip.ts';
 import {
   compareIps,
-  FAMILY_BITS,
-  familyOf,
+  hostPrefixOf,
   type Ip,
   type IpRange,
   parseIp,
@@ -338,7 +337,7 @@ export function toRange(text: string): IpRange {
 
 function toPrefix(text: string): Prefix {
   const ip = parseIp(text);
-  if (ip !== undefined) return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
+  if (ip !== undefined) return hostPrefixOf(ip);
   const prefix = parsePrefix(text);
   return validated(prefix.ok ? prefix.value : undefined);
 }

@@ -298,6 +298,8 @@ export type ElectionOverview = {
   /** The VIP networks of the configuration; absent if there are none. */
   readonly networks?: readonly NetworkStatus[];
   readonly members: readonly MemberStatus[];
+  /** The sets in this host's gossip that have more entries than fit. lbd 0.3 omits the field. */
+  readonly overflows?: readonly string[];
   /** The members that this host removed within the last day, by `lbctl forget` or a deleted Node; absent if there are none. */
   readonly removed?: readonly string[];
   /** The gossip endpoints of two hosts that use the same name; undefined without a recent conflict. */
@@ -382,6 +384,10 @@ export type MemberStatus = {
   readonly udpLost: boolean;
   readonly silence: string | undefined;
   readonly version: string;
+  /** What the member's version understands (`election/wire/capability.ts`). lbd 0.3 omits it. */
+  readonly capability?: number;
+  /** What the member gossips about its state. Only in the response to `/v1/members`. */
+  readonly facts?: Readonly<Record<string, unknown>>;
   readonly node: string;
   readonly endpoint: { readonly ip: Ip; readonly port: number };
   readonly segments: readonly string[];

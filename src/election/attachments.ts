@@ -63,6 +63,11 @@ export function macsOf({ segments, networks = [] }: Meta): readonly Mac[] {
   return [...segments, ...networks].map(({ mac }) => mac);
 }
 
+/** The 29-bit id of the VIP network with this name, which is the same on all hosts. */
+export function networkIdOf(name: string): NetworkId {
+  return (hashText(name) >>> 3) as NetworkId;
+}
+
 /** A VIP network's key in the maps that also hold subnets. */
 export function networkKey(id: NetworkId): SegmentKey {
   return `network ${id}` as SegmentKey;

@@ -4,6 +4,7 @@ import type { Ip, IpRange, Prefix } from '../lib/ip.ts';
 import type { LabelSelector, LabelsByName } from '../lib/label-selector.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Instant } from '../lib/time.ts';
+import type { Facts } from './facts/facts.ts';
 
 /** A host's name in gossip, 1 to 63 characters. Duplicate names are logged. */
 export type MemberName = string & { readonly __brand: 'MemberName' };
@@ -24,7 +25,9 @@ export type NetworkId = number & { readonly __brand: 'NetworkId' };
  * What a member reaches on a VIP network (`layer2-coordinator/network-check.ts`): the `gateway`, only other `members`, or nothing (`silent`). It
  * serves no VIP there if its NIC is `down`, or if the network is `unreachable`: another member reaches more.
  */
-export type NetworkState = 'down' | 'unreachable' | 'silent' | 'members' | 'gateway';
+export type NetworkState = (typeof NETWORK_STATES)[number];
+/** A state's index is its code on the wire, so only append. */
+export const NETWORK_STATES = ['down', 'unreachable', 'silent', 'members', 'gateway'] as const;
 
 /** A member's NIC on a VIP network. `ip` is the member's IP in a segment on the same NIC, if there is one. */
 export type NetworkLink = {
@@ -60,7 +63,9 @@ export type MemberMeta = {
   readonly endpoint: Endpoint;
   /** The name of the member's Kubernetes Node. */
   readonly node: string;
+  /** The version for people. Code compares `capability` instead (`wire/capability.ts`). */
   readonly version: string;
+  readonly capability: number;
   /** The subnets of the member's NICs, sorted; at most MAX_SEGMENTS. */
   readonly segments: readonly Segment[];
   /** Subnets in which the member is isolated and serves no VIP, while it still reaches peers elsewhere. */
@@ -74,26 +79,20 @@ export type MemberMeta = {
   readonly drained: boolean;
   /** The member has just booted and cannot forward traffic to pods yet, so it is the last choice for VIPs. */
   readonly isBooting?: boolean;
-  /**
-   * A sorted list of at most MAX_UNREADY hashes. Each stands for a VIP for which the member's kube-proxy is not ready, or for a flag
-   * (a "tag", see `wire/member-tags.ts`). `all` means that kube-proxy is not ready for any VIP with `externalTrafficPolicy: Local`.
-   */
-  readonly unready?: readonly number[] | 'all' | undefined;
+  readonly facts: Facts;
   /** The member's relative share of the VIPs, 1 to 1000; the default is 100. */
   readonly weight: number;
-  /** Digest of the member's configuration: 16 hex digits, or the first 8 from older versions. */
+  /** Digest of the member's configuration: 16 hex digits. */
   readonly configDigest: string;
   /** The ConfigMap revision that the member has applied, as 8 hex digits. */
   readonly configMap?: string;
-  /** The member's pool names, as many as fit; absent from older versions. */
+  /** The member's pool names, as many as fit. */
   readonly pools?: readonly string[];
   /** The address lifetime (`valid_lft`) with which the member adds its VIPs; 0 is permanent. */
   readonly lifetimeMs: number;
-  /** Metadata fields from a later lbd version, by ascending type. This version forwards them unchanged. */
-  readonly extensions?: readonly MetaExtension[];
+  /** Not gossiped. In this host's own metadata, the lowest capability that must be able to read it. */
+  readonly oldestReader?: number;
 };
-
-export type MetaExtension = { readonly type: number; readonly value: Uint8Array };
 
 /**
  *   alive ──unreachable──► suspect ──not refuted in time──► dead
@@ -171,19 +170,11 @@ export type NodeSelector = { readonly name: string; readonly anyOf: readonly Lab
 export type HostRule = {
   /** Whether the `hosts` list of the [[address]] includes this host name. */
   readonly allows: (host: string) => boolean;
-  readonly hashes: CheckTags;
+  /** The name of the [[address]]. */
+  readonly name: string;
 };
 
-/** The hashes that a host puts into its gossip metadata to report the health check state of one [[address]]. */
-export type CheckTags = {
-  readonly able: number;
-  readonly unable: number;
-  /** The hash for a check timeout. Together with `able`, it means that a timeout is near: the host keeps its VIPs but acquires none. */
-  readonly late: number;
-};
-
-/** Why no traffic for routed VIPs reaches a host: `kube-lb0` cannot be created, no BGP session is up, or IPv6 is disabled. */
-export type Outage = 'no-link' | 'no-router' | 'no-ipv6';
+export type Outage = NonNullable<Facts['outage']>;
 
 /** A CNI whose eBPF programs replace kube-proxy. They handle packets before nf_tables sees them. */
 export type EbpfProxy = 'cilium' | 'calico';
@@ -265,6 +256,3 @@ export type PersistentState = {
   /** The last known owner of each VIP. A restored claim of a dead member does not block a failover. */
   readonly claims: readonly Claim[];
 };
-
-/** The tags in a member's gossip metadata: hashes of texts that act as flags. The `wire/*-tags.ts` files interpret them. */
-export type TagSet = { readonly hashes: ReadonlySet<number> };

@@ -28,11 +28,13 @@
 import { macsOf, networkKey } from '../election/attachments.ts';
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
+import type { OwnFacts } from '../election/facts/facts.ts';
+import { factsOf, SETS, sameFacts } from '../election/facts/facts.ts';
+import type { SilenceReport } from '../election/facts/silence.ts';
 import { livenessOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
 import type { MemberName, ReplyEvidence, SegmentKey } from '../election/types.ts';
-import { MAX_CONFLICTS } from '../election/wire/member-tags.ts';
-import { type SilenceReport, VERIFICATION_OFF_TAG } from '../election/wire/silence-tags.ts';
+import { MIN_CAPABILITY } from '../election/wire/capability.ts';
 import type {
   DriverEvent,
   Frame,
@@ -85,8 +87,9 @@ type ElectionState = {
   /** The VIP lifetime, the unready VIPs and the ARP failure reports, as this host last gossiped them. */
   lifetimeMs: number;
   unready: ReadonlySet<Ip>;
-  silenceTags: readonly number[];
-  /** The revision of the election's list of unanswered VIPs at the last update of `silenceTags`. Undefined forces an update. */
+  silenceFacts: OwnFacts;
+  oldestReader: number;
+  /** The revision of the election's list of unanswered VIPs at the last update of `silenceFacts`. Undefined forces an update. */
   silenceRevision: number | undefined;
   /** The time that was last passed to the election. It never decreases. */
   lastStepAt: Instant;
@@ -157,7 +160,11 @@ export class Layer2Coordinator {
     const election = new Election({
       ...options,
       meta: memberMeta(
-        { ...own, networks: linksOf(vipNetworks.map((network) => ({ network }))) },
+        {
+          ...own,
+          oldestReader: MIN_CAPABILITY,
+          networks: linksOf(vipNetworks.map((network) => ({ network }))),
+        },
         lifetimeMs,
       ),
       networks: vipNetworks,
@@ -190,7 +197,8 @@ export class Layer2Coordinator {
       networkCheck,
       history: new SilenceHistory(name, election.ownership, 2 * intervalMs),
       references,
-      silenceTags: [],
+      silenceFacts: {},
+      oldestReader: election.oldestReader,
       silenceRevision: undefined,
       name,
       overrunMs,
@@ -399,22 +407,11 @@ export class Layer2Coordinator {
     this.#stepElection(this.#metaChangedEvent(electionState), this.#now);
   }
 
-  #metaChangedEvent({
-    own,
-    networkCheck,
-    lifetimeMs,
-    unready,
-    silenceTags: tags,
-  }: ElectionState): ElectionEvent {
-    const { ips, defended } = this.#advertisedConflicts;
-    const meta = memberMeta(
-      { ...own, networks: networkCheck.links() },
-      lifetimeMs,
-      unready,
-      ips,
-      defended,
-      tags,
-    );
+  #metaChangedEvent(electionState: ElectionState): ElectionEvent {
+    const { own, networkCheck, lifetimeMs, unready, silenceFacts, oldestReader } = electionState;
+    const { ips: conflictVips, defended: defendedVips } = this.#advertisedConflicts;
+    const facts = { ...own.facts, ...silenceFacts, unreadyVips: [...unready], conflictVips, defendedVips };
+    const meta = memberMeta({ ...own, networks: networkCheck.links(), facts, oldestReader }, lifetimeMs);
     return { kind: 'meta-changed', meta, networks: own.vipNetworks };
   }
 
@@ -427,6 +424,10 @@ export class Layer2Coordinator {
     const { election } = electionState;
     const effects = election.step(event, electionState.lastStepAt);
     if (effects.length === 0) return;
+    if (electionState.oldestReader !== election.oldestReader) {
+      electionState.oldestReader = election.oldestReader;
+      this.#electionInbox.push(this.#metaChangedEvent(electionState));
+    }
     const renewals = effects.filter((effect) => effect.kind === 'renewals-changed');
     if (renewals.length > 0 || effects.some(({ kind }) => kind === 'members-changed'))
       electionState.networkCheck.evaluateSoon(this.#now);
@@ -578,10 +579,14 @@ export class Layer2Coordinator {
       previous.ips.length + previous.defended.length + this.#conflictVips.size > 0 || conflicts.hasConflicts;
     if (this.#electionState === undefined || !hasAny) return;
     if (this.#now < after(previous.at, CONFLICT_GOSSIP_INTERVAL_MS)) return;
-    const ips = this.#conflictVips.values().take(MAX_CONFLICTS).toArray();
+    // Take one more than fits, so that an overflow is reported.
+    const ips = this.#conflictVips
+      .values()
+      .take(SETS.conflictVips.max + 1)
+      .toArray();
     const defended = conflicts
       .conflictingIps()
-      .take(MAX_CONFLICTS - ips.length)
+      .take(SETS.defendedVips.max + 1)
       .toArray();
     this.#advertisedConflicts = { ips, defended, at: this.#now };
     if (!isSameList(ips, previous.ips) || !isSameList(defended, previous.defended))
@@ -608,11 +613,11 @@ export class Layer2Coordinator {
     electionState.silenceRevision = revision;
     electionState.history.update(this.#now);
     if (!this.#verifiesVips) electionState.history.clear();
-    const tags = this.#verifiesVips
-      ? [...electionState.verifier.tags(), ...electionState.history.tags()]
-      : [VERIFICATION_OFF_TAG];
-    if (isSameList(tags, electionState.silenceTags)) return;
-    electionState.silenceTags = tags;
+    const facts = this.#verifiesVips
+      ? { ...electionState.verifier.facts(), wasSilentFor: electionState.history.subjects() }
+      : { isVerificationOff: true };
+    if (sameFacts(factsOf(facts), factsOf(electionState.silenceFacts))) return;
+    electionState.silenceFacts = facts;
     this.#electionInbox.push(this.#metaChangedEvent(electionState));
   }
 

@@ -1,15 +1,12 @@
+import { networkIdOf } from '../election/attachments.ts';
 import type {
   IsolatedService,
-  MemberMeta,
   NetworkId,
   NetworkLink,
   NetworkScope,
   NetworkState,
   SegmentKey,
 } from '../election/types.ts';
-import { metaBytes } from '../election/wire/codec.ts';
-import { networkEntries, networkIdOf } from '../election/wire/codec-networks.ts';
-import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
 import type { HostView } from '../iface/host/nic-selection.ts';
 import { containsNetwork, type VipNetwork } from '../iface/host/vip-networks.ts';
 import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
@@ -76,18 +73,4 @@ export function linksOf(networks: readonly CheckedNetwork[]): readonly NetworkLi
         ? []
         : { id, mac: nic.mac, state, ...(ip && { ip }), ...(isolated && { isolated }) };
     });
-}
-
-/** How many of the entries for further addresses in the gossip metadata are still free. */
-export function freeEntries({ segments, networks = [], others = [] }: MemberMeta): number {
-  return MAX_SEGMENTS - segments.length - networkEntries(networks, segments).length - others.length;
-}
-
-/** Adds as many of this host's VIP networks to its gossip metadata as the limits allow. It serves no VIPs on the others. */
-export function withNetworks(meta: MemberMeta, links: readonly NetworkLink[]): MemberMeta {
-  for (let count = links.length; count > 0; count--) {
-    const advertised = { ...meta, networks: links.slice(0, count) };
-    if (freeEntries(advertised) >= 0 && metaBytes(advertised) <= MAX_META_BYTES) return advertised;
-  }
-  return meta;
 }

@@ -1,6 +1,5 @@
 import type { Ownership } from '../election/ownership/ownership.ts';
 import type { MemberName, SegmentKey } from '../election/types.ts';
-import { WAS_SILENT_TAG, wasSilentTag } from '../election/wire/silence-tags.ts';
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
 
@@ -11,7 +10,7 @@ import { after, type Instant } from '../lib/time.ts';
 
 export const HISTORY_RETENTION_MS = 3_600_000;
 /** The most VIPs that this host gossips as having failed ARP here. With more, it gossips their whole subnets instead. */
-const MAX_VIP_TAGS = 8;
+const MAX_LISTED_VIPS = 8;
 
 type SilentVipEntry = {
   readonly segments: readonly SegmentKey[];
@@ -66,14 +65,11 @@ export class SilenceHistory {
     this.#silentVips.clear();
   }
 
-  /** Past ARP failures, as hashes for gossip. Empty while an older lbd is a member, whose different standby would stall a failover. */
-  tags(): readonly number[] {
-    if (this.#silentVips.size === 0 || this.#ownership.silentVips.hasOlderMembers) return [];
-    const hasTooManyVips = this.#silentVips.size > MAX_VIP_TAGS;
-    const subjects = [...this.#silentVips].flatMap(
-      ([ip, { segments, isHostsFault }]): readonly (Ip | SegmentKey)[] =>
-        isHostsFault || hasTooManyVips ? segments : [ip],
+  /** The VIPs and subnets for which this host gossips that it is the last choice. */
+  subjects(): readonly string[] {
+    const hasTooManyVips = this.#silentVips.size > MAX_LISTED_VIPS;
+    return [...this.#silentVips].flatMap(([ip, { segments, isHostsFault }]): readonly (Ip | SegmentKey)[] =>
+      isHostsFault || hasTooManyVips ? segments : [ip],
     );
-    return [WAS_SILENT_TAG, ...new Set(subjects).values().map(wasSilentTag)];
   }
 }

@@ -7,8 +7,10 @@
 
 import { attachmentOf } from '../election/attachments.ts';
 import type { Election } from '../election/election.ts';
+import type { OwnFacts } from '../election/facts/facts.ts';
+import type { SilenceReport } from '../election/facts/silence.ts';
+import { silenceFacts } from '../election/facts/silence.ts';
 import type { MemberName, SegmentKey } from '../election/types.ts';
-import { cannotVerifyTag, type SilenceReport, silenceTags } from '../election/wire/silence-tags.ts';
 import type { Reachability, Target } from '../iface/probing/reachability.ts';
 import type { IfIndex } from '../iface/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
@@ -17,7 +19,7 @@ import { after, type Instant, NEVER } from '../lib/time.ts';
 export const VERIFIER_USER = 'verification';
 /** The most VIPs per owner that this host reports as not answering ARP or NDP. It reports further VIPs after these have moved. */
 export const MAX_REPORTED_VIPS = 8;
-/** How many hosts double-check a report that a VIP does not answer ARP. The owner's neighbours may run a version without such checks. */
+/** How many hosts double-check a report that a VIP does not answer ARP. The owner's neighbours may be unable to. */
 const CONFIRMING_HOST_COUNT = 3;
 /**
  * How much longer an overloaded host waits before it probes a newly claimed VIP, unless its owner is reported already. If all hosts
@@ -105,13 +107,13 @@ export class VipVerifier {
     return this.#ownerProgress.filter(hasReport);
   }
 
-  /** The VIPs that do not answer ARP or NDP, as hashes for this host's gossip metadata. */
-  tags(): readonly number[] {
+  /** The VIPs that do not answer ARP or NDP, for this host's gossip metadata. */
+  facts(): OwnFacts {
     const reports = this.#ownerProgress.filter((each) => hasReport(each) && this.#mayReport(each));
-    const unverifiable = this.#ownerProgress.flatMap(({ cannotVerify, segment }) =>
-      cannotVerify ? cannotVerifyTag(segment) : [],
+    const unverifiableSubnets = this.#ownerProgress.flatMap(({ cannotVerify, segment }) =>
+      cannotVerify ? segment : [],
     );
-    return [...silenceTags(reports), ...unverifiable];
+    return { ...silenceFacts(reports), unverifiableSubnets };
   }
 
   #evaluateProbe(progress: ProbeProgress, now: Instant): void {
@@ -206,11 +208,11 @@ export class VipVerifier {
   #priorityVip(progress: ProbeProgress, now: Instant): Ip | undefined {
     const { reportedVipsToProbe, movedVipsToProbe } = this.#options.election.ownership.silentVips;
     for (const waiting of [reportedVipsToProbe, movedVipsToProbe])
-      for (const ip of waiting) if (this.#isUnreported(progress, ip, now) && waiting.delete(ip)) return ip;
+      for (const ip of waiting) if (this.#needsProbe(progress, ip, now) && waiting.delete(ip)) return ip;
     return undefined;
   }
 
-  #isUnreported(progress: ProbeProgress, ip: Ip, now: Instant): boolean {
+  #needsProbe(progress: ProbeProgress, ip: Ip, now: Instant): boolean {
     return !progress.ips.has(ip) && this.#shouldAnswer(progress, ip, now);
   }
 
@@ -226,7 +228,7 @@ export class VipVerifier {
       progress.cursor ??= owned.values();
       const { done, value: ip } = progress.cursor.next();
       if (done) progress.cursor = undefined;
-      else if (this.#isUnreported(progress, ip, settledBy)) return ip;
+      else if (this.#needsProbe(progress, ip, settledBy)) return ip;
     }
     return undefined;
   }
@@ -237,10 +239,10 @@ export class VipVerifier {
     const samples = [1, 2].flatMap((thirds) => {
       const start = (owned.indexOf(silentVip) + Math.round((owned.length * thirds) / 3)) % owned.length;
       const rotated = [...owned.slice(start), ...owned.slice(0, start)];
-      return rotated.find((ip) => ip !== silentVip && this.#isUnreported(progress, ip, now)) ?? [];
+      return rotated.find((ip) => ip !== silentVip && this.#needsProbe(progress, ip, now)) ?? [];
     });
     return [...new Set([progress.lastAnswered ?? silentVip, ...samples])].filter(
-      (ip) => ip !== silentVip && this.#isUnreported(progress, ip, now),
+      (ip) => ip !== silentVip && this.#needsProbe(progress, ip, now),
     );
   }
 }

@@ -378,3 +378,8 @@ function joinHex(groups: readonly number[], from: number, to: number): string {
 export function formatEndpoint(ip: Ip, port: number): string {
   return familyOf(ip) === 'v6' ? `[${ip}]:${port}` : `${ip}:${port}`;
 }
+
+/** The prefix that contains only this address: a /32 or a /128. */
+export function hostPrefixOf(ip: Ip): Prefix {
+  return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
+}

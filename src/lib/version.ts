@@ -10,8 +10,3 @@ export const COMMIT = typeof __LBD_COMMIT__ === 'string' ? __LBD_COMMIT__ : 'sou
 
 /** A prefix of the embedded native addon's SHA-256; `source` when lbd runs from the sources. */
 export const ADDON_HASH = typeof __LBD_ADDON__ === 'string' ? __LBD_ADDON__ : 'source';
-
-/** Whether a member runs lbd 0.1 or 0.2, which ignore `lbctl forget` and other hosts' reports that a VIP does not answer ARP. */
-export function isBefore030(version: string): boolean {
-  return /^0\.[12]\./.test(version);
-}

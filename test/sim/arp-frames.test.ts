@@ -27,11 +27,12 @@ function mostInASecond(times: readonly number[]): number {
 test(`a host that takes two addresses over from a dead one sends fewer than ${PORT_LIMIT} ARP frames in any second`, () => {
   forSeeds(seeds(300, 7), (seed) => {
     // The first host owns both VIPs, and the second is the standby for both.
-    const weight = (index: number) => [10_000, 100, 1][index] ?? 1;
+    const weight = (index: number) => [1_000, 100, 1][index] ?? 1;
     const host = { reference: true, weight };
     const cluster = clusterAtRest({ seed, hosts: 3, addresses: 2, gateway: true, host });
     const { world, ips } = cluster;
     const owner = ownerOf(world, cluster.first);
+    assert.deepEqual([owner.index, ownedBy(cluster, owner).length], [0, 2]);
     const sent = countFrames(world);
     owner.powerOff();
     world.run(6_000);

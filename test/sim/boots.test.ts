@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { viewAddress } from '../../src/election/explain.ts';
+import { SETS } from '../../src/election/facts/facts.ts';
 import { BOOT_HAND_OVER_DELAY_MS } from '../../src/election/ownership/failback.ts';
 import type { MemberName } from '../../src/election/types.ts';
-import { MAX_UNREADY } from '../../src/election/wire/message.ts';
 import type { SimHost } from './support/host.ts';
 import {
   clusterAtRest,
@@ -24,10 +24,10 @@ describe('a host that boots', () => {
   const [BEFORE, LATER] = [20, 200];
 
   /** The first host loses power and boots, while there are new Services. */
-  function boot(seed: number, isReleased?: (index: number) => boolean) {
+  function boot(seed: number) {
     const booting = new Set<number>();
     const isBooting = (index: number) => booting.has(index);
-    const host = { isBooting, ...(isReleased && { isReleased }) };
+    const host = { isBooting, usesCodec: true };
     const cluster = clusterAtRest({ seed, hosts: HOSTS, addresses: BEFORE, host });
     const { world } = cluster;
     const first = world.host(0);
@@ -62,14 +62,6 @@ describe('a host that boots', () => {
     });
   });
 
-  test('gets hardly any address in a cluster where some hosts have the released version, and each has one owner', () => {
-    forSeeds(seeds(50, 2, 1), (seed) => {
-      const { cluster, first } = boot(seed, (index) => index % 2 === 1);
-      const count = ownedBy(cluster, first).length;
-      assert.ok(count <= LATER / HOSTS / 4, `${count} addresses`);
-    });
-  });
-
   test('gets the addresses of a drained host only when it can forward', () => {
     forSeeds(seeds(50, 2, 1), (seed) => {
       const booting = new Set([0]);
@@ -92,11 +84,11 @@ describe('a host that boots', () => {
   });
 
   test('gossips only once that it is not ready for many VIPs, whatever its weight', () => {
-    for (const addresses of [1, MAX_UNREADY, MAX_UNREADY + 1])
+    for (const addresses of [1, SETS.unreadyVips.max, SETS.unreadyVips.max + 1])
       for (const weight of [1, 100]) {
         const host = {
           isBooting: (index: number) => index === 0,
-          isReleased: (index: number) => index === 2,
+          usesCodec: true,
           weight: () => weight,
         };
         const { world, ips } = clusterAtRest({ seed: 1, hosts: 3, addresses, host });
@@ -116,12 +108,12 @@ describe('a host that boots', () => {
 
 describe('after a power cut', () => {
   /** All hosts boot together, and serve VIPs before any has passed its boot test. */
-  function powerCut(seed: number, isReleased = (_index: number) => false) {
+  function powerCut(seed: number) {
     const [booting, failed] = [new Set<number>(), new Set<number>()];
     const host = {
       isBooting: (index: number) => booting.has(index),
       hasFailedBootTest: (index: number) => failed.has(index),
-      isReleased,
+      usesCodec: true,
     };
     const cluster = clusterAtRest({ seed, hosts: 3, addresses: 40, host });
     const { world } = cluster;
@@ -190,15 +182,6 @@ describe('after a power cut', () => {
       endTest(0, 'failed', 1_000);
       endTest(1, 'passed', 2 * BOOT_HAND_OVER_DELAY_MS);
       assert.deepEqual(new Set(ips.map((ip) => ownerOf(cluster.world, ip).name)), new Set(['h1']));
-    });
-  });
-
-  test('a host of an older release takes the VIPs, and each moves once', () => {
-    forSeeds(seeds(50, 2, 1), (seed) => {
-      const { cluster } = powerCut(seed, (index) => index === 0);
-      cluster.world.run(30_000);
-      assert.equal(ownedBy(cluster, cluster.world.host(0)).length, cluster.ips.length);
-      assert.ok(mostMoves(cluster, cluster.ips) <= 1);
     });
   });
 });

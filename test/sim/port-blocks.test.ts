@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { egressStateOf } from '../../src/daemon/features/egress/facts.ts';
 import {
   ackTexts,
   blockOwners,
@@ -8,7 +9,6 @@ import {
   QUARANTINE_MS,
   SPARE_BLOCKS,
 } from '../../src/daemon/features/egress/port-blocks.ts';
-import { decodeEgressTags } from '../../src/daemon/features/egress/tags.ts';
 import { PORT_BLOCKS } from '../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import type { Ip } from '../../src/lib/ip.ts';
@@ -129,7 +129,7 @@ class User {
         claims,
         addresses: [ADDRESS],
         hosts: new Map(
-          living.map(({ name, meta }) => [name, decodeEgressTags(meta)?.hasAcked ?? (() => false)]),
+          living.map(({ name, meta }) => [name, egressStateOf(meta.facts)?.hasAcked ?? (() => false)]),
         ),
         isOwnerDown: (name) =>
           name !== host.name && !names.has(name) && !host.world.hosts[indexOf(name)]?.isUp,

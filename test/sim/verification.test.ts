@@ -79,12 +79,12 @@ test('with two hosts, a silent VIP moves only if the gateway replies to the stan
   });
 });
 
-for (const why of ['runs an older version', 'has verification off', 'gets no reply to any probe'] as const)
+for (const why of ['has verification off', 'gets no reply to any probe'] as const)
   test(`a report does not wait for a third host that ${why}`, () => {
     forSeeds(seeds(50, 4, 2), (seed) => {
       const isThird = (index: number) => index === 2;
       const host = {
-        ...(why === 'runs an older version' && { isReleased: isThird }),
+        usesCodec: true,
         ...(why === 'has verification off' && { skipsVerification: isThird }),
       };
       const cluster = verified({ seed, hosts: 3, addresses: 12, host });
@@ -263,22 +263,6 @@ test('a fixed host gets VIPs again after a rebalance on it, or after an hour', (
     world.run(15_000);
     assert.deepEqual([ownedBy(cluster, bad), problemsOn(bad)], [before, []]);
   }
-});
-
-test('beside an older version, the ranking stays the same, so that a failover does not wait', () => {
-  const cluster = verified({
-    seed: 1,
-    hosts: 4,
-    addresses: 12,
-    host: { isReleased: (index) => index === 3 },
-  });
-  const { world, ips } = cluster;
-  const standbys = () => ips.map((ip) => world.host(1).process?.election.ownership.firstOwnerOf(ip));
-  const before = standbys();
-  world.host(0).filter(() => true);
-  world.run(RESCUED_MS);
-  assert.ok(areServed(cluster));
-  assert.deepEqual(standbys(), before);
 });
 
 /** Stops the hosts for 100 ms in every 400 ms, which is too short for them to be declared dead. */

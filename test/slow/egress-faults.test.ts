@@ -3,7 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { drainOwner } from '../support/clients/follow-owner.ts';
 import { EgressLab, inPod } from '../support/egress-lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
 import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 
@@ -89,11 +89,11 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
     await cluster.joined();
   });
 
-  test('with an older host that is eligible for the VIP, pods use their node IP', {
+  test('with a released host that is eligible for the VIP but has egress disabled, pods use their node IP', {
     skip: NO_RELEASED,
   }, async () => {
     const { cluster } = lab;
-    const binary = releasedBinary(OLDER_RELEASES.f07af1c8);
+    const binary = releasedBinary();
     const last = cluster.lab.host('h3');
     const { ip } = await lab.serve('part', [first]);
     await lab.untilSeenAs(ip, [first]);
@@ -102,9 +102,12 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
     await lab.untilExplained(
       first,
       'part',
-      /h3 may become the owner of the VIP, but does not have \[egress\] enabled = true or runs an older lbd/,
+      /h3 may become the owner of the VIP, but does not have \[egress\] enabled = true/,
     );
     await lab.untilSeenAs(first.ip, [first]);
+    await cluster.lbd(last).stop('SIGTERM');
+    await cluster.startLbd(last, { binary });
+    await lab.untilSeenAs(ip, [first]);
     await cluster.lbd(last).stop('SIGTERM');
     await cluster.startLbd(last);
     await cluster.joined();

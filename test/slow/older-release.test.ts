@@ -1,6 +1,5 @@
-import { describe, test } from 'node:test';
+import { test } from 'node:test';
 import { Cluster } from '../support/cluster.ts';
-import { testMixedCluster } from '../support/mixed-cluster.ts';
 import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
 import { writeStatus } from '../support/stand-ins/cloud-controller.ts';
@@ -10,19 +9,6 @@ import { waitFor } from '../support/wait.ts';
 const ELSEWHERE = '10.77.0.240';
 
 const binary = () => releasedBinary(OLDER_RELEASES.f07af1c8);
-
-describe('hosts of the release 4329bb10 and of this version', { skip: SKIP || NO_RELEASED }, () => {
-  testMixedCluster({ binary: () => releasedBinary(OLDER_RELEASES['4329bb10']), withFailovers: true });
-});
-
-describe('hosts of lbd 0.1.0 (f07af1c8) and of this version', { skip: SKIP || NO_RELEASED }, () => {
-  testMixedCluster({
-    binary,
-    withFailovers: true,
-    // docs/reference/upgrades.md#downgrade-to-010: without it the VIPs disappear when that version removes the anchor.
-    beforeDowngrade: ['sysctl', '-qw', 'net.ipv4.conf.eth0.promote_secondaries=1'],
-  });
-});
 
 test('after an upgrade, all hosts leave an address alone that lbd 0.1.0 recorded while another machine has it', {
   skip: SKIP || NO_RELEASED,

@@ -3,13 +3,13 @@ import { test } from 'node:test';
 import { Cluster } from '../support/cluster.ts';
 import { eventually } from '../support/cluster-waits.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
 
 test('a dead host whose Node was deleted stops counting, also on a released host, keeps its IP, and rejoins when it returns', {
   skip: SKIP || NO_RELEASED,
 }, async (context) => {
-  const binary = releasedBinary(OLDER_RELEASES['402ed018']);
+  const binary = releasedBinary();
   const cluster = await Cluster.start({ hosts: 3, pool: ['10.77.0.13/32', '10.77.0.200/32'] });
   context.after(() => cluster.close());
   const [h1, released, h3] = cluster.hosts;
@@ -28,7 +28,7 @@ test('a dead host whose Node was deleted stops counting, also on a released host
   await shows(released, 'dead');
   await cluster.deleteNodes([h3]);
   await shows(h1, undefined);
-  await shows(released, 'left');
+  await shows(released, undefined);
   assert.match(
     JSON.stringify((await cluster.lbd(h1).status()).pools),
     /10\.77\.0\.13 is an address of the host h3/,

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { Datagrams } from '../support/clients/datagrams.ts';
 import { aliveMembers } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
 import { explain, SpreadLab, sharesOn, TCP_AND_UDP } from '../support/spread-lab.ts';
 import { HealthServer } from '../support/stand-ins/health-server.ts';
@@ -99,23 +99,18 @@ test('hosts whose lbd restarts without the API server go on with the same shares
   }
 });
 
-test('hosts share nothing until the last one is upgraded, and its upgrade loses no connection and no packet', {
+test('hosts share nothing until the last one has active-active too, and its upgrade loses no connection and no packet', {
   skip: SKIP || NO_RELEASED,
 }, async (context) => {
   ServiceManager.build();
-  const withoutSpread = releasedBinary(OLDER_RELEASES.f07af1c8);
+  const released = releasedBinary();
   const lab = await SpreadLab.start();
   context.after(() => lab.close());
   const { cluster } = lab;
   const [old, ...others] = cluster.hosts;
   assert.ok(old);
   const toml = cluster.toml(old);
-  const manager = await ServiceManager.start(
-    cluster.lab,
-    old,
-    toml.replace('spread = true\n', ''),
-    withoutSpread,
-  );
+  const manager = await ServiceManager.start(cluster.lab, old, toml.replace('spread = true\n', ''), released);
   await Promise.all(others.map((host) => cluster.startLbd(host)));
   for (const host of others)
     await cluster.lbd(host).waitForStatus((status) => aliveMembers(status).length === 3, {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
 import { MAX_SERVICE_PORTS } from '../../src/daemon/features/spread/messages.ts';
 import type { LbdOptions } from '../support/lab/lab-lbd.ts';
-import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
 import { explain, SpreadLab } from '../support/spread-lab.ts';
 
@@ -43,17 +43,17 @@ describe('active-active beside the Service of another tenant', { skip: SKIP || N
     await spreadBeside(t, portRange('TCP', 61_000, 24));
   });
 
-  test('hosts of 4329bb10 pass their connectivity tests at a VIP with too many ports, and explain names the limit', async (t) => {
+  test('released hosts pass their connectivity tests at a VIP with too many ports, and explain names the limit', async (t) => {
     const ports = portRange('UDP', 61_000, MAX_SERVICE_PORTS + 1);
     const { sharing } = await spreadBeside(t, ports, {
-      others: { binary: releasedBinary(OLDER_RELEASES['4329bb10']) },
+      others: { binary: releasedBinary() },
     });
     assert.match(sharing?.obstacle ?? '', /has more than 4096 ports/);
   });
 
-  test('hosts pass their connectivity tests with an owner of 4329bb10 whose lowest VIP has too many ports', async (t) => {
+  test('hosts pass their connectivity tests with a released owner whose lowest VIP has too many ports', async (t) => {
     await spreadBeside(t, portRange('UDP', 1, MAX_SERVICE_PORTS + 1), {
-      owner: { binary: releasedBinary(OLDER_RELEASES['4329bb10']) },
+      owner: { binary: releasedBinary() },
     });
   });
 });

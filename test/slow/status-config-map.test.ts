@@ -3,9 +3,9 @@ import { describe, test } from 'node:test';
 import { HEARTBEAT_MS } from '../../src/daemon/run/cluster-status/publisher.ts';
 import { LBD_RULES } from '../support/apiserver/types.ts';
 import { Cluster } from '../support/cluster.ts';
-import { hostIn, published, readPublished, STATUS_PATH } from '../support/cluster-status.ts';
+import { hostIn, published, STATUS_PATH } from '../support/cluster-status.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { FIRST_RELEASE, NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
 import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 
@@ -76,75 +76,23 @@ describe('the status ConfigMap', { skip: SKIP, concurrency: true }, () => {
     await published(lab, ({ vips }) => assert.equal(vips.length, 2));
   });
 
-  test('released hosts appear with what gossip knows, get no report frame, and let the document go stale', {
-    skip: NO_RELEASED,
-  }, async (context) => {
-    const releases = [...Object.values(OLDER_RELEASES), FIRST_RELEASE].map((commit) =>
-      releasedBinary(commit),
-    );
-    const cluster = await Cluster.start({ hosts: 2 + releases.length });
+  test('a released host reports to an allocator of this version', { skip: NO_RELEASED }, async (context) => {
+    const binary = releasedBinary();
+    const cluster = await Cluster.start({ hosts: 2 });
     context.after(() => cluster.close());
     const { lab } = cluster;
-    const [first, second, ...older] = cluster.hosts;
-    assert.ok(first && second && older[0]);
+    const [first, second] = cluster.hosts;
+    assert.ok(first && second);
     await cluster.startLbd(first);
     await isAllocator(cluster, first);
-    const withBgp = { toml: `${bgpToml(lab.host('api'))}${cluster.toml(second)}` };
-    await cluster.startLbd(second, withBgp);
-    // They log the end of each connection whose message they do not know.
-    const debug = (host: LabHost) => `[log]\nlevel = "debug"\n${cluster.toml(host)}`;
-    await Promise.all(
-      older.map((host, index) =>
-        cluster.startLbd(host, { binary: releases[index] ?? '', toml: debug(host) }),
-      ),
-    );
-    await cluster.joined();
-    const status = await published(lab, ({ hosts, bgpSessions }) => {
-      assert.deepEqual(
-        hosts
-          .map(({ state, version, health }) => `${state} ${version?.slice(0, 3)} ${health === 'unknown'}`)
-          .slice(2),
-        ['alive 0.2 true', 'alive 0.2 true', 'alive 0.1 true', 'alive 0.1 true'],
-      );
+    await cluster.startLbd(second, { binary, toml: `${bgpToml(lab.host('api'))}${cluster.toml(second)}` });
+    const { hosts } = await published(lab, ({ bgpSessions }) =>
       assert.deepEqual(
         bgpSessions.map(({ host, address, state }) => [host, address, state]),
         [[second.name, lab.host('api').ip, 'down']],
-      );
-    });
-    assert.equal(new Set(status.hosts.map(({ configDigest }) => configDigest?.slice(0, 8))).size, 1);
-
-    // A host that has reported is downgraded.
-    await cluster.lbd(second).stop();
-    await cluster.startLbd(second, {
-      binary: releasedBinary(OLDER_RELEASES['4329bb10']),
-      toml: debug(second),
-    });
-    const last = await published(lab, (each) => {
-      const { state, version, health } = hostIn(each, second) ?? {};
-      assert.deepEqual(
-        [state, version?.slice(0, 3), health, each.bgpSessions],
-        ['alive', '0.2', 'unknown', []],
-      );
-    });
-
-    await cluster.lbd(first).stop();
-    const holder = async () => (await cluster.lbd(second).status()).kubernetes.allocator.holder;
-    await waitFor(async () => ![undefined, first.name].includes(await holder()), {
-      describe: 'a released allocator',
-      everyMs: 500,
-    });
-    await cluster.startLbd(first);
-    await cluster.joined();
-    await cluster.serve({ name: 'web' });
-    const stale = await readPublished(lab);
-    assert.deepEqual([stale?.allocator, stale?.vips], [last.allocator, []]);
-    for (const host of [second, ...older]) {
-      const lbd = cluster.lbd(host);
-      assert.deepEqual(
-        lbd.logs.filter((line) => /kind 128|malformed/.test(JSON.stringify(line))),
-        [],
-      );
-    }
+      ),
+    );
+    assert.equal(new Set(hosts.map(({ configDigest }) => configDigest)).size, 1);
   });
 
   test('the next allocator continues, with the report of a host that cannot reach the API server', async (context) => {

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
-import { isBefore030 } from '../../src/lib/version.ts';
 import type { SeenByClients } from './clients/clients.ts';
 import { Cluster } from './cluster.ts';
 import { agreedClaims, eventually, movedFrom, onlyOn } from './cluster-waits.ts';
@@ -23,8 +22,6 @@ export type MixedClusterOptions = {
   readonly binary: () => string;
   /** Also tests failovers between the versions, which take several seconds each. */
   readonly withFailovers: boolean;
-  /** Runs on each host before it is downgraded. */
-  readonly beforeDowngrade?: readonly string[];
 };
 
 /** Adds tests to the current suite: a cluster is upgraded host by host from a released version, and downgraded again. */
@@ -40,7 +37,7 @@ export function testMixedCluster(options: MixedClusterOptions): void {
   before(async () => {
     binary = options.binary();
     cluster = await Cluster.start({ hosts: 3, toml: METRICS });
-    // A DNS server in the pool: hosts gossip that they need its address, which lbd 0.1.0 has to ignore.
+    // A DNS server in the pool: hosts gossip that they need its address.
     for (const host of cluster.hosts)
       await host.writeFile('/etc/resolv.conf', 'nameserver 10.77.0.220\n', 0o644);
     await Promise.all(cluster.hosts.map((host) => cluster.startLbd(host, { binary })));
@@ -177,10 +174,15 @@ export function testMixedCluster(options: MixedClusterOptions): void {
 
   test('no address moves on a downgrade, and the released version reads all stored state', async () => {
     await movesNothing(async () => {
-      for (const host of cluster.hosts) {
-        if (options.beforeDowngrade !== undefined) await host.run(options.beforeDowngrade);
-        await restart(host, { binary });
-      }
+      await restart(upgraded, { binary });
+      // The second half of the digest shows that the others send the old form again.
+      await cluster
+        .lbd(upgraded)
+        .waitForStatus(
+          ({ election }) => election?.members.every(({ configDigest }) => configDigest.length === 16),
+          { describe: 'whole digests' },
+        );
+      for (const host of cluster.others(upgraded)) await restart(host, { binary });
     });
     for (const host of cluster.hosts) assertReadsAll(host);
   });
@@ -220,11 +222,7 @@ export function testMixedCluster(options: MixedClusterOptions): void {
 
   function assertReadsAll(host: LabHost): void {
     const { logs } = cluster.lbd(host);
-    const version = String(logs.find(({ event }) => event === 'daemon.started')?.['version']);
-    // Versions before 0.3.0 log a rejected key when a peer stops during the handshake.
-    const ignored = logs
-      .filter(({ event }) => /ignored|refused/.test(event ?? ''))
-      .filter(({ event }) => event !== 'gossip.key.refused' || !isBefore030(version));
+    const ignored = logs.filter(({ event }) => /ignored|refused/.test(event ?? ''));
     assert.deepEqual(ignored, []);
   }
 

@@ -20,6 +20,4 @@ function* linesOf(status: ForgetStatus): Iterable<string> {
   if (released.length > 0) yield `Services may use ${released.join(', ')} again`;
   for (const reason of reserved) yield `still reserved: ${reason}`;
   if (repeatOn === 'all') yield 'run this on every host: gossip does not pass it on';
-  else if (repeatOn.length > 0 && released.length > 0)
-    yield `an older lbd runs on ${repeatOn.join(', ')}: run "lbctl forget IP" there for each of these IPs`;
 }

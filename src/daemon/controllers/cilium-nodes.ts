@@ -1,4 +1,3 @@
-import { tagsOf } from '../../election/wire/member-tags.ts';
 import type { Context } from './context.ts';
 
 /**
@@ -11,7 +10,7 @@ export function trackCiliumNodes(context: Context, runsHere: () => boolean): () 
   const findNodes = (): ReadonlySet<string> => {
     const members = election()?.swim.members().values() ?? [];
     const ciliumMembers = Iterator.from(members).filter(
-      ({ meta }) => meta.node !== ownNode && tagsOf(meta).hasCiliumProxy,
+      ({ meta }) => meta.node !== ownNode && meta.facts.hasCiliumProxy,
     );
     return new Set([...(runsHere() ? [ownNode] : []), ...ciliumMembers.map(({ meta }) => meta.node)]);
   };

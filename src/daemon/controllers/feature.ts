@@ -1,10 +1,10 @@
-import type { EbpfProxy, MemberName } from '../../election/types.ts';
+import type { OwnFacts } from '../../election/facts/facts.ts';
+import type { AddressCheckState, EbpfProxy, MemberName } from '../../election/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelState } from '../../iface/host/observed.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { EgressCondition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
 import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
-import type { OwnMeta } from '../../layer2-coordinator/own-meta.ts';
 import type { Event } from '../../layer2-coordinator/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
@@ -31,7 +31,7 @@ export type FeatureHost = Pick<
     /** Whether a previous lbd process has verified, since the last boot, that this host can forward traffic to pods. */
     readonly forwardedSinceBoot: () => boolean;
     /** The state of each `[[address]]` health check on this host. */
-    readonly checkStates: () => NonNullable<OwnMeta['states']>;
+    readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
     /** The cluster's Nodes; undefined until the API server has listed them. */
     readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
     /** The status of the API server watches. */
@@ -44,7 +44,7 @@ export type FeatureHost = Pick<
     readonly lacksKubeProxy: () => boolean;
     /** Sends an event to `Layer2Coordinator`, the state machine that runs the election and this host's layer 2 VIPs. */
     readonly dispatch: (event: Event) => void;
-    /** Gossips this host's metadata. Call this when the result of the feature's `meta()` hook has changed. */
+    /** Gossips this host's metadata. Call this when the result of the feature's `facts()` hook has changed. */
     readonly gossipMeta: () => void;
   };
 
@@ -61,7 +61,7 @@ export type Features = {
 
   // Hooks that the election uses:
   /** The feature's part of the metadata that this host gossips. */
-  meta(): Pick<OwnMeta, 'spread' | 'egress'>;
+  facts(): OwnFacts;
   /** Whether the layer 2 VIP of these Services is active-active, so that several hosts share its connections. */
   isSpread(ip: Ip, users: readonly Service[]): boolean;
   isForEgress(service: Service | undefined): boolean;
@@ -104,7 +104,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     async leave() {
       for (const feature of features) await feature.leave?.();
     },
-    meta: () => mergeResults((feature) => feature.meta?.()),
+    facts: () => mergeResults((feature) => feature.facts?.()),
     isSpread: (ip, users) => features.some((feature) => feature.isSpread?.(ip, users)),
     isForEgress: (service) => features.some((feature) => feature.isForEgress?.(service)),
     needsDeadMember: (member) => features.some((feature) => feature.needsDeadMember?.(member)),

@@ -1,4 +1,3 @@
-import { tagsOf } from '../../election/wire/member-tags.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-metrics.ts';
 import type { NodeName } from '../../kube/types.ts';
@@ -50,7 +49,7 @@ export function buildHosts(
     },
     connect: acceptsConnection,
     hasOtherPassed: () =>
-      Iterator.from(election()?.swim.alive() ?? []).some(({ meta }) => tagsOf(meta).hasPassedBootTest),
+      Iterator.from(election()?.swim.alive() ?? []).some(({ meta }) => meta.facts.hasPassedBootTest),
     logger,
     onChange: context.onOwnMetaChange,
     onProxyChange: changes.emitter('kube-proxy'),

@@ -99,7 +99,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     bgp,
     mayHaveRoutedVips: () => currentConfig().bgp !== undefined || vipModes.linkName !== undefined,
     reachability: network.reachability,
-    onTags: changes.emitter('own-meta'),
+    onFacts: changes.emitter('own-meta'),
   });
   changes.on('members', () => standby.membersChanged());
   changes.on('host-answers', () => standby.reachabilityChanged());

@@ -1,19 +1,14 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
 import type { Election } from '../../election/election.ts';
+import type { OwnFacts } from '../../election/facts/facts.ts';
+import type { ExitWaits } from '../../election/facts/routes.ts';
+import { familyScope, waitFacts } from '../../election/facts/routes.ts';
 import { type HostState, hostTierOf, TIER } from '../../election/ownership/ineligibility.ts';
 import { hasPreferences } from '../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../election/types.ts';
-import {
-  type ExitWaits,
-  familyScope,
-  HAS_BGP_PEERS_TAG,
-  reachTag,
-  STARTING_TAG,
-  waitTags,
-} from '../../election/wire/route-tags.ts';
 import type { Target } from '../../iface/probing/reachability.ts';
 import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
-import { isSameList } from '../../lib/comparison.ts';
 import { prefixContains } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
@@ -25,7 +20,7 @@ import type { Controller } from './controller.ts';
 /** Routers keep a failed host's routes for a while. A standby advertises after this fraction of that time, so that there is no gap. */
 const STANDBY_WAIT_FRACTION = 0.8;
 const NO_WAITS: ExitWaits = { restart: 0, crash: 0, silence: 0 };
-const ALL_ROUTES_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
+const ALL_ROUTES = [familyScope('v4'), familyScope('v6')];
 /** After startup, lbd gossips that it is still starting until its BGP sessions are up, but for at most this long. */
 const MAX_STARTING_MS = 12_000;
 const PROBE_EVERY_MS = 250;
@@ -42,8 +37,8 @@ export type StandbyOptions = {
   readonly mayHaveRoutedVips: () => boolean;
   readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
   readonly now: () => Instant;
-  /** Called when this host's routing state (`tags`, `isBooting`) has changed and must be gossiped. */
-  readonly onTags: () => void;
+  /** Called when this host's routing state (`facts`, `isBooting`) has changed and must be gossiped. */
+  readonly onFacts: () => void;
   readonly onChange: () => void;
 };
 
@@ -55,7 +50,7 @@ export class StandbyController implements Controller {
   #startingUntil: Instant | undefined;
   #plan: VipPlan | undefined;
   #hasRoutedVips = false;
-  #gossipTags: readonly number[] | undefined;
+  #facts: OwnFacts | undefined;
   #isBooting = false;
   #isStopping = false;
 
@@ -65,12 +60,12 @@ export class StandbyController implements Controller {
     this.#startingUntil = after(options.now(), MAX_STARTING_MS);
   }
 
-  get tags(): readonly number[] {
-    if (this.#gossipTags !== undefined || !this.#options.mayHaveRoutedVips()) return this.#gossipTags ?? [];
-    return [STARTING_TAG, ...ALL_ROUTES_DOWN];
+  get facts(): OwnFacts {
+    if (this.#facts !== undefined || !this.#options.mayHaveRoutedVips()) return this.#facts ?? {};
+    return { isStarting: true, routesDown: ALL_ROUTES };
   }
 
-  /** Whether `tags` are still those of a booting host. They do not say which VIPs it will refuse to add after the boot. */
+  /** Whether `facts` are still those of a booting host. They do not say which VIPs it will refuse to add after the boot. */
   get isBooting(): boolean {
     return this.#isBooting;
   }
@@ -107,8 +102,9 @@ export class StandbyController implements Controller {
   apply(plan: VipPlan): void {
     const { reachability, now } = this.#options;
     this.#plan = plan;
-    this.#hasRoutedVips = plan.routeTags !== undefined;
-    if (!plan.hasRoutesDown || now() >= (this.#startingUntil ?? NEVER)) this.#startingUntil = undefined;
+    this.#hasRoutedVips = plan.routeFacts !== undefined;
+    if (!plan.routeFacts?.routesDown?.length || now() >= (this.#startingUntil ?? NEVER))
+      this.#startingUntil = undefined;
     const awaited = this.#absentHosts.awaitedHosts();
     const probed = awaited.length > 0 && isStandby(plan) ? awaited : [];
     reachability.watch(
@@ -117,7 +113,7 @@ export class StandbyController implements Controller {
     );
     const deadline = this.#hasRoutedVips ? this.#absentHosts.deadline() : NEVER;
     this.#reconcileTimer.set(earliest(deadline, this.#startingUntil ?? NEVER));
-    this.#updateGossipTags();
+    this.#updateFacts();
   }
 
   /**
@@ -127,7 +123,7 @@ export class StandbyController implements Controller {
   async beforeStop(drain: (() => void) | undefined): Promise<void> {
     const { now } = this.#options;
     this.#isStopping = true;
-    this.#updateGossipTags();
+    this.#updateFacts();
     const routed = () => (this.#plan === undefined ? [] : routedVipsOf(this.#plan));
     const hasOtherHosts = this.#plan?.hosts.snapshot.others?.some(({ isUsable }) => isUsable) === true;
     if (
@@ -148,25 +144,24 @@ export class StandbyController implements Controller {
     this.#reconcileTimer.close();
   }
 
-  #updateGossipTags(): void {
-    const { bgp, onTags } = this.#options;
-    const { serving = [], routeTags, areServicesListed } = this.#plan ?? {};
+  #updateFacts(): void {
+    const { bgp, onFacts } = this.#options;
+    const { routeFacts, areServicesListed } = this.#plan ?? {};
     // Until the Services are listed, gossip that all routes are down. Routed VIPs may exist that this host does not know yet.
-    const tagsWithoutRoutes = areServicesListed ? [] : ALL_ROUTES_DOWN;
-    const [before, wasBooting] = [this.tags, this.#isBooting];
+    const withoutRoutes = areServicesListed ? {} : { routesDown: ALL_ROUTES };
+    const [before, wasBooting] = [this.facts, this.#isBooting];
     this.#isBooting = this.#plan?.hosts.snapshot.self.isBooting === true;
-    this.#gossipTags =
-      routeTags === undefined
-        ? tagsWithoutRoutes
-        : [
-            ...serving,
-            ...routeTags,
-            ...(this.#isStopping ? ALL_ROUTES_DOWN : []),
-            ...waitTags(this.#standbyWaits()),
-            ...(bgp.routers().length > 0 ? [HAS_BGP_PEERS_TAG] : []),
-            ...(this.#startingUntil === undefined || this.#isStopping ? [] : [STARTING_TAG]),
-          ];
-    if (!isSameList(before, this.#gossipTags) || wasBooting !== this.#isBooting) onTags();
+    this.#facts =
+      routeFacts === undefined
+        ? withoutRoutes
+        : {
+            ...routeFacts,
+            ...(this.#isStopping && { routesDown: ALL_ROUTES }),
+            ...waitFacts(this.#standbyWaits()),
+            hasBgpPeers: bgp.routers().length > 0,
+            isStarting: this.#startingUntil !== undefined && !this.#isStopping,
+          };
+    if (!isDeepStrictEqual(before, this.#facts) || wasBooting !== this.#isBooting) onFacts();
   }
 
   #standbyWaits(): ExitWaits {

@@ -4,8 +4,7 @@ import type { RuleInput } from '../../bgp/rules.ts';
 import { matchesAnySelector } from '../../bgp/selectors.ts';
 import type { PeerReach } from '../../bgp/types.ts';
 import type { BgpRuleConfig } from '../../config/types.ts';
-import { hashText } from '../../election/wire/rank.ts';
-import { familyScope } from '../../election/wire/route-tags.ts';
+import { familyScope } from '../../election/facts/routes.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
@@ -39,7 +38,7 @@ export function routeClasses(sources: ClassSources): (address: DesiredAddress) =
     const key = `${poolKey} matching ${labels?.map(matchedSelectors).sort().join('|')}`;
     const routeClass = classesByKey.get(key) ?? {
       key,
-      scopes: [familyScope(family), hashText(poolKey), hashText(key)],
+      scopes: [familyScope(family), poolKey, key],
       ...sources.reachOf({
         prefix: { network: ip, length: FAMILY_BITS[family] },
         pool,

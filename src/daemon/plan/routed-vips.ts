@@ -1,6 +1,7 @@
 /** Decides whether this host serves each routed VIP, and explains the decision. Pure. */
 
 import type { MemberView } from '../../election/explain.ts';
+import { outageOf } from '../../election/facts/routes.ts';
 import {
   failsCheck,
   type HostState,
@@ -17,12 +18,10 @@ import {
   preferenceText,
 } from '../../election/ownership/ineligibility-messages.ts';
 import type { MemberName, Wanted, WantedVip } from '../../election/types.ts';
-import { outageOf } from '../../election/wire/member-tags.ts';
-import { hashText } from '../../election/wire/rank.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
-import { FAMILY_BITS, type Family, familyOf, type Ip, type Prefix } from '../../lib/ip.ts';
+import { type Family, familyOf, hostPrefixOf, type Ip, type Prefix } from '../../lib/ip.ts';
 import { noEligibleHostText, noLocalEndpointText } from '../messages/endpoint-messages.ts';
 import type { VipRoute } from '../state/address-classifier.ts';
 import type { WithdrawalInputs } from '../state/delayed-withdrawals.ts';
@@ -66,7 +65,7 @@ export function placeRoutedVip(
   const target = constraintsOf(ip, inputs.wanted);
   const needsHostRoute =
     needsLocalEndpoint || target.rule !== undefined || target.choice?.isOfService === true;
-  const route: Prefix = needsHostRoute ? { network: ip, length: FAMILY_BITS[familyOf(ip)] } : routeInfo.route;
+  const route: Prefix = needsHostRoute ? hostPrefixOf(ip) : routeInfo.route;
   const areEndpointsKnown = inputs.endpointsSynced || !needsLocalEndpoint;
   const outage = areEndpointsKnown &&
     inputs.hosts.isInOutage(target) && { outage: whyUnreachable(target, inputs.hosts) };
@@ -182,7 +181,7 @@ export function whyNotHere(
 
 export function constraintsOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedVip>): VipConstraints {
   const { nodes, rule, choice } = wanted.get(ip) ?? {};
-  return { ip, nodes, rule, choice, hash: nodes === undefined ? 0 : hashText(ip) };
+  return { ip, nodes, rule, choice };
 }
 
 /** The part of a `VipPlan` that explains its routed VIPs. */
@@ -277,7 +276,7 @@ function whyUnreachable(target: VipConstraints, hosts: EligibleHosts): string {
 }
 
 function outageText(host: HostState, target: VipConstraints, hosts: EligibleHosts): string | undefined {
-  const outage = outageOf(host.tags, familyOf(target.ip));
+  const outage = outageOf(host.facts, familyOf(target.ip));
   if (outage !== undefined) return OUTAGE_TEXTS[outage];
   return hosts.advertisesToNoPeer(host, target) ? 'it advertises the route to no BGP peer' : undefined;
 }

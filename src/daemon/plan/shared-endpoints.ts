@@ -3,9 +3,8 @@
  * but a Service without endpoints must not take the VIP away from the others. Pure.
  */
 
+import { isUnready } from '../../election/facts/health.ts';
 import type { Member } from '../../election/types.ts';
-import { isUnready, tagsOf } from '../../election/wire/member-tags.ts';
-import { hashText } from '../../election/wire/rank.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
 import {
   noEligibleHostText,
@@ -72,7 +71,7 @@ export function nodesWithHost(
   const onSegment = members.filter(({ meta }) =>
     meta.segments.some(({ subnet }) => prefixContains(subnet, ip)),
   );
-  if (isSpread && onSegment.some(({ meta }) => tagsOf(meta).ownsForNodes)) return undefined;
+  if (isSpread && onSegment.some(({ meta }) => meta.facts.ownsForNodes)) return undefined;
   return new Set((onSegment.length > 0 ? onSegment : members).map(({ meta }) => meta.node));
 }
 
@@ -81,6 +80,6 @@ export function unreadyNodeTest(liveMembers: () => Iterable<Member>): (node: str
   let byNode: ReadonlyMap<string, readonly Member[]> | undefined;
   return (node, ip) => {
     byNode ??= Map.groupBy(liveMembers(), ({ meta }) => meta.node);
-    return byNode.get(node)?.some(({ meta }) => isUnready(tagsOf(meta), hashText(ip))) === true;
+    return byNode.get(node)?.some(({ meta }) => isUnready(meta.facts, ip)) === true;
   };
 }

@@ -1,6 +1,5 @@
 import type { StaticAddressConfig } from '../../config/types.ts';
 import type { HostRule } from '../../election/types.ts';
-import { checkTagsOf } from '../../election/wire/member-tags.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
@@ -24,7 +23,7 @@ export function staticAddresses(configured: readonly StaticAddressConfig[] | und
 
 function entriesOf({ name, ips, hosts }: StaticAddressConfig): readonly (readonly [Ip, StaticAddress])[] {
   const allows = hosts.length === 0 ? () => true : nameMatcher(hosts);
-  const rule = { allows, hashes: checkTagsOf(name) };
+  const rule = { allows, name };
   return ips.map((ip) => [ip, { name, rule }] as const);
 }
 

@@ -1,9 +1,9 @@
-import { MAX_UNREADY } from '../../election/wire/message.ts';
+import { SETS } from '../../election/facts/facts.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 
-/** The most VIPs that a host can list in gossip as not ready in kube-proxy. The other half of `MAX_UNREADY` is for other host state. */
-export const MAX_UNREADY_VIPS = MAX_UNREADY / 2;
+/** How many VIPs a host can list in gossip as not ready in kube-proxy, even if its metadata is short of room. */
+export const MAX_UNREADY_VIPS = SETS.unreadyVips.reserved;
 
 export type UnreadyVip = { readonly ip: Ip; readonly service: string };
 

@@ -1,15 +1,14 @@
 /** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
 
 import type { Election } from '../../election/election.ts';
+import { factsOf } from '../../election/facts/facts.ts';
+import { checkFacts } from '../../election/facts/health.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { AddressCheckState, Outage, Wanted, WantedVip } from '../../election/types.ts';
-import { advertisedOutage, checkStateTags, decodeTags } from '../../election/wire/member-tags.ts';
-import { hashText } from '../../election/wire/rank.ts';
-import { EXTERNAL_ROUTING_TAG, NODE_DELETED_TAG } from '../../election/wire/route-tags.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, DesiredAddress, ProbeCandidate } from '../../iface/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
-import { FAMILY_BITS, familyOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
+import { familyOf, hostPrefixOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import type { VipRoute } from '../state/address-classifier.ts';
@@ -17,7 +16,7 @@ import { EligibleHosts, type HostsSnapshot, type RouteClass } from '../state/eli
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 import { DELETED } from '../state/unhealthy-nodes.ts';
 import { limitLayer2Vips } from './layer2-limit.ts';
-import { type OwnRouteTags, ownRouteTags } from './own-routes.ts';
+import { type OwnRouteFacts, ownRouteFacts } from './own-routes.ts';
 import { constraintsOf, placeRoutedVip, type RoutedInputs } from './routed-vips.ts';
 import { splitWithoutGossip } from './without-gossip.ts';
 
@@ -76,7 +75,7 @@ export type VipPlan = {
   readonly unserved: readonly AddressStatus[];
   /** The state of all hosts, from which lbd decided which of them serve each routed VIP. */
   readonly hosts: EligibleHosts;
-} & OwnRouteTags;
+} & OwnRouteFacts;
 
 /** Expands a search term of `lbctl events`: a Service name, with or without namespace, also matches its VIPs. */
 export function searchTermsOf(subject: string | undefined, plan: VipPlan | undefined): readonly string[] {
@@ -125,7 +124,7 @@ export type VipPlanInput = Pick<
     readonly unhealthyNodes?: ReadonlyMap<string, string> | undefined;
     /** The other hosts; undefined until lbd knows them. */
     readonly others: readonly HostState[] | undefined;
-    readonly stopped?: HostsSnapshot['stoppedHostTags'];
+    readonly stopped?: HostsSnapshot['stoppedHostFacts'];
     readonly classOf?: ((address: DesiredAddress) => RouteClass) | undefined;
     /** `[virtual] external_routing`: another routing daemon advertises the routed VIPs. */
     readonly hasExternalRouting?: boolean | undefined;
@@ -186,7 +185,7 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     isDrained: input.isDrained,
     unserved: [...input.withheld, ...layer2.unserved],
     hosts,
-    ...(yield* ownRouteTags(routedVips, hosts, input)),
+    ...(yield* ownRouteFacts(routedVips, hosts, input)),
   };
 }
 
@@ -249,20 +248,16 @@ function hostsOf(
 ): EligibleHosts {
   const { host, node, isDrained, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
   const { excludedNodes, labels, unready = new Map<Ip, string>() } = wanted;
-  const tags = decodeTags([
-    ...unready.keys().map(hashText),
-    ...checkStateTags(checkStates),
-    ...advertisedOutage(input.outage),
-    ...(isRetired ? [NODE_DELETED_TAG] : []),
-    ...(input.hasExternalRouting === true ? [EXTERNAL_ROUTING_TAG] : []),
-  ]);
-  const self = { name: host, node, isUsable: true, isDrained, isStopping, isBooting, tags };
+  const { outage, hasExternalRouting } = input;
+  const unreadyVips = [...unready.keys()];
+  const facts = factsOf({ ...checkFacts(checkStates), unreadyVips, outage, isRetired, hasExternalRouting });
+  const self = { name: host, node, isUsable: true, isDrained, isStopping, isBooting, facts };
   const rules = { excludedNodes, unhealthyNodes: unhealthyNodesOf(input), labels };
-  return new EligibleHosts({ self, others, rules, stoppedHostTags: input.stopped, routeClasses });
+  return new EligibleHosts({ self, others, rules, stoppedHostFacts: input.stopped, routeClasses });
 }
 
 function toLayer2Vip({ ip, services }: DesiredAddress): PlannedVip {
-  const route = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
+  const route = hostPrefixOf(ip);
   return { ip, services, kind: 'local', route, placement: 'here', reason: undefined };
 }
 

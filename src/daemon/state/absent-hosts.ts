@@ -1,7 +1,7 @@
+import type { Facts } from '../../election/facts/facts.ts';
+import type { ExitKind, ExitWaits } from '../../election/facts/routes.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { MemberFailure } from '../../election/types.ts';
-import type { MemberTags } from '../../election/wire/member-tags.ts';
-import { type ExitKind, type ExitWaits, exitWaitMsOf } from '../../election/wire/route-tags.ts';
 import type { PathState } from '../../iface/probing/path-check.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
@@ -14,8 +14,8 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
  *      ▲──────────────────lbd is ready again──────┴────────────────────────┘
  *
  *   its lbd          its kernel        standbys wait
- *   exited           replies, unknown  as long as the host's gossip tags specify
- *   is silent        replies           as long as the host's gossip tags specify
+ *   exited           replies, unknown  as long as the host's gossip specifies
+ *   is silent        replies           as long as the host's gossip specifies
  *   is silent        no, unknown       at most FAILOVER_DELAY_MS
  *   exited           no                not at all
  */
@@ -24,8 +24,8 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
 export const FAILOVER_DELAY_MS = 1_000;
 /** The shortest wait for a missing host's ARP or NDP reply. Slow heartbeats may notice the loss only after the failover delay. */
 const MIN_PROBE_WAIT_MS = 200;
-/** How long to wait for a host with an older lbd to return. Older versions gossip no timeout, and may announce a restart but stop. */
-export const OLD_VERSION_WAIT_MS = 3_000;
+/** How long to wait at most for a host that has gossiped no wait of its own, as before it has listed the Services. */
+export const MAX_DEFAULT_WAIT_MS = 3_000;
 /** How often to recheck whether this host is isolated. While it is, the wait for missing hosts does not expire. */
 const ISOLATION_RECHECK_MS = 250;
 
@@ -42,8 +42,8 @@ export type LivenessEvidence = {
 
 type Absence = { end: ExitKind; since: Instant; readonly noticedAt: Instant; isExpired: boolean };
 
-/** What this host remembers of another: its last gossiped flags while lbd ran there, and since when that lbd has been missing. */
-type TrackedHost = { readonly lastTags: MemberTags; readonly absence?: Absence };
+/** What this host remembers of another: its last gossiped facts while lbd ran there, and since when that lbd has been missing. */
+type TrackedHost = { readonly lastFacts: Facts; readonly absence?: Absence };
 
 export class AbsentHosts {
   /** The other hosts, by name. Bounded by the number of gossip members. */
@@ -58,7 +58,7 @@ export class AbsentHosts {
       const tracked = this.#trackHost(host, evidence, now);
       if (tracked !== undefined) trackedHosts.set(host.name, tracked);
       if (tracked?.absence === undefined || tracked.absence.isExpired) return host;
-      return { ...host, isUsable: true, isAbsent: true, tags: tracked.lastTags };
+      return { ...host, isUsable: true, isAbsent: true, facts: tracked.lastFacts };
     });
     this.#hostByName = trackedHosts;
     return hosts;
@@ -76,10 +76,10 @@ export class AbsentHosts {
 
   #trackHost(host: HostState, evidence: LivenessEvidence, now: Instant): TrackedHost | undefined {
     const { name, isUsable } = host;
-    if (isUsable && !host.tags.isStarting) return { lastTags: host.tags };
+    if (isUsable && !host.facts.isStarting) return { lastFacts: host.facts };
     const failure = isUsable ? undefined : evidence.failureOf(name);
     // If this host has just started and never saw the other host, rely on the failure report from gossip.
-    const previous = this.#hostByName.get(name) ?? (failure && { lastTags: host.tags, absence: undefined });
+    const previous = this.#hostByName.get(name) ?? (failure && { lastFacts: host.facts, absence: undefined });
     if (previous === undefined) return undefined;
     const since = failure?.lastSeenAt ?? now;
     const absence = previous.absence ?? { end: 'silence', since, noticedAt: now, isExpired: false };
@@ -94,15 +94,15 @@ export class AbsentHosts {
         failure === undefined && probeResult === 'unknown' && !evidence.hasReceivedSince(absence.noticedAt);
       if (isIsolated) absence.since = now;
       const waitMs =
-        exitWaitMsOf(previous.lastTags, absence.end) ??
-        Math.min(evidence.ownExitWaits[absence.end], OLD_VERSION_WAIT_MS);
+        previous.lastFacts[`${absence.end}WaitMs`] ??
+        Math.min(evidence.ownExitWaits[absence.end], MAX_DEFAULT_WAIT_MS);
       const until = isIsolated
         ? after(now, ISOLATION_RECHECK_MS)
         : waitDeadlineOf(absence, waitMs, probeResult, now);
       absence.isExpired = now >= until;
       if (!absence.isExpired) this.#deadline = earliest(this.#deadline, until);
     }
-    return { lastTags: previous.lastTags, absence };
+    return { lastFacts: previous.lastFacts, absence };
   }
 }
 

@@ -10,10 +10,10 @@ import {
 } from '../../iface/routed/known-subnets.ts';
 import type { ProtectedAddress } from '../../ipam/types.ts';
 import {
-  FAMILY_BITS,
   type Family,
   familyOf,
   formatPrefix,
+  hostPrefixOf,
   type Ip,
   ipToNumber,
   type Prefix,
@@ -196,7 +196,7 @@ export class AddressClassifier {
     // Until the host's subnets are known, treat every VIP as layer 2.
     if (host === undefined || host.ownAddresses.has(ip) || host.gateways.has(ip)) return undefined;
     if (this.#knownSubnets.isLayer2(ip) || this.#restoredVips.has(ip)) return undefined;
-    const hostRoute: Prefix = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
+    const hostRoute: Prefix = hostPrefixOf(ip);
     const range = this.#rangeOf(ip);
     if (range?.isLayer2 === true || vipNetworkOf(ip, host) !== undefined) return undefined;
     // Fill the cache of `poolOf()` too, which avoids a second search for each of thousands of VIPs after a reload.

@@ -1,8 +1,9 @@
 import type { Election } from '../../election/election.ts';
 import { whyGone } from '../../election/explain.ts';
+import type { Facts } from '../../election/facts/facts.ts';
+import { isStopping, UNKNOWN_HOST_FACTS } from '../../election/facts/health.ts';
 import { isUsable } from '../../election/ownership/eligibility.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
-import { isStopping, type MemberTags, tagsOf, UNKNOWN_HOST_TAGS } from '../../election/wire/member-tags.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
 import { networkOf } from '../../lib/host-part.ts';
 import { familyOf, type Prefix } from '../../lib/ip.ts';
@@ -23,14 +24,14 @@ export function otherMembers(election: Election, self: string): readonly HostSta
       isDrained: member.meta.drained,
       ...(isStopping(member.meta) && { isStopping: true }),
       isBooting: member.meta.isBooting === true,
-      tags: tagsOf(member.meta),
+      facts: member.meta.facts,
     };
   });
 }
 
-/** The flags that each stopped member last gossiped, such as whether it has BGP peers. */
-export function stoppedMembers({ swim }: Election): readonly MemberTags[] {
-  return [...swim.members().values()].flatMap(({ state, meta }) => (state === 'left' ? tagsOf(meta) : []));
+/** The facts that each stopped member last gossiped, such as whether it has BGP peers. */
+export function factsOfStoppedMembers({ swim }: Election): readonly Facts[] {
+  return [...swim.members().values()].flatMap(({ state, meta }) => (state === 'left' ? meta.facts : []));
 }
 
 /**
@@ -81,7 +82,7 @@ export function otherNodes(
 ): readonly HostState[] | undefined {
   if (nodes.size === 0) return undefined;
   const others = nodes.values().filter(({ name }) => name !== self);
-  const common = { isUsable: true, isDrained: false, isBooting: false, tags: UNKNOWN_HOST_TAGS };
+  const common = { isUsable: true, isDrained: false, isBooting: false, facts: UNKNOWN_HOST_FACTS };
   return [...others.map(({ name }) => ({ ...common, name, node: name }))];
 }
 

@@ -1,4 +1,16 @@
 import type { PeerReach } from '../../bgp/types.ts';
+import { FactSet } from '../../election/facts/fact-set.ts';
+import type { Facts } from '../../election/facts/facts.ts';
+import { UNKNOWN_HOST_FACTS } from '../../election/facts/health.ts';
+import type { Reach, Scopes } from '../../election/facts/routes.ts';
+import {
+  confirmsServing,
+  outageOf,
+  REACHES,
+  reachOf,
+  reachSets,
+  vipScope,
+} from '../../election/facts/routes.ts';
 import {
   type HostState,
   type Ineligibility,
@@ -15,21 +27,10 @@ import {
 } from '../../election/ownership/ineligibility.ts';
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../election/types.ts';
-import { type MemberTags, mergeTags, outageOf, UNKNOWN_HOST_TAGS } from '../../election/wire/member-tags.ts';
-import {
-  hasReachTag,
-  isBlockedIn,
-  REACHES,
-  type Reach,
-  reachOf,
-  type VipGroupHashes,
-  vipScope,
-} from '../../election/wire/route-tags.ts';
-import { confirmsServing } from '../../election/wire/serving-tags.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 
 /** A group of routed VIPs that are advertised to the same BGP peers, and whether that is all, some or none of this host's peers. */
-export type RouteClass = PeerReach & { readonly key: string; readonly scopes: VipGroupHashes };
+export type RouteClass = PeerReach & { readonly key: string; readonly scopes: Scopes };
 
 /** The state of all hosts in one reconciliation. Kept so that `lbctl explain` shows the inputs that the decision used. */
 export type HostsSnapshot = {
@@ -37,8 +38,8 @@ export type HostsSnapshot = {
   /** The other hosts; undefined while they are not known. */
   readonly others: readonly HostState[] | undefined;
   readonly rules: NodeRules;
-  /** The flags that each host with a stopped lbd last gossiped, such as whether it has BGP peers. */
-  readonly stoppedHostTags?: readonly MemberTags[] | undefined;
+  /** The facts that each host with a stopped lbd last gossiped, such as whether it has BGP peers. */
+  readonly stoppedHostFacts?: readonly Facts[] | undefined;
   /** Which BGP peers get the route of each routed VIP. A VIP without an entry is assumed to reach all peers. */
   readonly routeClasses?: ReadonlyMap<Ip, RouteClass>;
 };
@@ -52,15 +53,18 @@ export class EligibleHosts {
   /** Cached results, by node selectors and then by query name. Thousands of VIPs share the same result. */
   readonly #resultCache = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
-  #mergedTagsCache: MemberTags | undefined;
+  /** Whether any other host's routes for this group of VIPs fail to reach all its BGP peers. */
+  readonly #isLimitedOnOthers: (scope: string) => boolean;
   #withoutAbsent: EligibleHosts | undefined;
 
   constructor(snapshot: HostsSnapshot) {
     this.snapshot = snapshot;
     this.#hosts = [snapshot.self, ...(snapshot.others ?? [])];
     this.#byNode = Map.groupBy(this.#hosts, ({ node }) => node);
+    const limits = snapshot.others?.flatMap(({ facts }) => reachSets(facts)) ?? [];
+    this.#isLimitedOnOthers = FactSet.union(limits.filter((set) => set !== undefined));
     // Whether any host cannot receive traffic for routed VIPs. The IPv6 query also covers all IPv4 outages.
-    this.#hasOutage = this.#hosts.some(({ tags }) => outageOf(tags, 'v6') !== undefined);
+    this.#hasOutage = this.#hosts.some(({ facts }) => outageOf(facts, 'v6') !== undefined);
   }
 
   /** Whether another host is booting, and so may soon be able to acquire the VIPs of drained hosts. */
@@ -100,18 +104,18 @@ export class EligibleHosts {
     const { self } = this.snapshot;
     const serves = (host: HostState) =>
       host.isUsable &&
-      choice?.preferred.some((_, rank) => confirmsServing(host.tags, choice, rank)) === true &&
+      choice?.preferred.some((_, rank) => confirmsServing(host.facts, choice, rank)) === true &&
       this.#canReplace(host, self, address);
     return this.#memoize(address, 'preferred serves', () => this.#someCandidate(address, serves));
   }
 
   /** How many BGP peers would get the VIP's route from `host`: all, some or none, or `down` if its sessions or link are down. */
   reachOf(host: HostState, { ip }: VipConstraints): Reach {
-    if (outageOf(host.tags, familyOf(ip)) !== undefined) return 'down';
+    if (outageOf(host.facts, familyOf(ip)) !== undefined) return 'down';
     const routeClass = this.snapshot.routeClasses?.get(ip);
     if (routeClass === undefined) return 'all';
     if (host === this.snapshot.self) return routeClass.isUp ? routeClass.peers : 'down';
-    return reachOf(host.tags, [...routeClass.scopes, vipScope(ip)]);
+    return reachOf(host.facts, [...routeClass.scopes, vipScope(ip)]);
   }
 
   /** Why this host does not serve the VIP; undefined if it does. */
@@ -156,7 +160,7 @@ export class EligibleHosts {
       const servesVip = (host: HostState) =>
         (isSelected ? this.#canReplace(host, self, address) : this.reachOf(host, address) !== 'down') &&
         (this.#confirmsServing(host, address) ||
-          (address.choice && confirmsServing(host.tags, address.choice, 'unranked')));
+          (address.choice && confirmsServing(host.facts, address.choice, 'unranked')));
       return others.length > 0 && !others.some(servesVip);
     });
   }
@@ -183,7 +187,7 @@ export class EligibleHosts {
     const serves = (host: HostState) => this.#ineligibilityOf(host, address) === undefined;
     const family = familyOf(address.ip);
     const receivesTraffic = (host: HostState) =>
-      outageOf(host.tags, family) === undefined && !this.advertisesToNoPeer(host, address) && serves(host);
+      outageOf(host.facts, family) === undefined && !this.advertisesToNoPeer(host, address) && serves(host);
     return this.#memoize(
       address,
       family,
@@ -196,20 +200,22 @@ export class EligibleHosts {
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass === undefined || this.reachOf(host, address) !== 'none') return false;
     return this.#memoize({ ...address, nodes: undefined }, 'has speaker', () => {
-      const isBlocked = routeClass.isBlocked === true || isBlockedIn(this.#tagsOfOthers(), routeClass.scopes);
+      const isBlocked =
+        routeClass.isBlocked === true ||
+        this.#hosts.some(({ facts }) => facts.blockedRoutes?.has(routeClass.key));
       return this.#hasBgpSpeaker(routeClass) || (isBlocked && !this.#hasExternalRouting());
     });
   }
 
   /**
    * Whether nothing advertises the routed VIP: neither lbd on any host, nor another routing daemon. A live host counts as advertising
-   * until it gossips otherwise. Older versions of lbd never gossip that.
+   * until it gossips otherwise.
    */
   isUnadvertised(address: VipConstraints): boolean {
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass?.peers !== 'none') return false;
     const advertisesNothing = (host: HostState) =>
-      !host.isUsable || reachOf(host.tags, routeClass.scopes) === 'none';
+      !host.isUsable || reachOf(host.facts, routeClass.scopes) === 'none';
     return this.#memoize(
       { ...address, nodes: undefined, rule: undefined },
       'unadvertised',
@@ -222,18 +228,18 @@ export class EligibleHosts {
 
   /** Whether some host, even a dead or stopped one, has a BGP peer that would get the routes of this group of VIPs. */
   #hasBgpSpeaker({ peers, scopes }: RouteClass): boolean {
-    const { others = [], stoppedHostTags = [] } = this.snapshot;
-    const wouldAdvertise = (tags: MemberTags) => tags.hasPeers && reachOf(tags, scopes) !== 'none';
+    const { others = [], stoppedHostFacts = [] } = this.snapshot;
+    const wouldAdvertise = (facts: Facts) => facts.hasBgpPeers && reachOf(facts, scopes) !== 'none';
     return (
       peers !== 'none' ||
-      others.some(({ tags }) => wouldAdvertise(tags)) ||
-      stoppedHostTags.some(wouldAdvertise)
+      others.some(({ facts }) => wouldAdvertise(facts)) ||
+      stoppedHostFacts.some(wouldAdvertise)
     );
   }
 
   #hasExternalRouting(): boolean {
-    const allTags = [...this.#hosts.map(({ tags }) => tags), ...(this.snapshot.stoppedHostTags ?? [])];
-    return allTags.some(({ hasExternalRouting }) => hasExternalRouting);
+    const allFacts = [...this.#hosts.map(({ facts }) => facts), ...(this.snapshot.stoppedHostFacts ?? [])];
+    return allFacts.some(({ hasExternalRouting }) => hasExternalRouting);
   }
 
   /** Each host with why it may not serve the VIP, for `lbctl explain`. `onlyEndpointHosts` omits hosts without a `Local` endpoint. */
@@ -255,7 +261,7 @@ export class EligibleHosts {
       // A host with a failing health check drops the VIP's traffic, so its replacement needs no minimum of BGP peers.
       const minReach = tier === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
       // A host that released its VIPs because its Node was deleted keeps them released, even if all other Nodes are deleted too.
-      const isRetired = tier === TIER.unhealthyNode && host.tags.isRetired;
+      const isRetired = tier === TIER.unhealthyNode && host.facts.isRetired === true;
       const cacheKey = `${tier} ${minReach} ${isRetired}`;
       return this.#memoize(address, cacheKey, () => this.#hasBetterHost(address, tier, minReach, isRetired));
     };
@@ -272,7 +278,7 @@ export class EligibleHosts {
    * count even while briefly down, because they come up soon after a restart.
    */
   #reachNeededBy(host: HostState, address: VipConstraints): number {
-    if (outageOf(host.tags, familyOf(address.ip)) !== undefined) return 0;
+    if (outageOf(host.facts, familyOf(address.ip)) !== undefined) return 0;
     const ownReach =
       host === this.snapshot.self ? this.snapshot.routeClasses?.get(address.ip)?.peers : undefined;
     return REACHES.indexOf(ownReach ?? this.reachOf(host, address));
@@ -281,14 +287,8 @@ export class EligibleHosts {
   #isAdvertisedByAll({ ip }: VipConstraints): boolean {
     const routeClass = this.snapshot.routeClasses?.get(ip);
     if (routeClass === undefined) return true;
-    const tags = this.#tagsOfOthers();
     const scopes = [...routeClass.scopes, vipScope(ip)];
-    return routeClass.peers !== 'none' && !scopes.some((scope) => hasReachTag(tags, scope));
-  }
-
-  #tagsOfOthers(): MemberTags {
-    this.#mergedTagsCache ??= mergeTags(this.snapshot.others?.map(({ tags }) => tags) ?? []);
-    return this.#mergedTagsCache;
+    return routeClass.peers !== 'none' && !scopes.some(this.#isLimitedOnOthers);
   }
 
   #eligibleHosts(address: VipConstraints): readonly HostState[] {
@@ -299,7 +299,7 @@ export class EligibleHosts {
   #isOutranked(host: HostState, address: VipConstraints): boolean {
     const { choice } = address;
     const rank = this.#rankOf(host, address);
-    if (choice === undefined || rank === 0 || confirmsServing(host.tags, choice, rank)) return false;
+    if (choice === undefined || rank === 0 || confirmsServing(host.facts, choice, rank)) return false;
     const bestRank = this.#memoize(address, `best rank ${this.#reachNeededBy(host, address)}`, () =>
       this.#eligibleHosts(address)
         .filter((other) => !other.isDrained && !other.isBooting && this.#confirmsServing(other, address))
@@ -311,9 +311,9 @@ export class EligibleHosts {
 
   /** Whether `host` confirms that it serves the VIP. Without gossip, nothing shows that another node runs lbd or is alive. */
   #confirmsServing(host: HostState, address: VipConstraints): boolean {
-    const { tags } = host;
-    if (tags === UNKNOWN_HOST_TAGS || outageOf(tags, familyOf(address.ip)) !== undefined) return false;
-    return (address.choice && confirmsServing(tags, address.choice, this.#rankOf(host, address))) !== false;
+    const { facts } = host;
+    if (facts === UNKNOWN_HOST_FACTS || outageOf(facts, familyOf(address.ip)) !== undefined) return false;
+    return (address.choice && confirmsServing(facts, address.choice, this.#rankOf(host, address))) !== false;
   }
 
   #rankOf(host: HostState, { choice }: VipConstraints): number {
@@ -324,7 +324,7 @@ export class EligibleHosts {
   #memoize<Result>(address: VipConstraints, queryName: string, compute: () => Result): Result {
     if (address.nodes !== undefined || address.rule !== undefined) return compute();
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
-    if (routeClass !== undefined && hasReachTag(this.#tagsOfOthers(), vipScope(address.ip))) return compute();
+    if (routeClass !== undefined && this.#isLimitedOnOthers(vipScope(address.ip))) return compute();
     const cacheKey = `${queryName} ${routeClass?.key ?? familyOf(address.ip)}`;
     const results = this.#resultCache.get(address.choice) ?? new Map<string, unknown>();
     this.#resultCache.set(address.choice, results);
@@ -345,7 +345,7 @@ export class EligibleHosts {
         mayAcquire(
           address,
           this.#rankedHostOf(host),
-          isRetired && !host.tags.isRetired ? TIER.drained : tier,
+          isRetired && !host.facts.isRetired ? TIER.drained : tier,
         ) &&
         REACHES.indexOf(this.reachOf(host, address)) >= minReach,
     );

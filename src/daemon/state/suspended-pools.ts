@@ -3,11 +3,11 @@
 import type { PoolConfig } from '../../config/types.ts';
 import { isLive } from '../../election/membership/member-table.ts';
 import type { Member } from '../../election/types.ts';
+import { isSupported } from '../../election/wire/capability.ts';
 import type { VipNetwork } from '../../iface/host/vip-networks.ts';
 import type { SuspendedRange } from '../../ipam/types.ts';
 import type { Prefix } from '../../lib/ip.ts';
 import { rangesOutside } from '../../lib/ranges-outside.ts';
-import { isBefore030 } from '../../lib/version.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
 import { problem, truncateProblems } from '../messages/problem.ts';
 import type { Problem } from '../types.ts';
@@ -54,7 +54,7 @@ function ofOlderMembers({
   hostSubnets,
 }: SuspensionSources): readonly Suspensions[] {
   const older = members
-    .filter(({ meta }) => isBefore030(meta.version))
+    .filter(({ meta }) => !isSupported(meta))
     .sort((left, right) => (left.name < right.name ? -1 : 1));
   const [first] = older;
   if (first === undefined) return [];

@@ -1,6 +1,7 @@
 import { type PoolsConfig, servingPools } from '../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
+import { factsDigest } from '../../election/facts/facts.ts';
 import type { ChosenNics } from '../../iface/host/chosen-nics.ts';
 import { type HostView, strictArpNics, v4Subnets } from '../../iface/host/nic-selection.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
@@ -304,7 +305,9 @@ export class VipModes {
     if (this.#membersCache?.version === version) return this.#membersCache.text;
     const subnets = new Set(otherSubnets(election).map(formatPrefix));
     const others = otherMembers(election, this.#options.config.host.name);
-    const hosts = others.map(({ tags, ...state }) => JSON.stringify({ ...state, unready: tags.list }));
+    const hosts = others.map(({ facts, ...state }) =>
+      JSON.stringify({ ...state, facts: factsDigest(facts) }),
+    );
     const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
     // Cache only while all members are up. A member's reason for being down can change without a new member list version.
     if (others.every(({ isUsable }) => isUsable)) this.#membersCache = { version, text };

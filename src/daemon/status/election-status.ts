@@ -7,6 +7,8 @@ import {
   type MemberView,
   viewAddress,
 } from '../../election/explain.ts';
+import { overflowsOf } from '../../election/facts/facts.ts';
+import { isStopping } from '../../election/facts/health.ts';
 import type { PeerView } from '../../election/failure-detector/detector-types.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
 import { isUsable, type VipPlacement } from '../../election/ownership/eligibility.ts';
@@ -14,7 +16,6 @@ import type { OwnershipState } from '../../election/ownership/ownership-state.ts
 import { countBlocks } from '../../election/ownership/port-blocks.ts';
 import { segmentKey } from '../../election/segment-key.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName } from '../../election/types.ts';
-import { hasConflict, isDefending, isStopping } from '../../election/wire/member-tags.ts';
 import type { NetworkReport } from '../../layer2-coordinator/network-check.ts';
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
@@ -87,6 +88,7 @@ export function electionOverview(election: Election, inputs: ElectionInputs): El
     ...(inputs.networks?.length ? { networks: networkStatuses(election, inputs.networks) } : {}),
     absent: inputs.absent?.length === 0 ? undefined : inputs.absent,
     members,
+    overflows: overflowsOf(election.swim.self.meta.facts),
     nameConflict: inputs.nameConflict,
     ...(inputs.conflictingName !== undefined && { conflictingName: inputs.conflictingName }),
     ...(inputs.pausedMs !== undefined && { pausedMs: inputs.pausedMs }),
@@ -266,11 +268,11 @@ function withObservedFaults(state: OwnershipState, status: OwnerStatus): OwnerSt
   const meta = status.state === 'theirs' ? state.members().get(owner as MemberName)?.meta : undefined;
   if (meta === undefined) return status;
   const hint = 'run "lbctl status" there for its MAC address';
-  if (hasConflict(meta, ip)) {
+  if (meta.facts.conflictVips?.has(ip)) {
     const reason = `another machine answers for it, so ${owner} does not; ${hint}`;
     return { ...status, reason, isInConflict: true };
   }
-  if (!isDefending(meta, ip)) return status;
+  if (!meta.facts.defendedVips?.has(ip)) return status;
   const reason = `another machine claims it too; ${owner} keeps it and defends it; ${hint}`;
   return { ...status, reason, isDefended: true };
 }
@@ -299,6 +301,7 @@ function memberStatus(
     udpLost: peers.some(({ udpLost }) => udpLost),
     silence: inputs.silence,
     version: meta.version,
+    capability: meta.capability,
     node: meta.node,
     endpoint: meta.endpoint,
     segments: meta.segments.map(({ subnet }) => formatPrefix(subnet)),

@@ -1,7 +1,7 @@
 import type { StaticAddressConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { MemberView } from '../../election/explain.ts';
-import { checkStateOf, checkTagsOf, tagsOf } from '../../election/wire/member-tags.ts';
+import { checkStateOf } from '../../election/facts/health.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -53,10 +53,9 @@ function checkStatus(
 ): CheckStatus | undefined {
   if (check === undefined) return undefined;
   const failure = failureOf(name);
-  const hashes = checkTagsOf(name);
   const results = new Map<string, boolean>();
   for (const member of election === undefined ? [] : liveMembers(election)) {
-    const state = checkStateOf(tagsOf(member.meta), hashes);
+    const state = checkStateOf(member.meta.facts, name);
     results.set(member.name, state === 'able' || state === 'keeps');
   }
   results.set(host, failure === undefined);

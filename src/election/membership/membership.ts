@@ -6,7 +6,7 @@ import type { Effect } from '../effects.ts';
 import type { ElectionOptions } from '../election-types.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Endpoint, Member, MemberFailure, MemberMeta, MemberName } from '../types.ts';
-import { hasSameEncoding } from '../wire/codec-updates.ts';
+import { hasSameEncoding } from '../wire/codec-meta.ts';
 import { fromFailureUpdate, isSameFailure, mergeFailures, toFailureUpdate } from '../wire/failure.ts';
 import type { MemberUpdate } from '../wire/message.ts';
 import { BroadcastQueue } from './broadcast-queue.ts';

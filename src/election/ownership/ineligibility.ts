@@ -2,9 +2,11 @@
 
 import type { Ip } from '../../lib/ip.ts';
 import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
+import type { Facts } from '../facts/facts.ts';
+import { checkStateOf, isUnready } from '../facts/health.ts';
+import type { SilenceSubject } from '../facts/silence.ts';
+import { wasSilent } from '../facts/silence.ts';
 import type { HostRule, NodeChoice } from '../types.ts';
-import { checkStateOf, isUnready, type MemberTags } from '../wire/member-tags.ts';
-import { type SilenceSubject, wasSilent } from '../wire/silence-tags.ts';
 import { excludingSelector } from './node-choice.ts';
 
 /** Why a host may not serve a VIP. If several reasons apply, the first one is reported. */
@@ -64,12 +66,11 @@ export type HostState = {
   /** The host is drained only because its lbd is stopping. */
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
-  readonly tags: MemberTags;
+  readonly facts: Facts;
 };
 
 export type VipConstraints = {
   readonly ip: Ip;
-  readonly hash: number;
   /** For `externalTrafficPolicy: Local`, the nodes with a usable endpoint; undefined allows any node. */
   readonly nodes: ReadonlySet<string> | undefined;
   /** Active-active VIP: a host that is not a node may forward connections to the eligible nodes. */
@@ -80,7 +81,7 @@ export type VipConstraints = {
 };
 
 /** A live host, with the fields that rank it for a VIP. `tier` is its priority tier for the VIPs of Services. */
-export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'tags'> & {
+export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'facts'> & {
   readonly isExcluded: boolean;
   /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
@@ -136,10 +137,10 @@ export function holdReasonOf(inputs: {
 }
 
 export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules): RankedHost {
-  const { name, node, isDrained, tags } = host;
+  const { name, node, isDrained, facts } = host;
   const isExcluded = rules.excludedNodes.has(node);
   const labels = rules.labels?.get(node);
-  return { name, node, isDrained, tags, isExcluded, labels, tier: hostTierOf(host, rules) };
+  return { name, node, isDrained, facts, isExcluded, labels, tier: hostTierOf(host, rules) };
 }
 
 /** A host's priority tier for VIPs of Services. */
@@ -155,38 +156,38 @@ export function hostTierOf(
 /** A host's priority tier for one VIP. An [[address]] needs neither a Node nor kube-proxy. */
 export function tierFor(vip: Pick<VipConstraints, 'rule'> & SilenceSubject, host: RankedHost): PriorityTier {
   if (failsCheck(vip, host)) return TIER.checkFailing;
-  if (wasSilent(host.tags, vip)) return host.isDrained ? TIER.unprovenAndDrained : TIER.unproven;
+  if (wasSilent(host.facts, vip)) return host.isDrained ? TIER.unprovenAndDrained : TIER.unproven;
   if (vip.rule === undefined) return host.tier;
   return host.isDrained ? TIER.drained : TIER.normal;
 }
 
 /** Whether the VIP belongs to an [[address]] whose health check fails on the host. */
-export function failsCheck({ rule }: Pick<VipConstraints, 'rule'>, host: Pick<HostState, 'tags'>): boolean {
-  const state = rule && checkStateOf(host.tags, rule.hashes);
+export function failsCheck({ rule }: Pick<VipConstraints, 'rule'>, host: Pick<HostState, 'facts'>): boolean {
+  const state = rule && checkStateOf(host.facts, rule.name);
   return state === 'unable' || state === 'late';
 }
 
 /** Whether a live host may acquire the VIP, and is in a better priority tier than `tierToBeat`. */
 export function mayAcquire(
-  vip: Omit<VipConstraints, 'ip'>,
+  vip: VipConstraints,
   host: RankedHost,
   tierToBeat: PriorityTier = TIER.checkFailing,
 ): boolean {
   const { rule } = vip;
   if (ownIneligibilityOf(vip, host) !== undefined || tierFor(vip, host) >= tierToBeat) return false;
-  return rule === undefined || checkStateOf(host.tags, rule.hashes) === 'able';
+  return rule === undefined || checkStateOf(host.facts, rule.name) === 'able';
 }
 
 /** Why a live host may not serve the VIP, whatever the state of the other hosts. The election calls this for each host. */
 export function ownIneligibilityOf(
-  { nodes, hash, rule, isSpread, choice }: Omit<VipConstraints, 'ip'>,
-  { name, node, tags, isExcluded, labels }: RankedHost,
+  { ip, nodes, rule, isSpread, choice }: VipConstraints,
+  { name, node, facts, isExcluded, labels }: RankedHost,
 ): 'not-listed' | 'excluded' | 'not-selected' | 'no-endpoint' | 'not-ready' | undefined {
   if (rule !== undefined) return rule.allows(name) ? undefined : 'not-listed';
   if (isExcluded) return 'excluded';
-  if (isSpread && nodes?.size !== 0 && tags.ownsForNodes) return undefined;
+  if (isSpread && nodes?.size !== 0 && facts.ownsForNodes) return undefined;
   if (excludingSelector(choice, labels) !== undefined) return 'not-selected';
   if (nodes === undefined) return undefined;
   if (!nodes.has(node)) return 'no-endpoint';
-  return isUnready(tags, hash) ? 'not-ready' : undefined;
+  return isUnready(facts, ip) ? 'not-ready' : undefined;
 }

@@ -9,12 +9,12 @@ import {
   REACH,
   witnessIpOf,
 } from '../attachments.ts';
+import { sameFacts } from '../facts/facts.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberFailure, MemberMeta, MemberName, PreviousOwner, SegmentKey } from '../types.ts';
 import { isSameFailure } from '../wire/failure.ts';
 import { maxRemovalDelayMs } from '../wire/lifetime.ts';
-import { sameUnready } from '../wire/member-tags.ts';
 import { isUsable, type VipPlacement } from './eligibility.ts';
 
 /** Whether a member serves its VIPs, and what its standbys need to know if it does not. */
@@ -126,7 +126,7 @@ export class OwnerHealth {
       isGone !== previous.isGone ||
       haveSegmentsChanged ||
       previous.member?.meta.node !== member.meta.node ||
-      !sameUnready(previous.member.meta.unready, member.meta.unready) ||
+      !sameFacts(previous.member.meta.facts, member.meta.facts) ||
       (isGone && !isSameFailure(failure, previous.failure));
     return { health, hasReturned, affectsClaims };
   }

@@ -9,13 +9,11 @@
 import { type DamperPolicy, type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
-import { isBefore030 } from '../../lib/version.ts';
 import { attachmentOf } from '../attachments.ts';
+import { canVerify, reportsVip } from '../facts/silence.ts';
 import { detectionMs } from '../failure-detector/detector-timing.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import { tagsOf } from '../wire/member-tags.ts';
-import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
 
 /** The growing delay in ms before a VIP moves again, when earlier moves did not make it answer ARP or NDP. */
 const SILENT_VIP_MOVE_DAMPING = {
@@ -106,16 +104,10 @@ export class SilentVips {
     return entry?.hasMoved === true && entry.owner === owner && this.movedVipsToProbe.has(ip);
   }
 
-  get hasOlderMembers(): boolean {
-    return this.#liveMembers.values().some(({ version }) => isBefore030(version));
-  }
-
   /** The live hosts, drained or not, that can send ARP or NDP probes for the VIPs of `owner` in this subnet. */
   probers(owner: MemberName, segment: SegmentKey): readonly MemberName[] {
     const canProbe = (meta: MemberMeta) =>
-      attachmentOf(meta, segment) !== undefined &&
-      !isBefore030(meta.version) &&
-      canVerify(tagsOf(meta), segment);
+      attachmentOf(meta, segment) !== undefined && canVerify(meta.facts, segment);
     return [...this.#liveMembers].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
   }
 
@@ -125,7 +117,7 @@ export class SilentVips {
     this.invalidate();
     if (meta === undefined) this.#liveMembers.delete(name);
     else this.#liveMembers.set(name, meta);
-    if (meta !== undefined && tagsOf(meta).hasSilenceReports) this.#reporters.set(name, meta);
+    if (meta?.facts.silentOwners !== undefined) this.#reporters.set(name, meta);
     else this.#reporters.delete(name);
     this.invalidate();
   }
@@ -173,18 +165,17 @@ export class SilentVips {
   /** Maps each VIP that does not answer ARP to its owner. Needs reports from two members, or from the only member that can probe. */
   #confirmedReports(): ReadonlyMap<Ip, MemberName> {
     const { self, ownedBy, expectedOn } = this.#options;
-    const isVerificationOff = tagsOf(this.#liveMembers.get(self) ?? {}).isVerificationOff;
+    const isVerificationOff = this.#liveMembers.get(self)?.facts.isVerificationOff;
     const reporters = isVerificationOff ? [] : [...this.#reporters];
     const reportersOf = (owner: MemberName) =>
-      reporters.filter(([, meta]) => reportsOwner(tagsOf(meta), owner));
+      reporters.filter(([, meta]) => meta.facts.silentOwners?.has(owner));
     this.reportedOwners = [...this.#liveMembers.keys()].filter((owner) => reportersOf(owner).length > 0);
     const [reported, reportedOnce] = [new Map<Ip, MemberName>(), new Set<Ip>()];
     for (const owner of this.reportedOwners) {
       const [ownerReporters, probers] = [reportersOf(owner), new Map<SegmentKey, readonly MemberName[]>()];
       for (const ip of ownedBy(owner))
         for (const key of expectedOn(ip, owner)) {
-          const isReporting = reportsVip(owner, key, ip);
-          const [first, second] = ownerReporters.filter(([, meta]) => isReporting(tagsOf(meta)));
+          const [first, second] = ownerReporters.filter(([, meta]) => reportsVip(meta.facts, owner, key, ip));
           if (first === undefined) continue;
           if (!probers.has(key)) probers.set(key, this.probers(owner, key));
           if (second !== undefined || probers.get(key)?.every((name) => name === first[0]))

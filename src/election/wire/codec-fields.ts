@@ -3,6 +3,7 @@
 import { assert } from '../../lib/assert.ts';
 import { ByteReader, type ByteWriter } from '../../lib/bytes.ts';
 import { type Ip, ipFromBytes, ipToBytes, type Prefix } from '../../lib/ip.ts';
+import type { Mac } from '../../lib/mac.ts';
 import type { Endpoint, MemberName } from '../types.ts';
 
 /** Why bytes are not a valid message. `offset` counts from the first byte of the message. */
@@ -27,10 +28,12 @@ const V6_LENGTH_OFFSET = 33;
 
 /** Reads a message's fields, and records the first error in `malformed`. Later reads return empty values, so loops must check it. */
 export class FieldReader {
+  readonly #bytes: Uint8Array;
   readonly #reader: ByteReader;
   #malformed: Malformed | undefined;
 
   constructor(bytes: Uint8Array) {
+    this.#bytes = bytes;
     this.#reader = new ByteReader(bytes);
   }
 
@@ -101,8 +104,7 @@ export class FieldReader {
       this.reject('limit', `${fieldName} of ${length} bytes, expected ${min} to ${max}`);
       return '';
     }
-    const bytes = this.#reader.bytes(length);
-    this.#checkTruncated(0);
+    const bytes = this.view(length);
     let text = '';
     for (const byte of bytes) {
       if (byte < 0x21 || byte > 0x7e) {
@@ -114,11 +116,40 @@ export class FieldReader {
     return text;
   }
 
-  /** Reads `length` bytes as a copy. A view would keep the whole message in memory, and change when its buffer is reused. */
-  bytes(length: number): Uint8Array {
+  /** Reads `length` bytes as a view, which must not be kept: it holds the whole message, and changes when its buffer is reused. */
+  view(length: number): Uint8Array {
     const raw = this.#reader.bytes(length);
     this.#checkTruncated(0);
-    return new Uint8Array(raw);
+    return raw;
+  }
+
+  /** A copy of what has been read from the offset `start` on. */
+  bytesSince(start: number): Uint8Array {
+    return new Uint8Array(this.#bytes.subarray(start, this.offset));
+  }
+
+  /** Reads a count of `min` to `max`, and that many items. */
+  list<Item>(min: number, max: number, itemsName: string, read: () => Item): Item[] {
+    const count = this.u8();
+    if (count < min || count > max) this.reject('limit', `${count} ${itemsName}, expected ${min} to ${max}`);
+    const items: Item[] = [];
+    while (items.length < count && this.#malformed === undefined) items.push(read());
+    return items;
+  }
+
+  /** Reads items up to the end of the input. */
+  rest<Item>(read: (reader: FieldReader) => Item): Item[] {
+    const items: Item[] = [];
+    while (this.remaining > 0 && this.#malformed === undefined) items.push(read(this));
+    return items;
+  }
+
+  /** Decodes the bytes of a field that has been read. An error in them rejects the whole message. */
+  within<Value>(bytes: Uint8Array, read: (reader: FieldReader) => Value): Value {
+    const inner = new FieldReader(bytes);
+    const value = read(inner);
+    if (inner.#malformed !== undefined) this.reject(inner.#malformed.code, inner.#malformed.detail);
+    return value;
   }
 
   name(fieldName: string): MemberName {
@@ -126,15 +157,19 @@ export class FieldReader {
   }
 
   ip(isIpv6: boolean): Ip {
-    const bytes = this.#reader.bytes(isIpv6 ? 16 : 4);
-    this.#checkTruncated(0);
+    const bytes = this.view(isIpv6 ? 16 : 4);
     return this.#malformed === undefined ? (ipFromBytes(bytes) ?? EMPTY_IP) : EMPTY_IP;
   }
 
-  endpoint(): Endpoint {
+  /** Reads an IP that is preceded by its family. */
+  anyIp(): Ip {
     const family = this.u8();
     if (family !== 4 && family !== 6) this.reject('value', `address family ${family}, expected 4 or 6`);
-    const ip = this.ip(family === 6);
+    return this.ip(family === 6);
+  }
+
+  endpoint(): Endpoint {
+    const ip = this.anyIp();
     const port = this.u16();
     if (port === 0) this.reject('value', 'port 0');
     return { ip, port };
@@ -147,8 +182,7 @@ export class FieldReader {
     const length = isIpv6 ? start - V6_LENGTH_OFFSET : start;
     if (length > 128) this.reject('value', `prefix length byte ${start}`);
     if (this.#malformed !== undefined) return EMPTY_PREFIX;
-    const raw = this.#reader.bytes((length + 7) >> 3);
-    this.#checkTruncated(0);
+    const raw = this.view((length + 7) >> 3);
     const partialBits = length & 7;
     if (partialBits !== 0 && ((raw.at(-1) ?? 0) & (0xff >> partialBits)) !== 0) {
       this.reject('value', `prefix with bits set after its length ${length}`);
@@ -161,15 +195,14 @@ export class FieldReader {
 
   /** Reads bytes as lower-case hex, joined by `separator`. */
   hex(bytes: number, separator: '' | ':'): string {
-    const raw = this.#reader.bytes(bytes);
-    this.#checkTruncated(0);
+    const raw = this.view(bytes);
     let text = '';
     for (const byte of raw) text += (text === '' ? '' : separator) + HEX_BYTES[byte];
     return text;
   }
 
-  mac(): string {
-    return this.hex(MAC_BYTES, ':');
+  mac(): Mac {
+    return this.hex(MAC_BYTES, ':') as Mac;
   }
 
   #checkTruncated(value: number): number {
@@ -244,15 +277,14 @@ export function isV6(ip: Ip): boolean {
   return ip.includes(':');
 }
 
-export function writeEndpoint(out: ByteWriter, { ip, port }: Endpoint): void {
-  assert(port > 0, 'port 0');
-  out.u8(isV6(ip) ? 6 : 4);
-  writeIp(out, ip);
-  out.u16(port);
+export function writeAnyIp(out: ByteWriter, ip: Ip): void {
+  writeIp(out.u8(isV6(ip) ? 6 : 4), ip);
 }
 
-export function endpointBytes({ ip }: Endpoint): number {
-  return 1 + ipBytes(ip) + 2;
+export function writeEndpoint(out: ByteWriter, { ip, port }: Endpoint): void {
+  assert(port > 0, 'port 0');
+  writeAnyIp(out, ip);
+  out.u16(port);
 }
 
 export function writePrefix(out: ByteWriter, { network, length }: Prefix): void {
@@ -260,10 +292,6 @@ export function writePrefix(out: ByteWriter, { network, length }: Prefix): void 
   assert(length >= 0 && length <= (isIpv6 ? 128 : 32), `prefix length ${length} of ${network}`);
   out.u8(length + (isIpv6 ? V6_LENGTH_OFFSET : 0));
   out.bytes(ipToBytes(network).subarray(0, (length + 7) >> 3));
-}
-
-export function prefixBytes({ length }: Prefix): number {
-  return 1 + ((length + 7) >> 3);
 }
 
 /** Writes hex digits as bytes, ignoring colons. */

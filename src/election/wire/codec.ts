@@ -111,7 +111,7 @@ export function decodeMessage(bytes: Uint8Array): Result<Message, Malformed> {
   return reader.malformed === undefined ? ok(message) : fail(reader.malformed);
 }
 
-export { metaBytes, updateBytes } from './codec-updates.ts';
+export { updateBytes } from './codec-updates.ts';
 
 function writeBody(out: ByteWriter, message: Message): void {
   switch (message.kind) {
@@ -291,12 +291,7 @@ function writeUpdates(out: ByteWriter, updates: readonly Update[]): void {
 }
 
 function readUpdates(reader: FieldReader): readonly Update[] {
-  const updates: Update[] = [];
-  const count = reader.u8();
-  for (let index = 0; index < count && reader.malformed === undefined; index++) {
-    updates.push(readUpdate(reader));
-  }
-  return updates;
+  return reader.list(0, MAX_UPDATES, 'updates', () => readUpdate(reader));
 }
 
 function readSeq(reader: FieldReader): number {

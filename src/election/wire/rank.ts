@@ -6,8 +6,6 @@
  * This is in `wire/` because it is part of the protocol: all lbd versions must rank alike, and gossip carries `hashText()` values.
  */
 
-import type { MemberName } from '../types.ts';
-
 /** FNV-1a with MurmurHash3's finalizer, so that texts that differ in one digit hash far apart. */
 export function hashText(text: string): number {
   let hash = 0x811c9dc5;
@@ -36,7 +34,7 @@ function weightedScore(rendezvousHash: number, weight: number): number {
   return Math.log((rendezvousHash + 0.5) / 4_294_967_296) / weight;
 }
 
-type WeightedMember = { readonly name: MemberName; readonly weight: number };
+type WeightedMember = { readonly name: string; readonly weight: number };
 
 /** Whether member `left` outranks `right` for a VIP, given their rendezvous hashes. Names break a tie, whose odds are 1 in 2^32. */
 export function ranksBefore(
@@ -53,7 +51,7 @@ export function ranksBefore(
 }
 
 /** Whether `left` wins when both members claim the VIP with the same epoch. Ignores weights, which hosts may briefly see differently. */
-export function winsTie(ip: string, left: MemberName, right: MemberName): boolean {
+export function winsTie(ip: string, left: string, right: string): boolean {
   const vipHash = hashText(ip);
   const difference = rendezvousHash(vipHash, hashText(left)) - rendezvousHash(vipHash, hashText(right));
   return difference > 0 || (difference === 0 && left < right);

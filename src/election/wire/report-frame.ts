@@ -28,5 +28,5 @@ export function decodeReportFrame(bytes: Uint8Array): ReportFrame | undefined {
   const reader = new FieldReader(bytes.subarray(2));
   const from = reader.name('name of the sender');
   if (reader.malformed !== undefined || reader.remaining > MAX_REPORT_BYTES) return undefined;
-  return { from, body: reader.bytes(reader.remaining) };
+  return { from, body: new Uint8Array(reader.view(reader.remaining)) };
 }

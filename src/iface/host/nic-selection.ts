@@ -1,10 +1,10 @@
 /** Selects the NIC whose subnet contains a layer 2 VIP. The `HostView` is rebuilt when the host changes, not when lbd changes VIPs. */
 
 import {
-  FAMILY_BITS,
   type Family,
   familyOf,
   formatPrefix,
+  hostPrefixOf,
   type Ip,
   type IpRange,
   type Prefix,
@@ -359,7 +359,7 @@ export function selectNic(ip: Ip, host: HostView): NicSelection {
 }
 
 function selectOnNetwork(ip: Ip, network: VipNetwork): NicSelection {
-  const { nic, name, whyNoNic, subnet = { network: ip, length: FAMILY_BITS[familyOf(ip)] } } = network;
+  const { nic, name, whyNoNic, subnet = hostPrefixOf(ip) } = network;
   const reservedRole = specialRoleIn(subnet, ip);
   if (reservedRole !== undefined)
     return { kind: 'blocked', reason: `${ip} is the ${reservedRole} of ${name}` };

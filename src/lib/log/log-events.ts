@@ -371,6 +371,11 @@ export const LOG_EVENTS = {
   // --- other hosts --------------------------------------------------------------------------------------------------
   'gossip.joined': { level: 'info', ends: DOWN_EVENTS, text: `{member} has joined${KEPT_VIPS}` },
   'gossip.returned': { level: 'info', ends: DOWN_EVENTS, text: `{member} is back${KEPT_VIPS}` },
+  'gossip.unsupported': {
+    level: 'error',
+    text: '{member} runs lbd {version}, which is too old to share a cluster with this version',
+    remedy: 'upgrade it to {minVersion} or later, or stop its lbd',
+  },
   'gossip.removed': { level: 'info', ends: DOWN_EVENTS, text: '{member} is no longer a member: {reason}' },
   'gossip.left': { level: 'info', text: 'lbd has stopped on {member}' },
   'gossip.suspected': {

@@ -1,6 +1,5 @@
 import type { Move } from '../../../src/election/effects.ts';
 import type { AddressCheckState, HostRule } from '../../../src/election/types.ts';
-import { checkTagsOf } from '../../../src/election/wire/member-tags.ts';
 import { type CheckResult, CheckState, checkIntervalMs } from '../../../src/health-checks/check-state.ts';
 import { type Instant, NEVER } from '../../../src/lib/time.ts';
 import type { ApiServer } from './api-server.ts';
@@ -8,7 +7,7 @@ import type { SimHost } from './host.ts';
 
 /** All addresses of the world are in one [[address]] with this check. */
 const NAME = 'control-plane';
-export const RULE: HostRule = { allows: () => true, hashes: checkTagsOf(NAME) };
+export const RULE: HostRule = { allows: () => true, name: NAME };
 
 /** As `src/health-checks/io/prober.ts` asks. */
 const LONGEST_ANSWER_MS = 10_000;

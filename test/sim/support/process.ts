@@ -1,7 +1,8 @@
-import { type EgressState, egressTags } from '../../../src/daemon/features/egress/tags.ts';
-import { type SpreadState, spreadTags } from '../../../src/daemon/features/spread/tags.ts';
+import { type EgressState, egressFacts } from '../../../src/daemon/features/egress/facts.ts';
+import { type SpreadState, spreadFacts } from '../../../src/daemon/features/spread/facts.ts';
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
 import type { Election } from '../../../src/election/election.ts';
+import { checkFacts } from '../../../src/election/facts/health.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
   Endpoint,
@@ -38,7 +39,7 @@ import { type PulseBeat, PulseModel } from '../../support/pulse-model.ts';
 import { type CheckOptions, SimCheck } from './check.ts';
 import type { SimHost } from './host.ts';
 import { GATEWAY_IP, type Link, MANAGEMENT_NIC_INDEX, NIC_INDEX, SEGMENTS, SUBNETS } from './lan-plan.ts';
-import { readBy } from './released-host.ts';
+import { throughCodec } from './wire.ts';
 import type { Plan } from './world.ts';
 
 export type SimProcessOptions = {
@@ -49,8 +50,8 @@ export type SimProcessOptions = {
   readonly isBooting?: (index: number) => boolean;
   /** Whether the host's boot test has ended at its time limit. */
   readonly hasFailedBootTest?: (index: number) => boolean;
-  /** Whether the host reads messages as the released version does. */
-  readonly isReleased?: (index: number) => boolean;
+  /** Whether metadata is encoded and decoded on its way, which is slower. */
+  readonly usesCodec?: boolean;
   /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
   readonly ignoresSelectors?: (index: number) => boolean;
   readonly lifetimeMs?: number;
@@ -222,8 +223,7 @@ export class SimProcess {
     arrivedAt?: Instant,
   ): void {
     const segment = this.#host.world.segments.includes(link) ? SEGMENTS[link] : undefined;
-    const { isReleased } = this.#options;
-    const read = isReleased === undefined ? message : readBy(isReleased(this.#host.index), message);
+    const read = this.#options.usesCodec ? throughCodec(message) : message;
     this.#step(
       { kind: 'message', message: read, from: from.endpointOn(link), segment, connectionId },
       arrivedAt,
@@ -247,7 +247,9 @@ export class SimProcess {
 
   #ownMeta(): OwnMeta {
     const meta = metaOf(this.#host, this.#options);
-    return this.check === undefined ? meta : { ...meta, states: this.check.told() };
+    return this.check === undefined
+      ? meta
+      : { ...meta, facts: { ...meta.facts, ...checkFacts(this.check.told()) } };
   }
 
   kernelChanged(present: readonly KernelAddress[], gone: readonly KernelAddress[]): void {
@@ -492,19 +494,19 @@ function metaOf(host: SimHost, options: SimProcessOptions): OwnMeta {
   return {
     endpoint: endpointOf(host),
     node: host.name,
-    version: options.isReleased?.(host.index) === true ? '0.2.0' : '0.0.0',
+    version: '0.0.0',
     segments,
     others: [],
     vipNetworks: ownNetworks(viewOf(host), segments),
     drained: false,
     weight: options.weight?.(host.index) ?? 100,
-    ...(options.isBooting?.(host.index) === true && options.isReleased?.(host.index) !== true
-      ? { isBooting: true }
-      : {}),
-    hasFailedBootTest: options.hasFailedBootTest?.(host.index) === true,
-    configDigest: '00000000',
-    spread: spreadTags(options.spread),
-    egress: egressTags(options.egress?.(host)),
+    ...(options.isBooting?.(host.index) === true ? { isBooting: true } : {}),
+    configDigest: '0000000000000000',
+    facts: {
+      hasFailedBootTest: options.hasFailedBootTest?.(host.index) === true,
+      ...spreadFacts(options.spread),
+      ...egressFacts(options.egress?.(host)),
+    },
   };
 }
 

@@ -1,5 +1,7 @@
 import { Election } from '../../../src/election/election.ts';
 import type { ElectionEvent } from '../../../src/election/election-types.ts';
+import { FactSet } from '../../../src/election/facts/fact-set.ts';
+import { CHOICES, FLAGS, NO_FACTS, SET_RULES } from '../../../src/election/facts/facts.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type {
   Claim,
@@ -11,7 +13,9 @@ import type {
   SegmentKey,
   Wanted,
 } from '../../../src/election/types.ts';
+import { CAPABILITY } from '../../../src/election/wire/capability.ts';
 import { decodeMessage, encodeMessage } from '../../../src/election/wire/codec.ts';
+import { fitMeta } from '../../../src/election/wire/fit-meta.ts';
 import type { Message, Update } from '../../../src/election/wire/message.ts';
 import { type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -226,10 +230,28 @@ export class GossipFuzz {
       name: NAMES[index] ?? SELF,
       incarnation: 1 + this.#below(3),
       state,
-      meta: this.#random() < 0.7 ? metaOf(index) : undefined,
+      meta: this.#random() < 0.7 ? this.#meta(index) : undefined,
       by: state === 'suspect' ? this.#name() : undefined,
       failure: undefined,
     };
+  }
+
+  /** Metadata with a few facts of any kind, in the wire form for any capability. */
+  #meta(index: number): MemberMeta {
+    const [owner, ip] = [this.#name(), wantedIp(this.#below(WANTED_COUNT))];
+    const subjects = [owner, ip, `${owner} at ${ip}`, `${owner} on ${SUBNETS[0]}`];
+    const all = [
+      ...Object.keys(FLAGS).map((name) => [name, true]),
+      ...Object.entries(CHOICES).map(([name, { values }]) => [name, values[this.#below(values.length)]]),
+      ...SET_RULES.map(([name]) => [
+        name,
+        FactSet.of(subjects.slice(0, 1 + this.#below(subjects.length)), this.#random() < 0.3),
+      ]),
+    ];
+    const share = this.#random() ** 4 / 2;
+    const facts = Object.fromEntries(all.filter(() => this.#random() < share));
+    const isBooting = this.#random() < 0.1;
+    return fitMeta({ ...metaOf(index), facts, isBooting, oldestReader: this.#below(CAPABILITY + 1) });
   }
 
   #claim(): Claim {
@@ -251,11 +273,13 @@ function metaOf(index: number): MemberMeta {
   return {
     endpoint: endpointOf(index),
     node: `node-${index}`,
-    version: '0.1.0',
+    version: '0.4.0',
+    capability: CAPABILITY,
+    facts: NO_FACTS,
     segments,
     drained: false,
     weight: 100,
-    configDigest: '0123abcd',
+    configDigest: '0123456789abcdef',
     lifetimeMs: 30_000,
   };
 }

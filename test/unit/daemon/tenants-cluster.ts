@@ -3,10 +3,10 @@ import { advertisableRoutes } from '../../../src/bgp/routes.ts';
 import type { Config } from '../../../src/config/types.ts';
 import { FormerHosts } from '../../../src/daemon/features/connection-forwarding/former-hosts.ts';
 import { findAffectedServices, planRedirects } from '../../../src/daemon/features/dead-nodes/redirects.ts';
+import { spreadFacts } from '../../../src/daemon/features/spread/facts.ts';
 import { Spreading, type SpreadingOptions } from '../../../src/daemon/features/spread/io/spreading.ts';
 import type { SpreadPlan } from '../../../src/daemon/features/spread/spread-plan.ts';
 import { isSpreadAddress, spreadRequirements } from '../../../src/daemon/features/spread/spread-ports.ts';
-import { spreadTags } from '../../../src/daemon/features/spread/tags.ts';
 import { planAllocation } from '../../../src/daemon/plan/allocation-plan.ts';
 import { RouteInputCache } from '../../../src/daemon/plan/bgp-routes.ts';
 import { eligibleNodesOf } from '../../../src/daemon/plan/eligible-nodes.ts';
@@ -14,7 +14,6 @@ import { planVips, type VipPlan } from '../../../src/daemon/plan/vip-plan.ts';
 import { EndpointCounts } from '../../../src/daemon/state/endpoint-counts.ts';
 import type { Election } from '../../../src/election/election.ts';
 import type { Claim, Member, MemberName } from '../../../src/election/types.ts';
-import { advertisedUnready, checkStateTags } from '../../../src/election/wire/member-tags.ts';
 import { EMPTY_HOST, type HostView } from '../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../src/kube/types.ts';
@@ -22,6 +21,7 @@ import { type Ip, prefixContains, prefixOf } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { gossiped } from '../../support/gossip-meta.ts';
 import { macOf, metaOf, nameOf } from '../election/ownership-cluster.ts';
 import { pool, run } from '../ipam/fixtures.ts';
 
@@ -52,7 +52,7 @@ const CONFIG = {
 const NOW = instant(1_000);
 
 const NAMES = Array.from({ length: 10 }, (_, index) => nameOf(index));
-const TAGS = spreadTags({
+const FACTS = spreadFacts({
   settings: [spreadRequirements(CONFIG).services.settings],
   isNode: true,
   search: 'passes-on',
@@ -64,7 +64,7 @@ const TAGS = spreadTags({
 const MEMBERS = new Map<MemberName, Member>(
   NAMES.map((name, index) => {
     const segments = metaOf(index).segments.map((segment) => ({ ...segment, subnet: SUBNET }));
-    const meta = metaOf(index, { segments, unready: advertisedUnready([], checkStateTags([], TAGS)) });
+    const meta = metaOf(index, { segments, facts: gossiped(FACTS) });
     return [name, { name, meta, incarnation: 1, state: 'alive', since: instant(0) }];
   }),
 );

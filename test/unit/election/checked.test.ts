@@ -1,15 +1,17 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { HostRule } from '../../../src/election/types.ts';
-import { checkTagsOf } from '../../../src/election/wire/member-tags.ts';
+import { checkFacts } from '../../../src/election/facts/health.ts';
+import type { AddressCheckState, HostRule } from '../../../src/election/types.ts';
+import { gossiped } from '../../support/gossip-meta.ts';
 import { address, Cluster, SETTINGS } from './ownership-cluster.ts';
 
 /** Addresses of [[address]], whose check fails on some hosts. */
 
 const IP = address(0);
-const HASHES = checkTagsOf('control-plane');
-const ABLE = { unready: [HASHES.able] };
-const RULE: HostRule = { allows: () => true, hashes: HASHES };
+const NAME = 'control-plane';
+const saying = (state: AddressCheckState) => ({ facts: gossiped(checkFacts([[NAME, state]])) });
+const ABLE = saying('able');
+const RULE: HostRule = { allows: () => true, name: NAME };
 
 /** Three hosts know the address, and its check passes there. */
 function started(hosts = 3): Cluster {
@@ -24,7 +26,7 @@ test('every host reports that a health check timeout moved a VIP, even if the cl
   const cluster = started();
   cluster.run(SETTINGS.settleMs + 1_000);
   const owner = cluster.hostNamed(cluster.serving(IP)[0]);
-  owner.meta = { ...owner.meta, unready: [HASHES.unable, HASHES.late] };
+  owner.meta = { ...owner.meta, ...saying('late') };
   cluster.do(owner, () => owner.ownership.ownMetaChanged(owner.meta, cluster.now));
   cluster.run(500);
   assert.notDeepEqual(cluster.serving(IP), [owner.name]);
@@ -44,7 +46,7 @@ test('a host abandons acquiring a VIP when its check fails, and acquires it when
   while (isGranted() === undefined) cluster.run(1);
   const standby = isGranted();
   assert.ok(standby);
-  for (const host of cluster.hosts) cluster.setMeta(host, { unready: [HASHES.unable] });
+  for (const host of cluster.hosts) cluster.setMeta(host, saying('unable'));
   cluster.run(10_000);
   assert.deepEqual(cluster.serving(IP), []);
   cluster.setMeta(standby, ABLE);

@@ -1,11 +1,17 @@
-import type {
-  Claim,
-  Endpoint,
-  MemberMeta,
-  MemberName,
-  PulseKey,
-  SegmentKey,
+import { FactSet } from '../../../src/election/facts/fact-set.ts';
+import { CHOICES, FLAGS, factsOf, SET_RULES, SETS } from '../../../src/election/facts/facts.ts';
+import {
+  type Claim,
+  type Endpoint,
+  type MemberMeta,
+  type MemberName,
+  NETWORK_STATES,
+  type NetworkId,
+  type PulseKey,
+  type SegmentKey,
 } from '../../../src/election/types.ts';
+import { CAPABILITY } from '../../../src/election/wire/capability.ts';
+import { fitMeta } from '../../../src/election/wire/fit-meta.ts';
 import type {
   ClaimUpdate,
   FailureUpdate,
@@ -78,50 +84,78 @@ const wholeMeta = fc.record({
   segments: fc.array(segment, { maxLength: 8 }),
   drained: fc.boolean(),
   weight: fc.integer({ min: 1, max: 1000 }),
-  configDigest: fc.oneof(
-    digits,
-    fc.tuple(digits, digits).map(([first, rest]) => first + rest),
-  ),
+  capability: fc.integer({ min: CAPABILITY, max: 255 }),
+  configDigest: fc.tuple(digits, digits).map(([first, rest]) => first + rest),
   lifetimeMs: ms,
 });
 
-const unready: fc.Arbitrary<MemberMeta['unready']> = fc.oneof(
-  { weight: 3, arbitrary: fc.constantFrom(undefined, 'all' as const) },
-  fc
-    // Smaller hashes would stand for the weight of a member that is booting.
-    .uniqueArray(fc.integer({ min: 1_001, max: 0xffff_ffff }), { minLength: 1, maxLength: 63 })
-    .map((list) => list.sort((left, right) => left - right)),
+const subjects = (length: number) => Array.from({ length }, (_, index) => `${index}/${length}`);
+
+/** Any fact but `isFull`, which replaces all others. */
+const fact = fc.oneof(
+  ...Object.keys(FLAGS)
+    .filter((flag) => flag !== 'isFull')
+    .map((flag) => fc.constant({ [flag]: true })),
+  ...Object.entries(CHOICES).map(([choice, { values }]) =>
+    fc.record({ [choice]: fc.constantFrom<unknown>(...values) }),
+  ),
+  ...SET_RULES.map(([set, { max }]) =>
+    fc.record({ [set]: fc.oneof(fc.nat(2), fc.nat(max + 1)).map(subjects) }),
+  ),
+  // Failing checks are sent only if too many pass.
+  fc.nat(SETS.failingChecks.max + 1).map((count) => ({
+    passingChecks: subjects(SETS.passingChecks.max + 1),
+    failingChecks: subjects(count),
+  })),
 );
 
-/** All eight segments fit together, whichever of them are isolated. */
+const facts = fc.oneof(
+  {
+    weight: 15,
+    arbitrary: fc.array(fact, { maxLength: 12 }).map((all) => factsOf(Object.assign({}, ...all))),
+  },
+  fc.constant({ isFull: true, unreadyVips: FactSet.of([], true) }),
+);
+
+const network = fc.record({
+  id: fc.nat(2 ** 29 - 1) as fc.Arbitrary<NetworkId>,
+  mac,
+  state: fc.constantFrom(...NETWORK_STATES),
+});
+
+/** All eight segments fit together, whichever of them are isolated. A member's other IPs are never link-local. */
 export const meta: fc.Arbitrary<MemberMeta> = fc
   .tuple(
     wholeMeta,
     fc.nat(8),
-    unready,
-    fc.array(fc.record({ ip, mac }), { maxLength: 3 }),
+    facts,
+    fc.array(fc.record({ ip: ip.filter((each) => !/^fe[89ab]/.test(each)), mac }), { maxLength: 3 }),
     fc.boolean(),
     fc.array(ip, { maxLength: 3 }),
     fc.option(digits, { nil: undefined }),
     fc.constantFrom(undefined, ['default'], ['a-1.b', 'six']),
+    fc.array(network, { maxLength: 4 }),
   )
-  .map(([known, isolated, unready, others, isBooting, wished, configMap, pools]) => {
+  .map(([known, isolated, facts, others, isBooting, wished, configMap, pools, links]) => {
     // A member has an address of the same family to reach them.
     const isReached = (each: Ip) => known.segments.some((own) => familyOf(own.ip) === familyOf(each));
     const needed = wished.filter((each) => isReached(each) && known.segments.every((own) => own.ip !== each));
     const more = {
-      ...(unready && { unready }),
+      facts,
       ...(needed.length > 0 && { needed }),
       ...(others.length > 0 && { others }),
       ...(isBooting && { isBooting }),
-      // Versions with short digests tell neither a ConfigMap nor pools.
-      ...(configMap !== undefined && known.configDigest.length > 8 && { configMap }),
-      ...(pools !== undefined && known.configDigest.length > 8 && { pools }),
+      ...(configMap !== undefined && { configMap }),
+      ...(pools !== undefined && { pools }),
     };
     const whole = { ...known, ...more };
     const { segments } = whole;
     const parts = { segments: segments.slice(isolated), isolatedSegments: segments.slice(0, isolated) };
-    return parts.isolatedSegments.length === 0 ? whole : { ...whole, ...parts };
+    const networks = links.map((link, index) => {
+      const own = parts.segments[index];
+      return own === undefined ? link : { ...link, ip: own.ip };
+    });
+    return fitMeta({ ...whole, networks, ...(parts.isolatedSegments.length > 0 && parts) });
   });
 
 const silence: fc.Arbitrary<FailureUpdate> = fc.record({

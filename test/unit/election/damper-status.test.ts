@@ -2,15 +2,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderExplanation } from '../../../src/cli/render/render-explain.ts';
 import type { Explanation } from '../../../src/daemon/types.ts';
+import { silenceFacts } from '../../../src/election/facts/silence.ts';
 import { Failback } from '../../../src/election/ownership/failback.ts';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
-import {
-  HAS_SILENCE_REPORTS,
-  silentOwnerTag,
-  silentVipTag,
-} from '../../../src/election/wire/silence-tags.ts';
 import { CheckState } from '../../../src/health-checks/check-state.ts';
 import { HealthChecks } from '../../../src/kube/health-checks.ts';
 import type { ServiceKey } from '../../../src/kube/types.ts';
@@ -18,8 +14,10 @@ import type { DamperStatus } from '../../../src/lib/flap-damper.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { plainPaint } from '../../../src/lib/text/table.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { gossiped } from '../../support/gossip-meta.ts';
 import { metaOf } from './ownership-cluster.ts';
 
+const SUBNET = '192.0.2.0/24' as SegmentKey;
 const VIP = '192.0.2.1' as Ip;
 
 /** The damper's row in `lbctl explain`. */
@@ -36,11 +34,12 @@ test('explain shows how long a VIP that stayed silent waits for its next move', 
     settings: PROFILES.lan,
     self: second,
     ownedBy: (name) => (name === owner ? [VIP] : []),
-    expectedOn: () => ['192.0.2.0/24' as SegmentKey],
+    expectedOn: () => [SUBNET],
   });
-  const reportOf = (name: MemberName) => [HAS_SILENCE_REPORTS, silentOwnerTag(name), silentVipTag(name, VIP)];
-  vips.memberChanged(first, { ...metaOf(0), unready: reportOf(second) });
-  vips.memberChanged(second, { ...metaOf(1), unready: reportOf(first) });
+  const reportOf = (name: MemberName) =>
+    gossiped(silenceFacts([{ owner: name, segment: SUBNET, isAll: false, ips: new Set([VIP]) }]));
+  vips.memberChanged(first, { ...metaOf(0), facts: reportOf(second) });
+  vips.memberChanged(second, { ...metaOf(1), facts: reportOf(first) });
   vips.update(instant(0));
   assert.equal(vips.damperStatus(VIP, instant(0)), undefined);
   owner = second;

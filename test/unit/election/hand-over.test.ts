@@ -1,15 +1,24 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect } from '../../../src/election/effects.ts';
+import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import {
   MAX_NORMAL_HAND_OVERS,
   MAX_URGENT_HAND_OVERS,
 } from '../../../src/election/ownership/hand-over-out.ts';
 import type { MemberName, Wanted } from '../../../src/election/types.ts';
-import { advertisedUnready } from '../../../src/election/wire/member-tags.ts';
 import { MAX_HANDOVER_CLAIMS } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { address, Cluster, type ClusterOptions, type Host, SETTINGS, wantedOf } from './ownership-cluster.ts';
+import { gossiped } from '../../support/gossip-meta.ts';
+import {
+  ALL_UNREADY,
+  address,
+  Cluster,
+  type ClusterOptions,
+  type Host,
+  SETTINGS,
+  wantedOf,
+} from './ownership-cluster.ts';
 
 const IPS = Array.from({ length: 60 }, (_, index) => address(index));
 /** The longest overlap that safety rule 1 allows (docs/internals/safety-rules.md). */
@@ -201,9 +210,9 @@ test('an owner that reports that it is not ready hands over a VIP that is bound 
   const everywhere = cluster.hosts.map(({ meta }) => meta.node);
   cluster.want(withNodes(IPS, new Map([[ip, everywhere]])));
   const before = cluster.owners(IPS);
-  for (const unready of [advertisedUnready([ip, free]), 'all'] as const) {
+  for (const facts of [gossiped({ unreadyVips: [ip, free] }), ALL_UNREADY]) {
     const unfit = cluster.hostNamed(cluster.serving(ip)[0] as MemberName);
-    cluster.setMeta(unfit, { unready });
+    cluster.setMeta(unfit, { facts });
     cluster.run(300);
     assert.notDeepEqual(cluster.serving(ip), [unfit.name]);
     assert.equal(cluster.longestGapMs, 0);
@@ -212,19 +221,20 @@ test('an owner that reports that it is not ready hands over a VIP that is bound 
   for (const other of IPS) {
     if (other !== ip) assert.equal(cluster.owners(IPS).get(other), before.get(other), 'bound to nothing');
   }
-  cluster.setMeta(owner, { unready: 'all' });
-  for (const host of cluster.hosts) cluster.setMeta(host, { unready: advertisedUnready([ip]) });
+  cluster.setMeta(owner, { facts: ALL_UNREADY });
+  for (const host of cluster.hosts) cluster.setMeta(host, { facts: gossiped({ unreadyVips: [ip] }) });
   cluster.run(300);
   assert.deepEqual(cluster.serving(ip), [], 'no host is ready for it');
-  cluster.setMeta(owner, { unready: undefined });
+  cluster.setMeta(owner, { facts: NO_FACTS });
   cluster.run(1_000);
   assert.deepEqual(cluster.serving(ip), [owner.name]);
 });
 
-test('advertisedUnready() lists a few VIPs, and reports "all" for many', () => {
-  assert.equal(advertisedUnready([]), undefined);
-  assert.equal(advertisedUnready(IPS)?.length, IPS.length);
-  assert.equal(advertisedUnready(Array.from({ length: 65 }, (_, index) => address(index))), 'all');
+test('gossip lists a few unready VIPs, and reports all as unready for many', () => {
+  assert.deepEqual(gossiped({ unreadyVips: [] }), NO_FACTS);
+  assert.equal(gossiped({ unreadyVips: IPS }).unreadyVips?.hashes.size, IPS.length);
+  const many = Array.from({ length: 65 }, (_, index) => address(index));
+  assert.deepEqual(gossiped({ unreadyVips: many }), ALL_UNREADY);
 });
 
 test('a VIP has no owner while no host may have it', () => {

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import { IsolationPolicy } from '../../../src/election/isolation-policy.ts';
 import type { Member, MemberMeta, MemberName, MemberState } from '../../../src/election/types.ts';
+import { CAPABILITY } from '../../../src/election/wire/capability.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
 
@@ -13,6 +15,8 @@ const META: MemberMeta = {
   drained: false,
   weight: 100,
   configDigest: '00000000',
+  capability: CAPABILITY,
+  facts: NO_FACTS,
   lifetimeMs: 30_000,
 };
 

@@ -4,7 +4,15 @@ import { REASON_TIMEOUT_MS } from '../../../src/election/ownership/move-reports.
 import type { Wanted } from '../../../src/election/types.ts';
 import { type MoveReason, moveReasonText, NODE_FAULT_REASONS } from '../../../src/lib/text/move-reasons.ts';
 import { NODE_FAULTS, type NodeFault } from '../../../src/lib/text/node-faults.ts';
-import { address, Cluster, type Host, SEGMENT, SETTINGS, wantedOf } from './ownership-cluster.ts';
+import {
+  ALL_UNREADY,
+  address,
+  Cluster,
+  type Host,
+  SEGMENT,
+  SETTINGS,
+  wantedOf,
+} from './ownership-cluster.ts';
 
 const IP = address(0);
 
@@ -75,7 +83,7 @@ const CAUSES: readonly (readonly [string, (scene: Scene) => void, own: MoveReaso
   ],
   [
     'kube-proxy is unhealthy',
-    ({ cluster, owner }) => cluster.setMeta(owner, { unready: 'all' }),
+    ({ cluster, owner }) => cluster.setMeta(owner, { facts: ALL_UNREADY }),
     'not-ready',
   ],
   [

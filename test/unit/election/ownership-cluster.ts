@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Effect, Report } from '../../../src/election/effects.ts';
+import { FactSet } from '../../../src/election/facts/fact-set.ts';
+import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import { Ownership } from '../../../src/election/ownership/ownership.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
@@ -13,6 +15,7 @@ import type {
   SegmentKey,
   Wanted,
 } from '../../../src/election/types.ts';
+import { CAPABILITY } from '../../../src/election/wire/capability.ts';
 import type { ClaimUpdate, HandOver, HandOverDone, Message } from '../../../src/election/wire/message.ts';
 import { type Ip, ipFromNumber, type Prefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -27,6 +30,8 @@ import { after, type Instant, instant, NEVER } from '../../../src/lib/time.ts';
 export const SUBNET: Prefix = { network: '10.0.0.0' as Ip, length: 16 };
 export const SEGMENT = '10.0.0.0/16' as SegmentKey;
 export const SETTINGS: ElectionSettings = PROFILES.lan;
+/** The facts of a host whose kube-proxy is not ready for any VIP. */
+export const ALL_UNREADY = { unreadyVips: FactSet.of([], true) };
 export const START = instant(1_000);
 /** Time until a kernel has an address, by the way it is added. */
 const TAKING_MS: Readonly<Record<Grant['acquisition']['kind'], number>> = {
@@ -54,6 +59,8 @@ export function metaOf(index: number, changes: Partial<MemberMeta> = {}): Member
     drained: false,
     weight: 100,
     configDigest: '00000000',
+    capability: CAPABILITY,
+    facts: NO_FACTS,
     lifetimeMs: 10_000,
     ...changes,
   };

@@ -1,35 +1,29 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { silenceFacts } from '../../../src/election/facts/silence.ts';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
-import type { MemberMeta, MemberName, SegmentKey } from '../../../src/election/types.ts';
-import {
-  HAS_SILENCE_REPORTS,
-  silentOwnerTag,
-  silentVipTag,
-} from '../../../src/election/wire/silence-tags.ts';
+import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { gossiped } from '../../support/gossip-meta.ts';
 import { metaOf } from './ownership-cluster.ts';
 
 test('a VIP that returns to the host where it was silent does not move again at once', () => {
   const ip = '192.0.2.1' as Ip;
   const [silent, standby] = ['a' as MemberName, 'b' as MemberName];
+  const segment = '192.0.2.0/24' as SegmentKey;
   const now = instant(0);
   let owner = silent;
   const vips = new SilentVips({
     settings: PROFILES.lan,
     self: standby,
     ownedBy: (name) => (name === owner ? [ip] : []),
-    expectedOn: () => ['192.0.2.0/24' as SegmentKey],
+    expectedOn: () => [segment],
   });
-  const unready: MemberMeta['unready'] = [
-    HAS_SILENCE_REPORTS,
-    silentOwnerTag(silent),
-    silentVipTag(silent, ip),
-  ].sort((left, right) => left - right);
+  const facts = gossiped(silenceFacts([{ owner: silent, segment, isAll: false, ips: new Set([ip]) }]));
   vips.memberChanged(silent, metaOf(0));
-  vips.memberChanged(standby, { ...metaOf(1), unready });
+  vips.memberChanged(standby, { ...metaOf(1), facts });
   vips.update(now);
   assert.equal(vips.get(ip)?.moveAt, now);
   for (const to of [standby, silent]) {

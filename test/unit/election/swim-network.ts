@@ -1,4 +1,5 @@
 import type { Effect, Report } from '../../../src/election/effects.ts';
+import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import { Swim } from '../../../src/election/membership/swim.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
@@ -8,6 +9,7 @@ import type {
   MemberName,
   MemberState,
 } from '../../../src/election/types.ts';
+import { CAPABILITY } from '../../../src/election/wire/capability.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
@@ -226,6 +228,8 @@ export function metaAt(endpoint: Endpoint, more: Partial<MemberMeta> = {}): Memb
     drained: false,
     weight: 100,
     configDigest: '00000000',
+    capability: CAPABILITY,
+    facts: NO_FACTS,
     lifetimeMs: 10_000,
     ...more,
   };

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Effect, Report } from '../../../src/election/effects.ts';
+import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import type { CloseReason, DetectorEvent } from '../../../src/election/failure-detector/detector-types.ts';
 import { FailureDetector } from '../../../src/election/failure-detector/failure-detector.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
@@ -11,6 +12,7 @@ import type {
   PulseKey,
   SegmentKey,
 } from '../../../src/election/types.ts';
+import { CAPABILITY } from '../../../src/election/wire/capability.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -161,6 +163,8 @@ export class Network {
       drained: false,
       weight: 100,
       configDigest: '00000000',
+      capability: CAPABILITY,
+      facts: NO_FACTS,
       lifetimeMs: LEASE_MS,
     };
     return { name: host.name, incarnation: host.incarnation, state, meta, since: instant(this.now) };

@@ -5,7 +5,6 @@ import type { ElectionEvent } from '../../../src/election/election-types.ts';
 import { segmentKey } from '../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey, Wanted } from '../../../src/election/types.ts';
-import { hasConflict, isDefending } from '../../../src/election/wire/member-tags.ts';
 import { buildHostView } from '../../../src/iface/host/nic-selection.ts';
 import type { Event as LocalEvent, VipRequest } from '../../../src/iface/layer2/layer2-types.ts';
 import { PROBE_COUNT } from '../../../src/iface/probing/probing.ts';
@@ -415,7 +414,8 @@ test('the other hosts learn that this one defends a VIP, until the other machine
   const { host, election } = alone(X, Y);
   const told = () => {
     const { meta } = election.swim.member('h0' as MemberName) ?? assert.fail();
-    return [isDefending(meta, X), isDefending(meta, Y), hasConflict(meta, X)];
+    const { defendedVips, conflictVips } = meta.facts;
+    return [defendedVips?.has(X), defendedVips?.has(Y), conflictVips?.has(X)].map(Boolean);
   };
   // The second claim comes too soon for another report.
   for (let round = 0; round < 2; round++) {

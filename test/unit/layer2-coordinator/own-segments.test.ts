@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import type { MemberMeta } from '../../../src/election/types.ts';
-import { metaBytes } from '../../../src/election/wire/codec.ts';
-import { MAX_META_BYTES, MAX_SEGMENTS } from '../../../src/election/wire/message.ts';
+import { CAPABILITY, MIN_CAPABILITY } from '../../../src/election/wire/capability.ts';
+import { tryEncodeMeta } from '../../../src/election/wire/codec-meta.ts';
+import { MAX_SEGMENTS } from '../../../src/election/wire/message.ts';
 import type { Nic } from '../../../src/iface/host/nic.ts';
 import { EMPTY_HOST, type HostView } from '../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
@@ -112,8 +114,11 @@ test('the metadata of a host fits into a message when every field has its maximu
     weight: 1_000,
     configDigest: 'd'.repeat(16),
     lifetimeMs: 3_600_000,
+    capability: CAPABILITY,
+    facts: NO_FACTS,
   };
-  assert.ok(metaBytes(meta) <= MAX_META_BYTES, `${metaBytes(meta)} bytes`);
+  for (const oldestReader of [MIN_CAPABILITY, CAPABILITY])
+    assert.ok(tryEncodeMeta({ ...meta, oldestReader }), `for capability ${oldestReader}`);
 });
 
 test('chooseSegments() leaves out the IPv6 subnets while no Service uses IPv6, unless a NIC has no others', () => {

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MemberMeta, MemberName } from '../../../src/election/types.ts';
+import { MIN_CAPABILITY } from '../../../src/election/wire/capability.ts';
 import { encodeMessage } from '../../../src/election/wire/codec.ts';
+import { fitMeta } from '../../../src/election/wire/fit-meta.ts';
 import type { Update } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { NO_RELEASED } from '../../support/released.ts';
@@ -17,8 +19,9 @@ for (const [release, commit] of RELEASES)
       'src/election/wire/codec.ts',
       commit,
     );
+    const readable = update.map((each) => readableBy(commit === undefined ? MIN_CAPABILITY : 0, each));
     fc.assert(
-      fc.property(fc.array(update, { maxLength: 5 }), (updates) => {
+      fc.property(fc.array(readable, { maxLength: 5 }), (updates) => {
         const bytes = encodeMessage({ kind: 'gossip', from: 'h1' as MemberName, updates });
         const decoded = released.decodeMessage(bytes);
         assert.ok(decoded.ok, JSON.stringify(decoded));
@@ -32,6 +35,13 @@ for (const [release, commit] of RELEASES)
       }),
     );
   });
+
+function readableBy(oldestReader: number, update: Update): Update {
+  if (update.kind !== 'member' || update.meta === undefined) return update;
+  // Releases before 0.3 read VIP networks as further IPs.
+  const meta = oldestReader === 0 ? { ...update.meta, networks: [] } : update.meta;
+  return { ...update, meta: fitMeta({ ...meta, oldestReader }) };
+}
 
 function ownAddresses(update: Update): readonly Ip[] {
   if (update.kind !== 'member' || update.meta === undefined) return [];

@@ -5,7 +5,7 @@
  * Each item, such as a pool, has a locator x from its name and a value c from its content, both non-zero in GF(2^16). The digest is Σ
  * c, Σ x·c, Σ x²·c and Σ x³·c over all items: the syndromes of a Reed-Solomon code. Equal items cancel out between two digests, and
  * the remainder gives the locators of up to two items. More differences are detected but not named; they look like two with odds of 1
- * in 65,536 per item. Older versions send only the first two sums, which name one difference.
+ * in 65,536 per item.
  */
 
 import { createHash } from 'node:crypto';
@@ -21,7 +21,7 @@ type DigestItem = { readonly name: string; readonly locator: number; readonly va
 type Difference = { readonly locator: number; readonly value: number };
 
 const SYNDROME_COUNT = 4;
-/** Describes another host's extra pool whose name is unknown. Older versions gossip no pool names, and long names may not fit. */
+/** Describes another host's extra pool whose name did not fit into its gossip. */
 const UNKNOWN_POOL_TEXT = 'it has a pool that is missing here (run "lbctl pools" there to see it)';
 const SEVERAL_TEXT = 'several settings differ';
 
@@ -47,31 +47,15 @@ export function describeDrift(config: Config, other: SharedConfig): string | und
   const sums = theirSums.map((sum, power) => sum ^ (ownSums[power] ?? 0));
   if (sums.every((sum) => sum === 0)) return undefined;
   const one = findOneDifference(sums);
-  if (sums.length < SYNDROME_COUNT) {
-    const isNamed = items.some(({ locator }) => locator === one?.locator);
-    return one !== undefined && isNamed
-      ? describeDifferences([one], items)
-      : `${UNKNOWN_POOL_TEXT}, or ${SEVERAL_TEXT}`;
-  }
   const differences = one === undefined ? findTwoDifferences(sums, items) : [one];
   return differences === undefined ? SEVERAL_TEXT : describeDifferences(differences, items, other.pools);
 }
 
-/**
- * Whether more live hosts share another configuration than this host's. `liveDigests` includes this host's digest. Only the first
- * half of each digest is compared, because older versions send no more.
- */
+/** Whether more live hosts share another configuration than this host's. `liveDigests` includes this host's digest. */
 export function isOutvoted(ownDigest: string, liveDigests: Iterable<string>): boolean {
-  const counts = new Map<string, number>();
-  for (const digest of liveDigests) {
-    const key = digest.slice(0, MIN_DIGEST_LENGTH);
-    counts.set(key, (counts.get(key) ?? 0) + 1);
-  }
-  const agreeingCount = counts.get(ownDigest.slice(0, MIN_DIGEST_LENGTH)) ?? 0;
-  return Math.max(0, ...counts.values()) > agreeingCount;
+  const groups = Map.groupBy(liveDigests, (digest) => digest);
+  return groups.values().some(({ length }) => length > (groups.get(ownDigest)?.length ?? 0));
 }
-
-const MIN_DIGEST_LENGTH = 8;
 
 /** Given the XOR of two hosts' digests, finds the one setting that differs. Undefined unless exactly one does. */
 function findOneDifference(sums: readonly number[]): Difference | undefined {

@@ -6,6 +6,7 @@ import { SeedResolver } from '../../../election/io/seeds.ts';
 import { gossipStateFile } from '../../../election/io/state-file.ts';
 import { countBlocks } from '../../../election/ownership/port-blocks.ts';
 import type { Endpoint, MemberName } from '../../../election/types.ts';
+import { isSupported, MIN_VERSION } from '../../../election/wire/capability.ts';
 import type { Node } from '../../../kube/types.ts';
 import type { CoordinatorDriver } from '../../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Event } from '../../../layer2-coordinator/types.ts';
@@ -24,6 +25,7 @@ import {
   ownerStatuses,
   unplacedLayer2Vips,
 } from '../../status/election-status.ts';
+import { withFacts } from '../../status/member-facts.ts';
 import type { GossipSources } from '../../status/metrics.ts';
 import type { DrainStatus, ElectionOverview, ElectionStatus, OwnerStatus } from '../../types.ts';
 import type { Context } from '../context.ts';
@@ -62,7 +64,7 @@ export type GossipControllerOptions = {
   readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
   /** IPs that this host depends on and no Service may get, most important first. Call `announce()` when they change. */
   readonly protectedIps: () => readonly Ip[];
-  readonly tags: GossipOptions['tags'];
+  readonly facts: GossipOptions['facts'];
   readonly removedMembers: () => readonly string[];
   readonly needsDeadMember: GossipOptions['needsDeadMember'];
   readonly lacksRules: GossipOptions['lacksRules'];
@@ -121,7 +123,7 @@ export class GossipController {
       drained: options.drain.isDraining,
       isBooting: options.isBooting,
       protectedIps: options.protectedIps,
-      tags: options.tags,
+      facts: options.facts,
       needsDeadMember: options.needsDeadMember,
       lacksRules: options.lacksRules,
       random: Math.random,
@@ -306,6 +308,11 @@ export class GossipController {
     return removed.length === 0 ? overview : { ...overview, removed };
   }
 
+  /** The overview for `lbctl members`. */
+  members(): ElectionOverview {
+    return withFacts(this.overview(), this.election);
+  }
+
   drainStatus(): Pick<
     DrainStatus,
     'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost' | 'goneHosts'
@@ -411,6 +418,13 @@ export class GossipController {
     const { kind } = report;
     // A change to a member can change which hosts are eligible for a VIP.
     if ('member' in report) this.#options.onChange();
+    if ('member' in report && report.member.state === 'alive' && !isSupported(report.member.meta)) {
+      const { name: member, meta } = report.member;
+      this.#options.logger.error(
+        { member, version: meta.version, minVersion: MIN_VERSION },
+        'gossip.unsupported',
+      );
+    }
     if (kind === 'verdict') changes.emit('member-missed', report.name);
     if (kind === 'left' || kind === 'died') changes.emit('member-missed', report.member.name);
     if (kind === 'isolated') changes.emit('member-missed', undefined);

@@ -1,6 +1,7 @@
 import type { Report } from '../../../election/effects.ts';
 import type { Election } from '../../../election/election.ts';
 import type { ElectionOptions } from '../../../election/election-types.ts';
+import type { OwnFacts } from '../../../election/facts/facts.ts';
 import { pulseTiming } from '../../../election/failure-detector/detector-timing.ts';
 import { newPulseKey } from '../../../election/io/transport/pulses.ts';
 import { Transport, type TransportOptions } from '../../../election/io/transport/transport.ts';
@@ -49,19 +50,7 @@ export type GossipOptions = {
   /** IPs that this host depends on and no Service may get, most important first. Call `announce()` when they change. */
   readonly protectedIps: () => readonly Ip[];
   /** The parts of this host's gossip metadata that other subsystems supply. Call `announce()` when they change. */
-  readonly tags: () => Pick<
-    OwnMeta,
-    | 'states'
-    | 'spread'
-    | 'egress'
-    | 'outage'
-    | 'serving'
-    | 'forget'
-    | 'isStopping'
-    | 'hasCiliumProxy'
-    | 'hasFailedBootTest'
-    | 'hasPassedBootTest'
-  >;
+  readonly facts: () => OwnFacts;
   readonly needsDeadMember?: ElectionOptions['isForwardedTo'];
   readonly lacksRules?: ElectionOptions['lacksNftRules'];
   readonly settings: ElectionOptions['settings'];
@@ -358,7 +347,7 @@ export class Gossip {
       others,
       vipNetworks: this.#vipNetworks,
       needed: protectedIps,
-      ...this.#options.tags(),
+      facts: this.#options.facts(),
     };
   }
 

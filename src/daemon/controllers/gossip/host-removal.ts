@@ -1,12 +1,10 @@
 import type { HostConfig } from '../../../config/types.ts';
+import { SETS } from '../../../election/facts/facts.ts';
 import { isLive, MAX_MEMBERS } from '../../../election/membership/member-table.ts';
 import type { Member, MemberName } from '../../../election/types.ts';
-import { forgetTag, HAS_FORGET_TAG, MAX_FORGET_TAGS } from '../../../election/wire/forget-tags.ts';
-import { requestsForget, tagsOf } from '../../../election/wire/member-tags.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { isBefore030 } from '../../../lib/version.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { isActiveHost, type KnownHosts, namesToForget } from '../../plan/forgotten-hosts.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
@@ -48,11 +46,9 @@ export class HostRemoval {
     this.#options = options;
   }
 
-  /** This host's `lbctl forget` requests, hashed for its gossip metadata, newest first. */
-  get tags(): readonly number[] {
-    return this.#forgetRequests.size === 0
-      ? []
-      : [HAS_FORGET_TAG, ...[...this.#forgetRequests.keys()].reverse().map(forgetTag)];
+  /** This host's `lbctl forget` requests, newest first. */
+  get requests(): readonly string[] {
+    return [...this.#forgetRequests.keys()].reverse();
   }
 
   /** The members that were removed within the last day. */
@@ -62,7 +58,7 @@ export class HostRemoval {
 
   /** Handles `lbctl forget` for a host name or an IP. Throws `ControlRefusal` if the host or IP is in use, or the name is unknown. */
   forget(subject: string): ForgetStatus {
-    const { addresses, now, onChange } = this.#options;
+    const { host, members, addresses, now, onChange } = this.#options;
     const ip = parseIp(subject);
     const inUseReason = ip && addresses.whyInUse(ip);
     if (inUseReason !== undefined) throw new ControlRefusal(409, inUseReason);
@@ -74,7 +70,7 @@ export class HostRemoval {
       this.#forgetRequests.delete(each);
       this.#forgetRequests.set(each, after(now(), REQUEST_TTL_MS));
     }
-    for (const oldest of [...this.#forgetRequests.keys()].slice(0, -MAX_FORGET_TAGS))
+    for (const oldest of [...this.#forgetRequests.keys()].slice(0, -SETS.forgetRequests.max))
       this.#forgetRequests.delete(oldest);
     this.update();
     onChange();
@@ -83,13 +79,14 @@ export class HostRemoval {
       .map((each) => each.ip);
     const ips = [...new Set([...(ip === undefined ? [] : [ip]), ...hostIps])];
     const released = ips.filter((each) => this.#whyReserved(each) === undefined);
+    const gossiped = members()?.get(host.name as MemberName)?.meta.facts.forgetRequests;
     return {
       version: STATUS_VERSION,
       ip: ip ?? released[0],
       host: names.value[0],
       released,
       reserved: ips.flatMap((each) => this.#whyReserved(each) ?? []),
-      repeatOn: this.#unreachedHosts(subjects),
+      repeatOn: subjects.every((each) => gossiped?.has(each)) ? [] : 'all',
     };
   }
 
@@ -99,9 +96,10 @@ export class HostRemoval {
     this.#dropExpired();
     const members = [...(this.#options.members()?.values() ?? [])];
     const running = members.filter(({ state }) => isLive(state));
-    const senders = running.filter(({ name, meta }) => name !== host.name && tagsOf(meta).hasForgetRequests);
+    const senders = running.filter(({ name, meta }) => name !== host.name && meta.facts.forgetRequests);
     const isRequested = (subject: string): boolean =>
-      this.#forgetRequests.has(subject) || senders.some(({ meta }) => requestsForget(tagsOf(meta), subject));
+      this.#forgetRequests.has(subject) ||
+      senders.some(({ meta }) => meta.facts.forgetRequests?.has(subject));
     for (const member of members) {
       if (isLive(member.state) || member.name === host.name) continue;
       if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
@@ -154,15 +152,5 @@ export class HostRemoval {
       members: [{ name: host.name, node: host.node, isRunning: true }, ...others],
       addresses: addresses.knownAddresses(),
     };
-  }
-
-  /** The hosts where the operator must repeat `lbctl forget`, because gossip cannot deliver the request to them. */
-  #unreachedHosts(subjects: readonly string[]): readonly string[] | 'all' {
-    const members = this.#options.members();
-    const ownMeta = members?.get(this.#options.host.name as MemberName)?.meta;
-    if (members === undefined || ownMeta === undefined) return 'all';
-    if (!subjects.every((subject) => requestsForget(tagsOf(ownMeta), subject))) return 'all';
-    const older = members.values().filter(({ state, meta }) => isLive(state) && isBefore030(meta.version));
-    return Array.from(older, ({ name }) => name);
   }
 }

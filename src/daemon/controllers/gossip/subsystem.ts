@@ -1,4 +1,5 @@
 import type { Config, GossipConfig } from '../../../config/types.ts';
+import { checkFacts } from '../../../election/facts/health.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { servicesUsing } from '../../plan/vip-plan.ts';
 import type { AllocationSubsystem } from '../allocation/subsystem.ts';
@@ -98,12 +99,12 @@ function join(
     isBooting: () => hostWatches.forwarding.isBooting || routed.standby.isBooting,
     nodes: () => cluster.client.nodes().values(),
     protectedIps: () => allocation.protectedAddresses.toGossip(hostWatches.prefixPool.currentPools),
-    tags: () => ({
-      states: checks.addressChecks.advertised(),
-      ...features.meta(),
+    facts: () => ({
+      ...checkFacts(checks.addressChecks.advertised()),
+      ...features.facts(),
       outage: routed.outages.outage,
-      serving: routed.standby.tags,
-      forget: removal.tags,
+      ...routed.standby.facts,
+      forgetRequests: removal.requests,
       isStopping: hostWatches.drain.isForStop,
       hasFailedBootTest: hostWatches.forwarding.hasFailed,
       hasPassedBootTest: hostWatches.forwarding.hasPassed,

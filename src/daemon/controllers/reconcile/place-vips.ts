@@ -18,7 +18,7 @@ import { poolSelectsNodes } from '../../plan/node-choices.ts';
 import { nodesWithHost, unreadyNodeTest } from '../../plan/shared-endpoints.ts';
 import { type StaticAddresses, staticAddresses, withStaticVips } from '../../plan/static-addresses.ts';
 import { planVips, type VipPlan, type VipPlanInput } from '../../plan/vip-plan.ts';
-import { otherMembers, otherNodes, stoppedMembers } from '../../state/cluster-hosts.ts';
+import { factsOfStoppedMembers, otherMembers, otherNodes } from '../../state/cluster-hosts.ts';
 import type { DelayedWithdrawals } from '../../state/delayed-withdrawals.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import type { NodeWatch } from '../../state/hosts/node-watch.ts';
@@ -249,7 +249,7 @@ function hostInputs(
     host: name,
     node,
     others: election ? deps.standby.others(otherMembers(election, name)) : otherNodes(nodes, node),
-    stopped: election && stoppedMembers(election),
+    stopped: election && factsOfStoppedMembers(election),
     classOf: deps.routeClasses(),
     hasExternalRouting: config.hasExternalRouting,
     hasBgpPeers: (config.bgp?.peers.length ?? 0) > 0,

@@ -6,11 +6,10 @@
  * NIC, or else a static neighbour for the MAC that the host gossips.
  */
 
-import { isUsableLink, linkOf } from '../../../election/attachments.ts';
+import { isUsableLink, linkOf, networkIdOf } from '../../../election/attachments.ts';
 import type { Election } from '../../../election/election.ts';
 import { livenessOf, segmentsOf } from '../../../election/member-segments.ts';
 import type { Member, MemberName } from '../../../election/types.ts';
-import { networkIdOf } from '../../../election/wire/codec-networks.ts';
 import type { Nic } from '../../../iface/host/nic.ts';
 import { type HostView, longestMatch } from '../../../iface/host/nic-selection.ts';
 import type { VipNetwork } from '../../../iface/host/vip-networks.ts';

@@ -8,41 +8,6 @@ import type { PlannedVip } from '../../plan/vip-plan.ts';
 import type { ConnectivityState } from '../common/connectivity-test-owners.ts';
 import type { EgressService } from './egress-pods.ts';
 import type { EgressRefusal } from './messages.ts';
-import { collapseByNamespace } from './namespaces.ts';
-
-/**
- * Maximum number of egress IPs that a host lists in gossip as having an address conflict. If there are more, it lists whole
- * namespaces, largest first. Their pods then use none of that host's VIPs. All pods stop using its VIPs if too many namespaces are
- * affected, and so do pods on hosts with an older lbd.
- */
-const MAX_GOSSIPED_CONFLICTS = 4;
-const MANY_CONFLICTS = 'many taken';
-const CONFLICTS_BY_NAMESPACE = 'taken by namespace';
-
-type VipWithServices = Pick<PlannedVip, 'ip' | 'services'>;
-
-/** The strings that a VIP's owner gossips, as hashes, to report that another machine is using these egress IPs. */
-export function conflictTexts(addresses: readonly VipWithServices[]): readonly string[] {
-  const short = collapseByNamespace(addresses, ({ services }) => services[0], MAX_GOSSIPED_CONFLICTS);
-  if (short === undefined) return [MANY_CONFLICTS];
-  const texts = [...short.items.map(({ ip }) => ip), ...short.namespaces].map(conflictText);
-  return short.namespaces.length === 0 ? texts : [MANY_CONFLICTS, CONFLICTS_BY_NAMESPACE, ...texts];
-}
-
-export function reportsConflict(
-  { ip, services }: VipWithServices,
-  isGossiped: (text: string) => boolean,
-): boolean {
-  if (isGossiped(conflictText(ip))) return true;
-  return (
-    isGossiped(MANY_CONFLICTS) &&
-    (!isGossiped(CONFLICTS_BY_NAMESPACE) || isGossiped(conflictText(namespaceOf(services[0] ?? ''))))
-  );
-}
-
-function conflictText(ipOrNamespace: string): string {
-  return `taken ${ipOrNamespace}`;
-}
 
 /** Groups the egress IPs by namespace. The groups are ordered by their oldest Service, so that all hosts get the same order. */
 export function egressIpsByNamespace(services: readonly EgressService[]): readonly (readonly Ip[])[] {
@@ -61,7 +26,7 @@ function addressesOf(services: readonly EgressService[]): readonly Ip[] {
  */
 export function lostVips(
   formerServices: EgressAddresses['servicesByVip'],
-  planned: readonly VipWithServices[],
+  planned: readonly Pick<PlannedVip, 'ip' | 'services'>[],
 ): ReadonlySet<Ip> {
   const lost = new Set(formerServices.keys());
   for (const { ip, services } of planned) {

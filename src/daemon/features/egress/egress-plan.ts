@@ -6,9 +6,9 @@ import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import type { IfIndex, KernelRoute } from '../../../iface/types.ts';
 import type { Node, Service, ServiceKey } from '../../../kube/types.ts';
 import {
-  FAMILY_BITS,
   type Family,
   familyOf,
+  hostPrefixOf,
   type Ip,
   type Prefix,
   parsePrefix,
@@ -18,8 +18,8 @@ import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { mergePrefixes } from '../../state/protected-addresses/pod-networks.ts';
 import type { EgressRules } from './egress-table.ts';
+import { egressStateOf } from './facts.ts';
 import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
-import { decodeEgressTags } from './tags.ts';
 
 /** Another host that runs or ran lbd. */
 export type EgressNeighbour = {
@@ -27,7 +27,7 @@ export type EgressNeighbour = {
   /** Whether lbd is running on that host, so that it may own VIPs. */
   readonly isRunning: boolean;
   /** The egress state that the host gossips. Undefined if it has egress disabled or its lbd is not running. */
-  readonly egressState: ReturnType<typeof decodeEgressTags>;
+  readonly egressState: ReturnType<typeof egressStateOf>;
   readonly port: number;
   /** The host's IPs in subnets that it shares with this host, each with the local NIC. */
   readonly nextHops: readonly { readonly ifIndex: IfIndex; readonly ip: Ip }[];
@@ -65,7 +65,7 @@ export function egressNeighbours(
           segments.flatMap(({ ip }) => (prefixContains(subnet, ip) ? [{ ifIndex, ip }] : [])),
         ),
       );
-      const egressState = isRunning ? decodeEgressTags(member.meta) : undefined;
+      const egressState = isRunning ? egressStateOf(member.meta.facts) : undefined;
       return { name: member.name, isRunning, egressState, port: member.meta.endpoint.port, nextHops };
     })
     .toArray();
@@ -218,7 +218,7 @@ export function clusterNetworks(inputs: ClusterInputs): readonly Prefix[] {
     ...neighbours.flatMap(({ nextHops }) => nextHops.map(({ ip }) => ip)),
     ...ownIps,
   ]);
-  const hostRoutes = [...ips].map((ip) => ({ network: ip, length: FAMILY_BITS[familyOf(ip)] }));
+  const hostRoutes = [...ips].map(hostPrefixOf);
   const podPrefixes = nodes?.flatMap(({ podNetworks = [] }) => podNetworks) ?? inherited;
   return mergePrefixes([...NO_SNAT_NETWORKS, ...podPrefixes, ...inside, ...hostRoutes]);
 }

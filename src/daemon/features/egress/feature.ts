@@ -2,12 +2,12 @@ import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
 import { isForEgress } from './egress-pods.ts';
+import { egressFacts } from './facts.ts';
 import { Egress } from './io/egress.ts';
 import { countEgressFlows, resetVipFlows, resetWrongSourceFlows } from './io/egress-conntrack.ts';
 import { EgressDriver } from './io/egress-driver.ts';
 import { egressMetrics } from './metrics.ts';
 import { egressCondition, egressProblems } from './status.ts';
-import { egressTags } from './tags.ts';
 
 /** `[egress]`: pods use the VIP of their Service as the source IP of their connections. */
 export function egressFeature(core: FeatureHost, peers: Peers): Feature {
@@ -25,7 +25,7 @@ export function egressFeature(core: FeatureHost, peers: Peers): Feature {
   return {
     controllers: [egress],
     start: () => egress.start(),
-    meta: () => ({ egress: egressTags(egress.advertised) }),
+    facts: () => egressFacts(egress.advertised),
     isForEgress: (service) => isForEgress(service, core.currentConfig()),
     lacksRules: (ip) => egress.lacksRules(ip),
     needsDeadMember: (member) => egress.mustKeepMember(member),

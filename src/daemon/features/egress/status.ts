@@ -8,16 +8,16 @@ import type { Ip } from '../../../lib/ip.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import type { Problem, ServiceEgress } from '../../types.ts';
 import { hasHostAddress, requestedEgress } from './egress-pods.ts';
+import { egressStateOf } from './facts.ts';
 import type { VipPortUsage } from './io/egress-conntrack.ts';
 import { type EgressRefusal, egressReason } from './messages.ts';
 import { ackTextsByVip, type PortBlockInputs } from './port-blocks.ts';
-import { decodeEgressTags } from './tags.ts';
 
 export type EgressStatusInputs = {
   readonly compat: Compat;
   readonly slices: Iterable<EndpointSlice>;
   /** The live members, including this host. */
-  readonly members: Iterable<{ readonly name: string; readonly meta: Pick<MemberMeta, 'node' | 'unready'> }>;
+  readonly members: Iterable<{ readonly name: string; readonly meta: Pick<MemberMeta, 'node' | 'facts'> }>;
   /** This host's egress state. `isEnabled`: it has `[egress] enabled = true`. */
   readonly thisHost: {
     readonly node: string;
@@ -59,8 +59,8 @@ export function egressOf(inputs: EgressStatusInputs): (service: Service) => Serv
     }
     const host = hosts.get(node);
     if (host === undefined) return { reason: 'lbd is not running there' };
-    const egressState = decodeEgressTags(host.meta);
-    if (egressState === undefined) return { reason: `${NOT_ENABLED}, or its lbd is an older version` };
+    const egressState = egressStateOf(host.meta.facts);
+    if (egressState === undefined) return { reason: NOT_ENABLED };
     if (hasSelector !== true) return { reason: egressReason({ why: 'no-selector' }) };
     const isRefused = egressState.refuses(key);
     if (isRefused === undefined)

@@ -5,6 +5,7 @@ import { runTestConnection } from '../common/io/test-connection.ts';
 import { isOnVipNetwork } from '../common/vip-network-vips.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
 import { explainSpread } from './explain.ts';
+import { spreadFacts } from './facts.ts';
 import { TestRecord } from './io/connectivity-test-record.ts';
 import { EndpointRecord } from './io/endpoint-record.ts';
 import { PlainNodes } from './io/plain-nodes.ts';
@@ -14,7 +15,6 @@ import { spreadMetrics } from './metrics.ts';
 import { nodesOutsideGossip } from './nodes-without-lbd.ts';
 import { isSpreadAddress } from './spread-ports.ts';
 import { refusalTexts, spreadProblems, withMeasuredShares, withSpreadHosts } from './status.ts';
-import { spreadTags } from './tags.ts';
 
 /** Active-active (`spread`): several hosts serve the connections to one layer 2 VIP, with direct server return. */
 export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
@@ -44,7 +44,7 @@ export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
     controllers: [spreading],
     start: () => spreading.start(),
     leave: () => spreading.leave(),
-    meta: () => ({ spread: spreadTags(spreading.advertised) }),
+    facts: () => spreadFacts(spreading.advertised),
     isSpread: (ip, users) => isSpreadAddress(ip, users, currentConfig()) && !isOnVipNetwork(ip, core.host()),
     lacksRules: (ip) => spreading.lacksRules(ip),
     owners: (owners) => {

@@ -10,10 +10,11 @@ import type { Mac } from '../../../lib/mac.ts';
 import { assignTestPorts } from '../common/connectivity-test-ports.ts';
 import { type BucketHost, hostByBucketOf, type SearchedHost, searchHopsOf } from './buckets.ts';
 import type { TestVip } from './connectivity-test-vips.ts';
+import type { SpreadAbility } from './facts.ts';
+import { isEbpfProxy } from './facts.ts';
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
 import type { BucketAssignment, SpreadPortEntry, SpreadRules, TestPort } from './nft/spread-table.ts';
 import type { SpreadPort } from './spread-ports.ts';
-import { isEbpfProxy, type SpreadAbility } from './tags.ts';
 
 /** A host with a NIC in a VIP's subnet. */
 export type SubnetHost = SearchedHost & { readonly mac: Mac };

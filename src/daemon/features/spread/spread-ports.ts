@@ -9,8 +9,8 @@ import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.t
 import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { isTestPort } from '../common/connectivity-test-ports.ts';
 import type { TestVip } from './connectivity-test-vips.ts';
+import type { SpreadRequirements } from './facts.ts';
 import { MAX_PORTS, MAX_SERVICE_PORTS, type SpreadRefusal } from './messages.ts';
-import type { SpreadRequirements } from './tags.ts';
 
 /** A port of an active-active VIP. */
 export type SpreadPort = {

@@ -10,6 +10,7 @@ import { problem, problemList } from '../../messages/problem.ts';
 import { type Client, SINGLE_OWNER_REASON } from '../../status/explain.ts';
 import type { ClientStatus, MeasuredShares, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
 import { hostByBucketOf } from './buckets.ts';
+import { isEbpfProxy } from './facts.ts';
 import type { MeasuredConnections } from './measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from './messages.ts';
 import { bucketOfClient } from './nft/client-bucket.ts';
@@ -17,7 +18,6 @@ import { BUCKETS } from './nft/spread-table.ts';
 import type { NodeWithoutLbd } from './nodes-without-lbd.ts';
 import { bucketHostsOf, type SpreadAddress, type SpreadBlocker } from './spread-plan.ts';
 import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
-import { isEbpfProxy } from './tags.ts';
 
 export type SpreadInputs = {
   readonly address: SpreadAddress;

@@ -4,18 +4,10 @@ import { segmentKey } from '../../../election/segment-key.ts';
 import type { Member, MemberName, SegmentKey } from '../../../election/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
+import type { SpreadAbility, SpreadRequirements } from './facts.ts';
+import { isEbpfProxy, spreadAbilityOf } from './facts.ts';
 import type { SpreadBlocker, SubnetHost } from './spread-plan.ts';
-import {
-  cannotReachNode,
-  isEbpfProxy,
-  isVerifiedWith,
-  type SpreadAbility,
-  type SpreadRequirements,
-  searchRoleOf,
-  spreadAbilityOf,
-} from './tags.ts';
 
-const PRE_SPREAD_VERSION = '0.1.';
 /** A host whose lbd is restarting keeps getting new connections for the lifetime of its VIPs, but at most this long. */
 const MAX_RESTART_MS = 60_000;
 
@@ -27,7 +19,6 @@ export type SubnetMember = SubnetHost & {
   readonly isRunning: boolean;
   /** Until when the host keeps getting new connections while its lbd restarts, because kube-proxy still serves them. Otherwise undefined. */
   readonly restartsUntil: Instant | undefined;
-  readonly predatesSpread: boolean;
   /** Whether the host gossips that it cannot reach `node`, a Kubernetes node on which lbd does not run. */
   readonly cannotReachNode: (node: Ip) => boolean;
   /** Whether the host can serve the VIPs of `owner` (`able`), or why not. Undefined if its lbd is neither running nor restarting. */
@@ -89,8 +80,8 @@ export class SubnetHosts {
   /** The VIP owners for which `host` passed its connectivity test, including dead ones. */
   #ownersVerifiedBy(host: MemberName): readonly MemberName[] {
     const members = this.#election.swim.members();
-    const meta = members.get(host)?.meta;
-    return meta === undefined ? [] : [...members.keys()].filter((owner) => isVerifiedWith(meta, owner));
+    const verifiedBy = members.get(host)?.meta.facts.spreadVerifiedBy;
+    return [...members.keys()].filter((owner) => verifiedBy?.has(owner));
   }
 
   #findHostsIn(network: Ip): readonly SubnetMember[] {
@@ -113,13 +104,12 @@ export class SubnetHosts {
         isDrained: meta.drained,
         isRunning: life === 'runs',
         restartsUntil,
-        searchRole: isSelf ? 'passes-on' : searchRoleOf(meta),
-        predatesSpread: meta.version.startsWith(PRE_SPREAD_VERSION),
-        cannotReachNode: (node) => cannotReachNode(meta, node),
+        searchRole: isSelf ? 'passes-on' : (meta.facts.spreadRole ?? 'never'),
+        cannotReachNode: (node) => meta.facts.unreachableNodes?.has(node) === true,
         abilityFor: (owner, requirements) => {
           const ability =
             life === 'runs' || restartsUntil !== undefined
-              ? spreadAbilityOf(meta, requirements, owner)
+              ? spreadAbilityOf(meta.facts, requirements, owner)
               : undefined;
           // The owner needs no connectivity test for its own VIPs, but its settings must still match.
           const isAble =

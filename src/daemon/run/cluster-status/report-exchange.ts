@@ -6,11 +6,11 @@
 
 import { fallbackEndpoints } from '../../../election/member-addresses.ts';
 import type { Endpoint, Member, MemberName } from '../../../election/types.ts';
+import { isSupported } from '../../../election/wire/capability.ts';
 import type { ReportFrame } from '../../../election/wire/report-frame.ts';
 import type { Random } from '../../../lib/prng.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import { after, exponentialBackoffMs, type Instant, instant } from '../../../lib/time.ts';
-import { isBefore030 } from '../../../lib/version.ts';
 import { decodeHostReport, encodeHostReport, type HostReport } from '../../status/cluster/host-report.ts';
 import { withoutDurations } from '../../status/cluster/public-text.ts';
 
@@ -39,7 +39,7 @@ export function isRequest({ body }: ReportFrame): boolean {
 }
 
 function isPartner(link: ReportLink, member: Member | undefined): member is Member {
-  return member?.state === 'alive' && member.name !== link.self && !isBefore030(member.meta.version);
+  return member?.state === 'alive' && member.name !== link.self && isSupported(member.meta);
 }
 
 /** Each failure selects the member's next endpoint. */

@@ -1,7 +1,7 @@
 import type { StaticAddressConfig } from '../../../config/types.ts';
 import type { Election } from '../../../election/election.ts';
+import { checkStateOf } from '../../../election/facts/health.ts';
 import type { AddressCheckState } from '../../../election/types.ts';
-import { checkStateOf, checkTagsOf, tagsOf } from '../../../election/wire/member-tags.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { liveMembers } from '../../status/election-status.ts';
 
@@ -21,9 +21,8 @@ export function healthyRevisions(
 ): readonly (string | undefined)[] {
   // Without gossip, only this host's health check is known. If another host has the VIP, assume that its check passes.
   if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [ownRevision] : [];
-  const hashes = checkTagsOf(name);
   return liveMembers(election)
-    .filter(({ meta }) => checkStateOf(tagsOf(meta), hashes) === 'able')
+    .filter(({ meta }) => checkStateOf(meta.facts, name) === 'able')
     .map(({ meta }) => meta.configMap)
     .toArray();
 }

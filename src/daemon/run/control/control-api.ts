@@ -70,7 +70,7 @@ export function controlApi(host: ControlHandlers): ControlApi {
       '/v1/ready': (): ReadinessDocument => ({ version: STATUS_VERSION, ...host.readiness() }),
       '/v1/members': (): MembersDocument => ({
         version: STATUS_VERSION,
-        election: gossipOf(host).overview(),
+        election: gossipOf(host).members(),
       }),
       '/v1/drain': async (query): Promise<DrainStatus> => {
         const counts = query.has('connections') ? await host.countConnections() : undefined;

@@ -7,9 +7,8 @@ import type { EndpointSlice, NamespaceLabels, Node, NodeName, Service } from '..
 import { isSameList } from '../../../lib/comparison.ts';
 import { isServed, type ServedClasses } from '../../../lib/compat.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
-import { type Ip, type Prefix, unusableReason } from '../../../lib/ip.ts';
+import { hostPrefixOf, type Ip, type Prefix, unusableReason } from '../../../lib/ip.ts';
 import { PodNetworks } from './pod-networks.ts';
-import { hostPrefixOf } from './protected-addresses.ts';
 
 /** The most externalIPs that lbd excludes from allocation. Beyond that, it ignores the newest Services of the largest namespaces. */
 const MAX_EXTERNAL_IPS = 10_000;

@@ -7,8 +7,7 @@ import type {
 } from '../../../config/types.ts';
 import type { ProtectedAddress } from '../../../ipam/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
-import { type Ip, parseIp, unusableReason } from '../../../lib/ip.ts';
-import { hostPrefixOf } from './protected-addresses.ts';
+import { hostPrefixOf, type Ip, parseIp, unusableReason } from '../../../lib/ip.ts';
 
 /** A machine that lbd or this host is configured to use. `host` is an IP address or a DNS name. */
 export type ProtectedHost = Omit<ProtectedAddress, 'prefix'> & { readonly host: string };

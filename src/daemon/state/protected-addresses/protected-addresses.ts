@@ -4,6 +4,7 @@ import {
   FAMILY_BITS,
   type Family,
   familyOf,
+  hostPrefixOf,
   type Ip,
   ipToNumber,
   type Prefix,
@@ -89,10 +90,6 @@ type NumericEntry = { readonly value: bigint; readonly entry: ProtectedAddress }
 /** Builds an entry that keeps aggregate routes from covering a host's address. The address may also turn out to be a VIP. */
 export function protectHostAddress(ip: Ip, host: string): ProtectedAddress {
   return { prefix: hostPrefixOf(ip), why: `an address of the host ${host}`, mayBeService: true };
-}
-
-export function hostPrefixOf(ip: Ip): Prefix {
-  return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
 }
 
 function isSingle({ network, length }: Prefix): boolean {

@@ -102,14 +102,18 @@ export class GossipConnections {
     this.#listeners.set(new Set(addresses));
   }
 
-  /** Starts a push/pull: sends this host's state to a member, which replies with its own. At most one runs per member. */
-  exchange(to: Endpoint): void {
+  /**
+   * Starts a push/pull: sends this host's state to a member, which replies with its own. At most one runs per member. A member that
+   * hangs up may be too old to read the state. This host then only pulls, which reveals the member's version.
+   */
+  exchange(to: Endpoint, isPullOnly = false): void {
     const key = `${to.ip} ${to.port}`;
     if (this.#exchanges.has(key)) return;
     if (this.#exchanges.size >= MAX_EXCHANGES) {
       this.#counters.undelivered++;
       return;
     }
+    let hasPushed = false;
     const link = this.#connect(to, undefined, {
       onMessage: (message) => {
         this.#options.onMessage(message, link);
@@ -117,9 +121,15 @@ export class GossipConnections {
       },
       onOpen: () => {
         link.setTimeoutFor(EXCHANGE_TIMEOUT_MS, 'state');
-        link.send(encodeMessage(this.#options.state()));
+        hasPushed = !isPullOnly;
+        link.send(
+          encodeMessage({ ...this.#options.state(), ...(isPullOnly && { members: [], claims: [] }) }),
+        );
       },
-      onEnd: () => this.#exchanges.delete(key),
+      onEnd: (how) => {
+        this.#exchanges.delete(key);
+        if (hasPushed && how !== 'timeout' && link.sharesKey) this.exchange(to, true);
+      },
     });
     this.#exchanges.set(key, link);
     this.#counters.exchanges++;

@@ -580,21 +580,20 @@ test('lbctl forget frees an IP with a daemon of a released version, or prints wh
   assert.match(refused.io.stderr(), /an address of the host n2, which has it now/);
 });
 
-test('lbctl forget NAME lists the released and reserved IPs, and the hosts with an older lbd', async (context) => {
+test('lbctl forget NAME lists the released and reserved IPs', async (context) => {
   const socket = await daemon(context, {
     'POST /v1/forget': (query) => ({
       version: 1,
       host: query.get('host'),
       released: ['10.1.0.13', 'fd00::13'],
       reserved: ['10.0.0.13 is an address of the host n3'],
-      repeatOn: ['n2'],
+      repeatOn: [],
     }),
   });
   assert.deepEqual((await run(socket, ['forget', 'n3'])).io.stdout().split('\n'), [
     'n3 is removed',
     'Services may use 10.1.0.13, fd00::13 again',
     'still reserved: 10.0.0.13 is an address of the host n3',
-    'an older lbd runs on n2: run "lbctl forget IP" there for each of these IPs',
     '',
   ]);
 });

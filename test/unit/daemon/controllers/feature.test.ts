@@ -9,7 +9,7 @@ const VIP = '192.0.2.1' as Ip;
 
 test('without features, every hook has no effect', async () => {
   const none = combineFeatures([]);
-  assert.deepEqual([none.meta(), none.explainAddress(VIP, 'h1', undefined), none.metrics()], [{}, {}, []]);
+  assert.deepEqual([none.facts(), none.explainAddress(VIP, 'h1', undefined), none.metrics()], [{}, {}, []]);
   assert.equal(none.lacksRules(VIP), false);
   assert.equal(none.egressConditions()({} as Service), null);
   assert.equal(await none.countConnections(), undefined);
@@ -30,13 +30,12 @@ test('a feature starts only after the one before it has started', async () => {
 
 test('the results of several features are combined', async () => {
   const counts = { connections: 0, udpFlows: 1 };
-  const egress = { always: [2], refused: [], overflow: 3 };
   const all = combineFeatures([
-    { controllers: [], lacksRules: () => false, meta: () => ({ spread: [1] }) },
+    { controllers: [], lacksRules: () => false, facts: () => ({ spreadSettings: ['a'] }) },
     { controllers: [], lacksRules: () => true, countConnections: () => Promise.resolve(counts) },
-    { controllers: [], meta: () => ({ egress }), connectionLoss: () => 'it is off' },
+    { controllers: [], facts: () => ({ hasEgress: true }), connectionLoss: () => 'it is off' },
   ]);
   assert.equal(all.lacksRules(VIP), true);
-  assert.deepEqual(all.meta(), { spread: [1], egress });
+  assert.deepEqual(all.facts(), { spreadSettings: ['a'], hasEgress: true });
   assert.deepEqual([await all.countConnections(), all.connectionLoss()], [counts, 'it is off']);
 });

@@ -217,7 +217,7 @@ test('a host with gossip adds no routed VIP before it has an election and has di
     persistentState: () => ({ memberCount: 3, claims: [{ ip: '203.0.113.9', owner: 'h2', epoch: 1 }] }),
   };
   assert.equal(state(), unknown, 'nobody is heard, and there were others');
-  members.set('h2', { name: 'h2', state: 'alive', meta: { segments: [] } });
+  members.set('h2', { name: 'h2', state: 'alive', meta: { segments: [], facts: {} } });
   await waitFor(() => counts.changes > 0, { describe: 'the news of the other one' });
   assert.match(state(), /^adding/);
   assert.ok(isLocal('203.0.113.9'), 'somebody owned it');

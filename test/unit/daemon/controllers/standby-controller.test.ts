@@ -3,27 +3,26 @@ import { type TestContext, test } from 'node:test';
 import { retentionOf } from '../../../../src/bgp/retention.ts';
 import { StandbyController } from '../../../../src/daemon/controllers/standby-controller.ts';
 import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
-import type { MemberTags } from '../../../../src/election/wire/member-tags.ts';
-import { familyScope, reachOf, reachTag } from '../../../../src/election/wire/route-tags.ts';
+import { factsOf } from '../../../../src/election/facts/facts.ts';
+import { familyScope, reachOf } from '../../../../src/election/facts/routes.ts';
 import { UNKNOWN } from '../../../../src/iface/probing/path-check.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
-function standby(context: TestContext, onTags = () => {}) {
+function standby(context: TestContext, onFacts = () => {}) {
   const service = new StandbyController({
     election: () => undefined,
     bgp: { retention: () => retentionOf([]), routers: () => [], lastReceivedAt: () => instant(0) },
     mayHaveRoutedVips: () => true,
     reachability: { watch: () => {}, of: () => UNKNOWN },
     now: () => instant(0),
-    onTags,
+    onFacts,
     onChange: () => {},
   });
   context.after(() => service.close());
   const plan = (fields: Partial<VipPlan>, isBooting = false) =>
     service.apply({ addresses: [], hosts: { snapshot: { self: { isBooting } } }, ...fields } as VipPlan);
-  /** What other hosts read from its tags. */
-  const reach = () =>
-    reachOf({ hashes: new Set(service.tags) } as unknown as MemberTags, [familyScope('v4')]);
+  /** What other hosts read from its facts. */
+  const reach = () => reachOf(factsOf(service.facts), [familyScope('v4')]);
   return { service, plan, reach };
 }
 
@@ -33,12 +32,12 @@ test('no host leaves a routed VIP to one that starts, or has never listed the Se
   plan({ areServicesListed: false });
   assert.equal(reach(), 'down');
   plan({ areServicesListed: true });
-  assert.deepEqual(service.tags, []);
+  assert.deepEqual(service.facts, {});
 });
 
 test('no host leaves a routed VIP to one that stops', async (context) => {
   const { service, plan, reach } = standby(context);
-  plan({ areServicesListed: true, routeTags: [] });
+  plan({ areServicesListed: true, routeFacts: {} });
   assert.equal(reach(), 'all');
   await service.beforeStop(undefined);
   assert.equal(reach(), 'down');
@@ -47,10 +46,10 @@ test('no host leaves a routed VIP to one that stops', async (context) => {
 test('the end of a boot is gossiped together with the routes that follow from it', (context) => {
   const gossiped: unknown[] = [];
   const { service, plan, reach } = standby(context, () => gossiped.push([service.isBooting, reach()]));
-  const down = [reachTag(familyScope('v4'), 'down')];
-  plan({ routeTags: [] }, true);
-  plan({ routeTags: down });
-  plan({ routeTags: down }, true);
+  const down = { routesDown: [familyScope('v4')] };
+  plan({ routeFacts: {} }, true);
+  plan({ routeFacts: down });
+  plan({ routeFacts: down }, true);
   assert.deepEqual(gossiped, [
     [true, 'all'],
     [false, 'down'],

@@ -7,22 +7,25 @@ import { type ClassSources, routeClasses } from '../../../../src/daemon/plan/rou
 import { planVips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../../../../src/daemon/state/delayed-withdrawals.ts';
 import type { RoutingFault } from '../../../../src/daemon/state/hosts/outage-watch.ts';
+import type { Facts } from '../../../../src/election/facts/facts.ts';
+import { UNKNOWN_HOST_FACTS } from '../../../../src/election/facts/health.ts';
 import { LABEL_CHANGE_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
-import { decodeTags, UNKNOWN_HOST_TAGS } from '../../../../src/election/wire/member-tags.ts';
-import { HAS_BGP_PEERS_TAG } from '../../../../src/election/wire/route-tags.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Labels, LabelsByName } from '../../../../src/lib/label-selector.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 import { service } from '../../ipam/fixtures.ts';
 
-/** Three hosts plan one VIP in virtual time. Each has its own copy of the labels, and hears the tags of the others' plans. */
+/** Three hosts plan one VIP in virtual time. Each has its own copy of the labels, and hears the facts of the others' plans. */
 
 const VIP = '203.0.113.9' as Ip;
 const STEP_MS = 250;
+/** Facts as other hosts decode them, by their JSON. Few of the many plans differ. */
+const decodedFacts = new Map<string, Facts>();
 export const DMZ: SelectorPool = { name: 'dmz', rules: { nodeSelector: ['dmz'] } };
 export const FAST: SelectorPool = { name: 'fast', rules: { preferNodes: ['fast'] } };
 
@@ -38,7 +41,7 @@ type Host = {
   /** It needs the address of the VIP for something else. */
   isNeeded: boolean;
   isHeld: boolean;
-  /** Which peers would get each route. Undefined: a released lbd, which does not say. */
+  /** Which peers would get each route. Undefined: the host does not say. */
   reach: ((subject: RuleInput) => PeerReach) | undefined;
   /** Its lbd is gone, and the others wait for it. */
   isAbsent: boolean;
@@ -184,20 +187,20 @@ export class Cluster {
   #heard({ name, isUp, isDrained, isBooting, isAbsent, reach, plan }: Host): HostState {
     const named = { name, node: name };
     if (!this.gossips)
-      return { ...named, isUsable: true, isDrained: false, isBooting: false, tags: UNKNOWN_HOST_TAGS };
+      return { ...named, isUsable: true, isDrained: false, isBooting: false, facts: UNKNOWN_HOST_FACTS };
     const hasPeers = plan?.hosts.snapshot.routeClasses?.values().some(({ peers }) => peers !== 'none');
-    const list = [
-      ...(plan?.serving ?? []),
-      ...((reach && plan?.routeTags) ?? []),
-      ...(hasPeers ? [HAS_BGP_PEERS_TAG] : []),
-    ];
+    const { servedPoolSelectors, servedServiceSelectors, ...routes } = plan?.routeFacts ?? {};
+    const own = { servedPoolSelectors, servedServiceSelectors, ...(reach && routes), hasBgpPeers: hasPeers };
+    const key = JSON.stringify(own);
+    const facts = decodedFacts.get(key) ?? gossiped(own);
+    decodedFacts.set(key, facts);
     return {
       ...named,
       isUsable: isUp,
       isAbsent,
       isDrained,
       isBooting,
-      tags: decodeTags(list),
+      facts,
     };
   }
 }

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { SETS } from '../../../../src/election/facts/facts.ts';
 import { FAILBACK_WAIT_MS, LABEL_CHANGE_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
-import { MAX_SERVING_TAGS } from '../../../../src/election/wire/serving-tags.ts';
 import { formatPrefix } from '../../../../src/lib/ip.ts';
 import { NEVER } from '../../../../src/lib/time.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { Cluster, DMZ, FAST, labelled, settled } from './routed-cluster.ts';
 
@@ -75,11 +76,15 @@ test('a selected host without a BGP peer takes the VIP, as another program may a
 
 test('annotations of other Services do not displace the confirmation for a pool', () => {
   const cluster = new Cluster(DMZ, labelled('dmz', 'a'));
-  cluster.others = Array.from({ length: MAX_SERVING_TAGS + 1 }, (_, index) =>
+  cluster.others = Array.from({ length: SETS.servedServiceSelectors.max + 1 }, (_, index) =>
     service(`s${index}`, { annotations: { 'lbd.io/prefer-nodes': `l${index}` } }),
   );
   cluster.settle();
-  assert.equal(cluster.a.plan?.serving?.length, 2);
+  const facts = gossiped(cluster.a.plan?.routeFacts ?? {});
+  assert.deepEqual(
+    [facts.servedPoolSelectors?.hashes.size, facts.servedServiceSelectors?.isPartial],
+    [1, true],
+  );
   cluster.b.pool = { name: 'dmz', rules: { nodeSelector: ['!other'] } };
   cluster.relabel(labelled('dmz', 'b'));
   assert.deepEqual(cluster.run(60_000), ['ab']);
@@ -150,12 +155,12 @@ test('without gossip, preference does not apply to routed VIPs, and selectors do
   assert.deepEqual(selecting.run(20_000), ['ab', 'b']);
 });
 
-test('a host that sends no tags, like an older version, is assumed to serve', () => {
+test('a host that lists no node selectors is assumed to serve', () => {
   const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
   cluster.b.pool = { name: 'dmz' };
   cluster.relabel(labelled('dmz', 'b'));
   assert.deepEqual(cluster.run(20_000), ['ab', 'b']);
-  assert.equal(cluster.b.plan?.serving, undefined);
+  assert.equal(cluster.b.plan?.routeFacts?.servedPoolSelectors, undefined);
 });
 
 test('a Service that chooses nodes gets a host route under the aggregate of its pool', () => {

@@ -10,12 +10,14 @@ import {
 } from '../../../../src/daemon/plan/vip-plan.ts';
 import { otherNodes } from '../../../../src/daemon/state/cluster-hosts.ts';
 import { unplacedVips, whereIs } from '../../../../src/daemon/status/vip-location.ts';
+import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
+import { checkFacts } from '../../../../src/election/facts/health.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import type { AddressCheckState, Wanted } from '../../../../src/election/types.ts';
-import { checkStateTags, checkTagsOf, decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import type { NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 import { service } from '../../ipam/fixtures.ts';
 
 const LOCAL = '10.0.0.9' as Ip;
@@ -26,7 +28,7 @@ function hosts(...nodes: readonly string[]): readonly HostState[] {
     isUsable: true,
     isDrained: false,
     isBooting: false,
-    tags: decodeTags(undefined),
+    facts: NO_FACTS,
   };
   return nodes.map((node) => ({ ...common, name: node.replace('n', 'h'), node }));
 }
@@ -176,13 +178,13 @@ test('planVips() leaves an address to hosts that can forward already while this 
 });
 
 test('planVips() takes a routed [[address]] off a host whose check fails only when it may pass elsewhere', () => {
-  const rule = { allows: () => true, hashes: checkTagsOf('dns') };
+  const rule = { allows: () => true, name: 'dns' };
   const onAny = new Map([[IP, { ip: IP, nodes: undefined, rule }]]);
   const standing = (own: AddressCheckState, others: VipPlanInput['others']) =>
     shown(input({ on: onAny, checkStates: new Map([['dns', own]]), others })).split(' ')[0];
   const saying = (state: AddressCheckState) => {
-    const tags = decodeTags(checkStateTags([['dns', state]]));
-    return hosts('n2').map((host) => ({ ...host, tags }));
+    const facts = gossiped(checkFacts([['dns', state]]));
+    return hosts('n2').map((host) => ({ ...host, facts }));
   };
   assert.equal(standing('able', saying('able')), 'here');
   assert.equal(standing('keeps', saying('able')), 'here');

@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { limitUnready } from '../../../../src/daemon/plan/unready-limit.ts';
-import { advertisedUnready, isUnready, tagsOf } from '../../../../src/election/wire/member-tags.ts';
-import { hashText } from '../../../../src/election/wire/rank.ts';
+import { factsOf } from '../../../../src/election/facts/facts.ts';
+import { isUnready } from '../../../../src/election/facts/health.ts';
+import { MIN_CAPABILITY } from '../../../../src/election/wire/capability.ts';
+import { fitMeta } from '../../../../src/election/wire/fit-meta.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { metaOf } from '../../election/ownership-cluster.ts';
 
@@ -15,14 +17,12 @@ function vips(namespace: string, subnet: number, length: number) {
   }));
 }
 
-/** What other hosts conclude from gossip, when tags take as much room as they may. */
+/** What other hosts conclude from gossip, when health checks compete for the little room that lbd 0.3 has. */
 function isRefused(ip: Ip, ...facts: Parameters<typeof limitUnready>): boolean {
-  const tags = Array.from({ length: 32 }, (_, index) => index);
-  const unready = advertisedUnready(
-    limitUnready(...facts).map((vip) => vip.ip),
-    tags,
-  );
-  return isUnready(tagsOf(metaOf(0, { unready })), hashText(ip));
+  const passingChecks = Array.from({ length: 32 }, (_, index) => `check-${index}`);
+  const unreadyVips = limitUnready(...facts).map((vip) => vip.ip);
+  const meta = metaOf(0, { facts: factsOf({ passingChecks, unreadyVips }), oldestReader: MIN_CAPABILITY });
+  return isUnready(fitMeta(meta).facts, ip);
 }
 
 test('the unready VIPs of one namespace change nothing for another', () => {

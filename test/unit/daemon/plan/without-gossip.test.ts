@@ -3,9 +3,8 @@ import { test } from 'node:test';
 import { staticAddresses } from '../../../../src/daemon/plan/static-addresses.ts';
 import { splitWithoutGossip } from '../../../../src/daemon/plan/without-gossip.ts';
 import { EligibleHosts } from '../../../../src/daemon/state/eligible-hosts.ts';
+import { factsOf } from '../../../../src/election/facts/facts.ts';
 import type { WantedVip } from '../../../../src/election/types.ts';
-import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
-import { hashText } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
 const IP = '10.0.0.9' as Ip;
@@ -19,7 +18,7 @@ function splitOn(name: string, wanted: readonly WantedVip[], unready: ReadonlyMa
     isUsable: true,
     isDrained: false,
     isBooting: false,
-    tags: decodeTags([...unready.keys().map(hashText)]),
+    facts: factsOf({ unreadyVips: [...unready.keys()] }),
   };
   const rules = { excludedNodes: new Set(['n1']), unhealthyNodes: new Map<string, string>() };
   const hosts = new EligibleHosts({ self, others: undefined, rules });

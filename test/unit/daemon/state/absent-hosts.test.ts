@@ -5,26 +5,27 @@ import {
   AbsentHosts,
   FAILOVER_DELAY_MS,
   type LivenessEvidence,
-  OLD_VERSION_WAIT_MS,
+  MAX_DEFAULT_WAIT_MS,
 } from '../../../../src/daemon/state/absent-hosts.ts';
+import type { OwnFacts } from '../../../../src/election/facts/facts.ts';
+import { type ExitWaits, waitFacts } from '../../../../src/election/facts/routes.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import type { MemberFailure } from '../../../../src/election/types.ts';
-import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
-import { type ExitWaits, STARTING_TAG, waitTags } from '../../../../src/election/wire/route-tags.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 
 const WAITS: ExitWaits = { restart: 7_000, crash: 2_000, silence: 4_000 };
 const STEP_MS = 100;
 
-function host(isUsable: boolean, list: readonly number[]): HostState {
-  const tags = decodeTags(list);
-  return { name: 'h1', node: 'h1', isUsable, isDrained: false, isBooting: false, tags };
+function host(isUsable: boolean, own: OwnFacts): HostState {
+  const facts = gossiped(own);
+  return { name: 'h1', node: 'h1', isUsable, isDrained: false, isBooting: false, facts };
 }
 
 type Fault = {
   readonly why?: MemberFailure['why'];
   readonly kernel?: (atMs: number) => ReturnType<LivenessEvidence['probeResultOf']>;
-  readonly tags?: readonly number[];
+  readonly facts?: OwnFacts;
   readonly isHeard?: (atMs: number) => boolean;
   /** The host as gossip shows it. Default: gone. */
   readonly seen?: (atMs: number) => HostState | undefined;
@@ -33,11 +34,11 @@ type Fault = {
 };
 
 /** When the wait ends for a host that was last heard at 0. */
-function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }: Fault): number {
+function waitedMs({ why, kernel, facts = waitFacts(WAITS), isHeard, seen, isNew }: Fault): number {
   const absent = new AbsentHosts();
-  const look = (facts: HostState, atMs: number) =>
+  const look = (state: HostState, atMs: number) =>
     absent.update(
-      [facts],
+      [state],
       {
         failureOf: () => why && { why, lastSeenAt: instant(0) },
         probeResultOf: () => kernel?.(atMs) ?? 'unknown',
@@ -46,11 +47,11 @@ function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }:
       },
       instant(atMs),
     )[0];
-  if (!isNew) look(host(true, tags), 0);
+  if (!isNew) look(host(true, facts), 0);
   for (let atMs = 200; ; atMs += STEP_MS) {
-    const found = look(seen?.(atMs) ?? host(false, tags), atMs);
+    const found = look(seen?.(atMs) ?? host(false, facts), atMs);
     if (found?.isAbsent !== true) return atMs;
-    assert.deepEqual([found.isUsable, found.tags.list], [true, tags]);
+    assert.deepEqual([found.isUsable, found.facts], [true, gossiped(facts)]);
     assert.ok(absent.deadline() > atMs && absent.deadline() <= atMs + WAITS.restart);
   }
 }
@@ -58,16 +59,16 @@ function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }:
 const replies = () => 'yes' as const;
 const diesAt = (diedMs: number) => (atMs: number) => (atMs < diedMs ? 'yes' : 'no');
 
-test('standbys wait for an lbd that exited or hangs for as long as its gossip tags specify', () => {
+test('standbys wait for an lbd that exited or hangs for as long as its gossip specifies', () => {
   assert.equal(waitedMs({ why: 'restarting' }), WAITS.restart);
   assert.equal(waitedMs({ why: 'process-gone' }), WAITS.crash);
   assert.equal(waitedMs({ why: 'silent', kernel: replies }), WAITS.silence);
   assert.equal(waitedMs({ why: 'restarting', isNew: true }), WAITS.restart);
-  assert.equal(waitedMs({ why: 'restarting', tags: [] }), OLD_VERSION_WAIT_MS);
+  assert.equal(waitedMs({ why: 'restarting', facts: {} }), MAX_DEFAULT_WAIT_MS);
 });
 
 test('standbys do not wait when routers drop the routes, or the host reports that it is isolated', () => {
-  assert.equal(waitedMs({ why: 'process-gone', tags: waitTags({ ...WAITS, crash: 0 }) }), 200);
+  assert.equal(waitedMs({ why: 'process-gone', facts: waitFacts({ ...WAITS, crash: 0 }) }), 200);
   assert.equal(waitedMs({ why: 'isolated' }), 200);
 });
 
@@ -75,11 +76,11 @@ test('standbys wait only for a short outage when the kernel does not reply', () 
   assert.equal(waitedMs({ why: 'silent' }), FAILOVER_DELAY_MS);
   assert.equal(waitedMs({ why: 'silent', kernel: diesAt(0) }), FAILOVER_DELAY_MS);
   assert.equal(waitedMs({ why: 'restarting', kernel: diesAt(2_000) }), 2_000);
-  assert.equal(waitedMs({ why: 'silent', tags: waitTags({ ...WAITS, silence: 450 }) }), 400);
+  assert.equal(waitedMs({ why: 'silent', facts: waitFacts({ ...WAITS, silence: 450 }) }), 400);
 });
 
 test('the wait goes on while the next lbd starts, and a crash loop does not extend it', () => {
-  const starting = host(true, [STARTING_TAG]);
+  const starting = host(true, { isStarting: true });
   assert.equal(
     waitedMs({ why: 'restarting', seen: (at) => (at > 500 ? starting : undefined) }),
     WAITS.restart,

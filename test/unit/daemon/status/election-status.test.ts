@@ -13,7 +13,9 @@ import { NO_SUBNET } from '../../../../src/daemon/status/vip-location.ts';
 import type { Report } from '../../../../src/election/effects.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import type { ElectionOptions } from '../../../../src/election/election-types.ts';
+import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import type { MemberMeta, MemberName, SegmentKey, WantedVip } from '../../../../src/election/types.ts';
+import { CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
 import { type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -40,6 +42,8 @@ function meta(host: number, fields: Partial<MemberMeta> = {}): MemberMeta {
     drained: false,
     weight: 100,
     configDigest: '00000000',
+    capability: CAPABILITY,
+    facts: NO_FACTS,
     lifetimeMs: 30_000,
     ...fields,
   };

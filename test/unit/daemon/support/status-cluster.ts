@@ -29,6 +29,8 @@ import type {
   StatusDocument,
 } from '../../../../src/daemon/types.ts';
 import type { Election } from '../../../../src/election/election.ts';
+import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
+import { checkFacts } from '../../../../src/election/facts/health.ts';
 import type {
   AddressCheckState,
   MemberFailure,
@@ -37,12 +39,7 @@ import type {
   Outage,
   SegmentKey,
 } from '../../../../src/election/types.ts';
-import {
-  advertisedOutage,
-  advertisedUnready,
-  checkStateTags,
-  withConflicts,
-} from '../../../../src/election/wire/member-tags.ts';
+import { CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
 import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { RoutedVips } from '../../../../src/iface/routed/routed-vips.ts';
@@ -67,6 +64,7 @@ import { after, type Instant } from '../../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../../src/sys/clock.ts';
 import { ownLoopTurn, runInSlices } from '../../../../src/sys/time-slices.ts';
 import { defaultRoute, ETH0, kernelAddress, link } from '../../../support/fake-host.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 import { oneElection } from '../../../support/one-election.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 import { VirtualKernel } from '../../iface/routed-kernel.ts';
@@ -535,6 +533,8 @@ function metaOf(name: string, drained: readonly string[]): MemberMeta {
     drained: drained.includes(name),
     weight: 100,
     configDigest: '00000000',
+    capability: CAPABILITY,
+    facts: NO_FACTS,
     lifetimeMs: 30_000,
   };
 }
@@ -547,16 +547,16 @@ function statesOf(
   return new Map(toml.includes('[[address]]') ? [['api', failing.includes(name) ? 'unable' : 'able']] : []);
 }
 
-function saidBy(name: string, situation: Situation): Pick<MemberMeta, 'unready'> {
-  const words = [
-    ...checkStateTags(statesOf(name, situation)),
-    ...advertisedOutage(situation.outages?.[name]),
-  ];
+function saidBy(name: string, situation: Situation): Pick<MemberMeta, 'facts'> {
   const owned = Object.entries(situation.owners ?? {}).flatMap(([ip, owner]) =>
     owner === name ? [ip as Ip] : [],
   );
-  const unready = withConflicts(advertisedUnready([], words), [], situation.isDefended ? owned : []);
-  return unready === undefined ? {} : { unready };
+  const facts = gossiped({
+    ...checkFacts(statesOf(name, situation)),
+    outage: situation.outages?.[name],
+    defendedVips: situation.isDefended ? owned : [],
+  });
+  return { facts };
 }
 
 function nodeOf(name: string, { excluded = [], labelled = [], notReady = [] }: Situation): Node {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect } from '../../../../src/election/effects.ts';
+import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import {
   detectorTiming,
   ISOLATION_PROBES,
@@ -9,6 +10,7 @@ import {
 import { FailureDetector } from '../../../../src/election/failure-detector/failure-detector.ts';
 import { type ElectionSettings, PROFILES } from '../../../../src/election/settings.ts';
 import type { Member, MemberName, SegmentKey } from '../../../../src/election/types.ts';
+import { CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import type { Heartbeat } from '../../../../src/election/wire/message.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -28,7 +30,16 @@ function memberOf(name: MemberName, index: number): Member {
   const endpoint = { ip, port: 7946 };
   const mac = '02:00:00:00:00:01' as Mac;
   const segments = [{ subnet: { network: '10.0.0.0' as Ip, length: 24 }, ip, mac }];
-  const rest = { node: name, version: '1', drained: false, weight: 100, configDigest: '', lifetimeMs: 0 };
+  const rest = {
+    node: name,
+    version: '1',
+    drained: false,
+    weight: 100,
+    configDigest: '',
+    capability: CAPABILITY,
+    facts: NO_FACTS,
+    lifetimeMs: 0,
+  };
   return {
     name,
     incarnation: 1,

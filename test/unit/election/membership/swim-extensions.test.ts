@@ -1,16 +1,26 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { MetaExtension } from '../../../../src/election/types.ts';
-import { decodeMessage, encodeMessage, metaBytes } from '../../../../src/election/wire/codec.ts';
+import type { MemberMeta } from '../../../../src/election/types.ts';
+import { decodeMessage, encodeMessage } from '../../../../src/election/wire/codec.ts';
+import { FieldReader } from '../../../../src/election/wire/codec-fields.ts';
+import { encodeMeta, withoutExtensions } from '../../../../src/election/wire/codec-meta.ts';
 import { MAX_META_BYTES, type Message } from '../../../../src/election/wire/message.ts';
+import type { Fields } from '../../../../src/election/wire/meta-frame.ts';
+import { encodeFrame, readFrame } from '../../../../src/election/wire/meta-frame.ts';
+import { decodeMeta } from '../../../support/gossip-meta.ts';
 import { type Host, SwimNetwork } from '../swim-network.ts';
 
 /** A host of a later version has extension fields in its metadata. Every message passes through the codec. */
 
-const FIELDS: readonly MetaExtension[] = [
-  { type: 1, value: Uint8Array.of(1, 2, 3) },
-  { type: 200, value: Uint8Array.of() },
-];
+const FIELDS: Fields = new Map([
+  [7, Uint8Array.of(1, 2, 3)],
+  [200, Uint8Array.of()],
+]);
+
+function unknownFieldsOf(meta: MemberMeta | undefined): Fields | undefined {
+  const { extensions } = readFrame(new FieldReader(encodeMeta(meta ?? assert.fail())));
+  return extensions.has(7) ? extensions : undefined;
+}
 
 function throughCodec(message: Message): Message {
   const decoded = decodeMessage(encodeMessage(message));
@@ -26,9 +36,11 @@ function cluster() {
   const [later, second, third] = network.joined(3);
   assert.ok(later !== undefined && second !== undefined && third !== undefined);
   network.run(2_000);
-  const publish = (extensions: readonly MetaExtension[]) =>
-    network.act(later, () => later.swim.setMeta({ ...later.swim.self.meta, extensions }, network.now));
-  const fieldsAt = (host: Host) => host.swim.member(later.name)?.meta.extensions;
+  const publish = (extensions: Fields) => {
+    const bytes = encodeFrame({ fixed: later.swim.self.meta, legacy: [], extensions }) ?? assert.fail();
+    network.act(later, () => later.swim.setMeta(decodeMeta(bytes), network.now));
+  };
+  const fieldsAt = (host: Host) => unknownFieldsOf(host.swim.member(later.name)?.meta);
   const sendState = (from: Host, to: Host) => {
     const members = from.swim.state(network.now);
     const state = throughCodec({ kind: 'state', from: from.name, wantsReply: false, members, claims: [] });
@@ -41,13 +53,17 @@ function cluster() {
 test('a third host learns extension fields and their changes from the gossip of a second one', () => {
   const { network, later, second, third, publish, fieldsAt } = cluster();
   network.passes = (from, to) => from === second || to === second;
-  const largest = [{ type: 1, value: new Uint8Array(MAX_META_BYTES - metaBytes(later.swim.self.meta) - 4) }];
-  for (const fields of [FIELDS, [{ type: 1, value: Uint8Array.of(1, 2, 4) }, ...FIELDS.slice(1)], largest]) {
+  const room = MAX_META_BYTES - encodeMeta(withoutExtensions(later.swim.self.meta)).length - 4;
+  for (const fields of [
+    FIELDS,
+    new Map(FIELDS).set(7, Uint8Array.of(1, 2, 4)),
+    new Map([[7, new Uint8Array(room)]]),
+  ]) {
     publish(fields);
     network.run(1_000);
     assert.deepEqual(fieldsAt(third), fields);
   }
-  for (const host of [second, third]) assert.equal(host.swim.self.meta.extensions, undefined);
+  for (const host of [second, third]) assert.equal(unknownFieldsOf(host.swim.self.meta), undefined);
 });
 
 test('a third host learns extension fields from the state of a second one', () => {

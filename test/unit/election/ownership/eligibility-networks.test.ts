@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { networkIdOf } from '../../../../src/election/attachments.ts';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberMeta, NetworkScope, NetworkState } from '../../../../src/election/types.ts';
-import { networkIdOf } from '../../../../src/election/wire/codec-networks.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { metaOf, nameOf } from '../ownership-cluster.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberMeta, WantedVip } from '../../../../src/election/types.ts';
-import { advertisedUnready } from '../../../../src/election/wire/member-tags.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 import { address, metaOf, nameOf } from '../ownership-cluster.ts';
 
 const IP = address(1);
@@ -42,7 +42,7 @@ test('spreadHosts() returns the eligible hosts of the best priority tier', () =>
 });
 
 test('spreadHosts() has no host without an endpoint or with a kube-proxy that is not ready, for the policy Local', () => {
-  const unready = { unready: advertisedUnready([IP], []) };
+  const unready = { facts: gossiped({ unreadyVips: [IP] }) };
   const nodes = new Set(['node-0', 'node-1']);
   assert.deepEqual(sharersOf([], { nodes }), ['host-0', 'host-1']);
   assert.deepEqual(sharersOf([unready], { nodes }), ['host-1']);

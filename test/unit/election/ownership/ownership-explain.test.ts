@@ -2,10 +2,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { explainAddress, viewAddress } from '../../../../src/election/explain.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
-import { STOPPING_TAG } from '../../../../src/election/wire/member-tags.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
-import { address, Cluster, Host, SEGMENT, SETTINGS, wantedOf } from '../ownership-cluster.ts';
+import { ALL_UNREADY, address, Cluster, Host, SEGMENT, SETTINGS, wantedOf } from '../ownership-cluster.ts';
 
 const IP = address(0);
 
@@ -137,7 +136,7 @@ test('explainAddress() says for each host why it is not the owner', () => {
     reasons(owner)[first.name],
     `ineligible: its node ${first.meta.node} has no ready endpoint (externalTrafficPolicy: Local)`,
   );
-  cluster.setMeta(second, { segments: owner.meta.segments, unready: 'all' });
+  cluster.setMeta(second, { segments: owner.meta.segments, facts: ALL_UNREADY });
   const everywhere = new Map([[IP, { ip: IP, nodes: new Set(cluster.hosts.map(({ meta }) => meta.node)) }]]);
   cluster.want({ addresses: everywhere, excludedNodes: new Set([third.meta.node]), isFresh: true }, [owner]);
   assert.equal(
@@ -150,13 +149,13 @@ test('explainAddress() says for each host why it is not the owner', () => {
   );
 });
 
-for (const [what, unready, why, words] of [
-  ['a drain', undefined, 'drained', 'it is drained'],
-  ['a stop', [STOPPING_TAG], 'left', 'its lbd is stopping'],
+for (const [what, facts, why, words] of [
+  ['a drain', {}, 'drained', 'it is drained'],
+  ['a stop', { isStopping: true }, 'left', 'its lbd is stopping'],
 ] as const) {
   test(`every host reports ${what} as such, before any farewell`, () => {
     const { cluster, owner } = settled();
-    cluster.setMeta(owner, { unready });
+    cluster.setMeta(owner, { facts });
     cluster.setMeta(owner, { drained: true });
     cluster.run(1_000);
     for (const host of cluster.hosts) {

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/crypto/sealer.ts';
-import type { MemberMeta, MemberName, MetaExtension } from '../../../../src/election/types.ts';
-import { decodeMessage, encodeMessage, metaBytes, updateBytes } from '../../../../src/election/wire/codec.ts';
+import type { MemberMeta, MemberName } from '../../../../src/election/types.ts';
+import { decodeMessage, encodeMessage, updateBytes } from '../../../../src/election/wire/codec.ts';
 import { MAX_COUNTER, MAX_NAME_BYTES } from '../../../../src/election/wire/codec-fields.ts';
+import { encodeMeta, withoutExtensions } from '../../../../src/election/wire/codec-meta.ts';
 import {
   type Gossip,
   MAX_EXTENSIONS,
@@ -11,27 +12,16 @@ import {
   MAX_PACKET_BYTES,
   MAX_UPDATES_BYTES,
   type MemberUpdate,
-  type Message,
 } from '../../../../src/election/wire/message.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { fc } from '../../fast-check.ts';
-import { meta as anyMeta } from '../codec-messages.ts';
-import { metaAt } from '../swim-network.ts';
+import { decodeMeta, metaWith } from '../../../support/gossip-meta.ts';
 
 const NAME = 'a'.repeat(MAX_NAME_BYTES) as MemberName;
-const PLAIN = metaAt({ ip: '2001:db8::1' as Ip, port: 7946 });
+const PLAIN = withoutExtensions(metaWith({ endpoint: { ip: '2001:db8::1' as Ip, port: 7946 } }));
 /** The flags, the weight, the digest and the lifetime end a plain meta. */
 const FLAGS_FROM_END = 1 + 2 + 4 + 4;
 /** The count, the type and a length of two bytes leave this much for the value of a single field. */
-const LONGEST_VALUE = MAX_META_BYTES - metaBytes(PLAIN) - 4;
-
-const anyExtensions = fc
-  .uniqueArray(fc.record({ type: fc.nat(255), value: fc.uint8Array({ maxLength: 200, size: 'max' }) }), {
-    selector: ({ type }) => type,
-    minLength: 1,
-    maxLength: 4,
-  })
-  .map((list) => list.sort((left, right) => left.type - right.type));
+const LONGEST_VALUE = MAX_META_BYTES - encodeMeta(PLAIN).length - 4;
 
 function alive(meta: MemberMeta): MemberUpdate {
   return {
@@ -72,39 +62,14 @@ function codeOf(bytes: Uint8Array): string {
   return decoded.ok ? 'accepted' : decoded.error.code;
 }
 
-test('extension fields have the documented layout, and do not share memory with the packet', () => {
-  const extensions: readonly MetaExtension[] = [
-    { type: 0, value: Uint8Array.of() },
-    { type: 255, value: Uint8Array.of(0xca, 0xfe) },
-  ];
-  const message = gossip({ ...PLAIN, extensions });
-  const packet = withTail('02' + '0000' + 'ff02cafe');
-  assert.deepEqual(Buffer.from(encodeMessage(message)), packet);
+test('unknown extension fields are forwarded and counted, and do not share memory with the packet', () => {
+  const tail = '02' + '0700' + 'ff02cafe';
+  const packet = withTail(tail);
   const decoded = decodeMessage(packet);
   packet.fill(0);
-  assert.deepEqual(decoded, { ok: true, value: message });
-});
-
-test('metadata without extension fields has neither the flag nor a count', () => {
-  assert.deepEqual(Buffer.from(encodeMessage(gossip({ ...PLAIN, extensions: [] }))), withTail('', 0));
-});
-
-test('extension fields survive the codec beside any other metadata, and updateBytes() counts them', () => {
-  const empty = encodeMessage({ kind: 'gossip', from: NAME, updates: [] }).length;
-  fc.assert(
-    fc.property(anyMeta, anyExtensions, (known, extensions) => {
-      const meta = { ...known, extensions };
-      fc.pre(metaBytes(meta) <= MAX_META_BYTES);
-      const members = [{ ...alive(meta), by: NAME }, alive(PLAIN)];
-      const state: Message = { kind: 'state', from: NAME, wantsReply: false, members, claims: [] };
-      for (const message of [gossip(meta), state])
-        assert.deepEqual(decodeMessage(encodeMessage(message)), {
-          ok: true,
-          value: structuredClone(message),
-        });
-      assert.equal(encodeMessage(gossip(meta)).length - empty, updateBytes(alive(meta)));
-    }),
-  );
+  assert.ok(decoded.ok && decoded.value.kind === 'gossip');
+  assert.deepEqual(Buffer.from(encodeMessage(decoded.value)), withTail(tail));
+  assert.deepEqual(decoded.value.updates.map(updateBytes), [updateBytes(alive(PLAIN)) + tail.length / 2]);
 });
 
 test('decodeMessage() refuses a message that ends anywhere in the extension fields as truncated', () => {
@@ -132,8 +97,8 @@ test('decodeMessage() accepts extension fields up to the limits, and refuses oth
 });
 
 test('the largest update with extension fields fits the largest kind of packet', () => {
-  const meta = { ...PLAIN, extensions: [{ type: 7, value: new Uint8Array(LONGEST_VALUE) }] };
-  assert.equal(metaBytes(meta), MAX_META_BYTES);
+  const meta = decodeMeta(withTail(oneField(LONGEST_VALUE)).subarray(-MAX_META_BYTES));
+  assert.equal(encodeMeta(meta).length, MAX_META_BYTES);
   const failure = { why: 'silent', silentMs: 1, lifetimeLeftMs: 1 } as const;
   const update: MemberUpdate = {
     ...alive(meta),

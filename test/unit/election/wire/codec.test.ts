@@ -1,14 +1,18 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { FactSet } from '../../../../src/election/facts/fact-set.ts';
+import { factsOf, NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import type { Claim, MemberMeta, MemberName, SegmentKey } from '../../../../src/election/types.ts';
+import { CAPABILITY, MIN_CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import {
   decodeMessage,
   encodeMessage,
   MAX_STATE_CLAIMS,
-  metaBytes,
   updateBytes,
 } from '../../../../src/election/wire/codec.ts';
 import { MAX_VERSION_BYTES } from '../../../../src/election/wire/codec-fields.ts';
+import { encodeMeta, tryEncodeMeta } from '../../../../src/election/wire/codec-meta.ts';
+import { fitMeta } from '../../../../src/election/wire/fit-meta.ts';
 import {
   type Heartbeat,
   MAX_META_BYTES,
@@ -19,6 +23,7 @@ import {
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
+import { decodeMeta, metaWith } from '../../../support/gossip-meta.ts';
 import { fc, runs } from '../../fast-check.ts';
 import { message, meta, update } from '../codec-messages.ts';
 
@@ -71,22 +76,37 @@ test('encodeMessage() and decodeMessage() follow the layout in the documentation
 test('decodeMessage() returns the message that encodeMessage() was given', () => {
   fc.assert(
     fc.property(message, (original) => {
-      const encoded = withMeasuredMetas(original) ? encodeMessage(original) : undefined;
-      if (encoded === undefined) return;
-      assert.deepEqual(decodeMessage(encoded), { ok: true, value: structuredClone(original) });
+      const decoded = structuredClone(decodeMessage(encodeMessage(original)));
+      assert.deepEqual(decoded, { ok: true, value: structuredClone(original) });
     }),
     { numRuns: runs(500) },
   );
 });
 
-/** Whether each meta in the message is within the limit that encodeMessage() asserts. */
-function withMeasuredMetas(original: Message): boolean {
-  const updates: readonly Update[] =
-    'updates' in original ? original.updates : 'members' in original ? original.members : [];
-  return updates.every(
-    (one) => one.kind === 'claim' || one.meta === undefined || metaBytes(one.meta) <= MAX_META_BYTES,
+test('metadata for older hosts is decoded to the same, with or without its typed fields', () => {
+  fc.assert(
+    fc.property(meta, fc.nat(MIN_CAPABILITY), (one, oldestReader) => {
+      const sent = fitMeta({ ...one, oldestReader });
+      const read = decodeMeta(encodeMeta(sent));
+      const { facts, capability } = sent;
+      assert.deepEqual(
+        { ...read, facts: {}, capability, oldestReader },
+        structuredClone({ ...sent, facts: {} }),
+      );
+      const readFacts = new Map(Object.entries(read.facts));
+      for (const [name, value] of Object.entries(facts)) {
+        const found = readFacts.get(name);
+        if (value instanceof FactSet)
+          assert.ok(
+            value.subjects.every((subject) => found instanceof FactSet && found.has(subject)),
+            name,
+          );
+        else assert.equal(found, value, name);
+      }
+    }),
+    { numRuns: runs(200) },
   );
-}
+});
 
 test('updateBytes() counts what an update adds to a packet', () => {
   const empty = encodeMessage({ kind: 'gossip', from: ALICE, updates: [] }).length;
@@ -98,14 +118,14 @@ test('updateBytes() counts what an update adds to a packet', () => {
   );
 });
 
-test('a meta over MAX_META_BYTES can be measured, and encodeMessage() throws on it', () => {
-  fc.assert(
-    fc.property(meta, (one) => {
-      const gossip: Message = { kind: 'gossip', from: ALICE, updates: [memberUpdate(one)] };
-      if (metaBytes(one) <= MAX_META_BYTES) assert.doesNotThrow(() => encodeMessage(gossip));
-      else assert.throws(() => encodeMessage(gossip), /meta of \d+ bytes/);
-    }),
-  );
+test('a meta over MAX_META_BYTES can be detected, and encodeMessage() throws on it', () => {
+  const facts = factsOf({ unreadyVips: Array.from({ length: 200 }, (_, index) => `10.0.0.${index}`) });
+  const room = MAX_META_BYTES - encodeMeta(metaWith({ facts, node: '' })).length;
+  assert.equal(tryEncodeMeta(metaWith({ facts, node: 'n'.repeat(room) }))?.length, MAX_META_BYTES);
+  const large = metaWith({ facts, node: 'n'.repeat(room + 1) });
+  assert.equal(tryEncodeMeta(large), undefined);
+  const gossip: Message = { kind: 'gossip', from: ALICE, updates: [memberUpdate(large)] };
+  assert.throws(() => encodeMessage(gossip), /exceeds its limits/);
 });
 
 function memberUpdate(one: MemberMeta): Update {
@@ -223,7 +243,7 @@ test('a hand-over of 64 claims for IPv6 VIPs fits a packet', () => {
 
 test('decodeMessage() never throws on mutated messages, and accepts only the canonical form of a message', () => {
   const random = seededRandom(20_260_729);
-  const samples = fc.sample(message, { numRuns: 200, seed: 7 }).filter(withMeasuredMetas).map(encodeMessage);
+  const samples = fc.sample(message, { numRuns: 200, seed: 7 }).map(encodeMessage);
   let accepted = 0;
   for (let count = 0; count < runs(100_000); count++) {
     const sample = samples[Math.floor(random() * samples.length)] ?? new Uint8Array(0);
@@ -267,42 +287,25 @@ test('a meta can hold every MAC and weight that a NIC and a configuration can ha
     ],
     drained: false,
     weight: 1000,
-    configDigest: '0123abcd',
+    configDigest: '0123456789abcdef',
+    capability: CAPABILITY,
+    facts: NO_FACTS,
     lifetimeMs: 30_000,
   };
-  assert.equal(metaBytes(one), 7 + 7 + 6 + 2 + (4 + 4 + 6) + (9 + 16 + 6) + 1 + 2 + 4 + 4);
+  const extensionBytes = 1 + (2 + 1) + (2 + 2 + 4);
+  assert.equal(
+    encodeMeta(one).length - extensionBytes,
+    7 + 7 + 6 + 2 + (4 + 4 + 6) + (9 + 16 + 6) + 1 + 2 + 4 + 4,
+  );
   const gossip: Message = { kind: 'gossip', from: ALICE, updates: [memberUpdate(one)] };
   assert.deepEqual(decodeMessage(encodeMessage(gossip)), { ok: true, value: gossip });
 });
 
-test('an lbd that knows digests of eight digits reads the rest of a longer one as part of the version', () => {
-  const rest = { node: '', segments: [], drained: false, weight: 100, lifetimeMs: 30_000 };
-  const endpoint = { ip: '10.0.0.1' as Ip, port: 7946 };
-  const encoded = (version: string, configDigest: string) =>
-    encodeMessage({
-      kind: 'gossip',
-      from: ALICE,
-      updates: [memberUpdate({ ...rest, endpoint, version, configDigest })],
-    });
-  assert.deepEqual(encoded('0.1.0', '0123456789abcdef'), encoded('0.1.0#89abcdef', '01234567'));
-  assert.throws(() => encoded('0.1.0', '0123456789'), /digest 0123456789 of a configuration/);
-});
-
-test('an lbd that knows no ConfigMap and no names of pools reads them as part of the version', () => {
-  const meta = {
-    endpoint: { ip: '10.0.0.1' as Ip, port: 7946 },
-    ...{ node: '', segments: [], drained: false, weight: 100, lifetimeMs: 30_000 },
-    configDigest: '0123456789abcdef',
-  };
-  const encoded = (known: Pick<MemberMeta, 'version' | 'configMap' | 'pools'>) =>
-    encodeMessage({ kind: 'gossip', from: ALICE, updates: [memberUpdate({ ...meta, ...known })] });
-  const written = encoded({ version: '0.2.0', configMap: '1a2b3c4d' });
-  assert.deepEqual(written, encoded({ version: '0.2.0@1a2b3c4d' }));
-  // The pattern of 0.1.0 and of the first versions of 0.2.0.
-  const [, version, digest] = /^(.*)#([0-9a-f]{8})$/.exec('0.2.0@1a2b3c4d#89abcdef') ?? [];
-  assert.deepEqual([version, digest], ['0.2.0@1a2b3c4d', '89abcdef']);
-  assert.ok(Buffer.from(written).includes('0.2.0@1a2b3c4d#89abcdef'));
+test('lbd 0.3 gets the ConfigMap revision, the pool names and the rest of the digest as part of the version', () => {
+  const encoded = (fields: Partial<MemberMeta>) =>
+    Buffer.from(encodeMeta(metaWith({ ...fields, oldestReader: MIN_CAPABILITY })));
+  assert.ok(encoded({ configMap: '1a2b3c4d' }).includes('0.4.0@1a2b3c4d#89abcdef'));
   // What does not fit is left out.
-  const pools = ['default', 'a'.repeat(MAX_VERSION_BYTES), 'public'];
-  assert.deepEqual(encoded({ version: '0.2.0', pools }), encoded({ version: '0.2.0=default,public' }));
+  const pools = ['default', 'a'.repeat(MAX_VERSION_BYTES - 1), 'public'];
+  assert.ok(encoded({ pools }).includes('0.4.0=default,public#89abcdef'));
 });

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { spreadTags } from '../../../../src/daemon/features/spread/tags.ts';
+import { spreadFacts } from '../../../../src/daemon/features/spread/facts.ts';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
-import { advertisedUnready, checkStateTags } from '../../../../src/election/wire/member-tags.ts';
 import { hashText, rendezvousHash, winsTie } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 import { fc } from '../../fast-check.ts';
 import { address, metaOf } from '../ownership-cluster.ts';
 
@@ -190,8 +190,8 @@ test('a host that is not a node may own an active-active VIP whose endpoints are
     silentNodes: [],
   } as const;
   const tell = (ownsForNodes: boolean) => {
-    const told = checkStateTags([], spreadTags({ ...state, isNode: false, ownsForNodes }));
-    eligibility.memberChanged(edge, metaOf(1, { unready: advertisedUnready([], told) }), true);
+    const told = spreadFacts({ ...state, isNode: false, ownsForNodes });
+    eligibility.memberChanged(edge, metaOf(1, { facts: gossiped(told) }), true);
   };
   tell(true);
   const ownerOf = (isSpread: boolean, ...nodes: readonly string[]) =>
@@ -200,5 +200,5 @@ test('a host that is not a node may own an active-active VIP whose endpoints are
   assert.equal(ownerOf(true), undefined, 'nobody could serve it');
   assert.equal(ownerOf(false, 'node-7'), undefined);
   tell(false);
-  assert.equal(ownerOf(true, 'node-7'), undefined, 'an older lbd is there');
+  assert.equal(ownerOf(true, 'node-7'), undefined, 'it does not offer to forward');
 });

@@ -29,13 +29,7 @@ import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
-import {
-  conflictTexts,
-  EgressAddresses,
-  egressIpsByNamespace,
-  lostVips,
-  reportsConflict,
-} from '../egress-addresses.ts';
+import { EgressAddresses, egressIpsByNamespace, lostVips } from '../egress-addresses.ts';
 import {
   decideEgress,
   detoursOf,
@@ -69,6 +63,7 @@ import {
   podsOfKernel,
 } from '../egress-pods.ts';
 import type { EgressRules, SnatPod } from '../egress-table.ts';
+import type { EgressState } from '../facts.ts';
 import type { EgressRefusal } from '../messages.ts';
 import {
   ackTexts,
@@ -78,7 +73,6 @@ import {
   PortBlocks,
 } from '../port-blocks.ts';
 import { egressOf, type PortShortage, shortageText } from '../status.ts';
-import type { EgressState } from '../tags.ts';
 import type {
   countEgressFlows,
   PortUsage,
@@ -166,6 +160,7 @@ export class Egress implements Controller {
   #hasProgrammedRules = false;
   /** The SNAT port range owners and egress IPs in this host's rules, as strings. Their hashes are gossiped to acknowledge them. */
   #ackTexts: readonly string[] = [];
+  #conflicts: readonly PlannedVip[] = [];
   #lastGossipedJson = '';
   #portUsage: PortUsage & { readonly countedAt?: Instant } = NO_PORT_USAGE;
   /** The SNAT port ranges that this host's pods currently use, overall and per egress IP. */
@@ -192,7 +187,12 @@ export class Egress implements Controller {
     const refused = [...this.#refusals].flatMap(([service, { why }]) =>
       why === 'no-selector' ? [] : [service],
     );
-    return { ackedTexts: this.#ackTexts, refused: refused.sort(), hasEgressPods: this.podCount > 0 };
+    return {
+      ackedTexts: this.#ackTexts,
+      conflicts: this.#conflicts,
+      refused: refused.sort(),
+      hasEgressPods: this.podCount > 0,
+    };
   }
 
   /** For each Service whose pods on this host do not use its egress IP, the reason. */
@@ -424,7 +424,7 @@ export class Egress implements Controller {
     const conflicted = new Set(ownVips.filter((ip) => ownClaims.stateOnHost(ip) === 'conflict'));
     const ownerReportsConflict = (address: PlannedVip): boolean => {
       const ownerState = neighbours.find(({ name }) => name === ownerOf(address.ip))?.egressState;
-      return ownerState !== undefined && reportsConflict(address, ownerState.hasAcked);
+      return ownerState?.hasConflict(address) === true;
     };
     const decision = decideEgress(candidates, {
       paths,
@@ -443,10 +443,7 @@ export class Egress implements Controller {
     });
     const { pods, activeBlocks, refused } = decision;
     const conflictedVips = [...conflicted].flatMap((ip) => this.#addresses.get(ip) ?? []);
-    const ackedTexts = [
-      ...ackTexts(claims, addresses, egressIps.ipsByNamespace),
-      ...conflictTexts(conflictedVips),
-    ];
+    const ackedTexts = ackTexts(claims, addresses, egressIps.ipsByNamespace);
     const detours = detoursOf(decision, this.#portUsage.addresses);
     const rules = { ownBlocks: this.#portBlocks.own, activeBlocks, detours, inside: networks, ...replyRules };
     const snatPods = snatPodsOf(pods, paths);
@@ -469,6 +466,7 @@ export class Egress implements Controller {
     this.#hasProgrammedRules = true;
     this.#egressIps = egressIps;
     this.#ackTexts = ackedTexts;
+    this.#conflicts = conflictedVips;
     this.#refusals = refused;
     this.#blocksInUse = decision;
     // If the kernel expired the pod entries, pods may have opened connections with the node's IP.
@@ -619,6 +617,7 @@ export class Egress implements Controller {
     this.#podVips = new Map();
     this.#refusals = new Map();
     this.#ackTexts = [];
+    this.#conflicts = [];
     this.#gossipIfChanged();
     this.#portUsage = NO_PORT_USAGE;
     this.#blocksInUse = NO_BLOCKS;

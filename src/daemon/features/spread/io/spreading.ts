@@ -29,6 +29,8 @@ import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
 import { withBridgePorts } from '../bridge-ports.ts';
 import { chooseTestVips, type TestVip } from '../connectivity-test-vips.ts';
+import type { SearchRole, SpreadRequirements, SpreadState } from '../facts.ts';
+import { isEbpfProxy } from '../facts.ts';
 import { FormerSpreadHosts } from '../former-spread-hosts.ts';
 import type { MeasuredConnections } from '../measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../messages.ts';
@@ -59,7 +61,6 @@ import {
 } from '../spread-ports.ts';
 import { serversOf } from '../static-servers.ts';
 import { SubnetHosts, type SubnetMember } from '../subnet-hosts.ts';
-import { isEbpfProxy, type SearchRole, type SpreadRequirements, type SpreadState } from '../tags.ts';
 import type { TestRecord } from './connectivity-test-record.ts';
 import type { EndpointRecord } from './endpoint-record.ts';
 import type { PlainNodes } from './plain-nodes.ts';
@@ -395,8 +396,7 @@ export class Spreading implements Controller {
       return this.#syncTimer.set(after(now(), STARTUP_POLL_MS));
     }
     this.#hasEarlierRules = false;
-    this.#canOwnAsNonNode =
-      knowsNodes && !isNode() && this.#proxy === undefined && this.#allPeersSupportSpread(subnetHosts);
+    this.#canOwnAsNonNode = knowsNodes && !isNode() && this.#proxy === undefined;
     // Until the API server has listed them, take the endpoints of `Local` Services and the health of Nodes from the state file.
     const localPolicy = addressesOfLocalPolicy(this.#plan.addresses, services());
     const unlisted = endpointsSynced ? new Set<Ip>() : localPolicy;
@@ -641,14 +641,6 @@ export class Spreading implements Controller {
     const owner = ownership.claims().get(ip)?.owner ?? this.#self;
     const isRunning = hosts.some((host) => host.name === owner && host.isRunning);
     return isRunning || this.#options.isNode() ? owner : this.#self;
-  }
-
-  /** Whether all running peers in this host's subnets support active-active. Older versions treat an owner without endpoints as an error. */
-  #allPeersSupportSpread(subnetHosts: SubnetHosts): boolean {
-    const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
-    return !subnets.some((subnet) =>
-      subnetHosts.inSubnet(subnet).some(({ predatesSpread, isRunning }) => predatesSpread && isRunning),
-    );
   }
 
   /** The nodes without lbd that may serve a VIP. A node counts as up if the VIP's owner, which forwards to it, can reach it. */

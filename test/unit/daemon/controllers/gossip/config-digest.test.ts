@@ -109,19 +109,6 @@ test('describeDrift() names any one or two of many pools that differ or are miss
   );
 });
 
-test('describeDrift() accepts the digest of an earlier lbd, which has only the first eight digits', () => {
-  const before = (pools: Pools) => ({ configDigest: sharedDigest(configOf(pools)).slice(0, 8) });
-  // Earlier versions give this digest for the same pools.
-  assert.equal(before(POOLS).configDigest, '3a223b29');
-  const own = configOf(POOLS);
-  assert.equal(describeDrift(own, before(POOLS)), undefined);
-  assert.equal(describeDrift(own, before({ ...POOLS, edge: '192.0.2.128/27' })), 'pool "edge" differs');
-  const unnamed =
-    'it has a pool that is missing here (run "lbctl pools" there to see it), or several settings differ';
-  assert.equal(describeDrift(own, before({ ...POOLS, more: '198.51.100.0/24' })), unnamed);
-  assert.equal(describeDrift(own, before({ ...POOLS, edge: '192.0.2.128/27', six: 'fd00::/64' })), unnamed);
-});
-
 test('describeDrift() names a setting that must be the same on every host', () => {
   const differs = (text: string, ownText = '') => drift(POOLS, text, ownText);
   assert.equal(
@@ -225,9 +212,6 @@ test('isOutvoted() is true when another digest is more common among live hosts',
     [false, own, own, other, other],
     [false, own, other, '3333333333333333'],
     [true, own, other, '3333333333333333', other],
-    // An older version of lbd sends half of the digest.
-    [false, own, own.slice(0, 8), other, other],
-    [true, own, other.slice(0, 8), other],
   ];
   for (const [expected, ...living] of cases) assert.equal(isOutvoted(own, living), expected, living.join());
 });

@@ -67,7 +67,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     drained: false,
     isBooting: () => false,
     protectedIps: () => [],
-    tags: () => ({}),
+    facts: () => ({}),
     settings: PROFILES.lan,
     isolation: 'auto',
     random: () => 0.5,

@@ -2,13 +2,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HostRemoval, REQUEST_TTL_MS } from '../../../../../src/daemon/controllers/gossip/host-removal.ts';
 import { type AddressSource, HostAddresses } from '../../../../../src/daemon/state/hosts/host-addresses.ts';
-import type { Member, MemberMeta, MemberName, MemberState } from '../../../../../src/election/types.ts';
-import { MAX_FORGET_TAGS } from '../../../../../src/election/wire/forget-tags.ts';
+import { SETS } from '../../../../../src/election/facts/facts.ts';
+import type { Member, MemberName, MemberState } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { gossiped, metaWith } from '../../../../support/gossip-meta.ts';
 
-type Machine = { state?: MemberState; node: string; hasNode: boolean; ips: string[]; version?: string };
+type Machine = { state?: MemberState; node: string; hasNode: boolean; ips: string[] };
 
 /** The member n3 has the Node `node-3` and two NICs. `plain` is a Node without lbd. */
 function world() {
@@ -19,7 +20,7 @@ function world() {
     plain: { node: 'plain', hasNode: true, ips: ['10.0.0.14'] },
   };
   const clock = { now: instant(0) };
-  const tags = new Map<string, readonly number[]>();
+  const requests = new Map<string, readonly string[]>();
   const sourceOf = (
     kind: AddressSource['kind'],
     name: string,
@@ -43,8 +44,8 @@ function world() {
       );
     const members = () =>
       new Map(
-        listed().map(([name, { state, node, version = '0.3.0' }]) => {
-          const meta = { node, version, unready: tags.get(name) } as MemberMeta;
+        listed().map(([name, { state, node }]) => {
+          const meta = metaWith({ node, facts: gossiped({ forgetRequests: requests.get(name) }) });
           return [name as MemberName, { name, state, meta } as Member];
         }),
       );
@@ -64,7 +65,7 @@ function world() {
       isDeleted: (node) => Object.values(machines).some((each) => each.node === node && !each.hasNode),
       now: () => clock.now,
       logger: SILENT_LOGGER,
-      onChange: () => tags.set(self, removal.tags),
+      onChange: () => requests.set(self, removal.requests),
     });
     const view = () => {
       const nodes = Object.values(machines).flatMap((each) =>
@@ -140,7 +141,7 @@ test('forget refuses a running host, a Node that exists and an unknown name, and
   assert.throws(() => n1.removal.forget('n3'), /still counts as running/);
   assert.throws(() => n1.removal.forget('plain'), /kubectl delete node plain/);
   assert.throws(() => n1.removal.forget('n9'), /no host is named "n9"/);
-  assert.deepEqual([n1.removal.tags, n2.view()], [[], UNCHANGED]);
+  assert.deepEqual([n1.removal.requests, n2.view()], [[], UNCHANGED]);
 });
 
 test('a deleted Node without lbd is forgotten by name', () => {
@@ -174,10 +175,10 @@ test('a host that returns after it was forgotten keeps its IPs when it dies agai
 test('requests are repeated for a limited time and up to a limit', () => {
   const { clock, n1 } = world();
   for (let last = 0; last < 100; last++) n1.removal.forget(`10.9.0.${last}`);
-  assert.equal(n1.removal.tags.length, 1 + MAX_FORGET_TAGS);
+  assert.equal(n1.removal.requests.length, SETS.forgetRequests.max);
   clock.now = instant(REQUEST_TTL_MS);
   n1.view();
-  assert.deepEqual(n1.removal.tags, []);
+  assert.deepEqual(n1.removal.requests, []);
 });
 
 test('forget does not call an IP free that the configuration protects', () => {
@@ -185,9 +186,8 @@ test('forget does not call an IP free that the configuration protects', () => {
   assert.deepEqual([released, reserved], [[], ['10.9.9.9 is a seed in [gossip]']]);
 });
 
-test('forget names the hosts that gossip cannot notify', () => {
-  const { machines, n1, start } = world();
-  machines.n2.version = '0.2.0';
-  assert.deepEqual(n1.removal.forget('10.9.0.1').repeatOn, ['n2']);
+test('forget must be repeated on all hosts only without gossip', () => {
+  const { n1, start } = world();
+  assert.deepEqual(n1.removal.forget('10.9.0.1').repeatOn, []);
   assert.equal(start('n1', false).removal.forget('10.9.0.1').repeatOn, 'all');
 });

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { keyOf, NetworkHops } from '../../../../../src/daemon/features/connection-forwarding/network-hops.ts';
+import { networkIdOf } from '../../../../../src/election/attachments.ts';
 import type { Member, MemberFailure, MemberState, NetworkState } from '../../../../../src/election/types.ts';
-import { networkIdOf } from '../../../../../src/election/wire/codec-networks.ts';
 import type { Nic } from '../../../../../src/iface/host/nic.ts';
 import type { VipNetwork } from '../../../../../src/iface/host/vip-networks.ts';
 import type { IfIndex, KernelRoute } from '../../../../../src/iface/types.ts';

@@ -2,17 +2,17 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ConnectivityState } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
-  conflictTexts,
   EgressAddresses,
   FAILOVER_GRACE_MS,
   lostVips,
-  reportsConflict,
 } from '../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressService } from '../../../../../src/daemon/features/egress/egress-pods.ts';
+import { egressFacts, egressStateOf } from '../../../../../src/daemon/features/egress/facts.ts';
 import type { PlannedVip } from '../../../../../src/daemon/plan/vip-plan.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { after, instant, NEVER } from '../../../../../src/lib/time.ts';
+import { gossiped } from '../../../../support/gossip-meta.ts';
 
 const START = instant(1_000);
 const KEPT_MS = 10_000;
@@ -83,13 +83,13 @@ function used(host: number, ...services: readonly string[]) {
 
 test('many conflicted VIPs in one namespace do not affect the pods of another', () => {
   const taken = [used(1, 'shop/a'), ...[10, 11, 12, 13, 14].map((host) => used(host, `tenant/s${host}`))];
-  const texts = conflictTexts(taken);
-  const isTaken = (address: PlannedVip) => reportsConflict(address, (text) => texts.includes(text));
+  const heard = (conflicts: readonly PlannedVip[]) =>
+    egressStateOf(gossiped(egressFacts({ ackedTexts: [], conflicts, refused: [], hasEgressPods: true })));
+  const isTaken = (address: PlannedVip) => heard(taken)?.hasConflict(address);
   assert.ok(taken.every(isTaken));
   assert.equal(isTaken(used(2, 'shop/b')), false);
-  assert.ok(texts.includes('many taken'), 'for older hosts');
-  const everywhere = conflictTexts([1, 2, 3, 4, 5].map((host) => used(host, `n${host}/a`)));
-  assert.deepEqual(everywhere, ['many taken']);
+  const everywhere = heard([1, 2, 3, 4, 5].map((host) => used(host, `n${host}/a`)));
+  assert.equal(everywhere?.hasConflict(used(6, 'shop/b')), true);
 });
 
 test('an egress IP is lost when no Service has it or it passes to another namespace', () => {

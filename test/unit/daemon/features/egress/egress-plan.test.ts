@@ -10,12 +10,12 @@ import {
   hostsOfBlocks,
   withInheritedHosts,
 } from '../../../../../src/daemon/features/egress/egress-plan.ts';
-import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
+import { egressFacts } from '../../../../../src/daemon/features/egress/facts.ts';
 import type { Member, MemberName, Segment } from '../../../../../src/election/types.ts';
-import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex, KernelRoute } from '../../../../../src/iface/types.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
+import { gossiped } from '../../../../support/gossip-meta.ts';
 import { service } from '../../../ipam/fixtures.ts';
 
 const NIC = 2 as IfIndex;
@@ -42,12 +42,8 @@ function defaultRoute(ifIndex: IfIndex, metric: number, to = '0.0.0.0/0'): Kerne
 }
 
 function member(name: string, ip: string, egress = true): Member {
-  const told = checkStateTags(
-    [],
-    undefined,
-    egressTags(egress ? { ackedTexts: [], refused: [], hasEgressPods: false } : undefined),
-  );
-  const meta = { unready: advertisedUnready([], told), endpoint: { ip, port: 7946 }, segments: [{ ip }] };
+  const told = egressFacts(egress ? { ackedTexts: [], refused: [], hasEgressPods: false } : undefined);
+  const meta = { facts: gossiped(told), endpoint: { ip, port: 7946 }, segments: [{ ip }] };
   return { name, state: 'alive', meta } as unknown as Member;
 }
 

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { egressFacts } from '../../../../../src/daemon/features/egress/facts.ts';
 import type { EgressRefusal } from '../../../../../src/daemon/features/egress/messages.ts';
 import {
   egressCondition,
   egressOf,
   egressProblems,
 } from '../../../../../src/daemon/features/egress/status.ts';
-import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
-import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import { gossiped } from '../../../../support/gossip-meta.ts';
 import { service } from '../../../ipam/fixtures.ts';
 
 const WEB = web('web');
@@ -28,9 +28,8 @@ function member(
   refused: readonly string[] | undefined,
   ackedTexts: readonly string[] = [ADDRESS],
 ) {
-  const told =
-    refused && checkStateTags([], undefined, egressTags({ ackedTexts, refused, hasEgressPods: true }));
-  return { name, meta: { node: `node-${name}`, unready: advertisedUnready([], told) } };
+  const told = egressFacts(refused && { ackedTexts, refused, hasEgressPods: true });
+  return { name, meta: { node: `node-${name}`, facts: gossiped(told) } };
 }
 
 function told(refusedHere: EgressRefusal | undefined, ...hosts: readonly ReturnType<typeof member>[]) {
@@ -90,11 +89,7 @@ test("the condition names the first VIP of each family, and a Service with the h
 test('a False condition names the nodes whose pods do not use the egress IP, with the reason if known', () => {
   for (const [hosts, refused, text] of [
     [[member('h1', [])], undefined, 'node-h2 (lbd is not running there)'],
-    [
-      [member('h1', []), member('h2', undefined)],
-      undefined,
-      'node-h2 ([egress] is not enabled there, or its lbd is an older version)',
-    ],
+    [[member('h1', []), member('h2', undefined)], undefined, 'node-h2 ([egress] is not enabled there)'],
     [
       [member('h1', []), member('h2', [WEB.key])],
       undefined,
@@ -129,13 +124,11 @@ test('if a host refuses 9 of 20 Services, only those are False; if it refuses mo
     });
 });
 
-test('many refused Services of one namespace leave the conditions of others alone, and older hosts know that there are many', () => {
+test('many refused Services of one namespace leave the conditions of others alone', () => {
   const many = Array.from({ length: 40 }, (_, index) => `tenant/s${index}`);
   const status = (...refused: readonly string[]) =>
     told(undefined, member('h1', []), member('h2', [...many, ...refused])).condition?.status;
   assert.deepEqual([status(), status(WEB.key)], ['True', 'False']);
-  const tags = egressTags({ ackedTexts: [], refused: many, hasEgressPods: true });
-  assert.ok(tags?.refused.includes(tags.overflow));
 });
 
 test('every host knows why the pods of a Service without a selector do not use the egress IP', () => {

@@ -5,19 +5,19 @@ import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import type { Config } from '../../../../../src/config/types.ts';
 import type { EgressRules, SnatPod } from '../../../../../src/daemon/features/egress/egress-table.ts';
+import { egressFacts, egressStateOf } from '../../../../../src/daemon/features/egress/facts.ts';
 import { Egress, type EgressOptions } from '../../../../../src/daemon/features/egress/io/egress.ts';
 import type { BlockCommand } from '../../../../../src/daemon/features/egress/port-blocks.ts';
-import { decodeEgressTags, egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
 import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../../../src/election/types.ts';
-import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import { endpointSliceItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import { podItem, podOwners } from '../../../../../src/kube/pods.ts';
 import { type Ip, prefixContains, prefixOf } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { type Random, seededRandom } from '../../../../../src/lib/prng.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
+import { gossiped } from '../../../../support/gossip-meta.ts';
 
 const SEEDS = 150;
 const [NIC, POD_LINK] = [2, 5];
@@ -156,9 +156,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
   egress.apply({ addresses, areServicesListed: true } as unknown as VipPlan);
   const { rules, pods } = await updated.promise;
   await setImmediate();
-  const tag = decodeEgressTags({
-    unready: advertisedUnready([], checkStateTags([], [], egressTags(egress.advertised))),
-  });
+  const heard = egressStateOf(gossiped(egressFacts(egress.advertised)));
   const own = services.filter(({ namespace }) => namespace === 'shop');
   const outcome = {
     pods: pods.filter((each) => PODS.includes(each.pod) || VIPS.includes(each.address)),
@@ -172,8 +170,8 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     orders,
     reset: reset.filter((ip) => PODS.includes(ip)),
     status: own.map(egress.explain()),
-    statusOnOtherHosts: own.map(({ key }) => tag?.refuses(key)),
-    isKnownToOtherHosts: VIPS.every((ip) => tag?.hasAcked(ip) || tag?.hasAcked(VIPS.join())),
+    statusOnOtherHosts: own.map(({ key }) => heard?.refuses(key)),
+    isKnownToOtherHosts: VIPS.every((ip) => heard?.hasAcked(ip) || heard?.hasAcked(VIPS.join())),
   };
   await egress.close();
   return outcome;

@@ -9,9 +9,9 @@ import {
 } from '../../../../../src/daemon/features/mtu-relay/relay-groups.ts';
 import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
+import { NO_FACTS } from '../../../../../src/election/facts/facts.ts';
 import type { HostState } from '../../../../../src/election/ownership/ineligibility.ts';
 import type { Member, WantedVip } from '../../../../../src/election/types.ts';
-import { decodeTags } from '../../../../../src/election/wire/member-tags.ts';
 import type { Nic } from '../../../../../src/iface/host/nic.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Family, Ip } from '../../../../../src/lib/ip.ts';
@@ -35,7 +35,7 @@ function relayedBy({ plan }: { readonly plan: VipPlan | undefined }, inSubnet = 
 
 /** A plan of the host `self` with one `Local` VIP for each list of nodes. */
 function localPlan(others: readonly string[], nodesOfVips: readonly (readonly string[])[]) {
-  const state = { isUsable: true, isDrained: false, isBooting: false, tags: decodeTags([]) };
+  const state = { isUsable: true, isDrained: false, isBooting: false, facts: NO_FACTS };
   const host = (name: string): HostState => ({ name, node: name, ...state });
   const rules = { excludedNodes: new Set<string>(), unhealthyNodes: new Map() };
   const addresses = new Map(

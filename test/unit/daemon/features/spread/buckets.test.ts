@@ -5,8 +5,8 @@ import {
   type SearchedHost,
   searchHopsOf,
 } from '../../../../../src/daemon/features/spread/buckets.ts';
+import type { SearchRole } from '../../../../../src/daemon/features/spread/facts.ts';
 import { BUCKETS } from '../../../../../src/daemon/features/spread/nft/spread-table.ts';
-import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { fc, runs } from '../../../fast-check.ts';

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { SearchRole } from '../../../../../src/daemon/features/spread/facts.ts';
 import {
   bucketHostsOf,
   limitHostSets,
@@ -12,7 +13,6 @@ import {
   spreadHostsOf,
   withPlainNodes,
 } from '../../../../../src/daemon/features/spread/spread-plan.ts';
-import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
 import { nodeChoice } from '../../../../../src/daemon/plan/node-choices.ts';
 import type { VipPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';

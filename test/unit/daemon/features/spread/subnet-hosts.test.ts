@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { type SpreadState, spreadFacts } from '../../../../../src/daemon/features/spread/facts.ts';
 import { SubnetHosts } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
-import { type SpreadState, spreadTags } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { Election } from '../../../../../src/election/election.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';
-import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { gossiped } from '../../../../support/gossip-meta.ts';
 import { metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
 
 const TERMS = { settings: 'true', needsNode: true };
@@ -29,7 +29,7 @@ function obstacles(
       silentNodes: [],
       ...told,
     };
-    const meta = metaOf(index, { unready: advertisedUnready([], checkStateTags([], spreadTags(spread))) });
+    const meta = metaOf(index, { facts: gossiped(spreadFacts(spread)) });
     const [name, state] = [nameOf(index), index === 0 ? former : 'alive'] as const;
     return [name, { name, meta, state, incarnation: 1, since: instant(0) }];
   });

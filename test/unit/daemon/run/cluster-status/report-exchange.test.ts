@@ -14,9 +14,11 @@ import {
 } from '../../../../../src/daemon/run/cluster-status/report-exchange.ts';
 import { hostReportOf } from '../../../../../src/daemon/status/cluster/host-report.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';
+import { CAPABILITY, MIN_CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant } from '../../../../../src/lib/time.ts';
-import { ip, statusDocument } from '../../../cli/support/status-document.ts';
+import { metaWith } from '../../../../support/gossip-meta.ts';
+import { statusDocument } from '../../../cli/support/status-document.ts';
 
 const [A, B] = ['a', 'b'] as [MemberName, MemberName];
 
@@ -34,18 +36,8 @@ class World {
     for (const name of [A, B]) this.setMember(name);
   }
 
-  setMember(name: MemberName, fields: Partial<Member> = {}, version = '0.3.0'): void {
-    const endpoint = { ip: ip('192.0.2.1'), port: 7946 };
-    const meta = {
-      endpoint,
-      node: name,
-      version,
-      segments: [],
-      drained: false,
-      weight: 100,
-      configDigest: '',
-      lifetimeMs: 0,
-    };
+  setMember(name: MemberName, fields: Partial<Member> = {}, capability = MIN_CAPABILITY): void {
+    const meta = metaWith({ node: name, capability });
     this.members.set(name, { name, incarnation: 1, state: 'alive', since: instant(0), meta, ...fields });
   }
 
@@ -107,14 +99,13 @@ test('the allocator soon has the report again after either host restarts', async
 });
 
 test('a dead or downgraded host loses its report, and gets no frame', async () => {
-  for (const [state, version] of [
-    ['dead', '0.3.0'],
-    ['alive', '0.2.0'],
-    ['alive', '0.1.0'],
+  for (const [state, capability] of [
+    ['dead', CAPABILITY],
+    ['alive', MIN_CAPABILITY - 1],
   ] as const) {
     const world = new World();
     await world.run(1_000);
-    world.setMember(B, { state }, version);
+    world.setMember(B, { state }, capability);
     assert.equal(await world.run(2 * REQUEST_INTERVAL_MS), undefined);
     assert.deepEqual(world.frames, ['request', 'report']);
   }
@@ -123,7 +114,7 @@ test('a dead or downgraded host loses its report, and gets no frame', async () =
 test('a host sends no report to an allocator that was downgraded', async () => {
   const world = new World();
   await world.run(1_000);
-  world.setMember(A, {}, '0.2.0');
+  world.setMember(A, {}, MIN_CAPABILITY - 1);
   world.text = 'second';
   assert.equal(await world.run(10_000), 'first');
 });

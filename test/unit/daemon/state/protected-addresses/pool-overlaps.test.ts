@@ -1,12 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PoolOverlaps } from '../../../../../src/daemon/state/protected-addresses/pool-overlaps.ts';
-import {
-  hostPrefixOf,
-  ProtectedAddresses,
-} from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { ProtectedAddresses } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { blockedCount } from '../../../../../src/daemon/status/blocked-count.ts';
 import { countsByPool } from '../../../../../src/daemon/status/pool-status.ts';
+import { hostPrefixOf } from '../../../../../src/lib/ip.ts';
 import { ip, pool, range, run, service } from '../../../ipam/fixtures.ts';
 
 const NEEDS = new ProtectedAddresses([

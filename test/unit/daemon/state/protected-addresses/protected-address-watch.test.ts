@@ -3,9 +3,8 @@ import { test } from 'node:test';
 import type { ClusterObjects } from '../../../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
 import type { ProtectedHost } from '../../../../../src/daemon/state/protected-addresses/configured-hosts.ts';
 import { ProtectedAddressWatch } from '../../../../../src/daemon/state/protected-addresses/protected-address-watch.ts';
-import { hostPrefixOf } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import type { ProtectedAddress } from '../../../../../src/ipam/types.ts';
-import type { Ip } from '../../../../../src/lib/ip.ts';
+import { hostPrefixOf, type Ip } from '../../../../../src/lib/ip.ts';
 import { ip, pool } from '../../../ipam/fixtures.ts';
 
 const FILE_HOST: ProtectedHost = { host: '192.0.2.2', why: 'a name server' };

@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  hostPrefixOf,
   machineAt,
   outsideAggregates,
   ProtectedAddresses,
 } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
-import { type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
+import { hostPrefixOf, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
 import { ip } from '../../../ipam/fixtures.ts';
 
 function prefix(text: string): Prefix {

@@ -6,10 +6,10 @@ import {
   ConnectionForwarding,
   type ConnectionForwardingOptions,
 } from '../../../../../../src/daemon/features/connection-forwarding/io/connection-forwarding.ts';
+import { networkIdOf } from '../../../../../../src/election/attachments.ts';
 import type { Move } from '../../../../../../src/election/effects.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import type { EbpfProxy, MemberName } from '../../../../../../src/election/types.ts';
-import { networkIdOf } from '../../../../../../src/election/wire/codec-networks.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixRange } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';

@@ -4,15 +4,14 @@ import { setImmediate } from 'node:timers/promises';
 import type { Config } from '../../../../../../src/config/types.ts';
 import { FAILOVER_GRACE_MS } from '../../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressRules, SnatPod } from '../../../../../../src/daemon/features/egress/egress-table.ts';
+import { egressFacts } from '../../../../../../src/daemon/features/egress/facts.ts';
 import { Egress, type EgressOptions } from '../../../../../../src/daemon/features/egress/io/egress.ts';
 import type { BlockCommand } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
 import { egressProblems } from '../../../../../../src/daemon/features/egress/status.ts';
-import { egressTags } from '../../../../../../src/daemon/features/egress/tags.ts';
 import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
-import { advertisedUnready, checkStateTags } from '../../../../../../src/election/wire/member-tags.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import { GRANT_EGRESS_COMMAND } from '../../../../../../src/kube/permissions.ts';
 import type { Node, NodeName, NodePods, Service } from '../../../../../../src/kube/types.ts';
@@ -21,6 +20,7 @@ import { LOG_EVENTS } from '../../../../../../src/lib/log/log-events.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { after, type Instant } from '../../../../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
+import { gossiped } from '../../../../../support/gossip-meta.ts';
 import { service } from '../../../../ipam/fixtures.ts';
 
 const ADDRESS = '10.0.0.200' as Ip;
@@ -259,7 +259,12 @@ test('after a failure, lbd renews the pod entries before they expire', async (t)
   t.mock.timers.tick(50);
   await host.called();
   assert.equal(host.egress.podCount, 0);
-  assert.deepEqual(host.egress.advertised, { ackedTexts: [], refused: [WEB.key], hasEgressPods: false });
+  assert.deepEqual(host.egress.advertised, {
+    ackedTexts: [],
+    conflicts: [],
+    refused: [WEB.key],
+    hasEgressPods: false,
+  });
   host.failure = undefined;
   host.forget();
   t.mock.timers.tick(10_100);
@@ -440,19 +445,15 @@ test('pods use an egress IP only if the test in its own subnet passed, even if t
   host.subnets.set(otherNic, '10.1.0.0/24');
   host.services = [WEB, { ...WEB, ...service('api', { status: [second] }), annotations: WEB.annotations }];
   host.pods = [...host.pods, { pod: otherPod, address: second, ifIndex: otherNic }];
-  const told = checkStateTags(
-    [],
-    undefined,
-    egressTags({
-      ackedTexts: [`1024 ${SELF}`, ADDRESS, second],
-      refused: [],
-      hasEgressPods: true,
-    }),
-  );
+  const told = egressFacts({
+    ackedTexts: [`1024 ${SELF}`, ADDRESS, second],
+    refused: [],
+    hasEgressPods: true,
+  });
   const members = [2, 3].map((index) => {
     const segments = [`10.0.0.${index}`, `10.1.0.${index}`].map((ip) => ({ ip }));
     const meta = {
-      unready: advertisedUnready([], told),
+      facts: gossiped(told),
       endpoint: { ...segments[0], port: 7_946 },
       segments,
     };
@@ -485,7 +486,7 @@ test('a booting host forwards replies before the election lets it own a VIP', as
     const host = new Host(t, config(), hasBooted);
     const other = 'h2' as MemberName;
     const [ip, port] = ['10.0.0.2' as Ip, 7_946];
-    const meta = { endpoint: { ip, port }, segments: [{ ip }] };
+    const meta = { endpoint: { ip, port }, segments: [{ ip }], facts: {} };
     host.members = new Map([[other, { name: other, state: 'alive', meta } as unknown as Member]]);
     host.claim(1_024, other);
     host.isSettled = false;
@@ -518,7 +519,7 @@ test('a host without lbd keeps its block and still gets its replies while it ans
   const host = new Host(t);
   const other = 'h2' as MemberName;
   const [ip, port] = ['10.0.0.2' as Ip, 7_946];
-  const meta = { endpoint: { ip, port }, segments: [{ ip }] };
+  const meta = { endpoint: { ip, port }, segments: [{ ip }], facts: {} };
   host.members = new Map([[other, { name: other, state: 'dead', meta } as unknown as Member]]);
   host.claim(1_024, other);
   await host.egress.start();

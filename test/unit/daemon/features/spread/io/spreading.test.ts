@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Config } from '../../../../../../src/config/types.ts';
+import { type SpreadState, spreadFacts } from '../../../../../../src/daemon/features/spread/facts.ts';
 import type {
   KnownSpreadHosts,
   NodesByVip,
@@ -14,18 +15,17 @@ import type {
   SpreadRules,
 } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import { spreadRequirements } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
-import { type SpreadState, spreadTags } from '../../../../../../src/daemon/features/spread/tags.ts';
 import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import type { VipPlacement } from '../../../../../../src/election/ownership/eligibility.ts';
 import type { Member, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
-import { advertisedUnready, checkStateTags } from '../../../../../../src/election/wire/member-tags.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
+import { gossiped } from '../../../../../support/gossip-meta.ts';
 import { macOf, metaOf, nameOf, SUBNET } from '../../../../election/ownership-cluster.ts';
 import { service } from '../../../../ipam/fixtures.ts';
 
@@ -152,9 +152,9 @@ async function workOfStandby(
     ownsForNodes: true,
     silentNodes: [],
   };
-  const meta = { unready: advertisedUnready([], checkStateTags([], spreadTags(spread))) };
+  const meta = { facts: gossiped(spreadFacts(spread)) };
   const ofNode = {
-    unready: advertisedUnready([], checkStateTags([], spreadTags({ ...spread, isNode: true }))),
+    facts: gossiped(spreadFacts({ ...spread, isNode: true })),
   };
   const member = { incarnation: 1, state: 'alive', since: instant(0) } as const;
   const members = new Map<MemberName, Member>([

@@ -1,51 +1,43 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { decodeEgressTags, egressTags } from '../../../../src/daemon/features/egress/tags.ts';
-import {
-  type SpreadState,
-  spreadAbilityOf,
-  spreadTags,
-} from '../../../../src/daemon/features/spread/tags.ts';
+import { egressFacts, egressStateOf } from '../../../../src/daemon/features/egress/facts.ts';
+import type { SpreadState } from '../../../../src/daemon/features/spread/facts.ts';
+import { spreadAbilityOf, spreadFacts } from '../../../../src/daemon/features/spread/facts.ts';
+import { FactSet } from '../../../../src/election/facts/fact-set.ts';
+import { factsOf, sameFacts } from '../../../../src/election/facts/facts.ts';
+import { checkFacts, checkStateOf, isUnready } from '../../../../src/election/facts/health.ts';
 import type { AddressCheckState, MemberName } from '../../../../src/election/types.ts';
-import {
-  advertisedUnready,
-  checkStateOf,
-  checkStateTags,
-  checkTagsOf,
-  decodeTags,
-  isUnready,
-} from '../../../../src/election/wire/member-tags.ts';
-import { hashText } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 
 function states(able: number, unable: number): readonly (readonly [string, AddressCheckState])[] {
   return Array.from({ length: able + unable }, (_, index) => [`a${index}`, index < able ? 'able' : 'unable']);
 }
 
-test('checkStateTags() encodes which VIPs a host can acquire, with a few [[address]] tables or 1,000', () => {
+test('checkFacts() encodes which VIPs a host can acquire, with a few [[address]] tables or 1,000', () => {
   for (const [able, unable] of [
     [1, 1],
     [20, 900],
     [970, 30],
   ] as const) {
-    const told = decodeTags(advertisedUnready([], checkStateTags(states(able, unable))));
-    const found = states(able, unable).filter(([name]) => checkStateOf(told, checkTagsOf(name)) === 'able');
+    const told = gossiped(checkFacts(states(able, unable)));
+    const found = states(able, unable).filter(([name]) => checkStateOf(told, name) === 'able');
     assert.equal(found.length, able);
   }
 });
 
-test('checkStateTags() encodes each state, whether it lists the passing tables or the failing ones', () => {
+test('checkFacts() encodes each state, whether it lists the passing tables or the failing ones', () => {
   for (const others of [0, 970]) {
     const all = [
       ...states(others, 0),
       ...(['able', 'keeps', 'unable', 'late'] as const).map((state) => [state, state] as const),
     ];
-    const told = decodeTags(advertisedUnready([], checkStateTags(all)));
-    for (const [name, state] of all) assert.equal(checkStateOf(told, checkTagsOf(name)), state);
+    const told = gossiped(checkFacts(all));
+    for (const [name, state] of all) assert.equal(checkStateOf(told, name), state);
   }
 });
 
-test("spreadTag() decodes a host's active-active state, and reports an eBPF proxy first", () => {
+test("spreadAbilityOf() decodes a host's active-active state, and reports an eBPF proxy first", () => {
   const owner = 'h1' as MemberName;
   const wordOf = (spread: Partial<SpreadState>, settings = 'true') => {
     const well = {
@@ -58,11 +50,7 @@ test("spreadTag() decodes a host's active-active state, and reports an eBPF prox
       silentNodes: [],
     };
     const told = { ...well, ...spread };
-    return spreadAbilityOf(
-      { unready: advertisedUnready([], checkStateTags([], spreadTags(told))) },
-      { settings, needsNode: settings === 'true' },
-      owner,
-    );
+    return spreadAbilityOf(gossiped(spreadFacts(told)), { settings, needsNode: settings === 'true' }, owner);
   };
   assert.equal(wordOf({}), 'able');
   assert.equal(wordOf({}, 'statics'), 'able');
@@ -83,16 +71,16 @@ test("spreadTag() decodes a host's active-active state, and reports an eBPF prox
   for (const proxy of ['cilium', 'calico'] as const) assert.equal(wordOf({ proxy }, 'false'), proxy);
 });
 
-test('decodeEgressTags() decodes what a host gossips about egress IPs', () => {
+test('egressStateOf() decodes what a host gossips about egress IPs', () => {
   const ackedTexts = ['1024 h1', '10.0.0.200'];
   const wordOf = (refused: readonly string[], hasEgressPods = true, tables = 0) =>
-    decodeEgressTags({
-      unready: advertisedUnready(
-        [],
-        checkStateTags(states(tables, tables), undefined, egressTags({ ackedTexts, refused, hasEgressPods })),
-      ),
-    });
-  assert.equal(decodeEgressTags({ unready: advertisedUnready([], checkStateTags([])) }), undefined);
+    egressStateOf(
+      gossiped({
+        ...checkFacts(states(tables, tables)),
+        ...egressFacts({ ackedTexts, refused, hasEgressPods }),
+      }),
+    );
+  assert.equal(egressStateOf(gossiped({})), undefined);
   const word = wordOf(['default/web']);
   assert.deepEqual(
     ['1024 h1', '10.0.0.200', ''].map((text) => word?.hasAcked(text)),
@@ -105,9 +93,8 @@ test('decodeEgressTags() decodes what a host gossips about egress IPs', () => {
     [all.slice(0, 16), true, 0, [true, false]],
     [all, true, 0, [undefined, undefined]],
     [all, false, 0, [true, true]],
-    // What it says of [[address]] leaves room for one word.
-    [all.slice(0, 1), true, 900, [true, false]],
-    [all.slice(0, 2), true, 900, [undefined, undefined]],
+    // Health checks take no room from egress.
+    [all.slice(0, 16), true, 900, [true, false]],
     [[], true, 900, [false, false]],
   ] as const) {
     const word = wordOf(refused, hasLeaving, tables);
@@ -117,17 +104,25 @@ test('decodeEgressTags() decodes what a host gossips about egress IPs', () => {
   }
 });
 
-test('a host without a tag for an [[address]] cannot acquire it', () => {
-  assert.equal(checkStateOf(decodeTags(undefined), checkTagsOf('api')), 'unable');
-  assert.equal(checkStateOf(decodeTags('all'), checkTagsOf('api')), 'unable');
+test('a host that does not list an [[address]] cannot acquire it', () => {
+  for (const own of [{}, { passingChecks: ['other'] }])
+    assert.equal(checkStateOf(gossiped(own), 'web'), 'unable');
 });
 
-test("advertisedUnready() lists a host's unready Service VIPs as long as they fit", () => {
-  const ips = Array.from({ length: 60 }, (_, index) => `10.0.0.${index}` as Ip);
-  const [first, other] = ['10.0.0.0', '10.0.1.0'].map(hashText) as [number, number];
-  const told = decodeTags(advertisedUnready(ips, checkStateTags(states(2, 0))));
-  assert.deepEqual([isUnready(told, first), isUnready(told, other)], [true, false]);
-  const full = decodeTags(advertisedUnready(ips, checkStateTags(states(8, 0))));
-  assert.deepEqual([isUnready(full, first), isUnready(full, other)], [true, true]);
-  assert.equal(checkStateOf(full, checkTagsOf('a7')), 'able');
+test('a host with too many unready VIPs to list is unready for all', () => {
+  const answers = [64, 65].map((length) => {
+    const facts = gossiped({ unreadyVips: Array.from({ length }, (_, index) => `10.0.0.${index}`) });
+    return [isUnready(facts, '10.0.0.1' as Ip), isUnready(facts, '10.0.1.1' as Ip)];
+  });
+  assert.deepEqual(answers, [
+    [true, false],
+    [true, true],
+  ]);
+});
+
+test('sameFacts() ignores the order of facts and entries, and nothing else', () => {
+  const facts = factsOf({ isStopping: true, lateChecks: ['a', 'b'] });
+  assert.ok(sameFacts(facts, gossiped({ lateChecks: ['b', 'a'], isStopping: true, hasEgress: false })));
+  for (const lateChecks of [FactSet.of(['a']), FactSet.of(['a', 'b'], true)])
+    assert.ok(!sameFacts(facts, { ...facts, lateChecks }));
 });

@@ -1,23 +1,23 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
-import { hashText } from '../../../../src/election/wire/rank.ts';
-import { MAX_REACH_TAGS, type Reach, reachOf, reachTags } from '../../../../src/election/wire/route-tags.ts';
+import { SETS } from '../../../../src/election/facts/facts.ts';
+import { type Reach, reachFacts, reachOf } from '../../../../src/election/facts/routes.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 
 const route = (path: string, reach: Reach) => {
   const parts = path.split('/');
-  return { scopes: parts.map((_, index) => hashText(parts.slice(0, index + 1).join())), reach };
+  return { scopes: parts.map((_, index) => parts.slice(0, index + 1).join()), reach };
 };
 
 function heard(routes: readonly ReturnType<typeof route>[]) {
-  const list = reachTags(routes);
+  const own = reachFacts(routes);
   return {
-    count: list.length,
-    reaches: routes.map(({ scopes }) => reachOf(decodeTags(list), scopes)),
+    count: Object.values(own).flat().length,
+    reaches: routes.map(({ scopes }) => reachOf(gossiped(own), scopes)),
   };
 }
 
-test('one tag stands for the widest group with the same reach', () => {
+test('one entry stands for the widest group with the same reach', () => {
   const routes = [
     route('v4/a/x', 'none'),
     route('v4/a/y', 'none'),
@@ -30,7 +30,10 @@ test('one tag stands for the widest group with the same reach', () => {
 test('beyond the limit, a pool gets its worst reach, and other pools keep theirs', () => {
   const withheld = (count: number) => Array.from({ length: count }, (_, at) => route(`v4/a/${at}`, 'none'));
   const others = [route('v4/a/x', 'all'), route('v4/b/x', 'all')];
-  assert.deepEqual(heard([...others, ...withheld(MAX_REACH_TAGS)]).reaches.slice(0, 2), ['all', 'all']);
-  const { count, reaches } = heard([...others, ...withheld(MAX_REACH_TAGS + 1)]);
+  assert.deepEqual(heard([...others, ...withheld(SETS.routesToNoPeer.max)]).reaches.slice(0, 2), [
+    'all',
+    'all',
+  ]);
+  const { count, reaches } = heard([...others, ...withheld(SETS.routesToNoPeer.max + 1)]);
   assert.deepEqual([count, ...reaches.slice(0, 2)], [1, 'none', 'all']);
 });

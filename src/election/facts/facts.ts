@@ -1,0 +1,161 @@
+/**
+ * The facts that a member gossips about itself, each a typed field of its metadata. To add one, give it a row with an unused `id`, and
+ * see docs/internals/gossip-format.md. An `id` never changes its meaning, and lists of `values` only grow at their end.
+ */
+
+import { hashText } from '../wire/rank.ts';
+import { FactSet } from './fact-set.ts';
+
+/** Facts that are true or absent, with their ids. */
+export const FLAGS = {
+  /** The member is drained only because its lbd is stopping. */
+  isStopping: 16,
+  /** The member no longer counts as booting only because the time limit of its boot test has passed. */
+  hasFailedBootTest: 17,
+  /** The member's boot test has reached a pod on another node. */
+  hasPassedBootTest: 18,
+  /** Cilium replaces kube-proxy, so endpoints without a `nodeName` count as local. */
+  hasCiliumProxy: 19,
+  /** The member has `verify_vips = false`, so it does not probe other hosts' VIPs. */
+  isVerificationOff: 20,
+  hasBgpPeers: 21,
+  hasExternalRouting: 22,
+  /** The member's lbd is starting. What its previous process gossiped about its routes may still apply. */
+  isStarting: 23,
+  /** The member's Node was deleted, and it has no routed VIP. */
+  isRetired: 24,
+  hasEgress: 25,
+  /** No pod on the member uses an egress IP. Sent in place of a long `egressRefusals`. */
+  refusesAllEgress: 26,
+  /** The member uses active-active, but has no kube-proxy. */
+  spreadsWithoutNode: 27,
+  /** The member is not a node, but may own active-active VIPs and forward their connections to nodes. */
+  ownsForNodes: 28,
+  /** The member's name and subnets fill its metadata, so it has left out its other facts. */
+  isFull: 29,
+} as const;
+
+/** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */
+export const EXIT_WAITS_MS = [12_000, 7_000, 4_000, 2_000, 1_000, 700, 400, 200, 100, 0] as const;
+
+/** Facts that have one of several values, or are absent. */
+export const CHOICES = {
+  /** Why no traffic for routed VIPs reaches the member: `kube-lb0` cannot be created, no BGP session is up, or IPv6 is disabled. */
+  outage: { id: 64, values: ['no-link', 'no-router', 'no-ipv6'] },
+  restartWaitMs: { id: 65, values: EXIT_WAITS_MS },
+  crashWaitMs: { id: 66, values: EXIT_WAITS_MS },
+  silenceWaitMs: { id: 67, values: EXIT_WAITS_MS },
+  /** What the member does with an active-active packet that has no conntrack entry. */
+  spreadRole: { id: 68, values: ['passes-on', 'leaving', 'ended'] },
+  /** The eBPF replacement for kube-proxy that rules out active-active on the member. */
+  spreadProxy: { id: 69, values: ['cilium', 'calico'] },
+} as const;
+
+export type SetRule = {
+  readonly id: number;
+  readonly max: number;
+  /** If the metadata is short of room, all sets get this many entries before any gets more. */
+  readonly reserved?: number;
+  /**
+   * What is sent if the subjects do not fit. By default, the first ones. `blank`: none, because readers have a rule for a partial set.
+   * `summary`: the same, and that is so normal that status does not report it.
+   */
+  readonly overflow?: 'blank' | 'summary';
+  /** An empty set is sent too, because an absent one means that the member does not know. */
+  readonly sendsEmpty?: true;
+};
+
+/** Facts that are sets, most important first. A scope is a group of routed VIPs (`routes.ts`). */
+export const SETS = {
+  /** The VIPs for which kube-proxy is not ready. If partial, all VIPs with `externalTrafficPolicy: Local`. */
+  unreadyVips: { id: 128, max: 64, reserved: 32, overflow: 'blank' },
+  /** The member's active-active settings, which must match on all hosts. */
+  spreadSettings: { id: 129, max: 2, reserved: 2 },
+  /** The VIP owners with which the connectivity test of active-active has failed, or passed. If partial, it has passed with all. */
+  spreadBlockedBy: { id: 130, max: 8, reserved: 8 },
+  spreadVerifiedBy: { id: 131, max: 8, reserved: 8, overflow: 'summary' },
+  /** The port ranges and egress IPs for which the member forwards replies. */
+  egressAcks: { id: 132, max: 10, reserved: 10 },
+  /** The egress IPs, or whole namespaces, whose address another machine uses. If partial, all egress IPs that the member owns. */
+  egressConflicts: { id: 133, max: 4, reserved: 4, overflow: 'blank' },
+  /** The `[[address]]` names whose health check passes. If partial, all pass except `failingChecks`, which is sent only then. */
+  passingChecks: { id: 134, max: 32, reserved: 16, overflow: 'summary' },
+  /** A failure that does not fit looks like a pass, so the member has to decline those VIPs. */
+  failingChecks: { id: 135, max: 32, reserved: 32 },
+  /** The scopes whose routes reach no BGP peer for now, no peer at all, or only some peers. */
+  routesDown: { id: 136, max: 12, reserved: 12 },
+  routesToNoPeer: { id: 137, max: 12, reserved: 12 },
+  routesToSomePeers: { id: 138, max: 12, reserved: 12 },
+  /** The health checks whose response is overdue. */
+  lateChecks: { id: 139, max: 32 },
+  /** The IPs of nodes without lbd that the member cannot reach. */
+  unreachableNodes: { id: 140, max: 8 },
+  /** The Services whose pods do not use their egress IP, or namespaces with some such Services. If partial, that is unknown. */
+  egressRefusals: { id: 141, max: 16, overflow: 'blank' },
+  /** The VIPs that the member withholds, or holds and defends, because a machine outside the cluster answers for them. */
+  conflictVips: { id: 142, max: 16 },
+  defendedVips: { id: 143, max: 16 },
+  /** The hosts that do not answer ARP or NDP for a VIP, and for which subnets or VIPs (`silence.ts`). */
+  silentOwners: { id: 144, max: 16 },
+  silentSubnets: { id: 145, max: 32 },
+  silentVips: { id: 146, max: 48 },
+  /** The subnets in which the member's probes get no reply, not even from a gateway or another member. */
+  unverifiableSubnets: { id: 147, max: 32 },
+  /** The VIPs and subnets for which the member itself recently failed to answer ARP or NDP. */
+  wasSilentFor: { id: 148, max: 32 },
+  /** The node selectors, of pools and of Services, whose routed VIPs the member serves. If partial, it serves all that it may. */
+  servedPoolSelectors: { id: 149, max: 12, overflow: 'blank', sendsEmpty: true },
+  servedServiceSelectors: { id: 150, max: 12, overflow: 'blank', sendsEmpty: true },
+  /** The scopes that the member should advertise, although none of its BGP sessions supports their address family. */
+  blockedRoutes: { id: 151, max: 16 },
+  /** The member names, Node names and IPs of the `lbctl forget` requests that the member relays. */
+  forgetRequests: { id: 152, max: 32 },
+} as const satisfies Record<string, SetRule>;
+
+export type FlagName = keyof typeof FLAGS;
+export type ChoiceName = keyof typeof CHOICES;
+export type SetName = keyof typeof SETS;
+
+type FactsWith<Set> = { readonly [Name in FlagName]?: boolean | undefined } & {
+  readonly [Name in ChoiceName]?: (typeof CHOICES)[Name]['values'][number] | undefined;
+} & { readonly [Name in SetName]?: Set | undefined };
+
+export type Facts = FactsWith<FactSet>;
+/** The facts that a part of this host wants to gossip. Sets list their most important subjects first, and may exceed their limits. */
+export type OwnFacts = FactsWith<readonly string[]>;
+
+export const NO_FACTS: Facts = {};
+/** All that a member without room for its facts sends. */
+export const FACTS_WHEN_FULL: Facts = { isFull: true, unreadyVips: FactSet.of([], true) };
+export const SET_RULES = Object.entries(SETS) as readonly (readonly [SetName, SetRule])[];
+
+/** Hashes the sets, and drops the facts that say nothing. `wire/fit-meta.ts` applies the limits. */
+export function factsOf(own: OwnFacts): Facts {
+  const entries = Object.entries(own).flatMap(([name, value]): (readonly [string, unknown])[] => {
+    if (value === undefined || value === false) return [];
+    if (typeof value !== 'object') return [[name, value]];
+    return value.length > 0 || 'sendsEmpty' in SETS[name as SetName] ? [[name, FactSet.of(value)]] : [];
+  });
+  return Object.fromEntries(entries);
+}
+
+const digests = new WeakMap<Facts, number>();
+
+/** A hash that is the same for equal facts. Cached, because it is compared for every member after each change. */
+export function factsDigest(facts: Facts): number {
+  const digest = digests.get(facts) ?? hashText(JSON.stringify(facts, Object.keys(facts).sort()));
+  digests.set(facts, digest);
+  return digest;
+}
+
+export function sameFacts(one: Facts, other: Facts): boolean {
+  return one === other || factsDigest(one) === factsDigest(other);
+}
+
+/** The sets of which other hosts know only a part. */
+export function overflowsOf(facts: Facts): readonly string[] {
+  if (facts.isFull) return ['facts'];
+  return SET_RULES.flatMap(([name, { overflow }]) =>
+    facts[name]?.isPartial && overflow !== 'summary' ? name : [],
+  );
+}

@@ -1,0 +1,17 @@
+/**
+ * What a member understands, as one number that it gossips. Compare this number, and never the version text. Raise it when other
+ * hosts must know of a change in behaviour. A new fact that is safe to ignore needs no new value.
+ *
+ *   0  lbd 0.1, 0.2  Claims, hand-overs and failure reports.
+ *   1  lbd 0.3       VIP networks, reports of silent VIPs, `lbctl forget`, and host reports.
+ *   2  lbd 0.4       This number, and typed fields in the metadata.
+ */
+export const CAPABILITY = 2;
+
+/** The lowest capability in the support window (ADR 25), and the version that has it. */
+export const MIN_CAPABILITY = 1;
+export const MIN_VERSION = '0.3';
+
+export function isSupported({ capability }: { readonly capability: number }): boolean {
+  return capability >= MIN_CAPABILITY;
+}

@@ -1,0 +1,134 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { networkIdOf } from '../../../../src/election/attachments.ts';
+import type { Facts, OwnFacts } from '../../../../src/election/facts/facts.ts';
+import {
+  CHOICES,
+  FLAGS,
+  factsOf,
+  overflowsOf,
+  SET_RULES,
+  SETS,
+} from '../../../../src/election/facts/facts.ts';
+import { checkStateOf, isUnready } from '../../../../src/election/facts/health.ts';
+import type { MemberMeta } from '../../../../src/election/types.ts';
+import { CAPABILITY, MIN_CAPABILITY } from '../../../../src/election/wire/capability.ts';
+import { FieldReader } from '../../../../src/election/wire/codec-fields.ts';
+import { encodeMeta } from '../../../../src/election/wire/codec-meta.ts';
+import { fitMeta } from '../../../../src/election/wire/fit-meta.ts';
+import { readFrame } from '../../../../src/election/wire/meta-frame.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { decodeMeta, gossiped, metaWith } from '../../../support/gossip-meta.ts';
+import { anyOwnMeta, macOf, named, segmentsOf } from './any-own-meta.ts';
+
+const READERS = [0, MIN_CAPABILITY, CAPABILITY];
+
+function fitted(own: OwnFacts, fields: Partial<MemberMeta> = {}): MemberMeta {
+  return fitMeta(metaWith({ facts: factsOf(own), ...fields }));
+}
+
+test('other hosts read exactly the fitted metadata, for whichever readers it was encoded', () => {
+  fc.assert(
+    fc.property(anyOwnMeta, fc.constantFrom(...READERS), (wanted, oldestReader) => {
+      const own = fitMeta({ ...wanted, oldestReader });
+      const read = decodeMeta(encodeMeta(own));
+      assert.equal(read.capability, oldestReader === 0 ? MIN_CAPABILITY : CAPABILITY);
+      assert.deepEqual({ ...read, oldestReader, capability: CAPABILITY, facts: own.facts }, own);
+      for (const name of Object.keys({ ...FLAGS, ...CHOICES }) as (keyof Facts)[])
+        assert.equal(read.facts[name], own.facts[name], name);
+      for (const [name] of SET_RULES) {
+        const found = (wanted.facts[name]?.subjects ?? []).filter((each) => read.facts[name]?.has(each));
+        assert.deepEqual(found, own.facts[name]?.subjects ?? [], name);
+      }
+    }),
+  );
+});
+
+test('fitted metadata still fits when the host is isolated in some of its subnets', () => {
+  fc.assert(
+    fc.property(anyOwnMeta, fc.constantFrom(...READERS), fc.nat(15), (wanted, oldestReader, count) => {
+      const own = fitMeta({ ...wanted, oldestReader });
+      const [isolatedSegments, segments] = [own.segments.slice(0, count + 1), own.segments.slice(count + 1)];
+      const read = decodeMeta(encodeMeta({ ...own, segments, isolatedSegments }));
+      assert.deepEqual([read.isolatedSegments, read.needed], [isolatedSegments, own.needed]);
+    }),
+  );
+});
+
+test('each set has its own limit, and only its own overflow is reported', () => {
+  for (const [name, { max, overflow }] of SET_RULES) {
+    const beside = { passingChecks: named('check', 33), unreadyVips: named('10.0.0.', 64) };
+    const atLimit = gossiped({ ...beside, [name]: named('x', max) });
+    assert.deepEqual([atLimit[name]?.hashes.size, overflowsOf(atLimit)], [max, []], name);
+    const beyond = gossiped({ ...beside, [name]: named('x', max + 1) });
+    assert.deepEqual([beyond[name]?.isPartial, beyond[name]?.hashes.size], [true, overflow ? 0 : max], name);
+    assert.deepEqual(overflowsOf(beyond), overflow === 'summary' ? [] : [name]);
+  }
+});
+
+test('beside lbd 0.3, the least important set is shortened to fit the old form, and that is reported', () => {
+  const own = { unreadyVips: named('10.0.0.', 50), forgetRequests: named('h', 20), isStopping: true };
+  assert.deepEqual(overflowsOf(fitted(own).facts), []);
+  const { facts } = fitted(own, { oldestReader: MIN_CAPABILITY });
+  assert.deepEqual(overflowsOf(facts), ['forgetRequests']);
+  assert.deepEqual([facts.forgetRequests?.subjects, facts.isStopping], [named('h', 12), true]);
+});
+
+test("one tenant's unready VIPs displace neither routes nor health checks, and make no other VIP unready", () => {
+  const own = {
+    unreadyVips: named('10.0.0.', SETS.unreadyVips.reserved),
+    passingChecks: named('check', 30),
+    routesDown: named('scope', 12),
+    egressAcks: named('ack', 10),
+  };
+  const { facts } = fitted(own, { oldestReader: MIN_CAPABILITY });
+  assert.deepEqual([overflowsOf(facts), checkStateOf(facts, 'check30')], [[], 'able']);
+});
+
+test('a host that is short of room does not look healthier than it is', () => {
+  const own = {
+    unreadyVips: named('10.0.0.', SETS.unreadyVips.reserved),
+    passingChecks: named('passing', 20),
+    failingChecks: named('failing', 20),
+    routesDown: named('scope', 12),
+    egressAcks: named('ack', 5),
+    spreadBlockedBy: ['h2'],
+    spreadVerifiedBy: ['h3'],
+  };
+  const { facts } = fitted(own, { oldestReader: MIN_CAPABILITY });
+  assert.deepEqual(overflowsOf(facts), ['routesDown']);
+  assert.deepEqual([checkStateOf(facts, 'failing20'), facts.spreadVerifiedBy?.isPartial], ['unable', false]);
+});
+
+test('a host sends the old form only for older readers, and prefers it if both forms do not fit', () => {
+  const formsOf = (fields: Partial<MemberMeta>) => {
+    const meta = fitted({ unreadyVips: named('10.0.0.', 60) }, { isBooting: true, ...fields });
+    const { fixed, legacy, extensions } = readFrame(new FieldReader(encodeMeta(meta)));
+    return [fixed.version, fixed.weight, legacy.length, [...extensions.keys()]];
+  };
+  const segments = segmentsOf(16);
+  assert.deepEqual(formsOf({ segments }), ['0.4.0', 100, 0, [0, 1]]);
+  assert.deepEqual(formsOf({ oldestReader: MIN_CAPABILITY }), ['0.4.0#89abcdef', 1, 61, [0, 1]]);
+  assert.deepEqual(formsOf({ oldestReader: MIN_CAPABILITY, segments }), ['0.4.0#89abcdef', 1, 61, [0]]);
+  assert.deepEqual(formsOf({ oldestReader: 0 }), ['0.4.0#89abcdef', 1, 61, []]);
+});
+
+test('a host without room for its facts reports that, and counts as unready', () => {
+  const own = Object.fromEntries(SET_RULES.map(([name]) => [name, ['x']]));
+  const fields = { node: 'n'.repeat(253), version: 'v'.repeat(40), segments: segmentsOf(16) };
+  const { facts } = decodeMeta(encodeMeta(fitted(own, fields)));
+  assert.deepEqual([overflowsOf(facts), isUnready(facts, '10.0.0.1' as Ip)], [['facts'], true]);
+});
+
+test('a host gossips 24 VIP networks on one NIC, and 15 on separate NICs', () => {
+  const counts = [1, 24].map((nics) => {
+    const networks = named('dmz', 24).map((name, index) => ({
+      id: networkIdOf(name),
+      mac: macOf(index % nics),
+      state: 'gateway' as const,
+    }));
+    return fitted({}, { segments: segmentsOf(1), networks }).networks?.length;
+  });
+  assert.deepEqual(counts, [24, 15]);
+});
