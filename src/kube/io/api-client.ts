@@ -71,14 +71,19 @@ export type Reachability = {
   readonly error: string | undefined;
 };
 
+type Access = Pick<
+  Credentials,
+  'current' | 'reloadAfterRejection' | 'closeIdle' | 'filter' | 'anonymousReason'
+>;
+
 export class ApiClient {
-  readonly #credentials: Credentials;
+  readonly #credentials: Access;
   readonly #now: () => Instant;
   readonly #onReachability: () => void;
   #reachability: Reachability = { reachable: false, lastResponseAt: undefined, error: undefined };
   #peerIp: Ip | undefined;
 
-  constructor(credentials: Credentials, now: () => Instant, onReachability: () => void = () => {}) {
+  constructor(credentials: Access, now: () => Instant, onReachability: () => void = () => {}) {
     this.#onReachability = onReachability;
     this.#credentials = credentials;
     this.#now = now;

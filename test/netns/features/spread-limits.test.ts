@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Config } from '../../../src/config/types.ts';
 import { SpreadDriver } from '../../../src/daemon/features/spread/io/spread-driver.ts';
 import { MAX_PORTS, MAX_SERVICE_PORTS } from '../../../src/daemon/features/spread/messages.ts';
 import {
@@ -14,6 +13,7 @@ import type { VipPlacement } from '../../../src/election/ownership/eligibility.t
 import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
+import { buildConfig } from '../../unit/builders/config.ts';
 import { service } from '../../unit/ipam/fixtures.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP } from '../own-namespace.ts';
 
@@ -47,7 +47,7 @@ test('the kernel accepts the tables when one namespace exceeds all limits of spr
     kind: 'local' as const,
     services: [key],
   }));
-  const config = { local: { spread: true }, pools: [] } as unknown as Config;
+  const config = buildConfig({ local: { spread: true } });
   const ports = spreadPorts(vips, new Map(services.map((each) => [each.key, each])), config);
   const self = 'h0' as MemberName;
   const addresses = [...ports].map(([vip, own], index): SpreadAddress => {

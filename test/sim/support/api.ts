@@ -8,6 +8,7 @@ import {
 import { recordOf } from '../../../src/kube/raw.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Random } from '../../../src/lib/prng.ts';
+import { buildApiClient } from '../../unit/builders/api-client.ts';
 import type { EventQueue } from './event-queue.ts';
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -74,7 +75,7 @@ export class SimApi {
   }
 
   client(reader: number): ApiClient {
-    const client: Pick<ApiClient, 'request' | 'watch'> = {
+    return buildApiClient({
       request: async (request) => {
         if (request.maySend?.() === false) throw failed(otherFailure('withdrawn', 'not sent'), request.verb);
         await this.#latency();
@@ -86,8 +87,7 @@ export class SimApi {
         await this.#latency();
         await this.#watch(reader, request, handlers);
       },
-    };
-    return client as ApiClient;
+    });
   }
 
   // --- faults ---------------------------------------------------------------------------------------------------------

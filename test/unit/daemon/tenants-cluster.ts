@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { advertisableRoutes } from '../../../src/bgp/routes.ts';
-import type { Config } from '../../../src/config/types.ts';
 import { FormerHosts } from '../../../src/daemon/features/connection-forwarding/former-hosts.ts';
 import { findAffectedServices, planRedirects } from '../../../src/daemon/features/dead-nodes/redirects.ts';
 import { Spreading, type SpreadingOptions } from '../../../src/daemon/features/spread/io/spreading.ts';
@@ -12,7 +11,6 @@ import { RouteInputCache } from '../../../src/daemon/plan/bgp-routes.ts';
 import { eligibleNodesOf } from '../../../src/daemon/plan/eligible-nodes.ts';
 import { planVips, type VipPlan } from '../../../src/daemon/plan/vip-plan.ts';
 import { EndpointCounts } from '../../../src/daemon/state/endpoint-counts.ts';
-import type { Election } from '../../../src/election/election.ts';
 import type { Claim, Member, MemberName } from '../../../src/election/types.ts';
 import { advertisedUnready, checkStateTags } from '../../../src/election/wire/member-tags.ts';
 import { EMPTY_HOST, type HostView } from '../../../src/iface/host/nic-selection.ts';
@@ -22,6 +20,8 @@ import { type Ip, prefixContains, prefixOf } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { buildConfig } from '../builders/config.ts';
+import { buildElection } from '../builders/election.ts';
 import { macOf, metaOf, nameOf } from '../election/ownership-cluster.ts';
 import { pool, run } from '../ipam/fixtures.ts';
 
@@ -43,12 +43,7 @@ const HOST: HostView = {
 };
 const POOLS = [pool('layer2', ['10.0.16.1-10.0.63.254']), pool('routed', ['10.9.16.1-10.9.63.254'])];
 const SELF = nameOf(0);
-const CONFIG = {
-  host: { name: SELF },
-  local: { spread: true },
-  pools: POOLS,
-  gossip: {},
-} as unknown as Config;
+const CONFIG = buildConfig({ host: { name: SELF }, local: { spread: true }, pools: POOLS, gossip: {} });
 const NOW = instant(1_000);
 
 const NAMES = Array.from({ length: 10 }, (_, index) => nameOf(index));
@@ -173,22 +168,21 @@ function eligible({ nodes }: { readonly nodes: ReadonlySet<string> | undefined }
 }
 
 function claimsOf({ electionInput }: VipPlan): readonly Claim[] {
-  return [...electionInput.addresses.values()].map(
-    (place) => ({ ip: place.ip, owner: [...eligible(place)][0] }) as Claim,
-  );
+  return [...electionInput.addresses.values()].map((place) => ({
+    ip: place.ip,
+    owner: [...eligible(place)][0],
+    epoch: 1,
+  }));
 }
 
 async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadPlan> {
   const claims = new Map(claimsOf(plan).map((claim) => [claim.ip, claim]));
-  const state = {
-    holdDown: { isStartupOver: true },
-    vipStates: new Map(plan.electionInput.addresses.values().map((vip) => [vip.ip, { vip }])),
-    eligibility: { spreadHosts: eligible },
-  };
-  const election = {
-    swim: { members: () => MEMBERS, failure: () => undefined },
-    ownership: { inspect: () => state, claims: () => claims },
-  } as unknown as Election;
+  const election = buildElection({
+    name: SELF,
+    members: MEMBERS.values(),
+    claims: claims.values(),
+    wanted: plan.electionInput,
+  });
   const updated = Promise.withResolvers<SpreadPlan>();
   const done = async () => undefined;
   const spreading = new Spreading({

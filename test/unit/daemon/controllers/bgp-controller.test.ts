@@ -11,7 +11,7 @@ import {
 } from '../../../../src/bgp/restart-state.ts';
 import { toBgp } from '../../../../src/config/config.ts';
 import { bgpSchema } from '../../../../src/config/schema/bgp-schema.ts';
-import type { BgpConfig, Config } from '../../../../src/config/types.ts';
+import type { BgpConfig } from '../../../../src/config/types.ts';
 import { BgpController } from '../../../../src/daemon/controllers/bgp-controller.ts';
 import type { PlannedVip, VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { KernelAddress } from '../../../../src/iface/types.ts';
@@ -22,6 +22,8 @@ import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { OneRouter } from '../../../support/bgp/one-router.ts';
 import { waitFor } from '../../../support/wait.ts';
 import { PLAIN } from '../../bgp/support.ts';
+import { buildConfig } from '../../builders/config.ts';
+import { buildVipPlan } from '../../builders/vip-plan.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { stopClocks } from '../../stop-clocks.ts';
@@ -48,22 +50,8 @@ function planned(ip: Ip, change: Partial<PlannedVip> = {}): PlannedVip {
   return { ip, services, kind: 'virtual', route, placement: 'here', reason: undefined, ...change };
 }
 
-const NOTHING_WANTED = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
-
 function planOf(addresses: readonly PlannedVip[], change: Partial<VipPlan> = {}): VipPlan {
-  return {
-    addresses,
-    wanted: NOTHING_WANTED,
-    electionInput: NOTHING_WANTED,
-    areServicesListed: true,
-    endpointsSynced: true,
-    ipsToProbe: () => [],
-    isAllocator: false,
-    isDrained: false,
-    unserved: [],
-    hosts: {} as never,
-    ...change,
-  };
+  return { ...buildVipPlan(), addresses, ...change };
 }
 
 /** The service on a host with one address in its kernel, and the BGP sessions that an earlier lbd left. */
@@ -82,7 +70,7 @@ function setUp(
   const held = new Set<Ip>([IP]);
   const shown = { hasEndpoints: true, endpoints: 1, removable: 0, onUpdate: () => {} };
   const bgpService = new BgpController({
-    config: { bgp, pools: [], host: { name: 'h1', node: 'h1' } } as unknown as Config,
+    config: buildConfig({ bgp }),
     store: { descriptors: new Map(), keep: () => true, drop() {} },
     environment: { RUNTIME_DIRECTORY: directory },
     host: () => ({
@@ -323,7 +311,7 @@ test('a reload that removes [bgp] closes the sessions, and one that adds it agai
   bgp.start();
   bgp.apply(planOf([planned(IP)]));
   await router.has(['203.0.113.9/32']);
-  bgp.reconfigure({ bgp: undefined } as unknown as Config);
+  bgp.reconfigure(buildConfig({ bgp: undefined }));
   await router.has([]);
   assert.ok(bgp.mayRemove(IP));
   assert.equal(
@@ -335,7 +323,7 @@ test('a reload that removes [bgp] closes the sessions, and one that adds it agai
     ),
     undefined,
   );
-  bgp.reconfigure({ bgp: config } as unknown as Config);
+  bgp.reconfigure(buildConfig({ bgp: config }));
   await router.has(['203.0.113.9/32']);
 });
 
@@ -348,7 +336,7 @@ test('a stopped controller opens no session, whatever plan or configuration it g
   bgp.end('lbd stops');
   await router.has([]);
   bgp.apply(planOf([planned(IP)]));
-  bgp.reconfigure({ bgp: configOf(router.port) } as unknown as Config);
+  bgp.reconfigure(buildConfig({ bgp: configOf(router.port) }));
   assert.deepEqual(bgp.peers(), []);
 });
 

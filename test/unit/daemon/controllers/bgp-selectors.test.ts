@@ -10,7 +10,7 @@ import { renderPeers, routeText } from '../../../../src/cli/render/render-bgp.ts
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
 import { BgpController } from '../../../../src/daemon/controllers/bgp-controller.ts';
-import type { PlannedVip, VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import type { PlannedVip } from '../../../../src/daemon/plan/vip-plan.ts';
 import { bgpProblems } from '../../../../src/daemon/status/bgp-status.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -20,6 +20,7 @@ import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { OneRouter } from '../../../support/bgp/one-router.ts';
 import { waitFor } from '../../../support/wait.ts';
+import { buildVipPlan } from '../../builders/vip-plan.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { stopClocks } from '../../stop-clocks.ts';
@@ -128,13 +129,7 @@ class Node {
       }),
     );
     for (const { ip } of addresses) this.#held.add(ip);
-    const plan: Partial<VipPlan> = {
-      addresses,
-      areServicesListed: true,
-      endpointsSynced: true,
-      isDrained: false,
-    };
-    this.bgp.apply(plan as VipPlan);
+    this.bgp.apply(buildVipPlan({ addresses }));
     return this;
   }
 

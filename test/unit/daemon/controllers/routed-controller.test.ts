@@ -3,7 +3,6 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import type { Config } from '../../../../src/config/types.ts';
 import {
   RoutedController,
   type RoutedControllerOptions,
@@ -26,6 +25,8 @@ import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { waitFor } from '../../../support/wait.ts';
+import { buildConfig } from '../../builders/config.ts';
+import { buildElection, claimOf, learn } from '../../builders/election.ts';
 import { foreignAddress, prefix } from '../../iface/routed-kernel.ts';
 import { pool } from '../../ipam/fixtures.ts';
 import { stopClocks } from '../../stop-clocks.ts';
@@ -64,19 +65,18 @@ function setUp(
   const counts = { changes: 0 };
   const shown = {
     host: hostOf(nic(2, 'eth0', ['10.0.0.0/24'])),
-    election: undefined as unknown,
+    election: undefined as Election | undefined,
     isBooting: false,
   };
-  const config = {
-    virtual: { interface: 'kube-lb0', type: 'auto', routes: undefined },
-    pools: [{ ...pool('a', ['203.0.113.0/24']), aggregate: bypass === undefined ? {} : { v4: 24 } }],
+  const config = buildConfig({
+    pools: [{ ...pool('a', ['203.0.113.0/24']), aggregate: { v4: bypass && 24, v6: undefined } }],
     state: { directory },
     host: { name: 'h1', node: 'n1' },
     gossip: hasGossip ? {} : undefined,
-  };
+  });
   const observed = new KernelStateCache();
   const common = {
-    config: config as unknown as Config,
+    config,
     rtnetlink: { observed: () => observed, apply: () => Promise.resolve([]) } as unknown as Rtnetlink,
     host: () => shown.host,
     logger: SILENT_LOGGER,
@@ -94,7 +94,7 @@ function setUp(
         return shown.isBooting;
       },
     },
-    election: () => shown.election as Election | undefined,
+    election: () => shown.election,
     isDrained: () => false,
     rulelessAggregates: () => bypass?.withoutRules ?? [],
   });
@@ -203,21 +203,10 @@ test('a host with gossip adds no routed VIP before it has an election and has di
   };
   const unknown = 'unserved: it is not known yet whether it is in a subnet of another host';
   assert.equal(state(), unknown, 'there is no election yet');
-  const members = new Map<string, unknown>();
-  shown.election = {
-    ownership: { inspect: () => ({ holdDown: { isStartupOver: true } }) },
-    swim: {
-      members: () => members,
-      member: () => undefined,
-      failure: () => undefined,
-      get version() {
-        return members.size;
-      },
-    },
-    persistentState: () => ({ memberCount: 3, claims: [{ ip: '203.0.113.9', owner: 'h2', epoch: 1 }] }),
-  };
+  const restored = { incarnation: 1, memberCount: 3, peers: [], claims: [claimOf('203.0.113.9', 'h2')] };
+  shown.election = buildElection({ restored });
   assert.equal(state(), unknown, 'nobody is heard, and there were others');
-  members.set('h2', { name: 'h2', state: 'alive', meta: { segments: [] } });
+  learn(shown.election, { members: [{ name: 'h2' }] });
   await waitFor(() => counts.changes > 0, { describe: 'the news of the other one' });
   assert.match(state(), /^adding/);
   assert.ok(isLocal('203.0.113.9'), 'somebody owned it');

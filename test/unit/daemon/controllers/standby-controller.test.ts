@@ -7,6 +7,7 @@ import type { MemberTags } from '../../../../src/election/wire/member-tags.ts';
 import { familyScope, reachOf, reachTag } from '../../../../src/election/wire/route-tags.ts';
 import { UNKNOWN } from '../../../../src/iface/probing/path-check.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { buildVipPlan } from '../../builders/vip-plan.ts';
 
 function standby(context: TestContext, onTags = () => {}) {
   const service = new StandbyController({
@@ -20,7 +21,7 @@ function standby(context: TestContext, onTags = () => {}) {
   });
   context.after(() => service.close());
   const plan = (fields: Partial<VipPlan>, isBooting = false) =>
-    service.apply({ addresses: [], hosts: { snapshot: { self: { isBooting } } }, ...fields } as VipPlan);
+    service.apply(buildVipPlan({ isBooting, ...fields }));
   /** What other hosts read from its tags. */
   const reach = () =>
     reachOf({ hashes: new Set(service.tags) } as unknown as MemberTags, [familyScope('v4')]);

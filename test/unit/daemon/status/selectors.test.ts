@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { SelectorController } from '../../../../src/daemon/controllers/selector-controller.ts';
-import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { ANNOUNCED, type Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { LabelsByName } from '../../../../src/lib/label-selector.ts';
+import { buildVipPlan } from '../../builders/vip-plan.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { type Situation, type Told, tell } from '../support/status-cluster.ts';
 
@@ -128,9 +128,7 @@ function problems(toml: string, labels: LabelsByName | undefined, services: read
     cluster: { nodeLabels: () => labels, services: () => new Map(services.map((each) => [each.key, each])) },
     onChange: () => {},
   });
-  part.apply({
-    addresses: [{ ip: LAYER2, services: services.map(({ key }) => key) }],
-  } as unknown as VipPlan);
+  part.apply(buildVipPlan({ addresses: [{ ip: LAYER2, services: services.map(({ key }) => key) }] }));
   part.close();
   return part.codedProblems().map(({ severity, code, text }) => `${severity} ${code}: ${text}`);
 }

@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { httpFailure } from '../../../../src/kube/api-failure.ts';
-import { type ApiClient, ApiError, type ApiRequest } from '../../../../src/kube/io/api-client.ts';
+import { ApiError, type ApiRequest } from '../../../../src/kube/io/api-client.ts';
 import { EventWriter } from '../../../../src/kube/io/event-writer.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { buildApiClient } from '../../builders/api-client.ts';
 import { nextLoopRound } from '../../sys/support.ts';
 
 test('EventWriter holds Events back for 100 ms, so that a waiting client gets its address first', (t) => {
@@ -12,7 +13,7 @@ test('EventWriter holds Events back for 100 ms, so that a waiting client gets it
   const requests: ApiRequest[] = [];
   const client = { request: async (request: ApiRequest) => requests.push(request) };
   const events = new EventWriter({
-    client: client as unknown as ApiClient,
+    client: buildApiClient(client),
     hostName: 'h1',
     logger: SILENT_LOGGER,
     now: () => instant(0),
@@ -37,7 +38,7 @@ test('EventWriter sends waiting Events when lbd stops', (t) => {
   const requests: ApiRequest[] = [];
   const client = { request: async (request: ApiRequest) => requests.push(request) };
   const events = new EventWriter({
-    client: client as unknown as ApiClient,
+    client: buildApiClient(client),
     hostName: 'h1',
     logger: SILENT_LOGGER,
     now: () => instant(0),
@@ -67,7 +68,7 @@ test('EventWriter is silent about Services of a namespace that is being deleted,
         Promise.reject(new ApiError(httpFailure(403, { message }, undefined), 'create', 'events')),
     };
     const events = new EventWriter({
-      client: client as unknown as ApiClient,
+      client: buildApiClient(client),
       hostName: 'h1',
       logger: { ...SILENT_LOGGER, warn: (_, event) => logged.push(event) },
       now: () => instant(0),

@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { ApiClient, WatchHandlers } from '../../../../src/kube/io/api-client.ts';
+import type { WatchHandlers } from '../../../../src/kube/io/api-client.ts';
 import { ReflectorDriver } from '../../../../src/kube/io/reflector-driver.ts';
 import { namespaceItem } from '../../../../src/kube/objects.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { SecretFilter } from '../../../../src/lib/text/secret-filter.ts';
 import { bootTimeMs } from '../../../../src/sys/clock.ts';
 import { waitFor } from '../../../support/wait.ts';
+import { buildApiClient } from '../../builders/api-client.ts';
 
 test("an error within a watch is reported without lbd's token", async (t) => {
   const token = 'ab12cd34ef56';
@@ -20,7 +21,7 @@ test("an error within a watch is reported without lbd's token", async (t) => {
     },
   };
   const shell = new ReflectorDriver({
-    client: client as unknown as ApiClient,
+    client: buildApiClient(client),
     config: { resource: 'namespaces', relistIfMissing: 'most' },
     path: '/api/v1/namespaces',
     query: '',

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { httpFailure, otherFailure } from '../../../../src/kube/api-failure.ts';
-import { type ApiClient, ApiError } from '../../../../src/kube/io/api-client.ts';
+import { ApiError, type ApiRequest } from '../../../../src/kube/io/api-client.ts';
 import { StatusWriter } from '../../../../src/kube/io/status-writer.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { buildApiClient } from '../../builders/api-client.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { nextLoopRound } from '../../sys/support.ts';
 
@@ -11,7 +12,7 @@ test('StatusWriter sends at most 32 requests at a time', async () => {
   const pending: (() => void)[] = [];
   const client = { request: () => new Promise<void>((resolve) => pending.push(resolve)) };
   const writer = new StatusWriter(
-    client as unknown as ApiClient,
+    buildApiClient(client),
     () => true,
     () => undefined,
   );
@@ -38,7 +39,7 @@ test('writes that are not sent, because another host has the Lease, end in sever
     },
   };
   const writer = new StatusWriter(
-    client as unknown as ApiClient,
+    buildApiClient(client),
     () => false,
     () => undefined,
   );
@@ -65,7 +66,7 @@ test('StatusWriter sends waiting addresses before waiting conditions', async () 
     },
   };
   const writer = new StatusWriter(
-    client as unknown as ApiClient,
+    buildApiClient(client),
     () => true,
     () => undefined,
   );
@@ -83,13 +84,13 @@ test('StatusWriter writes addresses right after the conditions of the same Servi
   const sent: unknown[] = [];
   const pending: ((error: ApiError) => void)[] = [];
   const client = {
-    request: ({ body }: { readonly body: { readonly status: unknown } }) => {
-      sent.push(body.status);
+    request: ({ body }: ApiRequest) => {
+      sent.push((body as { readonly status: unknown }).status);
       return sent.length > 1 ? Promise.resolve() : new Promise<void>((_, reject) => pending.push(reject));
     },
   };
   const writer = new StatusWriter(
-    client as unknown as ApiClient,
+    buildApiClient(client),
     () => true,
     () => undefined,
   );
@@ -108,7 +109,7 @@ test('StatusWriter lets namespaces take turns', async () => {
   const sent: string[] = [];
   const client = { request: async ({ path }: { readonly path: string }) => void sent.push(path) };
   const writer = new StatusWriter(
-    client as unknown as ApiClient,
+    buildApiClient(client),
     () => true,
     () => undefined,
   );

@@ -5,12 +5,12 @@ import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import type { Config } from '../../../../../src/config/types.ts';
 import { ExternalIpamController } from '../../../../../src/daemon/controllers/allocation/external-ipam-controller.ts';
-import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import type { Allocation } from '../../../../../src/ipam/types.ts';
 import type { Service } from '../../../../../src/kube/types.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { NetBoxServer } from '../../../../support/stand-ins/netbox.ts';
 import { sleep, waitFor } from '../../../../support/wait.ts';
+import { buildVipPlan } from '../../../builders/vip-plan.ts';
 import { temporaryDirectory } from '../../../cli/support/fake-daemon.ts';
 import { run, service, withWritten } from '../../../ipam/fixtures.ts';
 
@@ -117,7 +117,7 @@ class Cluster {
       this.planSoon();
     }
     this.services = services;
-    ipam.apply({} as VipPlan);
+    ipam.apply(buildVipPlan());
   }
 
   #start(): ExternalIpamController {
@@ -200,7 +200,7 @@ test('without [[ipam]], the pools are unchanged and no request is sent', () => {
     onChange: never,
     logger: SILENT_LOGGER,
   });
-  ipam.apply({} as VipPlan);
+  ipam.apply(buildVipPlan());
   assert.equal(ipam.pools(), config.pools);
   assert.deepEqual(ipam.availabilityOf('192.0.2.1' as never), { kind: 'usable' });
   assert.deepEqual([ipam.waitingEvents(), problemTexts(ipam)], [[], []]);

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { afterEach, test } from 'node:test';
 import { Gossip } from '../../../../../src/daemon/controllers/gossip/gossip.ts';
-import type { Election } from '../../../../../src/election/election.ts';
 import { segmentKey } from '../../../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../../../src/election/settings.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
@@ -16,6 +15,7 @@ import type { Event } from '../../../../../src/layer2-coordinator/types.ts';
 import type { Ip, Prefix } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
+import { buildElection } from '../../../builders/election.ts';
 
 const GATEWAY = '10.0.0.254' as Ip;
 const SUBNET: Prefix = { network: '10.0.0.0' as Ip, length: 24 };
@@ -58,7 +58,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     dispatch: (event: Event) => void told.push(event),
     join: (_: unknown, given: ElectionIo) => {
       shell = given;
-      return {} as Election;
+      return buildElection({ name: 'h0' });
     },
   } as unknown as CoordinatorDriver;
   const gossip = new Gossip({

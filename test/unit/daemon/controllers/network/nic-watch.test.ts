@@ -4,9 +4,9 @@ import { NicWatch } from '../../../../../src/daemon/controllers/network/nic-watc
 import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import type { KernelAddress } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
-import { parseRange } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { defaultRoute, ETH0, ETH1, kernelAddress, link } from '../../../../support/fake-host.ts';
+import { pool } from '../../../ipam/fixtures.ts';
 
 const UP = 0x10001;
 
@@ -31,15 +31,13 @@ function hostWith(eth0: number, eth1: number, more: readonly KernelAddress[] = [
 
 /** The first words of each problem after the host changed from `before`. */
 function troubles(
-  pool: string,
+  range: string,
   now: ReturnType<typeof hostWith>,
   before = hostWith(UP, UP),
 ): readonly string[] {
-  const range = parseRange(pool);
-  assert.ok(range.ok);
   let state = before;
   const watch = new NicWatch({
-    config: { pools: [{ name: 'p', ranges: [range.value] }] as never },
+    config: { pools: [pool('p', [range])] },
     host: () => state.host,
     observed: () => state.observed,
     previousNics: new Set(),

@@ -1,26 +1,26 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PeerHosts } from '../../../../../src/daemon/features/common/peer-hosts.ts';
-import type { Election } from '../../../../../src/election/election.ts';
 import { type PathState, UNKNOWN } from '../../../../../src/iface/probing/path-check.ts';
 import type { Target } from '../../../../../src/iface/probing/reachability.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import { buildElection, type MemberFields, segmentAt } from '../../../builders/election.ts';
 
 const PEER = '10.0.0.2' as Ip;
-const SEGMENTS = [{ ip: PEER, mac: '02:00:00:00:00:02' }];
-const HEARD = { state: 'alive', meta: { segments: SEGMENTS } };
+const SEGMENTS = [segmentAt(PEER)];
+const HEARD = { name: 'h2', meta: { segments: SEGMENTS } };
 
-function peerHosts(members: readonly object[], state: PathState = UNKNOWN) {
+function peerHosts(members: readonly MemberFields[], state: PathState = UNKNOWN) {
   const watched: Target[] = [];
-  const swim = { members: () => members, failure: () => undefined };
+  const election = buildElection({ members });
   const hosts = new PeerHosts({
-    election: () => ({ swim }) as unknown as Election,
+    election: () => election,
     reachability: { watch: (_user, targets) => watched.push(...targets), of: () => state },
   });
   return { hosts, watched };
 }
 
-function probing(members: readonly object[], which: 'all' | 'missed'): 'none' | 'routine' | 'urgent' {
+function probing(members: readonly MemberFields[], which: 'all' | 'missed'): 'none' | 'routine' | 'urgent' {
   const { hosts, watched } = peerHosts(members);
   hosts.watch('test', new Set([PEER]), which);
   if (watched[0] === undefined) return 'none';
@@ -33,13 +33,13 @@ test('a host that gossips in the subnet is probed only for callers that watch al
 });
 
 test('a host is probed at once if it is dead, unknown, or gossips only in another subnet', () => {
-  const isolated = { state: 'alive', meta: { segments: [{ ip: '10.1.0.2' }], isolatedSegments: SEGMENTS } };
-  for (const members of [[{ ...HEARD, state: 'dead' }], [], [isolated]])
+  const isolated = { name: 'h2', meta: { segments: [segmentAt('10.1.0.2')], isolatedSegments: SEGMENTS } };
+  for (const members of [[{ ...HEARD, state: 'dead' }], [], [isolated]] as const)
     assert.equal(probing(members, 'missed'), 'urgent', JSON.stringify(members));
 });
 
 test('a renamed host counts as reachable, although its old name is dead', () => {
-  assert.equal(probing([HEARD, { ...HEARD, state: 'dead' }], 'missed'), 'none');
+  assert.equal(probing([HEARD, { ...HEARD, name: 'old', state: 'dead' }], 'missed'), 'none');
 });
 
 test('forwarding to a host stops after 0.7 s of proven silence, or after 5 s if no other machine replies either', () => {

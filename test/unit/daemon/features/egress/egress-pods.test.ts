@@ -13,6 +13,7 @@ import type { IfIndex, KernelRoute, Link } from '../../../../../src/iface/types.
 import { endpointSliceItem } from '../../../../../src/kube/objects.ts';
 import type { EndpointSlice, Service } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import { buildConfig } from '../../../builders/config.ts';
 import { service } from '../../../ipam/fixtures.ts';
 
 const FIRST = '10.0.0.200' as Ip;
@@ -105,7 +106,7 @@ test("only Services that request egress count, including by kube-vip's annotatio
 test('without gossip no pod uses an egress IP, so none keeps its VIP on a host', () => {
   const config = { egress: { inside: [] }, kubernetes: {} };
   assert.equal(isForEgress(web('web', [FIRST]), config), false);
-  assert.equal(isForEgress(web('web', [FIRST]), { ...config, gossip: {} as never }), true);
+  assert.equal(isForEgress(web('web', [FIRST]), buildConfig({ egress: config.egress, gossip: {} })), true);
 });
 
 test('of several Services that select one pod, the oldest wins, and the others report it', () => {
@@ -150,11 +151,7 @@ test("until the Pods are listed, only pods that the kernel's rules have with the
 
 test('isForEgress() is true only in the namespaces of [egress] namespaces', () => {
   const isFor = (...namespaces: readonly string[]) =>
-    isForEgress(web('web', [FIRST]), {
-      egress: { inside: [], namespaces },
-      gossip: {} as never,
-      kubernetes: {},
-    });
+    isForEgress(web('web', [FIRST]), buildConfig({ egress: { inside: [], namespaces }, gossip: {} }));
   assert.deepEqual([isFor('mail', 'def*'), isFor('mail')], [true, false]);
 });
 

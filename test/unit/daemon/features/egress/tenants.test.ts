@@ -3,14 +3,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import type { Config } from '../../../../../src/config/types.ts';
 import type { EgressRules, SnatPod } from '../../../../../src/daemon/features/egress/egress-table.ts';
 import { Egress, type EgressOptions } from '../../../../../src/daemon/features/egress/io/egress.ts';
 import type { BlockCommand } from '../../../../../src/daemon/features/egress/port-blocks.ts';
 import { decodeEgressTags, egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
-import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
-import type { Claim, MemberName } from '../../../../../src/election/types.ts';
 import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import { endpointSliceItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import { podItem, podOwners } from '../../../../../src/kube/pods.ts';
@@ -18,6 +15,9 @@ import { type Ip, prefixContains, prefixOf } from '../../../../../src/lib/ip.ts'
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { type Random, seededRandom } from '../../../../../src/lib/prng.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
+import { buildConfig } from '../../../builders/config.ts';
+import { buildElection, claimOf } from '../../../builders/election.ts';
+import { buildVipPlan } from '../../../builders/vip-plan.ts';
 
 const SEEDS = 150;
 const [NIC, POD_LINK] = [2, 5];
@@ -97,36 +97,17 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
   const owners = podOwners(all.flatMap((each) => each.pods).flatMap((raw) => podItem(raw)?.value ?? []));
   const addresses = services.map(({ key, ingress }) => ({
     ip: ingress[0]?.ip as Ip,
-    kind: 'local',
     services: [key],
   }));
-  const claims = new Map<Ip, Claim>(
-    [...addresses.map(({ ip }) => ip), ...OWN.map(claimIpOf)].map((ip) => [
-      ip,
-      { ip, owner: 'h1' as MemberName, epoch: 1 },
-    ]),
-  );
-  const state = {
-    holdDown: { isStartupOver: true },
-    vipStates: new Map(),
-    ownClaims: { stateOnHost: () => 'held' },
-  };
-  const ownership = {
-    inspect: () => state,
-    claims: () => ({ get: (ip: Ip) => claims.get(ip), since: bootTimeMs }),
-  };
+  const claims = [...addresses.map(({ ip }) => ip), ...OWN.map(claimIpOf)].map((ip) => claimOf(ip, 'h1'));
+  const election = buildElection({ claims, now: bootTimeMs() });
   const podNetwork = prefixOf('10.244.1.0' as Ip, 24);
   const updated = Promise.withResolvers<{ rules: EgressRules; pods: readonly SnatPod[] }>();
   const orders: BlockCommand[] = [];
   const reset: Ip[] = [];
   const egress = new Egress({
-    config: {
-      host: { name: 'h1', node: 'n1' },
-      egress: { inside: [podNetwork] },
-      gossip: {},
-      kubernetes: {},
-    } as unknown as Config,
-    election: () => ({ ownership, swim: { members: () => new Map() } }),
+    config: buildConfig({ host: { node: 'n1' }, egress: { inside: [podNetwork] }, gossip: {} }),
+    election: () => election,
     host: () => ({
       nics: [{ ifIndex: NIC, name: 'eth0', up: true, subnets: [prefixOf('10.0.0.0' as Ip, 24)] }],
       selected: { v4: new Set([NIC]), v6: new Set() },
@@ -153,7 +134,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     now: bootTimeMs,
   } as unknown as EgressOptions);
   await egress.start();
-  egress.apply({ addresses, areServicesListed: true } as unknown as VipPlan);
+  egress.apply(buildVipPlan({ addresses }));
   const { rules, pods } = await updated.promise;
   await setImmediate();
   const tag = decodeEgressTags({

@@ -45,7 +45,7 @@ function localPlan(others: readonly string[], nodesOfVips: readonly (readonly st
     }),
   );
   const hosts = new EligibleHosts({ self: host('self'), others: others.map(host), rules });
-  return [[...addresses.keys()], { hosts, wanted: { addresses } as unknown as VipPlan['wanted'] }] as const;
+  return [[...addresses.keys()], { hosts, wanted: { ...rules, addresses, isFresh: true } }] as const;
 }
 
 test('errors go to the other hosts that serve the VIP and are in the subnet', () => {

@@ -11,18 +11,23 @@ import {
   testVipsOf,
 } from '../../../../../src/daemon/features/spread/spread-ports.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
-import { type Ip, parseRange } from '../../../../../src/lib/ip.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { configOf } from '../../../../support/network-host.ts';
+import { buildConfig, type ConfigChanges } from '../../../builders/config.ts';
+import { pool } from '../../../ipam/fixtures.ts';
 
 const IP = '10.0.0.200' as Ip;
-const range = parseRange('10.0.0.200-10.0.0.220');
-assert.ok(range.ok);
+const POOL = pool('lan', ['10.0.0.200-10.0.0.220']);
 
 function config(local: boolean, ofPool?: boolean): Pick<Config, 'local' | 'pools'> {
-  const rules = ofPool === undefined ? undefined : { spread: ofPool };
-  return {
-    local: local ? { spread: true } : {},
-    pools: [{ ranges: [range.ok && range.value], rules }],
-  } as never;
+  const pools = [ofPool === undefined ? POOL : { ...POOL, rules: { spread: ofPool } }];
+  return buildConfig({ local: local ? { spread: true } : {}, pools });
+}
+
+/** An `[[address]]` at `IP`, with a health check on port 6443. */
+function staticAddresses(spread: boolean) {
+  const table = `[[address]]\nname = "api"\nv4 = "${IP}"\ncheck = "https://127.0.0.1:6443/readyz"\nspread = ${spread}`;
+  return configOf(`[gossip]\n${table}`).addresses ?? assert.fail();
 }
 
 function service(more: Partial<Service> = {}): Service {
@@ -55,7 +60,7 @@ test('an ordinary VIP is no candidate, unless it is also an active-active [[addr
   const vips = [{ ip: IP, kind: 'local', services: ['default/web'] }] as const;
   const known = new Map([['default/web' as ServiceKey, service()]]);
   assert.deepEqual(spreadCandidates(vips, known, config(false)), []);
-  const addresses = [{ name: 'api', ips: [IP], spread: true, check: { port: 6443 } }] as never;
+  const addresses = staticAddresses(true);
   assert.deepEqual(spreadCandidates(vips, known, { ...config(false), addresses }), vips);
 });
 
@@ -69,10 +74,10 @@ test('Services that share a VIP must all request spread', () => {
 test('the owner serves a VIP alone with ipMode Proxy, and without gossip', () => {
   const ingress = [{ ip: IP, hostname: undefined, ipMode: 'Proxy' }];
   assert.equal(found(config(true), service({ ingress })), undefined);
-  const why = (spread: boolean, one: Service, gossip?: object) => {
+  const why = (spread: boolean, one: Service, gossip?: ConfigChanges['gossip']) => {
     const key = 'default/s' as ServiceKey;
     const addresses = [{ ip: IP, kind: 'local', services: [key] } as const];
-    const settings = { ...config(spread), gossip } as Config;
+    const settings = buildConfig({ ...config(spread), gossip });
     return spreadRefusals(addresses, new Map([[key, one]]), settings).get(IP);
   };
   assert.equal(why(true, service({ ingress }), {}), 'proxy-mode');
@@ -82,10 +87,8 @@ test('the owner serves a VIP alone with ipMode Proxy, and without gossip', () =>
 });
 
 test('an [[address]] with spread is active-active on the port of its check, whatever [local] says', () => {
-  const check = { port: 6443 };
   const ports = (spread: boolean, kind: 'local' | 'virtual' = 'local') => {
-    const addresses = [{ name: 'api', ips: [IP], check, ...(spread ? { spread } : {}) }];
-    const settings = { ...config(false), addresses } as unknown as Config;
+    const settings = buildConfig({ ...config(false), addresses: staticAddresses(spread) });
     return spreadPorts([{ ip: IP, kind, services: ['api'] }], new Map(), settings).get(IP);
   };
   assert.deepEqual(ports(true), [{ protocol: 6, port: 6443, by: 'connection' }]);
@@ -102,10 +105,8 @@ test('UDP and sessionAffinity ClientIP hash the client IP alone', () => {
 });
 
 test('hosts that exclude other Nodes do not share the connections of Services: each would give shares to other hosts', () => {
-  const terms = (gossip: object) =>
-    spreadRequirements({ local: { spread: true }, pools: [], gossip } as unknown as Parameters<
-      typeof spreadRequirements
-    >[0]);
+  const terms = (gossip: ConfigChanges['gossip']) =>
+    spreadRequirements(buildConfig({ local: { spread: true }, gossip }));
   const [one, same, other] = [false, false, true].map((excludeNotReady) => terms({ excludeNotReady }));
   assert.deepEqual(one, same);
   assert.notDeepEqual(one?.services, other?.services);
@@ -138,7 +139,7 @@ function cluster(
   return [
     addresses,
     new Map(services) as Map<ServiceKey, Service>,
-    { ...settings, gossip: {} } as Config,
+    buildConfig({ ...settings, gossip: {} }),
   ] as const;
 }
 
@@ -186,7 +187,7 @@ test('where the annotation is forbidden, it can only turn spread off', () => {
   assert.ok(found(forbidding(config(false, true)), annotated('true')));
   assert.equal(found(forbidding(config(true)), annotated('false')), undefined);
   const [allowed, forbidden] = [config(true), forbidding(config(true))].map(
-    (settings) => spreadRequirements(settings as Config).services.settings,
+    (settings) => spreadRequirements(buildConfig(settings)).services.settings,
   );
   assert.equal(allowed, 'true  ,,', 'the text of released versions');
   assert.notEqual(forbidden, allowed);

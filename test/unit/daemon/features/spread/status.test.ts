@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Config } from '../../../../../src/config/types.ts';
 import type { SpreadAddress, SpreadBlocker } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import {
   clientStatuses,
@@ -19,6 +18,7 @@ import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../../../src/sys/constants.ts';
+import { buildConfig } from '../../../builders/config.ts';
 import { owner } from '../../../cli/support/election-status.ts';
 
 const MEMBERS = ['h1', 'h2', 'h3', 'h4'] as MemberName[];
@@ -254,7 +254,7 @@ test('refusalTexts() names the VIPs for each reason, unless the configuration al
   ]);
   const proxied =
     'the owner of 192.0.2.11 and 1 more serves all connections: with ipMode Proxy, kube-proxy on other hosts has no rule for the VIP';
-  const config = (spread?: true) => ({ local: { spread }, pools: [] }) as unknown as Config;
+  const config = (spread?: true) => buildConfig({ local: spread ? { spread } : {} });
   const [alone = '', ...others] = refusalTexts(refused, config());
   assert.match(alone, /^the owner of 192\.0\.2\.10 .* no \[gossip\]/);
   assert.deepEqual(others, [proxied]);

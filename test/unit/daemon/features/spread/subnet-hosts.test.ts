@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SubnetHosts } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
 import { type SpreadState, spreadTags } from '../../../../../src/daemon/features/spread/tags.ts';
-import type { Election } from '../../../../../src/election/election.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';
 import { advertisedUnready, checkStateTags } from '../../../../../src/election/wire/member-tags.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { buildElection } from '../../../builders/election.ts';
 import { metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
 
 const TERMS = { settings: 'true', needsNode: true };
@@ -33,9 +33,7 @@ function obstacles(
     const [name, state] = [nameOf(index), index === 0 ? former : 'alive'] as const;
     return [name, { name, meta, state, incarnation: 1, since: instant(0) }];
   });
-  const election = {
-    swim: { members: () => new Map(members), failure: () => undefined },
-  } as unknown as Election;
+  const election = buildElection({ name: STANDBY, members: new Map(members).values() });
   return Object.fromEntries(
     new SubnetHosts(election, STANDBY, () => false, instant(0)).blockers(SUBNET, STANDBY, TERMS),
   );

@@ -14,6 +14,7 @@ import type { Node, NodeName, ServiceKey } from '../../../../../src/kube/types.t
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { waitFor } from '../../../../support/wait.ts';
+import { buildElection, segmentAt } from '../../../builders/election.ts';
 import { toldProblems } from '../../support/status-problems.ts';
 
 const [OWN, OTHER, VIP] = ['10.0.0.11', '10.0.0.12', '10.0.0.200'] as Ip[] as [Ip, Ip, Ip];
@@ -37,12 +38,8 @@ function nodesOf(addresses: Readonly<Record<string, string>>): ReadonlyMap<NodeN
 
 /** The election state in which n2 reports `ips` as its secondary addresses, and `main` in the subnets that it announces. */
 function electionWith(ips: readonly Ip[], main: readonly Ip[] = []): Election {
-  const [segments, others] = [main, ips].map((list) =>
-    list.map((ip) => ({ ip, mac: '02:00:00:00:00:02' as Mac })),
-  );
-  const members = new Map([['n2', { name: 'n2', state: 'alive', meta: { node: 'n2', segments, others } }]]);
-  const swim = { version: 1, members: () => members };
-  return { swim, ownership: { claims: () => new Map() } } as unknown as Election;
+  const meta = { segments: main.map(segmentAt), others: ips.map(segmentAt) };
+  return buildElection({ name: 'n1', members: [{ name: 'n2', meta }] });
 }
 
 const settled = (ip: Ip): Allocation => {

@@ -4,25 +4,25 @@ import {
   MemberDependencies,
   RETENTION_MS,
 } from '../../../../../src/daemon/state/protected-addresses/member-dependencies.ts';
-import type { Member, MemberState } from '../../../../../src/election/types.ts';
+import type { MemberState } from '../../../../../src/election/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { buildElection, learn, type MemberFields } from '../../../builders/election.ts';
 
 const NOW = instant(0);
 
 type Told = { readonly state?: MemberState; readonly needed?: readonly string[] };
 
-let version = 0;
+function membersOf(told: Record<string, Told>): readonly MemberFields[] {
+  return Object.entries(told).map(([name, { state = 'alive', needed }]) => ({
+    name,
+    state,
+    meta: needed === undefined ? {} : { needed: needed.map((ip) => ip as Ip) },
+  }));
+}
 
 function electionWith(told: Record<string, Told>, isStartupOver = true) {
-  version += 1;
-  const members = Object.entries(told).map(
-    ([name, { state = 'alive', needed }]) =>
-      [name, { name, state, meta: needed === undefined ? {} : { needed } } as unknown as Member] as const,
-  );
-  return {
-    swim: { members: () => new Map(members), version },
-    ownership: { inspect: () => ({ holdDown: { isStartupOver } }) },
-  } as unknown as Parameters<MemberDependencies['of']>[0];
+  return buildElection({ members: membersOf(told), isStartupOver });
 }
 
 test('of() lists the protected addresses of all other members once, and returns the same array until they change', () => {
@@ -55,9 +55,11 @@ test('of() is undefined during the hold-down while no other host is known, and e
 
 test('of() keeps an address for a while after its host stops gossiping it, as after a restart of lbd', () => {
   const needs = new MemberDependencies('h1');
-  const found = needs.of(electionWith({ h1: {}, h2: { needed: ['192.0.2.2'] } }), NOW);
-  assert.equal(needs.of(electionWith({ h1: {}, h2: {} }), instant(1_000)), found);
-  const later = electionWith({ h1: {}, h2: {}, h3: {} });
-  assert.equal(needs.of(later, instant(RETENTION_MS)), found);
-  assert.deepEqual(needs.of(later, instant(RETENTION_MS + 1_000)), []);
+  const election = electionWith({ h2: { needed: ['192.0.2.2'] } });
+  const found = needs.of(election, NOW);
+  learn(election, { members: [{ name: 'h2' }] });
+  assert.equal(needs.of(election, instant(1_000)), found);
+  learn(election, { members: [{ name: 'h3' }] });
+  assert.equal(needs.of(election, instant(RETENTION_MS)), found);
+  assert.deepEqual(needs.of(election, instant(RETENTION_MS + 1_000)), []);
 });

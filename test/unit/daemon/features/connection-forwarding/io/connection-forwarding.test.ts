@@ -1,14 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import type { Config } from '../../../../../../src/config/types.ts';
 import {
   ConnectionForwarding,
   type ConnectionForwardingOptions,
 } from '../../../../../../src/daemon/features/connection-forwarding/io/connection-forwarding.ts';
 import type { Move } from '../../../../../../src/election/effects.ts';
-import type { Election } from '../../../../../../src/election/election.ts';
-import type { EbpfProxy, MemberName } from '../../../../../../src/election/types.ts';
+import type { EbpfProxy, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
 import { networkIdOf } from '../../../../../../src/election/wire/codec-networks.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixRange } from '../../../../../../src/lib/ip.ts';
@@ -16,12 +14,11 @@ import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../../src/lib/mac.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
 import { waitFor } from '../../../../../support/wait.ts';
+import { buildConfig } from '../../../../builders/config.ts';
+import { buildElection, claimOf, learn, segmentAt } from '../../../../builders/election.ts';
 
-const CONFIG = { host: { name: 'h1' }, local: { keepConnections: true }, gossip: {} } as unknown as Config;
-const ELECTION = {
-  swim: { members: () => new Map(), failure: () => undefined },
-  ownership: { claims: () => ({ list: () => [] }) },
-} as unknown as Election;
+const CONFIG = buildConfig({ gossip: {} });
+const ELECTION = buildElection();
 const DRIVER: ConnectionForwardingOptions['driver'] = {
   elements: async () => [],
   change: async () => undefined,
@@ -95,14 +92,8 @@ test('a table that the kernel rejected is retried only after a minute or a reloa
 
 test('connections() counts those to a VIP that has just moved away, or did before lbd was stopped', async () => {
   const ip = '10.0.0.7' as Ip;
-  const subnet = { network: '10.0.0.0', length: 24 };
-  const segments = [{ subnet, ip: '10.0.0.2', mac: '02:00:00:00:00:02' }];
-  const members = new Map([['h2', { name: 'h2', state: 'alive', meta: { segments } }]]);
-  let claims = [{ ip, owner: 'h1', epoch: 1 }];
-  const election = {
-    swim: { members: () => members, failure: () => undefined },
-    ownership: { claims: () => ({ list: () => claims }) },
-  } as unknown as Election;
+  const members = [{ name: 'h2', meta: { segments: [segmentAt('10.0.0.2')] } }];
+  const election = buildElection({ members, claims: [claimOf(ip, 'h1')] });
   const countConnections = async (addresses: ReadonlySet<Ip>) => ({
     connections: addresses.has(ip) ? 150 : 0,
     udpFlows: 0,
@@ -110,7 +101,7 @@ test('connections() counts those to a VIP that has just moved away, or did befor
   const kept = keptWith({ election: () => election, countConnections });
   await kept.start();
   assert.equal((await kept.connections())?.connections, 0);
-  claims = [{ ip, owner: 'h2', epoch: 2 }];
+  learn(election, { claims: [claimOf(ip, 'h2', 2)] });
   assert.equal((await kept.connections())?.connections, 150);
   await kept.close();
   // After a stop, the next lbd has no rules that tell which addresses this host had. After a boot it had none.
@@ -127,25 +118,23 @@ test('connections() counts those to a VIP that has just moved away, or did befor
 });
 
 const IP = '10.0.0.7' as Ip;
-const MAC = '02:00:00:00:00:02' as Mac;
 
 /** h2 has the address, and h3 is a member as well. `changes`: the hosts that the kernel's maps get and lose. */
 function besideOwner(
-  silence?: { readonly why: string },
+  silence?: Pick<MemberFailure, 'why'>,
   options: Partial<ConnectionForwardingOptions> = {},
 ): {
   readonly kept: ConnectionForwarding;
   readonly changes: readonly string[];
 } {
   const subnet = { network: '10.0.0.0', length: 24 };
-  const memberAt = (name: string, at: string) =>
-    [name, { name, state: 'alive', meta: { segments: [{ subnet, ip: at, mac: MAC }] } }] as const;
-  const members = new Map([memberAt('h2', '10.0.0.2'), memberAt('h3', '10.0.0.3')]);
-  const claims = [{ ip: IP, owner: 'h2', epoch: 1 }];
-  const election = {
-    swim: { members: () => members, failure: () => silence },
-    ownership: { claims: () => ({ list: () => claims, size: 1 }) },
-  } as unknown as Election;
+  const failure = silence && { ...silence, lastSeenAt: instant(0), lifetimeEndsAt: instant(10_000) };
+  const members = [2, 3].map((index) => ({
+    name: `h${index}`,
+    meta: { segments: [segmentAt(`10.0.0.${index}`)] },
+    failure,
+  }));
+  const election = buildElection({ members, claims: [claimOf(IP, 'h2')] });
   const nic = { ifIndex: 2, name: 'eth0', up: true, subnets: [subnet] };
   const host = {
     ...EMPTY_HOST,
@@ -193,17 +182,12 @@ function withVipNetwork(setStaticNeighbours: ConnectionForwardingOptions['setSta
     selected: { v4: new Set([2, 3]), v6: new Set() },
     vipNetworks: [{ name: 'dmz', family: 'v4', subnet: dmz, ranges: [prefixRange(dmz)], nic: eth1 }],
   } as unknown as HostView;
-  const networks = [{ id: networkIdOf('v4 dmz'), mac: '02:00:0a:0b:0c:0d', state: 'gateway' }];
-  const meta = { segments: [{ subnet, ip: '10.0.0.2', mac: MAC }], networks };
-  const members = new Map([['h2', { name: 'h2', state: 'alive', meta }]]);
-  const claims = [IP, '203.0.113.2'].map((ip) => ({ ip, owner: 'h2', epoch: 1 }));
-  const election = {
-    swim: { members: () => members, failure: () => undefined },
-    ownership: {
-      claims: () => ({ list: () => claims }),
-      inspect: () => ({ holdDown: { isStartupOver: true } }),
-    },
-  } as unknown as Election;
+  const election = buildElection({ claims: [IP, '203.0.113.2'].map((ip) => claimOf(ip, 'h2')) });
+  const setMac = (mac: string) => {
+    const networks = [{ id: networkIdOf('v4 dmz'), mac: mac as Mac, state: 'gateway' }] as const;
+    learn(election, { members: [{ name: 'h2', meta: { segments: [segmentAt('10.0.0.2')], networks } }] });
+  };
+  setMac('02:00:0a:0b:0c:0d');
   const hops = new Set<string | undefined>();
   const kept = keptWith({
     election: () => election,
@@ -218,12 +202,6 @@ function withVipNetwork(setStaticNeighbours: ConnectionForwardingOptions['setSta
       },
     },
   });
-  const setMac = (mac: string) =>
-    members.set('h2', {
-      name: 'h2',
-      state: 'alive',
-      meta: { ...meta, networks: networks.map((link) => ({ ...link, mac })) },
-    });
   return { kept, hops, setMac };
 }
 
@@ -267,18 +245,14 @@ test('the rules for a silent owner exist before its VIP fails over', async () =>
 
 test('with Cilium or Calico instead of kube-proxy, the count is unknown, and a move resets connections', async () => {
   let proxy: EbpfProxy | undefined;
-  let members = new Map([['h1', {}]]);
-  const election = {
-    swim: { members: () => members, failure: () => undefined },
-    ownership: { claims: () => ({ list: () => [], size: 1 }) },
-  } as unknown as Election;
+  const election = buildElection({ claims: [claimOf(IP, 'h1')] });
   const kept = keptWith({
     election: () => election,
     ebpfProxy: () => proxy,
   });
   proxy = 'cilium';
   assert.equal(kept.resetReason, undefined, 'no other host can take an address');
-  members = new Map([...members, ['h2', {}]]);
+  learn(election, { members: [{ name: 'h2' }] });
   assert.match(kept.resetReason ?? '', /^connections are reset when a layer 2 VIP moves: Cilium /);
   assert.equal(await kept.connections(), undefined);
   proxy = undefined;

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import type { Config } from '../../../../../../src/config/types.ts';
 import { ConntrackWatch } from '../../../../../../src/daemon/features/connection-forwarding/io/conntrack-watch.ts';
+import { buildConfig } from '../../../../builders/config.ts';
 import { temporaryDirectory } from '../../../../cli/support/fake-daemon.ts';
 
 test('problems() reports nf_conntrack_tcp_loose while it is 0 and VIPs can move', (t) => {
   const file = join(temporaryDirectory(t), 'nf_conntrack_tcp_loose');
-  const [gossips, alone] = [{ gossip: {} }, { gossip: undefined }] as unknown as [Config, Config];
+  const [gossips, alone] = [buildConfig({ gossip: {} }), buildConfig()];
   const watch = new ConntrackWatch(gossips, file);
   assert.deepEqual(watch.problems(), [], 'without conntrack');
   writeFileSync(file, '0\n');

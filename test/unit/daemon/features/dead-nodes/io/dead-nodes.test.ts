@@ -11,12 +11,14 @@ import {
   MAX_UNVERIFIED_MS,
   PROXY_SYNC_MS,
 } from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
-import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import { EMPTY_HOST } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixOf } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
 import { waitFor } from '../../../../../support/wait.ts';
+import { buildConfig } from '../../../../builders/config.ts';
+import { buildElection, segmentAt } from '../../../../builders/election.ts';
+import { buildVipPlan } from '../../../../builders/vip-plan.ts';
 import { PODS, service, slice, VIP } from '../cluster-view.ts';
 
 const OWN = '10.0.0.1' as Ip;
@@ -55,15 +57,13 @@ function running(context: TestContext) {
     rules: [] as readonly Redirect[],
     deleted: [] as string[],
   };
-  const meta = {
-    node: 'dead',
-    segments: [{ ip: '10.0.0.2', mac: '02:00:00:00:00:02', subnet: NIC.subnets[0] }],
-  };
-  const members = new Map([['dead', { name: 'dead', state: 'dead', meta }]]);
-  const swim = { members: () => members, failure: () => undefined };
+  const config = buildConfig({ host: { node: 'alive' } });
+  const election = buildElection({
+    members: [{ name: 'dead', state: 'dead', meta: { segments: [segmentAt('10.0.0.2')] } }],
+  });
   const nodes = new DeadNodes({
-    currentConfig: () => ({ host: { node: 'alive' } }),
-    election: () => ({ swim }),
+    currentConfig: () => config,
+    election: () => election,
     endpointSlices: () => new Map([['web', slice('web', world.pods, POD_PORTS)]]),
     services: () => new Map([[WEB.key, WEB]]),
     nodes: () =>
@@ -102,7 +102,7 @@ function running(context: TestContext) {
   } as unknown as DeadNodesOptions);
   context.after(() => nodes.close());
   nodes.start();
-  nodes.apply({ addresses: [{ ip: VIP, services: [WEB.key] }] } as unknown as VipPlan);
+  nodes.apply(buildVipPlan({ addresses: [{ ip: VIP, services: [WEB.key] }] }));
   return { world, nodes, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
 }
 

@@ -8,10 +8,9 @@ import { Egress, type EgressOptions } from '../../../../../../src/daemon/feature
 import type { BlockCommand } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
 import { egressProblems } from '../../../../../../src/daemon/features/egress/status.ts';
 import { egressTags } from '../../../../../../src/daemon/features/egress/tags.ts';
-import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
-import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
+import type { Claim, MemberName } from '../../../../../../src/election/types.ts';
 import { advertisedUnready, checkStateTags } from '../../../../../../src/election/wire/member-tags.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import { GRANT_EGRESS_COMMAND } from '../../../../../../src/kube/permissions.ts';
@@ -21,6 +20,9 @@ import { LOG_EVENTS } from '../../../../../../src/lib/log/log-events.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { after, type Instant } from '../../../../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
+import { buildConfig } from '../../../../builders/config.ts';
+import { buildElection, type MemberFields, segmentAt } from '../../../../builders/election.ts';
+import { buildVipPlan } from '../../../../builders/vip-plan.ts';
 import { service } from '../../../../ipam/fixtures.ts';
 
 const ADDRESS = '10.0.0.200' as Ip;
@@ -38,13 +40,8 @@ function prefix(text: string): Prefix {
 }
 
 function config(isEnabled = true, namespaces?: readonly string[]): Config {
-  const egress = isEnabled ? { inside: [], namespaces } : undefined;
-  return {
-    host: { name: SELF, node: 'n1' },
-    egress,
-    gossip: {},
-    kubernetes: { compat: [] },
-  } as unknown as Config;
+  const egress = { inside: [], ...(namespaces && { namespaces }) };
+  return buildConfig({ host: { name: SELF, node: 'n1' }, gossip: {}, ...(isEnabled && { egress }) });
 }
 
 /** One host of a cluster, with a kernel that has the rules of an earlier lbd. */
@@ -55,7 +52,7 @@ class Host {
   pods: readonly SnatPod[] = [{ pod: POD, address: ADDRESS, ifIndex: NIC }];
   nodes: ReadonlyMap<NodeName, Node> | undefined;
   services: readonly Service[] = [WEB];
-  members: ReadonlyMap<MemberName, Member> = new Map();
+  members: readonly MemberFields[] = [];
   isSettled = true;
   /** Whether lbd knows the endpoints. There are none. */
   isSynced = false;
@@ -180,13 +177,12 @@ class Host {
 
   plan({ isComplete = false } = {}): void {
     const addresses = this.services.map(({ key, ingress }) => ({
-      ip: ingress[0]?.ip,
-      kind: 'local',
+      ip: ingress[0]?.ip as Ip,
       services: [key],
     }));
     this.#called = Promise.withResolvers();
     this.#looked = Promise.withResolvers();
-    this.egress.apply({ addresses, areServicesListed: isComplete } as unknown as VipPlan);
+    this.egress.apply(buildVipPlan({ addresses, areServicesListed: isComplete }));
   }
 
   #note(call: string): undefined {
@@ -196,14 +192,8 @@ class Host {
 
   get #election(): Election {
     this.#looked.resolve();
-    const claims = { get: (ip: Ip) => this.claims.get(ip), since: () => after(this.now, -1) };
-    const state = {
-      holdDown: { isStartupOver: this.isSettled },
-      vipStates: new Map(),
-      ownClaims: { stateOnHost: () => 'held' },
-    };
-    const ownership = { inspect: () => state, claims: () => claims };
-    return { ownership, swim: { members: () => this.members } } as unknown as Election;
+    const { members, claims, isSettled, now } = this;
+    return buildElection({ members, claims: claims.values(), isStartupOver: isSettled, now: after(now, -1) });
   }
 }
 
@@ -450,15 +440,15 @@ test('pods use an egress IP only if the test in its own subnet passed, even if t
     }),
   );
   const members = [2, 3].map((index) => {
-    const segments = [`10.0.0.${index}`, `10.1.0.${index}`].map((ip) => ({ ip }));
+    const segments = [`10.0.0.${index}`, `10.1.0.${index}`].map(segmentAt);
     const meta = {
       unready: advertisedUnready([], told),
-      endpoint: { ...segments[0], port: 7_946 },
+      endpoint: { ip: `10.0.0.${index}` as Ip, port: 7_946 },
       segments,
     };
-    return { name: `h${index}`, state: 'alive', meta } as unknown as Member;
+    return { name: `h${index}`, meta };
   });
-  host.members = new Map(members.map((member) => [member.name, member]));
+  host.members = members;
   host.claim(1_024);
   for (const ip of [ADDRESS, second]) host.claims.set(ip, { ip, owner: 'h2' as MemberName, epoch: 1 });
   const { promise: isBlocked, resolve } = Promise.withResolvers<void>();
@@ -485,8 +475,8 @@ test('a booting host forwards replies before the election lets it own a VIP', as
     const host = new Host(t, config(), hasBooted);
     const other = 'h2' as MemberName;
     const [ip, port] = ['10.0.0.2' as Ip, 7_946];
-    const meta = { endpoint: { ip, port }, segments: [{ ip }] };
-    host.members = new Map([[other, { name: other, state: 'alive', meta } as unknown as Member]]);
+    const meta = { endpoint: { ip, port }, segments: [segmentAt(ip)] };
+    host.members = [{ name: other, state: 'alive', meta }];
     host.claim(1_024, other);
     host.isSettled = false;
     await host.egress.start();
@@ -518,8 +508,8 @@ test('a host without lbd keeps its block and still gets its replies while it ans
   const host = new Host(t);
   const other = 'h2' as MemberName;
   const [ip, port] = ['10.0.0.2' as Ip, 7_946];
-  const meta = { endpoint: { ip, port }, segments: [{ ip }] };
-  host.members = new Map([[other, { name: other, state: 'dead', meta } as unknown as Member]]);
+  const meta = { endpoint: { ip, port }, segments: [segmentAt(ip)] };
+  host.members = [{ name: other, state: 'dead', meta }];
   host.claim(1_024, other);
   await host.egress.start();
   for (const isAnswered of [true, false]) {
@@ -531,7 +521,7 @@ test('a host without lbd keeps its block and still gets its replies while it ans
   }
   assert.equal(host.egress.mustKeepMember('h3' as MemberName), false);
   // The other lbd that knew h2 has restarted.
-  host.members = new Map();
+  host.members = [];
   host.plan();
   await host.called();
   assert.deepEqual(host.rules?.replyHops, [{ block: 1_024, ifIndex: NIC, host: ip }]);

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import type { Config } from '../../../../../../src/config/types.ts';
 import { MtuRelay } from '../../../../../../src/daemon/features/mtu-relay/io/mtu-relay.ts';
-import type { Election } from '../../../../../../src/election/election.ts';
 import type { HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { sleep, waitFor } from '../../../../../support/wait.ts';
+import { buildConfig } from '../../../../builders/config.ts';
+import { buildElection, learn, segmentAt } from '../../../../builders/election.ts';
 import { prefix } from '../../../../iface/routed-kernel.ts';
 import { DMZ, labelled, settled } from '../../../plan/routed-cluster.ts';
 
@@ -15,13 +15,15 @@ const QUIET_MS = 150;
 /** The relay of the host `a`, which serves a VIP together with `b`. `calls` has what it did to its socket and its log. */
 function start(t: TestContext, error?: string) {
   const calls: string[] = [];
-  const segments = [{ ip: '10.0.0.2' }];
   const host = { nics: [{ ifIndex: 2, subnets: [prefix('10.0.0.0/24')] }], ownAddresses: new Map() };
-  const swim = { members: () => new Map([['b', { name: 'b', meta: { segments } }]]) };
+  const election = buildElection({ name: 'a' });
+  const setPeerIp = (ip: string) =>
+    learn(election, { members: [{ name: 'b', meta: { segments: [segmentAt(ip)] } }] });
+  setPeerIp('10.0.0.2');
   const relay = new MtuRelay({
     family: 'v4',
-    currentConfig: () => ({}) as Config,
-    election: () => ({ swim }) as unknown as Election,
+    currentConfig: () => buildConfig(),
+    election: () => election,
     host: () => host as unknown as HostView,
     logger: { ...SILENT_LOGGER, info: (_fields, event) => void calls.push(event) },
     socket: {
@@ -42,18 +44,18 @@ function start(t: TestContext, error?: string) {
     await sleep(QUIET_MS);
     assert.deepEqual(calls.splice(0), expected);
   };
-  return { relay, cluster, segments, apply, hasCalled };
+  return { relay, cluster, setPeerIp, apply, hasCalled };
 }
 
 test('the rules change with the address of a member, and go with the last routed VIP', async (t) => {
-  const { relay, cluster, segments, apply, hasCalled } = start(t);
+  const { relay, cluster, setPeerIp, apply, hasCalled } = start(t);
   apply();
   await hasCalled('change');
   apply();
   relay.refreshPeers();
   await hasCalled();
 
-  segments[0] = { ip: '10.0.0.3' };
+  setPeerIp('10.0.0.3');
   relay.refreshPeers();
   await hasCalled('change');
 

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Config } from '../../../../../../src/config/types.ts';
 import type {
   KnownSpreadHosts,
   NodesByVip,
@@ -15,9 +14,6 @@ import type {
 } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import { spreadRequirements } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
 import { type SpreadState, spreadTags } from '../../../../../../src/daemon/features/spread/tags.ts';
-import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
-import type { Election } from '../../../../../../src/election/election.ts';
-import type { VipPlacement } from '../../../../../../src/election/ownership/eligibility.ts';
 import type { Member, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
 import { advertisedUnready, checkStateTags } from '../../../../../../src/election/wire/member-tags.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
@@ -26,7 +22,10 @@ import type { ServiceKey } from '../../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
-import { macOf, metaOf, nameOf, SUBNET } from '../../../../election/ownership-cluster.ts';
+import { buildConfig } from '../../../../builders/config.ts';
+import { buildElection, claimOf } from '../../../../builders/election.ts';
+import { buildVipPlan } from '../../../../builders/vip-plan.ts';
+import { macOf, metaOf, nameOf, SUBNET, wantedOf } from '../../../../election/ownership-cluster.ts';
 import { service } from '../../../../ipam/fixtures.ts';
 
 const IP = '10.0.0.200' as Ip;
@@ -45,15 +44,15 @@ test('a reason that prevents active-active is logged once, not for each plan', (
   let annotations: Readonly<Record<string, string>> = {};
   const logged: unknown[] = [];
   const spreading = new Spreading({
-    config: { local: {}, pools: [], gossip: undefined } as unknown as Config,
+    config: buildConfig(),
     host: () => EMPTY_HOST,
     services: () => new Map([[KEY, service('web', { status: [IP], annotations })]]),
     isNode: () => true,
     driver: driver(false),
     logger: { ...SILENT_LOGGER, warn: (fields, event) => logged.push([event, fields['reason']]) },
   } as Partial<SpreadingOptions> as SpreadingOptions);
-  const addresses = [{ ip: IP, kind: 'local', services: [KEY] }];
-  const plan = () => spreading.apply({ addresses } as unknown as VipPlan);
+  const addresses = [{ ip: IP, services: [KEY] }];
+  const plan = () => spreading.apply(buildVipPlan({ addresses }));
   plan();
   assert.deepEqual(logged, []);
   annotations = { 'lbd.io/spread': 'true' };
@@ -72,7 +71,7 @@ test('a reason that prevents active-active is logged once, not for each plan', (
 test('a VIP on a VIP network is refused, even by a host that has no NIC for it', () => {
   const vipNetworks = [{ ranges: [{ first: IP, last: IP }], nic: undefined }];
   const spreading = new Spreading({
-    config: { local: { spread: true }, pools: [], gossip: {} } as unknown as Config,
+    config: buildConfig({ local: { spread: true }, gossip: {} }),
     host: () => ({ ...EMPTY_HOST, vipNetworks }) as unknown as HostView,
     election: () => undefined,
     services: () => new Map([[KEY, service('web', { status: [IP, OTHER_IP] })]]),
@@ -80,13 +79,13 @@ test('a VIP on a VIP network is refused, even by a host that has no NIC for it',
     driver: driver(false),
     logger: SILENT_LOGGER,
   } as Partial<SpreadingOptions> as SpreadingOptions);
-  const addresses = [IP, OTHER_IP].map((ip) => ({ ip, kind: 'local', services: [KEY] }));
-  spreading.apply({ addresses } as unknown as VipPlan);
+  const addresses = [IP, OTHER_IP].map((ip) => ({ ip, services: [KEY] }));
+  spreading.apply(buildVipPlan({ addresses }));
   assert.deepEqual([...spreading.refused], [[IP, 'vip-network']]);
 });
 
 test('a host gossips the same state after a restart, even if only annotations enable spread, but not after a boot', () => {
-  const config = { local: {}, pools: [], gossip: undefined } as unknown as Config;
+  const config = buildConfig();
   const [booted, restarted] = [false, true].map((hasEarlierRules) => {
     const spreading = new Spreading({
       config,
@@ -136,12 +135,11 @@ async function workOfStandby(
   endpointsSynced = true,
 ): Promise<Work> {
   const [self, other, node] = [nameOf(0), nameOf(1), nameOf(2)];
-  const config = {
+  const config = buildConfig({
     host: { name: self },
     local: { spread: true, lifetimeMs: 10_000 },
-    pools: [],
     gossip: {},
-  } as unknown as Config;
+  });
   const spread: SpreadState = {
     settings: [spreadRequirements(config).services.settings],
     isNode: false,
@@ -162,19 +160,14 @@ async function workOfStandby(
     [other, { ...member, name: other, meta: metaOf(1, isNode ? ofNode : meta), ...owner }],
     [node, { ...member, name: node, meta: metaOf(2, ofNode) }],
   ]);
-  const state = {
-    holdDown: { isStartupOver: true },
-    vipStates: new Map([[IP, { vip: {} }]]),
-    eligibility: {
-      rules: {},
-      spreadHosts: ({ nodes }: Pick<VipPlacement, 'nodes'>, serves: (name: MemberName) => boolean) =>
-        new Set([...(nodes ?? [])].filter((name) => serves(name as MemberName))),
-    },
-  };
-  const election = {
-    swim: { members: () => members, failure: (name: MemberName) => (name === other ? silence : undefined) },
-    ownership: { inspect: () => state, claims: () => new Map([[IP, { owner: other }]]) },
-  } as unknown as Election;
+  const election = buildElection({
+    name: self,
+    members: members
+      .values()
+      .map((each) => ({ ...each, failure: each.name === other ? silence : undefined })),
+    claims: [claimOf(IP, other)],
+    wanted: wantedOf([], { addresses: new Map([[IP, { ip: IP, nodes: new Set([NODE.name]) }]]) }),
+  });
   const updated = Promise.withResolvers<Pick<Work, 'rules' | 'held'>>();
   const done = async () => undefined;
   const spreading = new Spreading({
@@ -218,15 +211,10 @@ async function workOfStandby(
     now: () => instant(1_000),
     ...more,
   } as Partial<SpreadingOptions> as SpreadingOptions);
-  const addresses = [IP, OTHER_IP].map((ip) => ({ ip, kind: 'local', services: [KEY] }));
+  const addresses = [IP, OTHER_IP].map((ip) => ({ ip, services: [KEY] }));
   // As with a NIC that is down, the election has no place for the second address.
   const wanted = { addresses: new Map([IP, OTHER_IP].map((ip) => [ip, { ip, nodes: new Set(['n2']) }])) };
-  spreading.apply({
-    addresses,
-    wanted: { ...wanted, excludedNodes: new Set() },
-    areServicesListed: true,
-    endpointsSynced,
-  } as unknown as VipPlan);
+  spreading.apply(buildVipPlan({ addresses, wanted: wantedOf([], wanted), endpointsSynced }));
   spreading.start();
   try {
     return { ...(await updated.promise), spreading };
@@ -252,15 +240,10 @@ test('a host that is not a node has the rules for a VIP before it takes over fro
 
 test('a host gossips that it is not a node before it knows its peers, and lacks rules until it has programmed them', async () => {
   const told = Promise.withResolvers<void>();
-  const unsettled = { ownership: { inspect: () => ({ holdDown: { isStartupOver: false } }) } } as Election;
+  const unsettled = buildElection({ name: nameOf(0), isStartupOver: false });
   const done = async () => undefined;
   const starting = new Spreading({
-    config: {
-      host: { name: nameOf(0) },
-      local: { spread: true },
-      pools: [],
-      gossip: {},
-    } as unknown as Config,
+    config: buildConfig({ host: { name: nameOf(0) }, local: { spread: true }, gossip: {} }),
     election: () => unsettled,
     host: () => HOST,
     services: () => new Map([[KEY, service('web', { status: [IP] })]]),
@@ -273,7 +256,7 @@ test('a host gossips that it is not a node before it knows its peers, and lacks 
     driver: { ...driver(false), updateServers: done, close: done },
     now: () => instant(0),
   } as Partial<SpreadingOptions> as SpreadingOptions);
-  starting.apply({ addresses: [{ ip: IP, kind: 'local', services: [KEY] }] } as unknown as VipPlan);
+  starting.apply(buildVipPlan({ addresses: [{ ip: IP, services: [KEY] }] }));
   starting.start();
   await told.promise;
   await starting.close();
@@ -292,9 +275,9 @@ test('after a start without the API server, a host uses the last known endpoints
     const { spreadHosts: all, lacksEndpoints } = spreading.spreadAddresses.get(IP) ?? assert.fail();
     return [...all, lacksEndpoints];
   };
-  const known = new Map([[IP, new Set([nameOf(2)])]]);
+  const known = new Map([[IP, new Set([metaOf(2).node])]]);
   assert.deepEqual(await spreadHosts(false, known), [nameOf(2), false]);
-  assert.deepEqual(await spreadHosts(false), ['n1', true]);
+  assert.deepEqual(await spreadHosts(false), [nameOf(2), 'n1', true]);
   assert.deepEqual(await spreadHosts(true, known), ['n1', false], 'the election knows better');
 });
 
@@ -317,7 +300,7 @@ test('after a start without the API server, a host with an unhealthy Node gets a
   const [other, node] = [nameOf(1), nameOf(2)];
   const spreadHosts = async (...yielding: readonly MemberName[]) => {
     const lastKnown: KnownSpreadHosts = {
-      endpoints: new Map([[IP, new Set([other, node])]]),
+      endpoints: new Map([[IP, new Set([metaOf(1).node, metaOf(2).node])]]),
       yielding: new Map(yielding.map((name) => [metaOf(name === other ? 1 : 2).node, 'is not ready'])),
     };
     const { spreading } = await workOfStandby(
