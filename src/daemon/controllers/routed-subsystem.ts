@@ -1,5 +1,4 @@
 import { servingPools } from '../../config/serving-pools.ts';
-import type { AddressAvailability } from '../../iface/layer2/layer2-types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { isIpv6Disabled } from '../../sys/sysctl.ts';
 import { OutageWatch } from '../state/hosts/outage-watch.ts';
@@ -12,6 +11,7 @@ import { makeBgpController } from './make-bgp-controller.ts';
 import { AggregateBypass } from './network/aggregate-bypass.ts';
 import { type SourceRouting, sourceRoutingOf } from './network/source-routing.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
+import { availabilityOf } from './reconcile/allocate.ts';
 import { RoutedController } from './routed-controller.ts';
 import { SelectorController } from './selector-controller.ts';
 import { StandbyController } from './standby-controller.ts';
@@ -114,13 +114,8 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     selectors,
     // BGP comes first, so that it withdraws a route before the route's last VIP is removed.
     controllers: [bgp, vipModes, routedVips, selectors, standby],
-    /** Whether a Service may get the IP. It must not be reserved by an aggregate, belong to a host, or answer ARP or NDP probes. */
-    availabilityOf: (ip: Ip): AddressAvailability => {
-      const availability = vipModes.availabilityOf(ip) ?? layer2Driver.availabilityOf(ip);
-      return availability.kind === 'blocked'
-        ? availability
-        : (hostWatches.addresses.availabilityOf(ip) ?? availability);
-    },
+    availabilityOf: (ip: Ip) =>
+      availabilityOf(ip, { vipModes, layer2Driver, hostAddresses: hostWatches.addresses }),
     start(): void {
       bgp.start();
       outages.start(bgp.hadNoSession);

@@ -78,13 +78,10 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return this.#cachedPools;
   }
 
-  /** Whether a Service may get the IP. ARP or NDP probes must find it unused. If its pool has an external IPAM, it must be recorded there. */
-  availabilityOf(ip: Ip): AddressAvailability {
-    const availability = this.#options.availabilityOf(ip);
-    if (availability.kind !== 'usable' || this.#config.externalIpams === undefined) return availability;
-    const ipamName = this.#ipamNameOf(ip);
-    if (ipamName === undefined || this.#syncLoops.get(ipamName)?.view?.isRecorded(ip)) return availability;
-    return { kind: 'unknown' };
+  /** Whether the IP's pool has an external IPAM that has not recorded the IP yet. */
+  lacksRecord(ip: Ip): boolean {
+    const ipamName = this.#config.externalIpams && this.#ipamNameOf(ip);
+    return ipamName !== undefined && this.#syncLoops.get(ipamName)?.view?.isRecorded(ip) !== true;
   }
 
   refusalFor(ip: Ip, service: ServiceKey | undefined): string | undefined {

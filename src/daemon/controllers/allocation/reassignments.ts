@@ -1,16 +1,10 @@
-import {
-  type AllocationInput,
-  type AllocationRun,
-  allocate,
-  allocateInSteps,
-} from '../../../ipam/allocate.ts';
+import { type AllocationInput, type AllocationRun, allocate } from '../../../ipam/allocate.ts';
 import type { ReadonlyLedger } from '../../../ipam/ledger.ts';
 import type { Renumberings } from '../../../ipam/renumber.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { KubeCluster } from '../../../kube/io/cluster.ts';
 import type { ServiceKey } from '../../../kube/types.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import type { Steps } from '../../../lib/steps.ts';
 import { type ReassignDocument, type ReassignedService, STATUS_VERSION } from '../../types.ts';
 import { notAllocatorError, readReassignRequest } from './reassign-request.ts';
 import {
@@ -39,25 +33,26 @@ type PendingReassignment = {
   readonly finish: (outcome: ReassignedService) => void;
 };
 
-/** Wraps the allocation, to add pending `lbctl reassign` requests to its input. A request is pending until its new VIPs are written. */
+/** The `lbctl reassign` requests, which are an input of the allocation. A request is pending until its new VIPs are written. */
 export class Reassignments {
   readonly #options: ReassignmentOptions;
   /** Reassignments in progress. Bounded by the number of Services. */
   readonly #pending = new Map<ServiceKey, PendingReassignment>();
-  #renumberings: Renumberings | undefined;
   #lastAllocation: { readonly input: AllocationInput; readonly ledger: ReadonlyLedger } | undefined;
 
   constructor(options: ReassignmentOptions) {
     this.#options = options;
   }
 
-  /** Allocates the VIPs of all Services with `allocateInSteps()`. Pending `lbctl reassign` requests override `input.renumberings`. */
-  *allocate(input: AllocationInput): Steps<AllocationRun> {
-    const renumberings = new Map([...(input.renumberings ?? []), ...(this.#renumberings ?? [])]);
-    const result = yield* allocateInSteps({ ...input, renumberings });
-    this.#lastAllocation = { input, ledger: result.ledger };
-    this.#collectOutcomes(result.allocations);
-    return result;
+  /** The VIPs that the pending requests replace. */
+  renumberings(): Renumberings {
+    return renumberingsOf(Array.from(this.#pending.values(), ({ target }) => target));
+  }
+
+  /** Finishes the requests that this allocation has settled, and keeps its input for dry runs. */
+  recordAllocation(input: AllocationInput, { ledger, allocations }: AllocationRun): void {
+    this.#lastAllocation = { input, ledger };
+    this.#collectOutcomes(allocations);
   }
 
   /** Handles `POST /v1/reassign`. Rejects with `ControlRefusal` if this host is not the allocator. */
@@ -93,7 +88,6 @@ export class Reassignments {
         this.#pending.set(target.service.key, { target, finish });
       });
     });
-    this.#updateRenumberings();
     setTimeout(() => this.#abandon(changing), MAX_REASSIGN_MS).unref();
     this.#options.onChange();
     let timer: NodeJS.Timeout | undefined;
@@ -124,17 +118,10 @@ export class Reassignments {
       this.#pending.delete(key);
       finish(outcome);
     }
-    this.#updateRenumberings();
   }
 
   #abandon(targets: readonly ReassignTarget[]): void {
     for (const target of targets)
       if (this.#pending.get(target.service.key)?.target === target) this.#pending.delete(target.service.key);
-    this.#updateRenumberings();
-  }
-
-  #updateRenumberings(): void {
-    const targets = [...this.#pending.values()].map(({ target }) => target);
-    this.#renumberings = targets.length === 0 ? undefined : renumberingsOf(targets);
   }
 }

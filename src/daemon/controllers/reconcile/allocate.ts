@@ -1,13 +1,9 @@
 /**
  * Stage 2: decides which VIPs each Service keeps or gets, and which statuses must be written for that. Every host runs this stage,
  * because it also validates the VIPs in existing statuses. Only the allocator (the host with the Lease) writes.
- *
- * Every Service takes this path: `allocate()` → `Reassignments.allocate()` → `allocateInSteps()` in `ipam/allocate.ts`.
- * Whether an IP is free: `availabilityOf()` → `ExternalIpamController` → `routed-subsystem.ts` → the ARP or NDP probe results in
- * `Layer2Driver`. That chain also runs for pools without an external IPAM, and for layer 2 VIPs.
  */
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
-import type { AllocationRun } from '../../../ipam/allocate.ts';
+import { type AllocationInput, type AllocationRun, allocateInSteps } from '../../../ipam/allocate.ts';
 import { Ledger } from '../../../ipam/ledger.ts';
 import { compilePools } from '../../../ipam/pools.ts';
 import type { AddressAvailability, PoolUsage, SuspendedRange } from '../../../ipam/types.ts';
@@ -19,6 +15,7 @@ import type { FormerAddressFile } from '../../state/hosts/former-address-file.ts
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { PoolOverlaps } from '../../state/protected-addresses/pool-overlaps.ts';
 import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
+import type { VipModes } from '../../state/vip-modes.ts';
 import type { ExternalIpamController } from '../allocation/external-ipam-controller.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
 import { outOfPoolVips, type PoolHistory } from '../allocation/pool-history.ts';
@@ -34,23 +31,28 @@ const PROBE_AHEAD_COUNT = 16;
 /** A host that is not the allocator predicts the VIPs of at most this many new Services, to probe them in advance. */
 const MAX_PREDICTED_SERVICES = 32;
 
-type IpamInput = Parameters<Reassignments['allocate']>[0];
-
 export type AllocateDeps = CommonDeps & {
-  /** Runs `ipam/allocate.ts` for all Services, after adding any pending `lbctl reassign` requests to its input. */
-  readonly reassignments: Pick<Reassignments, 'allocate'>;
-  readonly externalIpam: IpamInput['externalIpam'] &
-    Pick<ExternalIpamController, 'availabilityOf' | 'renumberings'>;
-  readonly hostPool: IpamInput['hostVips'] & Pick<HostPool, 'renumberings' | 'isHostVip' | 'lossReasonOf'>;
+  readonly reassignments: Pick<Reassignments, 'renumberings' | 'recordAllocation'>;
+  readonly vipModes: Pick<VipModes, 'availabilityOf'>;
+  readonly externalIpam: AllocationInput['externalIpam'] &
+    Pick<ExternalIpamController, 'lacksRecord' | 'renumberings'>;
+  readonly hostPool: AllocationInput['hostVips'] &
+    Pick<HostPool, 'renumberings' | 'isHostVip' | 'lossReasonOf'>;
   readonly prefixPool: Pick<PrefixPool, 'withCurrentPrefix'>;
   readonly poolHistory: Pick<PoolHistory, 'observe' | 'spanOf'>;
   readonly formerAddresses: Pick<FormerAddressFile, 'addresses' | 'lookups' | 'recordCurrentVips'>;
-  readonly hostAddresses: Pick<HostAddressWatch, 'update' | 'whyHostOwned' | 'withHostAddresses'>;
-  readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'gateAvailability'>;
+  readonly hostAddresses: Pick<
+    HostAddressWatch,
+    'update' | 'availabilityOf' | 'whyHostOwned' | 'withHostAddresses'
+  >;
+  readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'isComplete'>;
   /** The addresses of layer 2 pools that no Service may newly get for now. */
   readonly suspendedRanges?: () => readonly SuspendedRange[];
   readonly layer2Driver: Pick<Layer2Driver, 'availabilityOf' | 'isTakenByOther'>;
 };
+
+type AvailabilityChecks = Pick<AllocateDeps, 'vipModes' | 'layer2Driver' | 'hostAddresses'> &
+  Partial<Pick<AllocateDeps, 'externalIpam' | 'protectedAddresses'>>;
 
 type AllocationResult = AllocationRun &
   Inputs & {
@@ -65,6 +67,17 @@ export type Reconciliation = AllocationResult & {
   /** The controllers have applied a `VipPlan` from this allocation at least once. */
   isApplied: boolean;
 };
+
+/** Whether a Service may get the IP. DHCP, the external IPAM and `lbctl explain` ask without the optional checks, which only delay it. */
+export function availabilityOf(ip: Ip, checks: AvailabilityChecks): AddressAvailability {
+  const { vipModes, layer2Driver, hostAddresses, externalIpam, protectedAddresses } = checks;
+  // The IP must not be reserved by an aggregate, answer ARP or NDP probes, or belong to a host.
+  const onNetwork = vipModes.availabilityOf(ip) ?? layer2Driver.availabilityOf(ip);
+  const result = onNetwork.kind === 'blocked' ? onNetwork : (hostAddresses.availabilityOf(ip) ?? onNetwork);
+  if (result.kind !== 'usable') return result;
+  const mustWait = externalIpam?.lacksRecord(ip) || protectedAddresses?.isComplete() === false;
+  return mustWait ? { kind: 'unknown' } : result;
+}
 
 export class AllocateStage {
   /** The allocation that is currently valid; undefined while a new one is being computed. */
@@ -99,7 +112,9 @@ export class AllocateStage {
     const { cluster, reassignments, hostAddresses, hostPool, prefixPool, formerAddresses } = this.#deps;
     hostAddresses.update(this.last.allocations);
     const blockedIps = new Set<Ip>();
-    const allocated = yield* reassignments.allocate(this.#ipamInput(inputs, blockedIps));
+    const input = this.#ipamInput(inputs, blockedIps);
+    const allocated = yield* allocateInSteps(input);
+    reassignments.recordAllocation(input, allocated);
     const plan = yield* planAllocation({
       services: cluster.services(),
       allocations: allocated.allocations,
@@ -148,8 +163,7 @@ export class AllocateStage {
   }
 
   availabilityOf(ip: Ip): AddressAvailability {
-    const { protectedAddresses, externalIpam } = this.#deps;
-    return protectedAddresses.gateAvailability(externalIpam.availabilityOf(ip));
+    return availabilityOf(ip, this.#deps);
   }
 
   /** Whether a machine outside the cluster answers ARP or NDP for the IP. lbd hosts do not count: one may already own it as a VIP. */
@@ -160,8 +174,10 @@ export class AllocateStage {
   #ipamInput(
     { snapshot, protectedAddresses, mayAllocate, isListed }: Inputs,
     blockedIps: Set<Ip>,
-  ): IpamInput {
+  ): AllocationInput {
     const { cluster, externalIpam, hostPool, hostAddresses, poolHistory, formerAddresses } = this.#deps;
+    // `lbctl reassign` comes last, so that it overrides the others.
+    const renumbering = [externalIpam, hostPool, this.#deps.reassignments];
     return {
       ...snapshot,
       availabilityOf: (ip) => {
@@ -170,7 +186,7 @@ export class AllocateStage {
         return availability;
       },
       externalIpam,
-      renumberings: new Map([...(externalIpam.renumberings() ?? []), ...hostPool.renumberings()]),
+      renumberings: new Map(renumbering.flatMap((source) => [...(source.renumberings() ?? [])])),
       hostVips: hostPool,
       suspended: this.#deps.suspendedRanges?.(),
       formerPoolOf: (ip) => poolHistory.spanOf(ip)?.pool,

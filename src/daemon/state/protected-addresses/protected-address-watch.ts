@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { PoolConfig } from '../../../config/types.ts';
-import type { AddressAvailability, ProtectedAddress } from '../../../ipam/types.ts';
+import type { ProtectedAddress } from '../../../ipam/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { isSameList } from '../../../lib/comparison.ts';
 import { compareIps, type Ip, parseIp, rangeContains } from '../../../lib/ip.ts';
@@ -139,11 +139,10 @@ export class ProtectedAddressWatch {
     return !this.#isFirstReadDone;
   }
 
-  /** Reports a `usable` address as `unknown` while lbd is still finding the addresses that the cluster depends on. */
-  gateAvailability(availability: AddressAvailability): AddressAvailability {
+  /** False while lbd is still finding the addresses that the cluster depends on. */
+  isComplete(): boolean {
     const { memberAddresses, clusterIpsAnswered } = this.#options;
-    const isReady = this.#isFirstReadDone && memberAddresses() !== undefined && clusterIpsAnswered();
-    return availability.kind === 'usable' && !isReady ? { kind: 'unknown' } : availability;
+    return this.#isFirstReadDone && memberAddresses() !== undefined && clusterIpsAnswered();
   }
 
   /** Rereads the host's system files and resolves the DNS names. Never rejects. */

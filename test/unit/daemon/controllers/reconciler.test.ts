@@ -3,7 +3,6 @@ import { type TestContext, test } from 'node:test';
 import { AWAIT_KERNEL } from '../../../../src/daemon/controllers/reconcile/scheduler.ts';
 import { Reconciler, type ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
 import { plannedLayer2Vips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
-import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import type { AnyEventNote } from '../../../../src/kube/events.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -352,17 +351,16 @@ function started(
       isTakenByOther: (ip, options) =>
         wire.blocked.has(ip) && !(options?.ignoreMembers && wire.ofMembers.has(ip)),
     },
-    hostAddresses: { ...deps.hostAddresses, whyHostOwned },
-    externalIpam: {
-      ...deps.externalIpam,
+    hostAddresses: {
+      ...deps.hostAddresses,
+      whyHostOwned,
       availabilityOf: (ip) =>
-        wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : availabilityOf(ip),
+        wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : undefined,
     },
     reassignments: {
-      *allocate(input) {
-        const result = yield* allocateInSteps(input);
+      ...deps.reassignments,
+      recordAllocation() {
         if (after === 'allocation') meanwhile?.();
-        return result;
       },
     },
     scheduler: {

@@ -4,7 +4,6 @@ import type { Config, PoolConfig } from '../../../../src/config/types.ts';
 import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
 import type { ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
 import { ProtectedAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
-import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 
@@ -59,6 +58,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     },
     routed: { presentVips: () => new Set() },
     vipModes: {
+      availabilityOf: () => undefined,
       isRouted: () => false,
       classify: () => ({
         isBooting: false,
@@ -70,6 +70,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     hostAddresses: {
       nodesAnswered: true,
       update: () => {},
+      availabilityOf: () => undefined,
       whyHostOwned: () => undefined,
       withhold: (free) => ({ free, withheld: [] }),
       inAggregates: () => [],
@@ -84,12 +85,12 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     },
     protectedAddresses: {
       list: () => new ProtectedAddresses(),
-      gateAvailability: (availability) => availability,
+      isComplete: () => true,
       isStarting: false,
     },
     externalIpam: {
       pools: () => config.pools,
-      availabilityOf: () => ({ kind: 'usable' }),
+      lacksRecord: () => false,
       refusalFor: () => undefined,
       isTaken: () => false,
       recordedFor: () => [],
@@ -112,7 +113,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
       withCurrentPrefix: (service) => service,
       areFromHostParts: () => false,
     },
-    reassignments: { allocate: allocateInSteps },
+    reassignments: { renumberings: () => new Map(), recordAllocation: () => {} },
     poolHistory: { observe: () => {}, spanOf: () => undefined },
     sourceRecords: { add: (conditions) => conditions },
     nodeWatch: { update: () => new Map() },

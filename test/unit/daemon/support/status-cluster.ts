@@ -310,6 +310,7 @@ class ToldHost {
       delayedWithdrawals: { keepsServing: () => situation.isDeparting === true },
       routed: routedVips,
       vipModes: {
+        ...deps.vipModes,
         isRouted: (ip) => places.routeOf(ip) !== undefined,
         classify: () => ({
           isBooting: false,
@@ -329,7 +330,6 @@ class ToldHost {
         }),
       },
       protectedAddresses: { ...deps.protectedAddresses, list: () => needed },
-      externalIpam: { ...deps.externalIpam, availabilityOf: verdict },
       addressChecks: {
         advertised: () => statesOf('h1', situation),
         neverPassedVips: () => new Map(),

@@ -101,7 +101,9 @@ class Cluster {
   #plan(): void {
     const { ipam } = this;
     const { allocations } = run(ipam.pools(), this.services.values(), {
-      availabilityOf: (ip) => ipam.availabilityOf(ip),
+      availabilityOf: (ip) => ({
+        kind: this.unknown.includes(ip) || ipam.lacksRecord(ip) ? 'unknown' : 'usable',
+      }),
       externalIpam: ipam,
     });
     this.#allocations = allocations;
@@ -202,7 +204,7 @@ test('without [[ipam]], the pools are unchanged and no request is sent', () => {
   });
   ipam.apply(buildVipPlan());
   assert.equal(ipam.pools(), config.pools);
-  assert.deepEqual(ipam.availabilityOf('192.0.2.1' as never), { kind: 'usable' });
+  assert.equal(ipam.lacksRecord('192.0.2.1' as never), false);
   assert.deepEqual([ipam.waitingEvents(), problemTexts(ipam)], [[], []]);
 });
 

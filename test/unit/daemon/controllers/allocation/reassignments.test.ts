@@ -10,6 +10,7 @@ import {
 } from '../../../../../src/daemon/controllers/allocation/reassignments.ts';
 import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
 import type { ReassignDocument } from '../../../../../src/daemon/types.ts';
+import { allocateInSteps } from '../../../../../src/ipam/allocate.ts';
 import type { KubeStatus } from '../../../../../src/kube/io/cluster.ts';
 import type { Service } from '../../../../../src/kube/types.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
@@ -53,8 +54,11 @@ class Host {
         loadBalancerClass: undefined,
         availabilityOf: usable,
         probeAheadCount: 0,
+        renumberings: this.#reassignments.renumberings(),
       };
-      this.services = applied(services, runAllSteps(this.#reassignments.allocate(input)));
+      const result = runAllSteps(allocateInSteps(input));
+      this.#reassignments.recordAllocation(input, result);
+      this.services = applied(services, result);
     }
   }
 

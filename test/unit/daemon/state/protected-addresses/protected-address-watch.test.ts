@@ -72,9 +72,9 @@ test('no free address is usable before the API server has answered about the ran
   t.after(() => needs.close());
   await needs.refresh();
   await new Promise(setImmediate);
-  assert.equal(needs.gateAvailability({ kind: 'usable' }).kind, 'usable');
+  assert.equal(needs.isComplete(), true);
   clusterIps.isAnswered = false;
-  assert.equal(needs.gateAvailability({ kind: 'usable' }).kind, 'unknown');
+  assert.equal(needs.isComplete(), false);
 });
 
 test('the list has the DHCP servers of the leases that this host keeps now', () => {
@@ -132,14 +132,12 @@ test('in the first ten minutes, an unresolved name is retried every second', asy
 
 test('free addresses are not usable until the first lookups have completed', async () => {
   const { needs, changes } = serviceWith({ 'seed.example': undefined });
-  const blocked = { kind: 'blocked', reason: 'a host has it' } as const;
-  assert.deepEqual(needs.gateAvailability({ kind: 'usable' }), { kind: 'unknown' });
-  assert.deepEqual(needs.gateAvailability(blocked), blocked);
+  assert.equal(needs.isComplete(), false);
   needs.start();
   try {
     await needs.refresh();
     await new Promise(setImmediate);
-    assert.deepEqual(needs.gateAvailability({ kind: 'usable' }), { kind: 'usable' });
+    assert.equal(needs.isComplete(), true);
     assert(changes() > 0);
   } finally {
     needs.close();
@@ -153,12 +151,12 @@ test('the list includes the protected addresses of other hosts, and free address
   try {
     await needs.refresh();
     await new Promise(setImmediate);
-    assert.deepEqual(needs.gateAvailability({ kind: 'usable' }), { kind: 'unknown' });
+    assert.equal(needs.isComplete(), false);
     const before = changes();
     others = [{ prefix: hostPrefixOf(ip('192.0.2.9')), why: 'an address that the host h2 needs' }];
     await needs.refresh();
     assert.equal(changes(), before + 1);
-    assert.deepEqual(needs.gateAvailability({ kind: 'usable' }), { kind: 'usable' });
+    assert.equal(needs.isComplete(), true);
     assert(addresses(needs).includes(ip('192.0.2.9')));
   } finally {
     needs.close();
