@@ -326,11 +326,11 @@ function addressesToProbe(
   const laterIps: Ip[] = [];
   for (const pool of pools.list) {
     if (candidates.size + laterIps.length >= MAX_PROBE_AHEAD) break;
-    const sections = pool.rules?.multi
+    const rangeGroups = pool.rules?.multi
       ? [...pool.entries.v4, ...pool.entries.v6]
       : [pool.ranges.v4, pool.ranges.v6];
-    for (const section of sections) {
-      const [next, ...others] = freeAddresses.nextFree(section, count);
+    for (const group of rangeGroups) {
+      const [next, ...others] = freeAddresses.nextFree(group, count);
       if (next !== undefined) addCandidates('next', [next]);
       for (const ip of others) laterIps.push(ip);
     }

@@ -7,17 +7,17 @@ import { describeProtected, type FreeAddresses, MAX_BLOCKED_SKIPS } from './free
 import type { Ledger } from './ledger.ts';
 import {
   describePool,
-  describeSection,
+  describeRangeGroup,
   isDhcp,
   isHostPool,
   isInPool,
-  isInSection,
+  isInRangeGroup,
   type LocatedVip,
   locate,
   locateWithCurrentPrefix,
   type Pool,
-  type PoolSection,
   type PoolVip,
+  type RangeGroup,
   withheldReason,
 } from './pools.ts';
 import type { Quotas } from './quotas.ts';
@@ -69,8 +69,8 @@ type ChoiceContext = VipSupply & {
   readonly picks: readonly VipPick[];
 };
 
-/** The VIPs chosen so far. `fullSections` lists the pool ranges that should have supplied a VIP (`multi`) but had none free. */
-type PickResult = { readonly picks: readonly VipPick[]; readonly fullSections: readonly PoolSection[] };
+/** The VIPs chosen so far. `fullGroups` lists the pool ranges that should have supplied a VIP (`multi`) but had none free. */
+type PickResult = { readonly picks: readonly VipPick[]; readonly fullGroups: readonly RangeGroup[] };
 
 /** Chooses the VIPs that the Service lacks, and marks them as used. Chooses none at all if a required VIP is unavailable. */
 export function chooseVips(
@@ -91,15 +91,15 @@ export function chooseVips(
   const picked = pickMissingFamilies({ ...context, picks: exactPicks });
   if (picked === undefined) return { kind: 'refused', refusal: exhaustedRefusal(context) };
   if ('lease' in picked) return picked;
-  const { picks, fullSections } = pickFromEachSection(demand.extraSections, [], {
+  const { picks, fullGroups } = pickFromEachGroup(demand.extraGroups, [], {
     ...context,
     picks: picked.picks,
   });
   for (const pick of picks) supply.ledger.assign(pick.vip, requester, pick.isUnprobed);
   const vips = picks.map(({ vip }) => vip);
   supply.quotas.exchange(releasedVips, vips, requester);
-  const [first] = [...picked.fullSections, ...fullSections];
-  return { kind: 'chosen', picks, unmet: first && sectionRefusal(first, { ...context, picks }) };
+  const [first] = [...picked.fullGroups, ...fullGroups];
+  return { kind: 'chosen', picks, unmet: first && groupRefusal(first, { ...context, picks }) };
 }
 
 /** Returns why the Service cannot have the address: it is in use, or a pool rule forbids it. A reservation overrides pool rules. */
@@ -210,19 +210,19 @@ type Blocked = Extract<AddressAvailability, { kind: 'blocked' }>;
 /** Picks one VIP per missing IP family, from the first pool that can supply them all. PreferDualStack settles for one family. */
 function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoice | undefined {
   const { demand, requester, picks } = context;
-  const noNewPicks: PickResult = { picks, fullSections: [] };
+  const noNewPicks: PickResult = { picks, fullGroups: [] };
   if (demand.missingFamilies.length === 0) return noNewPicks;
   const former = formerPicks(context);
   let partialResult: PickResult | undefined;
   for (const pool of orderPools(former, context)) {
     const poolFamilies = demand.missingFamilies.filter((family) => pool.ranges[family].length > 0);
     const wantsEachEntry = isMulti(pool, requester);
-    const sections = poolFamilies.flatMap((family) =>
+    const rangeGroups = poolFamilies.flatMap((family) =>
       wantsEachEntry ? pool.entries[family] : [pool.ranges[family]],
     );
-    const { fullSections, ...picked } = pickFromEachSection(sections, former, context);
+    const { fullGroups, ...picked } = pickFromEachGroup(rangeGroups, former, context);
     const pickedFamilies = new Set(picked.picks.slice(picks.length).map(({ vip }) => vip.range.family));
-    const result = { ...picked, fullSections: wantsEachEntry ? fullSections : [] };
+    const result = { ...picked, fullGroups: wantsEachEntry ? fullGroups : [] };
     if (pickedFamilies.size === poolFamilies.length) return result;
     if (pickedFamilies.size > 0) partialResult ??= result;
     if (!isDhcp(pool)) continue;
@@ -249,24 +249,24 @@ function canShareDhcpLease({ service, sharingKey, ports }: VipRequester, other: 
 }
 
 /** Picks one VIP from each list of ranges: the Service's former VIP, else a VIP that it can share, else the lowest free address. */
-function pickFromEachSection(
-  sections: readonly PoolSection[],
+function pickFromEachGroup(
+  rangeGroups: readonly RangeGroup[],
   former: readonly VipPick[],
   context: ChoiceContext,
 ): PickResult {
   const picks = [...context.picks];
-  const fullSections: PoolSection[] = [];
-  for (const section of sections) {
+  const fullGroups: RangeGroup[] = [];
+  for (const group of rangeGroups) {
     if (context.demand.keep.length + picks.length >= MAX_SERVICE_VIPS) break;
     const current = { ...context, picks };
     const pick =
-      former.find(({ vip }) => isInSection(vip, section) && refusalFor(vip, current) === undefined) ??
-      pickShared(section, current) ??
-      pickLowestFree(section, current);
-    if (pick === undefined) fullSections.push(section);
+      former.find(({ vip }) => isInRangeGroup(vip, group) && refusalFor(vip, current) === undefined) ??
+      pickShared(group, current) ??
+      pickLowestFree(group, current);
+    if (pick === undefined) fullGroups.push(group);
     else picks.push(pick);
   }
-  return { picks, fullSections };
+  return { picks, fullGroups };
 }
 
 /** Orders the pools that the Service may use: first those of its former VIPs, then those with a VIP it can share, then the rest. */
@@ -346,32 +346,32 @@ function requestLease(
   return { kind: 'leasing', pool, lease };
 }
 
-function pickShared(section: PoolSection, context: ChoiceContext): VipPick | undefined {
+function pickShared(group: RangeGroup, context: ChoiceContext): VipPick | undefined {
   const { requester, ledger } = context;
   const key = requester.sharingKey;
   if (key === undefined) return undefined;
   for (const vip of ledger.shareable(requester)) {
-    if (!isInSection(vip, section) || isHostPool(vip.range.pool)) continue;
+    if (!isInRangeGroup(vip, group) || isHostPool(vip.range.pool)) continue;
     if (refusalFor(vip, context) !== undefined) continue;
     return { vip, isUnprobed: ledger.isUnprobed(vip.ip), why: `shared under key ${JSON.stringify(key)}` };
   }
   return undefined;
 }
 
-function pickLowestFree(section: PoolSection, context: ChoiceContext): VipPick | undefined {
-  const candidate = context.freeAddresses.lowest(section);
+function pickLowestFree(group: RangeGroup, context: ChoiceContext): VipPick | undefined {
+  const candidate = context.freeAddresses.lowest(group);
   if (candidate === undefined || refusalFor(candidate.vip, context) !== undefined) return undefined;
   if (isHostPool(candidate.vip.range.pool))
     return pickHostIp(candidate.vip, "the host's own address", context);
-  return { ...candidate, why: `lowest free address of ${describeSection(section)}` };
+  return { ...candidate, why: `lowest free address of ${describeRangeGroup(group)}` };
 }
 
 /** Explains why a Service that wants a VIP from each range of its pool (`multi`) gets none from this range. */
-function sectionRefusal(section: PoolSection, context: ChoiceContext): Refusal {
-  const free = context.freeAddresses.lowest(section);
+function groupRefusal(group: RangeGroup, context: ChoiceContext): Refusal {
+  const free = context.freeAddresses.lowest(group);
   const objection = free && refusalFor(free.vip, context);
-  const reason = `the Service should also have a VIP from ${describeSection(section)} (multi), but no address is free there`;
-  return objection ?? context.freeAddresses.suspensionIn(section) ?? { code: 'pool-exhausted', reason };
+  const reason = `the Service should also have a VIP from ${describeRangeGroup(group)} (multi), but no address is free there`;
+  return objection ?? context.freeAddresses.suspensionIn(group) ?? { code: 'pool-exhausted', reason };
 }
 
 const MAX_DESCRIBED_POOLS = 4;

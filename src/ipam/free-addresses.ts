@@ -16,8 +16,8 @@ import {
   lastOffsetIn,
   type Pool,
   type PoolAddress,
-  type PoolSection,
   type PoolVip,
+  type RangeGroup,
 } from './pools.ts';
 import type {
   AddressAvailability,
@@ -45,7 +45,7 @@ type Blocked = { readonly ip: Ip; readonly reason: string };
 export class FreeAddresses {
   readonly #ledger: Ledger;
   readonly #availabilityOf: (ip: Ip) => AddressAvailability;
-  readonly #searches = new Map<PoolSection, FreeSearch>();
+  readonly #searches = new Map<RangeGroup, FreeSearch>();
   readonly #blockedByPool = new Map<Pool, Map<Ip, string>>();
   readonly #restricted: RestrictedAddresses;
   readonly #skippedAsReleased = new Map<Pool, Set<Ip>>();
@@ -68,21 +68,21 @@ export class FreeAddresses {
   }
 
   /** Returns the lowest free address in these ranges, for the next Service. Undefined if they are full or their pool uses DHCP. */
-  lowest(section: PoolSection): FreeAddress | undefined {
-    const [first] = section;
+  lowest(group: RangeGroup): FreeAddress | undefined {
+    const [first] = group;
     if (first === undefined || isDhcp(first.pool)) return undefined;
     // In a pool with `addresses = ["host"]`, all Services share the host's own IP, so that IP is always available.
     if (isHostPool(first.pool)) return { vip: addressAt(first, 0), isUnprobed: false };
-    const search = this.#searchFor(isBalanced(section) ? this.#leastUsedEntry(section) : section);
+    const search = this.#searchFor(isBalanced(group) ? this.#leastUsedEntry(group) : group);
     return search.next(search.cursor);
   }
 
   /** Returns the next `count` addresses that new Services would get, without using them up. */
-  nextFree(section: PoolSection, count: number): Ip[] {
-    const [first] = section;
+  nextFree(group: RangeGroup, count: number): Ip[] {
+    const [first] = group;
     if (first === undefined || isDhcp(first.pool) || isHostPool(first.pool)) return [];
-    if (!isBalanced(section)) return this.#peekFree(section, count);
-    const entries = entriesOf(section).map((entry) => ({
+    if (!isBalanced(group)) return this.#peekFree(group, count);
+    const entries = entriesOf(group).map((entry) => ({
       entry,
       utilization: this.#ledger.utilization(entry),
     }));
@@ -91,8 +91,8 @@ export class FreeAddresses {
     return sorted.slice(0, count).flatMap(({ entry }) => this.#peekFree(entry, countPerEntry));
   }
 
-  #peekFree(section: PoolSection, count: number): Ip[] {
-    const search = this.#searchFor(section);
+  #peekFree(group: RangeGroup, count: number): Ip[] {
+    const search = this.#searchFor(group);
     const cursor = { ...search.cursor };
     const found: Ip[] = [];
     while (found.length < count) {
@@ -105,15 +105,15 @@ export class FreeAddresses {
   }
 
   /** Returns the least used entry of the pool's `addresses` that still has a free address. */
-  #leastUsedEntry(section: PoolSection): PoolSection {
-    let least: { readonly entry: PoolSection; readonly utilization: number } | undefined;
-    for (const entry of entriesOf(section)) {
+  #leastUsedEntry(group: RangeGroup): RangeGroup {
+    let least: { readonly entry: RangeGroup; readonly utilization: number } | undefined;
+    for (const entry of entriesOf(group)) {
       const utilization = this.#ledger.utilization(entry);
       if (least !== undefined && utilization >= least.utilization) continue;
       const search = this.#searchFor(entry);
       if (search.next(search.cursor) !== undefined) least = { entry, utilization };
     }
-    return least?.entry ?? section;
+    return least?.entry ?? group;
   }
 
   /** Returns the addresses that are reserved for Services and not yet assigned. */
@@ -149,15 +149,15 @@ export class FreeAddresses {
   }
 
   /** Returns why no Service may get some addresses of these ranges for now, if any is suspended. */
-  suspensionIn(section: PoolSection): Refusal | undefined {
-    const [first] = section;
+  suspensionIn(group: RangeGroup): Refusal | undefined {
+    const [first] = group;
     if (first === undefined) return undefined;
-    const overlapsSection = ({ range }: SuspendedRange): boolean => {
+    const overlapsGroup = ({ range }: SuspendedRange): boolean => {
       if (familyOf(range.first) !== first.family) return false;
       const [from, to] = [ipToNumber(range.first), ipToNumber(range.last)];
-      return section.some((each) => each.first <= to && from <= each.last);
+      return group.some((each) => each.first <= to && from <= each.last);
     };
-    return toRefusal(first.pool, this.#suspended.find(overlapsSection));
+    return toRefusal(first.pool, this.#suspended.find(overlapsGroup));
   }
 
   #suspendedRangeOf(ip: Ip): SuspendedRange | undefined {
@@ -196,7 +196,7 @@ export class FreeAddresses {
   hasSearchGivenUp(pool: Pool): boolean {
     return this.#searches
       .entries()
-      .some(([section, { cursor }]) => section[0]?.pool === pool && cursor.blocked >= MAX_BLOCKED_SKIPS);
+      .some(([group, { cursor }]) => group[0]?.pool === pool && cursor.blocked >= MAX_BLOCKED_SKIPS);
   }
 
   #recordBlocked(pool: Pool, ip: Ip, reason: string): void {
@@ -205,11 +205,11 @@ export class FreeAddresses {
     else if (existing.size < MAX_LISTED_BLOCKED) existing.set(ip, reason);
   }
 
-  #searchFor(section: PoolSection): FreeSearch {
-    const existing = this.#searches.get(section);
+  #searchFor(group: RangeGroup): FreeSearch {
+    const existing = this.#searches.get(group);
     if (existing !== undefined) return existing;
-    const created = new FreeSearch(section, this.#ledger, this);
-    this.#searches.set(section, created);
+    const created = new FreeSearch(group, this.#ledger, this);
+    this.#searches.set(group, created);
     return created;
   }
 }
@@ -225,12 +225,12 @@ export function describeProtected(ip: Ip, { prefix, why }: ProtectedAddress): st
 }
 
 /** Whether these ranges are a whole pool with `order = "balanced"`, which takes each VIP from its least used entry. */
-function isBalanced(section: PoolSection): boolean {
-  const [first] = section;
-  return first?.pool.rules?.order === 'balanced' && section === first.pool.ranges[first.family];
+function isBalanced(group: RangeGroup): boolean {
+  const [first] = group;
+  return first?.pool.rules?.order === 'balanced' && group === first.pool.ranges[first.family];
 }
 
-function entriesOf([first]: PoolSection): readonly PoolSection[] {
+function entriesOf([first]: RangeGroup): readonly RangeGroup[] {
   return first === undefined ? [] : first.pool.entries[first.family];
 }
 
@@ -240,11 +240,11 @@ type SearchCursor = { range: number; offset: number; blocked: number };
 
 class FreeSearch {
   readonly cursor: SearchCursor = { range: 0, offset: 0, blocked: 0 };
-  readonly #ranges: PoolSection;
+  readonly #ranges: RangeGroup;
   readonly #ledger: Ledger;
   readonly #checks: AddressChecks;
 
-  constructor(ranges: PoolSection, ledger: Ledger, check: AddressChecks) {
+  constructor(ranges: RangeGroup, ledger: Ledger, check: AddressChecks) {
     this.#ranges = ranges;
     this.#ledger = ledger;
     this.#checks = check;

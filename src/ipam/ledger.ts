@@ -10,10 +10,10 @@ import {
   isInPool,
   type LocatedVip,
   type Pool,
-  type PoolSection,
   type Pools,
   type PoolVip,
   type Range,
+  type RangeGroup,
 } from './pools.ts';
 import { ShareableAddresses, SharedAddress } from './sharing.ts';
 import type { HostAddressLookup, Refusal } from './types.ts';
@@ -268,9 +268,9 @@ export class Ledger {
   }
 
   /** Returns the fraction of these ranges' addresses that is in use, from 0 to 1. */
-  utilization(section: PoolSection): number {
-    const used = section.reduce((sum, { index }) => sum + (this.#usedByRange[index] ?? 0), 0);
-    return used / section.reduce((sum, { count }) => sum + count, 0);
+  utilization(group: RangeGroup): number {
+    const used = group.reduce((sum, { index }) => sum + (this.#usedByRange[index] ?? 0), 0);
+    return used / group.reduce((sum, { count }) => sum + count, 0);
   }
 
   allocatedCount(pool: Pool): number {

@@ -40,9 +40,9 @@ export type Pool = {
   /** The pool's `addresses` as configured, for messages. */
   readonly addresses: readonly string[];
   /** The assignable ranges in ascending order, without those in `exclude`. */
-  readonly ranges: Readonly<Record<Family, PoolSection>>;
+  readonly ranges: Readonly<Record<Family, RangeGroup>>;
   /** The assignable ranges, grouped by entry of `addresses`, in configuration order. */
-  readonly entries: Readonly<Record<Family, readonly PoolSection[]>>;
+  readonly entries: Readonly<Record<Family, readonly RangeGroup[]>>;
   /** The number of addresses in the pool per family, including excluded and reserved ones, but not those that its subnets need. */
   readonly sizes: Readonly<Record<Family, bigint>>;
   /** The addresses that the pool's `reserve` setting holds for specific Services, ascending. */
@@ -59,7 +59,7 @@ export type Pool = {
 };
 
 /** The address ranges that supply one VIP. They cover a whole pool in one IP family, or one entry of the pool's `addresses`. */
-export type PoolSection = readonly Range[];
+export type RangeGroup = readonly Range[];
 
 /** Consecutive addresses within one entry of a pool. Either all of them are excluded, or none. */
 export type Range = {
@@ -166,7 +166,7 @@ type MutablePool = Omit<Pool, 'withheld'> & {
   readonly reserved: PoolVip[];
   readonly reservedFor: Map<Ip, readonly string[]>;
   readonly ranges: Record<Family, Range[]>;
-  readonly entries: Record<Family, PoolSection[]>;
+  readonly entries: Record<Family, RangeGroup[]>;
   readonly sizes: Record<Family, bigint>;
   readonly withheld: Record<Family, bigint>;
 };
@@ -333,10 +333,10 @@ export function withheldReason(
   return `pool "${name}" skips addresses that end in .0 or .255 (avoid_buggy_ips)`;
 }
 
-export function isInSection({ range }: PoolVip, section: PoolSection): boolean {
-  const [first] = section;
+export function isInRangeGroup({ range }: PoolVip, group: RangeGroup): boolean {
+  const [first] = group;
   if (first === undefined || range.pool !== first.pool || range.family !== first.family) return false;
-  return section === range.pool.ranges[range.family] || range.entry === first.entry;
+  return group === range.pool.ranges[range.family] || range.entry === first.entry;
 }
 
 export function isDhcp({ rules }: Pool): boolean {
@@ -365,12 +365,12 @@ export function describePool(pool: Pool): string {
 }
 
 /** Returns `pool "web"` for a whole pool, or `192.0.2.0/28 of pool "web"` for one entry. */
-export function describeSection(section: PoolSection): string {
-  const [first] = section;
+export function describeRangeGroup(group: RangeGroup): string {
+  const [first] = group;
   if (first === undefined) return 'no pool';
   const { pool, entry, family } = first;
   const text = `pool "${pool.name}"`;
-  return section === pool.ranges[family] ? text : `${pool.addresses[entry]} of ${text}`;
+  return group === pool.ranges[family] ? text : `${pool.addresses[entry]} of ${text}`;
 }
 
 export function familyOfPool(pool: Pool): 'v4' | 'v6' | 'dual' {

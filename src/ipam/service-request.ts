@@ -6,13 +6,13 @@ import { type LabelledService, poolAccessRefusal } from './pool-access.ts';
 import {
   describePool,
   isInPool,
-  isInSection,
+  isInRangeGroup,
   type LocatedVip,
   locate,
   type Pool,
-  type PoolSection,
   type Pools,
   type PoolVip,
+  type RangeGroup,
   withheldReason,
 } from './pools.ts';
 import {
@@ -35,7 +35,7 @@ export type VipDemand =
       /** The IP families in which the Service needs a VIP, and accepts any address from `candidatePools`. */
       readonly missingFamilies: readonly Family[];
       /** The entries of the pool's `addresses` from which the Service still needs a VIP. Used only with `multi` (one VIP per entry). */
-      readonly extraSections: readonly PoolSection[];
+      readonly extraGroups: readonly RangeGroup[];
       /** The pools to try, in order. */
       readonly candidatePools: readonly Pool[];
       readonly familyMode: 'all' | 'any';
@@ -90,7 +90,7 @@ export function demandOf(
     else if (checked !== undefined) return checked;
   }
   const missingFamilies: Family[] = [];
-  const extraSections: PoolSection[] = [];
+  const extraGroups: RangeGroup[] = [];
   for (const family of requester.families.families) {
     if (requested.some((ip) => familyOf(ip) === family)) continue;
     const kept = current.filter(
@@ -98,7 +98,7 @@ export function demandOf(
     );
     keep.push(...kept);
     if (kept.length > 0) {
-      extraSections.push(...missingEntries(kept, family, namedPools, requester, pools));
+      extraGroups.push(...missingEntries(kept, family, namedPools, requester, pools));
       continue;
     }
     const reserved = reservedAddresses(requester.service.key, family, namedPools, pools);
@@ -106,7 +106,7 @@ export function demandOf(
     if (reserved.length === 0) missingFamilies.push(family);
   }
   return withCandidatePools(
-    { keep, exact, missingFamilies, extraSections, familyMode: requester.families.familyMode },
+    { keep, exact, missingFamilies, extraGroups, familyMode: requester.families.familyMode },
     namedPools,
     requester,
     pools,
@@ -133,13 +133,13 @@ function missingEntries(
   namedPools: readonly Pool[] | undefined,
   requester: RequestingService,
   pools: Pools,
-): readonly PoolSection[] {
+): readonly RangeGroup[] {
   const vips = kept.filter(isInPool);
   const pool = vips.find((each) => mayStay(each, namedPools))?.range.pool;
   if (pool === undefined || !isMulti(pool, requester)) return [];
   if (reservedAddresses(requester.service.key, family, [pool], pools).length > 0) return [];
   if (poolAccessRefusal(pool, requester, pools) !== undefined) return [];
-  return pool.entries[family].filter((entry) => !vips.some((vip) => isInSection(vip, entry)));
+  return pool.entries[family].filter((entry) => !vips.some((vip) => isInRangeGroup(vip, entry)));
 }
 
 /** Whether the Service gets one VIP from each entry of the pool's `addresses`. */

@@ -337,7 +337,7 @@ function allocationIfUnchanged(requester: Omit<VipRequester, 'settledResult'>): 
     demand.kind === 'possible' &&
     demand.exact.length === 0 &&
     demand.missingFamilies.length === 0 &&
-    demand.extraSections.length === 0 &&
+    demand.extraGroups.length === 0 &&
     demand.keep.length === current.length &&
     requester.invalidEntries.length === 0;
   return isSatisfied ? settledAllocation(requester, current, requester.warning) : undefined;

@@ -154,7 +154,7 @@ export class BgpController implements Controller {
   /** VIPs that wait for their route to be withdrawn before they are removed. */
   readonly #pendingRemovals = new Map<Ip, PendingRemoval>();
   /** The previous process's BGP state was unusable, so lbd advertises no routes until Services and endpoints are listed. */
-  #isHoldingBack: boolean;
+  #awaitsServices: boolean;
   #noRoutesUntil: Instant | undefined;
   #servicesKnownAt: Instant | undefined;
   /** When this drained host withdraws its routes; undefined if it is not drained. */
@@ -174,7 +174,7 @@ export class BgpController implements Controller {
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;
-    this.#isHoldingBack = restartState === undefined || restartState.isIncomplete === true;
+    this.#awaitsServices = restartState === undefined || restartState.isIncomplete === true;
     this.hadNoSession = restartState !== NO_RESTART_STATE && restartState?.peers.length === 0;
     this.#stateFile =
       path === undefined
@@ -184,7 +184,7 @@ export class BgpController implements Controller {
             text: () =>
               formatRestartState({
                 ...(this.#handOverState ?? this.#speaker?.restartState() ?? NO_RESTART_STATE),
-                isIncomplete: this.#isHoldingBack,
+                isIncomplete: this.#awaitsServices,
               }),
             delayMs: SAVE_DELAY_MS,
             logger,
@@ -276,7 +276,7 @@ export class BgpController implements Controller {
   mayRemove(ip: Ip): boolean {
     return (
       !this.#isResuming &&
-      !this.#isHoldingBack &&
+      !this.#awaitsServices &&
       !this.#routesByVip.has(ip) &&
       !this.#pendingRemovals.has(ip)
     );
@@ -391,7 +391,7 @@ export class BgpController implements Controller {
     this.#routerDiscovery?.close();
     this.#routerDiscovery = undefined;
     this.#isResuming = false;
-    this.#isHoldingBack = false;
+    this.#awaitsServices = false;
     this.#routeAddresses = [];
     this.#routesByVip = new Map();
     this.#pendingRemovals.clear();
@@ -489,10 +489,10 @@ export class BgpController implements Controller {
     this.#routeUpdateTimer = undefined;
     const [speaker, plan] = [this.#speaker, this.#plan];
     if (speaker === undefined || plan === undefined) return;
-    const wasHoldingBack = this.#isHoldingBack;
-    this.#isHoldingBack &&= this.#mustHoldBack(plan);
-    if (this.#isHoldingBack) return;
-    if (wasHoldingBack) this.#stateFile?.changed();
+    const awaitedServices = this.#awaitsServices;
+    this.#awaitsServices &&= this.#mustAwaitServices(plan);
+    if (this.#awaitsServices) return;
+    if (awaitedServices) this.#stateFile?.changed();
     const startedMs = threadCpuMs();
     if (!plan.isDrained) this.#withdrawsAt = undefined;
     else this.#withdrawsAt ??= after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
@@ -515,12 +515,12 @@ export class BgpController implements Controller {
     }
     this.#advertise(speaker, plan);
     this.#allowRemovals();
-    if (wasHoldingBack || (wasResuming && !this.#isResuming)) this.#options.onRemovable();
+    if (awaitedServices || (wasResuming && !this.#isResuming)) this.#options.onRemovable();
     this.#lastRouteUpdate = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
   }
 
   /** Whether to advertise nothing yet after a restart. An incomplete table and its End-of-RIB would make routers drop valid routes. */
-  #mustHoldBack({ areServicesListed, endpointsSynced, isDrained }: VipPlan): boolean {
+  #mustAwaitServices({ areServicesListed, endpointsSynced, isDrained }: VipPlan): boolean {
     if (isDrained || (areServicesListed && endpointsSynced)) return false;
     this.#noRoutesUntil ??= after(bootTimeMs(), LOST_STATE_WAIT_MS);
     this.#resumeTimer.set(this.#noRoutesUntil);

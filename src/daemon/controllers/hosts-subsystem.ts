@@ -74,7 +74,7 @@ export function buildHosts(
     ...context,
     config: () => ({ ...context.currentConfig(), pools: prefixPool.currentPools }),
     nodes: cluster.nodes,
-    nodesAnswered: () => cluster.client.areNodesListedOrDenied(),
+    isNodeListSettled: () => cluster.client.areNodesListedOrDenied(),
     host: network.host,
     isHeld: network.isHeld,
   });

@@ -6,7 +6,7 @@
  *   3. `GrantedVips` passes the VIPs that this host has won on to `Layer2Vips` (iface/layer2/layer2-vips.ts).
  *   4. `Layer2Vips` picks the NIC, and checks with ARP or NDP probes that no other machine uses the IP. For a new VIP, the result
  *      is usually cached from probing ahead (iface/probing/probe-ahead.ts).
- *   5. `Layer2Driver` adds the VIP over netlink (iface/io/address-writer.ts), with a lifetime that lbd renews (iface/layer2/lifetime.ts).
+ *   5. `Layer2Driver` adds the VIP over netlink (iface/io/vip-writer.ts), with a lifetime that lbd renews (iface/layer2/lifetime.ts).
  *      When the kernel confirms, `startHolding()` runs (iface/layer2/held-addresses.ts).
  *   6. iface/layer2/announcing.ts schedules the gratuitous ARP or unsolicited NA.
  *   7. `Layer2Driver.send()` sends the frames, which iface/wire/frames.ts encodes.

@@ -94,12 +94,12 @@ export function buildReconciler(
     // Emit no Event for a conflict with another lbd host. The election resolves it in milliseconds, and hand-overs overlap on purpose.
     if (conflictingMember !== undefined) return;
     const knownServices = cluster.client.services();
-    const users = services.flatMap((key) => knownServices.get(key as ServiceKey) ?? []);
+    const servicesOfVip = services.flatMap((key) => knownServices.get(key as ServiceKey) ?? []);
     const isAcquired = what.kind === 'held' && what.how === 'taken';
-    if (!isAcquired) return reconciler.events.emitVipReport(vipReport, users);
+    if (!isAcquired) return reconciler.events.emitVipReport(vipReport, servicesOfVip);
     reconciler.events.emitVipReport(
       vipReport,
-      users,
+      servicesOfVip,
       vipReport.entry,
       context.election()?.ownership.lastMove(what.ip),
     );

@@ -206,8 +206,8 @@ export class StatusReporter {
     const gossipStatus = this.#daemon.gossip()?.status();
     const election = gossipStatus && { ...gossipStatus, owners: features.owners(gossipStatus.owners) };
     const owners = election && new Map(election.owners.map((owner) => [owner.ip, owner]));
-    const locationSources = this.#locationInputs(byIp(addresses), owners);
-    const staticEntries = staticStatuses(this.#daemon.config().addresses, locationSources, (name) =>
+    const vipLocationInputs = this.#vipLocationInputs(byIp(addresses), owners);
+    const staticEntries = staticStatuses(this.#daemon.config().addresses, vipLocationInputs, (name) =>
       this.#daemon.addressChecks.reason(name),
     );
     const services = new Map(cluster.services());
@@ -241,7 +241,7 @@ export class StatusReporter {
       otherProblems: [
         ...checkProblems(
           this.#daemon.config().addresses,
-          locationSources,
+          vipLocationInputs,
           (name) => this.#daemon.addressChecks.reason(name),
           this.#daemon.gossip()?.election,
         ),
@@ -254,14 +254,14 @@ export class StatusReporter {
     const statuses = [...staticEntries];
     for (let offset = 0; offset < allocations.length; offset += BATCH_SIZE) {
       const batch = allocations.slice(offset, offset + BATCH_SIZE);
-      statuses.push(...serviceStatuses(services, batch, locationSources, kubernetes.allocator));
+      statuses.push(...serviceStatuses(services, batch, vipLocationInputs, kubernetes.allocator));
       yield;
     }
     const { addresses: planned = [], unserved = [] } = vipPlan ?? {};
     const ips = [...new Set([...planned, ...unserved].map(({ ip }) => ip))];
     const vipsNotServed: UnservedVip[] = [];
     for (let offset = 0; offset < ips.length; offset += BATCH_SIZE) {
-      vipsNotServed.push(...unservedVips(ips.slice(offset, offset + BATCH_SIZE), locationSources));
+      vipsNotServed.push(...unservedVips(ips.slice(offset, offset + BATCH_SIZE), vipLocationInputs));
       yield;
     }
     return {
@@ -324,7 +324,7 @@ export class StatusReporter {
   }
 
   /** Collects the inputs that determine which host serves each VIP. */
-  #locationInputs(
+  #vipLocationInputs(
     addresses: ReadonlyMap<Ip, AddressStatus>,
     owners: ServiceStatusSources['owners'],
   ): ServiceStatusSources {
@@ -369,14 +369,15 @@ export class StatusReporter {
     const election = this.#daemon.gossip()?.election;
     const ownerOf = (ip: Ip) => election && ownerStatus(election, ip, bootTimeMs());
     const statusByIp = byIp(this.addresses());
-    const locationSources = this.#locationInputs(statusByIp, election && { get: ownerOf });
+    const vipLocationInputs = this.#vipLocationInputs(statusByIp, election && { get: ownerOf });
     const rolesOf = (ip: Ip) => {
       // Without gossip, lbd does not know which Nodes run lbd. It can then list their roles only for a VIP that no Node may serve.
-      const knowsRoles = election !== undefined || locationSources.planned?.get(ip)?.placement === 'nowhere';
+      const knowsRoles =
+        election !== undefined || vipLocationInputs.planned?.get(ip)?.placement === 'nowhere';
       const ownStatus = statusByIp.get(ip);
       if (ownStatus?.kind === 'virtual') {
-        const planned = locationSources.planned?.get(ip);
-        const idle = planned && whyIdle(planned, locationSources);
+        const planned = vipLocationInputs.planned?.get(ip);
+        const idle = planned && whyIdle(planned, vipLocationInputs);
         const failure =
           ownStatus.state === 'no-interface' || ownStatus.state === 'failed' ? ownStatus.reason : undefined;
         return knowsRoles
@@ -396,11 +397,11 @@ export class StatusReporter {
       pools: hostPool?.currentPools ?? config.pools,
       hostOf: hostPool && ((ip, service) => hostPool.hostOf(ip, service)),
       statusOf: (service, allocation) =>
-        serviceStatuses(new Map([[service.key, service]]), [allocation], locationSources, allocator)[0],
+        serviceStatuses(new Map([[service.key, service]]), [allocation], vipLocationInputs, allocator)[0],
       explainStaticVips: () =>
         explainStatics(
           config.addresses,
-          locationSources,
+          vipLocationInputs,
           (name) => addressChecks.reason(name),
           rolesOf,
           election,
@@ -418,7 +419,7 @@ export class StatusReporter {
       serviceDetails: features.explainService,
       routeOf: (ip) => bgp.routeOf(ip, this.#locateRule),
       releaseOf: (ip) => formerVips.releaseOf(ip),
-      isUnwritten: (service) => locationSources.unwritten?.has(service) === true,
+      isUnwritten: (service) => vipLocationInputs.unwritten?.has(service) === true,
       ownStatusOf: (ip) => statusByIp.get(ip),
       whyUnavailable: (ip) => {
         const availability = availabilityOf(ip);
@@ -443,7 +444,7 @@ export class StatusReporter {
       }),
     });
     const addresses = explanation.addresses.map((address) =>
-      locationSources.planned?.get(address.ip)?.isUnadvertised
+      vipLocationInputs.planned?.get(address.ip)?.isUnadvertised
         ? { ...address, isUnadvertised: true as const }
         : address,
     );

@@ -189,7 +189,7 @@ export class HoldDown {
     }
   }
 
-  /** Returns which hold-down has just ended. After `cold-start`, reconcile all VIPs; after `return`, the unowned ones. */
+  /** Returns which hold-down has just ended. After `cold-start`, decide on all VIPs; after `return`, on the unowned ones. */
   advance(now: Instant): 'cold-start' | 'return' | undefined {
     let hasAnyEnded = false;
     let hasStartupEnded = false;

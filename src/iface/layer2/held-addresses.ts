@@ -237,7 +237,7 @@ export class HeldAddresses {
     if (action.kind === 'nothing') return;
     if (action.kind === 'lost') return onExpired(ip, vip, now);
     if (action.kind === 'wait') return convergeAt.set(ip, action.until);
-    // This host may have lost the VIP, so leave it alone. It is reconciled again when renewals are allowed.
+    // This host may have lost the VIP, so leave it alone. It converges again when renewals are allowed.
     if (!this.mayRenew(ip, vip)) return;
     if (action.kind === 'renew') {
       kernel.onAdded({ ip, ...target, validUntil: vip.validUntil });
@@ -273,7 +273,7 @@ export class HeldAddresses {
       return;
     }
     if (now >= renewDeadline(vip)) return onExpired(ip, vip, now);
-    // This host may have lost the VIP, so do not add it. It is reconciled again when renewals are allowed.
+    // This host may have lost the VIP, so do not add it. It converges again when renewals are allowed.
     if (!this.mayRenew(ip, vip)) return;
     if (vip.prefixChange === undefined || now >= vip.prefixChange.retryAt) {
       const attempts = (vip.prefixChange?.attempts ?? 0) + 1;

@@ -67,7 +67,7 @@ export class Layer2Vips {
   /** The VIPs that this host should hold. Undefined until the Services are known; lbd renews the VIPs in the kernel meanwhile. */
   #desired: Map<Ip, DesiredAddress> | undefined;
   readonly #probeAhead: ProbeAhead;
-  /** When to reconcile each VIP again, for retries, grace periods and repairs. */
+  /** When to run `#converge()` for each VIP again, for retries, grace periods and repairs. */
   readonly #convergeAt = new Alarms<Ip>();
   #effects: Effect[] = [];
   readonly #heldVips: HeldAddresses;

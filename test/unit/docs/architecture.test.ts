@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { globSync, readFileSync } from 'node:fs';
+import { existsSync, globSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { test } from 'node:test';
 import { ROOT } from './pages.ts';
@@ -34,4 +34,13 @@ test('the functions that the architecture page names for each rule are there', (
     const isDefined = new RegExp(`^(export function\\*? |  |  get )${name}\\(`, 'm').test(source);
     assert.ok(isDefined, `${path}: ${name}()`);
   }
+});
+
+test('each of the five steps of a failover names files that exist', () => {
+  const source = readFileSync(join(ROOT, 'src/layer2-coordinator/layer2-coordinator.ts'), 'utf8');
+  const [, ...steps] = source.slice(0, source.indexOf('*/')).split(/^ \* +\d\. /m);
+  assert.equal(steps.length, 5);
+  for (const step of steps)
+    for (const path of step.match(/[\w/-]+\.ts\b/g) ?? assert.fail(`no file in: ${step}`))
+      assert.ok(existsSync(join(ROOT, 'src', path)), path);
 });

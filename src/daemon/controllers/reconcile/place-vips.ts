@@ -68,7 +68,7 @@ export type PlacementDeps = CommonDeps &
   HealthDeps &
   RoutingDeps & {
     readonly layer2Driver: Pick<Layer2Driver, 'state' | 'statuses'>;
-    readonly hostAddresses: Pick<HostAddressWatch, 'nodesAnswered' | 'withhold' | 'inAggregates'>;
+    readonly hostAddresses: Pick<HostAddressWatch, 'isNodeListSettled' | 'withhold' | 'inAggregates'>;
     readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'isStarting'>;
   };
 
@@ -92,7 +92,7 @@ export class PlacementStage {
     const source = vipSourceOf({
       areServicesListed: cluster.synced(),
       hasCachedServices: cluster.services().size > 0,
-      areNodesKnown: hostAddresses.nodesAnswered || cluster.isLegacyServiceCache(),
+      areNodesKnown: hostAddresses.isNodeListSettled || cluster.isLegacyServiceCache(),
     });
     // VIPs of `[[address]]` do not wait for the API server: one of them may be the control plane VIP.
     if (source === 'none' && statics.size + this.#staticIpsSinceStart.size === 0) return undefined;

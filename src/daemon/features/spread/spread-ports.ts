@@ -36,7 +36,7 @@ type ServicesByKey = ReadonlyMap<ServiceKey, Service>;
 type SpreadConfig = Pick<Config, 'local' | 'pools' | 'addresses'>;
 
 /** Leaves out the VIPs that certainly do not request active-active. Usually few remain, and only these are examined after each change. */
-export function spreadCandidates(
+export function mayBeSpreadVips(
   addresses: Addresses,
   services: ServicesByKey,
   config: SpreadConfig,

@@ -209,12 +209,12 @@ async function removeAddresses(
   const anchors = all.filter(isAnchor);
   const vips = all.filter((address) => !isAnchor(address));
   const nameOf = ({ ifIndex }: KernelAddress) => observed.links.get(ifIndex)?.name ?? `interface ${ifIndex}`;
-  const promotions = allowPromotions(vips, nameOf);
-  const removable = vips.filter((address) => promotions.get(nameOf(address))?.ok !== false);
+  const promoteSecondariesByNic = allowPromotions(vips, nameOf);
+  const removable = vips.filter((address) => promoteSecondariesByNic.get(nameOf(address))?.ok !== false);
   // Remove the VIPs before lbd's link-local primary addresses. Removing a primary address may also remove its secondaries.
   const outcomes = await rtnetlink.apply([...removable, ...anchors].map(toRemoval));
   let failures = vips.length - removable.length;
-  for (const [nic, promotion] of promotions) {
+  for (const [nic, promotion] of promoteSecondariesByNic) {
     if (promotion.ok) promotion.restore();
     else
       process.stderr.write(

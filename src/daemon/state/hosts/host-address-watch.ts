@@ -38,7 +38,7 @@ export type HostAddressWatchOptions = {
   /** The cluster's Nodes; undefined until the API server has listed them all. */
   readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
   /** Whether the API server has listed the Nodes, or denied the request. */
-  readonly nodesAnswered: () => boolean;
+  readonly isNodeListSettled: () => boolean;
   readonly host: () => HostView;
   /** The gossip membership and VIP election; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
@@ -66,7 +66,7 @@ export class HostAddressWatch {
   readonly #memberCache = new WeakMap<MemberMeta, readonly ReportedAddress[]>();
   readonly #hostViewCache = new WeakMap<HostView, readonly ReportedAddress[]>();
   #knowsNodes: boolean;
-  #nodesAnswered: boolean;
+  #isNodeListSettled: boolean;
   #allocations: readonly Allocation[] = [];
   #lastMembersVersion: number | undefined;
   readonly #stopPolling: () => void;
@@ -92,21 +92,21 @@ export class HostAddressWatch {
       logger: options.logger,
       stateToSave: () => ({
         addresses: this.#addresses.savedAddresses(),
-        nodesAnswered: this.#nodesAnswered,
+        nodesAnswered: this.#isNodeListSettled,
       }),
       now: bootTimeMs,
       times: this.#storedTimes,
     });
     const { addresses, nodesAnswered } = this.#stateFile.load() ?? { addresses: [], nodesAnswered: false };
-    this.#nodesAnswered = nodesAnswered;
+    this.#isNodeListSettled = nodesAnswered;
     this.#knowsNodes = addresses.some(({ kind }) => kind === 'node');
     this.#addresses = new HostAddresses(addresses);
     this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
   /** Whether the API server has listed the Nodes or denied the request, in this run or an earlier one. */
-  get nodesAnswered(): boolean {
-    return this.#nodesAnswered;
+  get isNodeListSettled(): boolean {
+    return this.#isNodeListSettled;
   }
 
   /** Rereads the hosts' addresses from Nodes, gossip and the kernel. Call before each reconciliation, with the last allocations. */
@@ -118,8 +118,8 @@ export class HostAddressWatch {
     const sources = { nodes: nodes && this.#nodeSources(nodes), members: this.#memberSources() };
     this.#addresses.update({ ...sources, wasVip: this.#wasVipLookup(allocations) }, bootTimeMs());
     this.#knowsNodes ||= nodes !== undefined;
-    const isFirstAnswer = !this.#nodesAnswered && this.#options.nodesAnswered();
-    this.#nodesAnswered ||= isFirstAnswer;
+    const isFirstAnswer = !this.#isNodeListSettled && this.#options.isNodeListSettled();
+    this.#isNodeListSettled ||= isFirstAnswer;
     if (isFirstAnswer || this.#addresses.generation !== previous) this.#stateFile.changed();
   }
 

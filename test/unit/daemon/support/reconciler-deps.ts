@@ -68,7 +68,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
       }),
     },
     hostAddresses: {
-      nodesAnswered: true,
+      isNodeListSettled: true,
       update: () => {},
       availabilityOf: () => undefined,
       whyHostOwned: () => undefined,

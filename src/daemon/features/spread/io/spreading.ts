@@ -49,8 +49,8 @@ import {
   type Addresses,
   addressesOfLocalPolicy,
   isSpreadConfigured,
+  mayBeSpreadVips,
   type SpreadPort,
-  spreadCandidates,
   spreadPorts,
   spreadRefusals,
   spreadRequirements,
@@ -242,7 +242,7 @@ export class Spreading implements Controller {
   apply(plan: VipPlan): void {
     this.#plan = plan;
     const { services, isNode } = this.#options;
-    const candidates = spreadCandidates(plan.addresses, services(), this.#config);
+    const candidates = mayBeSpreadVips(plan.addresses, services(), this.#config);
     const { ordinary = [], onNetwork = [] } = Object.groupBy(candidates, ({ ip }) =>
       isOnVipNetwork(ip, this.#options.host()) ? 'onNetwork' : 'ordinary',
     );

@@ -68,7 +68,7 @@ function setUp(t: TestContext, rules = '') {
     const service = new HostAddressWatch({
       config: () => config,
       nodes: () => facts.nodes,
-      nodesAnswered: () => facts.nodes !== undefined || facts.areNodesRefused,
+      isNodeListSettled: () => facts.nodes !== undefined || facts.areNodesRefused,
       host: () => facts.host,
       election: () => facts.election,
       isHeld: (ip) => facts.held.has(ip),
@@ -89,12 +89,12 @@ test('the watch knows the addresses of Nodes after a restart while the API serve
   const { facts, start, file, warnings } = setUp(t);
   facts.nodes = nodesOf({ n1: OWN, n2: OTHER });
   const first = start();
-  assert.equal(first.nodesAnswered, false);
+  assert.equal(first.isNodeListSettled, false);
   first.update([]);
   await first.close();
   facts.nodes = undefined;
   const again = start();
-  assert.equal(again.nodesAnswered, true);
+  assert.equal(again.isNodeListSettled, true);
   again.update([]);
   assert.match(again.whyHostOwned(OTHER) ?? '', /^10\.0\.0\.12 is an address of the host n2/);
   assert.equal(again.availabilityOf(OTHER)?.kind, 'blocked');
@@ -108,15 +108,15 @@ test('the watch remembers over a restart that the API server refuses access to N
   const { facts, start } = setUp(t);
   const first = start();
   first.update([]);
-  assert.equal(first.nodesAnswered, false);
+  assert.equal(first.isNodeListSettled, false);
   await first.close();
   const second = start();
-  assert.equal(second.nodesAnswered, false, 'members alone say nothing of Nodes');
+  assert.equal(second.isNodeListSettled, false, 'members alone say nothing of Nodes');
   facts.areNodesRefused = true;
   second.update([]);
   await second.close();
   facts.areNodesRefused = false;
-  assert.equal(start().nodesAnswered, true);
+  assert.equal(start().isNodeListSettled, true);
 });
 
 test('the watch reports a Node that lists a Service’s address once, with the remedy', (t) => {
