@@ -268,9 +268,9 @@ export class Ledger {
   }
 
   /** Returns the fraction of these ranges' addresses that is in use, from 0 to 1. */
-  utilization(group: RangeGroup): number {
-    const used = group.reduce((sum, { index }) => sum + (this.#usedByRange[index] ?? 0), 0);
-    return used / group.reduce((sum, { count }) => sum + count, 0);
+  utilization(ranges: RangeGroup): number {
+    const used = ranges.reduce((sum, { index }) => sum + (this.#usedByRange[index] ?? 0), 0);
+    return used / ranges.reduce((sum, { count }) => sum + count, 0);
   }
 
   allocatedCount(pool: Pool): number {

@@ -50,14 +50,14 @@ import type { IfIndex, MemberDaemonState } from '../iface/types.ts';
 import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
 import { RecentArpNdpSenders } from '../iface/wire/recent-senders.ts';
 import { isSameList } from '../lib/comparison.ts';
-import { type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
+import { type Ip, isInRanges, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { GrantedVips } from './granted-vips.ts';
 import { NetworkCheck, type NetworkReport } from './network-check.ts';
 import { renewalScopes, verifiedLinks } from './own-links.ts';
 import { memberMeta, type OwnMeta } from './own-meta.ts';
-import { isVipOf, linksOf } from './own-networks.ts';
+import { linksOf } from './own-networks.ts';
 import { SilenceHistory } from './silence-history.ts';
 import type { Effect, Event, JoinOptions, MemberEvent, SenderEvent, StepContext } from './types.ts';
 import { VERIFIER_USER, VipVerifier } from './vip-verifier.ts';
@@ -482,7 +482,7 @@ export class Layer2Coordinator {
   #replyEvidenceAt(ifIndex: IfIndex, ip: Ip): ReplyEvidence | undefined {
     if (this.#electionState === undefined) return undefined;
     const { election, own, networkCheck } = this.#electionState;
-    const network = own.vipNetworks?.find((each) => isVipOf(each, ip));
+    const network = own.vipNetworks?.find((each) => isInRanges(ip, each.ranges));
     if (network !== undefined && networkCheck.isLinkUnproven(network.id))
       return { isExpected: false, ...election.replyEvidence(networkKey(network.id)), until: instant(0) };
     for (const [key, scope] of renewalScopes(own))

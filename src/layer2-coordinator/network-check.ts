@@ -16,13 +16,13 @@ import { MAX_VM_FREEZE_MS } from '../iface/probing/path-check.ts';
 import type { Machine, Reachability, Target } from '../iface/probing/reachability.ts';
 import type { IfIndex } from '../iface/types.ts';
 import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
-import type { Ip } from '../lib/ip.ts';
+import { type Ip, isInRanges } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { TokenBucket } from '../lib/token-bucket.ts';
 import { type Answer, NetworkIsolation } from './network-isolation.ts';
 import { type NetworkPeer, peersOn, ringNeighbours } from './network-peers.ts';
-import { initialState, isOnNetwork, isVipOf, linksOf, type OwnNetwork } from './own-networks.ts';
+import { initialState, isOnNetwork, linksOf, type OwnNetwork } from './own-networks.ts';
 
 /** The interval between evaluations, and the least one when events ask for them. */
 const EVALUATE_EVERY_MS = 250;
@@ -189,7 +189,7 @@ export class NetworkCheck {
   /** Whether another member probes or announces a VIP that this host owns, while gossip cannot tell this host why. */
   #isContested({ ip, mac }: ArpNdpSender, network: OwnNetwork): boolean {
     const { ownership, swim } = this.#options.election;
-    if (ownership.claims().get(ip)?.owner !== swim.self.name || !isVipOf(network, ip)) return false;
+    if (ownership.claims().get(ip)?.owner !== swim.self.name || !isInRanges(ip, network.ranges)) return false;
     return ownership.isolationOn(network.id) !== undefined && this.#isMember(mac);
   }
 

@@ -13,7 +13,7 @@ import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
 import type { HostView } from '../iface/host/nic-selection.ts';
 import { containsNetwork, type VipNetwork } from '../iface/host/vip-networks.ts';
 import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
-import { familyOf, type Ip, prefixContains, rangeContains } from '../lib/ip.ts';
+import { familyOf, type Ip, isInRanges, prefixContains } from '../lib/ip.ts';
 import type { OwnSegment } from './own-segments.ts';
 
 /** A VIP network of this host's configuration. `ip` is the host's gossiped address on the same NIC, if it has one. */
@@ -44,15 +44,11 @@ export function vipNetworkId({ family, name }: Pick<VipNetwork, 'family' | 'name
   return networkIdOf(`${family} ${name}`);
 }
 
-export function isVipOf({ ranges }: OwnNetwork, ip: Ip): boolean {
-  return ranges.some((range) => rangeContains(range, ip));
-}
-
 /** Whether a request shows that its sender is on this network, and not on another VLAN: by its own address, or the one it asks for. */
 export function isOnNetwork({ ip, asksFor }: ArpNdpSender, network: OwnNetwork): boolean {
   if (asksFor === undefined) return false;
   const subnets = [network.subnet ?? [], network.nic?.subnets ?? []].flat();
-  return isVipOf(network, asksFor) || subnets.some((subnet) => prefixContains(subnet, ip));
+  return isInRanges(asksFor, network.ranges) || subnets.some((subnet) => prefixContains(subnet, ip));
 }
 
 /** The state of a network before this host has sent any probe there. */

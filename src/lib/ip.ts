@@ -194,6 +194,10 @@ export function formatRange(range: IpRange): string {
   return range.first === range.last ? range.first : `${range.first}-${range.last}`;
 }
 
+export function isInRanges(ip: Ip, ranges: readonly IpRange[]): boolean {
+  return ranges.some((range) => rangeContains(range, ip));
+}
+
 export function rangeContains(range: IpRange, ip: Ip): boolean {
   return (
     familyOf(ip) === familyOf(range.first) &&

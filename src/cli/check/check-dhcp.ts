@@ -5,7 +5,7 @@ import type { Nic } from '../../iface/host/nic.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { nicOfPool } from '../../iface/host/range-placement.ts';
 import type { ServiceKey } from '../../kube/types.ts';
-import { type Ip, rangeContains } from '../../lib/ip.ts';
+import { type Ip, isInRanges } from '../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { missingCapabilities } from '../../sys/capabilities.ts';
 import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
@@ -30,7 +30,7 @@ export async function checkDhcp(
       return warning(
         `Pool "${name}": no DHCP server responds on ${nic.name}, so new Services would get no VIP from this pool.`,
       );
-    if (ranges.some((range) => rangeContains(range, offer)))
+    if (isInRanges(offer, ranges))
       return note(`Pool "${name}": the DHCP server on ${nic.name} offers ${offer}.`);
     return warning(
       `Pool "${name}": the DHCP server on ${nic.name} offers ${offer}, which is outside the pool: correct its "addresses".`,

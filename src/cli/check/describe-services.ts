@@ -23,7 +23,7 @@ import type { AddressAvailability, Allocation, HostAddressLookup, IgnoredService
 import type { ClusterReport, ListedService } from '../../kube/io/credentials/access-check.ts';
 import { hasHostAddress, type Node, type Service } from '../../kube/types.ts';
 import { ignoringAnnotation } from '../../lib/compat.ts';
-import { type Ip, parseIp, prefixContains, rangeContains } from '../../lib/ip.ts';
+import { type Ip, isInRanges, parseIp, prefixContains } from '../../lib/ip.ts';
 import { note, type Remark, type Section, warning } from './check-report.ts';
 import { describeVips } from './describe-vips.ts';
 
@@ -198,7 +198,7 @@ function describePoolChange(
       return warning(
         `${keepsText}, but would lose the settings of pool "${oldPool}": it is in pool "${newPool.name}" now`,
       );
-    if (newPool.ranges.some((range) => rangeContains(range, ip))) return [];
+    if (isInRanges(ip, newPool.ranges)) return [];
     if (lacksSubnet(ip, newPool, host))
       return warning(
         `${keepsText}, but would lose its return path, and may become unreachable: ${keepSubnetAdvice(newPool.name)}`,

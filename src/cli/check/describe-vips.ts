@@ -7,7 +7,7 @@ import { placeRange, type RangePart } from '../../iface/host/range-placement.ts'
 import type { Allocation } from '../../ipam/types.ts';
 import type { Node, Service } from '../../kube/types.ts';
 import { ANNOTATIONS, findAnnotation } from '../../lib/annotations.ts';
-import { FAMILY_NAMES, familyOf, type Ip, rangeContains } from '../../lib/ip.ts';
+import { FAMILY_NAMES, familyOf, type Ip, isInRanges } from '../../lib/ip.ts';
 import { parseLabelSelector, selects } from '../../lib/label-selector.ts';
 import { likelySubnetOf } from '../likely-subnet.ts';
 import { note, type Remark, warning } from './check-report.ts';
@@ -31,7 +31,7 @@ export function describeVips(
     const service = services.get(allocation.service);
     if (service === undefined || allocation.kind === 'refused' || allocation.kind === 'release') return [];
     return allocation.addresses.flatMap((ip) => {
-      const pool = config.pools.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
+      const pool = config.pools.find(({ ranges }) => isInRanges(ip, ranges));
       const part = partOf(ip, host);
       if (pool === undefined || pool.rules?.isOfHost || part === undefined) return [];
       const { severity, text } = describePart(part, config, whyNotSelected(pool, service, ownNode));

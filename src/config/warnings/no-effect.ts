@@ -1,6 +1,6 @@
 /** Warnings about settings that have no effect, given the rest of the configuration. */
 
-import { type Ip, parseIp, parseRange, rangeContains, rangeSize } from '../../lib/ip.ts';
+import { type Ip, isInRanges, parseIp, parseRange, rangeSize } from '../../lib/ip.ts';
 import { matchesAny } from '../../lib/text/glob.ts';
 import { durationMs, toRange, usesDhcp } from '../config.ts';
 import { DEFAULT_CHECK_TIMEOUT, HOST_KEYWORD } from '../defaults.ts';
@@ -227,7 +227,7 @@ function unreachableSeeds({ gossip }: ConfigDocument): readonly Warning[] {
   return gossip.seeds.flatMap((text, index) => {
     const ip = parseIp(parseSeed(text, gossip.port)?.host ?? '');
     return warnIf(
-      ip !== undefined && !allowed.some((range) => rangeContains(range, ip)),
+      ip !== undefined && !isInRanges(ip, allowed),
       ['gossip', 'seeds', index],
       `has no effect, because ${ip} is not in gossip.allow, so lbd drops its packets`,
     );

@@ -9,11 +9,11 @@ import {
   type Ip,
   type IpRange,
   ipToNumber,
+  isInRanges,
   isSamePrefix,
   type Prefix,
   prefixesOverlap,
   prefixRange,
-  rangeContains,
 } from '../../lib/ip.ts';
 
 /** A host, as far as gossip or its Node shows it. `ips` are the addresses at which the cluster reaches it. */
@@ -118,7 +118,7 @@ function containedHost(
       value >= first &&
       value <= last &&
       familyOf(ip) === familyOf(subnet.network) &&
-      !poolRanges.some((range) => rangeContains(range, ip)),
+      !isInRanges(ip, poolRanges),
   );
   return entry && `${formatPrefix(subnet)} contains ${entry.ip}, the address of the host ${entry.name}`;
 }

@@ -9,7 +9,7 @@ import { describeRestriction } from '../../ipam/pool-access.ts';
 import type { Allocation, IgnoredService } from '../../ipam/types.ts';
 import { type EndpointSlice, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
 import type { ServedClasses } from '../../lib/compat.ts';
-import { type Ip, parseIp, rangeContains, unusableReason } from '../../lib/ip.ts';
+import { type Ip, isInRanges, parseIp, unusableReason } from '../../lib/ip.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { finalizerMessage, requestsOtherLb, unmanagedMessage } from '../messages/left-alone.ts';
@@ -196,7 +196,7 @@ function explainUnmanaged(
 }
 
 function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
-  const pool = sources.pools.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
+  const pool = sources.pools.find(({ ranges }) => isInRanges(ip, ranges));
   const route = sources.routeOf(ip);
   const release = sources.releaseOf(ip);
   const users = servicesUsing(ip, sources);

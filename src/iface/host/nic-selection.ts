@@ -7,11 +7,11 @@ import {
   formatPrefix,
   type Ip,
   type IpRange,
+  isInRanges,
   type Prefix,
   prefixContains,
   prefixesOverlap,
   prefixRange,
-  rangeContains,
   rangesOverlap,
   specialRoleIn,
 } from '../../lib/ip.ts';
@@ -386,7 +386,7 @@ export function allowedNicsFor(ip: Ip, host: HostView): SelectedNics {
 }
 
 function poolOf(ip: Ip, { pools }: HostView): PoolSelection | undefined {
-  return pools?.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
+  return pools?.find(({ ranges }) => isInRanges(ip, ranges));
 }
 
 /** Advice for the operator: the configuration change that lets this NIC carry `ip`, in addition to the NICs that are selected now. */

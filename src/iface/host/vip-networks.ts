@@ -8,12 +8,12 @@ import {
   familyOf,
   formatPrefix,
   type Ip,
+  isInRanges,
   isSamePrefix,
   LINK_LOCAL,
   type Prefix,
   prefixContains,
   prefixesOverlap,
-  rangeContains,
 } from '../../lib/ip.ts';
 import { rangesOutside } from '../../lib/ranges-outside.ts';
 import type { IfIndex } from '../types.ts';
@@ -102,7 +102,7 @@ export function nicFor(rule: VipNetworkRule, host: Pick<HostNics, 'nics' | 'sele
 
 /** The VIP network that contains `ip`. This host may have an address there too, if the network names its subnet. */
 export function vipNetworkOf(ip: Ip, { vipNetworks }: HostWithNetworks): VipNetwork | undefined {
-  return vipNetworks?.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
+  return vipNetworks?.find(({ ranges }) => isInRanges(ip, ranges));
 }
 
 /** The VIP networks on this NIC, optionally only those of one address family. */

@@ -19,9 +19,9 @@ import {
   formatRange,
   type Ip,
   type IpRange,
+  isInRanges,
   type Prefix,
   prefixContains,
-  rangeContains,
 } from '../../lib/ip.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
@@ -197,7 +197,7 @@ export function isInScope({ ifIndex, subnet, ranges }: RenewalScope, nicIndex: I
   return (
     (ifIndex === undefined || ifIndex === nicIndex) &&
     (subnet === undefined || prefixContains(subnet, ip)) &&
-    (ranges === undefined || ranges.some((range) => rangeContains(range, ip)))
+    (ranges === undefined || isInRanges(ip, ranges))
   );
 }
 

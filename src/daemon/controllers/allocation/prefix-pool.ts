@@ -7,14 +7,7 @@ import { hasHostParts, withNetwork } from '../../../ipam/host-parts.ts';
 import { compilePools, locate } from '../../../ipam/pools.ts';
 import { hasHostPart, type Service } from '../../../kube/types.ts';
 import { hostPartOf, networkOf } from '../../../lib/host-part.ts';
-import {
-  familyOf,
-  formatPrefix,
-  type Ip,
-  isSamePrefix,
-  type Prefix,
-  rangeContains,
-} from '../../../lib/ip.ts';
+import { familyOf, formatPrefix, type Ip, isInRanges, isSamePrefix, type Prefix } from '../../../lib/ip.ts';
 import { RecentSet } from '../../../lib/recent-set.ts';
 import { preferredPrefixes } from '../../plan/current-prefix.ts';
 import { followPrefix, type KnownPrefixes } from '../../plan/followed-prefix.ts';
@@ -155,9 +148,7 @@ export class PrefixPool {
   #wasInPool(ip: Ip): boolean {
     if (!this.#recentPrefixes.has(formatPrefix(networkOf(ip)))) return false;
     const hostPart = hostPartOf(ip);
-    return this.#poolsCache.input.some(({ ranges }) =>
-      ranges.some((range) => rangeContains(range, hostPart)),
-    );
+    return this.#poolsCache.input.some(({ ranges }) => isInRanges(hostPart, ranges));
   }
 
   #scheduleRecheck(): void {

@@ -8,10 +8,10 @@ import {
   familyOf,
   type Ip,
   type IpRange,
+  isInRanges,
   LINK_LOCAL,
   type Prefix,
   prefixContains,
-  rangeContains,
   unusableReason,
 } from '../../../lib/ip.ts';
 
@@ -134,7 +134,7 @@ export function presentVips(
   { closedRanges }: NetworkFilters,
 ): readonly Ip[] {
   return addresses
-    .filter(({ ip }) => !host.ownAddresses.has(ip) && closedRanges.some((range) => rangeContains(range, ip)))
+    .filter(({ ip }) => !host.ownAddresses.has(ip) && isInRanges(ip, closedRanges))
     .filter(({ ip, ifIndex }) => vipNetworkOf(ip, host)?.nic?.ifIndex === ifIndex)
     .map(({ ip }) => ip);
 }

@@ -4,7 +4,7 @@ import { hasProxyMode } from '../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
 import { itemsOverLimit, tenantOf } from '../../../lib/fair-share.ts';
-import { compareIps, formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
+import { compareIps, formatRange, type Ip, isInRanges } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { isTestPort } from '../common/connectivity-test-ports.ts';
@@ -228,7 +228,7 @@ function requestsSpread(service: Service, ip: Ip, config: SpreadSettings): boole
 function isSpreadByDefault(ip: Ip, config: PoolsConfig & Pick<Config, 'local'>): boolean {
   // Check `spread` before the ranges: few pools set it, and there are thousands of VIPs.
   const pool = servingPools(config).find(
-    ({ rules, ranges }) => rules?.spread !== undefined && ranges.some((range) => rangeContains(range, ip)),
+    ({ rules, ranges }) => rules?.spread !== undefined && isInRanges(ip, ranges),
   );
   return pool?.rules?.spread ?? config.local.spread === true;
 }

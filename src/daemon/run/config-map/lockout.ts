@@ -3,7 +3,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Config, StaticAddressConfig } from '../../../config/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
-import { type Ip, parseIp, rangeContains } from '../../../lib/ip.ts';
+import { type Ip, isInRanges, parseIp } from '../../../lib/ip.ts';
 import { nicRules } from '../../controllers/network/nic-rules.ts';
 import { hostOfUrl } from '../../state/protected-addresses/configured-hosts.ts';
 
@@ -48,9 +48,7 @@ function addressTableOf({ addresses }: Config, vip: Ip): StaticAddressConfig | u
 function settingsOf(config: Config, vip: Ip, isRouted: boolean): readonly unknown[] {
   const table = addressTableOf(config, vip);
   const { local, virtual, bgp } = config;
-  const network = nicRules(config).vipNetworks?.find(({ ranges }) =>
-    ranges.some((range) => rangeContains(range, vip)),
-  );
+  const network = nicRules(config).vipNetworks?.find(({ ranges }) => isInRanges(vip, ranges));
   return [
     table && [table.name, table.hosts, table.check, table.spread],
     [local.interfaces, local.prefix],

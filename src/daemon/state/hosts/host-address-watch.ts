@@ -9,7 +9,7 @@ import type { AddressAvailability } from '../../../iface/layer2/layer2-types.ts'
 import type { AddressStatus, DesiredAddress } from '../../../iface/types.ts';
 import type { Allocation, PoolUsage, ProtectedAddress } from '../../../ipam/types.ts';
 import type { Node, NodeEventNote, NodeName } from '../../../kube/types.ts';
-import { familyOf, type Ip, type IpRange, prefixOf, prefixRange, rangeContains } from '../../../lib/ip.ts';
+import { familyOf, type Ip, type IpRange, isInRanges, prefixOf, prefixRange } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import type { StateRecord } from '../../../sys/files/state-record.ts';
@@ -178,7 +178,7 @@ export class HostAddressWatch {
     const { generation } = this.#addresses;
     if (this.#aggregateCache.generation !== generation || this.#aggregateCache.pools !== pools) {
       const aggregates = pools.flatMap(aggregatesOf);
-      const isInside = ({ ip }: HostAddress) => aggregates.some((range) => rangeContains(range, ip));
+      const isInside = ({ ip }: HostAddress) => isInRanges(ip, aggregates);
       const inside = aggregates.length === 0 ? [] : [...this.#addresses.all()].filter(isInside);
       const addresses = inside.map(({ ip, name }) => protectHostAddress(ip, name));
       this.#aggregateCache = { generation, pools, addresses };
@@ -313,7 +313,7 @@ export class HostAddressWatch {
       return vipsOutsidePools.has(ip);
     };
     return (ip) => {
-      if (!pools.some(({ ranges }) => ranges.some((range) => rangeContains(range, ip))))
+      if (!pools.some(({ ranges }) => isInRanges(ip, ranges)))
         return this.#knowsNodes && isKeptWithoutPool(ip);
       // Even before the Nodes are known, an address is a VIP if it has an elected owner or lbd has added it to a NIC here.
       if (claims?.get(ip)?.owner !== undefined || this.#options.isHeld(ip)) return true;

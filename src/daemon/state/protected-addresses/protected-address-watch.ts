@@ -3,7 +3,7 @@ import type { PoolConfig } from '../../../config/types.ts';
 import type { ProtectedAddress } from '../../../ipam/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { isSameList } from '../../../lib/comparison.ts';
-import { compareIps, type Ip, parseIp, rangeContains } from '../../../lib/ip.ts';
+import { compareIps, type Ip, isInRanges, parseIp } from '../../../lib/ip.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { ClusterAddresses, type ClusterObjects } from './cluster-addresses.ts';
 import {
@@ -124,7 +124,7 @@ export class ProtectedAddressWatch {
   toGossip(pools: readonly Pick<PoolConfig, 'ranges'>[]): readonly Ip[] {
     const ranges = pools.flatMap((pool) => pool.ranges);
     const ownAddresses = new Set(this.#ownAddresses().map(({ prefix }) => prefix.network));
-    const isInPool = (ip: Ip) => ranges.some((range) => rangeContains(range, ip));
+    const isInPool = (ip: Ip) => isInRanges(ip, ranges);
     const { gateways, others } = this.#options.routers();
     const servers = this.#hostsFromFiles.flatMap(({ host }) => parseIp(host) ?? []);
     const machines = new Set([...gateways, ...servers, ...others]);
