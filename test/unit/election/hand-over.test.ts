@@ -12,7 +12,7 @@ import type { Ip } from '../../../src/lib/ip.ts';
 import { address, Cluster, type ClusterOptions, type Host, SETTINGS, wantedOf } from './ownership-cluster.ts';
 
 const IPS = Array.from({ length: 60 }, (_, index) => address(index));
-/** The longest overlap that safety rule 1 allows (docs/internals/safety-rules.md). */
+/** The longest overlap of healthy hosts without packet loss (docs/internals/moves.md). */
 const OVERLAP_LIMIT_MS = 50;
 
 function settled(options: ClusterOptions, ips: readonly Ip[] = IPS): Cluster {
@@ -98,6 +98,21 @@ test('a drain with 1,000 VIPs takes a few seconds, in bounded batches', () => {
   assert.ok(cluster.longestDoubleMs <= OVERLAP_LIMIT_MS, `overlap of ${cluster.longestDoubleMs} ms`);
   for (const offer of offers(host.effects)) assert.ok(offer.length <= MAX_HANDOVER_CLAIMS);
   assert.ok(MAX_HANDOVER_CLAIMS <= MAX_URGENT_HAND_OVERS);
+});
+
+test('the overlap lasts while the old owner is paused, and ends soon after it learns of the new claim', () => {
+  const cluster = settled({ hosts: 2 });
+  const host = cluster.host(0);
+  const overlapping = () => host.held.intersection(cluster.host(1).held);
+  drain(cluster, host);
+  cluster.run(0);
+  host.lives = false;
+  cluster.run(200);
+  const vips = overlapping();
+  assert.ok(vips.size > 0);
+  host.lives = true;
+  cluster.run(OVERLAP_LIMIT_MS);
+  assert.ok(overlapping().isDisjointFrom(vips));
 });
 
 test('a drain completes without a gap when the network loses a third of the packets', () => {
