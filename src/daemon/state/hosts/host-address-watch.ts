@@ -9,7 +9,7 @@ import type { AddressAvailability } from '../../../iface/layer2/layer2-types.ts'
 import type { AddressStatus, DesiredAddress } from '../../../iface/types.ts';
 import type { Allocation, PoolUsage, ProtectedAddress } from '../../../ipam/types.ts';
 import type { Node, NodeEventNote, NodeName } from '../../../kube/types.ts';
-import { familyOf, type Ip, type IpRange, prefixOf, prefixRange, rangeContains } from '../../../lib/ip.ts';
+import { familyOf, type Ip, type IpRange, isInRanges, prefixOf, prefixRange } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import type { StateRecord } from '../../../sys/files/state-record.ts';
@@ -38,7 +38,7 @@ export type HostAddressWatchOptions = {
   /** The cluster's Nodes; undefined until the API server has listed them all. */
   readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
   /** Whether the API server has listed the Nodes, or denied the request. */
-  readonly nodesAnswered: () => boolean;
+  readonly isNodeListSettled: () => boolean;
   readonly host: () => HostView;
   /** The gossip membership and VIP election; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
@@ -66,7 +66,7 @@ export class HostAddressWatch {
   readonly #memberCache = new WeakMap<MemberMeta, readonly ReportedAddress[]>();
   readonly #hostViewCache = new WeakMap<HostView, readonly ReportedAddress[]>();
   #knowsNodes: boolean;
-  #nodesAnswered: boolean;
+  #isNodeListSettled: boolean;
   #allocations: readonly Allocation[] = [];
   #lastMembersVersion: number | undefined;
   readonly #stopPolling: () => void;
@@ -92,21 +92,21 @@ export class HostAddressWatch {
       logger: options.logger,
       stateToSave: () => ({
         addresses: this.#addresses.savedAddresses(),
-        nodesAnswered: this.#nodesAnswered,
+        nodesAnswered: this.#isNodeListSettled,
       }),
       now: bootTimeMs,
       times: this.#storedTimes,
     });
     const { addresses, nodesAnswered } = this.#stateFile.load() ?? { addresses: [], nodesAnswered: false };
-    this.#nodesAnswered = nodesAnswered;
+    this.#isNodeListSettled = nodesAnswered;
     this.#knowsNodes = addresses.some(({ kind }) => kind === 'node');
     this.#addresses = new HostAddresses(addresses);
     this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
   /** Whether the API server has listed the Nodes or denied the request, in this run or an earlier one. */
-  get nodesAnswered(): boolean {
-    return this.#nodesAnswered;
+  get isNodeListSettled(): boolean {
+    return this.#isNodeListSettled;
   }
 
   /** Rereads the hosts' addresses from Nodes, gossip and the kernel. Call before each reconciliation, with the last allocations. */
@@ -118,8 +118,8 @@ export class HostAddressWatch {
     const sources = { nodes: nodes && this.#nodeSources(nodes), members: this.#memberSources() };
     this.#addresses.update({ ...sources, wasVip: this.#wasVipLookup(allocations) }, bootTimeMs());
     this.#knowsNodes ||= nodes !== undefined;
-    const isFirstAnswer = !this.#nodesAnswered && this.#options.nodesAnswered();
-    this.#nodesAnswered ||= isFirstAnswer;
+    const isFirstAnswer = !this.#isNodeListSettled && this.#options.isNodeListSettled();
+    this.#isNodeListSettled ||= isFirstAnswer;
     if (isFirstAnswer || this.#addresses.generation !== previous) this.#stateFile.changed();
   }
 
@@ -178,7 +178,7 @@ export class HostAddressWatch {
     const { generation } = this.#addresses;
     if (this.#aggregateCache.generation !== generation || this.#aggregateCache.pools !== pools) {
       const aggregates = pools.flatMap(aggregatesOf);
-      const isInside = ({ ip }: HostAddress) => aggregates.some((range) => rangeContains(range, ip));
+      const isInside = ({ ip }: HostAddress) => isInRanges(ip, aggregates);
       const inside = aggregates.length === 0 ? [] : [...this.#addresses.all()].filter(isInside);
       const addresses = inside.map(({ ip, name }) => protectHostAddress(ip, name));
       this.#aggregateCache = { generation, pools, addresses };
@@ -313,7 +313,7 @@ export class HostAddressWatch {
       return vipsOutsidePools.has(ip);
     };
     return (ip) => {
-      if (!pools.some(({ ranges }) => ranges.some((range) => rangeContains(range, ip))))
+      if (!pools.some(({ ranges }) => isInRanges(ip, ranges)))
         return this.#knowsNodes && isKeptWithoutPool(ip);
       // Even before the Nodes are known, an address is a VIP if it has an elected owner or lbd has added it to a NIC here.
       if (claims?.get(ip)?.owner !== undefined || this.#options.isHeld(ip)) return true;

@@ -7,6 +7,7 @@ import { factsOf } from '../../../../src/election/facts/facts.ts';
 import { familyScope, reachOf } from '../../../../src/election/facts/routes.ts';
 import { UNKNOWN } from '../../../../src/iface/probing/path-check.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { buildVipPlan } from '../../builders/vip-plan.ts';
 
 function standby(context: TestContext, onFacts = () => {}) {
   const service = new StandbyController({
@@ -20,7 +21,7 @@ function standby(context: TestContext, onFacts = () => {}) {
   });
   context.after(() => service.close());
   const plan = (fields: Partial<VipPlan>, isBooting = false) =>
-    service.apply({ addresses: [], hosts: { snapshot: { self: { isBooting } } }, ...fields } as VipPlan);
+    service.apply(buildVipPlan({ isBooting, ...fields }));
   /** What other hosts read from its facts. */
   const reach = () => reachOf(factsOf(service.facts), [familyScope('v4')]);
   return { service, plan, reach };

@@ -14,6 +14,7 @@ import type { Node, NodeName, ServiceKey } from '../../../../../src/kube/types.t
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { waitFor } from '../../../../support/wait.ts';
+import { buildElection, segmentAt } from '../../../builders/election.ts';
 import { toldProblems } from '../../support/status-problems.ts';
 
 const [OWN, OTHER, VIP] = ['10.0.0.11', '10.0.0.12', '10.0.0.200'] as Ip[] as [Ip, Ip, Ip];
@@ -37,12 +38,8 @@ function nodesOf(addresses: Readonly<Record<string, string>>): ReadonlyMap<NodeN
 
 /** The election state in which n2 reports `ips` as its secondary addresses, and `main` in the subnets that it announces. */
 function electionWith(ips: readonly Ip[], main: readonly Ip[] = []): Election {
-  const [segments, others] = [main, ips].map((list) =>
-    list.map((ip) => ({ ip, mac: '02:00:00:00:00:02' as Mac })),
-  );
-  const members = new Map([['n2', { name: 'n2', state: 'alive', meta: { node: 'n2', segments, others } }]]);
-  const swim = { version: 1, members: () => members };
-  return { swim, ownership: { claims: () => new Map() } } as unknown as Election;
+  const meta = { segments: main.map(segmentAt), others: ips.map(segmentAt) };
+  return buildElection({ name: 'n1', members: [{ name: 'n2', meta }] });
 }
 
 const settled = (ip: Ip): Allocation => {
@@ -71,7 +68,7 @@ function setUp(t: TestContext, rules = '') {
     const service = new HostAddressWatch({
       config: () => config,
       nodes: () => facts.nodes,
-      nodesAnswered: () => facts.nodes !== undefined || facts.areNodesRefused,
+      isNodeListSettled: () => facts.nodes !== undefined || facts.areNodesRefused,
       host: () => facts.host,
       election: () => facts.election,
       isHeld: (ip) => facts.held.has(ip),
@@ -92,12 +89,12 @@ test('the watch knows the addresses of Nodes after a restart while the API serve
   const { facts, start, file, warnings } = setUp(t);
   facts.nodes = nodesOf({ n1: OWN, n2: OTHER });
   const first = start();
-  assert.equal(first.nodesAnswered, false);
+  assert.equal(first.isNodeListSettled, false);
   first.update([]);
   await first.close();
   facts.nodes = undefined;
   const again = start();
-  assert.equal(again.nodesAnswered, true);
+  assert.equal(again.isNodeListSettled, true);
   again.update([]);
   assert.match(again.whyHostOwned(OTHER) ?? '', /^10\.0\.0\.12 is an address of the host n2/);
   assert.equal(again.availabilityOf(OTHER)?.kind, 'blocked');
@@ -111,15 +108,15 @@ test('the watch remembers over a restart that the API server refuses access to N
   const { facts, start } = setUp(t);
   const first = start();
   first.update([]);
-  assert.equal(first.nodesAnswered, false);
+  assert.equal(first.isNodeListSettled, false);
   await first.close();
   const second = start();
-  assert.equal(second.nodesAnswered, false, 'members alone say nothing of Nodes');
+  assert.equal(second.isNodeListSettled, false, 'members alone say nothing of Nodes');
   facts.areNodesRefused = true;
   second.update([]);
   await second.close();
   facts.areNodesRefused = false;
-  assert.equal(start().nodesAnswered, true);
+  assert.equal(start().isNodeListSettled, true);
 });
 
 test('the watch reports a Node that lists a Service’s address once, with the remedy', (t) => {
